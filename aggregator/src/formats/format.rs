@@ -28,13 +28,6 @@ pub enum LineFormat {
     AccessLog,
 }
 
-impl Format {
-    /// True for the formats that brokers below metadata.version 31 do not know.
-    pub(crate) fn needs_level_31(&self) -> bool {
-        matches!(self, Format::ConnectJson | Format::Lines(_))
-    }
-}
-
 /// A single value, as Kafka's serializer of that type writes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Plain {

@@ -197,7 +197,10 @@ fn durations_may_be_in_iso_8601_or_in_capitals() {
     ] {
         let job = with("1m", written);
         assert_eq!(job.window, with("1m", usual).window, "{written}");
-        assert!(job.warnings.is_empty() && job.needs_level_31(), "{written}");
+        assert!(
+            job.warnings.is_empty() && job.required_level() == 31,
+            "{written}"
+        );
     }
 }
 
@@ -219,9 +222,9 @@ fn a_path_names_its_column_after_its_last_step() {
     };
     for job in [sql(""), sql("labels['app-tier'],")] {
         assert_eq!(names(&job.group_by), expected[..2]);
-        assert!(job.needs_level_31());
+        assert!(job.required_level() == 31);
     }
-    assert!(!sql("labels['app-tier'] AS app_tier,").needs_level_31());
+    assert!(sql("labels['app-tier'] AS app_tier,").required_level() < 31);
     for (columns, advice) in [
         (
             "a.name, b.name",
@@ -239,7 +242,7 @@ fn a_path_names_its_column_after_its_last_step() {
 }
 
 #[test]
-fn only_what_older_brokers_refuse_needs_level_31() {
+fn only_what_older_brokers_refuse_requires_their_upgrade() {
     for (old, new, needs) in [
         ("", "", false),
         ("1m", "5M", false),
@@ -265,12 +268,12 @@ fn only_what_older_brokers_refuse_needs_level_31() {
         ("at }", "at, max_ahead: 1mo }", true),
         ("topic: t", "\u{feff}topic: t", true),
     ] {
-        assert_eq!(with(old, new).needs_level_31(), needs, "{new}");
+        assert_eq!(with(old, new).required_level() == 31, needs, "{new}");
     }
 }
 
 #[test]
-fn a_newer_function_needs_level_31_in_every_place() {
+fn a_newer_function_raises_the_level_in_every_place() {
     const SELECT: &str = "topic: t\nfrom: { topic: s, as: s }\ntime: record\nselect: [v: s.v]\n";
     let join = |rest| format!("{SELECT}join: {{ topic: o, as: o, within: 1m, {rest} }}");
     let pattern = |rest| format!("{SELECT}pattern: {{ within: 1m, {rest} }}");
@@ -296,12 +299,7 @@ fn a_newer_function_needs_level_31_in_every_place() {
     ] {
         for (function, needs) in [("abs(", false), ("sign(", true)] {
             let job = read(&text.replace("F(", function));
-            let of_plan = Plan::compile(&job).is_ok_and(|plan| plan.needs_level_31());
-            assert_eq!(
-                job.needs_level_31() || of_plan,
-                needs,
-                "{function} in {text}"
-            );
+            assert_eq!(job.required_level() == 31, needs, "{function} in {text}");
         }
     }
 }

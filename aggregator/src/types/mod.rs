@@ -7,5 +7,6 @@ pub(crate) mod declared;
 pub mod diagnostic;
 pub mod levels;
 pub mod regexp;
+pub(crate) mod required;
 pub mod timestamp;
 pub mod value;

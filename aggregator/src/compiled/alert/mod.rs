@@ -37,6 +37,7 @@ use crate::query::declaration::{Declaration, FORGET_AFTER_MS, Text};
 use crate::query::expression::SharedRegexBudget;
 use crate::query::expression::check_condition;
 use crate::types::diagnostic::Diagnostic;
+use crate::types::required::Required;
 use crate::types::value::Value;
 use crate::windowing::accumulator::{Accumulator, empty_row};
 use crate::windowing::window::{Window, WindowAssigner};
@@ -76,8 +77,9 @@ pub struct Rules {
 }
 
 impl Rules {
-    pub(crate) fn needs_level_31(&self) -> bool {
-        self.rules.iter().any(Rule::needs_level_31)
+    pub(crate) fn required(&self) -> Required {
+        let levels = self.rules.iter().map(Rule::required);
+        levels.max().unwrap_or_default()
     }
 
     /// Compiles the rules of a declaration. `source` is the plan of the job that makes the source

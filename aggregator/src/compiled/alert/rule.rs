@@ -9,6 +9,7 @@ use crate::query::declaration::{Declaration, Direction, NoData, Rule as Declared
 use crate::query::expression::{CompileError, Expression};
 use crate::types::diagnostic::Diagnostic;
 use crate::types::diagnostic::shortened;
+use crate::types::required::Required;
 use crate::types::value::Value;
 
 /// See the top of this file.
@@ -150,8 +151,7 @@ type Check = fn(&Expression) -> Result<(), CompileError>;
 const SENSITIVITY: f64 = 3.0;
 
 impl Rule {
-    /// See [`Expression::needs_level_31`].
-    pub(super) fn needs_level_31(&self) -> bool {
+    pub(super) fn required(&self) -> Required {
         let conditions = match &self.condition {
             Condition::Threshold { holds, recovery } => [Some(holds), recovery.as_ref()],
             Condition::Anomaly { .. } => [None, None],
@@ -159,8 +159,7 @@ impl Rule {
         conditions
             .into_iter()
             .flatten()
-            .chain([&self.value])
-            .any(Expression::needs_level_31)
+            .fold(self.value.required, |level, it| level.max(it.required))
     }
 
     /// Compiles a rule over these columns. `window_ms` is the time from one window to the next.

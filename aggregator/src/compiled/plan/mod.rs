@@ -38,6 +38,7 @@ use crate::query::declaration::{Declaration, FORGET_AFTER_MS, Limits, ResultKey,
 use crate::query::expression::{CompileError, Expression, SharedRegexBudget, compile};
 use crate::query::logical;
 use crate::types::diagnostic::Diagnostic;
+use crate::types::required::Required;
 use crate::windowing::accumulator::AggregateFunction;
 use crate::windowing::emission::Emission;
 use crate::windowing::window::WindowAssigner;
@@ -360,8 +361,19 @@ impl Plan {
 
     /// True if an expression has a function, operator or literal that brokers below
     /// metadata.version 31 refuse.
+    #[deprecated(note = "use required_level")]
     pub fn needs_level_31(&self) -> bool {
-        let mut decoders = self.decoders().into_iter().chain([&self.decoder]);
+        self.tree.is_some() || self.required_level() >= 31
+    }
+
+    /// The lowest metadata.version at which brokers know all its expressions. Those of rules depend
+    /// on the types of their source, so this may exceed [`Declaration::required_level`].
+    pub fn required_level(&self) -> i16 {
+        self.required() as i16
+    }
+
+    pub(crate) fn required(&self) -> Required {
+        let decoders = self.decoders().into_iter().chain([&self.decoder]);
         let reads_dotted_column = |(decoder, (source, _)): (&Decoder, (&Source, _))| {
             let has_dots = |csv: &Csv| csv.columns.iter().any(|(name, _)| name.contains('.'));
             let mut paths = (0..).map(|slot| decoder.projection().path(slot));
@@ -370,17 +382,11 @@ impl Plan {
                     .find(|path| path.len() != 1)
                     .is_some_and(|path| !path.is_empty())
         };
-        self.tree.is_some()
-            || decoders.any(|decoder| decoder.projection().needs_level_31())
-            || self
-                .rules
-                .as_ref()
-                .is_some_and(|rules| rules.needs_level_31())
-            || self
-                .decoders()
-                .into_iter()
-                .zip(self.inputs())
-                .any(reads_dotted_column)
+        let mut inputs = self.decoders().into_iter().zip(self.inputs());
+        let of_columns = Required::Level31.when(inputs.any(reads_dotted_column));
+        let of_decoders = decoders.map(|decoder| decoder.projection().required);
+        let of_rules = self.rules.iter().map(|rules| rules.required());
+        of_decoders.chain(of_rules).fold(of_columns, Ord::max)
     }
 
     /// The reader of the rows of an input.

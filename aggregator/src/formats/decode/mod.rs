@@ -38,6 +38,7 @@ use streamgauge_protocol::batch::RecordRef;
 
 use crate::formats::decode::naming::Naming;
 use crate::types::decimal::{Decimal, DecimalError};
+use crate::types::required::Required;
 use crate::types::timestamp::timestamp_text;
 use crate::types::value::{Value, nearest_double};
 use json_text::{Source, holds_json};
@@ -369,7 +370,8 @@ pub struct Projection {
     nodes: Vec<Node>,
     paths: Vec<Vec<PathStep>>,
     reads_headers: bool,
-    needs_level_31: bool,
+    /// The highest level of the expressions that were compiled with this projection.
+    pub(crate) required: Required,
     /// The slots with [`Projection::keep_json`].
     kept_json: Vec<usize>,
     /// Says what the names in expressions mean.

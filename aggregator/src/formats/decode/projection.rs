@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use super::naming::Naming;
 use super::{DecodeError, Field, JSON_TEXT, Node, PathStep, Projection, ROOT, Row, text_at};
+use crate::types::required::Required;
 use crate::types::value::Value;
 
 /// The most names of a path that one key with dots can join.
@@ -56,7 +57,7 @@ impl Default for Projection {
             nodes: vec![Node::default()],
             paths: Vec::new(),
             reads_headers: false,
-            needs_level_31: false,
+            required: Required::default(),
             kept_json: Vec::new(),
             naming: Naming::default(),
         }
@@ -183,14 +184,10 @@ impl Projection {
         })
     }
 
-    /// True if an expression that was compiled with this projection has
-    /// [`Expression::needs_level_31`](crate::query::expression::Expression::needs_level_31).
+    /// True if brokers below metadata.version 31 refuse an expression that was compiled with it.
+    #[deprecated(note = "use Declaration::required_level")]
     pub fn needs_level_31(&self) -> bool {
-        self.needs_level_31
-    }
-
-    pub(crate) fn require_level_31(&mut self) {
-        self.needs_level_31 = true;
+        self.required >= Required::Level31
     }
 
     /// Notes that the event time is the field in this slot. Unless another expression reads it too,

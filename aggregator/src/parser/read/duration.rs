@@ -20,7 +20,7 @@ impl Reader<'_> {
         let usual = self.usual_duration(&text, &path);
         // humantime has another abbreviation for months.
         let spelled = replace_units(&usual, |unit| if unit == "mo" { "M" } else { unit }.into());
-        self.needs_level_31 |= spelled != text.text;
+        self.note_newer(spelled != text.text);
         let (reason, advice) = match humantime::parse_duration(&spelled) {
             Ok(duration) if duration.subsec_nanos() % 1_000_000 != 0 => {
                 ("is finer than a millisecond", None)
@@ -57,7 +57,7 @@ impl Reader<'_> {
                 _ => unit.to_lowercase(),
             })
         });
-        self.needs_level_31 |= usual != text.text;
+        self.note_newer(usual != text.text);
         let with = |other: &str| {
             replace_units(&usual, |unit| if unit == "M" { other } else { unit }.into())
         };

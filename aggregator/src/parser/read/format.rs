@@ -21,7 +21,7 @@ impl Reader<'_> {
             }
             _ => {
                 let format = self.choice(source, field, &FORMATS)?;
-                self.needs_level_31 |= format.needs_level_31();
+                self.note_newer(matches!(format, Format::ConnectJson | Format::Lines(_)));
                 Some(format.clone())
             }
         }

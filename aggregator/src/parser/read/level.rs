@@ -1,78 +1,65 @@
-//! Notes what brokers below metadata.version 31 cannot read in a declaration.
+//! Finds the metadata.version that a declaration [requires](crate::types::required).
 
-use sqlparser::tokenizer::Token;
+use super::{Mapping, Reader};
+use crate::query::declaration::{Declaration, Format, Limits, ResultFormat, Text, planner};
+use crate::query::expression::{SharedRegexBudget, required_over_results};
+use crate::types::required::Required;
 
-use super::{Kind, Mapping, Node, Reader};
-use crate::query::declaration::Text;
-use crate::query::declaration::path::tokens;
-use crate::query::expression::{SharedRegexBudget, needs_level_31};
+impl Declaration {
+    /// The lowest metadata.version at which a cluster takes this text.
+    pub fn required_level(&self) -> i16 {
+        if self.has_legacy_planner() {
+            return self.required as i16;
+        }
+        let read = Declaration::parse_all(&planner::marked(&self.text), &self.file);
+        let required = read.ok().and_then(|jobs| Some(jobs.first()?.required));
+        required.map_or(Required::Level32, |it| it.max(self.required)) as i16
+    }
 
-/// The functions and aggregates that came with that level.
-const FUNCTIONS: [&str; 6] = [
-    "cardinality",
-    "count_if",
-    "if",
-    "json_query",
-    "json_value",
-    "regexp_like",
-];
-/// The keywords of that level, each of which a text follows.
-const BEFORE_TEXTS: [&str; 3] = ["date", "ilike", "timestamp"];
-/// The fields whose texts are no expressions, though they may look like one.
-const PROSE: [&str; 2] = ["description", "configs"];
-const EXPRESSIONS_OF_RULES: [&str; 3] = ["expr", "recover", "anomaly"];
+    /// True if the text has a field, format, function or spelling that brokers below
+    /// metadata.version 31 refuse.
+    #[deprecated(note = "use required_level")]
+    pub fn needs_level_31(&self) -> bool {
+        self.required_level() >= 31
+    }
+}
 
 impl Reader<'_> {
+    /// Call this for a field or spelling that brokers below level 31 refuse.
+    pub(super) fn note_newer(&mut self, is_newer: bool) {
+        self.required.raise(Required::Level31.when(is_newer));
+    }
+
     /// Older brokers refuse these fields even if they are null.
-    pub(super) fn note_fields_of_level_31(&mut self, mapping: &Mapping<'_>, fields: &[&str]) {
+    pub(super) fn note_newer_fields(&mut self, mapping: &Mapping<'_>, fields: &[&str]) {
         let mut entries = mapping.entries.iter();
-        self.needs_level_31 |= entries.any(|(key, _)| fields.contains(&key.text.as_str()));
+        self.note_newer(entries.any(|(key, _)| fields.contains(&key.text.as_str())));
     }
 
     /// True for `word` in any letter case. Older brokers take lower case only.
     pub(super) fn is_word(&mut self, text: &Text, word: &str) -> bool {
         let is_word = text.text.eq_ignore_ascii_case(word);
-        self.needs_level_31 |= is_word && text.text != word;
+        self.note_newer(is_word && text.text != word);
         is_word
     }
 
-    pub(super) fn note_functions_of_level_31(&mut self, declaration: &Mapping<'_>) {
+    /// Adds what was noted while the declaration was read, and what its fields show.
+    pub(super) fn settle_level(&self, job: &mut Declaration) {
+        let is_plain = job.select.is_none()
+            && job.join.is_empty()
+            && job.limits == Limits::default()
+            && (job.format, &job.from.format) == (ResultFormat::Json, &Format::Json);
+        let of_fields = [
+            self.required,
+            Required::Level30.when(!is_plain),
+            Required::Level31.when(job.rules.is_empty() && job.is_table()),
+        ];
         let _budget = SharedRegexBudget::begin();
-        let mut entries = declaration.entries.iter();
-        self.needs_level_31 |= entries.any(|(key, node)| match (key.text.as_str(), &node.kind) {
-            ("rules", Kind::List(rules)) => rules.iter().any(rule_has_newer_function),
-            (field, _) => !PROSE.contains(&field) && has_newer_function(node),
+        let of_rules = job.rules.iter().flat_map(|rule| {
+            let measured = rule.anomaly.as_ref().map(|anomaly| &anomaly.of);
+            [rule.expr.as_ref(), rule.recover.as_ref(), measured]
         });
-    }
-}
-
-fn rule_has_newer_function(rule: &Node) -> bool {
-    let Kind::Map(entries) = &rule.kind else {
-        return false;
-    };
-    entries.iter().any(|(key, node)| {
-        EXPRESSIONS_OF_RULES.contains(&key.text.as_str())
-            && (has_newer_function(node) || needs_level_31(&node.place.text))
-    })
-}
-
-/// The YAML reader bounds the depth.
-fn has_newer_function(node: &Node) -> bool {
-    let is = |token: &Token, name: &str| match token {
-        Token::Word(word) => word.quote_style.is_none() && word.value.eq_ignore_ascii_case(name),
-        _ => false,
-    };
-    let is_newer = |pair: &[Token]| match pair {
-        [name, Token::LParen] => FUNCTIONS.iter().any(|function| is(name, function)),
-        [operator, Token::SingleQuotedString(_)] => {
-            BEFORE_TEXTS.iter().any(|word| is(operator, word))
-        }
-        _ => false,
-    };
-    match &node.kind {
-        Kind::Scalar => tokens(&node.place.text).windows(2).any(is_newer),
-        Kind::Null => false,
-        Kind::List(items) => items.iter().any(has_newer_function),
-        Kind::Map(entries) => entries.iter().any(|(_, node)| has_newer_function(node)),
+        let of_rules = of_rules.flatten().map(|it| required_over_results(&it.text));
+        job.required = of_rules.chain(of_fields).fold(job.required, Ord::max);
     }
 }

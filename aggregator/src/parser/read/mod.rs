@@ -27,6 +27,7 @@ use super::yaml::{Kind, Node, documents};
 use crate::compiled::plan::Plan;
 use crate::compiled::plan::alerts::compile_rules;
 use crate::query::declaration::bindings::Bindings;
+use crate::query::declaration::planner;
 use crate::query::declaration::{
     COLUMNS_MAX, Column, DECLARATION_BYTES_MAX, Dashboard, Declaration, SideTopic, Text,
     WindowKind, has_legacy_planner, is_column_name, legacy, path,
@@ -34,6 +35,7 @@ use crate::query::declaration::{
 use crate::query::expression::SharedRegexBudget;
 use crate::query::logical::Additions;
 use crate::types::diagnostic::{Diagnostic, did_you_mean};
+use crate::types::required::Required;
 use crate::windowing::emission::Emission;
 use query::Query;
 pub(super) use script::parse_script;
@@ -79,13 +81,13 @@ pub(super) fn parse(written: &str, file: &str) -> Result<Documents, Vec<Diagnost
         file,
         mistakes: Vec::new(),
         warnings: Vec::new(),
-        needs_level_31: false,
+        required: Required::default(),
         is_legacy: false,
         has_legacy_planner: false,
         additions: Additions::default(),
     };
     let text = written.strip_prefix('\u{feff}').unwrap_or(written);
-    if text.len() > DECLARATION_BYTES_MAX {
+    if planner::unmarked(text).len() > DECLARATION_BYTES_MAX {
         reader.mistake(
             &Text::default(),
             "",
@@ -139,13 +141,13 @@ pub(super) fn parse(written: &str, file: &str) -> Result<Documents, Vec<Diagnost
             bindings => bindings.apply_to(&own_text),
         };
         let _budget = SharedRegexBudget::begin();
-        reader.needs_level_31 = written.len() != text.len();
+        reader.required = Required::Level31.when(written.len() != text.len());
         reader.is_legacy = legacy::is_marked(&own_text);
         reader.has_legacy_planner = has_legacy_planner(&own_text);
         let Some(mut declaration) = reader.declaration(&document.root, own_text) else {
             continue;
         };
-        declaration.needs_level_31 = reader.needs_level_31;
+        reader.settle_level(&mut declaration);
         declaration.warnings = take(&mut reader.warnings);
         if declarations
             .iter()
@@ -211,7 +213,7 @@ struct Reader<'f> {
     mistakes: Vec<Diagnostic>,
     /// This field and those below are about the declaration that is being read.
     warnings: Vec<Diagnostic>,
-    needs_level_31: bool,
+    required: Required,
     is_legacy: bool,
     /// See [`Declaration::has_legacy_planner`].
     has_legacy_planner: bool,
@@ -270,8 +272,7 @@ impl Reader<'_> {
     /// `None` if a mistake makes the declaration unusable; the mistakes are in `self.mistakes`.
     fn declaration(&mut self, root: &Node, text: String) -> Option<Declaration> {
         let mapping = self.mapping(root, "", FIELDS)?;
-        self.note_fields_of_level_31(&mapping, &["blind_alert", "distinct", "top"]);
-        self.note_functions_of_level_31(&mapping);
+        self.note_newer_fields(&mapping, &["blind_alert", "distinct", "top"]);
         self.additions = Additions::default();
         let has_sql =
             self.find(&mapping, "sql").is_some() && self.find(&mapping, "rules").is_none();
@@ -400,7 +401,7 @@ impl Reader<'_> {
             text,
             file: self.file.to_string(),
             warnings: Vec::new(),
-            needs_level_31: false,
+            required: Required::default(),
             schema: Default::default(),
             has_periodic_watermarks: false,
             tree: None,
@@ -412,9 +413,8 @@ impl Reader<'_> {
         if declaration.is_table() && is_whole {
             self.refuse_beside_table(&mapping, &declaration);
         }
-        self.needs_level_31 |= declaration.needs_level_31 || declaration.is_table();
         match Plan::compile(&declaration) {
-            Ok(plan) => self.needs_level_31 |= plan.decoder.projection().needs_level_31(),
+            Ok(plan) => self.required.raise(plan.required()),
             Err(mistakes) => self.mistakes.extend(mistakes),
         }
         if declaration.sql.is_some() {
@@ -627,7 +627,7 @@ impl Reader<'_> {
     fn unnamed_column(&mut self, expression: &Text) -> Column {
         let text = &expression.text;
         let of_path = path::column_name(text).filter(|_| !is_column_name(text));
-        self.needs_level_31 |= of_path.is_some();
+        self.note_newer(of_path.is_some());
         Column {
             name: of_path.unwrap_or_else(|| text.clone()),
             expression: expression.clone(),

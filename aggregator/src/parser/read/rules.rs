@@ -150,7 +150,7 @@ impl Reader<'_> {
             text: head.text,
             file: self.file.to_string(),
             warnings: Vec::new(),
-            needs_level_31: false,
+            required: Default::default(),
             schema: Default::default(),
             has_periodic_watermarks: false,
             tree: None,

@@ -37,9 +37,9 @@ impl Reader<'_> {
         match sql::read(sql, topic, self.has_legacy_planner) {
             Ok(Read::Chain {
                 chain,
-                needs_level_31,
+                has_generated_names,
             }) => {
-                self.needs_level_31 |= needs_level_31;
+                self.note_newer(has_generated_names);
                 self.chained(mapping, *chain)
             }
             Ok(Read::Tree(planned)) => self.planned(mapping, planned.0, planned.1),

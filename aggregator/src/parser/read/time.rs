@@ -91,7 +91,7 @@ impl Reader<'_> {
     }
 
     fn time_field(&mut self, mapping: &Mapping<'_>, field: Option<Text>) -> JoinTime {
-        self.note_fields_of_level_31(mapping, &["format", "time_zone"]);
+        self.note_newer_fields(mapping, &["format", "time_zone"]);
         let units = [
             ("s", Unit::S),
             ("ms", Unit::Ms),

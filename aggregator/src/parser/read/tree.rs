@@ -20,7 +20,7 @@ const CHANGELOGS: [(&str, ChangelogMode); 3] = [
 impl Reader<'_> {
     /// Reads `changelog` of a source.
     pub(super) fn changelog(&mut self, source: &Mapping<'_>) -> Option<ChangelogMode> {
-        self.note_fields_of_level_31(source, &["changelog"]);
+        self.note_newer_fields(source, &["changelog"]);
         let mode = self.choice(source, "changelog", &CHANGELOGS)?;
         if mode != ChangelogMode::Append {
             self.refuse_unnest_of_table(source);
@@ -92,7 +92,6 @@ impl Reader<'_> {
         mut plan: LogicalPlan,
         settings: Settings,
     ) -> Query {
-        self.needs_level_31 = true;
         for warning in &settings.warnings {
             let place = Text {
                 line: warning.line,

@@ -63,7 +63,7 @@ const REACH_MS_MAX: i64 = 36_525 * 86_400_000;
 pub(super) enum Read {
     Chain {
         chain: Box<Chain>,
-        needs_level_31: bool,
+        has_generated_names: bool,
     },
     Tree(Box<(LogicalPlan, Settings)>),
 }
@@ -121,13 +121,15 @@ pub(super) fn read(
     let _budget = SharedRegexBudget::begin();
     let lowering = Lowering::new(has_legacy_planner);
     let clauses = script.only_select().map(Clauses::read).transpose()?;
-    if let Some(Plain { needs_level_31 }) = clauses.as_ref().and_then(Plain::of)
+    if let Some(Plain {
+        has_generated_names,
+    }) = clauses.as_ref().and_then(Plain::of)
         && let Ok((plan, _)) = script.plan(topic, &lowering.for_chain())
         && let Some(chain) = Chain::of(&plan.root).map(Box::new)
     {
         return Ok(Read::Chain {
             chain,
-            needs_level_31,
+            has_generated_names,
         });
     }
     let planned = script.plan(topic, &lowering)?;

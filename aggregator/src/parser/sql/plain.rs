@@ -19,7 +19,7 @@ use crate::query::logical::Relation;
 /// The properties of a plain statement that are known before it is planned.
 pub(super) struct Plain {
     /// True if a column is named by its position, or after a path such as `labels['app-tier']`.
-    pub(super) needs_level_31: bool,
+    pub(super) has_generated_names: bool,
 }
 
 impl Plain {
@@ -44,7 +44,7 @@ impl Plain {
         let is_selected = |group| items.iter().any(|item| are_equal(item.terms, group));
         let mut unselected = split(&by).into_iter().filter(|group| !is_selected(group));
         Some(Plain {
-            needs_level_31: items.iter().any(Item::has_generated_name)
+            has_generated_names: items.iter().any(Item::has_generated_name)
                 || unselected.any(select::is_named_by_key),
         })
     }

@@ -32,7 +32,7 @@ pub(crate) struct Bindings {
     /// These topics have the results of windows, which are final once the watermark passes them.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub results: BTreeSet<String>,
-    /// `Some(1)` for a version that an earlier release has planned, or may have to run.
+    /// See [`super::planner`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub planner: Option<u8>,
 }

@@ -23,6 +23,7 @@ mod join;
 pub mod legacy;
 pub(crate) mod path;
 mod pattern;
+pub mod planner;
 pub(crate) mod rule;
 pub(crate) mod text;
 pub(crate) mod window;
@@ -36,12 +37,14 @@ use super::expression::CompileError;
 use super::logical::LogicalPlan;
 use crate::formats::decode::naming::Schema;
 use crate::types::diagnostic::Diagnostic;
+use crate::types::required::Required;
 use crate::windowing::emission::Emission;
 
 pub use dashboard::{CHARTS_MAX, ChartSize, Dashboard, DashboardChart};
 pub use join::{JOINS_MAX, Join, JoinKind, JoinTime, Within};
 pub use path::UNNEST_STEPS_MAX;
 pub use pattern::{AfterMatch, PARTIAL_MATCHES_MAX, Pattern, Quantifier, STEPS_MAX, Step};
+pub(crate) use planner::is_legacy as has_legacy_planner;
 pub use rule::{Anomaly, Direction, NoData, RULES_MAX, Rule};
 
 pub use super::logical::{INPUTS_MAX, RANK_MAX};
@@ -182,7 +185,7 @@ pub struct Declaration {
     #[schemars(skip)]
     pub warnings: Vec<Diagnostic>,
     #[schemars(skip)]
-    pub(crate) needs_level_31: bool,
+    pub(crate) required: Required,
     /// The columns of `from`, if a script declares them.
     #[schemars(skip)]
     pub(crate) schema: Schema,
@@ -355,12 +358,6 @@ impl Declaration {
         self.window.is_none() && self.select.is_none() && self.rules.is_empty()
     }
 
-    /// True if the text has a field, format, function or spelling that brokers below
-    /// metadata.version 31 refuse.
-    pub fn needs_level_31(&self) -> bool {
-        self.needs_level_31
-    }
-
     /// True if the job has [`legacy`] semantics.
     pub fn is_legacy(&self) -> bool {
         legacy::is_marked(&self.text)
@@ -369,7 +366,7 @@ impl Declaration {
     /// True if the job's state is that of a release before metadata.version 32. It then keeps that
     /// release's plan, encodings and results.
     pub fn has_legacy_planner(&self) -> bool {
-        has_legacy_planner(&self.text)
+        planner::is_legacy(&self.text)
     }
 
     /// A mistake in the expression at `place`.
@@ -398,11 +395,6 @@ impl Declaration {
             suggestion: None,
         }
     }
-}
-
-/// See [`Declaration::has_legacy_planner`].
-pub(crate) fn has_legacy_planner(text: &str) -> bool {
-    legacy::is_marked(text) || bindings::Bindings::of(text).planner == Some(1)
 }
 
 /// True if a column of a result can have this name.

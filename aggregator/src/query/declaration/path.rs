@@ -31,7 +31,7 @@ pub(crate) fn column_name(expression: &str) -> Option<String> {
 }
 
 /// The tokens of an SQL text without white space; none if it is not SQL.
-pub(crate) fn tokens(text: &str) -> Vec<Token> {
+fn tokens(text: &str) -> Vec<Token> {
     let tokens = Tokenizer::new(&GenericDialect {}, text).tokenize();
     let mut tokens = tokens.unwrap_or_default();
     tokens.retain(|token| !matches!(token, Token::Whitespace(_)));

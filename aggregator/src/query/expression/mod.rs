@@ -35,11 +35,12 @@ pub use compile::{
     compile, compile_aggregate, compile_over_columns, compile_over_results, is_aggregate,
     is_aggregate_call, result_type,
 };
-pub(crate) use compile::{CLOCKS, compile_group, is_bare_name, needs_level_31, parse};
+pub(crate) use compile::{CLOCKS, compile_group, is_bare_name, parse, required_over_results};
 pub(crate) use declared::is_integer_average;
 
 use crate::formats::decode::naming::TimeField;
 use crate::types::declared::DeclaredType;
+use crate::types::required::Required;
 use crate::types::value::Value;
 use function::Call;
 pub(crate) use function::nested::{unescaped, value_of};
@@ -84,7 +85,7 @@ pub struct Expression {
     pub(crate) node: Node,
     pub(crate) text: String,
     pub(crate) static_type: StaticType,
-    needs_level_31: bool,
+    pub(crate) required: Required,
 }
 
 impl Expression {
@@ -99,8 +100,9 @@ impl Expression {
 
     /// True if it has a function, an operator or a literal that brokers below metadata.version 31
     /// refuse.
+    #[deprecated(note = "use Declaration::required_level")]
     pub fn needs_level_31(&self) -> bool {
-        self.needs_level_31
+        self.required >= Required::Level31
     }
 
     /// The slot of the field, if the expression is a field and nothing else.
@@ -122,7 +124,7 @@ impl Expression {
             node: Node::WholeValue,
             text: "value".to_string(),
             static_type: StaticType::String,
-            needs_level_31: false,
+            required: Required::default(),
         }
     }
 
@@ -132,7 +134,7 @@ impl Expression {
             node,
             text: String::new(),
             static_type: StaticType::Unknown,
-            needs_level_31: false,
+            required: Required::default(),
         }
     }
 

@@ -97,7 +97,7 @@ fn bad_values_become_null_at_the_smallest_part_and_are_counted() {
 }
 
 #[test]
-fn what_older_brokers_refuse_needs_level_31() {
+fn what_older_brokers_refuse_requires_their_upgrade() {
     for (text, is_new) in [
         ("a + 1 > hour(b) AND c LIKE 'x' AND d > '2026-03-02'", false),
         ("a ILIKE 'x'", true),
@@ -123,8 +123,8 @@ fn what_older_brokers_refuse_needs_level_31() {
     ] {
         let mut projection = Projection::default();
         let expression = compile(text, &mut projection).unwrap();
-        assert_eq!(expression.needs_level_31(), is_new, "{text}");
-        assert_eq!(projection.needs_level_31(), is_new, "{text}");
+        assert_eq!(expression.required as i16 == 31, is_new, "{text}");
+        assert_eq!(projection.required as i16 == 31, is_new, "{text}");
     }
     for (text, is_new) in [
         ("var_samp(a)", false),
@@ -150,6 +150,6 @@ fn what_older_brokers_refuse_needs_level_31() {
     ] {
         let mut projection = Projection::default();
         compile_aggregate(text, &mut projection).unwrap();
-        assert_eq!(projection.needs_level_31(), is_new, "{text}");
+        assert_eq!(projection.required as i16 == 31, is_new, "{text}");
     }
 }

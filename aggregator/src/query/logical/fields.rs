@@ -13,6 +13,7 @@ use super::{
 use crate::formats::decode::naming::Schema;
 use crate::formats::source::Source;
 use crate::query::declaration::{Column, Declaration, Text, Within};
+use crate::types::required::Required;
 
 /// The column that `top` adds.
 const RANK: &str = "rank";
@@ -134,7 +135,10 @@ impl Declaration {
         (self.aggregate, self.having) = (root.columns, root.having);
         self.from = plan.root.sources().next().cloned().unwrap_or_default();
         self.has_periodic_watermarks = plan.root.scans().any(|scan| scan.has_periodic_watermarks);
-        self.needs_level_31 = true;
+        // The legacy planner makes a plan only of what level 30 lacks.
+        let has_legacy_planner = self.has_legacy_planner();
+        self.required
+            .raise(Required::Level31.when(has_legacy_planner));
         if self.take_chain(&plan).is_none() {
             self.tree = Some(Arc::new(plan));
         }

@@ -1,53 +1,38 @@
 //! Refuses jobs that some broker of the cluster could not run, since a job may move to any of them.
 
 use streamgauge_aggregator::check::compile_over;
-use streamgauge_aggregator::declaration::{self, Declaration, ResultFormat};
+use streamgauge_aggregator::declaration::Declaration;
 use streamgauge_config::{AGGREGATION, AGGREGATION_PAUSED, AGGREGATION_PAUSED_REASON, ConfigMap};
 
 use super::create_topics::declaration_of;
 use crate::controller::image::Image;
-use crate::controller::levels::{Format, METADATA_VERSION};
+use crate::controller::levels::{FIRST, Format, KNOWN, METADATA_VERSION};
 
 /// Checks the configs that a topic is to have.
 pub fn check_job_level(image: &Image, configs: &ConfigMap) -> Result<(), String> {
-    if image.may_write(Format::Upserts) {
+    if image.level() >= KNOWN.max {
         return Ok(());
     }
     let declared = configs
         .get(AGGREGATION)
         .and_then(|text| Declaration::parse_all(text, AGGREGATION).ok());
-    let mut jobs = declared.iter().flatten();
-    let needed = if jobs.clone().any(|job| needs_level_31(image, job)) {
-        Format::Upserts
-    } else if configs.contains_key(AGGREGATION_PAUSED_REASON) {
-        Format::JobLimits
-    } else if configs.contains_key(AGGREGATION_PAUSED) || jobs.any(needs_level_30) {
-        Format::NewerJobs
-    } else {
-        return Ok(());
-    };
-    match image.may_write(needed) {
-        true => Ok(()),
-        false => Err(format!(
-            "{METADATA_VERSION} is too low for this job; raise it to {} with kafka-features",
-            needed.level()
-        )),
-    }
-}
-
-fn needs_level_31(image: &Image, job: &Declaration) -> bool {
-    let plan = compile_over(&job.topic, &job.text, |source| {
-        declaration_of(image, source)
+    let of_jobs = declared.iter().flatten().map(|job| {
+        let find = |source: &str| declaration_of(image, source);
+        let plan = compile_over(&job.topic, &job.text, find);
+        let of_plan = plan.map_or(FIRST, |plan| plan.required_level());
+        job.required_level().max(of_plan)
     });
-    job.needs_level_31() || plan.is_ok_and(|plan| plan.needs_level_31())
-}
-
-fn needs_level_30(job: &Declaration) -> bool {
-    job.select.is_some()
-        || !job.join.is_empty()
-        || job.limits != declaration::Limits::default()
-        || job.format != ResultFormat::Json
-        || job.from.format != declaration::Format::Json
+    let of_configs = [
+        (AGGREGATION_PAUSED, Format::NewerJobs),
+        (AGGREGATION_PAUSED_REASON, Format::JobLimits),
+    ];
+    let of_configs = of_configs.iter().filter(|it| configs.contains_key(it.0));
+    match of_jobs.chain(of_configs.map(|it| it.1.level())).max() {
+        Some(required) if required > image.level() => Err(format!(
+            "{METADATA_VERSION} is too low for this job; raise it to {required} with kafka-features"
+        )),
+        _ => Ok(()),
+    }
 }
 
 #[cfg(test)]

@@ -12,6 +12,7 @@ use crate::query::expression::function::{ARGUMENTS_MAX, Call, Function, Paramete
 use crate::query::expression::{Expression, Node, StaticType};
 use crate::types::decimal::Decimal;
 use crate::types::diagnostic::did_you_mean;
+use crate::types::required::Required;
 use crate::types::value::Value;
 use crate::windowing::accumulator::combined::Combination;
 use crate::windowing::accumulator::list::Order;
@@ -75,7 +76,7 @@ const AGGREGATES: &[(&str, Arguments)] = &[
 ];
 
 /// The aggregates that brokers below metadata.version 31 refuse.
-const OF_LEVEL_31: [&str; 9] = [
+const NEWER: [&str; 9] = [
     "stddev",
     "increase",
     "rate",
@@ -230,8 +231,8 @@ pub(super) fn compile_call(
     };
     let mut compiler = Compiler::new(Scope::Record(projection));
     let arguments = plain_arguments(call, parsed)?;
-    if OF_LEVEL_31.contains(canonical_name) {
-        compiler.require_level_31();
+    if NEWER.contains(canonical_name) {
+        compiler.require(Required::Level31);
     }
     let (mut counted, mut separator, mut tuple) = (None, ",", Vec::new());
     let (function, argument, by) = match (signature, arguments.as_slice()) {
@@ -250,12 +251,12 @@ pub(super) fn compile_call(
                 && arguments.len() <= ARGUMENTS_MAX
                 && expressions(&arguments).count() == arguments.len() =>
         {
-            compiler.require_level_31();
+            compiler.require(Required::Level31);
             tuple.extend(expressions(&arguments));
             (AggregateFunction::Count, Some(first), None)
         }
         (Arguments::Array, [FunctionArgExpr::Expr(element)]) => {
-            compiler.require_level_31();
+            compiler.require(Required::Level31);
             (
                 AggregateFunction::Combined(Combination::Array),
                 Some(element),
@@ -346,7 +347,7 @@ pub(super) fn compile_call(
         (function, false) => function,
         (AggregateFunction::Count, true) if argument.is_some() => AggregateFunction::CountDistinct,
         (function, true) => {
-            compiler.require_level_31();
+            compiler.require(Required::Level31);
             of_distinct_values(function).ok_or_else(|| {
                 refuse(
                     parsed,
@@ -479,7 +480,7 @@ impl Compiler<'_, '_> {
             node,
             text: call.to_string(),
             static_type,
-            needs_level_31: self.needs_level_31,
+            required: self.required,
         }
     }
 }

@@ -8,6 +8,7 @@ use crate::query::expression::function::{
     Body, Call, Constant, Function, Invocation, NULLIF, Parameter, Returns,
 };
 use crate::query::expression::{CastTarget, Node, StaticType};
+use crate::types::required::Required;
 use crate::types::value::Value;
 
 impl Compiler<'_, '_> {
@@ -18,9 +19,7 @@ impl Compiler<'_, '_> {
         depth: usize,
     ) -> Result<Typed, CompileError> {
         let function = invocation.function;
-        if function.needs_level_31 {
-            self.require_level_31();
-        }
+        self.require(function.required);
         match (function.body, &invocation.arguments[..]) {
             (Body::Case, [condition, then, otherwise]) => {
                 return self.case(None, &[(condition, then)], Some(otherwise), depth);
@@ -42,16 +41,14 @@ impl Compiler<'_, '_> {
                 None => {
                     let node = self.operand(argument, parameter, &user, depth)?;
                     // The older functions accept such a literal, and fail for each record.
-                    if function.needs_level_31 {
+                    if function.required >= Required::Level31 {
                         check_literal(at, &node, parameter, &user)?;
                     }
                     operands.push((parameter, node));
                 }
             }
         }
-        if constants.iter().any(Constant::needs_level_31) {
-            self.require_level_31();
-        }
+        self.require(Required::Level31.when(constants.iter().any(Constant::is_newer)));
         if let [Constant::PrintfFormat(format)] = &constants[..]
             && format.conversions() != operands.len()
         {

@@ -28,6 +28,7 @@ use super::{
 use crate::formats::decode::Projection;
 use crate::types::decimal::Decimal;
 use crate::types::declared::DeclaredType;
+use crate::types::required::Required;
 use crate::types::value::{Value, nearest_double};
 
 pub(super) use call::check_clauses;
@@ -157,11 +158,10 @@ pub fn check_condition(text: &str) -> Result<(), CompileError> {
     compiler.expression(&parsed)?.must_be_condition()
 }
 
-/// [`Expression::needs_level_31`] for an expression over results that are not known yet. False if
-/// it has mistakes.
-pub(crate) fn needs_level_31(text: &str) -> bool {
+/// The level of an expression over results that are not known yet; the lowest if it has mistakes.
+pub(crate) fn required_over_results(text: &str) -> Required {
     let compiled = parse(text).and_then(|it| Compiler::new(Scope::AnyResult).expression(&it));
-    compiled.is_ok_and(|expression| expression.needs_level_31)
+    compiled.map_or(Required::default(), |it| it.required)
 }
 
 /// True if the word is a name without quotes. Many of SQL's keywords are, such as `status`.
@@ -256,8 +256,7 @@ fn want(at: &Expr, found: StaticType, wanted: StaticType, user: &str) -> Result<
 
 struct Compiler<'p, 'i> {
     scope: Scope<'p, 'i>,
-    /// See [`Expression::needs_level_31`].
-    needs_level_31: bool,
+    required: Required,
     /// The nesting depth of the node that is being compiled.
     depth: usize,
     /// The nodes so far, and how many of them stand for computed columns.
@@ -293,21 +292,21 @@ impl<'p, 'i> Compiler<'p, 'i> {
     fn new(scope: Scope<'p, 'i>) -> Compiler<'p, 'i> {
         Compiler {
             scope,
-            needs_level_31: false,
+            required: Required::default(),
             depth: 0,
             nodes: 0,
             expanded_nodes: 0,
         }
     }
 
-    fn require_level_31(&mut self) {
-        self.needs_level_31 = true;
+    fn require(&mut self, level: Required) {
+        self.required.raise(level);
         match &mut self.scope {
-            Scope::Record(projection) => projection.require_level_31(),
-            Scope::Match(scope) => scope.projection.require_level_31(),
+            Scope::Record(projection) => projection.required.raise(level),
+            Scope::Match(scope) => scope.projection.required.raise(level),
             Scope::Result {
                 inner: Some(inner), ..
-            } => inner.projection.require_level_31(),
+            } => inner.projection.required.raise(level),
             Scope::Result { inner: None, .. } | Scope::AnyResult => {}
         }
     }
@@ -330,7 +329,7 @@ impl<'p, 'i> Compiler<'p, 'i> {
             node,
             text: parsed.to_string(),
             static_type,
-            needs_level_31: self.needs_level_31,
+            required: self.required,
         })
     }
 
@@ -367,7 +366,7 @@ impl<'p, 'i> Compiler<'p, 'i> {
                     literal.0 = Node::Literal(Value::Decimal(decimal));
                 }
                 if let (Node::Literal(Value::Double(_)), _) = literal {
-                    self.require_level_31();
+                    self.require(Required::Level31);
                 }
                 literal
             }
@@ -478,7 +477,7 @@ impl<'p, 'i> Compiler<'p, 'i> {
                 let text = self.typed(inner, StaticType::String, "LIKE", depth)?;
                 let ignores_case = matches!(expr, Expr::ILike { .. });
                 if ignores_case {
-                    self.require_level_31();
+                    self.require(Required::Level31);
                 }
                 boolean(Node::Like {
                     text: Box::new(text),
@@ -509,7 +508,7 @@ impl<'p, 'i> Compiler<'p, 'i> {
                 if matches!(target, SmallInt | TinyInt | Varchar(_) | Char(_))
                     || *data_type == DataType::Real
                 {
-                    self.require_level_31();
+                    self.require(Required::Level31);
                 }
                 let lenient = matches!(kind, CastKind::TryCast | CastKind::SafeCast);
                 (

@@ -9,6 +9,7 @@ use crate::formats::decode::naming::TimeField;
 use crate::formats::decode::naming::{FlowColumn, Origin};
 use crate::query::expression::function::{HASH, Returns};
 use crate::query::expression::{Node, StaticType};
+use crate::types::required::Required;
 use crate::types::timestamp::read_timestamp;
 use crate::types::value::{Value, read_instant, read_number};
 
@@ -51,7 +52,7 @@ impl Compiler<'_, '_> {
             return want(expr, found, wanted, user)
                 .map_err(|error| suggest_cast(error, expr, node));
         }
-        self.require_level_31();
+        self.require(Required::Level31);
         Ok(())
     }
 
@@ -86,7 +87,7 @@ impl Compiler<'_, '_> {
                 if !may_spell_number(node) && !is_timestamp {
                     return Err(suggest_cast(mismatch(), expr, node));
                 }
-                self.require_level_31();
+                self.require(Required::Level31);
             }
             nodes.push(right);
             types.push(right_type);
@@ -193,7 +194,7 @@ impl Compiler<'_, '_> {
             let reason = format!("{expr} is no time; write TIMESTAMP '2026-03-02 10:01:00'");
             return Err(refuse(expr, reason));
         };
-        self.require_level_31();
+        self.require(Required::Level31);
         Ok((Node::Literal(Value::Timestamp(time)), StaticType::String))
     }
 }

@@ -59,9 +59,9 @@ impl Constant {
     }
 
     /// True if brokers below metadata.version 31 refuse it even in a function that they know.
-    pub fn needs_level_31(&self) -> bool {
+    pub fn is_newer(&self) -> bool {
         match self {
-            Constant::OutputFormat(format) => format.needs_level_31(),
+            Constant::OutputFormat(format) => format.is_newer(),
             Constant::Unit(unit) => *unit == TimeUnit::Milliseconds(1),
             _ => false,
         }

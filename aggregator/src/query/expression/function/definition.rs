@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 
 use super::arguments::{Arguments, Outcome};
 use crate::query::expression::StaticType;
+use crate::types::required::Required;
 
 /// The most arguments of a call.
 pub(crate) const ARGUMENTS_MAX: usize = 64;
@@ -29,8 +30,7 @@ pub(crate) struct Function {
     pub(in crate::query::expression) body: Body,
     /// The result is NULL if one of this many first evaluated arguments is.
     pub(in crate::query::expression) strict_arguments: usize,
-    /// See [`Expression::needs_level_31`](crate::query::expression::Expression::needs_level_31).
-    pub needs_level_31: bool,
+    pub required: Required,
     pub flink: Flink,
     pub(super) summary: &'static str,
     /// An expression, and its value as JSON.
@@ -174,7 +174,7 @@ impl Function {
             returns,
             body,
             strict_arguments: ARGUMENTS_MAX,
-            needs_level_31: true,
+            required: Required::Level31,
             flink: Flink::SameName,
             summary: "",
             example: ("", ""),
@@ -214,8 +214,8 @@ impl Function {
     }
 
     /// Marks a function that brokers below metadata.version 31 know too.
-    pub(super) const fn before_level_31(mut self) -> Function {
-        self.needs_level_31 = false;
+    pub(super) const fn at_every_level(mut self) -> Function {
+        self.required = Required::Level29;
         self
     }
 

@@ -18,10 +18,7 @@ fn every_example_calls_its_function_and_has_its_result() {
             is_called |= matches!(node, Node::Call(call) if call.function == function);
         });
         assert!(is_called, "{example} does not call {function:?}");
-        assert!(
-            compiled.needs_level_31() || !function.needs_level_31,
-            "{example}"
-        );
+        assert!(compiled.required >= function.required, "{example}");
         assert!(!function.summary.is_empty(), "{function:?}");
     }
 }
@@ -35,7 +32,7 @@ fn entries_have_usages_of_their_own() {
 /// This list is closed: brokers below metadata.version 31 know no other name.
 #[test]
 fn only_the_functions_of_older_brokers_are_not_gated() {
-    let old = Function::all().filter(|function| !function.needs_level_31);
+    let old = Function::all().filter(|function| (function.required as i16) < 31);
     let old = Vec::from_iter(BTreeSet::from_iter(old.flat_map(Function::names)));
     assert_eq!(
         old.join(" "),

@@ -44,7 +44,7 @@ impl TimeFormat {
         }
     }
 
-    pub(super) fn needs_level_31(&self) -> bool {
+    pub(super) fn is_newer(&self) -> bool {
         let mut pieces = self.0.iter();
         pieces.any(|piece| {
             use Piece::*;

@@ -131,7 +131,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
 pub(crate) const HASH: Function =
     Function::new("hash(x)", &[AsText], Returns::Text, hash::<Sha256>)
         .aliases(&["sha256"])
-        .before_level_31()
+        .at_every_level()
         .flink(Flink::Named("SHA256"))
         .doc("The SHA-256 hash")
         .example("left(hash('a'), 8)", r#""ca978112""#);

@@ -12,7 +12,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         Body::FirstNotNull,
     )
     .repeated(1)
-    .before_level_31()
+    .at_every_level()
     .doc("The first argument that is not NULL")
     .example("coalesce(nullif(1, 1), 2, 3)", "2"),
     Function::with_body(
@@ -52,7 +52,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     GREATEST,
     LEAST,
     Function::with_body("header('name')", &[Text], Returns::Scalar, Body::Header)
-        .before_level_31()
+        .at_every_level()
         .flink(Flink::Unsupported)
         .doc("The value of the record's last header with that name; NULL if there is none")
         .example("header('absent')", "null"),
@@ -65,7 +65,7 @@ pub(crate) const NULLIF: Function =
         Ok(if is_equal { Value::Null } else { first.clone() })
     })
     .accepts_null_from(1)
-    .before_level_31()
+    .at_every_level()
     .doc("NULL if `a` equals `b`, otherwise `a`, also if `b` is NULL")
     .example("nullif('-', '-')", "null");
 
@@ -74,7 +74,7 @@ pub(crate) const GREATEST: Function =
         extreme(call, Ordering::Greater)
     })
     .repeated(1)
-    .before_level_31()
+    .at_every_level()
     .doc("The largest argument")
     .example("greatest(1, 5, 2)", "5");
 
@@ -83,7 +83,7 @@ pub(crate) const LEAST: Function =
         extreme(call, Ordering::Less)
     })
     .repeated(1)
-    .before_level_31()
+    .at_every_level()
     .doc("The smallest argument")
     .example("least(4, 5, 2)", "2");
 

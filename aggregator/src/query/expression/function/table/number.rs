@@ -17,7 +17,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function::new("abs(x)", &[Number], Returns::Number, |call| {
         exactly(call, Decimal::abs, f64::abs)
     })
-    .before_level_31()
+    .at_every_level()
     .doc("The absolute value")
     .example("abs(-2.5)", "2.5"),
     Function::new("sign(x)", &[Number], Returns::Number, |call| {
@@ -39,14 +39,14 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function::new("floor(x)", &[Number], Returns::Number, |call| {
         exactly(call, Decimal::floor, f64::floor)
     })
-    .before_level_31()
+    .at_every_level()
     .doc("`x` rounded down to a whole number")
     .example("floor(-1.5)", "-2"),
     Function::new("ceil(x)", &[Number], Returns::Number, |call| {
         exactly(call, Decimal::ceil, f64::ceil)
     })
     .aliases(&["ceiling"])
-    .before_level_31()
+    .at_every_level()
     .doc("`x` rounded up to a whole number")
     .example("ceil(1.2)", "2"),
     Function::new(
@@ -56,7 +56,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         |call| to_places(call, Decimal::round, f64::round),
     )
     .optional(1)
-    .before_level_31()
+    .at_every_level()
     .doc("`x` rounded half away from zero to `digits` decimal places (default 0)")
     .example("round(12.345, 2)", "12.35"),
     Function::new(
@@ -66,32 +66,32 @@ pub(super) const FUNCTIONS: &[Function] = &[
         |call| to_places(call, Decimal::truncate, f64::trunc),
     )
     .optional(1)
-    .before_level_31()
+    .at_every_level()
     .doc("`x` rounded towards zero to `digits` decimal places (default 0)")
     .example("truncate(12.349, 2)", "12.34"),
     MOD,
     Function::new("sqrt(x)", &[Number], Returns::Double, |call| {
         of_double(call, f64::sqrt)
     })
-    .before_level_31()
+    .at_every_level()
     .doc("The square root")
     .example("sqrt(6.25)", "2.5"),
     Function::new("power(x, y)", &[Number, Number], Returns::Double, |call| {
         Ok(double(libm::pow(call.double(0)?, call.double(1)?)))
     })
-    .before_level_31()
+    .at_every_level()
     .doc("`x` raised to the power of `y`")
     .example("power(2, 10)", "1024"),
     Function::new("exp(x)", &[Number], Returns::Double, |call| {
         of_double(call, libm::exp)
     })
-    .before_level_31()
+    .at_every_level()
     .doc("e raised to the power of `x`")
     .example("exp(0)", "1"),
     Function::new("ln(x)", &[Number], Returns::Double, |call| {
         of_double(call, libm::log)
     })
-    .before_level_31()
+    .at_every_level()
     .doc("The natural logarithm")
     .example("ln(2)", "0.6931471805599453"),
     Function::new(
@@ -120,13 +120,13 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function::new("sin(x)", &[Number], Returns::Double, |call| {
         of_double(call, libm::sin)
     })
-    .before_level_31()
+    .at_every_level()
     .doc("The sine")
     .example("round(sin(1), 4)", "0.8415"),
     Function::new("cos(x)", &[Number], Returns::Double, |call| {
         of_double(call, libm::cos)
     })
-    .before_level_31()
+    .at_every_level()
     .doc("The cosine")
     .example("cos(0)", "1"),
     Function::new("tan(x)", &[Number], Returns::Double, |call| {
@@ -142,13 +142,13 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function::new("asin(x)", &[Number], Returns::Double, |call| {
         of_double(call, libm::asin)
     })
-    .before_level_31()
+    .at_every_level()
     .doc("The arc sine")
     .example("round(asin(1), 4)", "1.5708"),
     Function::new("acos(x)", &[Number], Returns::Double, |call| {
         of_double(call, libm::acos)
     })
-    .before_level_31()
+    .at_every_level()
     .doc("The arc cosine")
     .example("acos(1)", "0"),
     Function::new("atan(x)", &[Number], Returns::Double, |call| {
@@ -159,7 +159,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function::new("atan2(y, x)", &[Number, Number], Returns::Double, |call| {
         Ok(double(libm::atan2(call.double(0)?, call.double(1)?)))
     })
-    .before_level_31()
+    .at_every_level()
     .doc("The angle of the point (`x`, `y`)")
     .example("round(atan2(1, -1), 4)", "2.3562"),
     Function::new("sinh(x)", &[Number], Returns::Double, |call| {
@@ -180,7 +180,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function::new("radians(x)", &[Number], Returns::Double, |call| {
         of_double(call, radians)
     })
-    .before_level_31()
+    .at_every_level()
     .doc("The angle `x` converted from degrees to radians")
     .example("round(radians(90), 4)", "1.5708"),
     Function::new("degrees(x)", &[Number], Returns::Double, |call| {
@@ -200,7 +200,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         Returns::Double,
         geo_distance,
     )
-    .before_level_31()
+    .at_every_level()
     .flink(Flink::Unsupported)
     .doc("The great-circle distance in kilometres between two points given in degrees")
     .example("round(geo_distance(0, 0, 0, 1))", "111"),
@@ -210,7 +210,7 @@ pub(crate) const MOD: Function =
     Function::new("mod(x, y)", &[Number, Divisor], Returns::Number, |call| {
         arithmetic(Arithmetic::Modulo, call.value(0), call.value(1))
     })
-    .before_level_31()
+    .at_every_level()
     .doc("The remainder, which has the sign of `x`")
     .example("mod(-7, 3)", "-1");
 

@@ -31,7 +31,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         },
     )
     .defaults(&["0"])
-    .before_level_31()
+    .at_every_level()
     .doc(
         "Capture group `n` of the first match, or the whole match without `n`; NULL if \
          there is none",

@@ -13,20 +13,20 @@ pub(super) const FUNCTIONS: &[Function] = &[
         Ok(integer(call.text(0)?.chars().count()))
     })
     .aliases(&["char_length", "character_length"])
-    .before_level_31()
+    .at_every_level()
     .flink(Flink::Named("CHAR_LENGTH"))
     .doc("The number of characters")
     .example("length('héé')", "3"),
     Function::new("lower(s)", &[Text], Returns::Text, |call| {
         Ok(string(call.text(0)?.to_lowercase()))
     })
-    .before_level_31()
+    .at_every_level()
     .doc("`s` in lower case")
     .example("lower('WARN')", r#""warn""#),
     Function::new("upper(s)", &[Text], Returns::Text, |call| {
         Ok(string(call.text(0)?.to_uppercase()))
     })
-    .before_level_31()
+    .at_every_level()
     .doc("`s` in upper case")
     .example("upper('warn')", r#""WARN""#),
     Function::new("initcap(s)", &[Text], Returns::Text, initcap)
@@ -69,7 +69,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     )
     .optional(1)
     .aliases(&["substr"])
-    .before_level_31()
+    .at_every_level()
     .doc("The characters from position `from` on; also `SUBSTRING(s FROM from FOR length)`")
     .example("substring('stream', 2, 3)", r#""tre""#),
     Function::new("left(s, n)", &[Text, Integer], Returns::Text, |call| {
@@ -90,13 +90,13 @@ pub(super) const FUNCTIONS: &[Function] = &[
         Returns::Text,
         split_index,
     )
-    .before_level_31()
+    .at_every_level()
     .doc("The part with the 0-based index `n`, or NULL if there is none")
     .example("split_index('a/b/c', '/', 1)", r#""b""#),
     Function::new("trim(s)", &[Text], Returns::Text, |call| {
         Ok(string(call.text(0)?.trim_matches(' ')))
     })
-    .before_level_31()
+    .at_every_level()
     .doc("`s` without leading and trailing spaces")
     .example("trim(' a ')", r#""a""#),
     Function::new(
@@ -172,7 +172,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     .doc("The characters in reverse order")
     .example("reverse('abc')", r#""cba""#),
     Function::new("replace(s, old, new)", &[Text; 3], Returns::Text, replace)
-        .before_level_31()
+        .at_every_level()
         .doc("`s` with every occurrence of `old` replaced")
         .example("replace('a-b-c', '-', '.')", r#""a.b.c""#),
     Function::new(
@@ -265,7 +265,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
 pub(crate) const CONCAT: Function =
     Function::with_body("concat(a, b, …)", &[AsText], Returns::Text, Body::Concat)
         .repeated(1)
-        .before_level_31()
+        .at_every_level()
         .doc("The concatenation of the arguments, which can have any type")
         .example("concat('shop-', 7)", r#""shop-7""#);
 
