@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use streamgauge_aggregator::declaration::Limits;
+use streamgauge_aggregator::declaration::planner::if_any_as_stored;
 use streamgauge_aggregator::plan::{EventTime, Plan};
 use streamgauge_aggregator::version::{Duty, Gate, Version};
 use streamgauge_replica::topics::aggregation_topic;
@@ -37,6 +38,7 @@ pub struct JobSpec {
     /// Higher limits of the newest version count, because only that one can be changed.
     pub limits: Limits,
     /// The declaration of the source topic, if that has results on which alert rules are judged.
+    #[serde(default, with = "if_any_as_stored")]
     pub source_declaration: Option<String>,
     /// See [`crate::state::internal::StartMark::allowed_lateness_ms`].
     pub allowed_lateness_ms: Option<i64>,

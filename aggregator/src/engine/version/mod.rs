@@ -33,6 +33,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::compiled::plan::Plan;
 use crate::compiled::upserts::Upserts;
+use crate::query::declaration::planner::as_stored;
 use crate::types::timestamp::timestamp_text;
 
 pub use cut::{Cut, Offsets, Standing, cut, flow_reach_ms, is_cut_by_time};
@@ -67,6 +68,7 @@ pub struct Versions {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Version {
     pub number: u32,
+    #[serde(with = "as_stored")]
     pub declaration: String,
     /// The number of partitions of the derived topic to which the version writes.
     pub partitions: i32,
@@ -146,7 +148,7 @@ pub enum Duty {
     /// Run behind the earlier versions, and report when they are reached.
     CatchUp,
     /// Stand still, and name the cut to this declaration.
-    NameCut(String),
+    NameCut(#[serde(with = "as_stored")] String),
     /// Run, and report when the next version's first result is due.
     Pass,
     /// Run, and report when all windows are closed.

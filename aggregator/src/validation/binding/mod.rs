@@ -7,22 +7,25 @@ use super::changelog::{Changelog, is_table};
 use super::check::{SourceTopic, compile, parse, parts_for_new_version};
 use crate::compiled::plan::Plan;
 use crate::query::declaration::INPUTS_MAX;
-use crate::query::declaration::bindings::{Bindings, unbound};
+use crate::query::declaration::bindings::Bindings;
 use patterns::matching;
 pub use patterns::{discover, has_patterns, pattern_warnings, unmatched_pattern, unread_topics};
 
-/// The text for a new version of a job. `topics` are all that exist. A text with mistakes is
-/// returned without bindings.
+/// The text for a new version of a job. `topics` are all that exist. Of the bindings that the text
+/// has, only its planner stays. A text with mistakes gets no others.
 pub fn bind<'t>(
     text: &str,
     topics: impl Iterator<Item = &'t str> + Clone,
     find: &impl Fn(&str) -> SourceTopic,
 ) -> Result<String, String> {
-    let written = unbound(text);
-    let Ok(job) = parse(written) else {
-        return Ok(written.to_owned());
+    let mut bindings = Bindings {
+        planner: Bindings::of(text).planner,
+        ..Bindings::default()
     };
-    let mut bindings = Bindings::default();
+    let written = bindings.apply_to(text);
+    let Ok(job) = parse(&written) else {
+        return Ok(written);
+    };
     for pattern in job.topic_patterns() {
         let matched = matching(&job, pattern, topics.clone(), find)?;
         if matched.len() > INPUTS_MAX {
@@ -34,7 +37,7 @@ pub fn bind<'t>(
         }
         bindings.patterns.insert(pattern.to_owned(), matched);
     }
-    rebind(&bindings.apply_to(written), find)
+    rebind(&bindings.apply_to(text), find)
 }
 
 /// `new` with the bindings of `old`, if the job then continues with its state.

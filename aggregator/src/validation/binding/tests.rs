@@ -1,4 +1,5 @@
 use super::*;
+use crate::query::declaration::bindings::unbound;
 
 const MINUTES: &str = "topic: minutes\nfrom: { topic: sales }\ntime: record\ngroup_by: [shop]\n\
                        window: { tumbling: 1m }\naggregate: { n: count(*) }\n";

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use serde_json::{Value, json};
+use streamgauge_aggregator::check::as_written;
 use streamgauge_config::AGGREGATION;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_security::audit::Event;
@@ -163,6 +164,16 @@ fn shown(image: &Image, record: &MetadataRecord) -> Vec<Value> {
         return changes.iter().map(Change::shown).collect();
     }
     let mut shown = json!(record);
+    let hide_marks = |text: Option<&mut Value>| {
+        if let Some(Value::String(text)) = text {
+            *text = as_written(text).to_owned();
+        }
+    };
+    hide_marks(shown.pointer_mut("/configs/aggregation"));
+    let versions = shown.pointer_mut("/versions/list");
+    for version in versions.and_then(Value::as_array_mut).into_iter().flatten() {
+        hide_marks(version.get_mut("declaration"));
+    }
     let topic_id = shown["topic_id"]
         .as_str()
         .and_then(streamgauge_process::ids::from_base64);

@@ -7,7 +7,7 @@ use streamgauge_aggregator::changelog::Changelog;
 use streamgauge_aggregator::check::{
     check_handover, compile, parse, parts_for_new_version, reset_clears, text_to_store,
 };
-use streamgauge_aggregator::declaration::{Clock, Declaration, legacy};
+use streamgauge_aggregator::declaration::{Clock, Declaration, legacy, planner};
 use streamgauge_aggregator::version::{Begin, Position, Revisions, Version, Versions};
 use streamgauge_config::{AGGREGATION, AGGREGATION_RESET};
 use streamgauge_process::clock;
@@ -184,8 +184,8 @@ pub fn with_versions(
     Ok(first.chain(growth).chain([record]).collect())
 }
 
-/// The declaration that a topic gets if `new` is applied now. A job keeps its bindings as long as
-/// it keeps its state.
+/// The declaration that a topic gets if `new` is applied now. A job keeps its bindings and its
+/// planner as long as it keeps its state.
 pub fn text_for(
     image: &Image,
     name: &str,
@@ -200,6 +200,10 @@ pub fn text_for(
         .map(String::as_str)
         .filter(|text| !text.trim().is_empty());
     let text = text_to_store(name, old, new, partitions);
+    let text = match image.may_write(Format::Planner) {
+        true => planner::unmarked(&text),
+        false => planner::marked(&text),
+    };
     if !image.may_write(Format::Upserts) || legacy::is_marked(&text) {
         return Ok(text);
     }

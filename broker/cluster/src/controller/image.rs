@@ -33,6 +33,7 @@ pub struct Topic {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub founding_witnesses: Vec<Option<i32>>,
     /// The configs set on this topic; what is absent follows the broker's default.
+    #[serde(with = "legacy_jobs::stored_configs")]
     pub configs: BTreeMap<String, String>,
     /// The producer id of the merge stage, if the topic is derived.
     pub aggregation_producer_id: Option<i64>,

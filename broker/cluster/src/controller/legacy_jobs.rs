@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use streamgauge_aggregator::declaration::legacy;
+use streamgauge_aggregator::declaration::{legacy, planner};
 use streamgauge_config::AGGREGATION;
 use uuid::Uuid;
 
@@ -30,7 +30,7 @@ pub(super) fn with_mark(image: &Image, mut record: MetadataRecord) -> MetadataRe
         && !text.trim().is_empty()
         && (is_first_release(image) || is_still_legacy(image, topic_id, text))
     {
-        *text = legacy::marked(text);
+        *text = legacy::marked(&planner::unmarked(text));
     }
     record
 }
@@ -44,7 +44,9 @@ pub(super) fn unmarked_at_start(image: &Image, topic_id: Uuid) -> Option<BTreeMa
     }
     let mut configs = image.topic_by_id(topic_id)?.configs.clone();
     let text = configs.get_mut(AGGREGATION)?;
-    *text = legacy::unmarked(text).to_owned();
+    if legacy::is_marked(text) {
+        *text = planner::marked(legacy::unmarked(text));
+    }
     Some(configs)
 }
 
@@ -58,12 +60,39 @@ fn is_still_legacy(image: &Image, topic_id: Uuid, text: &str) -> bool {
     let topic = image.topic_by_id(topic_id);
     let stored = topic.and_then(|topic| topic.configs.get(AGGREGATION));
     image.versions_of(topic_id).is_none()
-        && stored
-            .is_some_and(|stored| legacy::is_marked(stored) && legacy::unmarked(stored) == text)
+        && stored.is_some_and(|stored| {
+            legacy::is_marked(stored) && legacy::unmarked(stored) == planner::unmarked(text)
+        })
+}
+
+/// For `#[serde(with)]` on the configs of a topic; see [`planner`].
+pub(super) mod stored_configs {
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+    use streamgauge_config::ConfigMap;
+
+    use super::{AGGREGATION, planner};
+
+    pub fn serialize<S: Serializer>(configs: &ConfigMap, to: S) -> Result<S::Ok, S::Error> {
+        converted(configs.clone(), planner::stored).serialize(to)
+    }
+
+    pub fn deserialize<'d, D: Deserializer<'d>>(from: D) -> Result<ConfigMap, D::Error> {
+        Ok(converted(ConfigMap::deserialize(from)?, planner::loaded))
+    }
+
+    fn converted(mut configs: ConfigMap, convert: fn(&str) -> String) -> ConfigMap {
+        if let Some(text) = configs.get_mut(AGGREGATION) {
+            *text = convert(text);
+        }
+        configs
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use streamgauge_aggregator::version::Versions;
+
+    use super::super::image::{Piece, Topic};
     use super::*;
 
     const FIRST: &str = "";
@@ -100,6 +129,36 @@ mod tests {
             image.apply(MetadataRecord::decode(record.as_bytes()).unwrap());
         }
         legacy::is_marked(&image.topic("t").unwrap().configs[AGGREGATION])
+    }
+
+    #[test]
+    fn records_and_snapshots_keep_the_planner_and_show_none_to_earlier_releases() {
+        let of_earlier = MetadataRecord::decode(topic().as_bytes()).unwrap();
+        let mut of_level_32 = of_earlier.clone();
+        if let MetadataRecord::Topic { configs, .. } = &mut of_level_32 {
+            configs.insert(AGGREGATION.to_owned(), "a".to_owned());
+        }
+        for (record, is_legacy) in [(of_earlier, true), (of_level_32, false)] {
+            let mut image = Image::default();
+            image.apply(record.clone());
+            let text = &image.topic("t").unwrap().configs[AGGREGATION];
+            assert_eq!(planner::is_legacy(text), is_legacy);
+            let versions = MetadataRecord::JobVersions {
+                topic_id: Uuid::from_u128(1),
+                versions: Versions::first(text.clone(), 1),
+            };
+            let piece = Piece::Topic(Topic::clone(image.topic("t").unwrap()));
+            let begins_at = 0;
+            for record in [
+                record,
+                versions,
+                MetadataRecord::Snapshot { begins_at, piece },
+            ] {
+                let stored = String::from_utf8(record.encode()).unwrap();
+                assert_eq!(stored.contains("planner"), !is_legacy, "{stored}");
+                assert_eq!(MetadataRecord::decode(stored.as_bytes()).unwrap(), record);
+            }
+        }
     }
 
     #[test]

@@ -12,7 +12,7 @@
 //! | 29 | 4.2-IV1 | everything before there were levels |
 //! | 30 | 4.3-IV0 | metadata snapshots, compaction, client metrics, security, witnesses, journals |
 //! | 31 | 4.4-IV0 | revised results, more formats and functions, result limits; KIP-848; links |
-//! | 32 | 4.4-IV1 | gaps of links and jobs, mirror prefixes, the metrics topic, marks of rules |
+//! | 32 | 4.4-IV1 | one planner; gaps, mirror prefixes, the metrics topic, marks of rules |
 
 use std::collections::BTreeMap;
 
@@ -79,6 +79,8 @@ pub enum Format {
     /// In the internal topic of alert rules: rules of which some do not fit their source, and the
     /// time from which a first result is expected.
     RuleMarks,
+    /// Versions of jobs that the current planner compiles.
+    Planner,
 }
 
 impl Format {
@@ -102,7 +104,8 @@ impl Format {
             | Self::MirrorPrefix
             | Self::LinkGaps
             | Self::JobGaps
-            | Self::RuleMarks => 32,
+            | Self::RuleMarks
+            | Self::Planner => 32,
         }
     }
 }

@@ -17,6 +17,7 @@ use uuid::Uuid;
 use super::gaps::Gap;
 use super::image::{BrokerInfo, Piece};
 use super::job_gaps::JobGaps;
+use super::legacy_jobs::stored_configs;
 use super::mirrors::Mirror;
 
 /// One change of the cluster's metadata.
@@ -47,7 +48,7 @@ pub enum MetadataRecord {
         /// The witness of each of these partitions; empty if none has one.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         witnesses: Vec<Option<i32>>,
-        #[serde(default)]
+        #[serde(default, with = "stored_configs")]
         configs: BTreeMap<String, String>,
     },
     /// Partitions added to a topic, after those that it has.
@@ -88,6 +89,7 @@ pub enum MetadataRecord {
     TopicConfigs {
         #[serde(with = "base64")]
         topic_id: Uuid,
+        #[serde(with = "stored_configs")]
         configs: BTreeMap<String, String>,
     },
     /// All dynamic configs of a broker, or of all brokers if `broker_id` is absent.

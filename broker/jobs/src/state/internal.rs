@@ -33,6 +33,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use streamgauge_aggregator::combine::tally::Tallies;
+use streamgauge_aggregator::declaration::planner::{as_stored, if_any_as_stored};
 use streamgauge_aggregator::flow::split_source;
 use streamgauge_aggregator::levels::{Format, LevelError, Levels};
 use streamgauge_aggregator::snapshot::SnapshotChunk;
@@ -67,10 +68,11 @@ pub struct StartMark {
     pub derived_topic_id: String,
     pub source_topic_id: String,
     /// The declaration to which the state belongs, word for word. Empty in a legacy mark.
-    #[serde(default)]
+    #[serde(default, with = "as_stored")]
     pub declaration: String,
     /// That of the source topic, if the job judges alert rules on its results.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(with = "if_any_as_stored")]
     pub source_declaration: Option<String>,
     /// For how long such a job takes revised results. That depends on all jobs that lead to them.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use streamgauge_aggregator::combine::digest::{DigestStart, Digester};
+use streamgauge_aggregator::declaration::planner::as_stored;
 use streamgauge_aggregator::flow::split_source;
 use streamgauge_aggregator::plan::Plan;
 use streamgauge_protocol::batch::BatchIter;
@@ -30,6 +31,7 @@ const WORK_TIME_MAX: Duration = Duration::from_millis(200);
 #[derive(Debug, Serialize, Deserialize)]
 pub struct FoldRequest {
     pub topic: String,
+    #[serde(with = "as_stored")]
     pub declaration: String,
     pub inputs: Vec<TopicInfo>,
     pub start: DigestStart,
