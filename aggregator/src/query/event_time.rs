@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use super::declaration::{Clock, JoinTime, Time};
-use super::expression::{CompileError, Expression, compile};
+use super::expression::{CompileError, Expression, Scalar};
 use crate::formats::decode::cell::{Cell, Heaps};
 use crate::formats::decode::columns::{Block, Outcome};
 use crate::formats::decode::{Field, PathStep, Projection, Row};
@@ -60,7 +60,7 @@ impl EventTime {
         };
         let (format, zone) = (time.format.as_deref(), time.time_zone.as_deref());
         let reading = TimeReading::new(time.unit, format, zone).map_err(CompileError::new)?;
-        let expression = compile(&field.text, projection)?;
+        let expression = Scalar::of(field).compile(projection)?;
         // Decoders read the texts of a noted field as UTC, once for all jobs.
         if let Some(slot) = expression.field_slot()
             && reading.reads_texts_as_usual()

@@ -10,9 +10,7 @@ use crate::formats::decode::{Projection, Schemas};
 use crate::formats::source::{BadValues, Source};
 use crate::query::declaration::{Column, Declaration, Join, JoinKind, Text, WindowKind, Within};
 use crate::query::event_time::EventTime;
-use crate::query::expression::{
-    CompileError, Conjunct, Expression, Node, compile, compile_conjuncts,
-};
+use crate::query::expression::{CompileError, Conjunct, Expression, Node, Scalar};
 use crate::types::diagnostic::Diagnostic;
 use crate::windowing::window::WindowAssigner;
 
@@ -187,7 +185,7 @@ impl FlowCompiler<'_> {
     }
 
     fn conjuncts(&mut self, text: &Text, field: &str) -> Option<Vec<Conjunct>> {
-        let compiled = compile_conjuncts(&text.text, self.projection);
+        let compiled = Scalar::of(text).compile_conjuncts(self.projection);
         self.take(text, field, compiled)
     }
 
@@ -395,14 +393,14 @@ impl FlowCompiler<'_> {
 
     /// Compiles columns over a record, or over joined ones.
     pub fn record_columns(&mut self, columns: &[Column], field: &str) -> Vec<(String, Expression)> {
-        self.columns(columns, field, compile, Expression::text)
+        self.columns(columns, field, Scalar::compile, Expression::text)
     }
 
     pub fn columns<E>(
         &mut self,
         columns: &[Column],
         field: &str,
-        mut compile: impl FnMut(&str, &mut Projection) -> Result<E, CompileError>,
+        mut compile: impl FnMut(&Scalar, &mut Projection) -> Result<E, CompileError>,
         text_of: fn(&E) -> &str,
     ) -> Vec<(String, E)> {
         let mut compiled: Vec<(String, E)> = Vec::new();
@@ -416,7 +414,7 @@ impl FlowCompiler<'_> {
                     ..self.declaration.diagnostic(text, &path, reason)
                 });
             }
-            let expression = compile(&text.text, self.projection);
+            let expression = compile(&Scalar::of(text), self.projection);
             if let Some(expression) = self.take(text, &path, expression) {
                 self.lines
                     .push(format!("{field} {name} = {}", text_of(&expression)));

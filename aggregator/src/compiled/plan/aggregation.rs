@@ -3,10 +3,7 @@
 use super::{Aggregate, Arguments, GroupColumn, ResultColumns, ResultSource};
 use crate::formats::decode::Projection;
 use crate::query::declaration::{COLUMNS_MAX, Declaration, Text};
-use crate::query::expression::{
-    CompileError, InnerAggregates, compile_aggregate, compile_group, is_aggregate_call,
-    is_integer_average,
-};
+use crate::query::expression::{CompileError, InnerAggregates, Scalar, is_integer_average};
 use crate::query::logical;
 use crate::types::diagnostic::Diagnostic;
 use crate::types::value::{Value, write_json_string};
@@ -38,7 +35,7 @@ impl Aggregation {
         };
         let mut group_by = Vec::with_capacity(declared.group_by.len());
         for column in &declared.group_by {
-            match compile_group(&column.expression.text, projection) {
+            match column.expression.compile_group(projection) {
                 Ok(expression) => group_by.push(GroupColumn {
                     name: column.name.clone(),
                     expression,
@@ -53,9 +50,8 @@ impl Aggregation {
         let mut aggregates = Vec::with_capacity(declared.columns.len());
         let mut aggregate_texts = Vec::new();
         for column in &declared.columns {
-            let text = &column.expression.text;
-            let compiled = match is_aggregate_call(text) {
-                Ok(true) => compile_aggregate(text, projection),
+            let compiled = match column.expression.is_aggregate_call() {
+                Ok(true) => column.expression.compile_aggregate(projection),
                 Ok(false) => continue,
                 Err(error) => Err(error),
             };
@@ -135,7 +131,9 @@ impl Aggregation {
         &mut self,
         projection: &mut Projection,
     ) -> Result<(), CompileError> {
-        let call = compile_aggregate("max(_timestamp)", projection)?;
+        let timestamp = Scalar::word(&Text::default(), None, "_timestamp");
+        let call = Scalar::call(&Text::default(), "max", &[timestamp]);
+        let call = call.compile_aggregate(projection)?;
         self.aggregate_texts.push(call.text.clone());
         self.aggregates.push(Aggregate {
             name: call.text,

@@ -6,9 +6,9 @@ use super::arguments::Arguments;
 use super::{Aggregate, GroupColumn, Plan, ResultColumns};
 use crate::compiled::alert::Rules;
 use crate::formats::decode::{Decoder, Projection, RecordInput, Row, Schemas};
-use crate::query::declaration::{Declaration, ResultKey};
+use crate::query::declaration::{Declaration, ResultKey, Text};
 use crate::query::event_time::EventTime;
-use crate::query::expression::{Expression, compile};
+use crate::query::expression::{Expression, Scalar};
 use crate::types::diagnostic::Diagnostic;
 use crate::windowing::accumulator::AggregateFunction;
 use crate::windowing::emission::Emission;
@@ -27,21 +27,22 @@ impl Plan {
             let place = place.unwrap_or_default();
             vec![declaration.diagnostic(&place, "from.topic", error.reason)]
         };
-        let mut projection = Projection::default();
+        let (mut projection, top) = (Projection::default(), Text::at_top());
         let mut group_by = Vec::with_capacity(source.group_by.len());
         for column in &source.group_by {
-            let field = format!("\"{}\"", column.name);
+            let field = Scalar::column(&top, &[&column.name]);
             group_by.push(GroupColumn {
                 name: column.name.clone(),
-                expression: compile(&field, &mut projection).map_err(mistake)?,
+                expression: field.compile(&mut projection).map_err(mistake)?,
             });
         }
+        let offset = Scalar::word(&top, None, "_offset");
         // A result replaces the one before it, which has a lower offset in the same partition.
         let latest = Aggregate {
             name: "result".to_string(),
             function: AggregateFunction::MaxBy,
             argument: Some(Expression::whole_value()),
-            by: Some(compile("_offset", &mut projection).map_err(mistake)?),
+            by: Some(offset.compile(&mut projection).map_err(mistake)?),
         };
         let aggregates = vec![latest];
         let is_table = source.writes_table();

@@ -35,7 +35,7 @@ use crate::formats::format::{Csv, Format};
 use crate::formats::source::Source;
 use crate::query::declaration::legacy::NEVER_MS;
 use crate::query::declaration::{Declaration, FORGET_AFTER_MS, Limits, ResultKey, Text};
-use crate::query::expression::{CompileError, Expression, SharedRegexBudget, compile};
+use crate::query::expression::{CompileError, Expression, Scalar, SharedRegexBudget};
 use crate::query::logical;
 use crate::types::diagnostic::Diagnostic;
 use crate::types::required::Required;
@@ -144,10 +144,12 @@ impl Plan {
         };
         let mut predicate = None;
         if let Some(text) = declaration.predicate.as_ref().filter(|_| !is_flow) {
-            let compiled = compile(&text.text, &mut projection).and_then(|expression| {
-                expression.must_be_condition()?;
-                Ok(expression)
-            });
+            let compiled = Scalar::of(text)
+                .compile(&mut projection)
+                .and_then(|expression| {
+                    expression.must_be_condition()?;
+                    Ok(expression)
+                });
             match compiled {
                 Ok(expression) => predicate = Some(expression),
                 Err(error) => report(text, "where", error),
@@ -502,7 +504,7 @@ fn state_text(
         format!("from.bad_values {:?}", from.bad_values),
     ]);
     let computed = declaration.schema.computed.iter();
-    lines.extend(computed.map(|(name, text)| format!("sql {name} = {text}")));
+    lines.extend(computed.map(|(name, it)| format!("sql {name} = {}", it.text)));
     let types = declaration.schema.types.iter();
     lines.extend(types.map(|(name, declared)| format!("sql {name} {declared:?}")));
     if declaration.reports_empty {

@@ -13,10 +13,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Aggregate, GroupColumn};
 use crate::formats::decode::{Field, Row};
-use crate::query::declaration::{Column, Text};
+use crate::query::declaration::Text;
 use crate::query::expression::{
-    CompileError, Expression, InnerAggregates, ResultName, StaticType, compile_over_results,
-    result_type,
+    CompileError, Expression, InnerAggregates, NamedScalar, ResultName, StaticType, result_type,
 };
 use crate::query::logical;
 use crate::types::declared::DeclaredType;
@@ -72,7 +71,7 @@ impl ResultColumns {
         let mistake = |at: usize, error| {
             let column = &declared[at];
             (
-                &column.expression,
+                &*column.expression,
                 format!("aggregate.{}", column.name),
                 error,
             )
@@ -97,7 +96,7 @@ impl ResultColumns {
         let mut mistakes = Vec::new();
         let mut used: BTreeSet<usize> = order.iter().map(|at| first + at).collect();
         for at in &order {
-            match compile_over_results(&declared[*at].expression.text, &names, inner) {
+            match declared[*at].expression.compile_over_results(&names, inner) {
                 Ok((expression, slots)) => {
                     used.extend(slots);
                     names[first + at].static_type = Some(expression.static_type());
@@ -106,15 +105,17 @@ impl ResultColumns {
                 Err(error) => mistakes.push(mistake(*at, error)),
             }
         }
-        let having = declaration.having.as_ref().and_then(|text| {
+        let having = declaration.having.as_ref().and_then(|having| {
             let compiled =
-                compile_over_results(&text.text, &names, inner).and_then(|(expression, slots)| {
-                    expression.must_be_condition()?;
-                    used.extend(slots);
-                    Ok(expression)
-                });
+                having
+                    .compile_over_results(&names, inner)
+                    .and_then(|(expression, slots)| {
+                        expression.must_be_condition()?;
+                        used.extend(slots);
+                        Ok(expression)
+                    });
             compiled
-                .map_err(|error| mistakes.push((text, "having".to_string(), error)))
+                .map_err(|error| mistakes.push((&**having, "having".to_string(), error)))
                 .ok()
         });
         if !mistakes.is_empty() {
@@ -124,7 +125,7 @@ impl ResultColumns {
             && inner.calls.is_empty()
         {
             let error = CompileError::new("needs at least one aggregate beside the expressions");
-            return Err(vec![(&column.expression, "aggregate".to_string(), error)]);
+            return Err(vec![(&*column.expression, "aggregate".to_string(), error)]);
         }
         let columns = declared.iter().zip(sources).filter_map(|(column, source)| {
             let name = column.name.clone();
@@ -300,7 +301,7 @@ fn names<'d>(
 
 /// The positions of the expressions among the declared columns, each after those that it uses.
 fn in_order_of_use(
-    declared: &[Column],
+    declared: &[NamedScalar],
     aggregates: &[(&Aggregate, &String)],
     names: &[ResultName<'_>],
     inner: &mut InnerAggregates<'_>,
@@ -313,7 +314,7 @@ fn in_order_of_use(
         if known.any(|(known, _)| known.name == column.name) {
             continue;
         }
-        match compile_over_results(&column.expression.text, names, inner) {
+        match column.expression.compile_over_results(names, inner) {
             Ok((_, used)) => {
                 let used = used.into_iter().filter_map(|slot| slot.checked_sub(first));
                 uses.insert(at, used.collect());
@@ -341,7 +342,7 @@ fn in_order_of_use(
 
 /// A column that depends on itself, and the way from it back to it, such as `a → b → a`. Every
 /// column in `uses` must use another one that is there.
-fn cycle(declared: &[Column], uses: &BTreeMap<usize, BTreeSet<usize>>) -> (usize, String) {
+fn cycle(declared: &[NamedScalar], uses: &BTreeMap<usize, BTreeSet<usize>>) -> (usize, String) {
     let mut path: Vec<usize> = Vec::new();
     let mut next = uses.keys().next().copied();
     while let Some(at) = next {

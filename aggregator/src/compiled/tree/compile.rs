@@ -15,12 +15,12 @@ use crate::formats::decode::{Decoder, PathStep, Projection, Schemas, path_text};
 use crate::formats::encode::ColumnType;
 use crate::formats::format::Format;
 use crate::formats::source::{BadValues, Source};
-use crate::query::declaration::{Clock, Column, Declaration, Text, Time, Window};
+use crate::query::declaration::{Clock, Declaration, Text, Time, Window};
 use crate::query::event_time::EventTime;
-use crate::query::expression::{CompileError, Expression, compile};
+use crate::query::expression::{CompileError, Expression};
 use crate::query::logical::{
-    self, ChangelogMode, ColumnRef, LogicalPlan, Operator, Project, Relation, ScanTime,
-    WINDOW_COLUMNS,
+    self, ChangelogMode, ColumnRef, LogicalPlan, NamedScalar, Operator, Project, Relation, Scalar,
+    ScanTime, WINDOW_COLUMNS,
 };
 use crate::types::diagnostic::Diagnostic;
 use crate::types::value::Value;
@@ -114,8 +114,8 @@ impl<'c> Compiler<'c> {
         let mut slots = self.slots_over(root);
         let value = slots.column((0, Origin::Path(Vec::new())));
         let mut member = |name: &String| {
-            let text = root.place.with_text(logical::quoted(name));
-            (name.clone(), self.output(&mut slots, "key", &text))
+            let column = Scalar::column(&root.place, &[name]);
+            (name.clone(), self.output(&mut slots, "key", &column))
         };
         let key = match plan.key.as_slice() {
             [] if updates => slots.column((0, Origin::RowKey)),
@@ -139,7 +139,7 @@ impl<'c> Compiler<'c> {
             self.tree
                 .columns
                 .extend(project.columns.iter().map(|column| {
-                    let compiled = compile(&column.expression.text, &mut scratch);
+                    let compiled = column.expression.compile(&mut scratch);
                     let kind =
                         compiled.map_or(ColumnType::Any, |it| ColumnType::of_expression(&it));
                     (column.name.clone(), kind)
@@ -180,7 +180,7 @@ impl<'c> Compiler<'c> {
         &mut self,
         relation: &Relation,
         scan: &logical::Scan,
-        filter: Option<&Text>,
+        filter: Option<&Scalar>,
         wanted: &[Wanted],
         need: Need,
     ) -> Stream {
@@ -219,7 +219,7 @@ impl<'c> Compiler<'c> {
                 time_fields: slots.0.naming.time_fields.clone(),
                 ..Naming::of_table(Some(&relation.name), &scan.schema)
             });
-            let filter = filter.and_then(|text| self.condition(text, &mut projection));
+            let filter = filter.and_then(|it| self.condition(it, &mut projection));
             // The job's time field is that of its streams.
             let time = match need.is_table && scan.time.is_none() {
                 true => Time::default(),
@@ -319,7 +319,7 @@ impl<'c> Compiler<'c> {
     fn filter(
         &mut self,
         input: &Relation,
-        condition: &Text,
+        condition: &Scalar,
         wanted: &[Wanted],
         need: Need,
     ) -> Stream {
@@ -354,7 +354,7 @@ impl<'c> Compiler<'c> {
                 .any(|other| other.name == column.name)
             {
                 self.mistakes.push(Diagnostic {
-                    suggestion: Some(column.advice_on_clash()),
+                    suggestion: Some(column.to_column().advice_on_clash()),
                     ..self.declaration.diagnostic(
                         &column.expression,
                         "select",
@@ -631,12 +631,12 @@ impl<'c> Compiler<'c> {
         }
     }
 
-    pub fn column(&mut self, slots: &mut Slots, column: &Column) -> Output {
+    pub fn column(&mut self, slots: &mut Slots, column: &NamedScalar) -> Output {
         self.output(slots, &column.name, &column.expression)
     }
 
-    pub fn output(&mut self, slots: &mut Slots, name: &str, text: &Text) -> Output {
-        self.output_of_field(slots, &format!("select.{name}"), name, text)
+    pub fn output(&mut self, slots: &mut Slots, name: &str, value: &Scalar) -> Output {
+        self.output_of_field(slots, &format!("select.{name}"), name, value)
     }
 
     /// Reports errors under this field of the declaration.
@@ -645,17 +645,17 @@ impl<'c> Compiler<'c> {
         slots: &mut Slots,
         field: &str,
         name: &str,
-        text: &Text,
+        value: &Scalar,
     ) -> Output {
-        let compiled = compile(&text.text, &mut slots.0);
-        let compiled = self.take(text, field, compiled);
+        let compiled = value.compile(&mut slots.0);
+        let compiled = self.take(value, field, compiled);
         compiled.map_or(Output::Constant(Value::Null), |it| Output::of(name, it))
     }
 
-    fn condition(&mut self, text: &Text, projection: &mut Projection) -> Option<Expression> {
-        let compiled = compile(&text.text, projection);
+    fn condition(&mut self, condition: &Scalar, projection: &mut Projection) -> Option<Expression> {
+        let compiled = condition.compile(projection);
         self.take(
-            text,
+            condition,
             "where",
             compiled.and_then(|it| it.must_be_condition().map(|()| it)),
         )

@@ -12,8 +12,8 @@ use crate::compiled::plan::Aggregation;
 use crate::formats::decode::naming::{Metadata, Origin};
 use crate::formats::decode::{PathStep, Schemas};
 use crate::formats::source::Source;
-use crate::query::declaration::{Column, Declaration, Time};
-use crate::query::expression::{Conjunct, compile_aggregate, compile_conjuncts};
+use crate::query::declaration::{Declaration, Time};
+use crate::query::expression::{Conjunct, NamedScalar};
 use crate::query::logical::{
     self, ColumnRef, Distinct, Firing, JoinBound, RankFunction, Relation, Role, WINDOW_COLUMNS,
 };
@@ -318,7 +318,7 @@ impl Compiler<'_> {
     fn over_call(&mut self, slots: &mut Slots, call: &logical::OverCall) -> OverCall {
         match call {
             logical::OverCall::Aggregate { call, frame } => {
-                let compiled = compile_aggregate(&call.text, &mut slots.0);
+                let compiled = call.compile_aggregate(&mut slots.0);
                 let Some(compiled) = self.take(call, "select", compiled) else {
                     return OverCall::Number(RankFunction::RowNumber);
                 };
@@ -336,7 +336,7 @@ impl Compiler<'_> {
             } => OverCall::Lag {
                 value: self.output(slots, "LAG", value),
                 offset: *offset,
-                default: default.as_ref().map(|text| self.output(slots, "LAG", text)),
+                default: default.as_ref().map(|it| self.output(slots, "LAG", it)),
             },
             logical::OverCall::Number(function) => OverCall::Number(*function),
         }
@@ -407,7 +407,7 @@ impl Compiler<'_> {
         slots: &mut Slots,
     ) -> ([JoinKey; 2], Conditions) {
         let (mut keys, mut residual) = ([JoinKey::default(), JoinKey::default()], Vec::new());
-        let compiled = compile_conjuncts(&join.on.text, &mut slots.0);
+        let compiled = join.on.compile_conjuncts(&mut slots.0);
         let Some(conjuncts) = self.take(&join.on, "join.on", compiled) else {
             return (keys, Conditions(residual));
         };
@@ -491,7 +491,7 @@ impl Compiler<'_> {
             join: Vec::new(),
             predicate: None,
             pattern: Some(found.pattern.clone()),
-            select: Some(found.columns.clone()),
+            select: Some(NamedScalar::to_columns(&found.columns)),
             key_columns: Vec::new(),
             tree: None,
             ..self.declaration.clone()
@@ -524,14 +524,14 @@ impl Compiler<'_> {
         self.calc_over(rows, names, outputs)
     }
 
-    fn members(&mut self, slots: &mut Slots, columns: &[Column]) -> Vec<(String, Output)> {
+    fn members(&mut self, slots: &mut Slots, columns: &[NamedScalar]) -> Vec<(String, Output)> {
         let named = columns
             .iter()
             .map(|column| (column.name.clone(), self.column(slots, column)));
         named.collect()
     }
 
-    fn key(&mut self, slots: &mut Slots, columns: &[Column]) -> Vec<Output> {
+    fn key(&mut self, slots: &mut Slots, columns: &[NamedScalar]) -> Vec<Output> {
         columns
             .iter()
             .map(|column| self.column(slots, column))

@@ -4,7 +4,10 @@
 //! everything that they take from a record, its key and headers too, becomes a [`FlowColumn`].
 
 use std::collections::BTreeSet;
+use std::fmt;
 use std::sync::Arc;
+
+use sqlparser::ast::Expr;
 
 use super::PathStep;
 use crate::types::declared::DeclaredType;
@@ -12,7 +15,7 @@ use crate::types::timestamp::TimeReading;
 
 /// The name that stands for `PROCTIME()` in any expression.
 pub(crate) const PROCTIME: &str = "$proctime";
-/// Its value, and that of any column with the timestamp of a record.
+/// The spelling of its value, and of any column with the timestamp of a record.
 pub(crate) const RECORD_TIME: &str = "to_timestamp_ltz(_timestamp, 3)";
 /// Precedes the key in the expression of a metadata column that is an error once it is used.
 pub(crate) const UNREADABLE_METADATA: &str = "$metadata ";
@@ -61,9 +64,24 @@ pub(crate) struct Schema {
     /// True if its other columns are found only after the input's name.
     pub needs_name: bool,
     /// The columns of a table that are expressions over its records, with those expressions.
-    pub computed: Vec<(String, String)>,
+    pub computed: Vec<(String, Computed)>,
     /// The types of the columns. Empty unless they come from a table that a script declares.
     pub types: Vec<(String, DeclaredType)>,
+}
+
+/// The expression of a computed column.
+#[derive(Clone)]
+pub(crate) struct Computed {
+    pub text: String,
+    /// A syntax error is reported only if the query uses the column.
+    pub tree: Result<Arc<Expr>, String>,
+}
+
+/// Leaves out the tree, whose places are no part of a column's meaning.
+impl fmt::Debug for Computed {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(&self.text, out)
+    }
 }
 
 impl Schema {

@@ -6,6 +6,7 @@ use crate::parser::sql::{self, Read};
 use crate::query::declaration::TIMES;
 use crate::query::declaration::{Join, Pattern, Text, Time, Within};
 use crate::query::logical::chain::{Chain, Joined};
+use crate::query::logical::{NamedScalar, Scalar};
 use crate::types::diagnostic::Diagnostic;
 
 /// The fields that a statement replaces.
@@ -85,10 +86,10 @@ impl Reader<'_> {
             predicate: chain.predicate,
             pattern,
             select: chain.select,
-            group_by: chain.aggregate.group_by,
+            group_by: NamedScalar::to_columns(&chain.aggregate.group_by),
             window: chain.window,
-            aggregate: chain.aggregate.columns,
-            having: chain.aggregate.having,
+            aggregate: NamedScalar::to_columns(&chain.aggregate.columns),
+            having: chain.aggregate.having.as_ref().map(Scalar::to_text),
             ..Query::default()
         }
     }

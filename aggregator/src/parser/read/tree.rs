@@ -6,8 +6,8 @@ use crate::parser::sql::Settings;
 use crate::query::declaration::bindings::Bindings;
 use crate::query::declaration::{Clock, Declaration, INPUTS_MAX, RANK_MAX, Text, Time, Within};
 use crate::query::logical::{
-    ChangelogMode, Distinct, Firing, JoinBound, LogicalPlan, Operator, PlanError, Relation,
-    ScanTime, SortKey, Top,
+    ChangelogMode, Distinct, Firing, JoinBound, LogicalPlan, NamedScalar, Operator, PlanError,
+    Relation, Scalar, ScanTime, SortKey, Top,
 };
 use crate::types::regexp::RegexBudget;
 
@@ -37,7 +37,7 @@ impl Reader<'_> {
             .flatten();
         let by = self.required(&inner, "by")?;
         Some(Distinct {
-            by: self.one_or_more_columns(by, "distinct.by")?,
+            by: NamedScalar::all_of(&self.one_or_more_columns(by, "distinct.by")?),
             within_ms,
             column: None,
         })
@@ -81,7 +81,7 @@ impl Reader<'_> {
             place: node.place.clone(),
             limit: limit?,
             by: keys.iter().map(|key| greatest_first(&key.place)).collect(),
-            per: per?,
+            per: NamedScalar::all_of(&per?),
         })
     }
 
@@ -403,11 +403,9 @@ fn greatest_first(key: &Text) -> SortKey {
     } else {
         &key.text
     };
-    SortKey::new(
-        Text {
-            text: text.to_owned(),
-            ..key.clone()
-        },
-        !is("asc"),
-    )
+    let expression = Text {
+        text: text.to_owned(),
+        ..key.clone()
+    };
+    SortKey::new(Scalar::of(&expression), !is("asc"))
 }

@@ -15,11 +15,11 @@ use super::plain::Missing;
 use super::query::{Definition, Lowering, Target, distinct, rename};
 use super::select::{self, Item};
 use super::sources::Spelling;
-use super::term::{Term, split, text_of};
+use super::term::{Term, scalar_of, split, text_of};
 use super::window::{TableFunction, WINDOW_COLUMNS};
-use crate::query::declaration::{COLUMNS_MAX, Column};
+use crate::query::declaration::COLUMNS_MAX;
 use crate::query::logical::{
-    Firing, Operator, Project, Rank, RankFunction, Relation, SortKey, TimeUse,
+    Firing, NamedScalar, Operator, Project, Rank, RankFunction, Relation, SortKey, TimeUse,
 };
 
 /// A column of SELECT.
@@ -99,7 +99,7 @@ impl Lowering {
             {
                 spelling.go_by(&mut relation, &window.time, TimeUse::Exact)?;
             }
-            let groups = Vec::from_iter(split(&by).into_iter().map(text_of));
+            let groups = Vec::from_iter(split(&by).into_iter().map(scalar_of));
             let is_per_window = grouped.window.is_none() && relation.is_per_window(groups.iter());
             if let Some(Selected::All(star, _)) = selected.iter().find(|it| it.item().is_none()) {
                 return Err(star
@@ -299,12 +299,12 @@ fn finish(
                     all.ok_or_else(|| term.refuse(format!("FROM has no table {}", term.text())))?,
                 );
             }
-            Selected::One(item) => project.columns.push(Column {
+            Selected::One(item) => project.columns.push(NamedScalar {
                 name: match item.alias {
                     Some(_) => item.any_name(),
                     None => free_name(&project, &item.any_name()),
                 },
-                expression: text_of(&windowed.extract(items.next().map_or(&[], Vec::as_slice))?),
+                expression: scalar_of(&windowed.extract(items.next().map_or(&[], Vec::as_slice))?),
             }),
         }
     }
@@ -391,7 +391,7 @@ fn ordered(
 /// Applies a condition. Where it bounds a rank, the rank keeps no other rows.
 pub(super) fn filtered(mut relation: Relation, condition: &[Term]) -> Relation {
     limit_ranks(&mut relation, &conjuncts(condition));
-    relation.filtered((!condition.is_empty()).then(|| text_of(condition)))
+    relation.filtered((!condition.is_empty()).then(|| scalar_of(condition)))
 }
 
 /// Gives ranks the limits that follow from these conditions.
@@ -405,7 +405,7 @@ pub(super) fn limit_ranks(relation: &mut Relation, conditions: &[&[Term]]) {
                 .collect::<Option<Vec<_>>>()
                 .and_then(|it| it.into_iter().max())
             {
-                relation.limit_rank(&text_of(column), limit);
+                relation.limit_rank(&scalar_of(column), limit);
             }
         }
         let Some((left, operator, right)) = cut(part, &["<", "<=", "=", ">", ">=", "BETWEEN"])
@@ -429,7 +429,7 @@ pub(super) fn limit_ranks(relation: &mut Relation, conditions: &[&[Term]]) {
             _ => continue,
         };
         if let Ok(limit) = number.text().parse::<usize>() {
-            relation.limit_rank(&text_of(column), limit.saturating_sub(less));
+            relation.limit_rank(&scalar_of(column), limit.saturating_sub(less));
         }
     }
 }

@@ -151,7 +151,7 @@ fn bounds(terms: &[Term]) -> Result<Vec<Bound<'_>>, Refusal> {
         _ => Vec::new(),
     };
     let is_strict = matches!(operator.token, Token::Lt | Token::Gt);
-    let sign = [operator.replaced(if is_strict { "<" } else { "<=" })];
+    let sign = [operator.sign(if is_strict { Token::Lt } else { Token::LtEq })];
     let mut bounds = Vec::new();
     for (lower, higher) in pairs {
         let Some(((low, low_ms), (high, high_ms))) = shifted(lower)?.zip(shifted(higher)?) else {

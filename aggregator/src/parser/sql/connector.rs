@@ -5,11 +5,11 @@
 use super::Refusal;
 use super::table::{Content, TableDefinition};
 use crate::formats::decode::PathStep;
-use crate::formats::decode::naming::{Origin, RECORD_TIME, Schema};
+use crate::formats::decode::naming::{Origin, Schema};
 use crate::formats::format::{Csv, CsvType, Format, Plain, ResultFormat};
 use crate::formats::source::{BadValues, Source, Start};
 use crate::query::declaration::Text;
-use crate::query::logical::{ChangelogMode, ColumnRef, Scan, quoted};
+use crate::query::logical::{ChangelogMode, ColumnRef, Scalar, Scan};
 use crate::types::declared::DeclaredType;
 use crate::types::diagnostic::did_you_mean;
 
@@ -182,11 +182,10 @@ impl TableDefinition {
             match &column.content {
                 Content::ProcessingTime => {
                     scan.processing_columns.push(name.clone());
-                    scan.schema
-                        .computed
-                        .push((name.clone(), RECORD_TIME.to_owned()));
+                    let time = Scalar::record_time(&self.name).to_computed();
+                    scan.schema.computed.push((name.clone(), time));
                 }
-                Content::Computed(text) => scan.schema.computed.push((name.clone(), text.clone())),
+                Content::Computed(it) => scan.schema.computed.push((name.clone(), it.clone())),
                 Content::Physical(kind) => scan.schema.types.push((name.clone(), kind.clone())),
             }
             scan.schema.columns.push(name);
@@ -248,9 +247,8 @@ impl TableDefinition {
                 delimiter: self.delimiter()?,
             }),
             ("raw", [(column, kind)]) => {
-                scan.schema
-                    .computed
-                    .push(((*column).clone(), "\"value\"".to_owned()));
+                let value = Scalar::column(place, &["value"]).to_computed();
+                scan.schema.computed.push(((*column).clone(), value));
                 Format::Plain(plain(kind))
             }
             ("raw", _) => {
@@ -294,16 +292,18 @@ impl TableDefinition {
             .is_some_and(|it| ["csv", "raw"].contains(&&*it.text));
         for name in &in_key {
             let of_key = match in_key.len() {
-                1 => "_key".to_owned(),
-                _ => format!("_key.{}", quoted(name.strip_prefix(prefix).unwrap_or(name))),
+                1 => Scalar::word(place, None, "_key"),
+                _ => Scalar::of_key(place, name.strip_prefix(prefix).unwrap_or(name)),
             };
             // Many producers repeat the key in the value, and some leave the key out.
-            let text = if has_fields {
-                format!("coalesce({of_key}, {})", quoted(name))
+            let value = if has_fields {
+                Scalar::call(place, "coalesce", &[of_key, Scalar::column(place, &[name])])
             } else {
                 of_key
             };
-            scan.schema.computed.push((name.clone(), text));
+            scan.schema
+                .computed
+                .push((name.clone(), value.to_computed()));
         }
         let mut kinds = self.physical().filter(|(name, _)| in_key.contains(name));
         match (

@@ -8,8 +8,8 @@ use super::term::{self, Term, split, text_of};
 use super::window::{
     Kind, TableFunction, WINDOW_COLUMNS, WindowCall, auxiliary, declared, group_window,
 };
-use crate::query::declaration::{COLUMNS_MAX, Column};
-use crate::query::logical::{Aggregate, Firing};
+use crate::query::declaration::COLUMNS_MAX;
+use crate::query::logical::{Aggregate, Firing, NamedScalar, Scalar};
 
 /// The groups and the window of a statement.
 #[derive(Clone, Debug)]
@@ -20,7 +20,7 @@ pub(super) struct Grouped {
     /// True if the window is that of a table function.
     has_window_columns: bool,
     /// The aggregates that [`Grouped::hoist`] has found.
-    hoisted: Vec<Column>,
+    hoisted: Vec<NamedScalar>,
 }
 
 impl Grouped {
@@ -83,9 +83,9 @@ impl Grouped {
         })
     }
 
-    fn aggregate(&self, columns: Vec<Column>) -> Result<Aggregate, Refusal> {
+    fn aggregate(&self, columns: Vec<NamedScalar>) -> Result<Aggregate, Refusal> {
         let group_by = self.groups.iter().map(|group| {
-            Ok(Column {
+            Ok(NamedScalar {
                 name: group.name.clone().unwrap_or_default(),
                 expression: self.names().over_records(&group.terms)?,
             })
@@ -150,7 +150,7 @@ impl Grouped {
                 let expression = self.names().over_records(&terms[at..end])?;
                 let name = expression.text.clone();
                 if self.hoisted.iter().all(|column| column.name != name) {
-                    self.hoisted.push(Column {
+                    self.hoisted.push(NamedScalar {
                         name: name.clone(),
                         expression,
                     });
@@ -183,11 +183,8 @@ impl Grouped {
 }
 
 /// An aggregate for a query that asks only for its groups.
-pub(super) fn row_count(place: &Term) -> Column {
-    Column {
-        name: "$rows".to_owned(),
-        expression: place.replaced("COUNT(*)").place(),
-    }
+pub(super) fn row_count(place: &Term) -> NamedScalar {
+    NamedScalar::new("$rows", Scalar::row_count(&place.place()))
 }
 
 /// True if an expression has an aggregate that is no window function.

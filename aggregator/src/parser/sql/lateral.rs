@@ -9,8 +9,7 @@ use super::condition::{conjunction, conjuncts, cut};
 use super::grouping::has_aggregate;
 use super::query::{Definition, Lowering, Target};
 use super::term::{Term, paths};
-use crate::query::declaration::Column;
-use crate::query::logical::{Operator, Relation};
+use crate::query::logical::{NamedScalar, Operator, Relation};
 
 impl Lowering {
     /// `outer` has the names of the tables before the subquery. Also returns the condition of the
@@ -70,11 +69,9 @@ impl Lowering {
                 .columns
                 .iter()
                 .filter(|column| keys.contains(&column.name));
-            rank.partition_by
-                .extend(keys.map(|Column { expression, .. }| Column {
-                    name: expression.text.clone(),
-                    expression: expression.clone(),
-                }));
+            rank.partition_by.extend(
+                keys.map(|key| NamedScalar::new(&key.expression.text, key.expression.clone())),
+            );
         }
         Ok((relation, on))
     }

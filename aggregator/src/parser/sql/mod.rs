@@ -8,8 +8,8 @@
 //! ```
 //!
 //! Every query becomes a logical plan (`query.rs`), which runs as a chain if it can (`plain.rs`) and
-//! else as a tree. Only the clauses are read here. Their expressions stay SQL texts, whose parts
-//! know their places in the file, and are compiled like any other.
+//! else as a tree. Only the clauses are read here. The tokens of each expression then go to
+//! `sqlparser`, with their places in the file, and the plan keeps the tree.
 //!
 //! The clauses are not read by `sqlparser`: its tree has a place for everything that any database
 //! understands, and each part that a job cannot do would have to be looked for and refused.

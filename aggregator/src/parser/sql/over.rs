@@ -6,11 +6,11 @@ use super::Refusal;
 use super::clauses::{Cursor, unsupported};
 use super::interval::interval;
 use super::select::{call_end, path_name};
-use super::term::{Term, are_equal, arguments, split, text_of};
-use crate::query::declaration::Column;
+use super::term::{Term, are_equal, arguments, scalar_of, split, text_of};
 use crate::query::expression::is_aggregate;
 use crate::query::logical::{
-    Firing, Frame, Operator, Over, OverCall, Rank, RankFunction, Relation, Role, SortKey, TimeUse,
+    Firing, Frame, NamedScalar, Operator, Over, OverCall, Rank, RankFunction, Relation, Role,
+    SortKey, TimeUse,
 };
 
 /// The most rows before the current one that a frame or LAG reaches.
@@ -279,7 +279,7 @@ fn over_call(call: &[Term], frame: Frame) -> Result<OverCall, Refusal> {
     let name = &call[0];
     if name.name().is_some_and(is_aggregate) {
         return Ok(OverCall::Aggregate {
-            call: text_of(call),
+            call: scalar_of(call),
             frame,
         });
     }
@@ -294,24 +294,24 @@ fn over_call(call: &[Term], frame: Frame) -> Result<OverCall, Refusal> {
     }
     match split(arguments(call).unwrap_or_default()).as_slice() {
         [value, rest @ ..] if !value.is_empty() && rest.len() <= 2 => Ok(OverCall::Lag {
-            value: text_of(value),
+            value: scalar_of(value),
             offset: rest.first().map_or(Ok(1), |terms| rows(terms, name))?,
-            default: rest.get(1).map(|terms| text_of(terms)),
+            default: rest.get(1).map(|terms| scalar_of(terms)),
         }),
         _ => Err(name.refuse("LAG is written LAG(x), LAG(x, rows) or LAG(x, rows, default)")),
     }
 }
 
 /// The columns of PARTITION BY, with the names that they have in the keys of results.
-fn partitions(terms: &[Term], call: &Term) -> Result<Vec<Column>, Refusal> {
-    let mut columns: Vec<Column> = Vec::new();
+fn partitions(terms: &[Term], call: &Term) -> Result<Vec<NamedScalar>, Refusal> {
+    let mut columns: Vec<NamedScalar> = Vec::new();
     for terms in split(terms).into_iter().filter(|_| !terms.is_empty()) {
         if terms.is_empty() {
             return Err(call.refuse("PARTITION BY has an empty column"));
         }
-        let expression = text_of(terms);
+        let expression = scalar_of(terms);
         let name = path_name(terms).filter(|name| columns.iter().all(|other| other.name != *name));
-        columns.push(Column {
+        columns.push(NamedScalar {
             name: name.unwrap_or_else(|| expression.text.clone()),
             expression,
         });
@@ -341,7 +341,7 @@ pub(super) fn ordered_terms<'t>(terms: &'t [Term]) -> Result<Vec<(&'t [Term], So
         if key.is_empty() {
             return Err(terms[0].refuse("ORDER BY has an empty column"));
         }
-        let mut sort = SortKey::new(text_of(key), is_descending);
+        let mut sort = SortKey::new(scalar_of(key), is_descending);
         sort.nulls_first = nulls_first.unwrap_or(sort.nulls_first);
         Ok((key, sort))
     };

@@ -12,7 +12,7 @@ use super::condition::cut;
 use super::from::{FromClause, Table};
 use super::select::{self, Item, is_path};
 use super::sources::Spelling;
-use super::term::{Term, are_equal, paths, split, text_of};
+use super::term::{Term, are_equal, paths, scalar_of, split};
 use super::window::WINDOW_COLUMNS;
 use crate::query::logical::Relation;
 
@@ -174,18 +174,28 @@ impl Topics<'_> {
                     continue;
                 }
             };
-            written.push(match (missing, self.is_optional(number, joins)) {
+            written.extend(match (missing, self.is_optional(number, joins)) {
                 (Missing::IsNull, _) if name == "window_time" => return Err(Refusal::default()),
-                (_, false) => table.replaced(name),
-                (Missing::IsNull, true) => table.replaced(&format!(
-                    "CASE WHEN {}._time IS NOT NULL THEN {name} END",
-                    table.text()
-                )),
+                (_, false) => vec![table.replaced(name)],
+                (Missing::IsNull, true) => if_present(table, name),
                 (Missing::IsRefused, true) => return Err(Refusal::default()),
             });
         }
         Ok(written)
     }
+}
+
+/// `CASE WHEN table._time IS NOT NULL THEN column END`
+fn if_present(table: &Term, column: &str) -> Vec<Term> {
+    let words = |words: &[&str]| Vec::from_iter(words.iter().map(|word| table.replaced(word)));
+    let time = [table.sign(Token::Period), table.replaced("_time")].map(Term::attached);
+    [
+        words(&["CASE", "WHEN"]),
+        vec![table.spaced()],
+        time.into(),
+        words(&["IS", "NOT", "NULL", "THEN", column, "END"]),
+    ]
+    .concat()
 }
 
 /// Makes an expression over one topic the event time of its records.
@@ -196,6 +206,6 @@ pub(super) fn go_by_field(
 ) -> Result<i64, Refusal> {
     match field.first().is_some_and(|name| name.is("PROCTIME")) {
         true => Err(Refusal::default()),
-        false => Ok(relation.go_by_field(input, &text_of(field))?),
+        false => Ok(relation.go_by_field(input, &scalar_of(field))?),
     }
 }

@@ -4,12 +4,12 @@ use super::clauses::{Cursor, unsupported};
 use super::from::{Recognize, Table};
 use super::interval::interval;
 use super::select::{self, is_path};
-use super::term::{Term, normalised, paths, qualified, split, text_of};
+use super::term::{Term, normalised, paths, qualified, scalar_of, split, text_of};
 use super::{REACH_MS_MAX, Refusal};
 use crate::query::declaration::{
     AfterMatch, PARTIAL_MATCHES_MAX, Pattern, Quantifier, STEPS_MAX, Step,
 };
-use crate::query::logical::Match;
+use crate::query::logical::{Match, NamedScalar, Scalar};
 
 /// The words that end a list of expressions.
 const PARTS: [&str; 7] = [
@@ -84,7 +84,7 @@ pub(super) fn pattern(
     }
     let pattern = Pattern {
         place: place.place(),
-        by,
+        by: NamedScalar::to_columns(&by),
         sequence,
         within_ms,
         is_strict: true,
@@ -153,7 +153,7 @@ fn sequence(terms: &[Term]) -> Result<Vec<Step>, Refusal> {
         }
         steps.push(Step {
             name: name.to_owned(),
-            condition: text_of(&[variable.replaced("true")]),
+            condition: Scalar::truth(&variable.place()).to_text(),
             quantifier: Some(quantifier),
         });
     }
@@ -193,7 +193,7 @@ fn define(terms: &[Term], sequence: &mut [Step], word: &Term) -> Result<(), Refu
             return Err(variable.refuse(format!("'{name}' is defined twice")));
         }
         defined.push(name);
-        step.condition = text_of(condition);
+        step.condition = scalar_of(condition).to_text();
     }
     Ok(())
 }

@@ -4,10 +4,10 @@ use sqlparser::tokenizer::Token;
 
 use super::Refusal;
 use super::grouping::{Group, has_aggregate};
-use super::term::{Term, Writer, are_equal, as_name, closing, split, text_of};
+use super::term::{Term, are_equal, closing, scalar_of, split, text_of};
 use super::window::{WINDOW_COLUMNS, WindowCall, auxiliary};
-use crate::query::declaration::{COLUMNS_MAX, Column, Text, is_column_name, path};
-use crate::query::expression::{CLOCKS, is_aggregate};
+use crate::query::declaration::{COLUMNS_MAX, is_column_name, path};
+use crate::query::expression::{CLOCKS, NamedScalar, Scalar, is_aggregate};
 
 /// A column of SELECT.
 #[derive(Clone, Copy)]
@@ -95,15 +95,12 @@ pub(super) fn is_star(terms: &[Term], tables: &[&str]) -> bool {
 }
 
 /// Reads a list of columns whose expressions stay as they are.
-pub(super) fn plain(terms: &[Term]) -> Result<Vec<Column>, Refusal> {
+pub(super) fn plain(terms: &[Term]) -> Result<Vec<NamedScalar>, Refusal> {
     let column = |item: &Item<'_>| {
         if item.has_generated_name() {
             return Err(item.needs_name());
         }
-        Ok(Column {
-            name: item.name()?,
-            expression: text_of(item.terms),
-        })
+        Ok(NamedScalar::new(item.name()?, scalar_of(item.terms)))
     };
     items(terms)?.iter().map(column).collect()
 }
@@ -214,7 +211,7 @@ pub(super) fn name_groups(all: &[Item<'_>], groups: &mut [Group]) -> Result<(), 
 }
 
 /// The columns of the result besides the groups and the bounds of the window.
-pub(super) fn columns(items: &[Item<'_>], names: &Names<'_>) -> Result<Vec<Column>, Refusal> {
+pub(super) fn columns(items: &[Item<'_>], names: &Names<'_>) -> Result<Vec<NamedScalar>, Refusal> {
     let mut columns = Vec::new();
     for item in items {
         let expression = names.over_results(item.terms)?;
@@ -242,7 +239,7 @@ pub(super) fn columns(items: &[Item<'_>], names: &Names<'_>) -> Result<Vec<Colum
                 return Err(refusal.suggest(suggestion));
             }
         }
-        columns.push(Column { name, expression });
+        columns.push(NamedScalar { name, expression });
     }
     Ok(columns)
 }
@@ -257,13 +254,11 @@ pub(super) struct Names<'t> {
 
 impl Names<'_> {
     /// An expression over records: a condition of WHERE, or the argument of an aggregate.
-    pub(super) fn over_records(&self, terms: &[Term]) -> Result<Text, Refusal> {
-        let mut writer = Writer::default();
-        self.write_over_records(terms, &mut writer)?;
-        Ok(writer.finish())
+    pub(super) fn over_records(&self, terms: &[Term]) -> Result<Scalar, Refusal> {
+        self.check_over_records(terms).map(|()| scalar_of(terms))
     }
 
-    fn write_over_records(&self, terms: &[Term], writer: &mut Writer) -> Result<(), Refusal> {
+    fn check_over_records(&self, terms: &[Term]) -> Result<(), Refusal> {
         for (at, term) in terms.iter().enumerate() {
             let is_member = at > 0 && terms[at - 1].token == Token::Period;
             let is_window = self.has_window_columns && !is_member && term.is_any(&WINDOW_COLUMNS);
@@ -275,16 +270,14 @@ impl Names<'_> {
                     .suggest("only in SELECT and HAVING, or alone in GROUP BY")
                     .needs_projection());
             }
-            writer.push(term);
         }
         Ok(())
     }
 
     /// An expression over the columns of a result. The groups and the bounds of the window get the
     /// names that they have there; the arguments of aggregates stay as they are.
-    pub(super) fn over_results(&self, terms: &[Term]) -> Result<Text, Refusal> {
-        let mut writer = Writer::default();
-        let mut at = 0;
+    pub(super) fn over_results(&self, terms: &[Term]) -> Result<Scalar, Refusal> {
+        let (mut written, mut at) = (Vec::new(), 0);
         while let Some(term) = terms.get(at) {
             let is_called = terms
                 .get(at + 1)
@@ -297,12 +290,13 @@ impl Names<'_> {
             if let Some(close) = close
                 && let Some(column) = auxiliary(&terms[at..=close], self.window)?
             {
-                writer.push_as(column, term);
+                written.push(term.renamed(column));
                 at = close + 1;
                 continue;
             }
             if let Some(end) = aggregate_end(terms, at) {
-                self.write_over_records(&terms[at..end], &mut writer)?;
+                self.check_over_records(&terms[at..end])?;
+                written.extend_from_slice(&terms[at..end]);
                 at = end;
                 continue;
             }
@@ -313,16 +307,16 @@ impl Names<'_> {
             if let Some(group) = group {
                 let name = group.name.as_deref().unwrap_or_default();
                 match group.terms.as_slice() {
-                    [field] if field.name() == Some(name) => writer.push(term),
-                    _ => writer.push_as(&as_name(name).unwrap_or_default(), term),
+                    [field] if field.name() == Some(name) => written.push(term.clone()),
+                    _ => written.push(term.renamed(name)),
                 }
                 at += group.terms.len();
                 continue;
             }
-            writer.push(term);
+            written.push(term.clone());
             at += 1;
         }
-        Ok(writer.finish())
+        Ok(scalar_of(&written))
     }
 }
 

@@ -2,12 +2,13 @@
 //!
 //! EXCEPT and INTERSECT group the rows of both sides by all columns, so NULL equals NULL.
 
+use sqlparser::ast::BinaryOperator;
+
 use super::Refusal;
 use super::clauses::Cursor;
 use super::query::{Definition, Lowering, Target, distinct, rename, unite};
 use super::term::{Term, split_at};
-use crate::query::declaration::Column;
-use crate::query::logical::{Aggregate, Operator, Project, Relation};
+use crate::query::logical::{Aggregate, NamedScalar, Operator, Project, Relation, Scalar};
 
 pub(super) const OPERATORS: [&str; 3] = ["UNION", "EXCEPT", "INTERSECT"];
 
@@ -98,12 +99,13 @@ fn compared(left: Relation, mut right: Relation, word: &Term) -> Result<Relation
     }
     let names = Vec::from_iter(all.columns.iter().map(|column| column.name.clone()));
     rename(&mut right, &names, "the query before it")?;
-    let column = |name: &str, expression: &str| Column {
-        name: name.to_owned(),
-        expression: place.with_text(expression.to_owned()),
+    let column = |name: &str| Scalar::column(&place, &[name]);
+    let of_sides = |name: &str, function: &str| {
+        NamedScalar::new(name, Scalar::call(&place, function, &[column("$side")]))
     };
-    let sides = [(left, "0"), (right, "1")].map(|(side, number)| {
-        let columns = [all.columns.clone(), vec![column("$side", number)]].concat();
+    let sides = [(left, 0), (right, 1)].map(|(side, number)| {
+        let number = NamedScalar::new("$side", Scalar::number(&place, number));
+        let columns = [all.columns.clone(), vec![number]].concat();
         side.then(
             Operator::Project(Project {
                 columns,
@@ -112,12 +114,12 @@ fn compared(left: Relation, mut right: Relation, word: &Term) -> Result<Relation
             &place,
         )
     });
-    let mut columns = vec![column("$last", r#"MAX("$side")"#)];
+    let mut columns = vec![of_sides("$last", "MAX")];
     let condition = if word.is("EXCEPT") {
-        r#""$last" = 0"#
+        column("$last").binary(BinaryOperator::Eq, &Scalar::number(&place, 0))
     } else {
-        columns.push(column("$first", r#"MIN("$side")"#));
-        r#""$first" < "$last""#
+        columns.push(of_sides("$first", "MIN"));
+        column("$first").binary(BinaryOperator::Lt, &column("$last"))
     };
     let aggregate = Aggregate {
         group_by: all.columns.clone(),
@@ -126,6 +128,6 @@ fn compared(left: Relation, mut right: Relation, word: &Term) -> Result<Relation
     };
     Ok(unite(sides.into(), &place)?
         .then(Operator::Aggregate(aggregate), &place)
-        .filtered(Some(place.with_text(condition.to_owned())))
+        .filtered(Some(condition))
         .then(Operator::Project(all), &place))
 }

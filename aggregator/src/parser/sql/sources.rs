@@ -9,14 +9,14 @@ use super::from::{FromClause, JoinClause, Table};
 use super::plain::{Missing, Topics, go_by_field};
 use super::query::{Definition, Lowering, Named, Target, rename};
 use super::table::TableDefinition;
-use super::term::{Term, normalised, qualified, text_of};
+use super::term::{Term, normalised, qualified, scalar_of};
 use super::using::Merged;
 use super::window::{Kind, declared, has_window_column};
 use super::{Refusal, catalog, recognize, subquery, text_of_topic};
 use crate::formats::decode::naming::PROCTIME;
 use crate::formats::source::Start;
 use crate::query::declaration::JoinKind;
-use crate::query::logical::{Join, JoinBound, Operator, Relation, Role, TimeUse, Unnest};
+use crate::query::logical::{Join, JoinBound, Operator, Relation, Role, Scalar, TimeUse, Unnest};
 
 /// How the expressions of a SELECT are spelled: without the name of its table, if it has only one.
 pub(super) struct Spelling<'t> {
@@ -85,7 +85,7 @@ impl<'t> Spelling<'t> {
     ) -> Result<i64, Refusal> {
         match self.topics {
             Some(topics) => topics.go_by(relation, time),
-            None => Ok(relation.go_by(&text_of(time), usage)?),
+            None => Ok(relation.go_by(&scalar_of(time), usage)?),
         }
     }
 }
@@ -201,7 +201,7 @@ impl Lowering {
             let time = normalised(&function.window.time, &table.names());
             match self.is_for_chain {
                 true => go_by_field(&mut relation, 0, &time)?,
-                false => relation.go_by(&text_of(&time), TimeUse::Exact)?,
+                false => relation.go_by(&scalar_of(&time), TimeUse::Exact)?,
             };
             let windows = Operator::Windows(declared(&function.window, function.offset_ms)?);
             relation = relation.then(windows, &function.window.name.place());
@@ -277,7 +277,7 @@ fn joined(
     let with_inputs = |part| match spelling.topics.map(|topics| topics.read_by(part)) {
         Some(inputs) if inputs.len() > 1 => (part, inputs),
         Some(_) => (part, Vec::new()),
-        None => (part, all.inputs_of(&text_of(part)).unwrap_or_default()),
+        None => (part, all.inputs_of(&scalar_of(part)).unwrap_or_default()),
     };
     let mut filters = Vec::from_iter(conjuncts(predicate).into_iter().map(with_inputs));
     // An outer join that pads the rows before it would pad those that are left out early, too.
@@ -298,7 +298,7 @@ fn joined(
         let mut parts = conjuncts(&on);
         parts.extend(correlation.iter().map(Vec::as_slice));
         if !clause.kind.keeps_right() {
-            let is_of_right = |part: &&[Term]| all.inputs_of(&text_of(part)) == Ok(vec![number]);
+            let is_of_right = |part: &&[Term]| all.inputs_of(&scalar_of(part)) == Ok(vec![number]);
             limit_ranks(
                 &mut right,
                 &Vec::from_iter(parts.iter().copied().filter(is_of_right)),
@@ -363,8 +363,8 @@ fn pair(
     on: &[Term],
 ) -> Relation {
     let on = match on {
-        [] => clause.word.replaced("true").place(),
-        terms => text_of(terms),
+        [] => Scalar::truth(&clause.word.place()),
+        terms => scalar_of(terms),
     };
     let join = Join {
         kind: clause.kind,
@@ -380,8 +380,9 @@ fn pair(
 /// Gives a join the bound that its condition has on the times of its rows, if it has one.
 fn bounded(mut relation: Relation, parts: &[&[Term]], spelling: &Spelling<'_>) -> Relation {
     let right = relation.inputs[0].scope().len();
-    let is_right = |column: &[Term]| relation.inputs_of(&text_of(column)) == Ok(vec![right]);
-    let is_window = |side: &Relation, column: &[Term]| side.is_per_window([text_of(column)].iter());
+    let is_right = |column: &[Term]| relation.inputs_of(&scalar_of(column)) == Ok(vec![right]);
+    let is_window =
+        |side: &Relation, column: &[Term]| side.is_per_window([scalar_of(column)].iter());
     let is_same_window =
         parts
             .iter()
@@ -415,8 +416,8 @@ fn bounded(mut relation: Relation, parts: &[&[Term]], spelling: &Spelling<'_>) -
             after_ms: range.after_ms + left_ms - right_ms,
         };
         join.on = match range.rest.as_slice() {
-            [] => join.on.with_text("true".to_owned()),
-            rest => text_of(rest),
+            [] => Scalar::truth(&join.on),
+            rest => scalar_of(rest),
         };
         relation.inputs = timed;
     }
@@ -438,7 +439,7 @@ fn temporal(
             .refuse("a table is only looked up: its join is inner or left"));
     }
     let is_processing =
-        |side: &Relation| side.role_of(&text_of(time)) == Some(Role::ProcessingTime);
+        |side: &Relation| side.role_of(&scalar_of(time)) == Some(Role::ProcessingTime);
     let is_call = matches!(time, [name] if name.name() == Some(PROCTIME));
     let bound = match is_call || is_processing(&left) || is_processing(&right) {
         true => JoinBound::AsOfProcessingTime,
@@ -494,7 +495,7 @@ fn unnested(
         columns.push(table.alias.clone());
     }
     let unnest = Unnest {
-        list: text_of(&spelling.normal(list)),
+        list: scalar_of(&spelling.normal(list)),
         columns,
         ordinality,
         is_outer: clause.kind.keeps_left(),

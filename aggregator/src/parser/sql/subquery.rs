@@ -8,6 +8,7 @@
 //!
 //! The keys are those of `correlation.rs`. The joined columns begin with `$`, so `*` omits them.
 
+use sqlparser::ast::BinaryOperator;
 use sqlparser::tokenizer::Token;
 
 use super::Refusal;
@@ -17,9 +18,9 @@ use super::grouping::has_aggregate;
 use super::query::{Definition, Lowering, Target, distinct, rename};
 use super::select::{self, aggregate_end};
 use super::sources::Spelling;
-use super::term::{Term, closing, paths, split, text_of};
-use crate::query::declaration::{Column, JoinKind};
-use crate::query::logical::{Join, JoinBound, Operator, Project, Relation, quoted};
+use super::term::{Term, closing, paths, scalar_of, split};
+use crate::query::declaration::JoinKind;
+use crate::query::logical::{Join, JoinBound, NamedScalar, Operator, Project, Relation, Scalar};
 
 /// The aggregates that are 0 for no rows. The others are NULL.
 const COUNTS: [&str; 3] = ["COUNT", "COUNT_IF", "APPROX_COUNT_DISTINCT"];
@@ -106,7 +107,7 @@ impl Lowering {
         outer = outer.without_partner(right, &on, values, word);
         let value = match test.values.as_slice() {
             [] => return Ok(outer.relation),
-            [value] => parenthesised(&outer.spelling.normal(value), word),
+            [value] => outer.scalar(value),
             _ => {
                 return Err(word
                     .refuse("NOT IN takes a subquery of one column")
@@ -116,22 +117,14 @@ impl Lowering {
         // NOT IN is not true either if the subquery has a NULL, or has any row for a NULL.
         let (_, members) = self.members(&outer, test)?;
         let mut project = members.star(None, &word.place()).unwrap_or_default();
-        if let Some(Column { expression, .. }) = project.columns.first_mut() {
-            *expression = expression.with_text(format!("{} IS NULL", expression.text));
+        if let Some(member) = project.columns.first_mut() {
+            member.expression = member.expression.is_null();
         }
         let nulls = members.then(Operator::Project(project), &word.place());
         let (right, columns) = outer.hidden(distinct(nulls, word)?, word)?;
         let (is_null, keys) = columns.split_at(columns.len().min(1));
         let mut on = outer.correlated(&correlation, keys);
-        on.push(
-            [
-                is_null,
-                &[word.replaced("OR")],
-                &value,
-                &[word.replaced("IS NULL")],
-            ]
-            .concat(),
-        );
+        on.push(scalar_of(is_null).binary(BinaryOperator::Or, &value.is_null()));
         Ok(outer.without_partner(right, &on, is_null, word).relation)
     }
 
@@ -167,10 +160,7 @@ impl Lowering {
                 self.decorrelated(&clauses, &correlation, &[columns], outer.known)?
             }
             None if test.values.is_empty() => {
-                let columns = vec![Column {
-                    name: String::new(),
-                    expression: text_of(&constant),
-                }];
+                let columns = vec![NamedScalar::new("", Scalar::truth(&place))];
                 let project = Operator::Project(Project {
                     columns,
                     rest: Vec::new(),
@@ -230,15 +220,14 @@ impl Lowering {
             let is_compared = is_comparison(&written, after);
             written.extend(parenthesised(&over_results(&pieces, results), term));
             if is_null_without_rows(&pieces) && is_compared {
-                on.push(outer.spelling.normal(&[&written, after].concat()));
+                on.push(outer.scalar(&[&written, after].concat()));
                 return Ok(outer.join(right, JoinKind::Inner, &on, term).relation);
             }
             outer = outer.join(right, JoinKind::Left, &on, term);
             rest = after;
         }
-        Ok(outer
-            .relation
-            .filtered(Some(text_of(&outer.spelling.normal(&written)))))
+        let condition = outer.scalar(&written);
+        Ok(outer.relation.filtered(Some(condition)))
     }
 }
 
@@ -285,29 +274,25 @@ impl Outer<'_> {
     }
 
     /// The conditions that the subquery had on the outer tables. `keys` are its key columns.
-    fn correlated(&self, correlation: &Correlation<'_>, keys: &[Term]) -> Vec<Vec<Term>> {
+    fn correlated(&self, correlation: &Correlation<'_>, keys: &[Term]) -> Vec<Scalar> {
         let keys = keys.iter().zip(&correlation.keys);
         let equalities = keys.map(|(column, (_, value))| self.equality(column, value));
-        let others = correlation
-            .outer
-            .iter()
-            .map(|part| self.spelling.normal(part));
+        let others = correlation.outer.iter().map(|part| self.scalar(part));
         equalities.chain(others).collect()
     }
 
-    fn equality(&self, column: &Term, value: &[Term]) -> Vec<Term> {
-        let mut terms = parenthesised(&self.spelling.normal(value), column);
-        terms.extend([column.sign(Token::Eq), column.clone()]);
-        terms
+    fn equality(&self, column: &Term, value: &[Term]) -> Scalar {
+        let column = scalar_of(std::slice::from_ref(column));
+        self.scalar(value).binary(BinaryOperator::Eq, &column)
     }
 
-    fn join(mut self, right: Relation, kind: JoinKind, on: &[Vec<Term>], word: &Term) -> Self {
-        let on = match on {
-            [] => word.replaced("true").place(),
-            parts => text_of(&conjunction(&Vec::from_iter(
-                parts.iter().map(Vec::as_slice),
-            ))),
-        };
+    /// An expression over the outer tables.
+    fn scalar(&self, terms: &[Term]) -> Scalar {
+        scalar_of(&self.spelling.normal(terms))
+    }
+
+    fn join(mut self, right: Relation, kind: JoinKind, on: &[Scalar], word: &Term) -> Self {
+        let on = Scalar::all(on).unwrap_or_else(|| Scalar::truth(&word.place()));
         let join = Join {
             kind,
             on,
@@ -323,15 +308,13 @@ impl Outer<'_> {
     fn without_partner(
         self,
         right: Relation,
-        on: &[Vec<Term>],
+        on: &[Scalar],
         columns: &[Term],
         word: &Term,
     ) -> Self {
-        let name = quoted(columns.first().and_then(Term::name).unwrap_or_default());
+        let partner = scalar_of(columns.get(..1).unwrap_or_default());
         let mut outer = self.join(right, JoinKind::Left, on, word);
-        outer.relation = outer
-            .relation
-            .filtered(Some(word.place().with_text(format!("{name} IS NULL"))));
+        outer.relation = outer.relation.filtered(Some(partner.is_null()));
         outer
     }
 }
@@ -377,12 +360,14 @@ fn over_results(pieces: &[&[Term]], results: &[Term]) -> Vec<Term> {
     let mut results = results.iter();
     let terms = pieces.iter().filter_map(|piece| match piece {
         [name, _, ..] if name.is_any(&COUNTS) => {
-            Some(name.replaced(&format!("COALESCE({}, 0)", results.next()?.text())))
+            let zero = name.sign(Token::Number("0".to_owned(), false));
+            let count = results.next()?.clone();
+            Some(name.call("COALESCE", &[vec![count], vec![zero]]))
         }
-        [_, _, ..] => results.next().cloned(),
-        other => other.first().cloned(),
+        [_, _, ..] => Some(vec![results.next()?.clone()]),
+        other => Some(other.to_vec()),
     });
-    terms.collect()
+    terms.flatten().collect()
 }
 
 fn parenthesised(terms: &[Term], place: &Term) -> Vec<Term> {

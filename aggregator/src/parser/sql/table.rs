@@ -9,10 +9,11 @@ use super::condition::cut;
 use super::interval::interval;
 use super::query::{Definition, Named};
 use super::select::is_path;
-use super::term::{self, Term, arguments, normalised, split, text_of};
+use super::term::{self, Term, arguments, normalised, scalar_of, split};
 use super::{catalog, text_of_topic};
-use crate::formats::decode::naming::{RECORD_TIME, UNREADABLE_METADATA};
+use crate::formats::decode::naming::{Computed, UNREADABLE_METADATA};
 use crate::query::declaration::Text;
+use crate::query::expression::Scalar;
 use crate::types::declared::DeclaredType;
 
 /// The most columns of a table.
@@ -43,7 +44,7 @@ pub(super) enum Content {
     /// A field of the records, with its type.
     Physical(DeclaredType),
     /// An expression over the record.
-    Computed(String),
+    Computed(Computed),
     ProcessingTime,
 }
 
@@ -309,29 +310,34 @@ fn elements(terms: &[Term]) -> Vec<&[Term]> {
 /// same results.
 fn computed(terms: &[Term]) -> Content {
     const CLOCKS: [&str; 4] = ["PROCTIME()", "CURRENT_TIMESTAMP", "NOW()", "LOCALTIMESTAMP"];
-    let text = text_of(&normalised(terms, &[])).text;
+    let expression = scalar_of(&normalised(terms, &[]));
+    let text = &expression.text;
     match CLOCKS
         .iter()
         .position(|clock| text.replace(' ', "").eq_ignore_ascii_case(clock))
     {
         Some(0) => Content::ProcessingTime,
-        Some(_) => Content::Computed(RECORD_TIME.to_owned()),
-        None => Content::Computed(text),
+        Some(_) => Content::Computed(Scalar::record_time(&expression).to_computed()),
+        None => Content::Computed(expression.to_computed()),
     }
 }
 
 fn metadata(key: &Term, kind: &Term) -> Result<Content, Refusal> {
-    let text = match key.string().or(key.name()).unwrap_or_default() {
-        "timestamp" if kind.is("BIGINT") => "_timestamp",
-        "timestamp" => RECORD_TIME,
-        "partition" => "_partition",
-        "offset" => "_offset",
-        "topic" => "_topic",
+    let word = |word| Scalar::word(&key.place(), None, word).to_computed();
+    let computed = match key.string().or(key.name()).unwrap_or_default() {
+        "timestamp" if kind.is("BIGINT") => word("_timestamp"),
+        "timestamp" => Scalar::record_time(&key.place()).to_computed(),
+        "partition" => word("_partition"),
+        "offset" => word("_offset"),
+        "topic" => word("_topic"),
         other
             if ["headers", "leader-epoch", "timestamp-type"].contains(&other)
                 || other.starts_with("value.") =>
         {
-            &format!("{UNREADABLE_METADATA}{other}")
+            Computed {
+                text: format!("{UNREADABLE_METADATA}{other}"),
+                tree: Err(format!("the metadata '{other}' is not supported")),
+            }
         }
         other => {
             let refusal = key.refuse(format!("the metadata '{other}' is not supported"));
@@ -340,7 +346,7 @@ fn metadata(key: &Term, kind: &Term) -> Result<Content, Refusal> {
             ));
         }
     };
-    Ok(Content::Computed(text.to_owned()))
+    Ok(Content::Computed(computed))
 }
 
 /// Reads `t AS t - INTERVAL '5' SECOND`.

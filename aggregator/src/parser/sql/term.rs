@@ -1,14 +1,13 @@
 //! The words and signs of a statement, each with its place in the file, and texts made of them.
 
 use sqlparser::dialect::GenericDialect;
-use sqlparser::tokenizer::{Token, Tokenizer, Whitespace};
+use sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer, Whitespace};
 
 use super::Refusal;
 use super::hint::Hint;
 use crate::query::declaration::Text;
 use crate::query::declaration::text::Part;
-use crate::query::expression::is_bare_name;
-use crate::query::logical::quoted;
+use crate::query::expression::{Scalar, is_bare_name, quoted, span_at};
 
 /// The longest statement, in bytes.
 const STATEMENT_BYTES_MAX: usize = 64 * 1024;
@@ -76,7 +75,7 @@ impl Term {
         }
     }
 
-    /// Another text at this term's place.
+    /// A keyword at this term's place.
     pub(super) fn replaced(&self, text: &str) -> Term {
         Term {
             token: Token::make_word(text, None),
@@ -92,6 +91,37 @@ impl Term {
             text: quoted(name),
             ..self.spaced()
         }
+    }
+
+    /// A column's name in place of this term, with the same white space before it.
+    pub(super) fn renamed(&self, name: &str) -> Term {
+        Term {
+            is_spaced: self.is_spaced,
+            ..self.named(name)
+        }
+    }
+
+    /// A call at this term's place. Its spelling can name a column of keys, so it must stay.
+    pub(super) fn call(&self, function: &str, arguments: &[Vec<Term>]) -> Vec<Term> {
+        let open = vec![self.replaced(function), self.sign(Token::LParen).attached()];
+        let arguments = arguments.join(&self.sign(Token::Comma));
+        [open, arguments, vec![self.sign(Token::RParen)]].concat()
+    }
+
+    /// The token for the parser of expressions. A name has quotes only if its text has them.
+    fn located(&self) -> TokenWithSpan {
+        let token = match &self.token {
+            Token::Word(word) if word.quote_style.is_some() => {
+                let quote = self
+                    .text
+                    .chars()
+                    .next()
+                    .filter(|it| ['"', '`'].contains(it));
+                Token::make_word(&word.value, quote)
+            }
+            other => other.clone(),
+        };
+        TokenWithSpan::new(token, span_at((self.line, self.column)))
     }
 
     /// A sign at this term's place.
@@ -381,19 +411,14 @@ pub(super) fn arguments(terms: &[Term]) -> Option<&[Term]> {
 
 /// Makes a text from terms.
 #[derive(Default)]
-pub(super) struct Writer {
+struct Writer {
     text: String,
     length: usize,
     parts: Vec<Part>,
 }
 
 impl Writer {
-    pub(super) fn push(&mut self, term: &Term) {
-        self.push_as(&term.text, term);
-    }
-
-    /// Writes `text` in place of a term, or of several that begin with it.
-    pub(super) fn push_as(&mut self, text: &str, term: &Term) {
+    fn push(&mut self, term: &Term) {
         if term.is_spaced && !self.text.is_empty() {
             self.text.push(' ');
             self.length += 1;
@@ -403,17 +428,18 @@ impl Writer {
             line: term.line,
             column: term.column,
         });
-        self.text.push_str(text);
-        self.length += text.chars().count();
+        self.text.push_str(&term.text);
+        self.length += term.text.chars().count();
     }
 
-    pub(super) fn finish(self) -> Text {
+    fn finish(self) -> Text {
         let first = self.parts.first();
         Text {
             text: self.text,
             line: first.map_or(0, |part| part.line),
             column: first.map_or(0, |part| part.column),
             parts: self.parts,
+            ..Text::default()
         }
     }
 }
@@ -423,6 +449,17 @@ pub(super) fn text_of(terms: &[Term]) -> Text {
     let mut writer = Writer::default();
     terms.iter().for_each(|term| writer.push(term));
     writer.finish()
+}
+
+/// The terms as an expression.
+pub(super) fn scalar_of(terms: &[Term]) -> Scalar {
+    let mut tokens = Vec::new();
+    for term in terms {
+        let space = || TokenWithSpan::wrap(Token::Whitespace(Whitespace::Space));
+        tokens.extend(term.is_spaced.then(space));
+        tokens.push(term.located());
+    }
+    Scalar::of_tokens(text_of(terms), tokens)
 }
 
 /// Like [`text_of`], with the line breaks and the indentation of the statement.

@@ -5,10 +5,10 @@ use sqlparser::tokenizer::Token;
 use super::Refusal;
 use super::from::JoinClause;
 use super::select;
-use super::term::{Term, paths, text_of};
+use super::term::{Term, paths, scalar_of};
 use crate::formats::decode::naming::InputName;
-use crate::query::declaration::{COLUMNS_MAX, Column, JoinKind};
-use crate::query::logical::Project;
+use crate::query::declaration::{COLUMNS_MAX, JoinKind};
+use crate::query::logical::{NamedScalar, Project};
 
 /// The merged columns of a FROM clause, in the order of `*`.
 #[derive(Default)]
@@ -108,13 +108,11 @@ impl Merged {
     /// Puts the merged columns first in `*`, in place of those that they replace.
     pub(super) fn star(&self, mut all: Project, place: &Term) -> Project {
         let replaced = self.0.iter().flat_map(|column| &column.replaced);
-        let replaced = Vec::from_iter(replaced.map(|terms| text_of(terms).text));
+        let replaced = Vec::from_iter(replaced.map(|terms| scalar_of(terms)));
         all.columns
-            .retain(|column| !replaced.contains(&column.expression.text));
-        let merged = self.0.iter().map(|column| Column {
-            name: column.name.clone(),
-            expression: text_of(&column.terms(place)),
-        });
+            .retain(|column| replaced.iter().all(|it| it.text != column.expression.text));
+        let merged = self.0.iter();
+        let merged = merged.map(|it| NamedScalar::new(&it.name, scalar_of(&it.terms(place))));
         all.columns.splice(0..0, merged);
         all
     }
@@ -129,15 +127,10 @@ impl Merged {
 
 impl MergedColumn {
     fn terms(&self, place: &Term) -> Vec<Term> {
-        let values = self.values.join(&place.sign(Token::Comma));
-        if self.values.len() == 1 {
-            return values;
+        match self.values.as_slice() {
+            [only] => only.clone(),
+            values => place.call("COALESCE", values),
         }
-        let open = vec![
-            place.replaced("COALESCE"),
-            place.sign(Token::LParen).attached(),
-        ];
-        [open, values, vec![place.sign(Token::RParen)]].concat()
     }
 }
 

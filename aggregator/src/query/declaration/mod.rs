@@ -369,9 +369,13 @@ impl Declaration {
         planner::is_legacy(&self.text)
     }
 
-    /// A mistake in the expression at `place`.
+    /// An error of the [`Scalar`](super::expression::Scalar) at `place`.
     pub(crate) fn mistake(&self, place: &Text, field: &str, error: CompileError) -> Diagnostic {
-        let (line, column) = place.place(error.line, error.column);
+        let (line, column) = match (error.line, error.column) {
+            // No expression begins a file, so this error is about the whole expression.
+            (1, 1) => place.place_at(0),
+            in_file => in_file,
+        };
         Diagnostic {
             line,
             column,

@@ -4,6 +4,7 @@ use schemars::{Schema, SchemaGenerator, json_schema};
 use serde_json::json;
 
 use super::{Column, Text};
+use crate::query::expression::Scalar;
 
 /// The most steps of a pattern.
 pub const STEPS_MAX: usize = 32;
@@ -30,7 +31,7 @@ impl Pattern {
     pub(crate) fn default_columns(&self) -> Vec<Column> {
         let bounds = ["match_start", "match_end"].map(|name| Column {
             name: name.to_owned(),
-            expression: self.place.with_text(name.to_owned()),
+            expression: Scalar::word(&self.place, None, name).to_text(),
         });
         self.by.iter().cloned().chain(bounds).collect()
     }

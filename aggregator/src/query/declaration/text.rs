@@ -3,6 +3,10 @@
 //! Mistakes in an expression are found at a line and column of the expression. The file may have it
 //! elsewhere: in an indented block, with quotes that are escaped, or as a part of an SQL statement.
 
+use std::sync::{Arc, OnceLock};
+
+use crate::query::expression::Syntax;
+
 /// A text and its position in the file; line and column count from 1.
 #[derive(Clone, Debug, Default)]
 pub struct Text {
@@ -12,6 +16,8 @@ pub struct Text {
     /// The parts of the text, in order. Empty if the text stands in the file on one line, word for
     /// word.
     pub(crate) parts: Vec<Part>,
+    /// The tree of an expression, once it has been parsed.
+    pub(crate) syntax: OnceLock<Arc<Syntax>>,
 }
 
 /// A part of a text that stands in the file on one line, word for word.
@@ -39,26 +45,7 @@ impl Text {
             text,
             line: self.line,
             column: self.column,
-            parts: Vec::new(),
-        }
-    }
-
-    /// This text between two others that the file does not have. Its parts keep their places.
-    pub(crate) fn enclosed(&self, before: &str, after: &str) -> Text {
-        let (line, column) = self.place_at(0);
-        let first = Part {
-            start: 0,
-            line,
-            column,
-        };
-        let parts = [first].into_iter().chain(self.parts.iter().copied());
-        let moved = parts.map(|part| Part {
-            start: part.start + before.chars().count(),
-            ..part
-        });
-        Text {
-            parts: moved.collect(),
-            ..self.with_text(format!("{before}{}{after}", self.text))
+            ..Text::default()
         }
     }
 

@@ -24,19 +24,22 @@ mod declared;
 mod evaluate;
 mod function;
 mod naming;
+mod scalar;
 mod time_field;
 
 pub(crate) use columns::Column;
-pub(crate) use compile::conjuncts::{Conjunct, compile_conjuncts};
-pub(crate) use compile::matches::{MatchExpression, Register, RegisterKind, compile_over_match};
+pub(crate) use compile::conjuncts::Conjunct;
+pub(crate) use compile::matches::{MatchExpression, Register, RegisterKind};
 pub(crate) use compile::operands::time_literal;
+pub(crate) use compile::parse::is_bare_name;
 pub use compile::{
     AggregateCall, CompileError, InnerAggregates, ResultName, aggregate_functions, check_condition,
     compile, compile_aggregate, compile_over_columns, compile_over_results, is_aggregate,
     is_aggregate_call, result_type,
 };
-pub(crate) use compile::{CLOCKS, compile_group, is_bare_name, parse, required_over_results};
+pub(crate) use compile::{CLOCKS, required_over_results};
 pub(crate) use declared::is_integer_average;
+pub(crate) use scalar::{NamedScalar, Scalar, Syntax, quoted, span_at};
 
 use crate::formats::decode::naming::TimeField;
 use crate::types::declared::DeclaredType;

@@ -1,11 +1,11 @@
 //! Resolves the names in an expression to inputs, pattern steps and record metadata.
 
-use super::{Node, StaticType};
+use super::{Node, Scalar, StaticType};
 use crate::formats::decode::naming::{
-    FlowColumn, InputName, Metadata, Naming, Origin, PROCTIME, RECORD_TIME, Schema, TimeField,
+    Computed, FlowColumn, InputName, Metadata, Naming, Origin, PROCTIME, Schema, TimeField,
 };
 use crate::formats::decode::{PathStep, path_text};
-use crate::query::declaration::Declaration;
+use crate::query::declaration::{Declaration, Text};
 use crate::types::declared::DeclaredType;
 use crate::types::diagnostic::did_you_mean;
 
@@ -185,19 +185,20 @@ impl Naming {
 
     /// The expression of a computed column, unless that is being compiled: there, the name stands
     /// for the record's field.
-    pub fn computed(&self, column: &FlowColumn) -> Option<(usize, String, String)> {
+    pub fn computed(&self, column: &FlowColumn) -> Option<(usize, String, Computed)> {
         let (FlowColumn::Of(input, Origin::Path(path)), false) = (column, self.keeps_computed)
         else {
             return None;
         };
         if is_proctime(path) {
-            return Some((*input, PROCTIME.to_owned(), RECORD_TIME.to_owned()));
+            let time = Scalar::record_time(&Text::default());
+            return Some((*input, PROCTIME.to_owned(), time.to_computed()));
         }
         let mut computed = self.inputs.get(*input)?.schema.computed.iter();
         let is_first = |name: &str| matches!(path.first(), Some(PathStep::Field(it)) if it == name);
-        let (name, text) = computed.find(|(name, _)| is_first(name))?;
+        let (name, found) = computed.find(|(name, _)| is_first(name))?;
         let is_expanding = self.expanding.contains(&(*input, name.clone()));
-        (!is_expanding).then(|| (*input, name.clone(), text.clone()))
+        (!is_expanding).then(|| (*input, name.clone(), found.clone()))
     }
 
     /// The slot of a flow's column. A new column gets a new slot.

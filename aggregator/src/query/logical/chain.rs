@@ -8,7 +8,9 @@
 //! Such a chain runs on the flow and window operators, as the fields of a declaration do. So both
 //! forms of a job have the same state.
 
-use super::{Aggregate, JoinBound, Match, Operator, Project, Relation, ScanTime, quoted};
+use super::{
+    Aggregate, JoinBound, Match, NamedScalar, Operator, Project, Relation, ScanTime, quoted,
+};
 use crate::query::declaration::{Column, JoinKind, JoinTime, Pattern, Text, Window, Within};
 
 /// See the top of this file.
@@ -64,7 +66,7 @@ impl Chain {
             return Chain::joined(relation);
         };
         Some(Chain {
-            predicate: Some(condition.clone()),
+            predicate: Some(condition.to_text()),
             ..Chain::joined(relation.inputs.first()?)?
         })
     }
@@ -95,7 +97,7 @@ impl Chain {
         };
         chain.joins.push(Joined {
             input: right.from,
-            on: join.on.clone(),
+            on: join.on.to_text(),
             kind: join.kind,
             within,
         });
@@ -127,18 +129,18 @@ impl Chain {
     fn with_projection(mut self, project: &Project) -> Option<Chain> {
         let joins_windows = self.joins.iter().any(|it| it.within == Within::SameWindow);
         let is_record = project.rest == [0] && project.columns.is_empty() && self.joins.is_empty();
-        self.select = Some(project.columns.clone());
+        self.select = Some(NamedScalar::to_columns(&project.columns));
         let has_columns = project.rest.is_empty() || is_record;
         (has_columns && self.window.is_some() == joins_windows).then_some(self)
     }
 
     /// The projection may only choose and rename the columns of the matches.
     fn with_pattern(mut self, found: &Match, project: &Project) -> Option<Chain> {
-        let chosen = |column: &Column| {
+        let chosen = |column: &NamedScalar| {
             let text = &column.expression.text;
             let mut named = found.columns.iter();
-            let mut is_named = |it: &&Column| it.name == *text || quoted(&it.name) == *text;
-            let expression = named.find(&mut is_named)?.expression.clone();
+            let mut is_named = |it: &&NamedScalar| it.name == *text || quoted(&it.name) == *text;
+            let expression = named.find(&mut is_named)?.expression.to_text();
             let name = column.name.clone();
             let is_unique = named.find(is_named).is_none();
             is_unique.then_some(Column { name, expression })

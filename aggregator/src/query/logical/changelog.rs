@@ -4,7 +4,7 @@
 use super::columns::Source;
 use super::{
     ChangelogMode, ColumnRef, Distinct, Firing, JoinBound, Operator, Over, OverCall, PlanError,
-    RANK_MAX, Rank, RankFunction, Relation, Role, SortKey, TimeUse,
+    RANK_MAX, Rank, RankFunction, Relation, Role, Scalar, SortKey, TimeUse,
 };
 use crate::query::declaration::{JoinKind, Text, WindowKind};
 
@@ -33,7 +33,7 @@ impl Relation {
     }
 
     /// If the expression is a rank, keeps only the rows up to this one.
-    pub fn limit_rank(&mut self, expression: &Text, limit: usize) {
+    pub fn limit_rank(&mut self, expression: &Scalar, limit: usize) {
         let column = self.resolve(expression);
         self.limit(&column, limit);
     }
@@ -52,7 +52,7 @@ impl Relation {
     }
 
     /// Puts the rows in the order of a time column, for an operator that takes no retractions.
-    pub fn in_order_of(mut self, time: &Text, user: &str) -> Result<Relation, PlanError> {
+    pub fn in_order_of(mut self, time: &Scalar, user: &str) -> Result<Relation, PlanError> {
         self.settle()?;
         self.require_append(time, user)?;
         if self.role_of(time) == Some(Role::ProcessingTime) {
@@ -104,7 +104,7 @@ impl Relation {
     }
 
     /// Turns a rank that keeps the earliest row of each key into an operator that never revises.
-    fn keep_first_seen(&mut self, time: &Text, user: &str) -> Result<(), PlanError> {
+    fn keep_first_seen(&mut self, time: &Scalar, user: &str) -> Result<(), PlanError> {
         let Operator::Rank(rank) = &self.operator else {
             return Ok(());
         };
@@ -190,7 +190,7 @@ impl Relation {
 
 impl Rank {
     /// The column by which it keeps only the first row of each key, if that is what it does.
-    fn first_by(&self) -> Option<Text> {
+    fn first_by(&self) -> Option<Scalar> {
         let is_single = self.limit == Some(1) && self.function == RankFunction::RowNumber;
         match self.order_by.as_slice() {
             [key] if is_single && !key.is_descending => Some(key.expression.clone()),

@@ -1,21 +1,21 @@
 //! The columns of a relation, and where each comes from.
 
-use super::{Firing, JoinBound, Operator, Project, Relation, WINDOW_COLUMNS};
+use super::{Firing, JoinBound, NamedScalar, Operator, Project, Relation, Scalar, WINDOW_COLUMNS};
 use crate::formats::decode::naming::{
     FlowColumn, InputName, Metadata, Naming, Origin, PROCTIME, Schema,
 };
 use crate::formats::decode::{PathStep, Projection};
-use crate::query::declaration::{Column, Text};
-use crate::query::expression::{CompileError, compile, is_bare_name};
+use crate::query::declaration::Text;
+use crate::query::expression::CompileError;
 
 /// A column of a relation, or an expression over its columns.
 #[derive(Clone, Debug)]
 pub(crate) enum ColumnRef {
     /// Of the input with this number in [`Relation::scope`].
     Of(usize, Origin),
-    Expression(Text),
+    Expression(Scalar),
     /// The event time of the topic that is the input with this number, as the query spells it.
-    TimeField(usize, Text),
+    TimeField(usize, Scalar),
 }
 
 /// What operators can rely on in a column.
@@ -64,7 +64,8 @@ impl Relation {
                 ..Schema::default()
             })]
         };
-        let names = |columns: &[Column]| Vec::from_iter(columns.iter().map(|it| it.name.clone()));
+        let names =
+            |columns: &[NamedScalar]| Vec::from_iter(columns.iter().map(|it| it.name.clone()));
         let adding = |added: Vec<String>| {
             let mut scope = below();
             if let Some(first) = scope.first_mut() {
@@ -124,9 +125,9 @@ impl Relation {
     }
 
     /// Finds out whether an expression is a column. Computed columns of tables count as columns.
-    pub fn resolve(&self, expression: &Text) -> ColumnRef {
+    pub fn resolve(&self, expression: &Scalar) -> ColumnRef {
         let mut projection = self.plain_projection();
-        let compiled = compile(&expression.text, &mut projection).ok();
+        let compiled = expression.compile(&mut projection).ok();
         let slot = compiled.and_then(|compiled| compiled.field_slot());
         match slot.and_then(|slot| projection.naming.columns.as_ref()?.get(slot)) {
             Some(FlowColumn::Of(input, origin)) => ColumnRef::Of(*input, origin.clone()),
@@ -135,10 +136,46 @@ impl Relation {
     }
 
     /// The numbers of the inputs that an expression reads, in order.
-    pub fn inputs_of(&self, expression: &Text) -> Result<Vec<usize>, CompileError> {
+    pub fn inputs_of(&self, expression: &Scalar) -> Result<Vec<usize>, CompileError> {
         let mut projection = self.plain_projection();
-        compile(&expression.text, &mut projection)?;
+        expression.compile(&mut projection)?;
         Ok(Vec::from_iter(projection.naming.used_inputs))
+    }
+
+    /// The columns that an expression reads, each once and with the number of its input.
+    pub fn columns_of(&self, expression: &Scalar) -> Result<Vec<(usize, Origin)>, CompileError> {
+        let mut projection = self.plain_projection();
+        expression.compile(&mut projection)?;
+        let columns = projection.naming.columns.into_iter().flatten();
+        Ok(Vec::from_iter(columns.filter_map(|column| match column {
+            FlowColumn::Of(input, origin) => Some((input, origin)),
+            FlowColumn::WindowStart | FlowColumn::WindowEnd => None,
+        })))
+    }
+
+    /// An expression that reads this column of the relation. `None` if no name does.
+    pub fn reference(&self, input: usize, origin: &Origin, place: &Text) -> Option<Scalar> {
+        let scope = self.scope();
+        let mut tables = [None, Some(scope.get(input)?.name.as_str())];
+        if scope.len() > 1 {
+            tables.reverse();
+        }
+        let mut names = tables
+            .into_iter()
+            .flat_map(|it| origin.reference(it, place));
+        names.find(|name| matches!(self.resolve(name), ColumnRef::Of(at, it) if (at, &it) == (input, origin)))
+    }
+
+    /// Replaces each column of this relation in an expression. See [`Scalar::with_columns`].
+    pub fn substitute(
+        &self,
+        expression: &Scalar,
+        replace: &mut dyn FnMut(usize, &Origin) -> Option<Scalar>,
+    ) -> Option<Scalar> {
+        expression.with_columns(&mut |name| match self.resolve(name) {
+            ColumnRef::Of(input, origin) => replace(input, &origin),
+            _ => None,
+        })
     }
 
     fn plain_projection(&self) -> Projection {
@@ -163,20 +200,17 @@ impl Relation {
                 .iter()
                 .filter(|name| !name.starts_with('$'))
             {
-                let text = match scope.len() {
-                    1 => quoted(name),
-                    _ => format!("{}.{}", quoted(&input.name), quoted(name)),
+                let column = match scope.len() {
+                    1 => Scalar::column(place, &[name]),
+                    _ => Scalar::column(place, &[&input.name, name]),
                 };
-                project.columns.push(Column {
-                    name: name.clone(),
-                    expression: place.with_text(text),
-                });
+                project.columns.push(NamedScalar::new(name, column));
             }
         }
         scope.iter().any(is_meant).then_some(project)
     }
 
-    pub fn role_of(&self, expression: &Text) -> Option<Role> {
+    pub fn role_of(&self, expression: &Scalar) -> Option<Role> {
         self.role(&self.resolve(expression))
     }
 
@@ -265,11 +299,11 @@ impl Relation {
     }
 
     /// `rest` is the input that has all other columns.
-    fn source_in(&self, columns: &[Column], rest: Option<&usize>, origin: &Origin) -> Source {
+    fn source_in(&self, columns: &[NamedScalar], rest: Option<&usize>, origin: &Origin) -> Source {
         let (Origin::Path(path), Some(input)) = (origin, self.inputs.first()) else {
             return Source::Input(0, ColumnRef::Of(0, origin.clone()));
         };
-        let is_named = |column: &&Column| matches!(path.first(), Some(PathStep::Field(name)) if *name == column.name);
+        let is_named = |column: &&NamedScalar| matches!(path.first(), Some(PathStep::Field(name)) if *name == column.name);
         let below = match (columns.iter().find(is_named), rest) {
             (Some(column), _) => match input.resolve(&column.expression) {
                 ColumnRef::Of(number, Origin::Path(base)) => {
@@ -295,28 +329,18 @@ impl JoinBound {
 }
 
 impl Origin {
-    /// The expression that reads this of a record; `None` if there is none.
-    pub(super) fn text(&self) -> Option<String> {
-        let Origin::Path(path) = self else {
-            return (*self == Origin::Own(Metadata::Timestamp)).then(|| "_timestamp".to_owned());
+    /// The expression that reads this of a record, after the name of its table.
+    pub(super) fn reference(&self, table: Option<&str>, place: &Text) -> Option<Scalar> {
+        let word = match self {
+            Origin::Path(path) => return Scalar::path(place, table, path),
+            Origin::Own(Metadata::Timestamp) => "_timestamp",
+            Origin::Own(Metadata::Key) => "_key",
+            Origin::Own(Metadata::Partition) => "_partition",
+            Origin::Own(Metadata::Offset) => "_offset",
+            Origin::Own(Metadata::Topic) => "_topic",
+            Origin::EventTime => "_time",
+            Origin::Own(Metadata::Header(_)) | Origin::RawKey | Origin::RowKey => return None,
         };
-        let steps = path.iter().enumerate().map(|(at, step)| match step {
-            PathStep::Field(name) if at == 0 => quoted(name),
-            PathStep::Field(name) => format!(".{}", quoted(name)),
-            PathStep::Element(index) => format!("[{index}]"),
-        });
-        Some(steps.collect())
-    }
-}
-
-/// A name as an expression has it: in quotes if it needs them.
-pub(crate) fn quoted(name: &str) -> String {
-    let is_plain = name.starts_with(|letter: char| letter.is_ascii_alphabetic())
-        && name
-            .chars()
-            .all(|letter| letter.is_ascii_alphanumeric() || letter == '_');
-    match is_plain && is_bare_name(name) {
-        true => name.to_owned(),
-        false => format!("\"{}\"", name.replace('"', "\"\"")),
+        Some(Scalar::word(place, table, word))
     }
 }

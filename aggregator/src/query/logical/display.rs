@@ -1,9 +1,9 @@
 //! A plan as text: an operator a line, with its inputs indented below it.
 
 use super::{
-    ChangelogMode, Firing, Frame, JoinBound, Operator, OverCall, RankFunction, Relation, SortKey,
+    ChangelogMode, Firing, Frame, JoinBound, NamedScalar, Operator, OverCall, RankFunction,
+    Relation, SortKey,
 };
-use crate::query::declaration::Column;
 use crate::query::declaration::window::duration_text as duration;
 
 impl Relation {
@@ -80,7 +80,7 @@ impl Relation {
             Operator::Match(found) => format!(
                 "match {}{}; measures {}",
                 list(found.pattern.sequence.iter().map(|step| &step.name)),
-                part("; by", columns(&found.pattern.by)),
+                part("; by", columns(&NamedScalar::all_of(&found.pattern.by))),
                 columns(&found.columns),
             ),
             Operator::Rank(rank) => format!(
@@ -163,11 +163,11 @@ fn keys(keys: &[SortKey]) -> String {
     }))
 }
 
-fn columns(columns: &[Column]) -> String {
+fn columns(columns: &[NamedScalar]) -> String {
     list(columns.iter().map(column))
 }
 
-fn column(Column { name, expression }: &Column) -> String {
+fn column(NamedScalar { name, expression }: &NamedScalar) -> String {
     match *name == expression.text {
         true => name.clone(),
         false => format!("{name}: {}", expression.text),

@@ -7,8 +7,8 @@
 use std::sync::Arc;
 
 use super::{
-    Aggregate, ChangelogMode, Firing, Join, JoinBound, LogicalPlan, Match, Operator, PlanError,
-    Project, Rank, RankFunction, Relation, Scan, ScanTime, SortKey,
+    Aggregate, ChangelogMode, Firing, Join, JoinBound, LogicalPlan, Match, NamedScalar, Operator,
+    PlanError, Project, Rank, RankFunction, Relation, Scalar, Scan, ScanTime, SortKey,
 };
 use crate::formats::decode::naming::Schema;
 use crate::formats::source::Source;
@@ -34,7 +34,7 @@ pub(crate) struct Additions {
 
 #[derive(Clone, Debug)]
 pub(crate) struct Distinct {
-    pub by: Vec<Column>,
+    pub by: Vec<NamedScalar>,
     /// For how long a key is remembered. The job's `forget_after` is the default.
     pub within_ms: Option<i64>,
     /// The name of a column that is always 1, if the query has asked for the row number.
@@ -46,7 +46,7 @@ pub(crate) struct Top {
     pub place: Text,
     pub limit: usize,
     pub by: Vec<SortKey>,
-    pub per: Vec<Column>,
+    pub per: Vec<NamedScalar>,
 }
 
 impl Additions {
@@ -66,7 +66,7 @@ impl Additions {
 impl LogicalPlan {
     pub fn of_fields(job: &Declaration, additions: &Additions) -> Result<LogicalPlan, PlanError> {
         let top = Text::at_top();
-        let mut relation = joined(job, additions)?.filtered(job.predicate.clone());
+        let mut relation = joined(job, additions)?.filtered(job.predicate.as_ref().map(Scalar::of));
         if let Some(distinct) = &additions.distinct {
             relation = relation.then(Operator::FirstSeen(distinct.clone()), &top);
         }
@@ -76,7 +76,9 @@ impl LogicalPlan {
                 let given = select.clone().filter(|columns| !columns.is_empty());
                 let found = Match {
                     pattern: pattern.clone(),
-                    columns: given.unwrap_or_else(|| pattern.default_columns()),
+                    columns: NamedScalar::all_of(
+                        &given.unwrap_or_else(|| pattern.default_columns()),
+                    ),
                 };
                 key.extend(pattern.by.iter().map(|column| column.name.clone()));
                 key.retain(|name| found.columns.iter().any(|column| column.name == *name));
@@ -131,8 +133,9 @@ impl Declaration {
         };
         self.select = root.is_none().then(Vec::new);
         let root = root.unwrap_or_default();
-        (self.group_by, self.window) = (root.group_by, root.window);
-        (self.aggregate, self.having) = (root.columns, root.having);
+        (self.group_by, self.window) = (NamedScalar::to_columns(&root.group_by), root.window);
+        self.aggregate = NamedScalar::to_columns(&root.columns);
+        self.having = root.having.as_ref().map(Scalar::to_text);
         self.from = plan.root.sources().next().cloned().unwrap_or_default();
         self.has_periodic_watermarks = plan.root.scans().any(|scan| scan.has_periodic_watermarks);
         // The legacy planner makes a plan only of what level 30 lacks.
@@ -162,7 +165,7 @@ impl Declaration {
             .schema
             .computed
             .iter()
-            .any(|(_, text)| text.contains("_key."));
+            .any(|(_, computed)| computed.text.contains("_key."));
         let forgets = self.is_table() && self.forget_after_ms.is_some();
         if scan.has_several_topics()
             || scan.changelog != ChangelogMode::Append
@@ -173,15 +176,15 @@ impl Declaration {
         }
         match &plan.root.operator {
             Operator::Project(project) if project.rest.is_empty() && !plan.has_raw_key => {
-                let column =
-                    |name: &String| project.columns.iter().find(|it| it.name == *name).cloned();
+                let columns = NamedScalar::to_columns(&project.columns);
+                let column = |name: &String| columns.iter().find(|it| it.name == *name).cloned();
                 self.key_columns = plan.key.iter().map(column).collect::<Option<_>>()?;
-                self.select = Some(project.columns.clone());
+                self.select = Some(columns);
             }
             Operator::Aggregate(_) => {}
             _ => return None,
         }
-        (self.predicate, self.schema) = (predicate.cloned(), scan.schema.clone());
+        (self.predicate, self.schema) = (predicate.map(Scalar::to_text), scan.schema.clone());
         match &scan.time {
             Some(ScanTime::Event(time)) if time.field.is_some() => {
                 (self.time.field, self.time.clock) = (time.field.clone(), None);
@@ -195,10 +198,10 @@ impl Declaration {
 impl Aggregate {
     pub fn of_fields(job: &Declaration) -> Aggregate {
         Aggregate {
-            group_by: job.group_by.clone(),
+            group_by: NamedScalar::all_of(&job.group_by),
             window: job.window.clone(),
-            columns: job.aggregate.clone(),
-            having: job.having.clone(),
+            columns: NamedScalar::all_of(&job.aggregate),
+            having: job.having.as_ref().map(Scalar::of),
             firing: job
                 .window
                 .as_ref()
@@ -273,7 +276,7 @@ fn joined(job: &Declaration, additions: &Additions) -> Result<Relation, PlanErro
         };
         let operator = Operator::Join(Join {
             kind: join.kind,
-            on: join.on.clone(),
+            on: Scalar::of(&join.on),
             bound,
             time_of: None,
         });
@@ -290,17 +293,15 @@ fn selection(input: &Relation, columns: &[Column]) -> Project {
     match columns {
         [] => input.star(None, &Text::at_top()).unwrap_or_default(),
         columns => Project {
-            columns: columns.to_vec(),
+            columns: NamedScalar::all_of(columns),
             rest: Vec::new(),
         },
     }
 }
 
 fn ranked(input: Relation, top: &Top, has_windows: bool) -> Relation {
-    let bounds = ["window_start", "window_end"].map(|name| Column {
-        name: name.to_owned(),
-        expression: top.place.with_text(name.to_owned()),
-    });
+    let bounds = ["window_start", "window_end"]
+        .map(|name| NamedScalar::new(name, Scalar::column(&top.place, &[name])));
     let bounds = bounds.into_iter().filter(|_| has_windows);
     let rank = Rank {
         partition_by: top.per.iter().cloned().chain(bounds).collect(),

@@ -1,4 +1,4 @@
-//! The logical plan: a query as a tree of relational operators, whose expressions are SQL texts.
+//! The logical plan: a query as a tree of relational operators, whose expressions are trees too.
 //!
 //! SQL and YAML both lower to it. `compiled/tree` turns it into operators. A plan that is a single
 //! chain of joins, a filter and a window or a pattern needs no tree (`chain.rs`): the fields of its
@@ -13,11 +13,13 @@ mod fields;
 mod time;
 mod types;
 
-pub(crate) use columns::{ColumnRef, Role, Source as ColumnSource, quoted};
+pub(crate) use columns::{ColumnRef, Role, Source as ColumnSource};
 pub(crate) use fields::{Additions, Distinct, Top};
 pub(crate) use time::TimeUse;
 
-use super::declaration::{Column, JoinKind, JoinTime, Pattern, Text, Window};
+pub(crate) use super::expression::{NamedScalar, Scalar, quoted};
+
+use super::declaration::{JoinKind, JoinTime, Pattern, Text, Window};
 use crate::formats::decode::naming::Schema;
 use crate::formats::source::Source;
 
@@ -55,7 +57,7 @@ pub(crate) struct Relation {
 #[derive(Clone, Debug)]
 pub(crate) enum Operator {
     Scan(Box<Scan>),
-    Filter(Text),
+    Filter(Scalar),
     Project(Project),
     Unnest(Unnest),
     /// A window table function: each row once for each of its windows.
@@ -123,14 +125,14 @@ pub(crate) enum ChangelogMode {
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Project {
-    pub columns: Vec<Column>,
+    pub columns: Vec<NamedScalar>,
     /// The inputs without a schema whose fields `*` passes on.
     pub rest: Vec<usize>,
 }
 
 #[derive(Clone, Debug)]
 pub(crate) struct Unnest {
-    pub list: Text,
+    pub list: Scalar,
     /// Empty if the fields of each element are the columns.
     pub columns: Vec<String>,
     /// The column with the element's position, from 1.
@@ -142,7 +144,7 @@ pub(crate) struct Unnest {
 #[derive(Clone, Debug)]
 pub(crate) struct Join {
     pub kind: JoinKind,
-    pub on: Text,
+    pub on: Scalar,
     pub bound: JoinBound,
     /// The input whose time a joined row has. By default it has the later one.
     pub time_of: Option<usize>,
@@ -167,11 +169,11 @@ pub(crate) enum JoinBound {
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Aggregate {
-    pub group_by: Vec<Column>,
+    pub group_by: Vec<NamedScalar>,
     pub window: Option<Window>,
     /// Aggregates, and expressions over them.
-    pub columns: Vec<Column>,
-    pub having: Option<Text>,
+    pub columns: Vec<NamedScalar>,
+    pub having: Option<Scalar>,
     pub firing: Firing,
 }
 
@@ -190,12 +192,12 @@ pub(crate) enum Firing {
 #[derive(Clone, Debug)]
 pub(crate) struct Match {
     pub pattern: Pattern,
-    pub columns: Vec<Column>,
+    pub columns: Vec<NamedScalar>,
 }
 
 #[derive(Clone, Debug)]
 pub(crate) struct Rank {
-    pub partition_by: Vec<Column>,
+    pub partition_by: Vec<NamedScalar>,
     pub order_by: Vec<SortKey>,
     pub function: RankFunction,
     /// The highest rank that is kept. `None` until the outer query gives it.
@@ -214,7 +216,7 @@ pub(crate) enum RankFunction {
 
 #[derive(Clone, Debug)]
 pub(crate) struct SortKey {
-    pub expression: Text,
+    pub expression: Scalar,
     pub is_descending: bool,
     pub nulls_first: bool,
 }
@@ -222,7 +224,7 @@ pub(crate) struct SortKey {
 /// Calls over the earlier rows of a partition. The rows come in order.
 #[derive(Clone, Debug)]
 pub(crate) struct Over {
-    pub partition_by: Vec<Column>,
+    pub partition_by: Vec<NamedScalar>,
     /// Each with the name of its column.
     pub calls: Vec<(String, OverCall)>,
 }
@@ -230,13 +232,13 @@ pub(crate) struct Over {
 #[derive(Clone, Debug)]
 pub(crate) enum OverCall {
     Aggregate {
-        call: Text,
+        call: Scalar,
         frame: Frame,
     },
     Lag {
-        value: Text,
+        value: Scalar,
         offset: usize,
-        default: Option<Text>,
+        default: Option<Scalar>,
     },
     Number(RankFunction),
 }
@@ -252,7 +254,7 @@ pub(crate) enum Frame {
 /// Why a plan cannot run.
 #[derive(Clone, Debug)]
 pub(crate) struct PlanError {
-    pub place: Text,
+    pub place: Box<Text>,
     pub reason: String,
     pub suggestion: Option<String>,
 }
@@ -260,7 +262,7 @@ pub(crate) struct PlanError {
 impl PlanError {
     pub fn new(place: &Text, reason: impl Into<String>, suggestion: impl Into<String>) -> Self {
         PlanError {
-            place: place.clone(),
+            place: Box::new(place.clone()),
             reason: reason.into(),
             suggestion: Some(suggestion.into()),
         }
@@ -287,7 +289,7 @@ impl Relation {
         }
     }
 
-    pub fn filtered(self, condition: Option<Text>) -> Relation {
+    pub fn filtered(self, condition: Option<Scalar>) -> Relation {
         match condition {
             Some(condition) => self.then(Operator::Filter(condition.clone()), &condition),
             None => self,
@@ -343,7 +345,7 @@ impl Relation {
 
 impl SortKey {
     /// As in Flink, NULL is less than every value.
-    pub fn new(expression: Text, is_descending: bool) -> SortKey {
+    pub fn new(expression: Scalar, is_descending: bool) -> SortKey {
         SortKey {
             expression,
             is_descending,

@@ -3,7 +3,7 @@
 
 use super::columns::Source;
 use super::{
-    ColumnRef, Firing, Join, JoinBound, Operator, PlanError, Relation, Role, Scan, ScanTime,
+    ColumnRef, Firing, Join, JoinBound, Operator, PlanError, Relation, Role, Scalar, Scan, ScanTime,
 };
 use crate::formats::decode::naming::{Metadata, Origin, PROCTIME, RECORD_TIME};
 use crate::query::declaration::{JoinTime, Text, WindowKind};
@@ -26,13 +26,13 @@ pub(crate) enum TimeUse {
 impl Relation {
     /// Makes a column the time of this relation's rows. Returns how many milliseconds the column is
     /// ahead of that time.
-    pub fn go_by(&mut self, column: &Text, usage: TimeUse) -> Result<i64, PlanError> {
+    pub fn go_by(&mut self, column: &Scalar, usage: TimeUse) -> Result<i64, PlanError> {
         if let Err(CompileError {
             reason, suggestion, ..
         }) = self.inputs_of(column)
         {
             return Err(PlanError {
-                place: column.clone(),
+                place: Box::new(column.to_text()),
                 reason,
                 suggestion,
             });
@@ -43,7 +43,7 @@ impl Relation {
 
     /// Like [`Relation::go_by`] in a [chain](super::chain), where a joined row always has the later
     /// of its times, and windows are formed last. `field` is an expression over one topic.
-    pub fn go_by_field(&mut self, input: usize, field: &Text) -> Result<i64, PlanError> {
+    pub fn go_by_field(&mut self, input: usize, field: &Scalar) -> Result<i64, PlanError> {
         let column = ColumnRef::TimeField(input, field.clone());
         self.request_time(&column, TimeUse::Exact, field)
     }
@@ -155,7 +155,7 @@ impl Relation {
     }
 
     /// True if these columns include the window of the rows.
-    pub fn is_per_window<'t>(&self, columns: impl Iterator<Item = &'t Text>) -> bool {
+    pub fn is_per_window<'t>(&self, columns: impl Iterator<Item = &'t Scalar>) -> bool {
         let mut roles = columns.filter_map(|column| self.role_of(column));
         roles.any(|role| matches!(role, Role::WindowEnd | Role::WindowTime))
     }
@@ -191,19 +191,19 @@ impl Scan {
                 ..JoinTime::default()
             }))
         };
-        let text = match (computed, column) {
+        let field = match (computed, column) {
             (_, ColumnRef::TimeField(_, field)) => {
                 let is_timestamp = field.text.eq_ignore_ascii_case("_timestamp");
-                return event((!is_timestamp).then(|| field.clone()));
+                return event((!is_timestamp).then(|| field.to_text()));
             }
-            (Some((_, expression)), _) => expression.clone(),
-            (None, ColumnRef::Expression(expression)) => expression.text.clone(),
-            (None, ColumnRef::Of(_, origin)) => origin.text()?,
+            (Some((_, computed)), _) => Scalar::of_computed(place, computed),
+            (None, ColumnRef::Expression(expression)) => expression.clone(),
+            (None, ColumnRef::Of(_, Origin::Own(Metadata::Timestamp))) => return event(None),
+            (None, ColumnRef::Of(_, Origin::Path(path))) => Scalar::path(place, None, path)?,
+            (None, ColumnRef::Of(..)) => return None,
         };
-        let is_timestamp = text == "_timestamp"
-            || text == RECORD_TIME
-            || matches!(column, ColumnRef::Of(_, Origin::Own(Metadata::Timestamp)));
-        event((!is_timestamp).then(|| place.with_text(text)))
+        let is_timestamp = field.text == "_timestamp" || field.text == RECORD_TIME;
+        event((!is_timestamp).then(|| field.to_text()))
     }
 
     /// The declared type of a column, unless it can hold a timestamp or an epoch time.

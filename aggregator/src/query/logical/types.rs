@@ -1,14 +1,12 @@
 //! Carries the declared types of tables up through the operators, and casts the results to the
 //! types of the target.
 
-use super::{Operator, OverCall, Relation, quoted};
+use sqlparser::ast::{DataType, ExactNumberInfo};
+
+use super::{NamedScalar, Operator, OverCall, Relation, Scalar};
 use crate::formats::decode::Projection;
-use crate::formats::decode::naming::{InputName, Naming};
-use crate::query::declaration::{Column, Text};
-use crate::query::expression::{
-    InnerAggregates, ResultName, StaticType, compile, compile_aggregate, compile_over_match,
-    compile_over_results, is_integer_average,
-};
+use crate::formats::decode::naming::{Computed, InputName, Naming};
+use crate::query::expression::{InnerAggregates, ResultName, StaticType, is_integer_average};
 use crate::types::declared::DeclaredType;
 
 type Types = Vec<(String, DeclaredType)>;
@@ -60,8 +58,7 @@ impl Relation {
                     calls: Vec::new(),
                 };
                 let own = Vec::from_iter(aggregate.columns.iter().map(|column| {
-                    let compiled =
-                        compile_over_results(&column.expression.text, &groups, &mut inner);
+                    let compiled = column.expression.compile_over_results(&groups, &mut inner);
                     let declared = compiled.map(|(it, _)| it.declared_type());
                     (column.name.clone(), declared.unwrap_or_default())
                 }));
@@ -72,8 +69,8 @@ impl Relation {
                 let steps = found.pattern.sequence.iter().map(|step| step.name.clone());
                 projection.naming.steps = steps.collect();
                 Vec::from_iter(found.columns.iter().map(|column| {
-                    let text = &column.expression.text;
-                    let compiled = compile_over_match(text, None, projection, &mut Vec::new());
+                    let measure = &column.expression;
+                    let compiled = measure.compile_over_match(None, projection, &mut Vec::new());
                     let declared = compiled.map(|it| it.expression.declared_type());
                     (column.name.clone(), declared.unwrap_or_default())
                 }))
@@ -106,12 +103,13 @@ impl Relation {
             }
             Operator::Over(over) => Vec::from_iter(over.calls.iter().map(|(name, call)| {
                 let declared = match call {
-                    OverCall::Aggregate { call, .. } => compile_aggregate(&call.text, projection)
+                    OverCall::Aggregate { call, .. } => call
+                        .compile_aggregate(projection)
                         .map(|it| DeclaredType::of_aggregate(it.function, it.argument.as_ref()))
                         .unwrap_or_default(),
                     OverCall::Lag { value, default, .. } => {
                         let values = default.iter().chain([value]);
-                        DeclaredType::common(values.map(|text| type_of(text, projection)))
+                        DeclaredType::common(values.map(|value| type_of(value, projection)))
                     }
                     OverCall::Number(_) => DeclaredType::BIGINT,
                 };
@@ -124,7 +122,7 @@ impl Relation {
     }
 
     /// Computed columns that truncate the integer averages of OVER.
-    fn truncations(&self, projection: &mut Projection) -> Vec<(String, String)> {
+    fn truncations(&self, projection: &mut Projection) -> Vec<(String, Computed)> {
         let Operator::Over(over) = &self.operator else {
             return Vec::new();
         };
@@ -132,9 +130,14 @@ impl Relation {
             let OverCall::Aggregate { call, .. } = call else {
                 return None;
             };
-            let call = compile_aggregate(&call.text, projection).ok()?;
-            is_integer_average(call.function, call.argument.as_ref())
-                .then(|| (name.clone(), format!("CAST({} AS BIGINT)", quoted(name))))
+            let call = call.compile_aggregate(projection).ok()?;
+            is_integer_average(call.function, call.argument.as_ref()).then(|| {
+                let average = Scalar::column(&self.place, &[name]);
+                (
+                    name.clone(),
+                    average.cast(DataType::BigInt(None)).to_computed(),
+                )
+            })
         });
         truncations.collect()
     }
@@ -144,13 +147,11 @@ impl Relation {
     /// aggregation needs a cast: that takes a projection above it.
     pub fn cast_to(&mut self, target: &[(String, DeclaredType)]) -> bool {
         let scope = self.typed_scope();
-        let cast_of = |column: &Column| {
+        let cast_of = |column: &NamedScalar| {
             let (_, wanted) = target.iter().find(|(name, _)| *name == column.name)?;
             let found = scope.first()?.schema.type_of(&column.name).scale();
             let scale_max = wanted.scale()?;
-            found
-                .is_none_or(|scale| scale > scale_max)
-                .then_some(wanted)
+            exact_type(wanted).filter(|_| found.is_none_or(|scale| scale > scale_max))
         };
         let columns = match &mut self.operator {
             Operator::Project(project) => &mut project.columns,
@@ -161,22 +162,35 @@ impl Relation {
         };
         for column in columns {
             if let Some(wanted) = cast_of(column) {
-                column.expression = column
-                    .expression
-                    .enclosed("CAST(", &format!(" AS {wanted})"));
+                column.expression = column.expression.cast(wanted);
             }
         }
         true
     }
 }
 
-fn column_types(columns: &[Column], projection: &mut Projection) -> Types {
-    let typed = |column: &Column| (column.name.clone(), type_of(&column.expression, projection));
+/// The SQL type of an integer or a decimal.
+fn exact_type(declared: &DeclaredType) -> Option<DataType> {
+    Some(match *declared {
+        DeclaredType::Integer { bits: 8 } => DataType::TinyInt(None),
+        DeclaredType::Integer { bits: 16 } => DataType::SmallInt(None),
+        DeclaredType::Integer { bits: 32 } => DataType::Int(None),
+        DeclaredType::Integer { .. } => DataType::BigInt(None),
+        DeclaredType::Decimal { precision, scale } => DataType::Decimal(
+            ExactNumberInfo::PrecisionAndScale(precision.into(), scale.into()),
+        ),
+        _ => return None,
+    })
+}
+
+fn column_types(columns: &[NamedScalar], projection: &mut Projection) -> Types {
+    let typed =
+        |column: &NamedScalar| (column.name.clone(), type_of(&column.expression, projection));
     columns.iter().map(typed).collect()
 }
 
 /// The compiler reports the errors in an expression later.
-fn type_of(expression: &Text, projection: &mut Projection) -> DeclaredType {
-    let compiled = compile(&expression.text, projection);
+fn type_of(expression: &Scalar, projection: &mut Projection) -> DeclaredType {
+    let compiled = expression.compile(projection);
     compiled.map(|it| it.declared_type()).unwrap_or_default()
 }

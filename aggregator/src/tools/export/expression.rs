@@ -17,8 +17,10 @@ use super::{ExportOptions, literal, quoted};
 use crate::compiled::flow;
 use crate::formats::decode::PathStep;
 use crate::formats::decode::naming::{FlowColumn, Naming};
-use crate::query::declaration::{Column, Declaration, Text};
-use crate::query::expression::{CONCAT, Invocation, MOD, is_aggregate, parse, time_literal};
+use crate::query::declaration::{Declaration, Text};
+use crate::query::expression::{
+    CONCAT, Invocation, MOD, NamedScalar, Scalar, is_aggregate, time_literal,
+};
 use crate::query::logical::{LogicalPlan, Operator};
 use crate::types::timestamp::timestamp_text;
 
@@ -114,11 +116,8 @@ impl<'d> Translator<'d> {
     }
 
     pub fn text(&mut self, text: &Text, scope: Scope, wanted: Type) -> Result<Typed, String> {
-        self.in_scope(
-            &parse(&text.text).map_err(|error| error.reason)?,
-            scope,
-            wanted,
-        )
+        let parsed = Scalar::of(text);
+        self.in_scope(parsed.tree().map_err(|error| error.reason)?, scope, wanted)
     }
 
     pub fn in_scope(&mut self, expr: &Expr, scope: Scope, wanted: Type) -> Result<Typed, String> {
@@ -484,10 +483,15 @@ impl<'d> Translator<'d> {
 
     pub fn result_column(&mut self, name: &str, wanted: Type) -> Result<Typed, String> {
         let (groups, aggregates) = match self.operator() {
-            Some(Operator::Aggregate(aggregate)) => (&aggregate.group_by, &aggregate.columns),
-            _ => (&self.job.group_by, &self.job.aggregate),
+            Some(Operator::Aggregate(aggregate)) => {
+                (aggregate.group_by.clone(), aggregate.columns.clone())
+            }
+            _ => (
+                NamedScalar::all_of(&self.job.group_by),
+                NamedScalar::all_of(&self.job.aggregate),
+            ),
         };
-        let is_named = |column: &&Column| column.name == name;
+        let is_named = |column: &&NamedScalar| column.name == name;
         if let Some(column) = aggregates.iter().find(is_named) {
             return self.text(&column.expression, Scope::Result, wanted);
         }

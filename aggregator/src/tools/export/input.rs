@@ -10,7 +10,7 @@ use crate::formats::decode::naming::{Naming, Schema};
 use crate::formats::decode::{PathStep, Projection};
 use crate::formats::source::Source;
 use crate::query::declaration::{Clock, Declaration, JoinTime, Text};
-use crate::query::expression::compile;
+use crate::query::expression::Scalar;
 use crate::query::logical::{ChangelogMode, Operator, Relation, Scan, ScanTime};
 use crate::types::declared::DeclaredType;
 use crate::types::timestamp::Unit;
@@ -39,7 +39,7 @@ pub(super) enum EventTime<'d> {
     Field(Vec<String>, Option<Unit>),
     /// An expression, and its translation once there is one.
     Computed {
-        text: &'d str,
+        text: &'d Text,
         sql: String,
     },
 }
@@ -158,7 +158,7 @@ impl<'d> Input<'d> {
         match (time_path(field, of, &self.layout).filter(is_plain), unit) {
             (Some(path), _) => Ok(EventTime::Field(path, unit)),
             (None, None | Some(Unit::Ms)) => Ok(EventTime::Computed {
-                text: &field.text,
+                text: field,
                 sql: String::new(),
             }),
             (None, _) => Err("time.field: an expression is exported only with unit ms".to_owned()),
@@ -256,7 +256,8 @@ impl<'d> Input<'d> {
 
 fn time_path(field: &Text, source: &Source, layout: &Layout) -> Option<Vec<String>> {
     let mut projection = Projection::with_naming(Naming::of_one(source.alias.as_deref()));
-    let slot = compile(&field.text, &mut projection)
+    let slot = Scalar::of(field)
+        .compile(&mut projection)
         .ok()
         .and_then(|time| time.field_slot());
     let path = slot.and_then(|slot| {

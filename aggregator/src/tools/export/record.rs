@@ -8,7 +8,7 @@ use super::quoted;
 use crate::formats::decode::naming::{Metadata, Naming, Origin};
 use crate::formats::decode::naming::{PROCTIME, RECORD_TIME};
 use crate::formats::decode::{PathStep, path_text};
-use crate::query::expression::parse;
+use crate::query::expression::Scalar;
 
 /// An expression that is being translated over the fields of one record.
 pub(super) struct Expansion {
@@ -49,16 +49,14 @@ impl Translator<'_> {
         let is_expanding = (self.expansions.iter())
             .any(|it| it.input == at && it.column.as_deref() == Some(first));
         let mut computed = self.inputs[at].schema.computed.iter();
-        let text = match computed.find(|(name, _)| name == first && !is_expanding) {
-            Some((_, text)) => text.as_str(),
-            None if first == PROCTIME => RECORD_TIME,
-            None => return self.field(at, &names, wanted),
+        let expr = match computed.find(|(name, _)| name == first && !is_expanding) {
+            Some((_, found)) if found.text != RECORD_TIME => found.tree.clone()?,
+            None if first != PROCTIME => return self.field(at, &names, wanted),
+            _ => {
+                let time = self.record_time(at);
+                return Ok(self.time_text(&time));
+            }
         };
-        if text == RECORD_TIME {
-            let time = self.record_time(at);
-            return Ok(self.time_text(&time));
-        }
-        let expr = parse(text).map_err(|error| error.reason)?;
         self.expand(at, Some(first.to_owned()), |this| this.typed(&expr, wanted))
     }
 
@@ -84,8 +82,9 @@ impl Translator<'_> {
             let EventTime::Computed { text, .. } = self.inputs[at].time else {
                 continue;
             };
-            let expr = parse(text).map_err(|error| error.reason)?;
-            let sql = self.expand(at, None, |this| this.timestamp(&expr));
+            let parsed = Scalar::of(text);
+            let expr = parsed.tree().map_err(|error| error.reason)?;
+            let sql = self.expand(at, None, |this| this.timestamp(expr));
             let sql = sql.map_err(|reason| format!("time.field: {reason}"))?;
             self.inputs[at].time = EventTime::Computed { text, sql };
         }

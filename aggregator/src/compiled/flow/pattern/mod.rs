@@ -11,9 +11,7 @@ use crate::formats::decode::Counter;
 use crate::formats::encode::ColumnType;
 use crate::formats::source::BadValues;
 use crate::query::declaration::{self, AfterMatch, Quantifier, STEPS_MAX};
-use crate::query::expression::{
-    Expression, MatchExpression, Register, RegisterKind, compile_over_match,
-};
+use crate::query::expression::{Expression, MatchExpression, Register, RegisterKind, Scalar};
 use crate::types::bounds::check_row;
 
 pub(crate) use matcher::{Found, Matcher};
@@ -86,7 +84,9 @@ impl Pattern {
                 compiler.columns(
                     &columns,
                     field,
-                    |text, projection| compile_over_match(text, None, projection, &mut registers),
+                    |measure, projection| {
+                        measure.compile_over_match(None, projection, &mut registers)
+                    },
                     |compiled| compiled.expression.text(),
                 )
             });
@@ -207,9 +207,9 @@ impl Step {
             condition,
             quantifier,
         } = declared;
-        let compiled =
-            compile_over_match(&condition.text, Some(at), compiler.projection, registers)
-                .and_then(|compiled| compiled.expression.must_be_condition().map(|()| compiled));
+        let compiled = Scalar::of(condition)
+            .compile_over_match(Some(at), compiler.projection, registers)
+            .and_then(|compiled| compiled.expression.must_be_condition().map(|()| compiled));
         let condition = compiler.take(condition, &format!("pattern.sequence.{name}"), compiled)?;
         compiler.lines.push(format!(
             "pattern {name} {quantifier:?} {}",

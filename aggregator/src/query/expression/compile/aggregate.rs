@@ -9,7 +9,7 @@ use super::names::bare_name;
 use super::{CompileError, Compiler, Scope, parse, refuse, string_literal, want};
 use crate::formats::decode::Projection;
 use crate::query::expression::function::{ARGUMENTS_MAX, Call, Function, Parameter, Signature};
-use crate::query::expression::{Expression, Node, StaticType};
+use crate::query::expression::{Expression, Node, Scalar, StaticType};
 use crate::types::decimal::Decimal;
 use crate::types::diagnostic::did_you_mean;
 use crate::types::required::Required;
@@ -190,13 +190,32 @@ fn find(name: &str) -> Option<&'static (&'static str, Arguments)> {
 /// Tells an aggregate from an expression over other result columns. An unknown function counts as
 /// an aggregate, so that [`compile_aggregate`] refuses it with the names that it may be.
 pub fn is_aggregate_call(text: &str) -> Result<bool, CompileError> {
-    Ok(match parse(text)? {
-        Expr::Function(call) if bare_name(&call).is_none() => {
+    parse(text).map(|parsed| is_call_of_aggregate(&parsed))
+}
+
+fn is_call_of_aggregate(parsed: &Expr) -> bool {
+    match parsed {
+        Expr::Function(call) if bare_name(call).is_none() => {
             let name = call.name.to_string();
             Function::named(&name).next().is_none()
         }
         _ => false,
-    })
+    }
+}
+
+impl Scalar {
+    /// See [`is_aggregate_call`].
+    pub fn is_aggregate_call(&self) -> Result<bool, CompileError> {
+        self.tree().map(is_call_of_aggregate)
+    }
+
+    /// See [`compile_aggregate`].
+    pub fn compile_aggregate(
+        &self,
+        projection: &mut Projection,
+    ) -> Result<AggregateCall, CompileError> {
+        compile_call(self.tree()?, projection)
+    }
 }
 
 /// Compiles an aggregate call such as `avg(amount)`.

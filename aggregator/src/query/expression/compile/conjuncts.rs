@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 
 use sqlparser::ast::{BinaryOperator, Expr};
 
-use super::{CompileError, Compiler, Scope, parse, want};
+use super::{CompileError, Compiler, Scope, want};
 use crate::formats::decode::Projection;
 use crate::query::expression::function::{Call, Returns, TO_TIMESTAMP};
-use crate::query::expression::{Expression, Node, StaticType};
+use crate::query::expression::scalar::conjuncts;
+use crate::query::expression::{Expression, Node, Scalar, StaticType};
 use crate::types::declared::DeclaredType;
 
 /// A part of a condition that AND connects with the others.
@@ -25,44 +26,27 @@ pub(crate) struct Operand {
     pub inputs: BTreeSet<usize>,
 }
 
-pub(crate) fn compile_conjuncts(
-    text: &str,
-    projection: &mut Projection,
-) -> Result<Vec<Conjunct>, CompileError> {
-    let parsed = parse(text)?;
-    let mut conjuncts = Vec::new();
-    let mut left_over = vec![&parsed];
-    while let Some(part) = left_over.pop() {
-        let sides = match part {
-            Expr::Nested(inner) => {
-                left_over.push(inner);
-                continue;
-            }
-            Expr::BinaryOp {
-                left,
-                op: BinaryOperator::And,
-                right,
-            } => {
-                left_over.extend([&**right, &**left]);
-                continue;
-            }
-            Expr::BinaryOp {
-                left,
-                op: BinaryOperator::Eq,
-                right,
-            } => Some(sides(left, right, projection)?),
-            _ => None,
+impl Scalar {
+    pub fn compile_conjuncts(
+        &self,
+        projection: &mut Projection,
+    ) -> Result<Vec<Conjunct>, CompileError> {
+        let compile = |part: &Expr| {
+            let sides = match part {
+                Expr::BinaryOp {
+                    left,
+                    op: BinaryOperator::Eq,
+                    right,
+                } => Some(sides(left, right, projection)?),
+                _ => None,
+            };
+            let whole = operand(part, projection)?;
+            let found = whole.expression.static_type;
+            want(part, found, StaticType::Boolean, "a condition")?;
+            Ok(Conjunct { whole, sides })
         };
-        let whole = operand(part, projection)?;
-        want(
-            part,
-            whole.expression.static_type,
-            StaticType::Boolean,
-            "a condition",
-        )?;
-        conjuncts.push(Conjunct { whole, sides });
+        conjuncts(self.tree()?).into_iter().map(compile).collect()
     }
-    Ok(conjuncts)
 }
 
 /// Keys are compared by their bytes, so what is equal to a computed or declared timestamp must

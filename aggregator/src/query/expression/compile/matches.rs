@@ -9,9 +9,9 @@ use super::aggregate::{compile_call, is_aggregate, result_type};
 use super::call::plain_arguments;
 use super::names::bare_name;
 use super::names::truncated_if;
-use super::{CompileError, Compiler, Scope, Typed, parse, refuse};
+use super::{CompileError, Compiler, Scope, Typed, refuse};
 use crate::formats::decode::Projection;
-use crate::query::expression::{Expression, Node, StaticType, is_integer_average};
+use crate::query::expression::{Expression, Node, Scalar, StaticType, is_integer_average};
 use crate::types::declared::DeclaredType;
 use crate::windowing::accumulator::AggregateFunction;
 
@@ -62,26 +62,28 @@ pub(super) struct MatchScope<'p> {
     defining: Option<usize>,
 }
 
-/// Compiles the condition of the step `defining`, or else a column of the result. The names of the
-/// steps are in the projection's naming.
-pub(crate) fn compile_over_match(
-    text: &str,
-    defining: Option<usize>,
-    projection: &mut Projection,
-    registers: &mut Vec<Register>,
-) -> Result<MatchExpression, CompileError> {
-    let mut used = Vec::new();
-    let scope = Scope::Match(MatchScope {
-        projection,
-        registers,
-        used: &mut used,
-        defining,
-    });
-    let expression = Compiler::new(scope).expression(&parse(text)?)?;
-    Ok(MatchExpression {
-        expression,
-        registers: used,
-    })
+impl Scalar {
+    /// Compiles the condition of the step `defining`, or else a column of the result. The names of
+    /// the steps are in the projection's naming.
+    pub fn compile_over_match(
+        &self,
+        defining: Option<usize>,
+        projection: &mut Projection,
+        registers: &mut Vec<Register>,
+    ) -> Result<MatchExpression, CompileError> {
+        let mut used = Vec::new();
+        let scope = Scope::Match(MatchScope {
+            projection,
+            registers,
+            used: &mut used,
+            defining,
+        });
+        let expression = Compiler::new(scope).expression(self.tree()?)?;
+        Ok(MatchExpression {
+            expression,
+            registers: used,
+        })
+    }
 }
 
 impl MatchScope<'_> {

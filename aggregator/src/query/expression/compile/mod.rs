@@ -1,5 +1,5 @@
-//! Compiles SQL text into the tree. Names are bound to the projection. An expression that cannot
-//! work is refused, with the position of the mistake.
+//! Compiles a parsed expression. Names are bound to the projection. An expression that cannot work
+//! is refused, with the position of the mistake.
 
 mod aggregate;
 mod call;
@@ -7,6 +7,7 @@ pub(super) mod conjuncts;
 pub(super) mod matches;
 mod names;
 pub(super) mod operands;
+pub(super) mod parse;
 mod respell;
 mod rows;
 
@@ -15,15 +16,12 @@ use std::collections::BTreeSet;
 use sqlparser::ast::{
     self, BinaryOperator, CastKind, DataType, ExactNumberInfo, Expr, Spanned, UnaryOperator,
 };
-use sqlparser::dialect::GenericDialect;
-use sqlparser::parser::Parser;
-use sqlparser::tokenizer::{Token, Tokenizer};
 
 use super::evaluate::lower;
 use super::function::Invocation;
 use super::{
-    Arithmetic, CastTarget, Comparison, EXPRESSION_BYTES_MAX, EXPRESSION_DEPTH_MAX,
-    EXPRESSION_TOKENS_MAX, Expression, LikePattern, LikeStep, Node, StaticType,
+    Arithmetic, CastTarget, Comparison, EXPRESSION_DEPTH_MAX, Expression, LikePattern, LikeStep,
+    Node, Scalar, StaticType,
 };
 use crate::formats::decode::Projection;
 use crate::types::decimal::Decimal;
@@ -34,6 +32,7 @@ use crate::types::value::{Value, nearest_double};
 pub(super) use call::check_clauses;
 pub(crate) use names::CLOCKS;
 pub(super) use names::bare_name;
+pub(super) use parse::parse;
 
 pub use aggregate::{
     AggregateCall, aggregate_functions, compile_aggregate, is_aggregate, is_aggregate_call,
@@ -101,17 +100,31 @@ pub fn compile(text: &str, projection: &mut Projection) -> Result<Expression, Co
     compiler.expression(&parsed)
 }
 
-/// Like [`compile`], for a column of GROUP BY, which may be a declared array, map or row.
-pub(crate) fn compile_group(
-    text: &str,
-    projection: &mut Projection,
-) -> Result<Expression, CompileError> {
-    let mut compiler = Compiler::new(Scope::Record(projection));
-    let expression = compiler.expression(&parse(text)?)?;
-    Ok(Expression {
-        node: compiler.as_declared(expression.node),
-        ..expression
-    })
+/// The places of errors are those in the declaration's file.
+impl Scalar {
+    /// See [`compile`].
+    pub fn compile(&self, projection: &mut Projection) -> Result<Expression, CompileError> {
+        Compiler::new(Scope::Record(projection)).expression(self.tree()?)
+    }
+
+    /// Like [`Scalar::compile`], for a column of GROUP BY, which may be a declared array, map or row.
+    pub fn compile_group(&self, projection: &mut Projection) -> Result<Expression, CompileError> {
+        let mut compiler = Compiler::new(Scope::Record(projection));
+        let expression = compiler.expression(self.tree()?)?;
+        Ok(Expression {
+            node: compiler.as_declared(expression.node),
+            ..expression
+        })
+    }
+
+    /// See [`compile_over_results`].
+    pub fn compile_over_results(
+        &self,
+        columns: &[ResultName<'_>],
+        inner: &mut InnerAggregates<'_>,
+    ) -> Result<(Expression, BTreeSet<usize>), CompileError> {
+        over_results(self.tree()?, columns, Some(inner))
+    }
 }
 
 /// Compiles an expression over the columns of a result. It is evaluated over a row whose fields are
@@ -123,15 +136,7 @@ pub fn compile_over_results(
     columns: &[ResultName<'_>],
     inner: &mut InnerAggregates<'_>,
 ) -> Result<(Expression, BTreeSet<usize>), CompileError> {
-    let parsed = parse(text)?;
-    let mut used = BTreeSet::new();
-    let mut compiler = Compiler::new(Scope::Result {
-        columns,
-        used: &mut used,
-        inner: Some(inner),
-    });
-    let expression = compiler.expression(&parsed)?;
-    Ok((expression, used))
+    over_results(&parse(text)?, columns, Some(inner))
 }
 
 /// Compiles an expression over the columns of results that are there already, so that nothing can
@@ -140,14 +145,21 @@ pub fn compile_over_columns(
     text: &str,
     columns: &[ResultName<'_>],
 ) -> Result<(Expression, BTreeSet<usize>), CompileError> {
-    let parsed = parse(text)?;
+    over_results(&parse(text)?, columns, None)
+}
+
+fn over_results(
+    parsed: &Expr,
+    columns: &[ResultName<'_>],
+    inner: Option<&mut InnerAggregates<'_>>,
+) -> Result<(Expression, BTreeSet<usize>), CompileError> {
     let mut used = BTreeSet::new();
     let mut compiler = Compiler::new(Scope::Result {
         columns,
         used: &mut used,
-        inner: None,
+        inner,
     });
-    let expression = compiler.expression(&parsed)?;
+    let expression = compiler.expression(parsed)?;
     Ok((expression, used))
 }
 
@@ -162,72 +174,6 @@ pub fn check_condition(text: &str) -> Result<(), CompileError> {
 pub(crate) fn required_over_results(text: &str) -> Required {
     let compiled = parse(text).and_then(|it| Compiler::new(Scope::AnyResult).expression(&it));
     compiled.map_or(Required::default(), |it| it.required)
-}
-
-/// True if the word is a name without quotes. Many of SQL's keywords are, such as `status`.
-pub(crate) fn is_bare_name(word: &str) -> bool {
-    match parse(word) {
-        Ok(Expr::Identifier(name)) => name.value == word,
-        Ok(Expr::Function(call)) => names::bare_name(&call).is_some(),
-        _ => false,
-    }
-}
-
-pub(crate) fn parse(text: &str) -> Result<Expr, CompileError> {
-    let plain = |reason: String, line, column| CompileError {
-        reason,
-        line,
-        column,
-        suggestion: None,
-    };
-    if text.len() > EXPRESSION_BYTES_MAX {
-        return Err(plain(
-            format!("is longer than {EXPRESSION_BYTES_MAX} bytes"),
-            1,
-            1,
-        ));
-    }
-    let from_parser = |error: sqlparser::parser::ParserError| {
-        // The parser appends the position to its message.
-        let message = error.to_string();
-        let message = message
-            .strip_prefix("sql parser error: ")
-            .unwrap_or(&message);
-        let (reason, place) = message.rsplit_once(" at Line: ").unwrap_or((message, ""));
-        let (line, column) = place.split_once(", Column: ").unwrap_or(("1", "1"));
-        plain(
-            format!("is not an SQL expression: {reason}"),
-            line.parse().unwrap_or(1),
-            column.parse().unwrap_or(1),
-        )
-    };
-    let tokens = Tokenizer::new(&GenericDialect {}, text)
-        .tokenize_with_location()
-        .map_err(|error| from_parser(error.into()))?;
-    let words = tokens
-        .iter()
-        .filter(|token| !matches!(token.token, Token::Whitespace(_)));
-    if words.count() > EXPRESSION_TOKENS_MAX {
-        return Err(plain(
-            format!("has more than {EXPRESSION_TOKENS_MAX} words and signs"),
-            1,
-            1,
-        ));
-    }
-    let mut parser = Parser::new(&GenericDialect {})
-        .with_recursion_limit(EXPRESSION_DEPTH_MAX)
-        .with_tokens_with_locations(respell::respelled(tokens));
-    let parsed = parser.parse_expr().map_err(from_parser)?;
-    let next = parser.peek_token();
-    if next.token != Token::EOF {
-        let start = next.span.start;
-        return Err(plain(
-            format!("is not an SQL expression: unexpected '{}'", next.token),
-            start.line as usize,
-            start.column as usize,
-        ));
-    }
-    Ok(parsed)
 }
 
 pub(super) fn refuse(at: &Expr, reason: impl Into<String>) -> CompileError {

@@ -227,10 +227,10 @@ impl Compiler<'_, '_> {
         };
         let resolved = projection.naming.resolve(path, is_bare);
         let (column, static_type) = resolved.map_err(|reason| refuse(expr, reason))?;
-        let Some((input, name, text)) = projection.naming.computed(&column) else {
+        let Some((input, name, computed)) = projection.naming.computed(&column) else {
             return Ok((node_of(column, &path_text(path), projection), static_type));
         };
-        if let Some(key) = text.strip_prefix(UNREADABLE_METADATA) {
+        if let Some(key) = computed.text.strip_prefix(UNREADABLE_METADATA) {
             let reason =
                 format!("the column '{name}' is the metadata '{key}', which is not supported");
             let mut error = refuse(expr, reason);
@@ -257,7 +257,8 @@ impl Compiler<'_, '_> {
                 "the computed columns of one expression have more than {EXPANDED_NODES_MAX} parts; \
                  compute them in a view"
             ))),
-            false => super::parse(&text).and_then(|parsed| self.node(&parsed, self.depth)),
+            false => (computed.tree.map_err(CompileError::new))
+                .and_then(|tree| self.node(&tree, self.depth)),
         };
         self.expanded_nodes = expanded_nodes + (self.nodes - nodes);
         if let Scope::Record(projection) = &mut self.scope {

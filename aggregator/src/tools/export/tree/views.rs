@@ -2,10 +2,10 @@
 
 use super::{Want, changes};
 use crate::formats::decode::naming::Origin;
-use crate::query::declaration::{Column, Text};
+use crate::query::declaration::Text;
 use crate::query::logical::{
-    Aggregate, ColumnRef, ColumnSource, Firing, Frame, Join, JoinBound, Match, Operator, Over,
-    OverCall, Rank, RankFunction, Relation, Role, SortKey,
+    Aggregate, ColumnRef, ColumnSource, Firing, Frame, Join, JoinBound, Match, NamedScalar,
+    Operator, Over, OverCall, Rank, RankFunction, Relation, Role, SortKey,
 };
 use crate::tools::export::expression::{Scope, Translator, Type, Typed};
 use crate::tools::export::interval;
@@ -190,7 +190,11 @@ impl Translator<'_> {
     ) -> Result<(Named, String), String> {
         let view = self.operands_name(at);
         self.within(at, |this| {
-            this.matches(&found.pattern, &found.columns, &view)
+            this.matches(
+                &found.pattern,
+                &NamedScalar::to_columns(&found.columns),
+                &view,
+            )
         })
     }
 
@@ -315,7 +319,11 @@ impl Translator<'_> {
         })
     }
 
-    pub(super) fn keys(&mut self, at: usize, columns: &[Column]) -> Result<Vec<String>, String> {
+    pub(super) fn keys(
+        &mut self,
+        at: usize,
+        columns: &[NamedScalar],
+    ) -> Result<Vec<String>, String> {
         let keys = columns.iter();
         keys.map(|key| Ok(self.over_input(at, &key.expression, Type::Unknown)?.0))
             .collect()

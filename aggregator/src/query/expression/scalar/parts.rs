@@ -1,0 +1,190 @@
+//! Takes an expression apart: into its conjuncts, or to replace its columns.
+
+use sqlparser::ast::{
+    AccessExpr, BinaryOperator, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Spanned,
+    Subscript,
+};
+
+use super::Scalar;
+use crate::query::declaration::Text;
+use crate::query::expression::compile::bare_name;
+use crate::query::expression::{Invocation, Parameter};
+
+impl Scalar {
+    /// The parts that AND connects, in their order.
+    pub fn conjuncts(&self) -> Vec<Scalar> {
+        match self.tree().map(conjuncts).as_deref() {
+            Ok(parts @ [_, _, ..]) => parts.iter().map(|part| self.part(part)).collect(),
+            _ => vec![self.clone()],
+        }
+    }
+
+    /// Replaces each name of a column by an expression. `None` if `replace` has none for a name,
+    /// or if the result would have a syntax error or too many words.
+    pub fn with_columns(
+        &self,
+        replace: &mut dyn FnMut(&Scalar) -> Option<Scalar>,
+    ) -> Option<Scalar> {
+        if is_column(self.tree().ok()?) {
+            return replace(self);
+        }
+        let (mut tree, mut words) = (self.tree().ok()?.clone(), self.syntax.words);
+        let mut open = vec![&mut tree];
+        while let Some(part) = open.pop() {
+            if is_column(part) {
+                let new = replace(&self.part(part))?;
+                words += new.syntax.words.saturating_sub(1);
+                *part = new.operand().ok()?;
+            } else {
+                open.extend(operands(part)?.into_iter().rev());
+            }
+        }
+        Some(Scalar::of_tree(self, words, Ok(tree))).filter(|new| new.tree().is_ok())
+    }
+
+    fn part(&self, tree: &Expr) -> Scalar {
+        let start = tree.span().start;
+        let (line, column) = match start.line {
+            0 => self.place_at(0),
+            line => (line as usize, start.column as usize),
+        };
+        let place = Text {
+            line,
+            column,
+            ..Text::default()
+        };
+        // Each operator is printed between spaces, so this still bounds the depth.
+        let words = tree.to_string().split_whitespace().count();
+        Scalar::of_tree(&place, words.min(self.syntax.words), Ok(tree.clone()))
+    }
+}
+
+/// The parts of a condition that AND connects, without their parentheses.
+pub(crate) fn conjuncts(condition: &Expr) -> Vec<&Expr> {
+    let (mut parts, mut open) = (Vec::new(), vec![condition]);
+    while let Some(part) = open.pop() {
+        match part {
+            Expr::Nested(inner) => open.push(inner),
+            Expr::BinaryOp {
+                left,
+                op: BinaryOperator::And,
+                right,
+            } => open.extend([&**right, &**left]),
+            _ => parts.push(part),
+        }
+    }
+    parts
+}
+
+/// True for a name, a path, and a header of the record.
+fn is_column(tree: &Expr) -> bool {
+    match tree {
+        Expr::Identifier(_) | Expr::CompoundIdentifier(_) => true,
+        Expr::CompoundFieldAccess { .. } => matches!(Invocation::of(tree), Ok(None)),
+        Expr::Function(call) => {
+            bare_name(call).is_some() || call.name.to_string().eq_ignore_ascii_case("header")
+        }
+        _ => false,
+    }
+}
+
+/// The values directly below a node. `None` for a node that expressions do not support.
+fn operands(tree: &mut Expr) -> Option<Vec<&mut Expr>> {
+    let function = match &*tree {
+        Expr::Function(_) => Invocation::of(tree).ok()?.map(|call| call.function),
+        _ => None,
+    };
+    Some(match tree {
+        Expr::Value(_) | Expr::TypedString(_) | Expr::Interval(_) => Vec::new(),
+        Expr::Nested(expr)
+        | Expr::IsNull(expr)
+        | Expr::IsNotNull(expr)
+        | Expr::IsTrue(expr)
+        | Expr::IsNotTrue(expr)
+        | Expr::IsFalse(expr)
+        | Expr::IsNotFalse(expr)
+        | Expr::IsUnknown(expr)
+        | Expr::IsNotUnknown(expr)
+        | Expr::UnaryOp { expr, .. }
+        | Expr::Cast { expr, .. }
+        | Expr::Extract { expr, .. }
+        | Expr::Floor { expr, .. }
+        | Expr::Ceil { expr, .. }
+        | Expr::Like { expr, .. }
+        | Expr::ILike { expr, .. }
+        | Expr::SimilarTo { expr, .. } => vec![&mut **expr],
+        Expr::BinaryOp { left, right, .. }
+        | Expr::IsDistinctFrom(left, right)
+        | Expr::IsNotDistinctFrom(left, right)
+        | Expr::Position {
+            expr: left,
+            r#in: right,
+        } => vec![&mut **left, &mut **right],
+        Expr::Between {
+            expr, low, high, ..
+        } => vec![&mut **expr, &mut **low, &mut **high],
+        Expr::InList { expr, list, .. } => [&mut **expr].into_iter().chain(list).collect(),
+        Expr::Tuple(values) => values.iter_mut().collect(),
+        Expr::Array(array) => array.elem.iter_mut().collect(),
+        Expr::Substring {
+            expr,
+            substring_from: second,
+            substring_for: third,
+            ..
+        } => present([Some(expr), second.as_mut(), third.as_mut()]),
+        Expr::Trim {
+            expr, trim_what, ..
+        } => present([trim_what.as_mut(), Some(expr)]),
+        Expr::Overlay {
+            expr,
+            overlay_what: new,
+            overlay_from: from,
+            overlay_for: length,
+        } => present([Some(expr), Some(new), Some(from), length.as_mut()]),
+        Expr::Case {
+            operand,
+            conditions,
+            else_result,
+            ..
+        } => {
+            let branches = conditions.iter_mut();
+            let branches = branches.flat_map(|it| [&mut it.condition, &mut it.result]);
+            let all = operand.as_deref_mut().into_iter().chain(branches);
+            all.chain(else_result.as_deref_mut()).collect()
+        }
+        Expr::CompoundFieldAccess { root, access_chain } => {
+            let indexes = access_chain.iter_mut().filter_map(|access| match access {
+                AccessExpr::Subscript(Subscript::Index { index }) => Some(index),
+                _ => None,
+            });
+            [&mut **root].into_iter().chain(indexes).collect()
+        }
+        Expr::Function(call) => {
+            let FunctionArguments::List(list) = &mut call.args else {
+                return None;
+            };
+            // The clauses of an aggregate, such as ORDER BY, have columns of their own.
+            if function.is_none() && !list.clauses.is_empty() {
+                return None;
+            }
+            let mut parameters = function.into_iter().flat_map(|it| it.parameters());
+            let values = list.args.iter_mut().filter_map(|argument| {
+                let (FunctionArg::Unnamed(arg)
+                | FunctionArg::Named { arg, .. }
+                | FunctionArg::ExprNamed { arg, .. }) = argument;
+                // The DAY of `TIMESTAMPADD(DAY, 1, t)` is no column.
+                match (parameters.next(), arg) {
+                    (Some(Parameter::Unit | Parameter::Part), _) => None,
+                    (_, FunctionArgExpr::Expr(value)) => Some(value),
+                    _ => None,
+                }
+            });
+            values.chain(call.filter.as_deref_mut()).collect()
+        }
+        _ => return None,
+    })
+}
+
+fn present<const N: usize>(operands: [Option<&mut Box<Expr>>; N]) -> Vec<&mut Expr> {
+    Vec::from_iter(operands.into_iter().flatten().map(|it| &mut **it))
+}
