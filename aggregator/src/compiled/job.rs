@@ -104,6 +104,13 @@ pub trait Job {
         input.is_some_and(|input| input.is_table)
     }
 
+    /// True for the partitions that give a join the rows to look up. Their records are read before
+    /// all others.
+    fn is_read_first(&self, source_partition: i32) -> bool {
+        let feeds_lookup = |tree: &Arc<Tree>| tree.feeds_current_rows(source_partition);
+        self.is_table(source_partition) || self.tree().is_some_and(feeds_lookup)
+    }
+
     /// If set, the records of the source replace each other, and travel to merge one by one.
     fn latest(&self) -> Option<&Arc<Latest>> {
         None

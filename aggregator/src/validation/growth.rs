@@ -117,6 +117,7 @@ fn of_operator(kind: &Kind, takes_table: bool) -> Vec<Growth<'static>> {
         | Kind::Unnest(_)
         | Kind::Windows(_)
         | Kind::Sort(_)
+        | Kind::Interleave
         | Kind::Sink { .. } => Vec::new(),
     };
     let growing = candidates.into_iter().filter(|(grows, _)| *grows);

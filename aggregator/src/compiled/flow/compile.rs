@@ -8,7 +8,9 @@ use crate::formats::decode::naming::{FlowColumn, InputName, Metadata, Naming, Or
 use crate::formats::decode::rows::Rows;
 use crate::formats::decode::{Projection, Schemas};
 use crate::formats::source::{BadValues, Source};
-use crate::query::declaration::{Column, Declaration, Join, JoinKind, Text, WindowKind, Within};
+use crate::query::declaration::{
+    Column, Declaration, Join, JoinKind, Text, Time, WindowKind, Within,
+};
 use crate::query::event_time::EventTime;
 use crate::query::expression::{CompileError, Conjunct, Expression, Node, Scalar};
 use crate::types::diagnostic::Diagnostic;
@@ -143,7 +145,7 @@ impl Flow {
             shuffle_key: None,
             state_lines: compiler.lines,
         }
-        .with_key_fields()
+        .with_shuffle_key()
     }
 }
 
@@ -206,8 +208,6 @@ impl FlowCompiler<'_> {
             within: *within,
             left_key: JoinKey::default(),
             right_key: JoinKey::default(),
-            left_fields: None,
-            right_fields: None,
             is_by_record_key: false,
             residual: Conditions::default(),
             delay_ms,
@@ -443,7 +443,7 @@ impl FlowCompiler<'_> {
         };
         let mut projection = Projection::with_naming(Naming::of_table(alias.as_deref(), &types));
         let event_time = match own_time {
-            None if is_table && !may_have_time(declaration, source, &projection) => None,
+            None if is_table && !may_have_time(&declaration.time, source, &projection) => None,
             // The plan reports the mistakes in the job's own time.
             None => EventTime::compile(&declaration.time, &mut projection).ok(),
             Some(time) => time.field.as_ref().and_then(|field| {
@@ -525,9 +525,9 @@ fn member(name: &str, slot: usize) -> (String, Expression) {
 }
 
 /// True if the records of a table can have the field by which the job goes.
-fn may_have_time(declaration: &Declaration, table: &Source, empty: &Projection) -> bool {
-    let mut projection = empty.clone();
-    let time = EventTime::compile(&declaration.time, &mut projection);
+pub(crate) fn may_have_time(time: &Time, table: &Source, projection: &Projection) -> bool {
+    let mut projection = projection.clone();
+    let time = EventTime::compile(time, &mut projection);
     let (_, decoder) = Rows::new(table, projection, &Schemas::default());
     matches!(time, Ok(EventTime::Field { .. })) && decoder.check_fields().is_ok()
 }

@@ -38,10 +38,10 @@ pub struct Input {
     pub source: Source,
     pub is_table: bool,
     pub event_time: EventTime,
-    /// True if the join names the topic's event time itself.
-    pub(super) has_own_time: bool,
+    /// False for a table that goes by the time field of the stream, if its records have it.
+    pub(crate) has_own_time: bool,
     /// True for a table whose format has no place for the job's time field.
-    pub(super) lacks_time: bool,
+    pub(crate) lacks_time: bool,
     pub(crate) decoder: Decoder,
     pub(crate) rows: Rows,
     /// Each with its slot in the flow's rows.
@@ -343,19 +343,12 @@ impl Input {
         key: &mut Vec<u8>,
         out: &mut Vec<u8>,
     ) -> Result<Reading, Unread> {
-        record.key.ok_or("the record of a table has no key")?;
-        match &self.rows.key {
-            Some(reader) => put_as_text(&reader.value(record.key)?, key),
-            None => text_or_bytes(record.key).encode(key),
-        }
+        self.put_key(record.key.ok_or("the record of a table has no key")?, key)?;
         let (mut flags, mut event_time) = (0, record.timestamp);
         if let Some(row) = row {
-            flags |= HAS_VALUE;
-            match self.event_time.read(row, i64::MIN) {
-                Ok(time) if !self.lacks_time => event_time = time,
-                Err(reason) if self.has_own_time => return Err(reason.into()),
-                _ => flags |= HAS_SUBSTITUTE_TIME,
-            }
+            let is_substitute;
+            (event_time, is_substitute) = self.version_time(row)?;
+            flags = HAS_VALUE | (u8::from(is_substitute) * HAS_SUBSTITUTE_TIME);
         }
         out.push(flags);
         put_bytes(out, key);
@@ -366,6 +359,24 @@ impl Input {
             event_time,
             key_bytes: 0,
         })
+    }
+
+    /// Appends the key of a table's record, encoded like the key of a join on it.
+    pub(crate) fn put_key(&self, key: &[u8], out: &mut Vec<u8>) -> Result<(), Unread> {
+        match &self.rows.key {
+            Some(reader) => put_as_text(&reader.value(Some(key))?, out),
+            None => text_or_bytes(Some(key)).encode(out),
+        }
+        Ok(())
+    }
+
+    /// The time of a table's row, and whether its Kafka timestamp substitutes for a time field.
+    pub(crate) fn version_time(&self, row: &Row<'_>) -> Result<(i64, bool), Unread> {
+        match self.event_time.read(row, i64::MIN) {
+            Ok(time) if !self.lacks_time => Ok((time, false)),
+            Err(reason) if self.has_own_time => Err(reason.into()),
+            _ => Ok((row.record().timestamp, true)),
+        }
     }
 
     pub(crate) fn decode<'a>(

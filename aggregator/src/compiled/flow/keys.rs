@@ -4,7 +4,6 @@
 use super::tuple::load_column;
 use super::{Flow, JoinKey, Sink, put_as_text, split_source};
 use crate::formats::decode::Field;
-use crate::query::declaration::Within;
 use crate::query::expression::Expression;
 use crate::types::bounds::check_row;
 use crate::types::value::{Value, nearest_double, write_json_string};
@@ -16,37 +15,40 @@ struct Place {
     column: usize,
 }
 
-/// A [`JoinKey`] of plain fields.
+/// A [`JoinKey`] of plain columns, each with its position in a row.
 #[derive(Debug)]
-pub(crate) struct KeyFields(Vec<(Place, bool)>);
+pub(crate) struct KeyColumns(Vec<(usize, bool)>);
 
-/// The columns of the results' key, if the joins pair only records that have equal values in them.
-/// Each has its name, and its position in the events of each input.
+/// The columns of the results' key, if the operators combine only rows that have equal values in
+/// them. Each has its name, and its position in the events of each input.
 #[derive(Debug)]
-pub(super) struct ShuffleKey(Vec<(String, Vec<usize>)>);
+pub(crate) struct ShuffleKey(pub Vec<(String, Vec<usize>)>);
 
-impl KeyFields {
-    /// Like [`JoinKey::encode`], given the columns of each input. `None` if a field has no single
-    /// value, or the key is too large.
+impl KeyColumns {
+    /// `slots` has the slot of each column of a row.
+    pub fn of(key: &JoinKey, slots: &[usize]) -> Option<KeyColumns> {
+        let columns = key.0.iter().map(|(field, is_text)| {
+            let slot = field.field_slot()?;
+            Some((slots.iter().position(|known| *known == slot)?, *is_text))
+        });
+        columns.collect::<Option<_>>().map(KeyColumns)
+    }
+
+    /// Like [`JoinKey::encode`]. `None` if a column is NULL or has no single value, or the key is
+    /// too large.
     #[inline]
-    pub fn encode<'p>(
-        &self,
-        part_of: impl Fn(usize) -> Option<&'p [u8]>,
-        out: &mut Vec<u8>,
-    ) -> Option<bool> {
-        for (place, is_text) in &self.0 {
-            let Some(part) = part_of(place.input) else {
-                return Some(false);
-            };
-            match &field_at(part, place.column)? {
-                Field::Value(Value::Null) => return Some(false),
+    pub fn encode(&self, row: &[u8], out: &mut Vec<u8>) -> Option<()> {
+        let start = out.len();
+        for (column, is_text) in &self.0 {
+            match &field_at(row, *column)? {
+                Field::Value(Value::Null) => return None,
                 Field::Value(value) if *is_text => put_as_text(value, out),
                 Field::Value(value) => value.encode(out),
                 _ => return None,
             }
-            check_row(out.len()).ok()?;
+            check_row(out.len() - start).ok()?;
         }
-        Some(true)
+        Some(())
     }
 }
 
@@ -60,48 +62,17 @@ fn field_at(mut part: &[u8], column: usize) -> Option<Field<'_>> {
     Some(field)
 }
 
-impl Flow {
-    /// Completes a flow that was just compiled.
-    pub(super) fn with_key_fields(mut self) -> Flow {
-        for at in 0..self.joins.len() {
-            let join = &self.joins[at];
-            let [left, right] = [&join.left_key, &join.right_key].map(|key| self.key_fields(key));
-            (self.joins[at].left_fields, self.joins[at].right_fields) = (left, right);
-        }
-        self.shuffle_key = self.find_shuffle_key();
-        self
-    }
-
-    /// True if the joins can run in several internal partitions, each of which writes the results
-    /// of its own keys.
-    pub(crate) fn is_copartitioned(&self) -> bool {
-        self.shuffle_key.is_some()
-    }
-
-    /// True if each join looks up the stream's fields by a table's key, and no pattern follows.
-    pub(crate) fn has_only_lookups(&self) -> bool {
-        let is_of_stream = |fields: &KeyFields| fields.0.iter().all(|(it, _)| it.input == 0);
-        !self.joins.is_empty()
-            && !matches!(self.sink, Sink::Pattern(_))
-            && self.joins.iter().all(|join| {
-                join.within == Within::Table
-                    && join.is_by_record_key
-                    && join.residual.is_empty()
-                    && join.left_fields.as_ref().is_some_and(is_of_stream)
-            })
-    }
-
+impl ShuffleKey {
     /// The key that all results of an event have, in its canonical spelling: a result may spell a
-    /// double otherwise. `None` unless [`Flow::is_copartitioned`].
-    pub(crate) fn shuffle_key<'t>(
+    /// double otherwise.
+    pub fn of_event<'t>(
         &self,
         source: i32,
         event: &[u8],
         text: &'t mut String,
     ) -> Option<&'t [u8]> {
-        let ShuffleKey(members) = self.shuffle_key.as_ref()?;
         text.clear();
-        for (name, columns) in members {
+        for (name, columns) in &self.0 {
             text.push(if text.is_empty() { '{' } else { ',' });
             write_json_string(name, text);
             text.push(':');
@@ -124,6 +95,14 @@ impl Flow {
         text.push('}');
         Some(text.as_bytes())
     }
+}
+
+impl Flow {
+    /// Completes a flow that was just compiled.
+    pub(super) fn with_shuffle_key(mut self) -> Flow {
+        self.shuffle_key = self.find_shuffle_key();
+        self
+    }
 
     fn place_of(&self, expression: &Expression) -> Option<Place> {
         let slot = expression.field_slot()?;
@@ -131,12 +110,6 @@ impl Flow {
             let column = it.slots().position(|known| known == slot)?;
             Some(Place { input, column })
         })
-    }
-
-    fn key_fields(&self, key: &JoinKey) -> Option<KeyFields> {
-        let fields = key.0.iter();
-        let fields = fields.map(|(field, is_text)| Some((self.place_of(field)?, *is_text)));
-        fields.collect::<Option<_>>().map(KeyFields)
     }
 
     fn find_shuffle_key(&self) -> Option<ShuffleKey> {

@@ -31,10 +31,10 @@ use crate::windowing::accumulator::AggregateFunction;
 use crate::windowing::window::{Window, WindowAssigner};
 
 pub(crate) use columns::Events;
-pub(crate) use compile::{is_record_key, naming};
+pub(crate) use compile::{is_record_key, may_have_time, naming};
 pub use input::Input;
 pub(crate) use input::{Scratch, TableChange};
-use keys::{KeyFields, ShuffleKey};
+pub(crate) use keys::{KeyColumns, ShuffleKey};
 use pattern::Pattern;
 pub(crate) use selection::Selection;
 pub use selection::Written;
@@ -77,7 +77,8 @@ pub struct Flow {
     slots: usize,
     /// The slots of `window_start` and `window_end`.
     window_slots: [Option<usize>; 2],
-    shuffle_key: Option<ShuffleKey>,
+    /// See [`super::plan::Plan::is_copartitioned`].
+    pub(crate) shuffle_key: Option<ShuffleKey>,
     /// The flow's lines of [`super::plan::Plan::state_text`].
     pub(crate) state_lines: Vec<String>,
 }
@@ -89,9 +90,6 @@ pub(crate) struct JoinStage {
     pub within: Within,
     pub left_key: JoinKey,
     pub right_key: JoinKey,
-    /// The same keys, if they are plain fields.
-    pub left_fields: Option<KeyFields>,
-    pub right_fields: Option<KeyFields>,
     /// True if the right key is the key of the records, and nothing else.
     pub is_by_record_key: bool,
     /// The parts of `on` beside the keys.

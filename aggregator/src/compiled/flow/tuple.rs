@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use super::{Flow, Input, Sink, split_source};
+use super::{Flow, Sink, split_source};
 use crate::formats::decode::{Counter, Field, Row, repaired};
 use crate::types::codec::{CodecError, Reader, put_bool, put_optional_bytes, put_unsigned};
 use crate::types::timestamp::timestamp_text;
@@ -57,11 +57,6 @@ impl Tuple {
 
     pub fn time(&self) -> i64 {
         self.position.event_time
-    }
-
-    /// The columns of an input's record, if the tuple has one.
-    pub fn part(&self, input: usize) -> Option<&[u8]> {
-        self.parts.get(input)?.as_deref()
     }
 
     /// Adds the record of a later input.
@@ -156,21 +151,6 @@ impl<'a> Columns<'a> {
             };
             if !json.is_empty() {
                 self.texts.push((slot, json));
-            }
-        }
-    }
-
-    /// Replaces the columns of one input. Without a part they become NULL.
-    #[inline]
-    pub(crate) fn replace(&mut self, input: &Input, part: Option<&'a [u8]>) {
-        self.texts
-            .retain(|(slot, _)| input.slots().all(|own| own != *slot));
-        match part {
-            Some(part) => self.load(input.slots(), part),
-            None => {
-                for slot in input.slots() {
-                    self.row.fields[slot] = Field::Value(Value::Null);
-                }
             }
         }
     }

@@ -456,10 +456,12 @@ impl Plan {
         }
     }
 
-    /// True if the job's joins can run in an internal partition for each derived one, because their
-    /// key is that of the results. They give the same results in a single internal partition.
+    /// True if the job's operators can run in an internal partition for each derived one, because
+    /// their key is that of the results. They give the same results in a single internal partition.
     pub fn is_copartitioned(&self) -> bool {
-        self.latest.is_none() && self.flow.as_ref().is_some_and(|it| it.is_copartitioned())
+        let of_flow = self.flow.as_ref().map(|flow| &flow.shuffle_key);
+        let key = of_flow.or(self.tree.as_ref().map(|tree| &tree.shuffle_key));
+        self.latest.is_none() && key.is_some_and(Option::is_some)
     }
 
     /// The meaning of the job's state, as text. Two plans with equal text can continue from each

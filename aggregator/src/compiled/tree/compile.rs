@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use super::OVERLAP_MAX;
+use super::lookup::StreamTime;
 use super::scan::Changes;
 use super::{Calc, Edge, Kind, Lateness, Node, Output, Scan, Tree, Unnest, Windows};
 use crate::compiled::flow::{Conditions, Input};
@@ -39,8 +40,8 @@ pub(super) struct Compiler<'c> {
 /// The rows of a compiled relation, which have yet to get their consumer.
 #[derive(Default)]
 pub(super) struct Stream {
-    scans: Vec<usize>,
-    nodes: Vec<usize>,
+    pub scans: Vec<usize>,
+    pub nodes: Vec<usize>,
     pub delay_ms: i64,
 }
 
@@ -52,6 +53,12 @@ pub(super) struct Need {
     pub waits: bool,
     /// True below the right side of a temporal join.
     pub is_table: bool,
+    /// For a table: the time of its versions, unless it has its own.
+    pub stream_time: Option<StreamTime>,
+    /// True for a table that is looked up as of an event time.
+    pub awaits_versions: bool,
+    /// True if the order of the rows is that of the results.
+    pub is_ordered: bool,
 }
 
 /// The slots of an operator.
@@ -80,6 +87,10 @@ impl Tree {
         let mut inputs = Vec::from_iter(std::iter::zip(tree.inputs, tree.scans));
         inputs.sort_by_key(|(_, scan)| scan.discovered);
         (tree.inputs, tree.scans) = inputs.into_iter().unzip();
+        if !tree.has_legacy_planner && mistakes.is_empty() {
+            tree.settle_lateness();
+            tree.shuffle_key = tree.find_shuffle_key();
+        }
         // A view that is used twice has its mistakes twice.
         mistakes.sort_by_key(|mistake| (mistake.line, mistake.column));
         mistakes.dedup();
@@ -101,6 +112,7 @@ impl<'c> Compiler<'c> {
                 inputs: Vec::new(),
                 scans: Vec::new(),
                 nodes: Vec::new(),
+                shuffle_key: None,
                 updates,
                 nulls_bad_values: sources.any(|source| source.bad_values == BadValues::Null),
                 columns: Vec::new(),
@@ -123,7 +135,11 @@ impl<'c> Compiler<'c> {
             [only] if plan.has_raw_key => member(only).1,
             names => Output::object(names.iter().map(&mut member).collect::<Vec<_>>()),
         };
-        let rows = self.relation(root, &slots.wanted(), Need::default());
+        let need = Need {
+            is_ordered: true,
+            ..Need::default()
+        };
+        let rows = self.relation(root, &slots.wanted(), need);
         let mut rows = self.calc(rows, &slots, 0, vec![value, key]);
         // Rows that end with a window or a TTL are never retracted, so they would pile up.
         let keeps_rows =
@@ -226,18 +242,26 @@ impl<'c> Compiler<'c> {
                 false => self.time_of(scan),
             };
             let event_time = EventTime::compile(&time, &mut projection);
-            let event_time = self.take(&time.field.unwrap_or_default(), "time.field", event_time);
+            let mut event_time =
+                self.take(&time.field.unwrap_or_default(), "time.field", event_time);
             // The job that makes the results holds the watermark back until they are final.
             let ends_with_window = scan.has_results
                 && !need.is_table
                 && event_time.as_ref().is_some_and(EventTime::is_end_of_result);
             let (changes, format) = self.changes(scan, source);
+            let of_rows = Source {
+                format,
+                ..source.clone()
+            };
+            let stream_time = need.stream_time.as_ref().filter(|_| scan.time.is_none());
+            let lacks_time = stream_time.is_some_and(|time| {
+                let (time, lacks_time) = time.of_table(&of_rows, &mut projection);
+                event_time = Some(time);
+                lacks_time
+            });
             let origins = slots.wanted().into_iter().map(|(_, origin)| origin);
             let mut input = Input::of_columns(
-                &Source {
-                    format,
-                    ..source.clone()
-                },
+                &of_rows,
                 event_time.unwrap_or(EventTime::Record),
                 origins,
                 need.is_table,
@@ -245,6 +269,7 @@ impl<'c> Compiler<'c> {
                 self.schemas,
             );
             input.source.format = source.format.clone();
+            (input.has_own_time, input.lacks_time) = (stream_time.is_none(), lacks_time);
             if let Err(reason) = input.decoder.check_fields() {
                 self.refuse(&relation.place, "from.format", reason);
             }
@@ -265,6 +290,9 @@ impl<'c> Compiler<'c> {
                     true => Some(Lateness::After(0)),
                     false => need.lateness.clone().filter(|_| is_waited_for),
                 },
+                view: None,
+                has_join_key: false,
+                has_table_watermark: need.awaits_versions && scan.watermark_column.is_some(),
                 parent: Edge::default(),
                 discovered,
             });
@@ -296,7 +324,7 @@ impl<'c> Compiler<'c> {
     }
 
     /// The settings that a scan leaves out are those of the job.
-    fn time_of(&self, scan: &logical::Scan) -> Time {
+    pub fn time_of(&self, scan: &logical::Scan) -> Time {
         let job = self.declaration.time.clone();
         match &scan.time {
             Some(ScanTime::Processing) => Time {

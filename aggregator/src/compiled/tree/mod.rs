@@ -12,15 +12,18 @@
 //! by a watermark that is held back by that long.
 
 mod compile;
+mod lateness;
+mod lookup;
 mod output;
 mod row;
 mod scan;
+mod shuffle;
 mod span;
 mod stateful;
 
 use std::sync::Arc;
 
-use super::flow::{Conditions, Flow, Input, JoinKey, split_source};
+use super::flow::{Conditions, Flow, Input, JoinKey, ShuffleKey, split_source};
 use super::plan::Aggregation;
 use crate::formats::decode::PathStep;
 use crate::formats::encode::ColumnType;
@@ -28,10 +31,12 @@ use crate::query::declaration::{JoinKind, Text};
 use crate::query::expression::Expression;
 use crate::query::logical::{Firing, Frame, JoinBound, RankFunction};
 use crate::windowing::accumulator::AggregateFunction;
-use crate::windowing::window::{Window, WindowAssigner};
+use crate::windowing::window::WindowAssigner;
+pub(crate) use lateness::Lateness;
+pub(crate) use lookup::{Lookup, Origin as TableOrigin, View};
 pub(crate) use output::Output;
 pub(crate) use row::Loaded;
-pub(crate) use scan::Scan;
+pub(crate) use scan::{Scan, Upsert};
 
 /// How many windows may hold the same row if it is copied into each.
 pub(crate) const OVERLAP_MAX: i64 = 1_000;
@@ -45,6 +50,8 @@ pub struct Tree {
     pub(crate) scans: Vec<Scan>,
     /// Each after its inputs. A node's position names its state in snapshots.
     pub(crate) nodes: Vec<Node>,
+    /// See [`super::plan::Plan::is_copartitioned`].
+    pub(crate) shuffle_key: Option<ShuffleKey>,
     /// True if results replace each other by their keys.
     pub(crate) updates: bool,
     /// True if an input has `bad_values: null`. That then holds for all expressions.
@@ -92,6 +99,8 @@ pub(crate) enum Kind {
     Rank(Arc<Rank>),
     FirstSeen(Arc<FirstSeen>),
     Sort(Arc<Vec<SortKey>>),
+    /// Passes the rows of a join's two sides on to it, in the order of their times.
+    Interleave,
     Over(Arc<Over>),
     Join(Arc<Join>),
     Match(Arc<Match>),
@@ -222,7 +231,9 @@ pub(crate) struct Join {
     pub time_of: Option<usize>,
     /// True if the join may take back a row that it has emitted without a partner.
     pub updates: bool,
-    /// Of a temporal join: the slot of the right row's key in its table.
+    /// Set for a temporal join, unless it has the legacy planner's state.
+    pub lookup: Option<Lookup>,
+    /// Of a temporal join: the slot of the right row's key in its table, if the join needs it.
     pub right_key_slot: Option<usize>,
     /// True for a table whose versions have only the timestamps of their records.
     pub has_substitute_times: bool,
@@ -288,25 +299,5 @@ impl Tree {
             _ => 0,
         });
         reaches.fold(self.result_delay_ms(), i64::saturating_add)
-    }
-}
-
-/// When a record is late for the first operator that goes by its time.
-#[derive(Clone, Debug)]
-pub(crate) enum Lateness {
-    /// When all its windows are closed.
-    Windows(WindowAssigner),
-    /// When the watermark is so many milliseconds past it.
-    After(i64),
-}
-
-impl Lateness {
-    /// The span that is over at `late_at`, if a record of this time is late.
-    pub fn closed_span(&self, time: i64, late_at: i64) -> Option<Window> {
-        let span = match self {
-            Lateness::Windows(windows) => windows.pane_at(time)?.last,
-            Lateness::After(grace_ms) => Window::new(time, time.saturating_add(grace_ms + 1))?,
-        };
-        span.is_closed_at(late_at).then_some(span)
     }
 }

@@ -2,12 +2,13 @@
 //!
 //! ```text
 //! of a stream      its row
-//! of a changelog   until the end, each: has a row u8 | bytes: key bytes, then the row if any
+//! of a changelog   until the end, each: flags u8 | bytes: key bytes, then the row if any
+//! flags            1 has a row; for a lookup: 2 its time is a substitute, 4 it fails the filter
 //! ```
 
 use streamgauge_protocol::batch::RecordRef;
 
-use super::{Edge, Lateness, Tree};
+use super::{Edge, Lateness, Tree, View};
 use crate::compiled::flow::tuple::JsonObject;
 use crate::compiled::flow::{Events, Input, Scratch, failed_in, split_source};
 use crate::formats::decode::columns::{Block, Wanted};
@@ -19,7 +20,11 @@ use crate::formats::decode::{
 use crate::formats::format::Format;
 use crate::query::event_time::EventTime;
 use crate::query::expression::Expression;
-use crate::types::codec::{put_bool, put_bytes, put_written};
+use crate::types::codec::{self, CodecError, put_bytes, put_written};
+
+const HAS_ROW: u8 = 1;
+const HAS_SUBSTITUTE_TIME: u8 = 2;
+const IS_EXCLUDED: u8 = 4;
 
 const NO_KEY: &str = "the record has no key, which a table of upserts needs";
 const NO_EVENT: &str = "the value is no Debezium event: 'op' is none of c, r, u and d";
@@ -38,6 +43,12 @@ pub(crate) struct Scan {
     /// See [`Tree::waits`].
     pub(super) waits: bool,
     pub lateness: Option<Lateness>,
+    /// Set if a lookup takes the records as the versions of its table.
+    pub view: Option<View>,
+    /// True if the keys in its events are encoded like those of the join that looks them up.
+    pub(super) has_join_key: bool,
+    /// True for a table whose declared watermark a temporal join waits for.
+    pub(super) has_table_watermark: bool,
     pub parent: Edge,
     /// The position of the topic among those that patterns have discovered.
     pub discovered: Option<usize>,
@@ -54,7 +65,42 @@ pub(super) enum Changes {
     },
 }
 
+/// A part of a changelog's event.
+pub(crate) struct Upsert<'a> {
+    flags: u8,
+    /// The length-prefixed key, and then the row if there is one.
+    pub bytes: &'a [u8],
+}
+
+impl<'a> Upsert<'a> {
+    pub fn decode(reader: &mut codec::Reader<'a>) -> Result<Upsert<'a>, CodecError> {
+        let (flags, bytes) = (reader.byte()?, reader.bytes()?);
+        Ok(Upsert { flags, bytes })
+    }
+
+    pub fn has_row(&self) -> bool {
+        self.flags & HAS_ROW != 0
+    }
+
+    pub fn is_deletion(&self) -> bool {
+        self.flags & (HAS_ROW | IS_EXCLUDED) == 0
+    }
+
+    /// See [`Input::version_time`].
+    pub fn has_substitute_time(&self) -> bool {
+        self.flags & HAS_SUBSTITUTE_TIME != 0
+    }
+}
+
 impl Tree {
+    /// True if an event has a time that advances the watermark of its table. A deletion has none.
+    pub(crate) fn moves_table_watermark(&self, source: i32, event: &[u8]) -> bool {
+        let scan = self.scans.get(split_source(source).0);
+        scan.is_some_and(|scan| {
+            scan.has_table_watermark && !(scan.is_changelog() && event.first() == Some(&0))
+        })
+    }
+
     /// See [`Reading::Event`].
     pub(crate) fn read<'a>(
         &self,
@@ -80,15 +126,19 @@ impl Tree {
             Changes::None => {
                 input.decode(partition, record, row)?;
                 scratch.decoded = Some(number);
-                let (event_time, passes) = reader.evaluate(row)?;
-                if !passes {
+                let event_time = input.event_time.read(row, earliest_ms)?;
+                if !reader.passes(row)? {
                     return Ok(Reading::Filtered { event_time });
                 }
                 input.put_columns(row, event_time, out)?;
                 event_time
             }
             Changes::Upserts => {
-                let key = record.key.ok_or(NO_KEY)?;
+                let (mut key, mut encoded) = (record.key.ok_or(NO_KEY)?, Vec::new());
+                if scan.has_join_key {
+                    input.put_key(key, &mut encoded)?;
+                    key = &encoded;
+                }
                 match input.decode(partition, record, row) {
                     Ok(()) => {
                         scratch.decoded = Some(number);
@@ -119,6 +169,11 @@ impl Scan {
         !matches!(self.changes, Changes::None)
     }
 
+    /// See [`Scan::has_join_key`].
+    pub(super) fn may_have_join_key(&self) -> bool {
+        self.view.is_some() && matches!(self.changes, Changes::Upserts) && !self.adds_key
+    }
+
     /// See [`Input::wanted`].
     pub fn wanted(&self, input: &Input) -> Option<Wanted> {
         input
@@ -140,23 +195,25 @@ struct Reader<'s> {
 }
 
 impl Reader<'_> {
-    /// Also returns whether the row passes the filter.
-    fn evaluate(&self, row: &Row<'_>) -> Result<(i64, bool), Unread> {
-        let event_time = self.input.event_time.read(row, self.earliest_ms)?;
-        let passes = self
-            .scan
-            .filter
-            .as_ref()
-            .map(|filter| filter.evaluate_predicate(row));
-        let passes = passes.transpose().map_err(failed_in("where"))?;
-        Ok((event_time, passes != Some(false)))
+    fn passes(&self, row: &Row<'_>) -> Result<bool, Unread> {
+        let filter = self.scan.filter.as_ref();
+        let passes = filter.map(|filter| filter.evaluate_predicate(row));
+        Ok(passes.transpose().map_err(failed_in("where"))? != Some(false))
     }
 
     /// A row that fails the filter deletes the one that it replaces.
     fn put_row(&self, key: &[u8], row: &Row<'_>, out: &mut Vec<u8>) -> Result<i64, Unread> {
-        let (event_time, passes) = self.evaluate(row)?;
-        let mut outcome = Ok(());
-        put_bool(out, passes);
+        let is_version = self.scan.view.is_some();
+        let (event_time, is_substitute) = match is_version {
+            true => self.input.version_time(row)?,
+            false => (self.input.event_time.read(row, self.earliest_ms)?, false),
+        };
+        let (passes, mut outcome) = (self.passes(row)?, Ok(()));
+        let flags = match passes {
+            true => HAS_ROW,
+            false => u8::from(is_version) * IS_EXCLUDED,
+        };
+        out.push(flags | (u8::from(is_substitute) * HAS_SUBSTITUTE_TIME));
         put_written(out, |out| {
             put_bytes(out, key);
             if passes {
@@ -170,7 +227,7 @@ impl Reader<'_> {
     }
 
     fn put_deletion(&self, key: &[u8], record: &RecordRef<'_>, out: &mut Vec<u8>) -> i64 {
-        put_bool(out, false);
+        out.push(0);
         put_written(out, |out| put_bytes(out, key));
         // A deletion has no time field, and must not move the watermark of those that do.
         let has_own_time = self.input.is_table || self.scan.ends_with_window;

@@ -1,6 +1,7 @@
 //! Which records the results of a tree depend on. That decides how a job can be changed.
 
 use super::{Edge, Kind, Node, Tree};
+use crate::compiled::flow::split_source;
 use crate::query::logical::{Firing, JoinBound};
 use crate::windowing::window::WindowAssigner;
 
@@ -59,11 +60,39 @@ impl Tree {
         nodes.map(|node| &node.kind)
     }
 
-    fn is_in_table(&self, edge: Option<Edge>) -> bool {
-        let mut edges = std::iter::successors(edge, |edge| self.nodes.get(edge.node)?.parent);
-        edges.any(|edge| {
-            let above = self.nodes.get(edge.node).map(|node| &node.kind);
-            edge.side == 1 && matches!(above, Some(Kind::Join(join)) if join.bound.is_temporal())
+    pub(crate) fn is_in_table(&self, edge: Option<Edge>) -> bool {
+        self.lookups_from(edge).next().is_some()
+    }
+
+    /// True if the rows of a source partition make up a table that a join by processing time looks
+    /// up, and do not wait for the watermark on their way there.
+    pub(crate) fn feeds_current_rows(&self, source: i32) -> bool {
+        let scan = self.scans.get(split_source(source).0);
+        let mut lookups = self.lookups_from(scan.filter(|it| !it.waits).map(|it| it.parent));
+        lookups.any(|bound| bound == JoinBound::AsOfProcessingTime)
+    }
+
+    /// The temporal joins in whose tables the rows of an edge are.
+    fn lookups_from(&self, edge: Option<Edge>) -> impl Iterator<Item = JoinBound> {
+        let edges = self.edges_from(edge).filter(|edge| edge.side == 1);
+        edges.filter_map(|edge| match &self.nodes.get(edge.node)?.kind {
+            Kind::Join(join) => Some(join.bound).filter(|bound| bound.is_temporal()),
+            _ => None,
+        })
+    }
+
+    /// The way to the root. Rows keep their side in an [interleave](Kind::Interleave).
+    pub(super) fn edges_from(&self, first: Option<Edge>) -> impl Iterator<Item = Edge> {
+        std::iter::successors(first, |edge| {
+            let node = self.nodes.get(edge.node)?;
+            let next = node.parent?;
+            Some(match node.kind {
+                Kind::Interleave => Edge {
+                    node: next.node,
+                    ..*edge
+                },
+                _ => next,
+            })
         })
     }
 }

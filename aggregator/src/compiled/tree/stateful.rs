@@ -4,8 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::compile::{Compiler, Need, Slots, Stream, Wanted, position_among};
+use super::lookup::Shape;
 use super::{
-    Aggregate, FirstSeen, Join, Kind, Lateness, Match, Output, Over, OverCall, Rank, SortKey, Tree,
+    Aggregate, FirstSeen, Join, Kind, Lateness, Lookup, Match, Output, Over, OverCall, Rank,
+    SortKey, Tree,
 };
 use crate::compiled::flow::{Conditions, Flow, JoinKey, is_record_key};
 use crate::compiled::plan::Aggregation;
@@ -60,7 +62,7 @@ impl Need {
         Need {
             lateness: Some(lateness),
             waits: true,
-            is_table: false,
+            ..Need::default()
         }
     }
 
@@ -363,31 +365,60 @@ impl Compiler<'_> {
         });
         let outputs: Vec<Output> = outputs.collect();
         let (keys, residual) = self.join_condition(join, width, &mut slots);
-        let (needs, kept_ms, delay_ms) = self.join_timing(join, need);
-        let compiled = Join {
-            kind: join.kind,
-            bound: join.bound,
-            keys,
-            residual,
-            time_of: join.time_of,
-            updates: relation.updates(),
-            right_key_slot: join
-                .bound
-                .is_temporal()
-                .then(|| slots.slot((width, Origin::RowKey))),
-            has_substitute_times: right.scans().all(|scan| scan.time.is_none()),
-            kept_ms,
-        };
+        let is_new = !self.tree.has_legacy_planner;
+        let shape = (is_new && join.bound.is_temporal()).then(|| Shape::of(right, join.bound));
+        let is_interleaved = is_new
+            && matches!(join.bound, JoinBound::Interval { .. })
+            && (need.is_ordered && !need.waits && !relation.updates());
+        let lookup_ms = lookup_grace_ms(relation, join, &need);
+        let ([of_left, of_right], kept_ms, delay_ms) = self.join_timing(join, need);
+        let of_right = shape.map_or(of_right, |it| self.table_need(relation, join.bound, it));
+        let has_key = join.bound.is_temporal() && shape.is_none_or(|it| it == Shape::Changes);
+        let right_key_slot = has_key.then(|| slots.slot((width, Origin::RowKey)));
         let (mut of_sides, mut columns) = ([Vec::new(), Vec::new()], [Vec::new(), Vec::new()]);
         for (slot, (input, origin)) in slots.wanted().into_iter().enumerate() {
             let side = usize::from(input >= width);
             of_sides[side].push(slot);
             columns[side].push((input - side * width, origin));
         }
-        let sides = [left, right].into_iter().zip(&columns).zip(needs);
-        let inputs = sides.map(|((side, columns), need)| self.relation(side, columns, need));
-        let inputs = inputs.collect();
-        let kind = Kind::Join(Arc::new(compiled));
+        let left_rows = self.relation(left, &columns[0], of_left);
+        let first = (self.tree.scans.len(), self.tree.nodes.len());
+        if shape.is_some() && join.bound == JoinBound::AsOfEventTime {
+            self.release_undelayed(&left_rows);
+        }
+        let mut right_rows = self.relation(right, &columns[1], of_right);
+        let mut lookup = None;
+        if let Some(shape) = shape {
+            let origin;
+            (origin, right_rows) = self.take_table(shape, first, right_rows);
+            let is_by_key = matches!(&keys[1].0[..], [(key, _)] if is_record_key(key, &slots.0))
+                && right.scans().all(|scan| !scan.has_several_topics())
+                && matches!(&self.tree.scans[first.0..], [only] if only.may_have_join_key());
+            self.tree.scans[first.0].has_join_key = is_by_key;
+            lookup = Some(Lookup {
+                origin,
+                is_by_key,
+                kept_ms: lookup_ms,
+            });
+        }
+        let mut inputs = vec![left_rows, right_rows];
+        if is_interleaved {
+            let rows = self.add_node(Kind::Interleave, slots.names(), of_sides.clone(), inputs);
+            self.release_undelayed(&rows);
+            inputs = vec![rows];
+        }
+        let kind = Kind::Join(Arc::new(Join {
+            kind: join.kind,
+            bound: join.bound,
+            keys,
+            residual,
+            time_of: join.time_of,
+            updates: relation.updates(),
+            lookup,
+            right_key_slot,
+            has_substitute_times: right.scans().all(|scan| scan.time.is_none()),
+            kept_ms,
+        }));
         let mut rows = self.add_node(kind, slots.names(), of_sides.clone(), inputs);
         rows.delay_ms = rows.delay_ms.saturating_add(delay_ms);
         // The projection puts the columns of the two sides back into their slots.
@@ -397,6 +428,21 @@ impl Compiler<'_> {
             ..super::Calc::default()
         });
         self.add_node(Kind::Calc(calc), slots.names(), joined, vec![rows])
+    }
+
+    /// Lets the queue in front of a join pass each row on as soon as the watermark has reached it.
+    /// A row that an outer join below emits later passes at once.
+    fn release_undelayed(&mut self, rows: &Stream) {
+        let below = self.tree.nodes.iter_mut().rev();
+        let mut queues = below.skip_while(|node| matches!(node.kind, Kind::Calc(_)));
+        if let Some(queue) = queues.next().filter(|_| rows.nodes.len() == 1)
+            && match &queue.kind {
+                Kind::Sort(keys) => keys.is_empty(),
+                other => matches!(other, Kind::Interleave),
+            }
+        {
+            queue.delay_ms = 0;
+        }
     }
 
     /// Divides the condition into the equalities between the two sides, and the rest.
@@ -546,4 +592,27 @@ impl Compiler<'_> {
         });
         compiled.collect()
     }
+}
+
+/// See [`Lookup::kept_ms`]: the grace period of the interval joins around a lookup.
+fn lookup_grace_ms(relation: &Relation, join: &logical::Join, need: &Need) -> i64 {
+    let left = relation.inputs[0].all().into_iter();
+    let below = left.filter_map(|relation| match &relation.operator {
+        logical::Operator::Join(join) => match join.bound {
+            JoinBound::Interval {
+                before_ms,
+                after_ms,
+            } => Some((before_ms + after_ms).max(0) / 2),
+            _ => None,
+        },
+        _ => None,
+    });
+    let above = match need.lateness {
+        Some(Lateness::After(grace_ms @ 1..)) => Some(grace_ms),
+        _ => None,
+    };
+    let least = below.chain(above).min();
+    least
+        .filter(|_| join.bound == JoinBound::AsOfEventTime)
+        .unwrap_or(0)
 }

@@ -154,10 +154,24 @@ impl Source {
         }
     }
 
+    /// Makes the job's watermark wait for that of a table.
+    pub(super) fn expect_versions_after(&mut self, watermark: i64, now_ms: i64) {
+        self.versions_to = self.versions_to.max(watermark);
+        (self.expects_versions, self.active_at_ms) = (true, now_ms);
+    }
+
+    /// The time up to which a table is taken to have all its versions.
+    pub(super) fn versions_max(&self) -> i64 {
+        match self.expects_versions {
+            true => self.versions_to.max(self.state.watermark),
+            false => i64::MAX,
+        }
+    }
+
     /// The partition keeps the job's watermark at or below this.
     pub(super) fn watermark_max(&self) -> i64 {
         match self.state.idle {
-            true => self.state.watermark.max(self.idle_to),
+            true => (self.state.watermark.max(self.idle_to)).min(self.versions_max()),
             false => self.state.watermark,
         }
     }
@@ -215,9 +229,11 @@ impl<J: Job> Combiner<J> {
             .min(source.complete_at_ms)
             .saturating_sub(source.active_at_ms);
         let timeout_ms = self.job.idle_timeout_ms();
-        if is_table || timeout_ms.is_some_and(|timeout_ms| quiet_ms >= timeout_ms) {
+        let has_timed_out = timeout_ms.is_some_and(|timeout_ms| quiet_ms >= timeout_ms);
+        source.expects_versions &= !has_timed_out;
+        if is_table || has_timed_out {
             source.state.idle = true;
-            source.is_quiet = true;
+            source.is_quiet = !source.expects_versions;
             source.release(self.grace.released.watermark, now_ms);
             self.advance_watermark_of_job();
         }

@@ -46,8 +46,10 @@
 //!
 //! **Flows** send each record as an event (`fold/events.rs`). Combine does not know what merge
 //! makes of these, so the runtime tells it which time merge waits for ([`Combiner::note_awaited`]).
-//! The partitions of a table have no watermark: they are read first, hold everything back while
-//! they have unread records, and are idle otherwise.
+//!
+//! **Tables** that a join looks up never advance the watermark. Their partitions are read first,
+//! hold everything back while they have unread records, and are idle otherwise. If a table declares
+//! a watermark, the job's waits for it, until the table has had no version for the idle timeout.
 //!
 //! **Other brokers** fold the records of the partitions that they lead; see [`digest`].
 //!
@@ -218,6 +220,10 @@ struct Source {
     active_at_ms: i64,
     /// While the partition is idle, the watermark may pass its own up to here.
     idle_to: i64,
+    /// For a table that declares a watermark: that of its versions.
+    versions_to: i64,
+    /// True while the job's watermark waits for `versions_to`.
+    expects_versions: bool,
     /// See [`Combiner::set_complete_at`].
     complete_at_ms: i64,
     /// The next value of `idle_to`, and the time that `complete_at_ms` must reach first.
@@ -392,6 +398,8 @@ impl<J: Job> Combiner<J> {
             state,
             active_at_ms: now_ms,
             idle_to: self.first_idle_to(source_partition),
+            versions_to: WATERMARK_MIN,
+            expects_versions: false,
             complete_at_ms: i64::MAX,
             next_idle_to: None,
             covered_max,
@@ -437,13 +445,18 @@ impl<J: Job> Combiner<J> {
         self.config.source_partition_count = self.config.source_partition_count.max(count);
     }
 
-    /// Chooses the partition to read next among those with unread records: the one with the lowest
-    /// watermark.
+    /// Chooses the partition to read next among those with unread records: one of a table, or else
+    /// the one with the lowest watermark. A partition that is ahead of a table's watermark waits.
     pub fn pick(&self, available: &[i32]) -> Option<i32> {
+        let tables = self.sources.values();
+        let waiting = tables.filter(|source| source.expects_versions && source.state.idle);
+        let complete_to = waiting.map(Source::versions_max).min().unwrap_or(i64::MAX);
         let known = available.iter().filter_map(|partition| {
-            Some((self.sources.get(partition)?.state.watermark, *partition))
+            let watermark = self.sources.get(partition)?.state.watermark;
+            let is_stream = !self.job.is_read_first(*partition);
+            (!is_stream || watermark <= complete_to).then_some((is_stream, watermark, *partition))
         });
-        known.min().map(|(_, partition)| partition)
+        known.min().map(|(.., partition)| partition)
     }
 
     /// Folds a committed batch of a source partition. Records below the partition's next offset are

@@ -12,7 +12,7 @@ use crate::types::codec::put_signed;
 use crate::types::value::Value;
 use crate::windowing::accumulator::{Accumulator, Position, encode_all};
 use crate::windowing::partial::{RowBytes, RowTime};
-use crate::windowing::window::{Window, WindowAssigner};
+use crate::windowing::window::Window;
 
 /// So many rows are gathered at most before the windows get them.
 const ROWS_MAX: usize = 4096;
@@ -48,8 +48,7 @@ impl Fold {
         position: Position,
         row: &Row<'_>,
     ) -> Result<(), String> {
-        let is_session = matches!(grouping.windows, WindowAssigner::Session(_));
-        if is_session || !self.pane.is_some_and(|pane| pane.contains(time)) {
+        if grouping.windows.is_session() || !self.pane.is_some_and(|pane| pane.contains(time)) {
             self.pane = grouping.windows.pane_at(time).map(|pane| pane.span);
         }
         let Some(pane) = self.pane else {
@@ -96,8 +95,14 @@ impl Fold {
 
     /// Hands all rows to the windows that are open at `late_at`.
     pub fn flush(&mut self, windows: &mut dyn Operator, late_at: i64) {
+        let closed = self.flush_if_open(windows, late_at);
+        debug_assert_eq!(closed, None, "late rows are refused before they are folded");
+    }
+
+    /// Like [`Fold::flush`]. Returns the last window of a row whose windows were all closed.
+    pub fn flush_if_open(&mut self, windows: &mut dyn Operator, late_at: i64) -> Option<Window> {
         self.bytes = 0;
-        let mut accumulators = Vec::new();
+        let (mut accumulators, mut closed) = (Vec::new(), None);
         for (key, row) in self.rows.drain(..) {
             accumulators.clear();
             encode_all(&row.accumulators, &mut accumulators);
@@ -109,8 +114,11 @@ impl Fold {
                 accumulators: &accumulators,
             };
             let added = windows.add(&row, late_at);
-            // Records whose windows are closed were refused before they were joined.
-            debug_assert_eq!(added, Ok(Added::Counted), "{row:?} at {late_at}");
+            debug_assert!(added.is_ok(), "{row:?}: {added:?}");
+            if let Ok(Added::Late(window)) = added {
+                closed = Some(window);
+            }
         }
+        closed
     }
 }

@@ -61,6 +61,7 @@ mod slots;
 mod state;
 mod steps;
 mod store;
+mod table;
 mod table_alerts;
 mod timeline;
 mod tree;
@@ -99,7 +100,7 @@ use operator::{Due, Operator, StateSize};
 use panes::{PaneRules, PanesOfGroup};
 pub use results::RESULT_TOO_LARGE;
 use sessions::SessionsOfGroup;
-use steps::{Row, Step, Steps};
+use steps::{Row, Step, Steps, Undecided};
 use table_alerts::AlertsOfRow;
 use timeline::Timeline;
 use tree::TreeOperator;
@@ -296,6 +297,7 @@ pub struct Merger<J> {
     pub(crate) sequences: Vec<u64>,
     /// The steps of the last batch that are left.
     steps: Steps,
+    undecided: Undecided,
     scope: Scope,
     /// Set while a snapshot is being written.
     pub(crate) snapshot: Option<SnapshotWriter>,
@@ -347,6 +349,7 @@ impl<J: Job> Merger<J> {
             counters: MergerCounters::default(),
             observed: MergeObserved::default(),
             steps: Steps::new(),
+            undecided: Undecided::new(),
             scope: Scope::default(),
             snapshot: None,
         }

@@ -40,9 +40,9 @@ pub(super) struct Queue<M> {
 
 /// A plain row: it has only its columns, and is due at its event time.
 #[derive(Debug)]
-pub(super) struct Buffered {
-    pub position: Position,
-    pub row: SmallVec<[u8; 64]>,
+struct Buffered {
+    position: Position,
+    row: SmallVec<[u8; 64]>,
 }
 
 #[derive(Debug, Default)]
@@ -130,25 +130,6 @@ impl<M: Moment> Queue<M> {
             is_due
         });
         None
-    }
-
-    /// The first rows, at most `count`, as far as they are buffered and due at `time`.
-    pub fn first_rows(&mut self, time: i64, count: usize) -> &[Buffered] {
-        let stored = self.stored.deadline();
-        let time = stored.map_or(time, |first| time.min(first.saturating_sub(1)));
-        let Some(span) = self.spans.values_mut().next() else {
-            return &[];
-        };
-        span.sort();
-        let rows = span.rows.make_contiguous();
-        let rows = &rows[..count.min(rows.len())];
-        &rows[..rows.partition_point(|row| row.position.event_time <= time)]
-    }
-
-    /// Removes so many of [`Queue::first_rows`].
-    pub fn discard(&mut self, count: usize) {
-        let mut left = 0..count;
-        self.release(|_, _| left.next().is_some());
     }
 
     /// Removes rows of the first span for as long as `takes` returns true.
@@ -300,20 +281,13 @@ mod tests {
         }
     }
 
-    fn release(queue: &mut Queue<Plain>, time: i64, run: usize) -> Rows {
+    fn release(queue: &mut Queue<Plain>, time: i64) -> Rows {
         let mut rows = Vec::new();
         while queue.deadline().is_some_and(|first| first <= time) {
-            let first = queue.first_rows(time, run);
-            rows.extend(first.iter().map(|it| (it.position, it.row.to_vec())));
-            match first.len() {
-                0 => {
-                    let stored = queue.pop(|position, row| rows.push((position, row.to_vec())));
-                    let Plain(mut stored) = stored.unwrap_or_default();
-                    stored.sort_by_key(|(position, _)| *position);
-                    rows.extend(stored);
-                }
-                count => queue.discard(count),
-            }
+            let stored = queue.pop(|position, row| rows.push((position, row.to_vec())));
+            let Plain(mut stored) = stored.unwrap_or_default();
+            stored.sort_by_key(|(position, _)| *position);
+            rows.extend(stored);
         }
         rows
     }
@@ -333,8 +307,8 @@ mod tests {
                     0 => buffering.begin_save(Extent::Everything),
                     1 => buffering.update(time, add),
                     2..6 => prop_assert_eq!(
-                        release(&mut buffering, time, length % 4),
-                        release(&mut storing, time, 0)
+                        release(&mut buffering, time),
+                        release(&mut storing, time)
                     ),
                     _ => buffering.push_plain(position, &row),
                 }

@@ -5,6 +5,7 @@ use streamgauge_protocol::partitioner::partition_for_key;
 
 use super::budget::Amount;
 use super::operator::{Operator, Report, Reported, Reporter, StateSize};
+use super::steps::Undecided;
 use super::{
     DeadLetterRecord, LateRecord, MergeObserved, Merger, MergerCounters, Outputs, ResultRecord,
 };
@@ -33,6 +34,7 @@ pub(super) struct Results<'a, J> {
     counters: &'a mut MergerCounters,
     observed: &'a mut MergeObserved,
     sequences: &'a mut [u64],
+    undecided: &'a Undecided,
     watermark: i64,
     results_max: usize,
     result_bytes_max: usize,
@@ -54,6 +56,7 @@ impl<J: Job> Merger<J> {
             counters: &mut self.counters,
             observed: &mut self.observed,
             sequences: &mut self.sequences,
+            undecided: &self.undecided,
             watermark: self.watermark,
             results_max: self.config.results_max,
             result_bytes_max: self.result_bytes_max,
@@ -274,9 +277,15 @@ impl<J: Job> Reporter for Results<'_, J> {
         {
             return;
         }
+        let position = Position {
+            event_time: timestamp,
+            partition: source_partition,
+            offset,
+        };
+        let record = self.undecided.get(&position).cloned().unwrap_or(record);
         self.outputs.bytes += record.value.as_ref().map_or(0, Bytes::len);
         self.outputs.late.push(LateRecord {
-            event_time: record.timestamp,
+            event_time: timestamp,
             record,
             window,
             watermark: self.watermark,

@@ -4,7 +4,7 @@
 //! the results of a batch are made in portions, between which other work can be done. What is left
 //! to do waits here meanwhile.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use super::operator::{Added, Due};
 use super::{LateRecord, MergeError, Merger, Outputs};
@@ -162,9 +162,16 @@ impl<J: Job> Merger<J> {
                     added.map(|added| self.note_if_late(added, event_time, record, outputs))
                 }
                 Step::Straggler(straggler) => {
+                    let position = straggler.event().position;
                     let added = self.add_event(&straggler.event(), outputs);
-                    added.map(|added| {
-                        self.note_if_late(added, straggler.event_time, straggler.record, outputs)
+                    let defers = self.job.tree().is_some_and(|tree| tree.defers_lateness());
+                    added.map(|added| match added {
+                        Added::Counted if defers => {
+                            self.undecided.insert(position, straggler.record);
+                        }
+                        _ => {
+                            self.note_if_late(added, position.event_time, straggler.record, outputs)
+                        }
                     })
                 }
             };
@@ -263,6 +270,7 @@ impl<J: Job> Merger<J> {
         let is_done = operator.report(due, late_at, &mut results);
         if is_done {
             self.reported_to = self.reported_to.max(due.over_at);
+            self.undecided.clear();
         }
         is_done
     }
@@ -274,3 +282,6 @@ impl<J: Job> Merger<J> {
 }
 
 pub(super) type Steps = VecDeque<Step>;
+
+/// The records of the stragglers that an operator may find late in its next report.
+pub(super) type Undecided = BTreeMap<Position, SourceRecord>;

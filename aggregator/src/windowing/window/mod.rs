@@ -106,6 +106,10 @@ pub enum WindowAssigner {
 }
 
 impl WindowAssigner {
+    pub(crate) fn is_session(&self) -> bool {
+        matches!(self, WindowAssigner::Session(_))
+    }
+
     /// Windows of `size_ms` without overlaps or gaps. One of them starts `offset_ms` after the
     /// epoch. `None` unless `size_ms > 0` and `|offset_ms| < size_ms`, as Flink demands.
     pub fn tumbling(size_ms: i64, offset_ms: i64) -> Option<WindowAssigner> {

@@ -17,7 +17,7 @@ use futures_util::stream::{self, FuturesOrdered, StreamExt};
 use streamgauge_aggregator::combine::due::Due;
 use streamgauge_aggregator::combine::{CombineError, Combiner, CombinerConfig};
 use streamgauge_aggregator::flow::split_source;
-use streamgauge_aggregator::job::Emission;
+use streamgauge_aggregator::job::{Emission, Job as _};
 use streamgauge_aggregator::plan::Plan;
 use streamgauge_aggregator::version::{Gate, Scope};
 use streamgauge_process::logging;
@@ -183,7 +183,8 @@ impl CombineTask {
     }
 
     /// Fails if a source partition is older than the state. This must precede the first flush,
-    /// whose covers replace the leader epochs that show it.
+    /// whose covers replace the leader epochs that show it. At a job's start it also waits until
+    /// the ends of the tables are known here, since a replica that lags would pass for a short one.
     fn check_sources(
         &self,
         states: &[MergeState],
@@ -215,7 +216,13 @@ impl CombineTask {
         let remedy = begin_anew(&self.spec, &self.plan);
         let checks = stream::iter(checks).buffer_unordered(CHECKS_IN_FLIGHT_MAX);
         let mut checks = checks.boxed();
+        let is_awaited = |source: &i32| is_job_start && self.plan.is_read_first(*source);
+        let tables = self.sources.iter().filter(|(source, _)| is_awaited(source));
+        let tables = Vec::from_iter(tables.map(|(_, log)| log.catch_up()));
         Box::pin(async move {
+            for table in tables {
+                table.await?;
+            }
             while let Some(rewind) = checks.next().await {
                 if let Some(cause) = rewind? {
                     return Err(JobError::Permanent(format!("{cause}; {remedy}")));

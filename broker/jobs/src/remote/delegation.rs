@@ -202,8 +202,7 @@ impl Delegation {
 
     fn other_leader(&self, source: i32) -> Option<i32> {
         let (plan, (input, partition)) = (&self.job.plan, split_source(source));
-        let is_table = plan.is_table(source);
-        if is_table || plan.rules.is_some() {
+        if plan.is_read_first(source) || plan.rules.is_some() {
             return None;
         }
         let leader = self

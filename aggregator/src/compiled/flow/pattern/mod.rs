@@ -20,7 +20,7 @@ use registers::Registers;
 /// See the top of this file.
 #[derive(Debug)]
 pub(crate) struct Pattern {
-    pub(super) by: Vec<(String, Expression)>,
+    pub by: Vec<(String, Expression)>,
     steps: Vec<Step>,
     registers: Vec<Register>,
     pub(super) within_ms: Option<i64>,
@@ -127,7 +127,7 @@ impl Pattern {
         }
     }
 
-    pub(super) fn has_own_key(&self) -> bool {
+    pub fn has_own_key(&self) -> bool {
         !self.key.is_empty()
     }
 

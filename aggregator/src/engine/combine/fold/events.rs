@@ -10,6 +10,7 @@ use crate::compiled::job::Job;
 use crate::engine::combine::Combiner;
 use crate::windowing::accumulator::Position;
 use crate::windowing::partial::{Event, Straggler};
+use crate::windowing::watermark::SourceWatermark;
 
 impl<J: Job> Fold<J> {
     /// True if merge holds the partition's events back for the watermark, so that they can be late.
@@ -29,8 +30,11 @@ impl<J: Job> Combiner<J> {
         if count == 1 {
             return 0;
         }
-        let (flow, source) = (fold.job.flow(), fold.source_partition);
-        let of_joins = flow.and_then(|flow| flow.shuffle_key(source, payload, &mut fold.key));
+        let of_flow = fold.job.flow().map(|flow| &flow.shuffle_key);
+        let shuffle = of_flow.or(fold.job.tree().map(|tree| &tree.shuffle_key));
+        let of_joins = shuffle.and_then(|key| {
+            (key.as_ref()?).of_event(fold.source_partition, payload, &mut fold.key)
+        });
         match of_joins.unwrap_or(key) {
             [] => self.partition_of_source(fold),
             key => partition_for_key(key, count),
@@ -63,6 +67,12 @@ impl<J: Job> Combiner<J> {
         let watermark = self.watermark;
         if !is_table && !is_ahead {
             self.observe(fold, event_time);
+        } else if !is_ahead
+            && let Some(tree) = fold.job.tree()
+            && tree.moves_table_watermark(fold.source_partition, payload)
+        {
+            let versions = fold.versions.get_or_insert(SourceWatermark::NEW);
+            versions.observe(event_time, fold.bound_ms);
         }
         if waits && event_time <= watermark && self.leaves_over(record, fold.state.watermark) {
             return;

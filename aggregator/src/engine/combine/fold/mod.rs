@@ -49,6 +49,8 @@ struct Fold<J> {
     /// How far the other sources let the watermark go.
     others: i64,
     state: SourceWatermark,
+    /// The watermark of the versions that were read, if the source is a table that has one.
+    versions: Option<SourceWatermark>,
     /// Whether any record had a usable event time.
     is_active: bool,
     next_offset: i64,
@@ -116,6 +118,7 @@ impl<J: Job> Combiner<J> {
             covered_max: source.covered_max,
             others,
             state: source.state,
+            versions: None,
             is_active: false,
             next_offset: source.next_offset,
             end_offset: self.end_offset(source_partition),
@@ -216,6 +219,12 @@ impl<J: Job> Combiner<J> {
         if let Some(source) = self.sources.get_mut(&fold.source_partition) {
             source.tally.add(&tally);
             source.next_offset = fold.next_offset;
+            if let Some(versions) = fold
+                .versions
+                .filter(|_| self.job.idle_timeout_ms().is_some())
+            {
+                source.expect_versions_after(versions.watermark, now_ms);
+            }
             if fold.is_active {
                 source.state = SourceWatermark {
                     idle: false,

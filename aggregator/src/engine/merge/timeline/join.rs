@@ -1,4 +1,4 @@
-//! Interval joins and window joins.
+//! Interval joins, window joins and lookups.
 //!
 //! Each side keeps its tuples by key, for as long as partners can come. A new tuple is paired with
 //! those of the other side, so each pair is made once, whichever of the two comes first. If an
@@ -7,10 +7,12 @@
 use std::collections::VecDeque;
 
 use crate::compiled::flow::tuple::Tuple;
-use crate::compiled::flow::{Flow, JoinStage};
+use crate::compiled::flow::{Flow, JoinStage, TableChange};
 use crate::engine::merge::store::{Cell, Store, Timers};
+use crate::engine::merge::table::{Change, Table};
 use crate::query::declaration::Within;
 use crate::types::codec::{CodecError, Reader, put_bool, put_signed, put_unsigned};
+use crate::windowing::partial::Event;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Side {
@@ -166,31 +168,79 @@ impl Store<Partners> {
     }
 }
 
+impl Table<Flow> {
+    /// Takes a version. If its join key cannot be computed, nothing will find it.
+    pub fn add(
+        &mut self,
+        flow: &Flow,
+        stage: &JoinStage,
+        event: &Event<'_>,
+        change: &TableChange<'_>,
+    ) -> Result<(), String> {
+        let mut value = Vec::new();
+        let has_value = match change.columns.filter(|_| !stage.is_by_record_key) {
+            Some(columns) => {
+                let tuple = Tuple::new(event.position, columns.into());
+                encode_key(flow, stage, Side::Right, &tuple, &mut value)
+            }
+            None => Ok(stage.is_by_record_key),
+        };
+        self.put(Change {
+            key: change.key,
+            time: event.position.event_time,
+            columns: change.columns,
+            found_by: (has_value == Ok(true)).then_some(&value[..]),
+            follows_gap: event.follows_gap,
+            has_substitute_time: change.has_substitute_time,
+        });
+        has_value.map(drop)
+    }
+
+    /// Passes on a tuple with each row that fits. The table is the input with the number `input`.
+    /// Returns whether the table has a row with the tuple's key; `None` if that key is NULL.
+    pub fn look_up(
+        &self,
+        flow: &Flow,
+        input: usize,
+        tuple: &Tuple,
+        value: &mut Vec<u8>,
+        pass_on: &mut impl FnMut(Tuple),
+    ) -> Result<Option<bool>, String> {
+        let stage = &flow.joins[input - 1];
+        let mut is_found = None;
+        let mut is_alone = stage.kind.keeps_left();
+        if encode_key(flow, stage, Side::Left, tuple, value)? {
+            is_found = Some(false);
+            for columns in self.rows_at(value, tuple.time()) {
+                is_found = Some(true);
+                let pair = tuple.clone().with_part(input, columns.clone());
+                if is_pair(flow, stage, &pair)? {
+                    is_alone = false;
+                    pass_on(pair);
+                }
+            }
+        }
+        if is_alone {
+            pass_on(tuple.clone());
+        }
+        Ok(is_found)
+    }
+}
+
 /// Replaces `key` by that of a tuple. Returns false if a part is NULL.
-pub(super) fn encode_key(
+fn encode_key(
     flow: &Flow,
     stage: &JoinStage,
     side: Side,
     tuple: &Tuple,
     key: &mut Vec<u8>,
 ) -> Result<bool, String> {
-    let (expressions, fields) = match side {
-        Side::Left => (&stage.left_key, &stage.left_fields),
-        Side::Right => (&stage.right_key, &stage.right_fields),
-    };
     key.clear();
-    let read = fields
-        .as_ref()
-        .and_then(|it| it.encode(|input| tuple.part(input), key));
-    if let Some(has_key) = read {
-        return Ok(has_key);
-    }
-    key.clear();
-    expressions.encode(&flow.columns_of(tuple).row, key)
+    [&stage.left_key, &stage.right_key][side as usize].encode(&flow.columns_of(tuple).row, key)
 }
 
 /// True if two tuples with equal keys meet the rest of the join's condition.
-pub(super) fn is_pair(flow: &Flow, stage: &JoinStage, pair: &Tuple) -> Result<bool, String> {
+fn is_pair(flow: &Flow, stage: &JoinStage, pair: &Tuple) -> Result<bool, String> {
     Ok(stage.residual.is_empty() || stage.residual.hold(&flow.columns_of(pair).row, "on")?)
 }
 

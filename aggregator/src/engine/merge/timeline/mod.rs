@@ -9,11 +9,9 @@
 //! that come after all still find their partners and their partial matches.
 
 mod join;
-mod lookups;
 mod matches;
 mod operator;
 mod queue;
-mod table;
 
 use std::sync::Arc;
 
@@ -21,6 +19,7 @@ use super::fold::Fold;
 use super::operator::{Operator, Reporter};
 use super::queue::Queue;
 use super::store::{AnyStore, Store};
+use super::table::Table;
 use crate::compiled::flow::tuple::{Columns, Tuple};
 use crate::compiled::flow::{Flow, Sink, split_source};
 use crate::query::declaration::Within;
@@ -31,7 +30,6 @@ use crate::windowing::window::Window;
 use join::{Partners, Side};
 use matches::{Matches, Search};
 use queue::Waiting;
-use table::Table;
 
 /// See the top of this file.
 #[derive(Debug)]
@@ -52,8 +50,6 @@ pub(super) struct Timeline {
     head: Option<Vec<u8>>,
     /// Memory for the key of a join.
     key: Vec<u8>,
-    /// See [`Flow::has_only_lookups`].
-    takes_runs: bool,
 }
 
 #[derive(Debug)]
@@ -61,7 +57,7 @@ enum Stage {
     /// The entry, or the place where a pattern waits for what outer joins pass on late.
     Queue(Queue<Waiting>),
     Join(Store<Partners>),
-    Table(Table),
+    Table(Table<Flow>),
     Pattern(Store<Search>),
 }
 
@@ -77,7 +73,10 @@ impl Timeline {
     pub fn new(flow: Arc<Flow>, windows: Box<dyn Operator>) -> Timeline {
         let mut stages = vec![Stage::Queue(Queue::default())];
         stages.extend(flow.joins.iter().map(|join| match join.within {
-            Within::Table => Stage::Table(Table::default()),
+            Within::Table => {
+                let kept_ms = join.delay_ms + flow.grace_ms().unwrap_or(0);
+                Stage::Table(Table::new(join.is_by_record_key, kept_ms))
+            }
             _ => Stage::Join(Store::default()),
         }));
         if let Sink::Pattern(_) = flow.sink {
@@ -85,7 +84,6 @@ impl Timeline {
             stages.push(Stage::Pattern(Store::default()));
         }
         Timeline {
-            takes_runs: flow.has_only_lookups(),
             flow,
             stages,
             windows,
@@ -103,17 +101,10 @@ impl Timeline {
     fn advance(&mut self, over_at: i64, reporter: &mut dyn Reporter) -> bool {
         let mut steps = 0;
         loop {
-            let run = match self.takes_runs && self.work.is_empty() {
-                true => self.look_up_run(over_at, reporter),
-                false => 0,
-            };
-            if run == 0
-                && !self.matches.write_next(&self.flow, reporter)
-                && !self.step(over_at, reporter)
-            {
+            if !self.matches.write_next(&self.flow, reporter) && !self.step(over_at, reporter) {
                 return true;
             }
-            steps += run.max(1);
+            steps += 1;
             if reporter.is_full(steps) || !reporter.has_room(self.size()) {
                 return false;
             }

@@ -40,7 +40,7 @@ impl Operator for Timeline {
         }
         if let Stage::Table(table) = &mut self.stages[input] {
             let change = TableChange::decode(event.payload)?;
-            if let Err(reason) = table.put(flow, &flow.joins[input - 1], event, &change) {
+            if let Err(reason) = table.add(flow, &flow.joins[input - 1], event, &change) {
                 let tuple = Tuple::new(event.position, change.columns.unwrap_or_default().into());
                 reporter.unreadable(reason, flow.record_of(&tuple));
             }

@@ -35,7 +35,7 @@ impl Queue<Waiting> {
 }
 
 #[inline]
-pub(super) fn tuple_of(position: Position, columns: &[u8]) -> Tuple {
+fn tuple_of(position: Position, columns: &[u8]) -> Tuple {
     Tuple::new(position, columns.into())
 }
 

@@ -13,6 +13,7 @@ mod changes;
 mod first_seen;
 mod join;
 mod latest;
+mod lookup;
 mod matches;
 mod operator;
 mod order;
@@ -31,13 +32,14 @@ use std::sync::Arc;
 
 use super::operator::{Operator, Reporter};
 use super::store::AnyStore;
+use super::table::Table;
 use crate::compiled::job::Job;
-use crate::compiled::tree::{Kind, Loaded, Node, Tree};
+use crate::compiled::tree::{Kind, Loaded, Node, Tree, View};
 use crate::query::logical::Firing;
 use crate::types::codec::{CodecError, Reader};
 use crate::windowing::accumulator::AggregateFunction;
 use crate::windowing::emission::Emission;
-use crate::windowing::partial::{RowBytes, SourceRecord};
+use crate::windowing::partial::{Event, RowBytes, SourceRecord};
 use crate::windowing::watermark::{END_OF_TIME, WATERMARK_MIN};
 use crate::windowing::window::Window;
 use changes::{Changes, Head};
@@ -79,6 +81,26 @@ trait Stage: Debug + Send {
         row: &Loaded<'_>,
         context: &mut Context<'_>,
     ) -> Result<(), String>;
+
+    /// Takes the first rows of an inbox together. Returns false if it needs them one by one.
+    fn take_run(&mut self, _inbox: &mut Changes, _context: &mut Context<'_>) -> bool {
+        false
+    }
+
+    /// Adds the event of a scan that has a view.
+    fn add_versions(
+        &mut self,
+        _event: &Event<'_>,
+        _view: &View,
+        _context: &mut Context<'_>,
+    ) -> Result<(), CodecError> {
+        Err(Reader::new("event", &[]).invalid("the node has no table"))
+    }
+
+    /// The table of a lookup. Snapshots need more of it than its store.
+    fn table(&mut self) -> Option<&mut Table<Functions>> {
+        None
+    }
 
     /// Adds a row that combine has pre-aggregated.
     fn add_partial(&mut self, _row: &RowBytes<'_>) -> Result<(), CodecError> {
@@ -146,6 +168,7 @@ struct Context<'c> {
     out: &'c mut Changes,
     reporter: &'c mut dyn Reporter,
     nulls_bad_values: bool,
+    has_legacy_planner: bool,
     /// Set by a node whose next inbox has filled up in the middle of a row. It gets the row again.
     is_row_unfinished: bool,
     pairs_tried: usize,
@@ -174,10 +197,14 @@ impl TreeOperator {
                 Kind::FirstSeen(it) => Box::new(first_seen::FirstSeenStage::new(it)),
                 Kind::Sort(keys) => Box::new(sort::SortStage::new(keys)),
                 Kind::Over(over) => Box::new(over::OverStage::new(over)),
-                Kind::Join(join) if join.bound.is_temporal() => {
-                    Box::new(temporal::TemporalStage::new(join))
-                }
-                Kind::Join(join) => Box::new(join::JoinStage::new(join)),
+                Kind::Interleave => Box::new(sort::SortStage::of_two_sides()),
+                Kind::Join(join) => match &join.lookup {
+                    Some(lookup) => Box::new(lookup::LookupStage::new(node, join, lookup)),
+                    None if join.bound.is_temporal() => {
+                        Box::new(temporal::TemporalStage::new(join))
+                    }
+                    None => Box::new(join::JoinStage::new(join)),
+                },
                 Kind::Match(found) => Box::new(matches::MatchStage::new(found)),
                 Kind::Sink { updates } => Box::new(sink::Sink::new(*updates)),
             }
@@ -207,16 +234,11 @@ impl TreeOperator {
         let (below, above) = self.inboxes.split_at_mut(parent);
         let (inbox, out) = (&mut below[at], &mut above[0]);
         out.turn_to(node.parent.map_or(0, |edge| edge.side));
-        let mut context = Context {
-            node,
-            clock: clock.delayed(node.delay_ms),
-            out,
-            reporter,
-            nulls_bad_values: tree.nulls_bad_values,
-            is_row_unfinished: false,
-            pairs_tried: 0,
-        };
+        let mut context = Context::new(tree, node, clock, out, reporter);
         if !inbox.is_empty() {
+            if stage.take_run(inbox, &mut context) {
+                return true;
+            }
             stage.prefetch(node, inbox);
             let reads_values = stage.reads_values();
             context.feed(inbox, reads_values, |head, row, context| {
@@ -264,7 +286,26 @@ impl Clock {
     }
 }
 
-impl Context<'_> {
+impl<'c> Context<'c> {
+    fn new(
+        tree: &Tree,
+        node: &'c Node,
+        clock: Clock,
+        out: &'c mut Changes,
+        reporter: &'c mut dyn Reporter,
+    ) -> Context<'c> {
+        Context {
+            node,
+            clock: clock.delayed(node.delay_ms),
+            out,
+            reporter,
+            nulls_bad_values: tree.nulls_bad_values,
+            has_legacy_planner: tree.has_legacy_planner,
+            is_row_unfinished: false,
+            pairs_tried: 0,
+        }
+    }
+
     /// Takes the first rows of an inbox, and passes each on. See [`Stage::reads_values`].
     fn feed(
         &mut self,

@@ -5,9 +5,9 @@
 //! project differently.
 
 use super::changes::{Changes, Head};
-use super::{Clock, STEP_ROWS, State, StateMut, TreeOperator};
+use super::{Clock, Context, STEP_ROWS, State, StateMut, TreeOperator};
 use crate::compiled::flow::split_source;
-use crate::compiled::tree::Node;
+use crate::compiled::tree::{Node, Upsert};
 use crate::engine::merge::operator::{Added, Due, Extent, Operator, Reporter, StateSize};
 use crate::engine::merge::store::{put_item, put_items};
 use crate::query::logical::Firing;
@@ -39,7 +39,7 @@ impl Operator for TreeOperator {
         &mut self,
         event: &Event<'_>,
         late_at: i64,
-        _reporter: &mut dyn Reporter,
+        reporter: &mut dyn Reporter,
     ) -> Result<Added, CodecError> {
         let (position, mut reader) = (event.position, Reader::new("event", event.payload));
         let Some(scan) = self.tree.scans.get(split_source(position.partition).0) else {
@@ -52,17 +52,31 @@ impl Operator for TreeOperator {
             return Ok(Added::Late(span));
         }
         let inbox = &mut self.inboxes[scan.parent.node];
+        if let Some(view) = &scan.view {
+            let clock = Clock {
+                closed_at: self.late_at,
+                over_at: self.late_at,
+                late_at,
+                and_open: false,
+                is_paced: self.is_paced,
+            };
+            let node = &self.tree.nodes[scan.parent.node];
+            let mut context = Context::new(&self.tree, node, clock, inbox, reporter);
+            self.stages[scan.parent.node].add_versions(event, view, &mut context)?;
+            return Ok(Added::Counted);
+        }
         inbox.turn_to(scan.parent.side);
         if !scan.is_changelog() {
             inbox.push(Head::insert(position), &[event.payload]);
             return Ok(Added::Counted);
         }
         while !reader.is_empty() {
-            let head = match reader.bool()? {
+            let upsert = Upsert::decode(&mut reader)?;
+            let head = match upsert.has_row() {
                 true => Head::insert(position),
                 false => Head::retraction(position, position.event_time),
             };
-            inbox.push(head, &[reader.bytes()?]);
+            inbox.push(head, &[upsert.bytes]);
         }
         Ok(Added::Counted)
     }
@@ -193,7 +207,11 @@ impl Operator for TreeOperator {
     }
 
     fn begin_save(&mut self, extent: Extent) {
-        put_signed(self.head.insert(Vec::new()), self.late_at);
+        let head = self.head.insert(Vec::new());
+        put_signed(head, self.late_at);
+        for table in self.stages.iter_mut().filter_map(|stage| stage.table()) {
+            table.encode_head(head);
+        }
         for (_, state) in self.states_mut() {
             match state {
                 StateMut::None => {}
@@ -228,6 +246,9 @@ impl Operator for TreeOperator {
         let owner = reader.byte()?;
         if owner == HEAD {
             self.late_at = reader.signed()?;
+            for table in self.stages.iter_mut().filter_map(|stage| stage.table()) {
+                table.restore_head(&mut reader)?;
+            }
             return reader.finish();
         }
         let item = reader.exact(reader.remaining())?;
@@ -239,6 +260,9 @@ impl Operator for TreeOperator {
     }
 
     fn finish_restore(&mut self) {
+        for table in self.stages.iter_mut().filter_map(|stage| stage.table()) {
+            table.rebuild_index();
+        }
         for (_, state) in self.states_mut() {
             match state {
                 StateMut::None => {}

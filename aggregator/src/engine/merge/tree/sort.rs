@@ -16,6 +16,8 @@ use crate::windowing::accumulator::Position;
 pub(super) struct SortStage {
     keys: Arc<Vec<SortKey>>,
     moments: Queue<Waiting>,
+    /// Set if the rows keep their sides of a join: memory for a row behind the number of its side.
+    sided: Option<Vec<u8>>,
 }
 
 /// The rows of one millisecond. Each has the time of its retraction, if it is one.
@@ -30,12 +32,28 @@ impl SortStage {
         SortStage {
             keys: Arc::clone(keys),
             moments: Queue::default(),
+            sided: None,
+        }
+    }
+
+    /// See [`crate::compiled::tree::Kind::Interleave`]. Its rows are never retracted.
+    pub fn of_two_sides() -> SortStage {
+        SortStage {
+            sided: Some(Vec::new()),
+            ..SortStage::new(&Arc::default())
         }
     }
 }
 
 impl Stage for SortStage {
     fn take(&mut self, head: Head, row: &Loaded<'_>, _: &mut Context<'_>) -> Result<(), String> {
+        if let Some(sided) = &mut self.sided {
+            sided.clear();
+            sided.push(head.side as u8);
+            sided.extend_from_slice(row.bytes);
+            self.moments.push_plain(head.position, sided);
+            return Ok(());
+        }
         if self.keys.is_empty() && !head.is_retraction() {
             self.moments.push_plain(head.position, row.bytes);
             return Ok(());
@@ -55,7 +73,15 @@ impl Stage for SortStage {
         {
             return false;
         }
-        let plain = |position, row: &[u8]| context.out.push(Head::insert(position), &[row]);
+        let has_sides = self.sided.is_some();
+        let mut emit = |head, row: &[u8]| match row.split_first().filter(|_| has_sides) {
+            Some((side, row)) => {
+                context.out.turn_to(usize::from(*side != 0));
+                context.out.push(head, &[row]);
+            }
+            None => context.out.push(head, &[row]),
+        };
+        let plain = |position, row: &[u8]| emit(Head::insert(position), row);
         let Some(Waiting { mut rows, .. }) = self.moments.pop(plain) else {
             return true;
         };
@@ -65,13 +91,11 @@ impl Stage for SortStage {
             (&one.keys, one.position).cmp(&(&other.keys, other.position))
         });
         for (row, retracted_at) in rows {
-            context.out.push(
-                Head {
-                    retracted_at,
-                    ..Head::insert(row.position)
-                },
-                &[&row.row],
-            );
+            let head = Head {
+                retracted_at,
+                ..Head::insert(row.position)
+            };
+            emit(head, &row.row);
         }
         true
     }

@@ -54,6 +54,16 @@ impl Stage for WindowStage {
         context: &mut Context<'_>,
     ) -> Result<(), String> {
         let closed_at = context.clock.closed_at;
+        let is_session = self.grouping.windows.is_session();
+        if head.time() <= closed_at && is_session && !context.has_legacy_planner {
+            // Only the row's group knows whether it has an open session.
+            self.fold.flush(&mut *self.windows, closed_at);
+            (self.fold).add(&self.grouping, head.time(), head.position, &row.row)?;
+            if let Some(window) = self.fold.flush_if_open(&mut *self.windows, closed_at) {
+                context.late(head, row, window);
+            }
+            return Ok(());
+        }
         if head.time() <= closed_at
             && let Some(pane) = self.grouping.windows.pane_at(head.time())
             && pane.last.is_closed_at(closed_at)

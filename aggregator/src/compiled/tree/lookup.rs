@@ -1,0 +1,195 @@
+//! Compiles the right side of a temporal join: a table with the versions of each key.
+//!
+//! A changelog of inserts and retractions has only the order in which versions arrive. So where
+//! the rows are versions already, the join takes them as they are, and applies the filters and
+//! projections of a view to each of them. Their order then does not matter.
+
+use std::sync::Arc;
+
+use super::compile::{Compiler, Need, Stream};
+use super::{Calc, Kind, Node, Output, Rank};
+use crate::compiled::flow::may_have_time;
+use crate::formats::decode::Projection;
+use crate::formats::source::Source;
+use crate::query::declaration::Time;
+use crate::query::event_time::EventTime;
+use crate::query::logical::{
+    self, ChangelogMode, JoinBound, Operator, RankFunction, Relation, ScanTime, TimeUse,
+};
+use crate::types::value::Value;
+
+/// The table of a temporal join.
+#[derive(Debug)]
+pub(crate) struct Lookup {
+    pub origin: Origin,
+    /// True if the join's key is the key of the table's records, and nothing else.
+    pub is_by_key: bool,
+    /// How far behind the watermark left rows are expected.
+    pub kept_ms: i64,
+}
+
+/// Where the versions of a table come from.
+#[derive(Debug)]
+pub(crate) enum Origin {
+    /// The records of changelog topics. Each of their scans has a [`View`].
+    Records,
+    /// The rows of which a rank would keep the latest for each key, with their number of columns.
+    Latest(Arc<Rank>, usize, View),
+    /// The inserts and retractions of any other relation.
+    Changes,
+}
+
+/// The filters and projections between a version and the join, each with its number of slots.
+#[derive(Debug, Default)]
+pub(crate) struct View(pub Vec<(Arc<Calc>, usize)>);
+
+/// The [`Origin`] that a relation allows.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Shape {
+    Records,
+    Latest,
+    Changes,
+}
+
+/// The time of a lookup's stream, and the name by which its field may be qualified.
+#[derive(Clone)]
+pub(super) struct StreamTime(Time, String);
+
+impl Shape {
+    pub fn of(table: &Relation, bound: JoinBound) -> Shape {
+        let is_of_records = table.all().iter().all(|relation| match &relation.operator {
+            Operator::Scan(scan) => scan.changelog != ChangelogMode::Append,
+            other => matches!(
+                other,
+                Operator::Filter(_) | Operator::Project(_) | Operator::Union
+            ),
+        });
+        let mut below = table;
+        while let Operator::Filter(_) | Operator::Project(_) = below.operator {
+            below = &below.inputs[0];
+        }
+        match &below.operator {
+            _ if is_of_records => Shape::Records,
+            Operator::Rank(rank) if bound == JoinBound::AsOfEventTime => {
+                match keeps_latest(rank, &below.inputs[0]) {
+                    true => Shape::Latest,
+                    false => Shape::Changes,
+                }
+            }
+            _ => Shape::Changes,
+        }
+    }
+}
+
+/// True if a rank keeps the row with the latest event time of each key.
+fn keeps_latest(rank: &logical::Rank, input: &Relation) -> bool {
+    let has_times = |scan: &logical::Scan| matches!(scan.time, Some(ScanTime::Event(_)));
+    let is_time = |key: &logical::SortKey| {
+        let offset_ms = input.clone().go_by(&key.expression, TimeUse::Exact);
+        key.is_descending && input.scans().all(has_times) && matches!(offset_ms, Ok(0))
+    };
+    (rank.limit, rank.function) == (Some(1), RankFunction::RowNumber)
+        && rank.firing == logical::Firing::Continuous
+        && !input.updates()
+        && rank.order_by.first().is_some_and(is_time)
+}
+
+impl StreamTime {
+    /// The time of a table that may have the stream's time field, and
+    /// [`crate::compiled::flow::Input::lacks_time`].
+    pub fn of_table(&self, source: &Source, projection: &mut Projection) -> (EventTime, bool) {
+        let (StreamTime(time, name), mut timed) = (self, projection.clone());
+        let inputs = timed.naming.inputs.iter_mut();
+        inputs.for_each(|input| input.name.clone_from(name));
+        if may_have_time(time, source, &timed)
+            && let Ok(event_time) = EventTime::compile(time, &mut timed)
+        {
+            timed.naming.inputs.clone_from(&projection.naming.inputs);
+            *projection = timed;
+            return (event_time, false);
+        }
+        (EventTime::Record, time.field.is_some())
+    }
+}
+
+impl Compiler<'_> {
+    /// What a temporal join needs of its table.
+    pub(super) fn table_need(&self, join: &Relation, bound: JoinBound, shape: Shape) -> Need {
+        let is_timed = bound == JoinBound::AsOfEventTime;
+        let mut streams = join.inputs[0].all().into_iter();
+        let stream_time = streams.find_map(|relation| match &relation.operator {
+            Operator::Scan(scan) => Some(StreamTime(self.time_of(scan), relation.name.clone())),
+            _ => None,
+        });
+        Need {
+            is_table: true,
+            stream_time: stream_time.filter(|_| is_timed && shape == Shape::Records),
+            awaits_versions: is_timed,
+            ..Need::default()
+        }
+    }
+
+    /// Moves the nodes of a table that was just compiled into its join, as far as its shape allows.
+    /// `first` has the numbers of its first scan and its first node. Also returns what is left.
+    pub(super) fn take_table(
+        &mut self,
+        shape: Shape,
+        first: (usize, usize),
+        rows: Stream,
+    ) -> (Origin, Stream) {
+        let (first_scan, first_node) = first;
+        let nodes = &mut self.tree.nodes;
+        let is_calc = |node: &Node| matches!(node.kind, Kind::Calc(_));
+        let below = nodes.iter().rposition(|node| !is_calc(node)).unwrap_or(0);
+        match (shape, nodes.get(below).map(|node| &node.kind)) {
+            (Shape::Records, _) => {
+                for scan in &mut self.tree.scans[first_scan..] {
+                    scan.view = Some(View::above(nodes, scan.parent.node));
+                }
+                nodes.truncate(first_node);
+                let scans = Vec::from_iter(first_scan..self.tree.scans.len());
+                (
+                    Origin::Records,
+                    Stream {
+                        scans,
+                        ..Stream::default()
+                    },
+                )
+            }
+            (Shape::Latest, Some(Kind::Rank(rank))) => {
+                let (rank, width) = (Arc::clone(rank), nodes[below].names.len());
+                let columns = (0..width).map(Output::Column);
+                let ranked = Calc {
+                    outputs: columns.chain([Output::Constant(Value::Int(1))]).collect(),
+                    ..Calc::default()
+                };
+                let mut view = View::above(nodes, below);
+                view.0.insert(0, (Arc::new(ranked), width));
+                nodes.truncate(below);
+                let scans = &self.tree.scans;
+                let is_input = |at: &usize| nodes[*at].parent.is_some_and(|it| it.node == below);
+                let rows = Stream {
+                    scans: Vec::from_iter(
+                        (first_scan..scans.len()).filter(|at| scans[*at].parent.node == below),
+                    ),
+                    nodes: Vec::from_iter((first_node..below).filter(is_input)),
+                    ..rows
+                };
+                (Origin::Latest(rank, width, view), rows)
+            }
+            _ => (Origin::Changes, rows),
+        }
+    }
+}
+
+impl View {
+    /// The filters and projections on the way from a node to the last one.
+    fn above(nodes: &[Node], first: usize) -> View {
+        let way = std::iter::successors(nodes.get(first), |node| nodes.get(node.parent?.node));
+        let steps = way.filter_map(|node| match &node.kind {
+            Kind::Calc(calc) => Some((Arc::clone(calc), node.names.len())),
+            _ => None,
+        });
+        View(steps.collect())
+    }
+}

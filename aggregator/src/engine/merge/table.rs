@@ -1,0 +1,354 @@
+//! Tables: the versions of each key, for lookups as of a time. Versions may come in any order.
+//!
+//! A version is kept until the next one is so old that no lookup is expected before it. A lookup
+//! before all versions of a key finds nothing, unless earlier versions may have existed. Then the
+//! oldest known one stands in for them. That is so if
+//!
+//! - they were dropped here,
+//! - compaction had removed records before the key's first one was read, or
+//! - the table has no event times of its own, and was written only after the lookup's time.
+
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::fmt::Debug;
+use std::hint::black_box;
+use std::marker::PhantomData;
+use std::sync::Arc;
+
+use foldhash::fast::RandomState;
+
+use super::store::{Cell, Store, Timers};
+use crate::types::codec::{
+    CodecError, Reader, put_bool, put_optional_bytes, put_signed, put_unsigned,
+};
+
+/// See the top of this file. `X` is the [`Cell::Context`] of the operator's other stores.
+#[derive(Debug)]
+pub(super) struct Table<X> {
+    pub rows: Store<Versions<X>>,
+    /// True if lookups go by the keys of the rows, and not by the index.
+    is_by_key: bool,
+    /// How far behind the watermark lookups are expected.
+    kept_ms: i64,
+    /// The keys that have versions with each indexed value. Snapshots do not have this.
+    index: HashMap<Arc<[u8]>, Keys, RandomState>,
+    has_gaps: bool,
+    /// The earliest of the times that stand in for missing event times.
+    written_from: Option<i64>,
+}
+
+/// Keys, each with its number of versions.
+#[derive(Debug)]
+enum Keys {
+    One(Box<[u8]>, usize),
+    Many(BTreeMap<Box<[u8]>, usize>),
+}
+
+/// A new version of a key's row.
+pub(super) struct Change<'a> {
+    pub key: &'a [u8],
+    pub time: i64,
+    /// `None` deletes the key.
+    pub columns: Option<&'a [u8]>,
+    /// The value by which lookups find the row; `None` if they do not find it.
+    pub found_by: Option<&'a [u8]>,
+    /// See [`crate::windowing::partial::Event::follows_gap`].
+    pub follows_gap: bool,
+    /// True if the record lacks the time field, so that it has its Kafka timestamp.
+    pub has_substitute_time: bool,
+}
+
+/// The outcome of one of several lookups.
+#[derive(Clone, Copy)]
+pub(super) enum Found<'t> {
+    Row(Option<&'t [u8]>),
+    /// Several keys have the value, so [`Table::rows_at`] must list the rows.
+    Several,
+}
+
+/// The versions of a key, in the order of their times.
+#[derive(Debug)]
+pub(super) struct Versions<X> {
+    versions: VecDeque<Version>,
+    lacks_earlier: bool,
+    kept_ms: i64,
+    bytes: usize,
+    context: PhantomData<fn(&X)>,
+}
+
+#[derive(Debug)]
+struct Version {
+    time: i64,
+    /// `None` if the key was deleted.
+    columns: Option<Arc<[u8]>>,
+    /// The value by which the index finds this version. In a table without an index, it is set
+    /// only if no lookup is to find the version.
+    indexed: Option<Arc<[u8]>>,
+}
+
+impl<X: Debug> Table<X> {
+    pub fn new(is_by_key: bool, kept_ms: i64) -> Table<X> {
+        Table {
+            rows: Store::default(),
+            is_by_key,
+            kept_ms,
+            index: HashMap::default(),
+            has_gaps: false,
+            written_from: None,
+        }
+    }
+
+    pub fn put(&mut self, change: Change<'_>) {
+        let Change { key, time, .. } = change;
+        self.has_gaps |= change.follows_gap;
+        if change.has_substitute_time {
+            self.written_from = Some(self.written_from.map_or(time, |from| from.min(time)));
+        }
+        let indexed = match (self.is_by_key, change.found_by) {
+            (false, found_by) => found_by,
+            (true, Some(_)) => None,
+            (true, None) => change.columns.and(Some(&[][..])),
+        };
+        let version = Version {
+            time,
+            columns: change.columns.map(Arc::from),
+            indexed: indexed.map(Arc::from),
+        };
+        if let Some(value) = version.indexed.as_ref().filter(|_| !self.is_by_key) {
+            Keys::add(self.index.entry(Arc::clone(value)), key);
+        }
+        self.rows.update(key, |row| {
+            row.lacks_earlier |= self.has_gaps && row.versions.is_empty();
+            row.kept_ms = self.kept_ms;
+            // A deletion has no time field, and its timestamp may be later than the time of what
+            // follows it. It must not delete that.
+            let is_outdated = |last: &mut Version| last.columns.is_none() && last.time > time;
+            while let Some(deletion) = row.versions.pop_back_if(is_outdated) {
+                row.bytes -= deletion.bytes();
+            }
+            row.add(version);
+        });
+    }
+
+    /// The columns of a key's last version with exactly this time.
+    pub fn version_of(&self, key: &[u8], time: i64) -> Option<&[u8]> {
+        let version = self.version(self.rows.get(key)?, time)?;
+        version.columns.as_deref().filter(|_| version.time == time)
+    }
+
+    /// The rows that a value finds as of a time, in the order of their keys.
+    pub fn rows_at<'t>(
+        &'t self,
+        value: &'t [u8],
+        time: i64,
+    ) -> impl Iterator<Item = &'t Arc<[u8]>> {
+        let (one, many) = match self.index.get(value) {
+            _ if self.is_by_key => (Some(value), None),
+            Some(Keys::One(key, _)) => (Some(&**key), None),
+            Some(Keys::Many(keys)) => (None, Some(keys.keys().map(|key| &**key))),
+            None => (None, None),
+        };
+        let keys = one.into_iter().chain(many.into_iter().flatten());
+        keys.filter_map(move |key| self.columns(self.rows.get(key)?, value, time))
+    }
+
+    /// Looks up each value as of its time. Each step is a short loop over all values, so the
+    /// processor waits for many cache misses together.
+    pub fn find_all(&self, values: &[&[u8]], times: &[i64]) -> Vec<Found<'_>> {
+        let entries = match self.is_by_key {
+            true => Vec::new(),
+            false => Vec::from_iter(values.iter().map(|value| self.index.get(*value))),
+        };
+        let indexed = Vec::from_iter(entries.iter().map(|keys| match keys {
+            Some(Keys::One(key, _)) => &**key,
+            _ => &[],
+        }));
+        let rows = (self.rows).get_all(if self.is_by_key { values } else { &indexed });
+        for row in rows.iter().flatten() {
+            black_box(row.versions.back().map(|last| last.time));
+        }
+        let lookups = rows.into_iter().zip(values.iter().zip(times)).enumerate();
+        let found = Vec::from_iter(lookups.map(|(at, (row, (value, time)))| {
+            if let Some(Some(Keys::Many(_))) = entries.get(at) {
+                return Found::Several;
+            }
+            Found::Row(row.and_then(|row| Some(&**self.columns(row, value, *time)?)))
+        }));
+        for found in &found {
+            if let Found::Row(Some(columns)) = found {
+                black_box(columns.first().copied());
+            }
+        }
+        found
+    }
+
+    /// The columns of a row as of a time, if `value` finds them.
+    #[inline]
+    fn columns<'t>(&self, row: &'t Versions<X>, value: &[u8], time: i64) -> Option<&'t Arc<[u8]>> {
+        let version = self.version(row, time)?;
+        let is_found = version.indexed.as_deref() == (!self.is_by_key).then_some(value);
+        version.columns.as_ref().filter(|_| is_found)
+    }
+
+    #[inline]
+    fn version<'t>(&self, row: &'t Versions<X>, time: i64) -> Option<&'t Version> {
+        let later = row.versions.partition_point(|version| version.time <= time);
+        let is_known =
+            later > 0 || row.lacks_earlier || self.written_from.is_some_and(|from| time < from);
+        row.versions
+            .get(later.saturating_sub(1))
+            .filter(|_| is_known)
+    }
+
+    /// Drops the versions that were replaced long enough ago.
+    pub fn forget(&mut self, late_at: i64) {
+        self.rows.expire(late_at, |key, row| {
+            let Some(version) = row.versions.pop_front() else {
+                return;
+            };
+            row.lacks_earlier = version.columns.is_some();
+            row.bytes -= version.bytes();
+            if let Some(value) = version.indexed
+                && self.index.get_mut(&value).is_some_and(|it| !it.remove(key))
+            {
+                self.index.remove(&value);
+            }
+        });
+    }
+
+    /// Appends the part of the state that belongs to no key.
+    pub fn encode_head(&self, out: &mut Vec<u8>) {
+        put_bool(out, self.has_gaps);
+        put_signed(out, self.written_from.unwrap_or(i64::MAX));
+    }
+
+    pub fn restore_head(&mut self, reader: &mut Reader<'_>) -> Result<(), CodecError> {
+        self.has_gaps = reader.bool()?;
+        self.written_from = Some(reader.signed()?).filter(|from| *from < i64::MAX);
+        Ok(())
+    }
+
+    pub fn rebuild_index(&mut self) {
+        for (key, row) in self.rows.iter().filter(|_| !self.is_by_key) {
+            for value in row.versions.iter().filter_map(|it| it.indexed.clone()) {
+                Keys::add(self.index.entry(value), key);
+            }
+        }
+    }
+}
+
+impl Keys {
+    fn add(entry: Entry<'_, Arc<[u8]>, Keys>, key: &[u8]) {
+        let keys = entry.or_insert_with(|| Keys::One(key.into(), 0));
+        match keys {
+            Keys::One(only, count) if **only == *key => *count += 1,
+            Keys::One(only, count) => {
+                let both = [(std::mem::take(only), *count), (key.into(), 1)];
+                *keys = Keys::Many(both.into());
+            }
+            Keys::Many(all) => *all.entry(key.into()).or_default() += 1,
+        }
+    }
+
+    /// Takes away one version of a key. Returns false if no key is left.
+    fn remove(&mut self, key: &[u8]) -> bool {
+        match self {
+            Keys::One(_, count) => {
+                *count -= 1;
+                *count > 0
+            }
+            Keys::Many(all) => {
+                match all.get_mut(key) {
+                    Some(count @ 2..) => *count -= 1,
+                    _ => _ = all.remove(key),
+                }
+                if let (1, Some((only, count))) = (all.len(), all.first_key_value()) {
+                    *self = Keys::One(only.clone(), *count);
+                }
+                true
+            }
+        }
+    }
+}
+
+impl Version {
+    fn bytes(&self) -> usize {
+        let columns = self
+            .columns
+            .as_ref()
+            .map_or(0, |columns| columns.len() + 32);
+        size_of::<Version>() + columns + self.indexed.as_ref().map_or(0, |value| value.len() + 128)
+    }
+}
+
+impl<X> Default for Versions<X> {
+    fn default() -> Versions<X> {
+        Versions {
+            versions: VecDeque::new(),
+            lacks_earlier: false,
+            kept_ms: 0,
+            bytes: 0,
+            context: PhantomData,
+        }
+    }
+}
+
+impl<X> Versions<X> {
+    fn add(&mut self, version: Version) {
+        self.bytes += version.bytes();
+        if self.versions.is_empty() {
+            self.versions.reserve_exact(1);
+        }
+        let at = self
+            .versions
+            .partition_point(|other| other.time <= version.time);
+        self.versions.insert(at, version);
+    }
+}
+
+impl<X: Debug> Cell for Versions<X> {
+    type Context = X;
+
+    fn timers(&self) -> Option<Timers> {
+        let first = self.versions.front()?;
+        let needless_from = match first.columns {
+            None => Some(first.time),
+            Some(_) => self.versions.get(1).map(|next| next.time),
+        };
+        Some(Timers {
+            deadline: None,
+            expiry: needless_from.map(|time| time.saturating_add(self.kept_ms)),
+        })
+    }
+
+    fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    fn encode(&self, out: &mut Vec<u8>) {
+        put_bool(out, self.lacks_earlier);
+        put_signed(out, self.kept_ms);
+        put_unsigned(out, self.versions.len() as u64);
+        for version in &self.versions {
+            put_signed(out, version.time);
+            put_optional_bytes(out, version.columns.as_deref());
+            put_optional_bytes(out, version.indexed.as_deref());
+        }
+    }
+
+    fn decode(_: &X, reader: &mut Reader<'_>) -> Result<Versions<X>, CodecError> {
+        let mut row = Versions {
+            lacks_earlier: reader.bool()?,
+            kept_ms: reader.signed()?,
+            ..Versions::default()
+        };
+        for _ in 0..reader.count()? {
+            row.add(Version {
+                time: reader.signed()?,
+                columns: reader.optional_bytes()?.map(Arc::from),
+                indexed: reader.optional_bytes()?.map(Arc::from),
+            });
+        }
+        Ok(row)
+    }
+}

@@ -1,0 +1,385 @@
+//! Temporal joins: each left row meets the versions of the right rows that were valid at its time.
+//! `merge/table.rs` keeps the versions, and `compiled/tree/lookup.rs` says where they come from.
+
+use std::borrow::Cow;
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::changes::{Changes, Head};
+use super::join::{Progress, pad};
+use super::order::Ordered;
+use super::{Context, Functions, STEP_ROWS, Stage, State, StateMut};
+use crate::compiled::flow::{KeyColumns, split_source};
+use crate::compiled::tree::{Join, Loaded, Lookup, Node, Output, Rank, TableOrigin, Upsert, View};
+use crate::engine::merge::table::{Change, Found, Table};
+use crate::query::logical::{Firing, JoinBound};
+use crate::types::bounds::{ROW_BYTES_MAX, check_row};
+use crate::types::codec::{CodecError, Reader, put_bytes, put_written};
+use crate::windowing::accumulator::Position;
+use crate::windowing::partial::{Event, SourceRecord};
+
+#[derive(Debug)]
+pub(super) struct LookupStage {
+    join: Arc<Join>,
+    table: Table<Functions>,
+    /// Set if the left key can be read without evaluating it.
+    left_key: Option<KeyColumns>,
+    /// True if the right rows come from other nodes.
+    takes_rows: bool,
+    /// True if each stored row begins with the length-prefixed values that break a tie of times.
+    has_ties: bool,
+    /// The left rows of this report. They wait until those nodes have given all their changes.
+    waiting: Changes,
+    progress: Progress,
+    /// Memory for keys.
+    keys: Vec<u8>,
+}
+
+/// A version before the view is applied to it.
+struct Version<'a> {
+    key: &'a [u8],
+    position: Position,
+    content: Content<'a>,
+    /// The beginning of the stored row; see [`LookupStage::has_ties`].
+    tie: &'a [u8],
+    follows_gap: bool,
+    has_substitute_time: bool,
+}
+
+enum Content<'a> {
+    Row(&'a [u8]),
+    /// The row fails a filter. Unlike a deletion, it has a time field.
+    Excluded,
+    Deleted,
+}
+
+impl LookupStage {
+    pub fn new(node: &Node, join: &Arc<Join>, lookup: &Lookup) -> LookupStage {
+        LookupStage {
+            join: Arc::clone(join),
+            table: Table::new(lookup.is_by_key, lookup.kept_ms),
+            left_key: KeyColumns::of(&join.keys[0], &node.slots[0]),
+            takes_rows: !matches!(lookup.origin, TableOrigin::Records),
+            has_ties: matches!(lookup.origin, TableOrigin::Latest(..)),
+            waiting: Changes::default(),
+            progress: Progress::default(),
+            keys: Vec::new(),
+        }
+    }
+
+    /// Stores a version. One that cannot be evaluated is reported, and no lookup finds it.
+    fn put(&mut self, version: Version<'_>, view: &View, context: &mut Context<'_>) {
+        let (join, position) = (&*self.join, version.position);
+        let is_by_key = join.lookup.as_ref().is_some_and(|lookup| lookup.is_by_key);
+        let (mut stored, mut is_found) = (version.tie.to_vec(), false);
+        self.keys.clear();
+        if let Content::Row(row) = version.content {
+            let mut right = context.loaded();
+            let applied = apply(view, row, position, context, &mut stored);
+            right.load(&context.node.slots[1], &stored[version.tie.len()..]);
+            let outcome = applied.and_then(|passes| {
+                Ok(passes && (is_by_key || join.keys[1].encode(&right.row, &mut self.keys)?))
+            });
+            is_found = outcome.unwrap_or_else(|reason| {
+                let json = right.to_json(&context.node.names, &context.node.slots[1]);
+                (context.reporter).unreadable(reason, SourceRecord::at(position, json));
+                false
+            });
+        }
+        stored.truncate(if is_found {
+            usize::MAX
+        } else {
+            version.tie.len()
+        });
+        let is_timed = join.bound == JoinBound::AsOfEventTime;
+        let is_kept = is_found || is_timed && !matches!(version.content, Content::Deleted);
+        self.table.put(Change {
+            key: version.key,
+            time: if is_timed {
+                position.event_time
+            } else {
+                i64::MIN
+            },
+            columns: is_kept.then_some(&stored[..]),
+            found_by: is_found.then_some(&self.keys[..]),
+            follows_gap: version.follows_gap,
+            has_substitute_time: version.has_substitute_time,
+        });
+    }
+
+    /// Takes a row of which `rank` would keep the latest. Of rows with the same time, the one that
+    /// it prefers is the version.
+    fn put_ranked(
+        &mut self,
+        position: Position,
+        bytes: &[u8],
+        (rank, width, view): (&Rank, usize, &View),
+        context: &mut Context<'_>,
+    ) -> Result<(), String> {
+        let (row, mut key, mut tie) = (loaded(width, bytes, context), Vec::new(), Vec::new());
+        Output::encode_key(&rank.partition_by, &row, position, &mut key)?;
+        let ordered = Ordered::of_keys(&rank.order_by[1..], true, position, &row)?;
+        count_bad_values(&row, context);
+        let rival = self.table.version_of(&key, position.event_time);
+        let rival = rival.and_then(|stored| Reader::new("version", stored).bytes().ok());
+        let rival = rival.and_then(|tie| Ordered::decode(&mut Reader::new("tie", tie)).ok());
+        if rival.is_none_or(|rival| ordered <= rival) {
+            put_written(&mut tie, |out| ordered.encode(out));
+            let version = Version {
+                key: &key,
+                position,
+                content: Content::Row(bytes),
+                tie: &tie,
+                follows_gap: false,
+                has_substitute_time: false,
+            };
+            self.put(version, view, context);
+        }
+        Ok(())
+    }
+
+    /// Looks up the first left rows of an inbox. Those with plain keys are found together.
+    fn look_up_run(&mut self, inbox: &mut Changes, context: &mut Context<'_>) {
+        let (mut ranges, mut times) =
+            (Vec::with_capacity(STEP_ROWS), Vec::with_capacity(STEP_ROWS));
+        self.keys.clear();
+        let rows = self
+            .left_key
+            .iter()
+            .flat_map(|key| inbox.iter().map(move |row| (key, row)));
+        for (key, (head, row)) in rows.take(STEP_ROWS) {
+            let start = self.keys.len();
+            ranges.push(
+                key.encode(row, &mut self.keys)
+                    .map(|()| start..self.keys.len()),
+            );
+            times.push(head.time());
+            if self.keys.len() > ROW_BYTES_MAX {
+                break;
+            }
+        }
+        let key_of =
+            |range: &Option<Range<usize>>| range.clone().map_or(&[][..], |range| &self.keys[range]);
+        let found = (self.table).find_all(&Vec::from_iter(ranges.iter().map(key_of)), &times);
+        let mut found = found.into_iter().zip(&ranges);
+        let (join, mut progress) = (&*self.join, std::mem::take(&mut self.progress));
+        context.feed(inbox, false, |head, left, context| {
+            let (left, has_ties) = (left.bytes, self.has_ties);
+            let columns = |stored| columns_of(stored, has_ties);
+            if let Some((Found::Row(right), Some(_))) = found.next() {
+                let rights = right.into_iter().map(columns);
+                return pair(join, head, left, Some(rights), &mut progress, context);
+            }
+            let (mut row, mut key) = (context.loaded(), Vec::new());
+            row.load(&context.node.slots[0], left);
+            let has_key = join.keys[0].encode(&row.row, &mut key)?;
+            count_bad_values(&row, context);
+            let rights = self.table.rows_at(&key, head.time());
+            let rights = has_key.then(|| rights.map(|stored| columns_of(stored, has_ties)));
+            pair(join, head, left, rights, &mut progress, context)
+        });
+        self.progress = progress;
+    }
+}
+
+/// Emits the pairs of a left row until the step is full. `rights` is `None` if its key is NULL.
+#[inline]
+fn pair<'r>(
+    join: &Join,
+    head: Head,
+    left: &[u8],
+    rights: Option<impl Iterator<Item = &'r [u8]>>,
+    unfinished: &mut Progress,
+    context: &mut Context<'_>,
+) -> Result<(), String> {
+    let (node, mut progress) = (context.node, std::mem::take(unfinished));
+    let (has_key, begun_at) = (rights.is_some(), progress.tried);
+    for right in rights.into_iter().flatten().skip(begun_at) {
+        if progress.tried > begun_at && context.is_full() {
+            (*unfinished, context.is_row_unfinished) = (progress, true);
+            return Ok(());
+        }
+        progress.tried += 1;
+        context.pairs_tried += 1;
+        if !join.residual.is_empty() {
+            let mut pair = context.loaded();
+            pair.load(&node.slots[0], left);
+            pair.load(&node.slots[1], right);
+            let holds = join.residual.hold(&pair.row, "on")?;
+            count_bad_values(&pair, context);
+            if !holds {
+                continue;
+            }
+        }
+        progress.pairs += 1;
+        context.out.push(head, &[left, right]);
+    }
+    if progress.pairs == 0 && join.kind.keeps_left() {
+        pad(node, 0, head, left, context.out);
+    }
+    if let Some(observed) = context.reporter.observed().filter(|_| has_key) {
+        observed.lookups += 1;
+        observed.lookup_misses += u64::from(progress.tried == 0);
+    }
+    Ok(())
+}
+
+#[inline]
+fn columns_of(stored: &[u8], has_ties: bool) -> &[u8] {
+    let mut reader = Reader::new("version", stored);
+    if has_ties {
+        drop(reader.bytes());
+    }
+    &stored[stored.len() - reader.remaining()..]
+}
+
+/// Appends the columns that a view makes of a row. Returns false if it leaves the row out.
+fn apply(
+    view: &View,
+    row: &[u8],
+    position: Position,
+    context: &mut Context<'_>,
+    out: &mut Vec<u8>,
+) -> Result<bool, String> {
+    let (mut bytes, mut text) = (Cow::Borrowed(row), String::new());
+    for (calc, width) in &view.0 {
+        let (row, mut next) = (loaded(*width, &bytes, context), Vec::new());
+        let passes = calc.filter.hold(&row.row, "where")?;
+        for output in calc.outputs.iter().filter(|_| passes) {
+            output.write(&row, position, &mut text, &mut next)?;
+            check_row(next.len())?;
+        }
+        count_bad_values(&row, context);
+        drop(row);
+        if !passes {
+            return Ok(false);
+        }
+        bytes = next.into();
+    }
+    out.extend_from_slice(&bytes);
+    Ok(true)
+}
+
+/// A row whose columns are in the slots from 0 on.
+fn loaded<'a>(width: usize, bytes: &'a [u8], context: &Context<'_>) -> Loaded<'a> {
+    let mut row = Loaded::new(width, context.nulls_bad_values);
+    row.load(&Vec::from_iter(0..width), bytes);
+    row
+}
+
+fn count_bad_values(row: &Loaded<'_>, context: &mut Context<'_>) {
+    if let Some(observed) = context.reporter.observed() {
+        observed.bad_values += row.row.bad_values.take();
+    }
+}
+
+impl Stage for LookupStage {
+    fn take(
+        &mut self,
+        head: Head,
+        row: &Loaded<'_>,
+        context: &mut Context<'_>,
+    ) -> Result<(), String> {
+        if head.side == 0 {
+            self.waiting.push(head, &[row.bytes]);
+            return Ok(());
+        }
+        let join = Arc::clone(&self.join);
+        if let Some(TableOrigin::Latest(rank, width, view)) =
+            join.lookup.as_ref().map(|it| &it.origin)
+        {
+            return self.put_ranked(head.position, row.bytes, (rank, *width, view), context);
+        }
+        let version = Version {
+            key: join
+                .right_key_slot
+                .map_or(&[][..], |slot| row.encoded(slot)),
+            position: Position {
+                event_time: head.retracted_at.unwrap_or(head.time()),
+                ..head.position
+            },
+            content: match head.is_retraction() {
+                true => Content::Deleted,
+                false => Content::Row(row.bytes),
+            },
+            tie: &[],
+            follows_gap: false,
+            has_substitute_time: join.has_substitute_times,
+        };
+        self.put(version, &View::default(), context);
+        Ok(())
+    }
+
+    fn take_run(&mut self, inbox: &mut Changes, context: &mut Context<'_>) -> bool {
+        if !self.takes_rows {
+            self.look_up_run(inbox, context);
+        }
+        !self.takes_rows
+    }
+
+    fn add_versions(
+        &mut self,
+        event: &Event<'_>,
+        view: &View,
+        context: &mut Context<'_>,
+    ) -> Result<(), CodecError> {
+        let is_by_key = self.join.lookup.as_ref().is_some_and(|it| it.is_by_key);
+        let mut parts = Reader::new("event", event.payload);
+        while !parts.is_empty() {
+            let upsert = Upsert::decode(&mut parts)?;
+            let mut reader = Reader::new("version", upsert.bytes);
+            let (mut key, mut of_input) = (reader.bytes()?, Vec::new());
+            // The topics of a union may have equal keys.
+            if !is_by_key {
+                of_input.push(split_source(event.position.partition).0 as u8);
+                put_bytes(&mut of_input, key);
+                key = &of_input;
+            }
+            let version = Version {
+                key,
+                position: event.position,
+                content: match (upsert.has_row(), upsert.is_deletion()) {
+                    (true, _) => Content::Row(reader.exact(reader.remaining())?),
+                    (_, true) => Content::Deleted,
+                    _ => Content::Excluded,
+                },
+                tie: &[],
+                follows_gap: event.follows_gap,
+                has_substitute_time: upsert.has_substitute_time(),
+            };
+            self.put(version, view, context);
+        }
+        Ok(())
+    }
+
+    fn fire(&mut self, context: &mut Context<'_>) -> bool {
+        if self.waiting.is_empty() {
+            self.table.forget(context.clock.late_at);
+            return false;
+        }
+        let mut waiting = std::mem::take(&mut self.waiting);
+        self.look_up_run(&mut waiting, context);
+        self.waiting = waiting;
+        true
+    }
+
+    fn reads_values(&self) -> bool {
+        false
+    }
+
+    fn firing(&self) -> Firing {
+        Firing::Continuous
+    }
+
+    fn table(&mut self) -> Option<&mut Table<Functions>> {
+        Some(&mut self.table)
+    }
+
+    fn state(&self) -> State<'_> {
+        State::Store(&self.table.rows)
+    }
+
+    fn state_mut(&mut self) -> StateMut<'_> {
+        StateMut::Store(&mut self.table.rows)
+    }
+}
