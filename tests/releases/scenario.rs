@@ -64,19 +64,25 @@ impl Scenario {
 
     /// Upgrades both directories side by side. `check` runs once the outputs are complete.
     pub fn upgrade(&self, check: impl Fn(&Broker) + Sync) {
+        self.upgrade_as("upgraded", check);
+    }
+
+    /// The same, for one of several tests of a scenario. `label` tells their brokers apart.
+    pub fn upgrade_as(&self, label: &str, check: impl Fn(&Broker) + Sync) {
         thread::scope(|scope| {
             for ending in ENDINGS {
                 let check = &check;
                 let named = thread::Builder::new().name(format!("{}-{ending}", self.name));
-                let upgrade = named.spawn_scoped(scope, move || self.upgrade_from(ending, check));
+                let upgrade =
+                    named.spawn_scoped(scope, move || self.upgrade_from(label, ending, check));
                 upgrade.expect("a thread");
             }
         });
     }
 
-    fn upgrade_from(&self, ending: &str, check: impl Fn(&Broker)) {
+    fn upgrade_from(&self, label: &str, ending: &str, check: impl Fn(&Broker)) {
         let unpack = |data: &Path| unpack(&self.archive(ending), data);
-        let name = format!("releases-{}-{ending}", self.name);
+        let name = format!("releases-{}-{ending}-{label}", self.name);
         let settings = [self.settings, &["http.listeners=127.0.0.1:0"]].concat();
         let mut broker = Broker::start_prepared(Peer::Streamgauge, &name, &settings, unpack);
         (self.rest)(&mut broker);

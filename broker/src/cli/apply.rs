@@ -135,6 +135,7 @@ pub(super) async fn run(args: &ApplyArgs) -> Result<(), CommandError> {
             notes::tell_of_source(&mut client, topic, declaration, source).await?;
         }
     }
+    notes::tell_of_planner(&mut client, &taken).await;
     diagnosis::after_apply(&args.connect, &mut client, &declarations, &taken, &advice).await;
     if refused {
         return Err(CommandError::Told);

@@ -46,6 +46,11 @@ struct Record {
 
 /// The batches of a phase, in the order of the file.
 pub fn batches(phase: &str) -> Vec<Batch> {
+    batches_later(phase, 0)
+}
+
+/// The same batches, with all times so many hours later.
+pub fn batches_later(phase: &str, hours: i64) -> Vec<Batch> {
     let heading = format!("[{phase}]");
     let lines = INPUTS.lines().skip_while(|line| *line != heading).skip(1);
     let lines = lines.take_while(|line| !line.starts_with('['));
@@ -56,7 +61,7 @@ pub fn batches(phase: &str) -> Vec<Batch> {
         };
         let (topic, partition) = target.split_once('/').unwrap_or((target, "0"));
         let partition = partition.parse().expect("a partition");
-        let record = Record::parse(time, key, value);
+        let record = Record::parse(time, hours, key, value);
         match batches.last_mut() {
             Some(last) if (last.topic, last.partition) == (topic, partition) => {
                 last.records.push(record);
@@ -73,11 +78,11 @@ pub fn batches(phase: &str) -> Vec<Batch> {
 }
 
 impl Record {
-    fn parse(time: &str, key: &'static str, value: &str) -> Record {
+    fn parse(time: &str, later_hours: i64, key: &'static str, value: &str) -> Record {
         let (hours, minutes) = time.split_once(':').expect("hours and minutes");
         let [hours, minutes] = [hours, minutes].map(|it| it.parse::<i64>().expect("a number"));
         let start: Timestamp = START.parse().expect("a time");
-        let time = start + SignedDuration::from_mins(hours * 60 + minutes);
+        let time = start + SignedDuration::from_mins((later_hours + hours) * 60 + minutes);
         let value = (value != "-").then(|| {
             let mut value: Value = serde_json::from_str(value).expect("JSON");
             value["at"] = time.to_string().into();

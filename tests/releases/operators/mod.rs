@@ -5,6 +5,7 @@
 //! each job depend on state that the release has written.
 
 mod inputs;
+mod migration;
 mod outputs;
 
 use streamgauge_tests::broker::{Broker, only_streamgauge};

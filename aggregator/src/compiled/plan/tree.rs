@@ -65,6 +65,12 @@ impl Plan {
             .is_some_and(|tree| tree.has_unbounded_state())
     }
 
+    /// True if the results are made of the results of windows.
+    pub(crate) fn has_nested_windows(&self) -> bool {
+        let tree = self.tree.as_ref();
+        tree.is_some_and(|tree| tree.has_inner_windows())
+    }
+
     /// True if the results are upserts that no window ends, so that the job answers for every row
     /// of its topic.
     pub fn maintains_table(&self) -> bool {

@@ -44,6 +44,12 @@ impl Tree {
         spans.fold(0, i64::saturating_add)
     }
 
+    /// True if an aggregation below the root has windows.
+    pub(crate) fn has_inner_windows(&self) -> bool {
+        self.stream_kinds()
+            .any(|kind| matches!(kind, Kind::Aggregate(it) if !it.is_root))
+    }
+
     /// The windows that are closest to the results.
     pub(crate) fn outermost_windows(&self) -> Option<&WindowAssigner> {
         self.stream_kinds().filter_map(windows_of).last()

@@ -22,6 +22,7 @@
 //! heard of a step can do no harm.
 
 mod cut;
+mod migration;
 mod position;
 mod scope;
 #[cfg(test)]
@@ -37,6 +38,7 @@ use crate::query::declaration::planner::as_stored;
 use crate::types::timestamp::timestamp_text;
 
 pub use cut::{Cut, Offsets, Standing, cut, flow_reach_ms, is_cut_by_time};
+pub use migration::Migration;
 pub use position::Position;
 pub use scope::{Bounds, Scope};
 
@@ -199,7 +201,8 @@ pub enum Step {
         revisions: Revisions,
         from: Option<Position>,
     },
-    /// A source was created after the job, which has not begun. The controller binds it anew.
+    /// The controller binds the job anew: to a source that was created after it, if it has not
+    /// begun, and otherwise to the current planner, by its [`Migration`].
     Rebind,
     /// The job's patterns match these topics, which it does not read. The controller adds them.
     Discover(Vec<String>),

@@ -127,7 +127,11 @@ pub fn with_versions(
     }
     let earlier = versions.all().iter().map(|old| old.declaration.as_str());
     let clears_topic = reset.is_some() && has_run && reset_clears(name, earlier, new);
-    let changed = parts_for_new_version(name, old, new, partitions);
+    // Another planner changes no keys.
+    let changed = match planner::is_legacy(new) {
+        true => parts_for_new_version(name, old, new, partitions),
+        false => parts_for_new_version(name, &planner::unmarked(old), new, partitions),
+    };
     let changes_keys = changed
         .iter()
         .any(|part| matches!(&**part, "group_by" | "window" | "key"));

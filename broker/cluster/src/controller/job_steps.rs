@@ -4,7 +4,9 @@ use streamgauge_aggregator::binding;
 use streamgauge_aggregator::check::{SourceTopic, compile, parse};
 use streamgauge_aggregator::cycle::fed_by;
 use streamgauge_aggregator::plan::Plan;
-use streamgauge_aggregator::version::{Begin, Position, Revisions, Step, Version, Versions};
+use streamgauge_aggregator::version::{
+    Begin, Migration, Position, Revisions, Step, Version, Versions,
+};
 use streamgauge_config::{AGGREGATION, ConfigMap};
 use streamgauge_replica::topics::aggregation_topic;
 use uuid::Uuid;
@@ -83,11 +85,44 @@ fn rebind(image: &Image, topic_id: Uuid, number: u32) -> Result<Vec<MetadataReco
     let has_begun = image
         .topic(&aggregation_topic(&topic.name, number))
         .is_some();
+    if has_begun && image.may_write(Format::Planner) {
+        return Ok(migrate(image, topic, old, number).unwrap_or_default());
+    }
     if !is_only || has_begun || !image.may_write(Format::Upserts) {
         return Ok(Vec::new());
     }
     let new = binding::rebind(old, &|source| declaration_of(image, source))?;
     Ok(amend(image, topic, new))
+}
+
+/// The records that move a job to the current planner, if this version is its only one.
+fn migrate(image: &Image, topic: &Topic, old: &str, number: u32) -> Option<Vec<MetadataRecord>> {
+    let (topic_id, producer_id) = (topic.topic_id, image.next_producer_id());
+    let mut versions = versions_of(image, topic, old);
+    let version = versions.get(number)?;
+    let next_producer_id = producer_id.saturating_add(producer_ids(version.partitions));
+    let find = |source: &str| declaration_of(image, source);
+    let migration = Migration::of(&topic.name, version, &find)?;
+    let new = versions.migrate(migration, producer_id)?;
+    if migration == Migration::InPlace {
+        return Some(amend(image, topic, new));
+    }
+    let mut configs = topic.configs.clone();
+    configs.insert(AGGREGATION.to_owned(), new);
+    Some(vec![
+        MetadataRecord::ProducerIds { next_producer_id },
+        MetadataRecord::JobVersions { topic_id, versions },
+        MetadataRecord::TopicConfigs { topic_id, configs },
+    ])
+}
+
+/// The versions of a job, also if it has only ever had this declaration.
+fn versions_of(image: &Image, topic: &Topic, declaration: &str) -> Versions {
+    let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
+    image.versions_of(topic.topic_id).map_or_else(
+        || Versions::first(declaration.to_owned(), partitions),
+        |stored| Versions::clone(stored),
+    )
 }
 
 /// Leaves out the topics that would close a cycle of jobs.
@@ -159,11 +194,7 @@ fn replan(
         ));
     }
     let (topic, declaration) = job_of(image, topic_id)?;
-    let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
-    let mut versions = image.versions_of(topic_id).map_or_else(
-        || Versions::first(declaration.clone(), partitions),
-        |stored| Versions::clone(stored),
-    );
+    let mut versions = versions_of(image, topic, declaration);
     let newest = versions.all().last();
     let Some(old) = newest
         .filter(|old| (old.number, old.epoch) == reporter)

@@ -5,6 +5,7 @@ pub mod declared;
 pub mod discovery;
 mod gaps;
 pub mod job;
+mod migration;
 pub mod prepare;
 pub mod replan;
 pub mod source_ends;

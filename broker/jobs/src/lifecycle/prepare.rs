@@ -11,7 +11,7 @@ use streamgauge_aggregator::check::{
 };
 use streamgauge_aggregator::declaration::Limits;
 use streamgauge_aggregator::plan::Plan;
-use streamgauge_aggregator::version::{Begin, Version};
+use streamgauge_aggregator::version::{Begin, Migration, Version};
 use streamgauge_cluster::cluster::job_versions::producer_ids;
 use streamgauge_replica::topics::METRICS_TOPIC;
 use streamgauge_replica::topics::aggregation_topic;
@@ -42,6 +42,7 @@ pub struct Compiled {
     pub rebinding: Option<Result<(), String>>,
     /// See [`appended_table`].
     pub appended_table: Option<String>,
+    pub(super) migration: Option<Migration>,
     /// The topics that the job's rules or the fields above depend on, as they were then.
     judged: Vec<(String, [SourceTopic; 2])>,
 }
@@ -49,6 +50,10 @@ pub struct Compiled {
 impl Compiled {
     pub fn new(cluster: &dyn JobCluster, topic: &str, version: &Version) -> Compiled {
         let mut compiled = Compiled::of_text(cluster, topic, &version.declaration);
+        compiled.migration = Migration::of(topic, version, &|source| {
+            let [_, next] = present_and_next(cluster, source);
+            next
+        });
         let Some(plan) = compiled
             .plan
             .as_mut()
@@ -104,6 +109,7 @@ impl Compiled {
                 changelog: None,
                 rebinding: None,
                 appended_table: None,
+                migration: None,
                 judged,
             }
         };

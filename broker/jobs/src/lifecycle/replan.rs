@@ -18,7 +18,7 @@ use crate::partitions::cluster::{DerivedTopic, JobCluster};
 use crate::partitions::log::LogError;
 
 /// The supervisor waits at most this long for the source's logs.
-const READ_TIME_MAX: Duration = Duration::from_secs(2);
+pub(super) const READ_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// The step that the newest version of a job is to report, if any. `changelog` is that of its
 /// source. An error says why that cannot be told now.

@@ -9,7 +9,7 @@ use streamgauge_aggregator::check::compile;
 use streamgauge_aggregator::flow::{source_id, split_source};
 use streamgauge_aggregator::job::Job;
 use streamgauge_aggregator::version::{
-    Begin, Cut, Duty, Gate, Offsets, Position, Scope, Standing, Step, cut,
+    Begin, Cut, Duty, Gate, Offsets, Position, Scope, Standing, Step, cut, flow_reach_ms,
 };
 use streamgauge_aggregator::watermark::{UNORDERED, WATERMARK_MIN};
 use streamgauge_aggregator::window::WindowAssigner;
@@ -98,10 +98,12 @@ impl Steward {
             Duty::Close => {
                 let plan = &self.job.plan;
                 let closed_at = last_result_ms.saturating_add(plan.allowed_lateness_ms());
+                // A join takes records that are behind the watermark by a part of its interval.
+                let delay_ms = plan.result_delay_ms().saturating_add(flow_reach_ms(plan));
                 let is_closed = |watermark: i64| {
                     let has_dried_up = end.is_some_and(|cut| cut.is_new_stream)
                         && self.links.status.read().is_quiet();
-                    has_dried_up || watermark.saturating_sub(plan.result_delay_ms()) >= closed_at
+                    has_dried_up || watermark.saturating_sub(delay_ms) >= closed_at
                 };
                 self.reach(closed_at, is_closed).await?;
             }

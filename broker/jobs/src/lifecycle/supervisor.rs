@@ -8,7 +8,7 @@ use streamgauge_aggregator::binding::unmatched_pattern;
 use streamgauge_aggregator::check::{CHAIN_JOBS_MAX, CompileFailure};
 use streamgauge_aggregator::job::Emission;
 use streamgauge_aggregator::plan::{EventTime, Plan};
-use streamgauge_aggregator::version::{Duty, Step, Version};
+use streamgauge_aggregator::version::{Duty, Migration, Step, Version};
 use streamgauge_aggregator::watermark::UNORDERED;
 use streamgauge_cluster::cluster::append_times::{of_mirror, without_append_times};
 use streamgauge_process::logging;
@@ -20,6 +20,7 @@ use tokio::time::Instant;
 
 use super::discovery::report_new_topics;
 use super::job::run_job;
+use super::migration;
 use super::prepare::{Compiled, NotYet, prepare};
 use super::replan::replan;
 use crate::config::JobsConfig;
@@ -180,6 +181,7 @@ impl Supervisor {
         for (key, topic, version) in versions(&declared) {
             self.reconcile_job(&key, topic, version).await;
             self.give_up_if_stuck(&key, topic, version).await;
+            self.migrate(&key, topic, version).await;
         }
         self.drop_undeclared(&keys(&declared)).await;
     }
@@ -372,6 +374,44 @@ impl Supervisor {
             );
             false
         })
+    }
+
+    /// Asks the controller to move a running job from the legacy planner, or says why it stays.
+    async fn migrate(&mut self, key: &JobKey, topic: &DerivedTopic, version: &Version) {
+        let status = self.statuses.cell(key);
+        let is_due = topic.versions.all().len() == 1 && self.cluster.may_migrate();
+        let job = self.jobs.get_mut(key).filter(|job| is_due && job.runs_here);
+        let Some(job) = job.filter(|job| job.compiled.migration.is_some()) else {
+            return status.update(|status| status.advice.clear());
+        };
+        let (Ok(plan), Some(planned)) = (job.compiled.plan.clone(), job.compiled.migration) else {
+            return;
+        };
+        // A job that cannot name its cut would be left with two versions.
+        let is_started = job.running.is_some() && !*job.stop.borrow();
+        let is_running = is_started && status.update(|status| status.state) == JobState::Running;
+        let checked = match planned {
+            Migration::Impossible(_) => Some(planned),
+            _ if is_running => migration::checked(&*self.cluster, &plan, planned).await,
+            _ if is_started => None,
+            _ => return,
+        };
+        match checked {
+            Some(Migration::Impossible(reason)) => {
+                job.compiled.migration = checked;
+                let advice = migration::advice(&plan, reason);
+                return status.update(|status| status.advice = vec![advice]);
+            }
+            Some(how) => {
+                logging::info!(topic = topic.name, ?how, "a job gets the current planner");
+                let taking = self.cluster.step(topic.topic_id, version, Step::Rebind);
+                if let Err(reason) = taking.await {
+                    logging::warn!(topic = topic.name, reason, "the job keeps its planner");
+                }
+            }
+            None => {}
+        }
+        self.sweep_at = Some(Instant::now() + SWEEP_INTERVAL);
     }
 
     /// Later versions do not wait for one whose source is gone, or which cannot even end.

@@ -519,6 +519,10 @@ impl JobCluster for BrokerCluster {
         self.may_write(Format::RuleMarks)
     }
 
+    fn may_migrate(&self) -> bool {
+        self.may_write(Format::Planner)
+    }
+
     fn is_compacted(&self, topic: &str) -> bool {
         self.topic_config(topic)
             .is_some_and(|config| config.cleanup_policy.compact)

@@ -141,6 +141,11 @@ pub trait JobCluster: Send + Sync + 'static {
         false
     }
 
+    /// True if all brokers have the current planner.
+    fn may_migrate(&self) -> bool {
+        false
+    }
+
     /// True if the topic's `cleanup.policy` has `compact`.
     fn is_compacted(&self, _topic: &str) -> bool {
         false

@@ -287,7 +287,8 @@ impl JobStatus {
     pub(super) fn reported(mut self, broker: i32, now_ms: i64) -> JobStatus {
         self.broker = Some(broker);
         self.reported_at_ms = now_ms;
-        self.advice = advice(&self);
+        // The supervisor may have left advice of its own.
+        self.advice = [advice(&self), self.advice].concat();
         self
     }
 

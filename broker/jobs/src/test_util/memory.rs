@@ -2,7 +2,7 @@
 //! had not committed.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
-use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use streamgauge_aggregator::binding::discover;
 use streamgauge_aggregator::check::{SourceTopic, compile, parse, reset_clears};
-use streamgauge_aggregator::version::{Begin, Step, Version, Versions};
+use streamgauge_aggregator::version::{Begin, Migration, Step, Version, Versions};
 use streamgauge_cluster::controller::job_gaps::{JobGapChange, JobGaps};
 use streamgauge_protocol::batch::validate::with_timestamps;
 use streamgauge_protocol::batch::{BatchHeader, BatchRecords, RecordView, TimestampType};
@@ -406,6 +406,7 @@ pub struct MemoryCluster {
     memory_bytes_max: AtomicUsize,
     budget: Arc<StateBudget>,
     result_bytes_max: AtomicUsize,
+    may_migrate: AtomicBool,
 }
 
 #[derive(Clone)]
@@ -441,6 +442,7 @@ impl MemoryCluster {
             memory_bytes_max: AtomicUsize::new(usize::MAX),
             budget: Arc::default(),
             result_bytes_max: AtomicUsize::new(usize::MAX),
+            may_migrate: AtomicBool::new(false),
         })
     }
 
@@ -556,6 +558,12 @@ impl MemoryCluster {
     #[cfg(test)]
     pub(crate) fn set_compacted(&self, name: &str, tombstone_retention_ms: i64) {
         self.lock().get_mut(name).unwrap().tombstone_retention_ms = Some(tombstone_retention_ms);
+        self.changed();
+    }
+
+    #[cfg(test)]
+    pub(crate) fn allow_migrations(&self) {
+        self.may_migrate.store(true, Ordering::SeqCst);
         self.changed();
     }
 
@@ -711,6 +719,16 @@ impl JobCluster for MemoryCluster {
     ) -> BoxFuture<'static, Result<(), String>> {
         let mut topics = self.lock();
         let mut topic = topics.values_mut().find(|topic| topic.topic_id == topic_id);
+        if let (Step::Rebind, Some(topic)) = (&step, &mut topic)
+            && let Some(mut versions) = topic.versions()
+            && let Some(known) = versions.get(version.number)
+            && let Ok(job) = parse(&known.declaration)
+            && let Some(how) = Migration::of(&job.topic, known, &|_| SourceTopic::Plain)
+            && let Some(text) = versions.migrate(how, self.next_id.fetch_add(100, Ordering::SeqCst))
+        {
+            (topic.versions, topic.declaration) = (Some(versions), Some(text));
+            self.changed();
+        }
         if let (Step::Discover(found), Some(topic)) = (&step, &mut topic) {
             let job = parse(topic.declaration.as_ref().unwrap()).unwrap();
             let text = discover(&job, found, &|_| SourceTopic::Plain).unwrap();
@@ -760,6 +778,10 @@ impl JobCluster for MemoryCluster {
         }
         self.changed();
         Box::pin(std::future::ready(Ok(())))
+    }
+
+    fn may_migrate(&self) -> bool {
+        self.may_migrate.load(Ordering::SeqCst)
     }
 
     fn may_write_rule_marks(&self) -> bool {

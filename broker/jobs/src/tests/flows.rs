@@ -6,11 +6,14 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use streamgauge_aggregator::combine::partitioner::partition_for_key;
+use streamgauge_aggregator::declaration::planner;
+use streamgauge_aggregator::version::Begin;
 use streamgauge_protocol::batch::BatchBuilder;
 
 use super::brokers::{Lives, runtime, seeds};
 use super::memory_brokers::{BROKERS, MemoryBrokers};
 use super::{BASE_MS, World, header, times, wait_until};
+use crate::partitions::cluster::JobCluster;
 use crate::partitions::log::JobLog;
 use crate::status::JobState;
 use crate::test_util::memory::MemoryCluster;
@@ -124,7 +127,8 @@ fn declare(cluster: &MemoryCluster, topic: &str, partitions: usize, fields: &str
     );
 }
 
-fn history(seed: u64) {
+/// With `migrates`, the job begins with the legacy planner, which it may leave in the middle.
+fn history(seed: u64, migrates: bool) {
     println!("seed {seed}");
     let mut world = World::new(seed, 2, 1);
     let cluster = Arc::clone(&world.cluster);
@@ -135,6 +139,10 @@ fn history(seed: u64) {
     let (kind, partitions) = (seed as usize % 5, 1 + seed as usize / 5 % 3);
     let (topic, fields) = &jobs()[kind];
     declare(&cluster, topic, partitions, &format!("{FROM}\n{fields}"));
+    let job = || cluster.derived_topic(topic).unwrap();
+    if migrates {
+        cluster.alter(topic, &planner::marked(&job().declaration));
+    }
     let sources = ["events", "others"];
     runtime().block_on(async {
         let brokers = MemoryBrokers::new(Arc::clone(&cluster), 1 + (seed / 15 % 3) as i32, seed);
@@ -142,6 +150,9 @@ fn history(seed: u64) {
         let random = &mut world.random;
         let mut sent = [Vec::new(), Vec::new()];
         for round in 0..30 {
+            if migrates && round == 3 + seed as i64 % 20 {
+                cluster.allow_migrations();
+            }
             for number in 0..random.below(8) {
                 // No two records have the same time.
                 let time_ms = BASE_MS + round * 400 + (random.below(50) * 8 + number) as i64;
@@ -153,6 +164,15 @@ fn history(seed: u64) {
         }
         brokers.heal();
         (1..=BROKERS).for_each(|id| lives.start(id));
+        // A cut after the last record would never be passed.
+        let is_cut = |_: &Lives| {
+            let newest = job().versions.all().last().cloned().unwrap();
+            let stays = matches!(*topic, "last");
+            planner::is_legacy(&newest.declaration) == stays && newest.begin != Begin::Pending
+        };
+        if migrates {
+            lives.wait_until("the job has its planner", is_cut).await;
+        }
         for source in sources {
             (0..2).for_each(|partition| send(&cluster, source, partition, BASE_MS + 600_000, 9));
         }
@@ -180,7 +200,39 @@ fn history(seed: u64) {
 
 #[test]
 fn flows_are_exact_through_changes_of_leaders_and_lost_answers() {
-    seeds().for_each(history);
+    seeds().for_each(|seed| history(seed, false));
+}
+
+#[test]
+fn flows_are_exact_while_they_leave_the_legacy_planner() {
+    seeds().for_each(|seed| history(seed, true));
+}
+
+#[test]
+fn a_job_keeps_the_legacy_planner_while_it_is_paused_or_if_its_table_has_lost_rows() {
+    let mut world = times::World::new();
+    for topic in ["events", "others", "names"] {
+        world.cluster.create(topic, 1, None);
+        send(&world.cluster, topic, 0, BASE_MS, 1);
+    }
+    for (topic, fields) in [&jobs()[1], &jobs()[3]] {
+        let text = planner::marked(&format!("topic: {topic}\n{FROM}\n{fields}"));
+        world.cluster.create(topic, 1, Some(&text));
+    }
+    world.live(|cluster, statuses| async move {
+        let is_legacy = |job| planner::is_legacy(&cluster.derived_topic(job).unwrap().declaration);
+        wait_until(|| results(&cluster, "filtered").len() == 1, &statuses).await;
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        drop(cluster.partition("names", 0).delete_records(1));
+        cluster.set_paused("filtered", true);
+        cluster.allow_migrations();
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        assert!(is_legacy("filtered") && is_legacy("counted"));
+        let advice = statuses.job("counted").unwrap().advice.concat();
+        assert!(advice.contains("job reset counted --from"), "{advice}");
+        cluster.set_paused("filtered", false);
+        wait_until(|| !is_legacy("filtered"), &statuses).await;
+    });
 }
 
 #[test]

@@ -481,6 +481,10 @@ impl MemoryBroker {
 }
 
 impl JobCluster for MemoryBroker {
+    fn may_migrate(&self) -> bool {
+        self.brokers.cluster.may_migrate()
+    }
+
     fn may_partition_joins(&self) -> bool {
         true
     }

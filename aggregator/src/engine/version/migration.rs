@@ -1,0 +1,165 @@
+//! Moves a job from the [legacy planner](planner) to the current one, where that changes no result.
+//!
+//! The sources may have lost the records behind the state, so nothing is computed again. Either
+//! both plans have the same state, or a new version takes over at a cut that no result spans.
+
+use super::cut::has_spans;
+use super::{Begin, Version, Versions};
+use crate::compiled::plan::{EventTime, Plan};
+use crate::query::declaration::{ResultKey, Start, legacy, planner};
+use crate::validation::binding::{appended_table, has_patterns};
+use crate::validation::change::has_same_state;
+use crate::validation::check::{SourceTopic, compile_skipping_rules, parse};
+
+/// How a version gets to the current planner.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Migration {
+    /// The version goes on with its state, and only loses its mark.
+    InPlace,
+    /// A new version takes over at a cut. It reads the job's tables again, so the caller must check
+    /// that these have lost no records.
+    Cutover,
+    /// Only a reset moves the job, for this reason.
+    Impossible(&'static str),
+}
+
+impl Migration {
+    /// `None` if there is nothing to move: the version has the current planner, cannot run, or is
+    /// of the first release, whose semantics stay. `find` looks up its sources.
+    pub fn of(
+        topic: &str,
+        version: &Version,
+        find: &impl Fn(&str) -> SourceTopic,
+    ) -> Option<Migration> {
+        let text = &version.declaration;
+        if !planner::is_legacy(text) || legacy::is_marked(text) {
+            return None;
+        }
+        let old = compile_skipping_rules(topic, text, find).ok()?;
+        let unmarked = planner::unmarked(text);
+        let new = compile_skipping_rules(topic, &unmarked, find).ok();
+        let has_its_sources =
+            |new: &Plan| new.rules.is_some() || appended_table(new, &unmarked, find).is_none();
+        let Some(new) = new.filter(has_its_sources) else {
+            return Some(Migration::Impossible("the query is now read otherwise"));
+        };
+        if has_same_state(&old, &new) {
+            return Some(Migration::InPlace);
+        }
+        let obstacle = obstacle(version, &old).or_else(|| obstacle(version, &new));
+        Some(obstacle.map_or(Migration::Cutover, Migration::Impossible))
+    }
+}
+
+/// Why a cut would lose, repeat or change a result of this plan.
+fn obstacle(version: &Version, plan: &Plan) -> Option<&'static str> {
+    let (text, inputs) = (&version.declaration, plan.inputs());
+    let mut streams = inputs.iter().filter(|(_, time)| time.is_some());
+    let mut tables = inputs.iter().filter(|(_, time)| time.is_none());
+    let takes_revisions = version.revisions.is_some()
+        || streams.any(|(source, _)| plan.reads_as_changelog(&source.topic));
+    let has_matches = parse(text).is_ok_and(|job| job.pattern.is_some())
+        || (plan.tree.as_ref()).is_some_and(|tree| !tree.pattern_lines().is_empty());
+    let is_revised = plan.allowed_lateness_ms > 0;
+    Some(match () {
+        () if plan.has_unbounded_state() => "its results depend on records of any age",
+        () if plan.rules.is_some() => "its alerts depend on earlier results",
+        () if takes_revisions => "its source may revise the rows in its state",
+        // Only the newest version learns of new topics.
+        () if has_patterns(text) => "a topic that is created during a cutover would be missed",
+        () if plan.is_stateless() => return None,
+        () if has_matches => "a match would affect the matches after a cutover",
+        () if !has_spans(plan) => "open sessions or waiting records would end early at a cutover",
+        () if matches!(plan.event_time, EventTime::Processing) => "it goes by processing time",
+        () if plan.forget_after_ms.is_some() => "it remembers the groups that get zeros",
+        () if is_revised && (plan.key == ResultKey::Group || plan.has_nested_windows()) => {
+            "a revision could follow the results after a cutover"
+        }
+        () if tables.any(|(source, _)| source.start == Start::Latest) => {
+            "it has read only the end of a table"
+        }
+        () => return None,
+    })
+}
+
+impl Versions {
+    /// Moves the only version, and returns the job's new declaration. A cutover takes a block of
+    /// producer ids from `producer_id` on.
+    pub fn migrate(&mut self, migration: Migration, producer_id: i64) -> Option<String> {
+        let [only] = &self.list[..] else {
+            return None;
+        };
+        let (text, partitions) = (planner::unmarked(&only.declaration), only.partitions);
+        match migration {
+            Migration::InPlace => self.amend(text.clone()),
+            Migration::Cutover => {
+                let new = Version::new(text.clone(), partitions, Some(producer_id), Begin::Pending);
+                self.add(new, None).ok()?;
+            }
+            Migration::Impossible(_) => return None,
+        }
+        Some(text)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::validation::check::parts_for_new_version;
+
+    const WINDOW: &str = "window: { tumbling: 1m }\naggregate: { n: count(*) }\n";
+    const INTERVAL: &str = "join: [{ topic: o, on: s.k = o.k, within: 1m }]\n";
+    const LOOKUP: &str = "join: [{ table: o, on: s.k = o.key }]\n";
+
+    fn declared(fields: &str) -> String {
+        format!("topic: t\nfrom: {{ topic: s }}\ntime: record\n{fields}")
+    }
+
+    fn migration(text: &str) -> Option<Migration> {
+        let source = declared(WINDOW).replace("topic: s", "topic: r");
+        let source = source.replace("topic: t\n", "topic: results\n");
+        let find = |topic: &str| SourceTopic::of((topic == "results").then_some(&source));
+        let version = Version::new(text.to_owned(), 1, None, Begin::Declared);
+        Migration::of("t", &version, &find)
+    }
+
+    #[test]
+    fn a_job_moves_only_where_no_result_changes() {
+        let rules = "topic: t\nfrom: { topic: results }\nrules: [{ alert: Low, expr: n < 5 }]";
+        let sessions = WINDOW.replace("tumbling", "session");
+        let window_join = INTERVAL.replace("1m", "same window");
+        let pattern = "pattern: { sequence: [a: x, b: y], within: 1m }\nselect: [a.x]";
+        let (in_place, cutover) = (Some(Migration::InPlace), Some(Migration::Cutover));
+        for (text, expected) in [
+            (declared(WINDOW), in_place),
+            (declared(&sessions), in_place),
+            (
+                declared("group_by: [k]\naggregate: { n: count(*) }"),
+                in_place,
+            ),
+            (rules.to_owned(), in_place),
+            (declared("where: x > 1"), cutover),
+            (declared(&format!("{INTERVAL}select: [s.k]")), cutover),
+            (declared(&format!("{window_join}{WINDOW}")), cutover),
+            (declared(&format!("{LOOKUP}{WINDOW}")), cutover),
+            (declared(&format!("{LOOKUP}select: [s.k]")), None),
+            (declared(&format!("{LOOKUP}{sessions}")), None),
+            (declared(&format!("{LOOKUP}{WINDOW}empty: zero")), None),
+            (declared(pattern), None),
+            (declared("distinct: { by: [k] }\nselect: [k]"), None),
+        ] {
+            let marked = planner::marked(&text);
+            match (migration(&marked), expected) {
+                (Some(Migration::Impossible(_)), None) => {}
+                (found, Some(_)) => assert_eq!(found, expected, "{text}"),
+                (found, None) => panic!("{found:?} for {text}"),
+            }
+            // Nothing else may take the state of one planner for the other's.
+            let parts = parts_for_new_version("t", &marked, &text, 1);
+            assert_eq!(parts.is_empty(), expected == in_place, "{text}");
+            assert_eq!(migration(&text), None);
+        }
+        assert_eq!(migration(&legacy::marked(&declared(WINDOW))), None);
+    }
+}

@@ -1,0 +1,146 @@
+//! The jobs of a release leave its planner once `metadata.version` allows it, with open state and
+//! without the records behind that state.
+
+use std::collections::BTreeSet;
+use std::fs;
+
+use serde_json::Value;
+use streamgauge_tests::broker::{Broker, only_streamgauge, streamgauge};
+use streamgauge_tests::http::get_json;
+use streamgauge_tests::process::{poll, run_with_input};
+
+use super::{FIRST_LEVEL, JOBS, inputs, read_outputs, scenario, wait_until_read};
+use crate::scenario::Scenario;
+use crate::{TIME_MAX, raise_level, say};
+
+/// The first level with the current planner.
+const LEVEL: i16 = 32;
+
+const IN_PLACE: [&str; 5] = ["tumbling", "sessions", "table", "rollup", "window-alerts"];
+/// These write nothing for the last records of the scenario, which have no partners.
+const INNER_JOINS: [&str; 4] = [
+    "interval-inner",
+    "partitioned-windows",
+    "partitioned-window-join",
+    "tree-interval-inner",
+];
+const STAYING: [&str; 4] = ["lookup", "two-joins", "pattern", "regular-full"];
+
+#[test]
+fn every_operator_continues_while_the_level_is_raised() {
+    if only_streamgauge("data of its earlier versions") {
+        return;
+    }
+    let scenario = Scenario {
+        rest: |broker| {
+            wait_until_read(broker);
+            check_unchanged(broker, true);
+            raise_level(broker, LEVEL);
+            wait_until_moved(broker);
+            (scenario(FIRST_LEVEL).rest)(broker);
+        },
+        ..scenario(FIRST_LEVEL)
+    };
+    scenario.upgrade_as("raised", |broker| {
+        wait_until_read(broker);
+        check_unchanged(broker, false);
+        check_new_versions(broker);
+    });
+}
+
+fn status(broker: &Broker, job: &str) -> Value {
+    get_json(broker.http_address(), &format!("/api/jobs/{job}"))
+}
+
+/// Below the level, `apply` names the jobs whose plan is not the current one.
+fn check_unchanged(broker: &Broker, has_notes: bool) {
+    for (jobs, job, is_noted) in [(JOBS[0], "tumbling", false), (JOBS[1], "lookup", has_notes)] {
+        let mut command = streamgauge();
+        command.args(["apply", "-f", "-", "-b", &broker.bootstrap()]);
+        let applied = run_with_input(command, jobs.as_bytes(), TIME_MAX);
+        let note = format!("{job}: gets the planner");
+        assert_eq!(
+            applied.stderr.contains(&note),
+            is_noted,
+            "{}",
+            applied.stderr
+        );
+        let applied = applied.expect_success("apply");
+        let mut lines = applied.lines();
+        assert!(lines.all(|line| line.ends_with("unchanged")), "{applied}");
+    }
+    for command in ["topic describe lookup", "topic describe interval-inner"] {
+        let described = say(broker, command, "");
+        assert!(!described.contains("# streamgauge"), "{described}");
+    }
+}
+
+/// The jobs that the metadata log has given the current planner.
+fn moved(broker: &Broker) -> BTreeSet<String> {
+    let log = format!("__cluster_metadata-0/{:020}.log", 0);
+    let log = fs::read(broker.data_dir().join(log)).expect("the metadata log");
+    let log = String::from_utf8_lossy(&log);
+    let jobs = log.split(r#""aggregation":"#).skip(1).filter_map(|rest| {
+        let mut texts = serde_json::Deserializer::from_str(rest).into_iter::<String>();
+        let text = texts.next()?.ok()?;
+        let topic = text.lines().find_map(|line| line.strip_prefix("topic: "))?;
+        text.contains(r#""planner":2"#).then(|| topic.to_owned())
+    });
+    jobs.collect()
+}
+
+/// Waits until each job has either moved or says why it stays.
+fn wait_until_moved(broker: &Broker) {
+    let stays = |job: &str| {
+        status(broker, job)["advice"]
+            .to_string()
+            .contains("job reset")
+    };
+    let lines = JOBS.iter().flat_map(|file| file.lines());
+    let mut open = Vec::from_iter(lines.filter_map(|line| line.strip_prefix("topic: ")));
+    let settled = poll(TIME_MAX, || {
+        let moved = moved(broker);
+        open.retain(|job| !moved.contains(*job) && !stays(job));
+        open.is_empty().then_some(moved)
+    });
+    let moved = settled.unwrap_or_else(|| panic!("these neither move nor stay: {open:?}"));
+    println!("moved: {moved:?}");
+    for job in IN_PLACE.iter().chain(&INNER_JOINS) {
+        assert!(moved.contains(*job), "{job}: {}", status(broker, job));
+    }
+    for job in STAYING {
+        assert!(!moved.contains(job), "{job}");
+    }
+    // A cut after the last record would never be passed.
+    let is_cut = |job: &&str| {
+        let others = &status(broker, job)["other_versions"];
+        others
+            .to_string()
+            .contains("takes over with what begins at")
+    };
+    let are_cut = poll(TIME_MAX, || INNER_JOINS.iter().all(is_cut).then_some(()));
+    assert!(are_cut.is_some(), "{}", say(broker, "job list", ""));
+}
+
+/// The same records, three days later, give the new versions as many results again.
+fn check_new_versions(broker: &Broker) {
+    let counts = || {
+        let outputs = read_outputs(broker);
+        let is_of = |job: &str, line: &str| line.split(' ').next() == Some(job);
+        INNER_JOINS.map(|job| outputs.lines().filter(|line| is_of(job, line)).count())
+    };
+    let twice = counts().map(|count| 2 * count);
+    for phase in ["first", "second", "third", "fourth"] {
+        for batch in inputs::batches_later(phase, 72) {
+            batch.produce(broker);
+        }
+        wait_until_read(broker);
+    }
+    let done = poll(TIME_MAX, || (counts() == twice).then_some(()));
+    assert!(done.is_some(), "{:?}, not {twice:?}", counts());
+    for (jobs, version) in [(&IN_PLACE[..], 1), (&INNER_JOINS, 2)] {
+        for job in jobs {
+            assert_eq!(status(broker, job)["version"], version, "{job}");
+        }
+    }
+}
