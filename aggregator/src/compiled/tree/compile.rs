@@ -293,6 +293,7 @@ impl<'c> Compiler<'c> {
                 view: None,
                 has_join_key: false,
                 has_table_watermark: need.awaits_versions && scan.watermark_column.is_some(),
+                order_error: scan.order_error().filter(|_| !self.tree.has_legacy_planner),
                 parent: Edge::default(),
                 discovered,
             });

@@ -49,6 +49,8 @@ pub(crate) struct Scan {
     pub(super) has_join_key: bool,
     /// True for a table whose declared watermark a temporal join waits for.
     pub(super) has_table_watermark: bool,
+    /// If an ORDER BY has chosen the time field: the cause of each error in reading that field.
+    pub order_error: Option<String>,
     pub parent: Edge,
     /// The position of the topic among those that patterns have discovered.
     pub discovered: Option<usize>,
@@ -126,7 +128,7 @@ impl Tree {
             Changes::None => {
                 input.decode(partition, record, row)?;
                 scratch.decoded = Some(number);
-                let event_time = input.event_time.read(row, earliest_ms)?;
+                let event_time = reader.event_time(row)?;
                 if !reader.passes(row)? {
                     return Ok(Reading::Filtered { event_time });
                 }
@@ -201,12 +203,20 @@ impl Reader<'_> {
         Ok(passes.transpose().map_err(failed_in("where"))? != Some(false))
     }
 
+    fn event_time(&self, row: &Row<'_>) -> Result<i64, Unread> {
+        let time = self.input.event_time.read(row, self.earliest_ms);
+        time.map_err(|reason| match &self.scan.order_error {
+            Some(cause) => format!("{cause} ({reason})").into(),
+            None => reason.into(),
+        })
+    }
+
     /// A row that fails the filter deletes the one that it replaces.
     fn put_row(&self, key: &[u8], row: &Row<'_>, out: &mut Vec<u8>) -> Result<i64, Unread> {
         let is_version = self.scan.view.is_some();
         let (event_time, is_substitute) = match is_version {
             true => self.input.version_time(row)?,
-            false => (self.input.event_time.read(row, self.earliest_ms)?, false),
+            false => (self.event_time(row)?, false),
         };
         let (passes, mut outcome) = (self.passes(row)?, Ok(()));
         let flags = match passes {

@@ -125,6 +125,11 @@ impl Lowering {
                     clauses.select,
                 ) {
                     Err(refusal) if refusal.needs_projection || !target.names.is_empty() => {}
+                    // The projection reports the error, unless its columns get other names.
+                    Ok(Operator::Aggregate(results))
+                        if results.has_name_twice()
+                            && !self.has_legacy_planner
+                            && !self.is_for_chain => {}
                     other => return Ok(relation.then(other?, &word.place())),
                 }
             }

@@ -152,11 +152,17 @@ fn has_over(terms: &[Term]) -> bool {
 pub(super) struct Cursor<'t> {
     pub(super) terms: &'t [Term],
     pub(super) at: usize,
+    /// See [`FromClause::other_join`].
+    pub(super) other_join: Option<&'t Term>,
 }
 
 impl<'t> Cursor<'t> {
     pub(super) fn new(terms: &'t [Term]) -> Cursor<'t> {
-        Cursor { terms, at: 0 }
+        Cursor {
+            terms,
+            at: 0,
+            other_join: None,
+        }
     }
 
     pub(super) fn peek(&self) -> Option<&'t Term> {

@@ -14,11 +14,37 @@ const JOINS: [&str; 8] = [
     ",", "JOIN", "INNER", "LEFT", "RIGHT", "FULL", "CROSS", "NATURAL",
 ];
 
+/// The words with which other dialects begin or change a join. They are no keywords here.
+const OTHER_JOINS: [&str; 20] = [
+    "ALL",
+    "ANY",
+    "ARRAY",
+    "ASOF",
+    "BROADCAST",
+    "EXCEPTION",
+    "GLOBAL",
+    "HASH",
+    "INTERVAL",
+    "LOOKUP",
+    "LOOP",
+    "LT",
+    "MERGE",
+    "OUTER",
+    "PASTE",
+    "POSITIONAL",
+    "SPLICE",
+    "STRAIGHT",
+    "STRAIGHT_JOIN",
+    "TEMPORAL",
+];
+
 #[derive(Clone)]
 pub(super) struct FromClause<'t> {
     pub(super) table: Table<'t>,
     pub(super) joins: Vec<JoinClause<'t>>,
     pub(super) recognize: Option<Recognize<'t>>,
+    /// The first alias that is rather the kind of the join after it, as in `a ASOF JOIN b`.
+    pub(super) other_join: Option<&'t Term>,
 }
 
 #[derive(Clone, Default)]
@@ -95,6 +121,7 @@ impl<'t> FromClause<'t> {
             table,
             joins,
             recognize,
+            other_join: cursor.other_join,
         })
     }
 
@@ -298,6 +325,14 @@ impl<'t> Cursor<'t> {
             return Err(unsupported(term));
         }
         self.at += usize::from(name.is_some());
+        let qualifies = |pair: &[Term]| pair[0].name() == name && pair[1].token == Token::Period;
+        if !has_as
+            && term.is_any(&OTHER_JOINS)
+            && self.is_at_any(&JOINS[1..])
+            && !self.terms.windows(2).any(qualifies)
+        {
+            self.other_join.get_or_insert(term);
+        }
         Ok(name.map(str::to_owned))
     }
 }

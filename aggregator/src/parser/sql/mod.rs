@@ -27,6 +27,7 @@ mod grouping;
 mod hint;
 mod interval;
 mod lateral;
+mod outer_names;
 mod over;
 mod plain;
 mod pushdown;

@@ -104,6 +104,9 @@ impl Lowering {
         known: &[Definition<'_>],
     ) -> Result<Relation, Refusal> {
         let from = &clauses.from;
+        if let Some(word) = from.other_join.filter(|_| !self.has_legacy_planner) {
+            return Err(other_join(word));
+        }
         let mut first = self.table(&from.table, clauses.select, is_aggregated, known)?;
         if let Some(recognize) = &from.recognize {
             let (found, time) = recognize::pattern(recognize, &from.table)?;
@@ -134,7 +137,7 @@ impl Lowering {
         let predicate = spelling.normal(&predicate);
         let (relation, predicate) = match tables.is_empty() {
             true => (first, predicate),
-            false => joined(first, from, tables, &predicate, spelling)?,
+            false => joined(first, from, tables, &predicate, spelling, self)?,
         };
         let is_grouped = clauses.grouping.is_some();
         let missing = if is_grouped {
@@ -248,6 +251,16 @@ impl Lowering {
     }
 }
 
+fn other_join(word: &Term) -> Refusal {
+    let name = word.text().to_ascii_uppercase();
+    let remedy = match name.as_str() {
+        "ASOF" | "LT" | "TEMPORAL" | "LOOKUP" => "join a table or a view FOR SYSTEM_TIME AS OF",
+        _ => "known are INNER, LEFT, RIGHT, FULL and CROSS JOIN",
+    };
+    let refusal = word.refuse(format!("{name} JOIN is not supported"));
+    refusal.suggest(format!("{remedy}; an alias of this name needs AS"))
+}
+
 /// A table after JOIN, and the parts that USING or a LATERAL subquery adds to the condition.
 type Joined = (Relation, Vec<Vec<Term>>);
 
@@ -259,6 +272,7 @@ fn joined(
     tables: Vec<Option<Joined>>,
     predicate: &[Term],
     spelling: &Spelling<'_>,
+    lowering: &Lowering,
 ) -> Result<(Relation, Vec<Term>), Refusal> {
     let mut all = first.clone();
     for (clause, table) in from.joins.iter().zip(&tables) {
@@ -321,7 +335,13 @@ fn joined(
             None => Ok(conjunction(parts)),
         };
         relation = match (clause.table.as_of, same_window) {
-            (Some(time), _) => temporal(relation, right, clause, time, &on(&parts)?, spelling)?,
+            (Some(time), _) => {
+                let mut join = temporal(relation, right, clause, time, &on(&parts)?, spelling)?;
+                if !lowering.has_legacy_planner {
+                    join.time_versions();
+                }
+                join
+            }
             (None, Some(rest)) => pair(relation, right, clause, JoinBound::Window, &on(&rest)?),
             // A chain has no other window joins.
             _ if spelling.topics.is_some() && clause.table.function.is_some() => {

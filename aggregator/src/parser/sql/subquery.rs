@@ -15,6 +15,7 @@ use super::Refusal;
 use super::condition::{conjunction, conjuncts, cut, is_operand, without_parentheses};
 use super::correlation::Correlation;
 use super::grouping::has_aggregate;
+use super::outer_names;
 use super::query::{Definition, Lowering, Target, distinct, rename};
 use super::select::{self, aggregate_end};
 use super::sources::Spelling;
@@ -71,6 +72,10 @@ impl Lowering {
         spelling: &Spelling<'_>,
         known: &[Definition<'_>],
     ) -> Result<Relation, Refusal> {
+        let condition = &match self.has_legacy_planner {
+            true => condition.to_vec(),
+            false => outer_names::qualify(condition, &relation, known)?,
+        };
         let scope = relation.scope();
         let tables = Vec::from_iter(scope.iter().map(|input| input.name.as_str()));
         let outer = Outer {
@@ -320,7 +325,7 @@ impl Outer<'_> {
 }
 
 /// If the terms begin with a query in parentheses: that query, and the terms after it.
-fn leading_query(terms: &[Term]) -> Option<(&[Term], &[Term])> {
+pub(super) fn leading_query(terms: &[Term]) -> Option<(&[Term], &[Term])> {
     let [open, first, ..] = terms else {
         return None;
     };

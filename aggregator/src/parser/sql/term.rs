@@ -121,7 +121,7 @@ impl Term {
             }
             other => other.clone(),
         };
-        TokenWithSpan::new(token, span_at((self.line, self.column)))
+        TokenWithSpan::new(token, span_at(self.at()))
     }
 
     /// A sign at this term's place.
@@ -147,6 +147,11 @@ impl Term {
             Token::Whitespace(Whitespace::MultiLineComment(comment)) => comment.strip_prefix('+'),
             _ => None,
         }
+    }
+
+    /// The line and the column.
+    pub(super) fn at(&self) -> (usize, usize) {
+        (self.line, self.column)
     }
 
     pub(super) fn place(&self) -> Text {

@@ -82,7 +82,10 @@ impl Naming {
             }
             (None, _) if self.needs_input => {
                 let name = path_text(path);
-                let forms = self.inputs.iter().map(|input| format!("{}.", input.name));
+                // The planner's own inputs have names that no query can write.
+                let names = self.inputs.iter().map(|input| &input.name);
+                let names = names.filter(|name| !name.is_empty() && !name.starts_with('$'));
+                let forms = names.map(|name| format!("{name}."));
                 let forms = forms.collect::<Vec<_>>().join(" or ");
                 return Err(format!(
                     "'{name}' does not say which topic has it; begin it with {forms}"

@@ -95,6 +95,8 @@ pub(crate) struct Scan {
     pub key_format: Option<String>,
     /// `None` until the script or an operator names it. The job's `time` is the default.
     pub time: Option<ScanTime>,
+    /// True if only an ORDER BY says that the field of `time` holds times.
+    pub is_ordered_by_field: bool,
     /// The delay of WATERMARK.
     pub out_of_orderness_ms: i64,
     /// True for a WATERMARK, unless the table asks for one after each record.
@@ -340,6 +342,15 @@ impl Relation {
         discovered.sort_by_key(|(position, _)| *position);
         let first = self.scans().flat_map(|scan| &scan.sources);
         first.chain(discovered.into_iter().map(|(_, source)| source))
+    }
+}
+
+impl Aggregate {
+    /// True if two of the groups and columns have the same name.
+    pub fn has_name_twice(&self) -> bool {
+        let mut names = std::collections::BTreeSet::new();
+        let mut all = self.group_by.iter().chain(&self.columns);
+        all.any(|column| !names.insert(&column.name))
     }
 }
 

@@ -135,6 +135,34 @@ impl Relation {
         }
     }
 
+    /// In a join by event time with a view that keeps one row of each key, makes the column by
+    /// which the view chooses that row the time of its versions.
+    pub fn time_versions(&mut self) {
+        if let (Operator::Join(join), [_, table]) = (&self.operator, &mut self.inputs[..])
+            && join.bound == JoinBound::AsOfEventTime
+        {
+            table.go_by_rank();
+        }
+    }
+
+    fn go_by_rank(&mut self) {
+        match (&self.operator, &mut self.inputs[..]) {
+            (Operator::Filter(_) | Operator::Project(_) | Operator::Union, inputs) => {
+                inputs.iter_mut().for_each(Relation::go_by_rank);
+            }
+            (Operator::Rank(rank), [input]) if rank.limit == Some(1) => {
+                let key = rank.order_by.first().map(|key| &key.expression);
+                let key = key.filter(|it| input.role_of(it) != Some(Role::ProcessingTime));
+                // A column that is known to be no time leaves the rows the times that they have.
+                let mut timed = input.clone();
+                if key.is_some_and(|key| timed.go_by(key, TimeUse::Order).is_ok()) {
+                    *input = timed;
+                }
+            }
+            _ => {}
+        }
+    }
+
     /// The length of the windows, if this operator makes them and all have the same.
     fn window_size_ms(&self, source: &Source) -> Option<i64> {
         let window = match (&self.operator, source) {
@@ -218,6 +246,13 @@ impl Scan {
         (is_scalar || kind.is_nested()).then_some(kind)
     }
 
+    /// The error for a record in which the column of an ORDER BY turns out to be no time.
+    pub fn order_error(&self) -> Option<String> {
+        let time = self.time.as_ref().filter(|_| self.is_ordered_by_field)?;
+        let column = time.text();
+        Some(format!("ORDER BY {column} takes only a time here"))
+    }
+
     pub(super) fn is_processing(&self, column: &str) -> bool {
         column == PROCTIME || self.processing_columns.iter().any(|own| own == column)
     }
@@ -246,7 +281,11 @@ impl Scan {
             return Err(PlanError::new(place, reason, "declare a WATERMARK for it"));
         };
         match (&self.time, &time) {
-            (None, _) => self.time = Some(time),
+            (None, _) => {
+                let is_field = matches!(&time, ScanTime::Event(it) if it.field.is_some());
+                self.is_ordered_by_field = is_field && usage == TimeUse::Order;
+                self.time = Some(time);
+            }
             // The watermark of a table does not matter to a query by processing time.
             (Some(_), ScanTime::Processing) if self.watermark_column.is_some() => {
                 (self.time, self.watermark_column) = (Some(time), None);

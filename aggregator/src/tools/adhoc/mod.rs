@@ -13,9 +13,11 @@ mod scan;
 use serde_json::json;
 
 use crate::compiled::plan::Plan;
+use crate::engine::combine::CombinerCounters;
 use crate::parser::AdHocStatement;
 pub use crate::parser::ScanBounds;
 use crate::query::declaration::Declaration;
+use crate::tools::trial::unreadable_in;
 use crate::types::diagnostic::Diagnostic;
 pub use fields::{Field, Fields, TimeField};
 pub use rows::{DELETED, Row};
@@ -111,6 +113,25 @@ impl AdHoc {
     pub fn dropped_clauses(&self) -> Option<&'static str> {
         self.0.dropped
     }
+}
+
+/// Fails if an ORDER BY that takes only a time has found none in most records of its topic.
+fn check_orders(plan: &Plan, counters: &CombinerCounters) -> Result<(), String> {
+    let scans = plan.tree.iter().flat_map(|tree| &tree.scans);
+    for (scan, decoded) in scans.zip(&counters.observed.decoded) {
+        let Some(cause) = &scan.order_error else {
+            continue;
+        };
+        let own = Vec::from_iter(unreadable_in(counters).filter(|it| it.0.starts_with(cause)));
+        let count: u64 = own.iter().map(|(_, records)| records.count).sum();
+        if let Some((reason, _)) = own.first().filter(|_| count > decoded / 2) {
+            return Err(format!(
+                "{reason}; OVER, a subquery without LIMIT and the view of a temporal join sort by \
+                 time alone, so sort by other values in the outermost SELECT, or rank with a limit"
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// A text in YAML, with quotes unless it is a simple word.

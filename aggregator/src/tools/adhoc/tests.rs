@@ -38,20 +38,24 @@ impl Rig {
         Rig { run, log }
     }
 
-    /// Works until the query ends or has nothing to fetch. A fetch has two records.
     fn read(&mut self) -> (Step, Vec<String>) {
+        self.try_read().unwrap()
+    }
+
+    /// Works until the query ends or has nothing to fetch. A fetch has two records.
+    fn try_read(&mut self) -> Result<(Step, Vec<String>), String> {
         let mut rows = Vec::new();
         loop {
-            let step = self.run.work(NOW_MS, &|| false).unwrap();
+            let step = self.run.work(NOW_MS, &|| false)?;
             let mut wanted = self.run.wanted(1);
             wanted.retain(|(_, offset)| *offset < self.log.len() as i64);
             if matches!(step, Step::Done | Step::MemoryFull) {
-                self.run.finish(NOW_MS, &|| false).unwrap();
+                self.run.finish(NOW_MS, &|| false)?;
                 wanted.clear();
             }
             rows.extend(self.run.take_rows().into_iter().map(|row| row.json));
             if wanted.is_empty() && step != Step::HasRows {
-                return (step, rows);
+                return Ok((step, rows));
             }
             for (source, from) in wanted {
                 let records = (0..).zip(&self.log).skip(from as usize).take(2);
@@ -191,6 +195,44 @@ fn a_sort_key_that_no_row_has_is_reported() {
         matches!(&warnings[..], [only] if only.text.contains("`nope`")),
         "{warnings:?}"
     );
+}
+
+#[test]
+fn an_order_that_takes_only_times_refuses_other_values() {
+    for sql in [
+        "SELECT sum(amount) OVER (ORDER BY amount) FROM orders",
+        "SELECT amount FROM (SELECT amount FROM orders ORDER BY amount)",
+        "CREATE TABLE orders (amount STRING); SELECT lag(amount) OVER (ORDER BY amount) FROM orders",
+    ] {
+        let error = Rig::new(sql, orders(), EVER, OPTIONS)
+            .try_read()
+            .unwrap_err();
+        assert!(
+            error.starts_with("ORDER BY amount takes only a time"),
+            "{error}"
+        );
+    }
+    let times = [json!(NOW_MS - 2), json!("never"), json!(NOW_MS - 1)];
+    let log = Vec::from_iter(times.map(|t| (0, json!({ "t": t }))));
+    let mut rig = Rig::new(
+        "SELECT count(*) OVER (ORDER BY t) FROM e",
+        log,
+        EVER,
+        OPTIONS,
+    );
+    assert_eq!(
+        (rig.read().1.len(), rig.run.tally().unreadable.len()),
+        (2, 1)
+    );
+}
+
+#[test]
+fn a_join_of_stored_records_needs_no_bound_on_time() {
+    let sql = "SELECT l.amount FROM orders l JOIN orders r ON l.shop = r.shop";
+    let declaration = AdHoc::parse(sql).unwrap().declaration(&Settings::default());
+    let mut rig = Rig::new(sql, orders(), EVER, OPTIONS);
+    assert_eq!(rig.read().1.len(), 9);
+    assert!(declaration.unwrap().warnings.is_empty() && rig.run.warnings().is_empty());
 }
 
 #[test]

@@ -19,6 +19,16 @@ impl Scalar {
         }
     }
 
+    /// The names of the columns, as far as the expression is valid.
+    pub fn columns(&self) -> Vec<Scalar> {
+        let mut names = Vec::new();
+        self.with_columns(&mut |name| {
+            names.push(name.clone());
+            Some(name.clone())
+        });
+        names
+    }
+
     /// Replaces each name of a column by an expression. `None` if `replace` has none for a name,
     /// or if the result would have a syntax error or too many words.
     pub fn with_columns(
