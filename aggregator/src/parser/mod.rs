@@ -6,6 +6,7 @@ pub mod yaml;
 
 use crate::query::declaration::{Dashboard, Declaration};
 use crate::types::diagnostic::Diagnostic;
+pub(crate) use read::AdHocJob;
 pub use sql::ScanBounds;
 pub(crate) use sql::{AdHocStatement, OrderKey};
 

@@ -352,7 +352,7 @@ pub fn parse(text: &str) -> Result<Declaration, CompileFailure> {
     }
 }
 
-fn in_lines(mistakes: &[Diagnostic]) -> CompileFailure {
+pub(super) fn in_lines(mistakes: &[Diagnostic]) -> CompileFailure {
     let lines: Vec<String> = mistakes.iter().map(ToString::to_string).collect();
     CompileFailure::Mistakes(lines.join("\n"))
 }

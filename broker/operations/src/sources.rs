@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use streamgauge_aggregator::binding::{bind, rebind, unmatched_pattern};
+use streamgauge_aggregator::binding::{bind, bound, rebind, unmatched_pattern};
 use streamgauge_aggregator::check::{
     CHAIN_JOBS_MAX, SourceTopic, parse, plan_over, source_warnings, state_warnings,
 };
@@ -114,10 +114,7 @@ impl Sources {
     /// The declaration as a broker would bind it now.
     pub fn bound(&self, job: &Declaration) -> Result<Declaration, OperationError> {
         let refused = |reason| OperationError::Refused(format!("{}: {reason}", job.topic));
-        match self.bound_text(&job.text).map_err(refused)? {
-            text if text == job.text => Ok(job.clone()),
-            text => parse(&text).map_err(|mistakes| refused(mistakes.to_string())),
-        }
+        bound(job, self.listed.as_deref(), &|topic| self.find(topic)).map_err(refused)
     }
 
     pub fn find(&self, topic: &str) -> SourceTopic {

@@ -1,5 +1,6 @@
 //! Turns YAML nodes into a [`Declaration`] and collects every mistake on the way.
 
+mod adhoc;
 mod dashboard;
 mod duration;
 mod format;
@@ -23,6 +24,7 @@ use std::mem::take;
 use indexmap::IndexMap;
 
 use super::Documents;
+use super::sql::{Read, Refusal};
 use super::yaml::{Kind, Node, documents};
 use crate::compiled::plan::Plan;
 use crate::compiled::plan::alerts::compile_rules;
@@ -37,6 +39,7 @@ use crate::query::logical::Additions;
 use crate::types::diagnostic::{Diagnostic, did_you_mean};
 use crate::types::required::Required;
 use crate::windowing::emission::Emission;
+pub(crate) use adhoc::AdHocJob;
 use query::Query;
 pub(super) use script::parse_script;
 use source::SOURCE_FIELDS;
@@ -77,15 +80,7 @@ const REFINED_MAX: i64 = 1_000;
 const RESULT_COLUMNS: [&str; 3] = ["window_start", "window_end", "revision"];
 
 pub(super) fn parse(written: &str, file: &str) -> Result<Documents, Vec<Diagnostic>> {
-    let mut reader = Reader {
-        file,
-        mistakes: Vec::new(),
-        warnings: Vec::new(),
-        required: Required::default(),
-        is_legacy: false,
-        has_legacy_planner: false,
-        additions: Additions::default(),
-    };
+    let mut reader = Reader::new(file);
     let text = written.strip_prefix('\u{feff}').unwrap_or(written);
     if planner::unmarked(text).len() > DECLARATION_BYTES_MAX {
         reader.mistake(
@@ -185,29 +180,18 @@ pub(super) fn parse(written: &str, file: &str) -> Result<Documents, Vec<Diagnost
             None,
         );
     }
-    for mistake in &mut reader.mistakes {
-        if let Some(advice) =
-            line(mistake.line).and_then(|it| typing::advice_on_characters(it, "the line"))
-        {
-            mistake.suggestion = Some(match mistake.suggestion.take() {
-                Some(other) => format!("{other}; {advice}"),
-                None => advice,
-            });
-        }
-    }
-    reader
-        .mistakes
-        .sort_by_key(|mistake| (mistake.line, mistake.column));
-    if reader.mistakes.is_empty() {
+    let mistakes = reader.into_mistakes(&lines);
+    if mistakes.is_empty() {
         Ok(Documents {
             declarations,
             dashboards,
         })
     } else {
-        Err(reader.mistakes)
+        Err(mistakes)
     }
 }
 
+#[derive(Default)]
 struct Reader<'f> {
     file: &'f str,
     mistakes: Vec<Diagnostic>,
@@ -218,6 +202,8 @@ struct Reader<'f> {
     /// See [`Declaration::has_legacy_planner`].
     has_legacy_planner: bool,
     additions: Additions,
+    /// The plan of an ad hoc query, which takes the place of the field `sql`.
+    lowered: Option<Result<Read, Refusal>>,
 }
 
 /// A mapping whose entries are taken one by one.
@@ -238,6 +224,28 @@ impl Mapping<'_> {
 }
 
 impl Reader<'_> {
+    fn new(file: &str) -> Reader<'_> {
+        Reader {
+            file,
+            ..Reader::default()
+        }
+    }
+
+    /// The errors in their order, with advice on the characters of their lines.
+    fn into_mistakes(mut self, lines: &[&str]) -> Vec<Diagnostic> {
+        for mistake in &mut self.mistakes {
+            let line = mistake.line.checked_sub(1).and_then(|at| lines.get(at));
+            if let Some(advice) = line.and_then(|it| typing::advice_on_characters(it, "the line")) {
+                mistake.suggestion = Some(match mistake.suggestion.take() {
+                    Some(other) => format!("{other}; {advice}"),
+                    None => advice,
+                });
+            }
+        }
+        self.mistakes.sort_by_key(|it| (it.line, it.column));
+        self.mistakes
+    }
+
     fn mistake(
         &mut self,
         place: &Text,
@@ -405,6 +413,7 @@ impl Reader<'_> {
             schema: Default::default(),
             has_periodic_watermarks: false,
             tree: None,
+            ad_hoc: None,
         };
         let is_whole = query.is_complete;
         if !self.adopt_plan(&mapping, &mut declaration, query) {

@@ -154,6 +154,7 @@ impl Reader<'_> {
             schema: Default::default(),
             has_periodic_watermarks: false,
             tree: None,
+            ad_hoc: None,
         };
         if let Err(mistakes) = alert::check_alone(&declaration) {
             self.mistakes.extend(mistakes);

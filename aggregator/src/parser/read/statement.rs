@@ -35,7 +35,8 @@ impl Reader<'_> {
                 self.mistake(&node.place, field, reason, None);
             }
         }
-        match sql::read(sql, topic, self.has_legacy_planner) {
+        let lowered = self.lowered.take();
+        match lowered.unwrap_or_else(|| sql::read(sql, topic, self.has_legacy_planner)) {
             Ok(Read::Chain {
                 chain,
                 has_generated_names,

@@ -1,13 +1,12 @@
-//! Rewrites the statement of an ad hoc query into one that a job can run.
+//! Lowers the statement of an ad hoc query.
 //!
 //! The outermost SELECT gets a name for each column, and may use positions and aliases in GROUP BY.
-//! Its ORDER BY, LIMIT and OFFSET are taken off, to be applied to the results.
+//! Its ORDER BY, LIMIT and OFFSET stay beside the plan, to be applied to the results.
 
 use sqlparser::tokenizer::Token;
 
-use super::Refusal;
 use super::block::with_aliases;
-use super::clauses::{Clauses, Cursor, unsupported};
+use super::clauses::{Clauses, Cursor, Grouping, unsupported};
 use super::condition::cut;
 use super::grouping::has_aggregate;
 use super::over::ordered_terms;
@@ -15,7 +14,8 @@ use super::pushdown::{ScanBounds, scan_bounds};
 use super::script::Script;
 use super::select::{self, Item, path_name};
 use super::sets::OPERATORS;
-use super::term::{self, Term, are_equal, as_name, laid_out, split, split_at};
+use super::term::{self, Term, are_equal, as_name, laid_out, split};
+use super::{Read, Refusal, lower};
 use crate::query::declaration::{Text, is_column_name};
 use crate::types::diagnostic::Diagnostic;
 
@@ -25,15 +25,16 @@ const NAME_WORDS_MAX: usize = 3;
 /// See the top of this file.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AdHocStatement {
-    /// The statement whose results are sorted and cut.
-    pub sql: Text,
-    /// The statement for a job, which keeps ORDER BY with LIMIT as a top-N.
+    pub(in crate::parser) written: Text,
+    /// The plan whose results are sorted and cut. It is `Some` once the statement is read.
+    pub(in crate::parser) lowered: Option<Result<Read, Refusal>>,
+    /// The statement to save as a job, which keeps ORDER BY with LIMIT as a top-N.
     pub job_sql: Text,
     /// The clauses that `job_sql` lacks.
     pub dropped: Option<&'static str>,
     /// The selected columns. `None` if they depend on the records.
     pub columns: Option<Vec<String>>,
-    /// The columns that `sql` has only for ORDER BY.
+    /// The columns that the plan has only for ORDER BY.
     pub hidden: Vec<String>,
     /// True if SELECT has a bound of its window.
     pub selects_window: bool,
@@ -70,7 +71,8 @@ impl AdHocStatement {
 
     fn of(text: &Text) -> Result<AdHocStatement, Refusal> {
         let terms = term::read(text)?;
-        let mut targets = Script::read(&terms, text)?.targets()?;
+        let script = Script::read(&terms, text)?;
+        let mut targets = script.targets()?;
         if targets.len() > 1 {
             let refusal = Refusal::at(
                 text,
@@ -78,23 +80,20 @@ impl AdHocStatement {
             );
             return Err(refusal.suggest("keep one INSERT INTO, or end the script with SELECT"));
         }
-        let mut statements = split_at(&terms, |term| term.token == Token::SemiColon);
-        statements.retain(|statement| !statement.is_empty());
         let mut read = AdHocStatement {
+            written: text.clone(),
             target: targets.pop(),
-            is_script: statements.len() > 1,
+            is_script: script.has_several_statements(),
             ..AdHocStatement::default()
         };
-        let is_query = |terms: &&&[Term]| Cursor::new(terms).is_at_any(&["SELECT", "WITH", "("]);
-        let Some(query) = statements.iter().find(is_query) else {
-            (read.sql, read.job_sql) = (laid_out(&terms), laid_out(&terms));
+        let Some(query) = script.select() else {
+            read.lowered = Some(lower(&script, read.target.as_deref(), false));
+            read.job_sql = laid_out(&terms);
             return Ok(read);
         };
         let end = cut(query, &["ORDER", "LIMIT", "OFFSET", "FETCH"]).map(|(body, ..)| body.len());
         let (body, tail) = query.split_at(end.unwrap_or(query.len()));
         let order_by = read.take_tail(tail)?;
-        // ORDER BY may use the names that the columns get.
-        let (for_query, for_job) = read.rewrite(body, order_by, &spliced(&terms, tail, &[]))?;
         read.dropped = match (order_by, read.limit, read.offset) {
             (_, _, 1..) => Some("ORDER BY, LIMIT and OFFSET"),
             ([], Some(_), _) => Some("LIMIT"),
@@ -102,9 +101,13 @@ impl AdHocStatement {
             ([_, ..], ..) if cut(body, &OPERATORS).is_some() => Some("ORDER BY and LIMIT"),
             _ => None,
         };
+        // ORDER BY may use the names that the columns get.
+        let first = read.first_select(body, order_by, &spliced(&terms, tail, &[]))?;
+        let saved = first.as_ref().map_or(body.to_vec(), |it| it.saved(body));
         let top = if read.dropped.is_some() { &[] } else { tail };
-        read.sql = laid_out(&spliced(&terms, query, &for_query));
-        read.job_sql = laid_out(&spliced(&terms, query, &[&for_job, top].concat()));
+        read.job_sql = laid_out(&spliced(&terms, query, &[&saved, top].concat()));
+        let script = script.with_select(body, first.as_ref().map(FirstSelect::clauses));
+        read.lowered = Some(lower(&script, None, false));
         Ok(read)
     }
 
@@ -129,17 +132,17 @@ impl AdHocStatement {
         Ok(order_by)
     }
 
-    /// Returns the query with the columns for ORDER BY, and without them. `all` is the text around it too.
-    fn rewrite(
+    /// `None` for a query in parentheses. `all` is the text around the query too.
+    fn first_select<'t>(
         &mut self,
-        body: &[Term],
+        body: &'t [Term],
         order_by: &[Term],
         all: &[Term],
-    ) -> Result<(Vec<Term>, Vec<Term>), Refusal> {
+    ) -> Result<Option<FirstSelect<'t>>, Refusal> {
         let first = cut(body, &OPERATORS).map_or(body, |(first, ..)| first);
         let Some((with, ..)) = cut(first, &["SELECT"]) else {
             self.read_order(order_by, &Select::default(), None)?;
-            return Ok((body.to_vec(), body.to_vec()));
+            return Ok(None);
         };
         let clauses = Clauses::read(&first[with.len()..])?;
         let is_single = first.len() == body.len();
@@ -157,14 +160,12 @@ impl AdHocStatement {
         let may_add = is_single && !clauses.is_distinct;
         self.read_order(order_by, &select, Some(&mut hidden).filter(|_| may_add))?;
         let by = clauses.grouping.as_ref().map_or(&[][..], |it| it.by);
-        let groups = select.groups(by)?;
-        let with_columns = |columns: &[Term]| {
-            let (head, rest) = body.split_at(position(body, clauses.selected));
-            let rest = spliced(&rest[clauses.selected.len()..], by, &groups);
-            [head, columns, &rest].concat()
-        };
-        let extended = [&select.terms[..], &hidden].concat();
-        Ok((with_columns(&extended), with_columns(&select.terms)))
+        Ok(Some(FirstSelect {
+            groups: select.groups(by)?,
+            shown: select.terms.len(),
+            columns: [select.terms, hidden].concat(),
+            written: clauses,
+        }))
     }
 
     /// `hidden` gets the keys that are not selected, if the query can take further columns.
@@ -205,6 +206,38 @@ impl AdHocStatement {
             });
         }
         Ok(())
+    }
+}
+
+/// The SELECT that names the columns of a query.
+struct FirstSelect<'t> {
+    written: Clauses<'t>,
+    /// The list after SELECT with an alias for each column, and then the hidden columns.
+    columns: Vec<Term>,
+    /// The number of terms before the hidden columns.
+    shown: usize,
+    /// See [`Select::groups`].
+    groups: Vec<Term>,
+}
+
+impl FirstSelect<'_> {
+    fn clauses(&self) -> Clauses<'_> {
+        let grouping = self.written.grouping.clone();
+        let by = &self.groups;
+        Clauses {
+            selected: &self.columns,
+            grouping: grouping.map(|written| Grouping { by, ..written }),
+            ..self.written.clone()
+        }
+    }
+
+    /// The query as a job needs it, for the user to save.
+    fn saved(&self, query: &[Term]) -> Vec<Term> {
+        let selected = self.written.selected;
+        let by = self.written.grouping.as_ref().map_or(&[][..], |it| it.by);
+        let (head, rest) = query.split_at(position(query, selected));
+        let rest = spliced(&rest[selected.len()..], by, &self.groups);
+        [head, &self.columns[..self.shown], &rest].concat()
     }
 }
 

@@ -49,7 +49,6 @@ use crate::query::expression::SharedRegexBudget;
 use crate::query::logical::chain::Chain;
 use crate::query::logical::{LogicalPlan, PlanError};
 pub(crate) use adhoc::{AdHocStatement, OrderKey};
-use clauses::Clauses;
 use plain::Plain;
 pub use pushdown::ScanBounds;
 use query::Lowering;
@@ -61,6 +60,7 @@ use term::{Term, text_of};
 const REACH_MS_MAX: i64 = 36_525 * 86_400_000;
 
 /// What an SQL text declares.
+#[derive(Clone, Debug)]
 pub(super) enum Read {
     Chain {
         chain: Box<Chain>,
@@ -117,11 +117,18 @@ pub(super) fn read(
     has_legacy_planner: bool,
 ) -> Result<Read, Refusal> {
     let terms = term::read(sql)?;
-    let script = Script::read(&terms, sql)?;
+    lower(&Script::read(&terms, sql)?, topic, has_legacy_planner)
+}
+
+fn lower(
+    script: &Script<'_>,
+    topic: Option<&str>,
+    has_legacy_planner: bool,
+) -> Result<Read, Refusal> {
     // Planning compiles some expressions, which must not use up the budget of the declaration.
     let _budget = SharedRegexBudget::begin();
     let lowering = Lowering::new(has_legacy_planner);
-    let clauses = script.only_select().map(Clauses::read).transpose()?;
+    let clauses = script.only_select()?;
     if let Some(Plain {
         has_generated_names,
     }) = clauses.as_ref().and_then(Plain::of)

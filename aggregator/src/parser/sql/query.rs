@@ -1,6 +1,8 @@
 //! Lowers a query to a logical plan: WITH, and the names of tables and views. `sets.rs` lowers
 //! set operations, `block.rs` each SELECT, and `sources.rs` its FROM.
 
+use std::ptr;
+
 use sqlparser::tokenizer::Token;
 
 use super::Refusal;
@@ -40,6 +42,8 @@ pub(super) struct Target<'n> {
     pub(super) takes_results: bool,
     /// The names that the columns get, by position. Empty if they keep their own.
     pub(super) names: &'n [String],
+    /// The first SELECT of an ad hoc query, whose columns have been named and completed.
+    pub(super) first: Option<&'n Clauses<'n>>,
 }
 
 #[derive(Clone, Default)]
@@ -141,7 +145,12 @@ impl Lowering {
                 )),
             };
         }
-        let clauses = Clauses::read(terms)?;
+        let is_read =
+            |it: &&Clauses<'_>| terms.first().is_some_and(|term| ptr::eq(term, it.select));
+        let clauses = match target.first.filter(is_read) {
+            Some(clauses) => clauses.clone(),
+            None => Clauses::read(terms)?,
+        };
         if let Some(place) = clauses
             .order_by
             .and_then(<[Term]>::first)

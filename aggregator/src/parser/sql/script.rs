@@ -3,7 +3,7 @@
 use sqlparser::tokenizer::Token;
 
 use super::catalog::{self, Namespace};
-use super::clauses::{Cursor, unsupported};
+use super::clauses::{Clauses, Cursor, unsupported};
 use super::connector::Sink;
 use super::query::{Definition, Lowering, Named, Target, too_large, unite};
 use super::settings::Settings;
@@ -36,6 +36,8 @@ struct Query<'t> {
     columns: Vec<String>,
     /// Without such a list, also the target's metadata columns that are not VIRTUAL.
     with_metadata: Vec<String>,
+    /// See [`Target::first`].
+    first: Option<Clauses<'t>>,
 }
 
 impl<'t> Script<'t> {
@@ -275,19 +277,39 @@ impl<'t> Script<'t> {
             target,
             columns,
             with_metadata: Vec::new(),
+            first: None,
         });
         Ok(())
     }
 
-    /// The terms of the script, if it is one SELECT without WITH and set operations.
-    pub(super) fn only_select(&self) -> Option<&'t [Term]> {
-        let query = self
-            .queries
-            .first()
-            .filter(|query| self.statements == 1 && query.target.is_none())?;
-        let is_single = query.terms[0].is("SELECT")
-            && split_at(query.terms, |term| term.is_any(&sets::OPERATORS)).len() == 1;
-        is_single.then_some(query.terms)
+    /// The clauses of the script, if it is one SELECT without WITH and set operations.
+    pub(super) fn only_select(&self) -> Result<Option<Clauses<'t>>, Refusal> {
+        let is_single = |query: &&Query<'_>| {
+            query.terms[0].is("SELECT")
+                && split_at(query.terms, |term| term.is_any(&sets::OPERATORS)).len() == 1
+        };
+        let query = self.queries.first().filter(is_single);
+        let query = query.filter(|query| !self.has_several_statements() && query.target.is_none());
+        let clauses = |it: &Query<'t>| it.first.clone().map_or_else(|| Clauses::read(it.terms), Ok);
+        query.map(clauses).transpose()
+    }
+
+    pub(super) fn has_several_statements(&self) -> bool {
+        self.statements > 1
+    }
+
+    /// The terms of the query, unless it has a target.
+    pub(super) fn select(&self) -> Option<&'t [Term]> {
+        let query = self.queries.first().filter(|query| query.target.is_none());
+        query.map(|query| query.terms)
+    }
+
+    /// Replaces the query of [`Script::select`]. See [`Target::first`].
+    pub(super) fn with_select(mut self, terms: &'t [Term], first: Option<Clauses<'t>>) -> Self {
+        if let Some(query) = self.queries.first_mut() {
+            (query.terms, query.first) = (terms, first);
+        }
+        self
     }
 
     /// See [`super::targets`].
@@ -376,6 +398,7 @@ impl<'t> Script<'t> {
             let target = Target {
                 takes_results: takes_results && queries.len() == 1,
                 names: &query.columns,
+                first: query.first.as_ref(),
             };
             let (known, before) = (&self.definitions[..query.known], lowering.clone());
             match lowering.query(query.terms, known, target) {
@@ -414,8 +437,8 @@ impl Query<'_> {
         warnings: &mut Vec<Refusal>,
     ) -> Result<Relation, Refusal> {
         let target = Target {
-            takes_results: false,
             names: &self.with_metadata,
+            ..Target::default()
         };
         let relation = lowering.query(self.terms, known, target)?;
         let place = relation.place.clone();

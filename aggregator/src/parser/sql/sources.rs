@@ -239,7 +239,7 @@ impl Lowering {
                     &known[..at],
                     Target {
                         names: columns,
-                        takes_results: false,
+                        ..Target::default()
                     },
                 );
             }

@@ -28,6 +28,8 @@ pub(crate) mod rule;
 pub(crate) mod text;
 pub(crate) mod window;
 
+use std::fmt::Debug;
+use std::panic::RefUnwindSafe;
 use std::sync::Arc;
 
 use indexmap::IndexMap;
@@ -196,6 +198,15 @@ pub struct Declaration {
     /// topic, and its outermost aggregation if it ends with one.
     #[schemars(skip)]
     pub(crate) tree: Option<Arc<LogicalPlan>>,
+    /// The ad hoc query that this runs. `text` is then its form as a job, and is never parsed.
+    #[schemars(skip)]
+    pub(crate) ad_hoc: Option<Arc<dyn Redeclare>>,
+}
+
+/// A query that has been lowered already.
+pub(crate) trait Redeclare: Debug + Send + Sync + RefUnwindSafe {
+    /// Its declaration with this text, of which only the [`bindings`] are read.
+    fn declare(self: Arc<Self>, text: String) -> Result<Declaration, Vec<Diagnostic>>;
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, JsonSchema)]

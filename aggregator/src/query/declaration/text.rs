@@ -16,8 +16,8 @@ pub struct Text {
     /// The parts of the text, in order. Empty if the text stands in the file on one line, word for
     /// word.
     pub(crate) parts: Vec<Part>,
-    /// The tree of an expression, once it has been parsed.
-    pub(crate) syntax: OnceLock<Arc<Syntax>>,
+    /// The tree of an expression, once this text or a clone of it has been parsed.
+    pub(crate) syntax: Arc<OnceLock<Arc<Syntax>>>,
 }
 
 /// A part of a text that stands in the file on one line, word for word.

@@ -14,7 +14,7 @@ use super::{
 use crate::query::declaration::{Column, JoinKind, JoinTime, Pattern, Text, Window, Within};
 
 /// See the top of this file.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Chain {
     pub from: Input,
     pub joins: Vec<Joined>,
@@ -27,7 +27,7 @@ pub(crate) struct Chain {
     pub aggregate: Aggregate,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Input {
     pub topic: Text,
     pub alias: String,
@@ -35,7 +35,7 @@ pub(crate) struct Input {
     pub time: Option<JoinTime>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Joined {
     pub input: Input,
     pub on: Text,

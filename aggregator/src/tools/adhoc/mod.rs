@@ -1,6 +1,6 @@
 //! Ad hoc queries: an SQL statement over the records that topics have now.
 //!
-//! There is no second engine. An [`AdHoc`] statement becomes the declaration of a job, and a
+//! There is no second engine. An [`AdHoc`] statement is lowered to the plan of a job, and a
 //! [`Run`] feeds that job's combine and merge in memory. `scan` orders the batches that the caller
 //! fetches, and `rows` turns the job's results into the rows of the query.
 
@@ -10,13 +10,15 @@ mod rows;
 mod run;
 mod scan;
 
+use std::sync::Arc;
+
 use serde_json::json;
 
 use crate::compiled::plan::Plan;
 use crate::engine::combine::CombinerCounters;
-use crate::parser::AdHocStatement;
 pub use crate::parser::ScanBounds;
-use crate::query::declaration::Declaration;
+use crate::parser::{AdHocJob, AdHocStatement};
+use crate::query::declaration::{Declaration, Redeclare};
 use crate::tools::trial::unreadable_in;
 use crate::types::diagnostic::Diagnostic;
 pub use fields::{Field, Fields, TimeField};
@@ -32,7 +34,7 @@ const INDENT: usize = 2;
 
 /// A statement that has been read.
 #[derive(Clone, Debug)]
-pub struct AdHoc(AdHocStatement);
+pub struct AdHoc(Arc<AdHocStatement>);
 
 /// The fields of a declaration beside its statement.
 #[derive(Clone, Debug, Default)]
@@ -47,20 +49,27 @@ pub struct Settings {
 impl AdHoc {
     pub fn parse(sql: &str) -> Result<AdHoc, Diagnostic> {
         let sql = sql.trim_start_matches('\u{feff}').replace("\r\n", "\n");
-        AdHocStatement::read(&sql.replace('\r', "\n"), FILE).map(AdHoc)
+        AdHocStatement::read(&sql.replace('\r', "\n"), FILE).map(|read| AdHoc(Arc::new(read)))
     }
 
     /// Errors have their places in the statement as it was written.
     pub fn declaration(&self, settings: &Settings) -> Result<Declaration, Vec<Diagnostic>> {
-        let sql = match settings.job {
-            Some(_) => &self.0.job_sql,
-            None => &self.0.sql,
-        };
-        let mut text = self.header(settings);
+        let (sql, mut text) = (&self.0.job_sql, self.header(settings));
         let lines_before = text.lines().count();
         for line in sql.text.lines() {
             text.push_str(&format!("{:INDENT$}{line}\n", ""));
         }
+        if settings.job.is_none() {
+            let job = AdHocJob {
+                statement: Arc::clone(&self.0),
+                file: FILE,
+                topic: self.topic(settings).to_owned(),
+                formats: settings.formats.clone(),
+                max_out_of_orderness: settings.max_out_of_orderness,
+            };
+            return Arc::new(job).declare(text);
+        }
+        // A saved job is its text, so that text is what must be checked.
         let locate = |mut error: Diagnostic| {
             (error.line, error.column) = match error.line.checked_sub(lines_before) {
                 Some(line @ 1..) => {
@@ -76,13 +85,14 @@ impl AdHoc {
         declared.into_iter().next().ok_or_else(Vec::new)
     }
 
-    /// The declaration up to the statement.
-    fn header(&self, settings: &Settings) -> String {
+    fn topic<'a>(&'a self, settings: &'a Settings) -> &'a str {
         let topic = self.0.target.as_ref().or(settings.job.as_ref());
-        let mut lines = vec![format!(
-            "topic: {}",
-            scalar(topic.map_or(TOPIC, String::as_str))
-        )];
+        topic.map_or(TOPIC, String::as_str)
+    }
+
+    /// The declaration of a saved job, up to the statement.
+    fn header(&self, settings: &Settings) -> String {
+        let mut lines = vec![format!("topic: {}", scalar(self.topic(settings)))];
         let sources = settings.formats.iter();
         let mut sources = sources
             .map(|(topic, format)| format!("{{ topic: {}, format: {format} }}", scalar(topic)));

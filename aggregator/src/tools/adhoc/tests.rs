@@ -5,6 +5,8 @@ use streamgauge_protocol::batch::{BatchBuilder, BatchHeader};
 
 use super::*;
 use crate::compiled::flow::source_id;
+use crate::validation::binding::bound;
+use crate::validation::check::SourceTopic;
 
 const NOW_MS: i64 = 1_800_000_000_000;
 const EVER: Range<i64> = i64::MIN..i64::MAX;
@@ -356,6 +358,37 @@ fn a_saved_query_keeps_its_lines_and_a_top_n() {
         saved(" ORDER BY 2"),
         (format!("{text}\n"), Some("ORDER BY"))
     );
+}
+
+#[test]
+fn a_query_keeps_its_plan_when_its_sources_are_bound() {
+    let table = "topic: totals\nfrom: { topic: o }\ngroup_by: [shop]\naggregate: { n: count(*) }\n";
+    let find = |topic: &str| SourceTopic::of((topic == "totals").then_some(table));
+    let query = AdHoc::parse("SELECT shop FROM totals ORDER BY n DESC LIMIT 1").unwrap();
+    let settings = Settings {
+        formats: vec![("totals".to_owned(), "json".to_owned())],
+        ..Settings::default()
+    };
+    let job = bound(&query.declaration(&settings).unwrap(), None, &find).unwrap();
+    let plan = Plan::compile(&job).unwrap();
+    assert!(plan.reads_as_changelog("totals"));
+    let lines = job.tree.unwrap().root.lines();
+    assert_eq!(lines[0], "project shop, order_key_0: n");
+    assert!(!lines.concat().contains("top"), "{lines:?}");
+}
+
+#[test]
+fn an_error_in_a_format_is_not_in_the_statement() {
+    for format in ["jsno", "{ csv: ", "{ csv: { nope: 1 } }"] {
+        let settings = Settings {
+            formats: vec![("t".to_owned(), format.to_owned())],
+            ..Settings::default()
+        };
+        let query = AdHoc::parse("SELECT a FROM t").unwrap();
+        let error = query.declaration(&settings).unwrap_err().remove(0);
+        assert_eq!((error.line, error.column), (1, 1), "{error}");
+        assert!(error.field.starts_with("from.format"), "{error}");
+    }
 }
 
 #[test]

@@ -4,16 +4,49 @@
 mod patterns;
 
 use super::changelog::{Changelog, is_table};
-use super::check::{SourceTopic, compile, parse, parts_for_new_version};
+use super::check::{CompileFailure, SourceTopic, compile, in_lines, parse, parts_for_new_version};
 use crate::compiled::plan::Plan;
-use crate::query::declaration::INPUTS_MAX;
 use crate::query::declaration::bindings::Bindings;
+use crate::query::declaration::{Declaration, INPUTS_MAX};
 use patterns::matching;
 pub use patterns::{discover, has_patterns, pattern_warnings, unmatched_pattern, unread_topics};
+
+/// Makes the declaration of a text that differs from a known one only in its bindings.
+type Declare<'d> = &'d dyn Fn(&str) -> Result<Declaration, CompileFailure>;
+
+/// The declaration as a broker would [`bind`] it now, or without `topics` [`rebind`] it. This also
+/// takes that of an ad hoc query.
+pub fn bound(
+    job: &Declaration,
+    topics: Option<&[String]>,
+    find: &impl Fn(&str) -> SourceTopic,
+) -> Result<Declaration, String> {
+    let declare = |text: &str| match job.ad_hoc.clone() {
+        Some(query) => query.declare(text.to_owned()).map_err(|it| in_lines(&it)),
+        None => parse(text),
+    };
+    let text = match topics {
+        Some(topics) => bind_by(&declare, &job.text, topics.iter().map(String::as_str), find)?,
+        None => rebind_by(&declare, &job.text, find)?,
+    };
+    match text == job.text {
+        true => Ok(job.clone()),
+        false => declare(&text).map_err(|mistakes| mistakes.to_string()),
+    }
+}
 
 /// The text for a new version of a job. `topics` are all that exist. Of the bindings that the text
 /// has, only its planner stays. A text with mistakes gets no others.
 pub fn bind<'t>(
+    text: &str,
+    topics: impl Iterator<Item = &'t str> + Clone,
+    find: &impl Fn(&str) -> SourceTopic,
+) -> Result<String, String> {
+    bind_by(&parse, text, topics, find)
+}
+
+fn bind_by<'t>(
+    declare: Declare<'_>,
     text: &str,
     topics: impl Iterator<Item = &'t str> + Clone,
     find: &impl Fn(&str) -> SourceTopic,
@@ -23,7 +56,7 @@ pub fn bind<'t>(
         ..Bindings::default()
     };
     let written = bindings.apply_to(text);
-    let Ok(job) = parse(&written) else {
+    let Ok(job) = declare(&written) else {
         return Ok(written);
     };
     for pattern in job.topic_patterns() {
@@ -37,7 +70,7 @@ pub fn bind<'t>(
         }
         bindings.patterns.insert(pattern.to_owned(), matched);
     }
-    rebind(&bindings.apply_to(text), find)
+    rebind_by(declare, &bindings.apply_to(text), find)
 }
 
 /// `new` with the bindings of `old`, if the job then continues with its state.
@@ -52,11 +85,20 @@ pub fn with_bindings_of(topic: &str, old: &str, new: &str, partitions: i32) -> O
 
 /// Decides anew which sources have upserts. Patterns keep their topics.
 pub fn rebind(text: &str, find: &impl Fn(&str) -> SourceTopic) -> Result<String, String> {
+    rebind_by(&parse, text, find)
+}
+
+fn rebind_by(
+    declare: Declare<'_>,
+    text: &str,
+    find: &impl Fn(&str) -> SourceTopic,
+) -> Result<String, String> {
+    let compile = |text: &str| Plan::compile(&declare(text)?).map_err(|it| in_lines(&it));
     let mut bindings = Bindings::of(text);
     bindings.tables.clear();
     bindings.results.clear();
     let appending = bindings.apply_to(text);
-    let job = parse(&appending).map_err(|mistakes| mistakes.to_string())?;
+    let job = declare(&appending).map_err(|mistakes| mistakes.to_string())?;
     let Ok(before) = Plan::compile(&job) else {
         return Ok(appending);
     };
@@ -66,7 +108,7 @@ pub fn rebind(text: &str, find: &impl Fn(&str) -> SourceTopic) -> Result<String,
     let (chosen, plan) = match bindings.tables.first() {
         None => (appending.clone(), before.clone()),
         Some(table) => {
-            let plan = compile(&job.topic, &with_tables).map_err(|mistakes| {
+            let plan = compile(&with_tables).map_err(|mistakes| {
                 format!(
                     "topic '{table}' is a table, whose records replace each other: {mistakes}; to \
                      take each of its records as a new row, write changelog: append"
@@ -87,7 +129,7 @@ pub fn rebind(text: &str, find: &impl Fn(&str) -> SourceTopic) -> Result<String,
         // A query that cannot take revisions appends them, with a warning. So does a join that
         // could never forget a result.
         let with_results = bindings.apply_to(text);
-        if let Ok(revising) = compile(&job.topic, &with_results)
+        if let Ok(revising) = compile(&with_results)
             && revising.state_text() != plan.state_text()
             && (plan.tree.is_some() || !revising.has_unbounded_state())
         {

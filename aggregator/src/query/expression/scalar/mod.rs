@@ -81,7 +81,7 @@ impl Scalar {
     }
 
     fn new(mut spelling: Text, syntax: Arc<Syntax>) -> Scalar {
-        spelling.syntax = OnceLock::from(syntax.clone());
+        spelling.syntax = Arc::new(OnceLock::from(syntax.clone()));
         Scalar { spelling, syntax }
     }
 
@@ -175,3 +175,6 @@ pub(crate) fn span_at((line, column): (usize, usize)) -> Span {
     let start = Location::new(line as u64, column as u64);
     Span::new(start, start)
 }
+
+#[cfg(test)]
+mod tests;

@@ -44,12 +44,13 @@ impl Scalar {
             if is_column(part) {
                 let new = replace(&self.part(part))?;
                 words += new.syntax.words.saturating_sub(1);
+                super::check_words(words).ok()?;
                 *part = new.operand().ok()?;
             } else {
                 open.extend(operands(part)?.into_iter().rev());
             }
         }
-        Some(Scalar::of_tree(self, words, Ok(tree))).filter(|new| new.tree().is_ok())
+        Some(Scalar::of_tree(self, words, Ok(tree)))
     }
 
     fn part(&self, tree: &Expr) -> Scalar {
