@@ -1,5 +1,5 @@
 //! The step `Latest`, as far as combine needs it: which earlier records of an upsert topic a record
-//! replaces. `merge/latest` has the state.
+//! replaces. `merge/tree/revised` has the state.
 
 use std::sync::Arc;
 

@@ -102,6 +102,11 @@ impl Compiler<'_> {
         let windows = declared.window.as_ref();
         let windows =
             windows.map(|window| self.assigner(window, &relation.place, takes_retractions));
+        let has_sessions = windows.as_ref().is_some_and(|it| it.is_session());
+        if has_sessions && takes_retractions && self.tree.has_legacy_planner {
+            let reason = "a session window over rows that are revised needs metadata.version 32";
+            self.refuse(&relation.place, "window", reason);
+        }
         let need = match &windows {
             Some(windows) => Need::of(Lateness::Windows(windows.clone())),
             None => Need::default().unless_per_window(declared.firing),

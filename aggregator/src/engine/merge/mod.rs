@@ -47,7 +47,6 @@ mod fold;
 mod group;
 mod groups;
 mod index;
-mod latest;
 mod legacy;
 pub mod operator;
 mod order;
@@ -95,7 +94,6 @@ use crate::windowing::window::{Window, WindowAssigner};
 use alerts::AlertsOfGroup;
 use budget::{Amount, Budget};
 use groups::FETCHED_MAX;
-use latest::LatestOperator;
 use operator::{Due, Operator, StateSize};
 use panes::{PaneRules, PanesOfGroup};
 pub use results::RESULT_TOO_LARGE;
@@ -103,7 +101,7 @@ use sessions::SessionsOfGroup;
 use steps::{Row, Step, Steps, Undecided};
 use table_alerts::AlertsOfRow;
 use timeline::Timeline;
-use tree::TreeOperator;
+use tree::{LatestOperator, TreeOperator};
 use windows::Windows;
 
 /// Bounds of one merger.

@@ -343,9 +343,11 @@ impl Reader<'_> {
             );
         }
         let is_aggregation = matches!(root.operator, Operator::Aggregate(_));
-        if !is_aggregation || root.inputs[0].updates() {
-            let reason =
-                "needs a job that ends with a windowed aggregation of rows that are not revised";
+        if !is_aggregation {
+            let reason = "needs a job that ends with a windowed aggregation";
+            self.refuse_fields(mapping, &["empty"], reason);
+        } else if root.inputs[0].updates() && self.has_legacy_planner {
+            let reason = "needs metadata.version 32 over rows that are revised";
             self.refuse_fields(mapping, &["empty"], reason);
         }
         if !is_aggregation && job.select.is_none() {

@@ -145,7 +145,12 @@ impl Relation {
                     .as_ref()
                     .is_some_and(|window| matches!(window.kind, WindowKind::Session { .. })) =>
             {
-                self.inputs[0].require_append(&place, "a session window")
+                // Sessions need less state over final rows, but can take retractions.
+                let mut input = self.inputs[0].clone();
+                if input.require_append(&place, "a session window").is_ok() {
+                    self.inputs[0] = input;
+                }
+                Ok(())
             }
             Operator::Match(_) => self.inputs[0].require_append(&place, "MATCH_RECOGNIZE"),
             Operator::FirstSeen(_) => self.inputs[0].require_append(&place, "distinct"),

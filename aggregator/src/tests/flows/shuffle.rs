@@ -148,3 +148,46 @@ fn joins_are_partitioned_if_their_key_is_that_of_the_results() {
     let lookup = "from: { topic: a }\njoin: [{ table: b, on: a.k = b.id }]\nkey: [a.k]";
     assert!(!plan(lookup).is_copartitioned());
 }
+
+/// Queries over `u`, the union of three topics, or over these. Each has the `key` of its results,
+/// and says whether that lets it run in every partition.
+#[rustfmt::skip]
+const NESTED: &[(&str, &str, bool)] = &[
+    ("SELECT k, id, SUM(id) OVER (PARTITION BY j, k ORDER BY t) AS s FROM u", "k", true),
+    ("SELECT k, id, SUM(id) OVER (PARTITION BY j ORDER BY t) AS s FROM u", "k", false),
+    ("SELECT k, id FROM u QUALIFY ROW_NUMBER() OVER (PARTITION BY k ORDER BY id DESC) = 1", "k", true),
+    ("SELECT k, id FROM u QUALIFY ROW_NUMBER() OVER (ORDER BY id DESC) = 1", "k", false),
+    ("SELECT k, MAX(id) AS m FROM (SELECT k, id FROM u QUALIFY \
+      ROW_NUMBER() OVER (PARTITION BY k, j ORDER BY id DESC) <= 2) GROUP BY k", "", true),
+    ("SELECT j, COUNT(*) AS n FROM a JOIN (SELECT k AS l FROM b) x ON a.k = x.l \
+      JOIN (SELECT k AS m FROM c) y ON a.k = y.m GROUP BY j", "", false),
+    ("SELECT m, COUNT(*) AS n FROM a JOIN (SELECT k AS l FROM b) x ON a.k = x.l \
+      JOIN (SELECT k AS m FROM c) y ON x.l = y.m GROUP BY m", "", true),
+    ("SELECT k, COUNT(m) AS n FROM a LEFT JOIN (SELECT k AS l FROM b) x ON a.k = x.l \
+      LEFT JOIN (SELECT k AS m FROM c) y ON x.l = y.m GROUP BY k", "", true),
+    ("SELECT l, COUNT(m) AS n FROM a LEFT JOIN (SELECT k AS l FROM b) x ON a.k = x.l \
+      LEFT JOIN (SELECT k AS m FROM c) y ON x.l = y.m GROUP BY l", "", false),
+];
+
+proptest! {
+    #[test]
+    fn a_nested_query_with_one_key_runs_in_every_partition(
+        (query, key, is_copartitioned) in select(NESTED),
+        arrivals in prop::collection::vec((0..3usize, 0..9i64, select(&KEYS[..10]), 0..2, 0..6), 0..40),
+    ) {
+        let parts = ["a", "b", "c"].map(|it| format!("SELECT k, j, id, _timestamp AS t FROM {it}"));
+        let key = if key.is_empty() { String::new() } else { format!("key: [{key}]") };
+        let plan = plan(&format!("sql: WITH u AS ({}) {query}\n{key}", parts.join(" UNION ALL ")));
+        prop_assert_eq!(plan.is_copartitioned(), is_copartitioned);
+        let records = (100..).zip(arrivals).map(|(id, (input, back, k, j, flush))| {
+            (input, id - back, format!(r#"{{"id":{id},"j":{j},"k":{k}}}"#), flush == 0)
+        });
+        let records = Vec::from_iter(records);
+        let [shuffled, single] = [if is_copartitioned { 3 } else { 1 }, 1].map(|internals| {
+            let (mut results, late) = run(&plan, internals, &records);
+            results.iter_mut().for_each(|of_partition| of_partition.sort());
+            (results, late)
+        });
+        prop_assert_eq!(shuffled, single);
+    }
+}

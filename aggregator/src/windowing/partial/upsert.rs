@@ -23,7 +23,7 @@ pub(crate) struct Upsert<'a> {
     pub replaces_from: i64,
     /// True if the record is known to replace an earlier one. Set only where there is no row.
     pub is_revision: bool,
-    /// True if the record is not late when its windows are closed; see `merge/latest`.
+    /// True if the record is not late when its windows are closed; see `merge/tree/revised`.
     pub may_be_recomputed: bool,
     /// `None` for a tombstone, and for a record that is filtered out or unreadable.
     pub row: Option<&'a [u8]>,

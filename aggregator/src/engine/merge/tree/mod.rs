@@ -20,6 +20,7 @@ mod order;
 mod over;
 mod prefetch;
 mod rank;
+mod revised;
 mod rows;
 mod sink;
 mod sort;
@@ -30,7 +31,7 @@ mod windows;
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use super::operator::{Operator, Reporter};
+use super::operator::{Due, Operator, Reporter};
 use super::store::AnyStore;
 use super::table::Table;
 use crate::compiled::job::Job;
@@ -43,6 +44,7 @@ use crate::windowing::partial::{Event, RowBytes, SourceRecord};
 use crate::windowing::watermark::{END_OF_TIME, WATERMARK_MIN};
 use crate::windowing::window::Window;
 use changes::{Changes, Head};
+pub(super) use revised::LatestOperator;
 
 /// The most rows that a node takes in one step, and the most times that it fires.
 const STEP_ROWS: usize = 512;
@@ -177,6 +179,11 @@ struct Context<'c> {
 impl TreeOperator {
     pub fn new(tree: &Arc<Tree>, job: &impl Job) -> TreeOperator {
         let stage = |node: &Node| -> Box<dyn Stage> {
+            if let (Kind::Aggregate(it), false) = (&node.kind, tree.has_legacy_planner)
+                && let Some(stage) = revised::RevisedStage::new(it, job)
+            {
+                return Box::new(stage);
+            }
             match &node.kind {
                 Kind::Calc(calc) => Box::new(stateless::CalcStage::new(calc)),
                 Kind::Unnest(unnest) => Box::new(Arc::clone(unnest)),
@@ -274,6 +281,15 @@ impl Clock {
     /// True at the end of a bounded input. The rows are then the result, and no TTL deletes them.
     fn has_ended(self) -> bool {
         self.late_at > END_OF_TIME / 2
+    }
+
+    /// The windows that are due.
+    fn due(self, firing: Firing) -> Due {
+        let is_final = firing == Firing::Final;
+        Due {
+            over_at: if is_final { self.late_at } else { self.over_at },
+            and_open: self.and_open && !is_final,
+        }
     }
 
     /// The deadlines up to this time are due.

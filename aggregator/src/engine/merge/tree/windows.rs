@@ -8,7 +8,7 @@ use super::{Context, Stage, State, StateMut};
 use crate::compiled::flow::Grouping;
 use crate::compiled::tree::{Aggregate, Loaded};
 use crate::engine::merge::fold::Fold;
-use crate::engine::merge::operator::{Due, Operator};
+use crate::engine::merge::operator::Operator;
 use crate::engine::merge::windows_operator;
 use crate::query::logical::Firing;
 use crate::windowing::accumulator::row::RowLayout;
@@ -82,16 +82,7 @@ impl Stage for WindowStage {
     fn fire(&mut self, context: &mut Context<'_>) -> bool {
         let clock = context.clock;
         self.fold.flush(&mut *self.windows, clock.closed_at);
-        let due = match self.firing {
-            Firing::Final => Due {
-                over_at: clock.late_at,
-                and_open: false,
-            },
-            _ => Due {
-                over_at: clock.over_at,
-                and_open: clock.and_open,
-            },
-        };
+        let due = clock.due(self.firing);
         !self.windows.report(due, clock.late_at, context.results())
     }
 

@@ -4,7 +4,6 @@
 use super::rows::{GroupRows, Output, RowId, Rules};
 use super::sessions;
 use super::spans::Spans;
-use crate::compiled::job::Job;
 use crate::engine::merge::operator::{Due, Reporter};
 use crate::engine::merge::store::{AnyStore, Store};
 use crate::windowing::accumulator::empty_row;
@@ -30,13 +29,9 @@ enum Round {
 }
 
 impl RetractingWindows {
-    pub fn new(job: &impl Job) -> RetractingWindows {
+    pub fn new(rules: Rules) -> RetractingWindows {
         RetractingWindows {
-            rules: Rules {
-                windows: job.windows(),
-                functions: job.functions().to_vec(),
-                forget_after_ms: job.forget_after_ms(),
-            },
+            rules,
             groups: Store::default(),
             pending: Vec::new(),
             round: None,

@@ -1,4 +1,4 @@
-//! The operator of a job whose source has upserts.
+//! A rollup or a filter directly over the results of another job. Combine evaluates its rows.
 //!
 //! ```text
 //! upserts -> Latest (by the source's key) -> inserts and retractions -> windows, or records
@@ -13,25 +13,20 @@
 //!
 //! Each item of a snapshot begins with a byte that says whose it is.
 
-mod keys;
-mod rows;
-mod sessions;
-mod spans;
-mod windows;
-
-use super::operator::{Added, Due, Extent, Operator, Reporter, StateSize};
-use super::store::{AnyStore, put_item, put_items};
+use super::keys::{Insert, LatestKeys};
+use super::rows::Rules;
+use super::windows::RetractingWindows;
 use crate::compiled::flow::Written;
 use crate::compiled::job::Job;
 use crate::compiled::upserts::Upserts;
+use crate::engine::merge::operator::{Added, Due, Extent, Operator, Reporter, StateSize};
+use crate::engine::merge::store::{AnyStore, put_item, put_items};
+use crate::engine::merge::tree::Functions;
 use crate::types::codec::{CodecError, Reader, put_signed};
 use crate::windowing::accumulator::decode_all;
 use crate::windowing::partial::{Event, RowBytes, Upsert};
 use crate::windowing::watermark::WATERMARK_MIN;
 use crate::windowing::window::Window;
-
-use keys::{Insert, LatestKeys};
-use windows::RetractingWindows;
 
 const KEYS: u8 = 0;
 const GROUPS: u8 = 1;
@@ -43,7 +38,7 @@ const FILTER_MEMORY_MS: i64 = 3_600_000;
 
 /// See the top of this file.
 #[derive(Debug)]
-pub(super) struct LatestOperator {
+pub(in crate::engine::merge) struct LatestOperator {
     upserts: Upserts,
     keys: LatestKeys,
     /// `None` for a filter.
@@ -61,7 +56,13 @@ impl LatestOperator {
         LatestOperator {
             upserts,
             keys: LatestKeys::new(upserts.key),
-            windows: job.flow().is_none().then(|| RetractingWindows::new(job)),
+            windows: job.flow().is_none().then(|| {
+                RetractingWindows::new(Rules {
+                    windows: job.windows(),
+                    functions: job.functions().to_vec(),
+                    forget_after_ms: job.forget_after_ms(),
+                })
+            }),
             forgotten_to: WATERMARK_MIN,
             newest: WATERMARK_MIN,
             head: None,
@@ -111,18 +112,18 @@ impl LatestOperator {
         Ok(())
     }
 
-    fn stores(&self) -> impl Iterator<Item = &dyn AnyStore<()>> {
+    fn stores(&self) -> impl Iterator<Item = &dyn AnyStore<Functions>> {
         let groups = self.windows.iter().map(|windows| &windows.groups as _);
-        std::iter::once(&self.keys.store as &dyn AnyStore<()>).chain(groups)
+        std::iter::once(&self.keys.store as &dyn AnyStore<Functions>).chain(groups)
     }
 
     /// In the order of [`KEYS`] and [`GROUPS`].
-    fn stores_mut(&mut self) -> impl Iterator<Item = &mut dyn AnyStore<()>> {
+    fn stores_mut(&mut self) -> impl Iterator<Item = &mut dyn AnyStore<Functions>> {
         let groups = self
             .windows
             .iter_mut()
             .map(|windows| &mut windows.groups as _);
-        std::iter::once(&mut self.keys.store as &mut dyn AnyStore<()>).chain(groups)
+        std::iter::once(&mut self.keys.store as &mut dyn AnyStore<Functions>).chain(groups)
     }
 }
 
@@ -255,7 +256,7 @@ impl Operator for LatestOperator {
         }
         let item = reader.exact(reader.remaining())?;
         match self.stores_mut().nth(owner.into()) {
-            Some(store) => store.restore(&(), item),
+            Some(store) => store.restore(&Functions::new(), item),
             None => Err(reader.unknown(owner.into())),
         }
     }

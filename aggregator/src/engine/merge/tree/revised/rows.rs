@@ -8,11 +8,12 @@
 //! ```
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
+use std::ops::{Bound, RangeInclusive};
 
 use super::spans::Spans;
 use crate::engine::merge::operator::{Report, Reported, Reporter};
 use crate::engine::merge::store::{Cell, Timers};
+use crate::engine::merge::tree::Functions;
 use crate::types::codec::{CodecError, Reader, put_bool, put_bytes, put_signed, put_unsigned};
 use crate::windowing::accumulator::{
     Accumulator, AggregateFunction, Position, decode_all, encode_all,
@@ -27,8 +28,8 @@ const ENTRY_BYTES: usize = 96;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct RowId {
     pub position: Position,
-    /// The row's place among those of its record.
-    pub index: u32,
+    /// Tells the rows of one position apart.
+    pub index: u64,
 }
 
 impl RowId {
@@ -106,6 +107,14 @@ impl GroupRows {
             .map(|(start, _)| *start);
         let total = start.and_then(|start| self.panes.remove(&start));
         self.row_bytes -= total.map_or(0, |total| total.len());
+    }
+
+    /// The rows between two ids, with their encoded accumulators.
+    pub fn between(
+        &self,
+        ids: RangeInclusive<RowId>,
+    ) -> impl DoubleEndedIterator<Item = (RowId, &[u8])> {
+        self.rows.range(ids).map(|(id, row)| (*id, &**row))
     }
 
     pub fn contains(&self, id: RowId) -> bool {
@@ -209,7 +218,7 @@ fn total_of<'r>(
 }
 
 impl Cell for GroupRows {
-    type Context = ();
+    type Context = Functions;
 
     fn timers(&self) -> Option<Timers> {
         let Timers { deadline, expiry } = self.timers;
@@ -231,7 +240,7 @@ impl Cell for GroupRows {
         put_unsigned(out, self.rows.len() as u64);
         for (id, accumulators) in &self.rows {
             id.position.encode(out);
-            put_unsigned(out, id.index.into());
+            put_unsigned(out, id.index);
             put_bytes(out, accumulators);
         }
         put_unsigned(out, self.reported.len() as u64);
@@ -242,7 +251,7 @@ impl Cell for GroupRows {
         }
     }
 
-    fn decode((): &(), reader: &mut Reader<'_>) -> Result<GroupRows, CodecError> {
+    fn decode(_: &Functions, reader: &mut Reader<'_>) -> Result<GroupRows, CodecError> {
         let mut time = || Ok::<_, CodecError>(Some(reader.signed()?).filter(|at| *at < i64::MAX));
         let mut group = GroupRows {
             timers: Timers {
@@ -257,7 +266,7 @@ impl Cell for GroupRows {
         for _ in 0..reader.count()? {
             let id = RowId {
                 position: Position::decode(reader)?,
-                index: reader.unsigned32()?,
+                index: reader.unsigned()?,
             };
             group.insert(id, reader.bytes()?);
         }

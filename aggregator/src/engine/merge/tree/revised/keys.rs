@@ -11,6 +11,7 @@ use smallvec::SmallVec;
 use super::rows::RowId;
 use crate::compiled::upserts::UpsertKey;
 use crate::engine::merge::store::{Cell, Store, Timers};
+use crate::engine::merge::tree::Functions;
 use crate::types::codec::{
     CodecError, Reader, put_bytes, put_optional_bytes, put_signed, put_unsigned,
 };
@@ -167,7 +168,7 @@ impl Record {
                 partition: self.partition,
                 offset: self.offset,
             },
-            index: self.rows.len() as u32,
+            index: self.rows.len() as u64,
         };
         if self.rows.is_empty() {
             self.rows.reserve_exact(1);
@@ -180,7 +181,7 @@ impl Record {
 }
 
 impl Cell for Records {
-    type Context = ();
+    type Context = Functions;
 
     fn timers(&self) -> Option<Timers> {
         let expiry = self.0.iter().map(|record| record.expiry).min()?;
@@ -214,7 +215,7 @@ impl Cell for Records {
         }
     }
 
-    fn decode((): &(), reader: &mut Reader<'_>) -> Result<Records, CodecError> {
+    fn decode(_: &Functions, reader: &mut Reader<'_>) -> Result<Records, CodecError> {
         let mut records = Records::default();
         for _ in 0..reader.count()? {
             let mut record = Record {

@@ -1,0 +1,114 @@
+//! Windows over rows that are revised. A group keeps its rows, so it can split a session, report
+//! an empty window, and tell which of its windows is the latest. `aggregate.rs` can do none of
+//! these, but needs less memory.
+
+mod keys;
+mod rollup;
+mod rows;
+mod sessions;
+mod spans;
+mod windows;
+
+use std::sync::Arc;
+
+use streamgauge_protocol::partitioner::partition_for_key;
+
+use super::changes::Head;
+use super::{Context, Stage, State, StateMut};
+use crate::compiled::flow::failed_in;
+use crate::compiled::job::Job;
+use crate::compiled::tree::{Aggregate, Loaded};
+use crate::query::logical::Firing;
+use crate::types::bounds::check_row;
+use crate::windowing::accumulator::{empty_row, encode_all};
+pub(in crate::engine::merge) use rollup::LatestOperator;
+use rows::{RowId, Rules};
+use windows::RetractingWindows;
+
+#[derive(Debug)]
+pub(super) struct RevisedStage {
+    aggregate: Arc<Aggregate>,
+    windows: RetractingWindows,
+}
+
+impl RevisedStage {
+    /// `None` unless the aggregation needs its rows.
+    pub fn new(aggregate: &Arc<Aggregate>, job: &impl Job) -> Option<RevisedStage> {
+        let rules = Rules {
+            windows: (aggregate.windows.clone()).filter(|_| aggregate.takes_retractions)?,
+            functions: aggregate.aggregation.functions.clone(),
+            forget_after_ms: job.forget_after_ms().filter(|_| aggregate.is_root),
+        };
+        let needs_rows = rules.windows.is_session()
+            || rules.forget_after_ms.is_some()
+            || aggregate.is_root && job.keeps_latest_only();
+        needs_rows.then(|| RevisedStage {
+            aggregate: Arc::clone(aggregate),
+            windows: RetractingWindows::new(rules),
+        })
+    }
+}
+
+impl Stage for RevisedStage {
+    fn take(
+        &mut self,
+        head: Head,
+        row: &Loaded<'_>,
+        context: &mut Context<'_>,
+    ) -> Result<(), String> {
+        let (aggregation, closed_at) = (&self.aggregate.aggregation, context.clock.closed_at);
+        let (mut group, mut computed, mut encoded) = (Vec::new(), Vec::new(), Vec::new());
+        for column in &aggregation.group_by {
+            let written = (column.expression).look(&row.row, |value| value.encode(&mut group));
+            written.map_err(failed_in("group_by"))?;
+            check_row(group.len())?;
+        }
+        check_row(group.len() + aggregation.arguments.read(&row.row, &mut computed)?)?;
+        let mut accumulators = empty_row(&aggregation.functions);
+        (aggregation.arguments).add(&row.row, &computed, head.position, &mut accumulators);
+        encode_all(&accumulators, &mut encoded);
+        // The results of one window share a position. A hash lets a retraction find its row.
+        let hash = u64::from(partition_for_key(&encoded, i32::MAX).unsigned_abs()) << 32;
+        let [first, last] = [0, u32::MAX].map(|number| RowId {
+            position: head.position,
+            index: hash + u64::from(number),
+        });
+        let rows = self.windows.groups.get(&group);
+        let alike = rows
+            .into_iter()
+            .flat_map(|rows| rows.between(first..=last).rev());
+        let mut alike = alike.filter(|(_, other)| !head.is_retraction() || **other == *encoded);
+        let found = alike.next().map(|(id, _)| id);
+        drop(alike);
+        if head.is_retraction() {
+            if let Some(id) = found {
+                self.windows.retract(&group, id, closed_at);
+            }
+            return Ok(());
+        }
+        let index = found.map_or(first.index, |id| id.index + 1);
+        match self.windows.expiry(&group, head.time(), closed_at) {
+            Ok(_) => (self.windows).insert(&group, RowId { index, ..first }, &encoded, closed_at),
+            Err(Some(window)) => context.late(head, row, window),
+            Err(None) => {}
+        }
+        Ok(())
+    }
+
+    fn fire(&mut self, context: &mut Context<'_>) -> bool {
+        let (due, late_at) = (context.clock.due(self.firing()), context.clock.late_at);
+        !self.windows.report(due, late_at, context.results())
+    }
+
+    fn firing(&self) -> Firing {
+        self.aggregate.firing
+    }
+
+    fn state(&self) -> State<'_> {
+        State::Store(&self.windows.groups)
+    }
+
+    fn state_mut(&mut self) -> StateMut<'_> {
+        StateMut::Store(&mut self.windows.groups)
+    }
+}
