@@ -124,6 +124,12 @@ pub trait Job {
             || self.tree().is_some_and(|tree| tree.takes_events())
     }
 
+    /// True if combine computes the result of each record.
+    fn is_filter(&self) -> bool {
+        self.flow().is_some_and(|flow| flow.is_stateless())
+            || self.tree().is_some_and(|tree| tree.selection.is_some())
+    }
+
     /// True if all results of a group have the same key, so that only its latest window counts.
     fn keeps_latest_only(&self) -> bool {
         false

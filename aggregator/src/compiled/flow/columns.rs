@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use streamgauge_protocol::batch::RecordRef;
 
 use super::input::{InputColumn, put_result};
-use super::{Flow, Input, Sink};
+use super::{Flow, Input, Selection, Sink};
 use crate::formats::decode::cell::{Cell, Heaps};
 use crate::formats::decode::columns::{Block, Outcome, Wanted};
 use crate::formats::decode::reading::Reading;
@@ -22,6 +22,8 @@ pub(crate) struct Events<'c> {
     /// The key that chooses the internal partition.
     key: Option<Object<'c>>,
     payload: Payload<'c>,
+    /// True if a result without a key of its own is partitioned by that of its record.
+    pub is_by_record_key: bool,
 }
 
 enum Payload<'c> {
@@ -76,6 +78,45 @@ impl Input {
         self.events(block, times, None, Payload::Columns(columns))
     }
 
+    /// Events with the results of a stateless job. `filter` is over the fields of its records.
+    pub(crate) fn select_block<'c>(
+        &self,
+        mut block: Block<'c>,
+        filter: Option<&Expression>,
+        selection: &Selection,
+    ) -> Events<'c> {
+        let times = self.read_times(&mut block);
+        if let Some(filter) = filter {
+            filter.filter(&mut block);
+        }
+        let columns = self.read_columns(&mut block, &times);
+        let [key, value] = self.over_columns(&columns, &mut block, |block| {
+            [&selection.key, &selection.value]
+                .map(|members| (!members.is_empty()).then(|| Object::new(members, block)))
+        });
+        self.events(block, times, key, Payload::Result(value))
+    }
+
+    /// Applies the input's own filter, and then `evaluate`, to a block whose fields are the columns.
+    fn over_columns<'c, T>(
+        &self,
+        columns: &[Column<'c>],
+        block: &mut Block<'c>,
+        evaluate: impl FnOnce(&mut Block<'c>) -> T,
+    ) -> T {
+        let mut by_slot = vec![Column::default(); self.slots().max().map_or(0, |last| last + 1)];
+        for (slot, cells) in self.slots().zip(columns) {
+            by_slot[slot] = as_in_events(cells, block);
+        }
+        let of_records = std::mem::replace(&mut block.fields, by_slot);
+        for condition in &self.filter.0 {
+            condition.filter(block);
+        }
+        let evaluated = evaluate(block);
+        block.fields = of_records;
+        evaluated
+    }
+
     fn read_times(&self, block: &mut Block<'_>) -> Vec<i64> {
         self.decoder.convert_block(block);
         self.event_time.read_block(block)
@@ -117,37 +158,25 @@ impl Input {
             follows_clock: self.event_time.follows_clock(),
             key,
             payload,
+            is_by_record_key: false,
         }
     }
 }
 
 impl Flow {
     pub(crate) fn read_block<'c>(&self, input: &Input, mut block: Block<'c>) -> Events<'c> {
+        if let Some(selection) = self.selection() {
+            return input.select_block(block, None, selection);
+        }
         let times = input.read_times(&mut block);
         let columns = input.read_columns(&mut block, &times);
-        // The flow's expressions go by its own slots, and read only those of this input.
-        let mut by_slot = vec![Column::default(); self.slots];
-        for (slot, cells) in input.slots().zip(&columns) {
-            by_slot[slot] = as_in_events(cells, &mut block);
-        }
-        let of_records = std::mem::replace(&mut block.fields, by_slot);
-        for condition in &input.filter.0 {
-            condition.filter(&mut block);
-        }
-        let mut object = |members: &[_]| Object::new(members, &mut block);
-        let (key, payload) = match &self.sink {
-            Sink::Records(selection) if self.is_stateless() => {
-                let [key, value] = [&selection.key, &selection.value]
-                    .map(|members| (!members.is_empty()).then(|| object(members)));
-                (key, Payload::Result(value))
-            }
+        let key = input.over_columns(&columns, &mut block, |block| match &self.sink {
             Sink::Pattern(pattern) if self.is_partitioned() => {
-                (Some(object(&pattern.by)), Payload::Columns(columns))
+                Some(Object::new(&pattern.by, block))
             }
-            _ => (None, Payload::Columns(columns)),
-        };
-        block.fields = of_records;
-        input.events(block, times, key, payload)
+            _ => None,
+        });
+        input.events(block, times, key, Payload::Columns(columns))
     }
 }
 
@@ -186,7 +215,7 @@ impl Events<'_> {
         let heaps = &self.block.heaps;
         let key = self.key.as_mut().map(|key| key.write(at, heaps));
         out.extend_from_slice(key.unwrap_or_default());
-        let key_bytes = out.len();
+        let mut key_bytes = out.len();
         match &mut self.payload {
             Payload::Columns(columns) => {
                 for cells in columns {
@@ -197,7 +226,12 @@ impl Events<'_> {
             Payload::Result(None) if self.block.heads[at].has_faults => return None,
             Payload::Result(value) => {
                 let value = value.as_mut().map(|value| value.write(at, heaps));
-                put_result(&record(), key, value, out).ok()?;
+                let record = record();
+                if key.is_none() && self.is_by_record_key {
+                    out.extend_from_slice(record.key.unwrap_or_default());
+                    key_bytes = out.len();
+                }
+                put_result(&record, key, value, out).ok()?;
             }
         }
         check_row(out.len()).ok()?;

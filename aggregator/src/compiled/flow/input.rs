@@ -23,6 +23,7 @@ use crate::formats::decode::{
 };
 use crate::formats::format::Format;
 use crate::formats::source::Source;
+use crate::query::declaration::Time;
 use crate::query::event_time::EventTime;
 use crate::query::expression::Expression;
 use crate::types::bounds::{HEADER_BYTES, check_row};
@@ -96,7 +97,7 @@ impl InputColumn {
 }
 
 /// True for a path such as `key.id`, which names a field of the record's key.
-fn is_in_key(path: &[PathStep], is_table: bool) -> bool {
+pub(crate) fn is_in_key(path: &[PathStep], is_table: bool) -> bool {
     matches!(path, [PathStep::Field(first), _, ..] if first == "_key" || is_table && first == "key")
 }
 
@@ -105,7 +106,7 @@ fn is_in_key(path: &[PathStep], is_table: bool) -> bool {
 pub(crate) struct Scratch<'a> {
     /// By input.
     pub rows: Vec<Row<'a>>,
-    part: Vec<u8>,
+    pub part: Vec<u8>,
     /// The input whose row has the fields of the record that was read last.
     pub decoded: Option<usize>,
 }
@@ -262,7 +263,7 @@ impl Flow {
 
 /// Appends the event of a stateless job. Without a key or a value, the result has the record's.
 #[inline]
-pub(super) fn put_result(
+pub(crate) fn put_result(
     record: &RecordRef<'_>,
     key: Option<&[u8]>,
     value: Option<&[u8]>,
@@ -458,4 +459,12 @@ fn check_depth(json: &str) -> Result<(), DecodeError> {
         ..RecordInput::default()
     };
     Projection::default().decode(record, &mut Row::new())
+}
+
+/// True if the records of a table can have the field by which the job goes.
+pub(crate) fn may_have_time(time: &Time, table: &Source, projection: &Projection) -> bool {
+    let mut projection = projection.clone();
+    let time = EventTime::compile(time, &mut projection);
+    let (_, decoder) = Rows::new(table, projection, &Schemas::default());
+    matches!(time, Ok(EventTime::Field { .. })) && decoder.check_fields().is_ok()
 }

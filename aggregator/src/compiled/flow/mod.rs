@@ -14,6 +14,7 @@
 
 mod columns;
 mod compile;
+mod compiler;
 mod input;
 mod keys;
 pub(crate) mod pattern;
@@ -31,13 +32,13 @@ use crate::windowing::accumulator::AggregateFunction;
 use crate::windowing::window::{Window, WindowAssigner};
 
 pub(crate) use columns::Events;
-pub(crate) use compile::{is_record_key, may_have_time, naming};
+pub(crate) use compiler::{FlowCompiler, is_record_key, naming};
 pub use input::Input;
-pub(crate) use input::{Scratch, TableChange};
+pub(crate) use input::{Scratch, TableChange, is_in_key, may_have_time, put_result};
 pub(crate) use keys::{KeyColumns, ShuffleKey};
 use pattern::Pattern;
-pub(crate) use selection::Selection;
 pub use selection::Written;
+pub(crate) use selection::{Selection, write_object};
 
 /// The distance between the numbers of two inputs' partitions.
 const SOURCES_PER_INPUT: i32 = 1_000_000;
@@ -130,24 +131,20 @@ impl Flow {
         self.joins.is_empty() && matches!(self.sink, Sink::Records(_))
     }
 
-    /// True if results have the values of the source's records, in the source's format.
-    pub(crate) fn keeps_values(&self) -> bool {
-        matches!(&self.sink, Sink::Records(selection) if selection.value.is_empty())
-    }
-
-    /// True if each record gives at most one result, which has the record's key.
-    pub(crate) fn keeps_keys(&self) -> bool {
-        self.joins.is_empty()
-            && self.inputs.iter().all(|input| !input.rows.may_split())
-            && matches!(&self.sink, Sink::Records(selection) if selection.key.is_empty())
-    }
-
     /// True if combine knows the partition of a record's results. Otherwise the job has a single
     /// internal partition, which writes to all partitions of the derived topic, unless
     /// [`super::plan::Plan::is_copartitioned`].
     pub fn is_partitioned(&self) -> bool {
         self.joins.is_empty()
             && !matches!(&self.sink, Sink::Pattern(pattern) if pattern.has_own_key())
+    }
+
+    /// The results of a stateless flow.
+    pub(crate) fn selection(&self) -> Option<&Selection> {
+        match &self.sink {
+            Sink::Records(selection) if self.joins.is_empty() => Some(selection),
+            _ => None,
+        }
     }
 
     pub fn aggregates(&self) -> bool {

@@ -1,15 +1,17 @@
-//! The records that a flow writes without a pattern or an aggregation.
+//! The records that a job writes without a pattern or an aggregation.
 
 use bytes::Bytes;
 
-use super::failed_in;
-use super::tuple::{Columns, JsonObject};
-use crate::formats::decode::Field;
+use super::tuple::Columns;
+use super::{FlowCompiler, failed_in};
+use crate::formats::decode::naming::{FlowColumn, Metadata, Origin};
+use crate::formats::decode::{Field, Row};
 use crate::formats::encode::ColumnType;
-use crate::query::expression::Expression;
+use crate::query::declaration::Column;
+use crate::query::expression::{Expression, Node};
 use crate::types::bounds::check_row;
 use crate::types::codec::{CodecError, Reader};
-use crate::types::value::Value;
+use crate::types::value::{Value, write_json_string};
 
 /// A record for the derived topic.
 #[derive(Debug, Default)]
@@ -44,15 +46,54 @@ impl Written {
 #[derive(Debug, Default)]
 pub(crate) struct Selection {
     /// Empty if a stateless job passes values on as they are.
-    pub(super) value: Vec<(String, Expression)>,
+    pub value: Vec<(String, Expression)>,
     /// Empty if results have the key of their first record.
-    pub(super) key: Vec<(String, Expression)>,
+    pub key: Vec<(String, Expression)>,
     /// The slots with the keys of the joined records.
-    pub(super) record_keys: Vec<usize>,
+    pub record_keys: Vec<usize>,
 }
 
 impl Selection {
-    pub(super) fn columns(&self) -> Vec<(String, ColumnType)> {
+    /// Without `select`, joined records are members by their names. The results of a window join
+    /// begin with the bounds of their window.
+    pub fn compile(
+        select: &[Column],
+        key: &[Column],
+        compiler: &mut FlowCompiler<'_>,
+    ) -> Selection {
+        let mut selection = Selection::default();
+        let naming = &mut compiler.projection.naming;
+        let bounds = ["window_start", "window_end"].into_iter();
+        for (name, column) in bounds.zip(naming.window_bounds()) {
+            if naming.has_window && select.iter().all(|column| column.name != name) {
+                selection.value.push(member(name, naming.slot(column)));
+            }
+        }
+        let inputs = naming.inputs.clone();
+        for (number, input) in inputs.iter().enumerate().filter(|_| inputs.len() > 1) {
+            if select.is_empty() {
+                let slot = naming.slot(FlowColumn::Of(number, Origin::Path(Vec::new())));
+                selection.value.push(member(&input.name, slot));
+            }
+            if key.is_empty() && !input.is_table {
+                let slot = naming.slot(FlowColumn::Of(number, Origin::Own(Metadata::Key)));
+                selection.record_keys.push(slot);
+            }
+        }
+        selection
+            .value
+            .extend(compiler.record_columns(select, "select"));
+        selection.key = compiler.record_columns(key, "key");
+        selection
+    }
+
+    /// True if the column in this slot is written as it is.
+    pub(super) fn writes(&self, slot: usize) -> bool {
+        let mut members = self.value.iter().chain(&self.key);
+        members.any(|(_, member)| member.field_slot() == Some(slot))
+    }
+
+    pub fn columns(&self) -> Vec<(String, ColumnType)> {
         let columns = self.value.iter();
         columns
             .map(|(name, expression)| (name.clone(), ColumnType::of_expression(expression)))
@@ -76,6 +117,18 @@ impl Selection {
     }
 }
 
+/// A member of the results that the declaration does not name.
+fn member(name: &str, slot: usize) -> (String, Expression) {
+    (
+        name.to_owned(),
+        Expression::of_node(Node::Field {
+            slot,
+            name: name.into(),
+            declared: Default::default(),
+        }),
+    )
+}
+
 /// A JSON object of named expressions; `None` if there are none.
 pub(super) fn object(
     members: &[(String, Expression)],
@@ -84,16 +137,32 @@ pub(super) fn object(
     if members.is_empty() {
         return Ok(None);
     }
-    let mut object = JsonObject::new();
-    for (name, expression) in members {
-        let out = object.member(name);
-        match expression.field_slot().and_then(|slot| columns.text(slot)) {
+    let mut json = String::with_capacity(128);
+    write_object(members, &columns.row, |slot| columns.text(slot), &mut json)?;
+    Ok(Some(json.into_bytes()))
+}
+
+/// Appends a JSON object of named expressions. `text_of` gives the JSON of a slot that has no
+/// single value.
+pub(crate) fn write_object<'t>(
+    members: &[(String, Expression)],
+    row: &Row<'_>,
+    text_of: impl Fn(usize) -> Option<&'t str>,
+    out: &mut String,
+) -> Result<(), String> {
+    out.push('{');
+    for (at, (name, expression)) in members.iter().enumerate() {
+        out.push_str(if at > 0 { "," } else { "" });
+        write_json_string(name, out);
+        out.push(':');
+        match expression.field_slot().and_then(&text_of) {
             Some(text) => out.push_str(text),
             None => expression
-                .look(&columns.row, |value| value.write_json(out))
+                .look(row, |value| value.write_json(out))
                 .map_err(failed_in(name))?,
         }
         check_row(out.len())?;
     }
-    Ok(Some(object.finish()))
+    out.push('}');
+    Ok(())
 }

@@ -308,10 +308,13 @@ mod tests {
     #[test]
     fn the_flow_gets_the_count_of_bad_values_in_its_columns() {
         let text = "topic: t\nfrom: { topic: s, bad_values: null }\nselect: [a]";
-        let flow = crate::validation::check::compile("t", text)
-            .unwrap()
-            .flow
-            .unwrap();
+        let flow = crate::validation::check::compile(
+            "t",
+            &crate::query::declaration::planner::marked(text),
+        )
+        .unwrap()
+        .flow
+        .unwrap();
         assert!(Columns::new(&flow).row.tolerate_bad_value());
         assert_eq!([flow.take_bad_values(), flow.take_bad_values()], [1, 0]);
     }

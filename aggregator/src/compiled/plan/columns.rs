@@ -70,7 +70,7 @@ impl Plan {
         let block = columns.block(&input.source.topic, partition, places, records);
         match (&self.flow, &self.tree) {
             (Some(flow), _) => flow.read_block(input, block),
-            (None, Some(tree)) => tree.scans[number].read_block(input, block),
+            (None, Some(tree)) => tree.read_block(number, block),
             (None, None) => unreachable!("only flows and trees have events"),
         }
     }

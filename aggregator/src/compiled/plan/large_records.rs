@@ -27,7 +27,7 @@ impl Plan {
         }
         let input = split_source(source).0;
         // A record that is passed on whole is measured before it is copied.
-        let passes_on = self.flow.as_ref().is_some_and(|it| it.keeps_values());
+        let passes_on = self.selection().is_some_and(|it| it.value.is_empty());
         let reads_fields = passes_on || self.wanted_of(input).is_some();
         let decoder = self.decoders().get(input).copied();
         let read = piece.iter().flatten().map(|record| {

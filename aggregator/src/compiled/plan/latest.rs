@@ -23,9 +23,11 @@ pub struct Latest {
 impl Plan {
     /// True for aggregations of one topic, and for filters that keep the keys of their records.
     pub fn can_take_upserts(&self) -> bool {
-        match &self.flow {
-            None => self.rules.is_none() && self.tree.is_none(),
-            Some(flow) => flow.keeps_keys(),
+        let is_whole = || self.rows(0).is_some_and(|rows| !rows.may_split());
+        match self.selection() {
+            _ if self.is_nested() || self.rules.is_some() => false,
+            Some(selection) => selection.key.is_empty() && is_whole(),
+            None => self.inputs().len() == 1 && !self.writes_records() && !self.writes_table(),
         }
     }
 

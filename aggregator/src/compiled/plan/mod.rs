@@ -15,6 +15,7 @@ mod arguments;
 mod columns;
 mod formats;
 mod job;
+mod joins;
 mod large_records;
 mod latest;
 mod reader;
@@ -25,7 +26,7 @@ mod write;
 use std::sync::Arc;
 
 use super::alert::Rules;
-use super::flow::{self, Flow, Grouping, Input};
+use super::flow::{self, Flow, Grouping, Input, Selection};
 use super::tree::Tree;
 use crate::formats::decode::naming::Naming;
 use crate::formats::decode::rows::Rows;
@@ -131,7 +132,13 @@ impl Plan {
         let _budget = SharedRegexBudget::begin();
         match &declaration.tree {
             Some(tree) => Plan::of_tree(declaration, tree),
-            None => Plan::of_fields(declaration),
+            None if declaration.has_legacy_planner() => Plan::of_fields(declaration),
+            // Health does not yet find the filter of a tree.
+            None if declaration.predicate.is_some() => Plan::of_fields(declaration),
+            None if declaration.join.is_empty() && declaration.select.is_none() => {
+                Plan::of_fields(declaration)
+            }
+            None => Plan::of_tree(declaration, &declaration.logical_plan()),
         }
     }
 
@@ -200,6 +207,7 @@ impl Plan {
         };
         let topics = declaration.sources().map(|source| source.topic.as_str());
         let schemas = Schemas::default().for_topics(topics);
+        let of_joins = is_flow.then(|| joins::check_joins(declaration, &mut mistakes));
         let flow = window.clone().filter(|_| is_flow).map(|windows| {
             let grouping = Grouping {
                 windows,
@@ -236,7 +244,11 @@ impl Plan {
             &window,
         );
         let of_flow = flow.iter().flat_map(|flow| flow.state_lines.clone());
-        for line in results.texts().chain(of_flow) {
+        for line in results
+            .texts()
+            .chain(of_joins.into_iter().flatten())
+            .chain(of_flow)
+        {
             state_text.push('\n');
             state_text.push_str(&line);
         }
@@ -365,7 +377,7 @@ impl Plan {
     /// metadata.version 31 refuse.
     #[deprecated(note = "use required_level")]
     pub fn needs_level_31(&self) -> bool {
-        self.tree.is_some() || self.required_level() >= 31
+        self.is_nested() || self.is_table || self.required_level() >= 31
     }
 
     /// The lowest metadata.version at which brokers know all its expressions. Those of rules depend
@@ -388,7 +400,11 @@ impl Plan {
         let of_columns = Required::Level31.when(inputs.any(reads_dotted_column));
         let of_decoders = decoders.map(|decoder| decoder.projection().required);
         let of_rules = self.rules.iter().map(|rules| rules.required());
-        of_decoders.chain(of_rules).fold(of_columns, Ord::max)
+        let of_tree = self.tree.iter().map(|tree| tree.required);
+        of_decoders
+            .chain(of_rules)
+            .chain(of_tree)
+            .fold(of_columns, Ord::max)
     }
 
     /// The reader of the rows of an input.
@@ -419,6 +435,17 @@ impl Plan {
             Some(_) => self.aggregates.is_empty(),
             None => self.flow.as_ref().is_some_and(|flow| !flow.aggregates()),
         }
+    }
+
+    /// Set if combine computes the result of each record.
+    pub(crate) fn selection(&self) -> Option<&Selection> {
+        let of_tree = self.tree.as_ref().and_then(|tree| tree.selection.as_ref());
+        of_tree.or_else(|| self.flow.as_ref()?.selection())
+    }
+
+    /// True if the declaration's fields cannot hold the query.
+    pub(crate) fn is_nested(&self) -> bool {
+        self.tree.as_ref().is_some_and(|tree| !tree.is_flat)
     }
 
     /// True for an aggregation without a window. Each result replaces the row of its group.
@@ -452,6 +479,7 @@ impl Plan {
     pub fn is_partitioned(&self) -> bool {
         match &self.flow {
             Some(flow) => flow.is_partitioned(),
+            None if self.selection().is_some() => true,
             None => self.latest.is_none() && self.event_inputs().is_none(),
         }
     }

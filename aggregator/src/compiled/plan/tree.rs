@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::joins::check_joins;
 use super::{Plan, formats, pacing_line};
 use crate::compiled::tree::{Scan, Tree};
 use crate::formats::decode::Schemas;
@@ -17,13 +18,26 @@ impl Plan {
     ) -> Result<Plan, Vec<Diagnostic>> {
         let topics = declaration.sources().map(|source| source.topic.as_str());
         let schemas = Schemas::default().for_topics(topics);
-        let (tree, aggregation) = Tree::compile(declaration, logical, &schemas)?;
+        let mut mistakes = Vec::new();
+        let is_flat = declaration.tree.is_none();
+        let of_joins = is_flat.then(|| check_joins(declaration, &mut mistakes));
+        let (tree, aggregation) = match Tree::compile(declaration, logical, &schemas) {
+            Ok(compiled) if mistakes.is_empty() => compiled,
+            Ok(_) => return Err(mistakes),
+            Err(mut others) => {
+                // `check_joins` has said the same in the terms of the fields.
+                others.retain(|other| !is_flat || other.field != "join.on");
+                return Err([mistakes, others].concat());
+            }
+        };
+        let mut aggregate_texts = Vec::new();
         let mut plan = Plan::of_fields(&without_query(declaration))?;
         let mut columns = tree.columns.clone();
         if let Some(aggregation) = aggregation {
             plan.is_table = declaration.window.is_none();
             plan.group_by = aggregation.group_by;
             plan.aggregates = aggregation.aggregates;
+            aggregate_texts = aggregation.aggregate_texts;
             plan.results = aggregation.results;
             plan.functions = aggregation.functions;
             plan.arguments = aggregation.arguments;
@@ -52,7 +66,33 @@ impl Plan {
             )]);
         }
         plan.avro = formats::avro_results(declaration, columns)?;
-        plan.state_text = state_text(declaration, logical, &tree);
+        plan.state_text = match of_joins {
+            None => state_text(declaration, logical, &tree),
+            Some(of_joins) => {
+                let mut lines = vec![super::state_text(
+                    declaration,
+                    None,
+                    &plan.group_by,
+                    &plan.aggregates,
+                    &aggregate_texts,
+                    &plan.event_time,
+                    &plan.window,
+                )];
+                lines.extend(plan.results.texts().chain(of_joins));
+                let joined = tree.inputs.iter().skip(1);
+                lines.extend(joined.map(|it| format!("join time {}", it.event_time.text())));
+                lines.extend(
+                    tree.selection_lines
+                        .iter()
+                        .cloned()
+                        .chain(tree.pattern_lines()),
+                );
+                lines.join("\n")
+            }
+        };
+        if !tree.has_legacy_planner {
+            plan.state_text.push_str("\nplanner 2");
+        }
         (plan.schemas, plan.flow, plan.tree) = (schemas, None, Some(Arc::new(tree)));
         Ok(plan)
     }

@@ -114,10 +114,8 @@ impl Plan {
 
     /// The declared window for one of the job's windows, which are steps after some window joins.
     pub(super) fn shown(&self, window: Window) -> Window {
-        let joined = self
-            .flow
-            .as_ref()
-            .and_then(|flow| flow.join_windows.as_ref());
+        let of_tree = self.tree.as_ref().and_then(|it| it.join_windows.as_ref());
+        let joined = of_tree.or_else(|| self.flow.as_ref()?.join_windows.as_ref());
         joined
             .and_then(|windows| windows.next_ending_after(window.max_timestamp()))
             .unwrap_or(window)

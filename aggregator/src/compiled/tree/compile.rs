@@ -9,11 +9,10 @@ use super::OVERLAP_MAX;
 use super::lookup::StreamTime;
 use super::scan::Changes;
 use super::{Calc, Edge, Kind, Lateness, Node, Output, Scan, Tree, Unnest, Windows};
-use crate::compiled::flow::{Conditions, Input};
+use crate::compiled::flow::{Conditions, Input, is_in_key};
 use crate::compiled::plan::Aggregation;
 use crate::formats::decode::naming::{FlowColumn, Metadata, Naming, Origin, TimeField};
 use crate::formats::decode::{Decoder, PathStep, Projection, Schemas, path_text};
-use crate::formats::encode::ColumnType;
 use crate::formats::format::Format;
 use crate::formats::source::{BadValues, Source};
 use crate::query::declaration::{Clock, Declaration, Text, Time, Window};
@@ -75,7 +74,7 @@ impl Tree {
         let aggregation = match &plan.root.operator {
             Operator::Aggregate(root) => Some(compiler.root_aggregate(&plan.root, root)),
             _ => {
-                compiler.sink(plan);
+                compiler.results(plan);
                 None
             }
         };
@@ -117,49 +116,12 @@ impl<'c> Compiler<'c> {
                 nulls_bad_values: sources.any(|source| source.bad_values == BadValues::Null),
                 columns: Vec::new(),
                 has_legacy_planner: declaration.has_legacy_planner(),
+                is_flat: declaration.tree.is_none(),
+                selection: None,
+                join_windows: declaration.join_window().and_then(Window::assigner),
+                selection_lines: Vec::new(),
+                required: Default::default(),
             },
-        }
-    }
-
-    fn sink(&mut self, plan: &LogicalPlan) {
-        let (root, updates) = (&plan.root, self.tree.updates);
-        let mut slots = self.slots_over(root);
-        let value = slots.column((0, Origin::Path(Vec::new())));
-        let mut member = |name: &String| {
-            let column = Scalar::column(&root.place, &[name]);
-            (name.clone(), self.output(&mut slots, "key", &column))
-        };
-        let key = match plan.key.as_slice() {
-            [] if updates => slots.column((0, Origin::RowKey)),
-            [] => slots.column((0, Origin::RawKey)),
-            [only] if plan.has_raw_key => member(only).1,
-            names => Output::object(names.iter().map(&mut member).collect::<Vec<_>>()),
-        };
-        let need = Need {
-            is_ordered: true,
-            ..Need::default()
-        };
-        let rows = self.relation(root, &slots.wanted(), need);
-        let mut rows = self.calc(rows, &slots, 0, vec![value, key]);
-        // Rows that end with a window or a TTL are never retracted, so they would pile up.
-        let keeps_rows =
-            self.tree.has_unbounded_state() && self.declaration.forget_after_ms.is_none();
-        if updates && !plan.key.is_empty() && keeps_rows {
-            rows = self.materialize_upserts(rows);
-        }
-        self.add(Kind::Sink { updates }, vec![String::new(); 2], rows);
-        if let Operator::Project(project) = &root.operator
-            && project.rest.is_empty()
-        {
-            let mut scratch = self.slots_over(&root.inputs[0]).0;
-            self.tree
-                .columns
-                .extend(project.columns.iter().map(|column| {
-                    let compiled = column.expression.compile(&mut scratch);
-                    let kind =
-                        compiled.map_or(ColumnType::Any, |it| ColumnType::of_expression(&it));
-                    (column.name.clone(), kind)
-                }));
         }
     }
 
@@ -170,13 +132,20 @@ impl<'c> Compiler<'c> {
         let rows = match &relation.operator {
             Operator::Scan(scan) => self.scan(relation, scan, None, wanted, need),
             Operator::Filter(condition) => match &input().operator {
-                Operator::Scan(scan) => self.scan(input(), scan, Some(condition), wanted, need),
+                Operator::Scan(scan) if self.can_filter_records(input(), condition) => {
+                    self.scan(input(), scan, Some(condition), wanted, need)
+                }
                 _ => self.filter(input(), condition, wanted, need),
             },
             Operator::Project(project) => self.project(input(), project, wanted, need),
             Operator::Unnest(unnest) => self.unnest(relation, unnest, wanted, need),
             Operator::Windows(window) => self.windows(relation, window, wanted, need),
             Operator::Union => self.union(relation, wanted, need),
+            Operator::Join(join)
+                if join.bound.is_temporal() && self.tree.join_windows.is_some() =>
+            {
+                self.look_up_in_window(relation, join, wanted, need)
+            }
             Operator::Join(join) => self.join(relation, join, wanted, need),
             Operator::Aggregate(aggregate) => self.aggregate(relation, aggregate, wanted),
             Operator::Match(found) => self.pattern(input(), found, wanted),
@@ -192,7 +161,20 @@ impl<'c> Compiler<'c> {
         rows
     }
 
-    fn scan(
+    /// False if the condition reads a column that only the rows of a scan have, not its records.
+    pub fn can_filter_records(&self, scan: &Relation, condition: &Scalar) -> bool {
+        let mut slots = self.slots_over(scan);
+        let has_key_format = scan.sources().any(|source| source.key_format.is_some());
+        let is_of_row = |(_, origin): &Wanted| match origin {
+            Origin::Path(path) => has_key_format && is_in_key(path, true),
+            other => *other == Origin::EventTime,
+        };
+        self.tree.has_legacy_planner
+            || condition.compile(&mut slots.0).is_err()
+            || !slots.wanted().iter().any(is_of_row)
+    }
+
+    pub fn scan(
         &mut self,
         relation: &Relation,
         scan: &logical::Scan,
@@ -241,9 +223,19 @@ impl<'c> Compiler<'c> {
                 true => Time::default(),
                 false => self.time_of(scan),
             };
+            for input in &mut projection.naming.inputs {
+                input.name = self
+                    .time_alias(relation, scan)
+                    .unwrap_or_default()
+                    .to_owned();
+            }
+            let is_joined = self.tree.is_flat && !self.tree.inputs.is_empty();
+            let field = match is_joined && scan.time.is_some() {
+                true => "join.time.field",
+                false => "time.field",
+            };
             let event_time = EventTime::compile(&time, &mut projection);
-            let mut event_time =
-                self.take(&time.field.unwrap_or_default(), "time.field", event_time);
+            let mut event_time = self.take(&time.field.unwrap_or_default(), field, event_time);
             // The job that makes the results holds the watermark back until they are final.
             let ends_with_window = scan.has_results
                 && !need.is_table
@@ -271,7 +263,12 @@ impl<'c> Compiler<'c> {
             input.source.format = source.format.clone();
             (input.has_own_time, input.lacks_time) = (stream_time.is_none(), lacks_time);
             if let Err(reason) = input.decoder.check_fields() {
-                self.refuse(&relation.place, "from.format", reason);
+                let field = if is_joined {
+                    "join.format"
+                } else {
+                    "from.format"
+                };
+                self.refuse(&relation.place, field, reason);
             }
             let mut rows = Stream {
                 scans: vec![self.tree.scans.len()],
@@ -324,6 +321,19 @@ impl<'c> Compiler<'c> {
         }
     }
 
+    /// The name with which the time field of a scan may begin.
+    pub fn time_alias<'r>(
+        &'r self,
+        relation: &'r Relation,
+        scan: &'r logical::Scan,
+    ) -> Option<&'r str> {
+        match (self.tree.is_flat, &scan.time) {
+            (false, _) => Some(&relation.name),
+            (true, Some(_)) => scan.sources.first()?.alias.as_deref(),
+            (true, None) => self.declaration.from.alias.as_deref(),
+        }
+    }
+
     /// The settings that a scan leaves out are those of the job.
     pub fn time_of(&self, scan: &logical::Scan) -> Time {
         let job = self.declaration.time.clone();
@@ -359,11 +369,12 @@ impl<'c> Compiler<'c> {
             .collect();
         let filter = Conditions(Vec::from_iter(self.condition(condition, &mut slots.0)));
         let rows = self.relation(input, &slots.wanted(), need);
-        self.add(
-            Kind::Calc(Arc::new(Calc { filter, outputs })),
-            slots.names(),
-            rows,
-        )
+        let calc = Calc {
+            filter,
+            outputs,
+            time: Vec::new(),
+        };
+        self.add(Kind::Calc(Arc::new(calc)), slots.names(), rows)
     }
 
     fn project(
@@ -505,17 +516,16 @@ impl<'c> Compiler<'c> {
         let input = &relation.inputs[0];
         let assigner = self.assigner(window, &relation.place, true);
         let mut slots = self.slots_over(input);
-        let outputs =
-            wanted.iter().map(
-                |column| match (&column.1, position_among(column, WINDOW_COLUMNS)) {
-                    (Origin::RowKey, _) => Output::object([
-                        ("row", slots.column(column.clone())),
-                        ("window_end", Output::Added(1)),
-                    ]),
-                    (_, Some(at)) => Output::Added(at),
-                    _ => slots.column(column.clone()),
-                },
-            );
+        let outputs = wanted.iter().map(|column| {
+            match (&column.1, position_among(column, relation.window_columns())) {
+                (Origin::RowKey, _) => Output::object([
+                    ("row", slots.column(column.clone())),
+                    ("window_end", Output::Added(1)),
+                ]),
+                (_, Some(at)) => Output::Added(at),
+                _ => slots.column(column.clone()),
+            }
+        });
         let outputs = outputs.collect();
         let skips_closed = need.lateness.is_some();
         let lateness = skips_closed.then(|| Lateness::Windows(assigner.clone()));
@@ -643,7 +653,7 @@ impl<'c> Compiler<'c> {
             Operator::Scan(scan) => Vec::from_iter(TimeField::new(
                 first,
                 &self.time_of(scan),
-                Some(&relation.name),
+                self.time_alias(relation, scan),
             )),
             Operator::Project(_)
             | Operator::Aggregate(_)
@@ -681,8 +691,13 @@ impl<'c> Compiler<'c> {
         compiled.map_or(Output::Constant(Value::Null), |it| Output::of(name, it))
     }
 
-    fn condition(&mut self, condition: &Scalar, projection: &mut Projection) -> Option<Expression> {
+    pub fn condition(
+        &mut self,
+        condition: &Scalar,
+        projection: &mut Projection,
+    ) -> Option<Expression> {
         let compiled = condition.compile(projection);
+        self.tree.required.raise(projection.required);
         self.take(
             condition,
             "where",

@@ -118,7 +118,12 @@ impl Compiler<'_> {
         let is_timed = bound == JoinBound::AsOfEventTime;
         let mut streams = join.inputs[0].all().into_iter();
         let stream_time = streams.find_map(|relation| match &relation.operator {
-            Operator::Scan(scan) => Some(StreamTime(self.time_of(scan), relation.name.clone())),
+            Operator::Scan(scan) => Some(StreamTime(
+                self.time_of(scan),
+                self.time_alias(relation, scan)
+                    .unwrap_or_default()
+                    .to_owned(),
+            )),
             _ => None,
         });
         Need {

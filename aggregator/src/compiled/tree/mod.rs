@@ -15,6 +15,7 @@ mod compile;
 mod lateness;
 mod lookup;
 mod output;
+mod results;
 mod row;
 mod scan;
 mod shuffle;
@@ -23,13 +24,14 @@ mod stateful;
 
 use std::sync::Arc;
 
-use super::flow::{Conditions, Flow, Input, JoinKey, ShuffleKey, split_source};
+use super::flow::{Conditions, Flow, Input, JoinKey, Selection, ShuffleKey, split_source};
 use super::plan::Aggregation;
 use crate::formats::decode::PathStep;
 use crate::formats::encode::ColumnType;
 use crate::query::declaration::{JoinKind, Text};
 use crate::query::expression::Expression;
 use crate::query::logical::{Firing, Frame, JoinBound, RankFunction};
+use crate::types::required::Required;
 use crate::windowing::accumulator::AggregateFunction;
 use crate::windowing::window::WindowAssigner;
 pub(crate) use lateness::Lateness;
@@ -60,6 +62,16 @@ pub struct Tree {
     pub(crate) columns: Vec<(String, ColumnType)>,
     /// See [`crate::query::declaration::Declaration::has_legacy_planner`].
     pub(crate) has_legacy_planner: bool,
+    /// True if the declaration's fields hold the query. See `results.rs` for its results.
+    pub(crate) is_flat: bool,
+    /// Set if the scans compute the results themselves, so that merge only writes them.
+    pub(crate) selection: Option<Selection>,
+    /// The windows of the joins with `same window`.
+    pub(crate) join_windows: Option<WindowAssigner>,
+    /// The canonical text of a flat query's `select` and `key`.
+    pub(crate) selection_lines: Vec<String>,
+    /// The level that a flat query's expressions require. Nested queries came with level 31.
+    pub(crate) required: Required,
 }
 
 #[derive(Debug)]
@@ -115,6 +127,8 @@ pub(crate) enum Kind {
 pub(crate) struct Calc {
     pub filter: Conditions,
     pub outputs: Vec<Output>,
+    /// The slots whose latest time becomes that of the row. Empty if the row keeps its time.
+    pub time: Vec<usize>,
 }
 
 /// Adds a column for each of `names`, or one for the element, and then the element's position.
@@ -290,7 +304,7 @@ impl Tree {
     /// windows and intervals bound that.
     pub fn reach_ms(&self) -> i64 {
         let reaches = self.nodes.iter().map(|node| match &node.kind {
-            Kind::Windows(windows) => windows.assigner.reach_ms(),
+            Kind::Windows(windows) if !self.is_flat => windows.assigner.reach_ms(),
             Kind::Aggregate(aggregate) if !aggregate.is_root => aggregate
                 .windows
                 .as_ref()

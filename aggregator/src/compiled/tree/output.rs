@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use super::Loaded;
-use crate::compiled::flow::failed_in;
+use crate::compiled::flow::{failed_in, write_object};
 use crate::formats::decode::{Field, PathStep, children, text_at};
 use crate::query::expression::{Expression, unescaped, value_of};
 use crate::types::bounds::check_row;
@@ -26,6 +26,12 @@ pub(crate) enum Output {
         rest: Vec<Output>,
         members: Vec<(String, Output)>,
     },
+    /// An object of expressions, in which fields keep their spelling.
+    Record(Vec<(String, Expression)>),
+    /// The first of these columns that can be the key of a record.
+    FirstKey(Vec<usize>),
+    /// The latest of the times in these columns.
+    Latest(Vec<usize>),
     /// The event time, in milliseconds.
     Time,
     Partition,
@@ -82,7 +88,7 @@ impl Output {
     ) -> Result<(), String> {
         match self {
             Output::Column(slot) => out.extend_from_slice(row.encoded(*slot)),
-            Output::Object { .. } => {
+            Output::Object { .. } | Output::Record(_) => {
                 text.clear();
                 self.write_json(row, position, text)?;
                 Value::Object(Cow::Borrowed(text)).encode(out);
@@ -126,11 +132,17 @@ impl Output {
                 }
                 _ => Value::Null,
             },
-            Output::Object { .. } => {
+            Output::Object { .. } | Output::Record(_) => {
                 let mut json = String::new();
                 self.write_json(row, position, &mut json)?;
                 Value::Object(json.into())
             }
+            Output::FirstKey(slots) => {
+                let mut keys = slots.iter().map(|slot| row.value(*slot));
+                let key = keys.find(|key| matches!(key, Value::String(_) | Value::Bytes(_)));
+                key.unwrap_or(Value::Null)
+            }
+            Output::Latest(slots) => row.latest_time(slots).map_or(Value::Null, Value::Timestamp),
             Output::Time => Value::Int(position.event_time),
             Output::Partition => Value::Int(position.partition.into()),
             Output::Offset => Value::Int(position.offset),
@@ -143,6 +155,9 @@ impl Output {
         position: Position,
         out: &mut String,
     ) -> Result<(), String> {
+        if let Output::Record(members) = self {
+            return write_object(members, &row.row, |slot| row.text(slot), out);
+        }
         let Output::Object { rest, members } = self else {
             match self.in_place(row) {
                 Some(value) => value.write_json(out),

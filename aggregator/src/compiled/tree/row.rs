@@ -87,6 +87,20 @@ impl<'a> Loaded<'a> {
         }
     }
 
+    /// The JSON of a column that has no single value.
+    pub fn text(&self, slot: usize) -> Option<&'a str> {
+        Some(self.columns[slot].1).filter(|json| !json.is_empty())
+    }
+
+    /// The latest of the times in these columns, in milliseconds.
+    pub fn latest_time(&self, slots: &[usize]) -> Option<i64> {
+        let times = slots.iter().filter_map(|slot| match self.value(*slot) {
+            Value::Int(time) | Value::Timestamp(time) => Some(time),
+            _ => None,
+        });
+        times.max()
+    }
+
     /// The named columns as a JSON object, for a dead letter.
     pub fn to_json(&self, names: &[String], slots: &[usize]) -> Vec<u8> {
         let mut object = JsonObject::new();

@@ -2,20 +2,23 @@
 //!
 //! ```text
 //! of a stream      its row
+//! with a selection its result; see `flow/input.rs`
 //! of a changelog   until the end, each: flags u8 | bytes: key bytes, then the row if any
 //! flags            1 has a row; for a lookup: 2 its time is a substitute, 4 it fails the filter
 //! ```
 
 use streamgauge_protocol::batch::RecordRef;
 
-use super::{Edge, Lateness, Tree, View};
+use super::{Edge, Lateness, Loaded, Tree, View};
 use crate::compiled::flow::tuple::JsonObject;
-use crate::compiled::flow::{Events, Input, Scratch, failed_in, split_source};
+use crate::compiled::flow::{
+    Events, Input, Scratch, Selection, failed_in, put_result, split_source, write_object,
+};
 use crate::formats::decode::columns::{Block, Wanted};
 use crate::formats::decode::reading::Reading;
 use crate::formats::decode::rows::Unread;
 use crate::formats::decode::{
-    DecodeError, Decoder, PathStep, RecordInput, Row, compact, text_at, text_or_bytes,
+    DecodeError, Decoder, PathStep, RecordInput, Row, compact, repaired, text_at, text_or_bytes,
 };
 use crate::formats::format::Format;
 use crate::query::event_time::EventTime;
@@ -132,6 +135,21 @@ impl Tree {
                 if !reader.passes(row)? {
                     return Ok(Reading::Filtered { event_time });
                 }
+                if let Some(selection) = &self.selection {
+                    scratch.part.clear();
+                    input.put_columns(row, event_time, &mut scratch.part)?;
+                    let slots = &self.nodes[scan.parent.node].slots[0];
+                    let mut columns = Loaded::new(slots.len(), row.bad_values_are_null);
+                    columns.load(slots, &scratch.part);
+                    // A value that is passed on as it is must be JSON that any reader takes.
+                    let repaired = record.value.filter(|_| row.has_faults).and_then(repaired);
+                    let value = repaired.as_deref().map(str::as_bytes).or(record.value);
+                    let record = RecordRef { value, ..*record };
+                    let reading = self.select(selection, input, &record, &columns, event_time, out);
+                    row.bad_values
+                        .set(row.bad_values.get() + columns.row.bad_values.take());
+                    return reading;
+                }
                 input.put_columns(row, event_time, out)?;
                 event_time
             }
@@ -164,6 +182,49 @@ impl Tree {
             key_bytes: 0,
         })
     }
+
+    /// Appends the key that chooses the partition of a record's result, and then that result.
+    fn select(
+        &self,
+        selection: &Selection,
+        input: &Input,
+        record: &RecordRef<'_>,
+        columns: &Loaded<'_>,
+        event_time: i64,
+        out: &mut Vec<u8>,
+    ) -> Result<Reading, Unread> {
+        if !input.filter.hold(&columns.row, "where")? {
+            return Ok(Reading::Filtered { event_time });
+        }
+        let object = |members: &[_]| -> Result<_, String> {
+            if members.is_empty() {
+                return Ok(None);
+            }
+            let mut json = String::with_capacity(128);
+            write_object(members, &columns.row, |slot| columns.text(slot), &mut json)?;
+            Ok(Some(json.into_bytes()))
+        };
+        let (key, value) = (object(&selection.key)?, object(&selection.value)?);
+        let of_record = record.key.filter(|_| !self.is_flat);
+        out.extend_from_slice(key.as_deref().or(of_record).unwrap_or_default());
+        let key_bytes = out.len();
+        put_result(record, key.as_deref(), value.as_deref(), out)?;
+        Ok(Reading::Event {
+            event_time,
+            key_bytes,
+        })
+    }
+
+    /// Reads a block of the input with this number.
+    pub(crate) fn read_block<'c>(&self, number: usize, block: Block<'c>) -> Events<'c> {
+        let (input, filter) = (&self.inputs[number], self.scans[number].filter.as_ref());
+        let Some(selection) = &self.selection else {
+            return input.read_block(block, filter);
+        };
+        let mut events = input.select_block(block, filter, selection);
+        events.is_by_record_key = !self.is_flat;
+        events
+    }
 }
 
 impl Scan {
@@ -181,10 +242,6 @@ impl Scan {
         input
             .wanted(self.filter.as_ref())
             .filter(|_| !self.is_changelog())
-    }
-
-    pub fn read_block<'c>(&self, input: &Input, block: Block<'c>) -> Events<'c> {
-        input.read_block(block, self.filter.as_ref())
     }
 }
 

@@ -163,6 +163,11 @@ fn route_of(output: &Output, slots: &[Route]) -> Route {
                 });
             Option::from_iter(members).map_or(Route::None, Route::Object)
         }
+        Output::Record(members) => {
+            let members = members.iter();
+            let members = members.map(|(name, value)| Some((name.clone(), field(value, slots)?)));
+            Option::from_iter(members).map_or(Route::None, Route::Object)
+        }
         _ => Route::None,
     }
 }

@@ -39,6 +39,12 @@ impl Tree {
                 } => before_ms.abs().max(after_ms.abs()),
                 _ => 0,
             },
+            // Both sides of a join have the same windows, and so has an aggregation above it.
+            Kind::Windows(_) if self.is_flat => 0,
+            Kind::Sink { .. } => self
+                .join_windows
+                .as_ref()
+                .map_or(0, WindowAssigner::reach_ms),
             other => windows_of(other).map_or(0, WindowAssigner::reach_ms),
         });
         spans.fold(0, i64::saturating_add)
@@ -52,7 +58,8 @@ impl Tree {
 
     /// The windows that are closest to the results.
     pub(crate) fn outermost_windows(&self) -> Option<&WindowAssigner> {
-        self.stream_kinds().filter_map(windows_of).last()
+        let declared = self.join_windows.as_ref();
+        declared.or_else(|| self.stream_kinds().filter_map(windows_of).last())
     }
 
     /// Leaves out the tables of temporal joins, if every version reads them from their start. It

@@ -11,9 +11,9 @@ use super::{
 };
 use crate::compiled::flow::{Conditions, Flow, JoinKey, is_record_key};
 use crate::compiled::plan::Aggregation;
-use crate::formats::decode::naming::{Metadata, Origin};
+use crate::formats::decode::naming::{JOIN_WINDOW_COLUMNS, Metadata, Origin};
 use crate::formats::decode::{PathStep, Schemas};
-use crate::formats::source::Source;
+use crate::formats::source::{BadValues, Source};
 use crate::query::declaration::{Declaration, Time};
 use crate::query::expression::{Conjunct, NamedScalar};
 use crate::query::logical::{
@@ -98,6 +98,7 @@ impl Compiler<'_> {
         let mut slots = self.slots_over(input);
         let aggregation =
             Aggregation::compile(self.declaration, declared, &mut slots.0, &mut self.mistakes);
+        self.tree.required.raise(slots.0.required);
         let takes_retractions = input.updates();
         let windows = declared.window.as_ref();
         let windows =
@@ -107,6 +108,14 @@ impl Compiler<'_> {
             let reason = "a session window over rows that are revised needs metadata.version 32";
             self.refuse(&relation.place, "window", reason);
         }
+        // A pair is made once for each of its windows, and counts in that one alone.
+        let windows =
+            windows.map(
+                |it| match self.tree.join_windows.is_some() && it.has_overlaps() {
+                    true => it.steps(),
+                    false => it,
+                },
+            );
         let need = match &windows {
             Some(windows) => Need::of(Lateness::Windows(windows.clone())),
             None => Need::default().unless_per_window(declared.firing),
@@ -284,7 +293,7 @@ impl Compiler<'_> {
         } else {
             Need::of(Lateness::After(0))
         };
-        let rows = self.relation(input, &slots.wanted(), need);
+        let rows = self.at_record_time(input, &slots.wanted(), need);
         let rows = self.add(Kind::Sort(Arc::new(keys)), slots.names(), rows);
         self.calc(rows, &slots, 0, outputs)
     }
@@ -358,7 +367,20 @@ impl Compiler<'_> {
     ) -> Stream {
         let [left, right] = [&relation.inputs[0], &relation.inputs[1]];
         let (mut slots, width) = (self.slots_over(relation), left.scope().len());
+        // Dead letters show the columns in the order of their slots, and so the keys first.
+        let condition =
+            (!self.tree.has_legacy_planner).then(|| self.join_condition(join, width, &mut slots));
         let outputs = wanted.iter().map(|column| match column.1 {
+            // The left row may be missing.
+            _ if join.bound == JoinBound::Window
+                && position_among(column, JOIN_WINDOW_COLUMNS).is_some() =>
+            {
+                Output::Latest(
+                    [0, width]
+                        .map(|input| slots.slot((input, column.1.clone())))
+                        .into(),
+                )
+            }
             Origin::RowKey if join.bound.is_temporal() && !left.updates() => {
                 slots.column((0, Origin::RowKey))
             }
@@ -369,7 +391,9 @@ impl Compiler<'_> {
             _ => slots.column(column.clone()),
         });
         let outputs: Vec<Output> = outputs.collect();
-        let (keys, residual) = self.join_condition(join, width, &mut slots);
+        let (keys, residual) =
+            condition.unwrap_or_else(|| self.join_condition(join, width, &mut slots));
+        self.tree.required.raise(slots.0.required);
         let is_new = !self.tree.has_legacy_planner;
         let shape = (is_new && join.bound.is_temporal()).then(|| Shape::of(right, join.bound));
         let is_interleaved = is_new
@@ -437,7 +461,7 @@ impl Compiler<'_> {
 
     /// Lets the queue in front of a join pass each row on as soon as the watermark has reached it.
     /// A row that an outer join below emits later passes at once.
-    fn release_undelayed(&mut self, rows: &Stream) {
+    pub fn release_undelayed(&mut self, rows: &Stream) {
         let below = self.tree.nodes.iter_mut().rev();
         let mut queues = below.skip_while(|node| matches!(node.kind, Kind::Calc(_)));
         if let Some(queue) = queues.next().filter(|_| rows.nodes.len() == 1)
@@ -535,7 +559,10 @@ impl Compiler<'_> {
     ) -> Stream {
         let declaration = Declaration {
             from: Source {
-                bad_values: self.declaration.from.bad_values,
+                bad_values: match self.tree.is_flat && self.tree.nulls_bad_values {
+                    true => BadValues::Null,
+                    false => self.declaration.from.bad_values,
+                },
                 ..Source::default()
             },
             time: Time::default(),
@@ -543,12 +570,19 @@ impl Compiler<'_> {
             predicate: None,
             pattern: Some(found.pattern.clone()),
             select: Some(NamedScalar::to_columns(&found.columns)),
-            key_columns: Vec::new(),
+            key_columns: match self.tree.is_flat {
+                true => self.declaration.key_columns.clone(),
+                false => Vec::new(),
+            },
             tree: None,
             ..self.declaration.clone()
         };
         let mut slots = self.slots_over(input);
         let flow = Flow::of_pattern(&declaration, &mut slots.0, &mut self.mistakes);
+        self.tree.required.raise(slots.0.required);
+        if self.tree.is_flat {
+            self.tree.columns = flow.columns();
+        }
         let rows = self.relation(input, &slots.wanted(), Need::of(Lateness::After(0)));
         let mut paths = Vec::new();
         let outputs = wanted.iter().map(|(_, origin)| match origin {

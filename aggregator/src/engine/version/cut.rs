@@ -125,7 +125,12 @@ pub fn cut(old: &Plan, new: &Plan, standing: Standing, now_ms: i64) -> Cut {
         let holds_results = has_seen_times && old.rules.is_none() && !old.is_stateless();
         let reach_ms = old.window.reach_ms() + flow_reach_ms(old) + old.result_delay_ms();
         // Some operators of a tree emit a window only when nothing can revise it.
-        let reach_ms = reach_ms + old.tree.as_ref().map_or(0, |_| old.allowed_lateness_ms);
+        let reach_ms = reach_ms
+            + if old.is_nested() {
+                old.allowed_lateness_ms
+            } else {
+                0
+            };
         cut.close_ms = holds_results.then(|| standing.latest_ms.saturating_add(reach_ms));
         return cut;
     }

@@ -20,6 +20,9 @@ pub(crate) const RECORD_TIME: &str = "to_timestamp_ltz(_timestamp, 3)";
 /// Precedes the key in the expression of a metadata column that is an error once it is used.
 pub(crate) const UNREADABLE_METADATA: &str = "$metadata ";
 
+/// The window of a row in a join with `same window`. These names hide no field of a record.
+pub(crate) const JOIN_WINDOW_COLUMNS: [&str; 3] = ["$window_start", "$window_end", "$window_time"];
+
 /// See the top of this file. By default, all names are fields of one record.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Naming {
@@ -63,6 +66,8 @@ pub(crate) struct Schema {
     pub is_aggregated: bool,
     /// True if its other columns are found only after the input's name.
     pub needs_name: bool,
+    /// True if its windows are the [`JOIN_WINDOW_COLUMNS`].
+    pub has_join_window: bool,
     /// The columns of a table that are expressions over its records, with those expressions.
     pub computed: Vec<(String, Computed)>,
     /// The types of the columns. Empty unless they come from a table that a script declares.
@@ -135,6 +140,13 @@ pub(crate) enum Origin {
     RawKey,
     /// What tells a row from all others of its relation, and stays the same when it is revised.
     RowKey,
+}
+
+impl Origin {
+    /// The field of this name.
+    pub fn named(name: &str) -> Origin {
+        Origin::Path(vec![PathStep::Field(name.to_owned())])
+    }
 }
 
 /// What a record has beside its value.

@@ -369,6 +369,12 @@ impl Declaration {
         self.window.is_none() && self.select.is_none() && self.rules.is_empty()
     }
 
+    /// The windows of the joins with `same window`.
+    pub(crate) fn join_window(&self) -> Option<&Window> {
+        let has_any = self.join.iter().any(|it| it.within == Within::SameWindow);
+        self.window.as_ref().filter(|_| has_any)
+    }
+
     /// True if the job has [`legacy`] semantics.
     pub fn is_legacy(&self) -> bool {
         legacy::is_marked(&self.text)

@@ -2,7 +2,8 @@
 
 use super::{Node, Scalar, StaticType};
 use crate::formats::decode::naming::{
-    Computed, FlowColumn, InputName, Metadata, Naming, Origin, PROCTIME, Schema, TimeField,
+    Computed, FlowColumn, InputName, JOIN_WINDOW_COLUMNS, Metadata, Naming, Origin, PROCTIME,
+    Schema, TimeField,
 };
 use crate::formats::decode::{PathStep, path_text};
 use crate::query::declaration::{Declaration, Text};
@@ -38,6 +39,7 @@ impl Naming {
         let is_open = |input: &&InputName| !input.schema.is_closed && !input.schema.needs_name;
         Naming {
             needs_input: inputs.iter().filter(is_open).count() > 1,
+            has_window: inputs.iter().any(|input| input.schema.has_join_window),
             inputs,
             columns: Some(Vec::new()),
             ..Naming::default()
@@ -75,10 +77,10 @@ impl Naming {
         let input = input.map_or_else(|| self.owner(path), |input| Ok(Some(input)))?;
         match (input, word.as_str()) {
             (None, "window_start") if self.has_window => {
-                return Ok((FlowColumn::WindowStart, StaticType::String));
+                return Ok((self.window_bounds()[0].clone(), StaticType::String));
             }
             (None, "window_end") if self.has_window => {
-                return Ok((FlowColumn::WindowEnd, StaticType::String));
+                return Ok((self.window_bounds()[1].clone(), StaticType::String));
             }
             (None, _) if self.needs_input => {
                 let name = path_text(path);
@@ -112,6 +114,15 @@ impl Naming {
             }
         };
         Ok((FlowColumn::Of(input, origin), static_type))
+    }
+
+    /// The columns that `window_start` and `window_end` stand for in a join with `same window`.
+    pub fn window_bounds(&self) -> [FlowColumn; 2] {
+        let column = |at: usize| FlowColumn::Of(0, Origin::named(JOIN_WINDOW_COLUMNS[at]));
+        match self.inputs.iter().any(|it| it.schema.has_join_window) {
+            true => [0, 1].map(column),
+            false => [FlowColumn::WindowStart, FlowColumn::WindowEnd],
+        }
     }
 
     /// True if the rows come from a table with declared types, so that integers are a type.

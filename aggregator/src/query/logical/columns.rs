@@ -2,7 +2,7 @@
 
 use super::{Firing, JoinBound, NamedScalar, Operator, Project, Relation, Scalar, WINDOW_COLUMNS};
 use crate::formats::decode::naming::{
-    FlowColumn, InputName, Metadata, Naming, Origin, PROCTIME, Schema,
+    FlowColumn, InputName, JOIN_WINDOW_COLUMNS, Metadata, Naming, Origin, PROCTIME, Schema,
 };
 use crate::formats::decode::{PathStep, Projection};
 use crate::query::declaration::Text;
@@ -91,7 +91,7 @@ impl Relation {
                 first.map(|input| named(input.schema)).collect()
             }
             Operator::Windows(_) => {
-                let scope = adding(of_window()).into_iter();
+                let scope = adding(self.window_columns().map(str::to_owned).into()).into_iter();
                 scope.map(|input| named(input.schema)).collect()
             }
             Operator::Unnest(unnest) => {
@@ -116,6 +116,14 @@ impl Relation {
             }
             Operator::FirstSeen(distinct) => adding(Vec::from_iter(distinct.column.clone())),
             Operator::Filter(_) | Operator::Sort(_) => below(),
+        }
+    }
+
+    /// The names of the columns that [`Operator::Windows`] adds here.
+    pub fn window_columns(&self) -> [&'static str; 3] {
+        match self.scans().any(|scan| scan.schema.has_join_window) {
+            true => JOIN_WINDOW_COLUMNS,
+            false => WINDOW_COLUMNS,
         }
     }
 
@@ -276,7 +284,7 @@ impl Relation {
                 unless_own(over.calls.iter().any(|(own, _)| name == Some(own)))
             }
             (Operator::Windows(_), _) => {
-                unless_own(name.is_some_and(|name| WINDOW_COLUMNS.contains(&name)))
+                unless_own(name.is_some_and(|name| self.window_columns().contains(&name)))
             }
             (_, ColumnRef::Expression(_)) => Source::Here,
             (Operator::Join(_), ColumnRef::TimeField(input, field)) if *input >= width() => {

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::formats::decode::naming::Schema;
 use crate::formats::source::Source;
-use crate::query::declaration::{Column, Declaration, Text, Within};
+use crate::query::declaration::{Column, Declaration, Pattern, Text, Within};
 use crate::types::required::Required;
 
 /// The column that `top` adds.
@@ -66,20 +66,22 @@ impl Additions {
 impl LogicalPlan {
     pub fn of_fields(job: &Declaration, additions: &Additions) -> Result<LogicalPlan, PlanError> {
         let top = Text::at_top();
-        let mut relation = joined(job, additions)?.filtered(job.predicate.as_ref().map(Scalar::of));
+        if let Some(join) = job.join.iter().find(|it| it.within == Within::SameWindow) {
+            return Err(PlanError::new(
+                &join.on,
+                "'same window' cannot be combined with distinct, top, several topics or a \
+                 changelog in YAML",
+                "write the job in SQL, where a window join can be a subquery",
+            ));
+        }
+        let mut relation = joined(job, additions).filtered(job.predicate.as_ref().map(Scalar::of));
         if let Some(distinct) = &additions.distinct {
             relation = relation.then(Operator::FirstSeen(distinct.clone()), &top);
         }
         let mut key = Vec::new();
         relation = match (&job.pattern, &job.select) {
             (Some(pattern), select) => {
-                let given = select.clone().filter(|columns| !columns.is_empty());
-                let found = Match {
-                    pattern: pattern.clone(),
-                    columns: NamedScalar::all_of(
-                        &given.unwrap_or_else(|| pattern.default_columns()),
-                    ),
-                };
+                let found = Match::of_fields(pattern, select.as_deref());
                 key.extend(pattern.by.iter().map(|column| column.name.clone()));
                 key.retain(|name| found.columns.iter().any(|column| column.name == *name));
                 relation.then(Operator::Match(Box::new(found)), &pattern.place)
@@ -123,6 +125,39 @@ impl LogicalPlan {
 }
 
 impl Declaration {
+    /// The plan of the query. A declaration without a `tree` is *flat*: its fields hold the query.
+    pub(crate) fn logical_plan(&self) -> Arc<LogicalPlan> {
+        if let Some(plan) = &self.tree {
+            return Arc::clone(plan);
+        }
+        let (mut input, top) = (joined(self, &Additions::default()), Text::at_top());
+        if self.join.is_empty() {
+            // A field may have the name of its topic.
+            input.name = self.from.alias.clone().unwrap_or_default();
+        }
+        let input = input.filtered(self.predicate.as_ref().map(Scalar::of));
+        let root = match (&self.pattern, &self.select) {
+            (Some(pattern), select) => {
+                let found = Match::of_fields(pattern, select.as_deref());
+                input.then(Operator::Match(Box::new(found)), &pattern.place)
+            }
+            (None, Some(columns)) => {
+                let all = (0..=self.join.len()).filter(|_| columns.is_empty());
+                let project = Project {
+                    columns: NamedScalar::all_of(columns),
+                    rest: all.collect(),
+                };
+                input.then(Operator::Project(project), &top)
+            }
+            (None, None) => input.then(Operator::Aggregate(Aggregate::of_fields(self)), &top),
+        };
+        Arc::new(LogicalPlan {
+            root,
+            key: Vec::new(),
+            has_raw_key: false,
+        })
+    }
+
     /// Makes a plan the query of this declaration. If it is a projection or an aggregation of one
     /// topic, the fields take all of it, so that the job runs in each partition and on columns.
     pub(crate) fn take_plan(&mut self, plan: LogicalPlan) {
@@ -210,6 +245,16 @@ impl Aggregate {
     }
 }
 
+impl Match {
+    fn of_fields(pattern: &Pattern, select: Option<&[Column]>) -> Match {
+        let given = select.filter(|columns| !columns.is_empty());
+        Match {
+            pattern: pattern.clone(),
+            columns: NamedScalar::all_of(given.unwrap_or(&pattern.default_columns())),
+        }
+    }
+}
+
 fn key_name(column: &Column) -> Result<String, PlanError> {
     match column.name == column.expression.text {
         true => Ok(column.name.clone()),
@@ -221,7 +266,7 @@ fn key_name(column: &Column) -> Result<String, PlanError> {
     }
 }
 
-fn joined(job: &Declaration, additions: &Additions) -> Result<Relation, PlanError> {
+fn joined(job: &Declaration, additions: &Additions) -> Relation {
     let scan = |input: usize, source: &Source| Scan {
         sources: vec![source.clone()],
         changelog: additions
@@ -235,6 +280,7 @@ fn joined(job: &Declaration, additions: &Additions) -> Result<Relation, PlanErro
     let name = |source: &Source| source.alias.clone().unwrap_or_else(|| source.topic.clone());
     let mut first = scan(0, &job.from);
     first.schema = job.schema.clone();
+    first.schema.has_join_window = job.join.iter().any(|it| it.within == Within::SameWindow);
     first.topic_pattern.clone_from(&additions.topic_pattern);
     first
         .sources
@@ -242,12 +288,21 @@ fn joined(job: &Declaration, additions: &Additions) -> Result<Relation, PlanErro
             topic: topic.clone(),
             ..job.from.clone()
         }));
-    let mut relation = Relation::scan(first, &name(&job.from), &Text::at_top());
+    let read = |scan: Scan, source: &Source, place: &Text| {
+        let window = job.join_window().filter(|_| scan.schema.has_join_window);
+        let rows = Relation::scan(scan, &name(source), place);
+        match window {
+            Some(window) => rows.then(Operator::Windows(window.clone()), place),
+            None => rows,
+        }
+    };
+    let mut relation = read(first, &job.from, &Text::at_top());
     for (at, join) in job.join.iter().enumerate() {
         let mut right = Scan {
             time: join.time.clone().map(ScanTime::Event),
             schema: Schema {
                 needs_name: job.from.alias.is_none(),
+                has_join_window: join.within == Within::SameWindow,
                 ..Schema::default()
             },
             ..scan(at + 1, &join.source)
@@ -263,16 +318,10 @@ fn joined(job: &Declaration, additions: &Additions) -> Result<Relation, PlanErro
             },
             Within::Table => {
                 right.changelog = right.changelog.as_table();
+                relation = relation.then(Operator::Sort(Vec::new()), &join.on);
                 JoinBound::AsOfEventTime
             }
-            Within::SameWindow => {
-                return Err(PlanError::new(
-                    &join.on,
-                    "'same window' cannot be combined with distinct, top, several topics or a \
-                     changelog in YAML",
-                    "write the job in SQL, where a window join can be a subquery",
-                ));
-            }
+            Within::SameWindow => JoinBound::Window,
         };
         let operator = Operator::Join(Join {
             kind: join.kind,
@@ -281,11 +330,9 @@ fn joined(job: &Declaration, additions: &Additions) -> Result<Relation, PlanErro
             time_of: None,
         });
         relation = relation.then(operator, &join.on);
-        relation
-            .inputs
-            .push(Relation::scan(right, &name(&join.source), &join.on));
+        relation.inputs.push(read(right, &join.source, &join.on));
     }
-    Ok(relation)
+    relation
 }
 
 /// Without `select`, a record is passed on, and joined records are members by their names.

@@ -79,9 +79,8 @@ impl Rows {
         Rows {
             columns: (statement.columns.clone()).map(|own| bounds.chain(own).collect()),
             undecoded: plan
-                .flow
-                .as_ref()
-                .is_some_and(|it| it.keeps_values())
+                .selection()
+                .is_some_and(|it| it.value.is_empty())
                 .then(|| Arc::clone(plan)),
             hidden: statement.hidden.clone(),
             order: statement.order.clone(),

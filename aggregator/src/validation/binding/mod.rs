@@ -119,7 +119,8 @@ fn rebind_by(
     };
     // Rollups and filters have a step of their own for results; see `Plan::with_upserts`.
     // The declared key of a join need not be unique, so it could not name the pair to retract.
-    if plan.tree.is_some() || !job.join.is_empty() && job.key_columns.is_empty() {
+    let takes_any = plan.is_nested() || plan.writes_table();
+    if takes_any || !job.join.is_empty() && job.key_columns.is_empty() {
         let has_results = |topic: &String| {
             Changelog::of(topic, find).is_some_and(|changelog| changelog.is_keyed_by_window())
         };
@@ -131,7 +132,7 @@ fn rebind_by(
         let with_results = bindings.apply_to(text);
         if let Ok(revising) = compile(&with_results)
             && revising.state_text() != plan.state_text()
-            && (plan.tree.is_some() || !revising.has_unbounded_state())
+            && (takes_any || !revising.has_unbounded_state())
         {
             return Ok(with_results);
         }

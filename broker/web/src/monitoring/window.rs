@@ -69,7 +69,7 @@ pub(super) async fn find(
             "this aggregation goes by the time at which it read each record, which is not kept",
         ));
     }
-    if derived.plan.flow.is_some() {
+    if derived.plan.writes_records() || derived.plan.source_topics().len() > 1 {
         return Err(Problem::bad_request(
             "the records behind a result can be shown only for aggregations of a single topic",
         ));

@@ -3,7 +3,7 @@
 mod matcher;
 mod registers;
 
-use super::compile::FlowCompiler;
+use super::FlowCompiler;
 use super::selection::object;
 use super::tuple::{Columns, JsonObject};
 use super::{Written, failed_in};

@@ -44,13 +44,13 @@ impl<J: Job> Combiner<J> {
             timestamp: record.timestamp,
             replaces_from: latest.replaces_from(record),
             is_revision: row.is_none()
-                && job.flow().is_some()
+                && job.is_filter()
                 && (record.value.is_none() || latest.revised_from(record).is_some()),
             row: row.as_ref().map(|(_, row)| &row[..]),
         }
         .encode();
         let event_time = row.as_ref().map_or(record.timestamp, |(time, _)| *time);
-        let may_be_late = row.is_some() && job.flow().is_none() && !may_be_recomputed;
+        let may_be_late = row.is_some() && !job.is_filter() && !may_be_recomputed;
         let pane = fold.assigner.pane_at(event_time).filter(|_| may_be_late);
         let is_behind = |at| pane.is_some_and(|pane| pane.last.is_closed_at(job.late_at(at)));
         self.send_event(
@@ -95,7 +95,7 @@ impl<J: Job> Combiner<J> {
         let latest_ms = fold.latest_ms.max(fold.state.watermark.saturating_add(1));
         if is_chained || event_time <= latest_ms {
             self.observe(fold, event_time);
-        } else if row.is_some() && fold.job.flow().is_none() {
+        } else if row.is_some() && !fold.job.is_filter() {
             return Err(Cow::Borrowed(FROM_THE_FUTURE));
         }
         self.counters.filtered += u64::from(row.is_none());

@@ -6,7 +6,7 @@
 
 use super::changes::{Changes, Head};
 use super::{Clock, Context, STEP_ROWS, State, StateMut, TreeOperator};
-use crate::compiled::flow::split_source;
+use crate::compiled::flow::{Written, split_source};
 use crate::compiled::tree::{Node, Upsert};
 use crate::engine::merge::operator::{Added, Due, Extent, Operator, Reporter, StateSize};
 use crate::engine::merge::store::{put_item, put_items};
@@ -45,6 +45,11 @@ impl Operator for TreeOperator {
         let Some(scan) = self.tree.scans.get(split_source(position.partition).0) else {
             return Err(reader.invalid("the job has no such input"));
         };
+        if self.tree.selection.is_some() {
+            let result = Written::decode(event.payload, position.event_time)?;
+            reporter.write_result_of(position, result);
+            return Ok(Added::Counted);
+        }
         if position.event_time <= late_at
             && let Some(lateness) = &scan.lateness
             && let Some(span) = lateness.closed_span(position.event_time, late_at)

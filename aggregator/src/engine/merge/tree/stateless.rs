@@ -37,7 +37,9 @@ impl Stage for CalcStage {
         if !self.calc.filter.hold(&row.row, "where")? {
             return Ok(());
         }
-        context.out.try_write(head, |out| {
+        let mut timed = head;
+        timed.position.event_time = row.latest_time(&self.calc.time).unwrap_or(head.time());
+        context.out.try_write(timed, |out| {
             let start = out.len();
             for output in &self.calc.outputs {
                 output.write(row, head.position, &mut self.text, out)?;
@@ -49,7 +51,9 @@ impl Stage for CalcStage {
 
     fn reads_values(&self) -> bool {
         let is_copy = |output| matches!(output, &Output::Column(_));
-        !(self.calc.filter.is_empty() && self.calc.outputs.iter().all(is_copy))
+        !(self.calc.filter.is_empty()
+            && self.calc.time.is_empty()
+            && self.calc.outputs.iter().all(is_copy))
     }
 }
 

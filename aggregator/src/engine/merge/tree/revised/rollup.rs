@@ -56,7 +56,7 @@ impl LatestOperator {
         LatestOperator {
             upserts,
             keys: LatestKeys::new(upserts.key),
-            windows: job.flow().is_none().then(|| {
+            windows: (!job.is_filter()).then(|| {
                 RetractingWindows::new(Rules {
                     windows: job.windows(),
                     functions: job.functions().to_vec(),

@@ -1,0 +1,137 @@
+//! Compiles the named expressions of selections and patterns, and keeps their canonical texts.
+
+use crate::formats::decode::Projection;
+use crate::formats::decode::naming::{FlowColumn, InputName, Metadata, Naming, Origin, Schema};
+use crate::formats::source::Source;
+use crate::query::declaration::{Column, Declaration, Text, Within};
+use crate::query::expression::{CompileError, Conjunct, Expression, Scalar};
+use crate::types::diagnostic::Diagnostic;
+
+/// See the top of this file.
+pub(crate) struct FlowCompiler<'c> {
+    pub declaration: &'c Declaration,
+    pub projection: &'c mut Projection,
+    /// Lines for [`crate::compiled::plan::Plan::state_text`].
+    pub lines: Vec<String>,
+    mistakes: &'c mut Vec<Diagnostic>,
+}
+
+impl<'c> FlowCompiler<'c> {
+    pub fn new(
+        declaration: &'c Declaration,
+        projection: &'c mut Projection,
+        mistakes: &'c mut Vec<Diagnostic>,
+    ) -> Self {
+        FlowCompiler {
+            declaration,
+            projection,
+            lines: Vec::new(),
+            mistakes,
+        }
+    }
+
+    pub fn refuse(&mut self, place: &Text, field: &str, reason: impl Into<String>) {
+        self.mistakes
+            .push(self.declaration.diagnostic(place, field, reason));
+    }
+
+    /// Notes the mistake in an expression, if it has one.
+    pub fn take<T>(
+        &mut self,
+        place: &Text,
+        field: &str,
+        compiled: Result<T, CompileError>,
+    ) -> Option<T> {
+        let noted = compiled.map_err(|error| {
+            self.mistakes
+                .push(self.declaration.mistake(place, field, error))
+        });
+        noted.ok()
+    }
+
+    pub fn conjuncts(&mut self, text: &Text, field: &str) -> Option<Vec<Conjunct>> {
+        let compiled = Scalar::of(text).compile_conjuncts(self.projection);
+        self.take(text, field, compiled)
+    }
+
+    /// The columns of `key`. A name alone stands for the selected column, if there is one.
+    pub fn key_columns(&self) -> Vec<Column> {
+        let resolve = |key: &Column| {
+            let mut selected = self.declaration.select.iter().flatten();
+            let same =
+                selected.find(|column| column.name == key.name && key.name == key.expression.text);
+            same.unwrap_or(key).clone()
+        };
+        self.declaration.key_columns.iter().map(resolve).collect()
+    }
+
+    /// Compiles columns over a record, or over joined ones.
+    pub fn record_columns(&mut self, columns: &[Column], field: &str) -> Vec<(String, Expression)> {
+        self.columns(columns, field, Scalar::compile, Expression::text)
+    }
+
+    pub fn columns<E>(
+        &mut self,
+        columns: &[Column],
+        field: &str,
+        mut compile: impl FnMut(&Scalar, &mut Projection) -> Result<E, CompileError>,
+        text_of: fn(&E) -> &str,
+    ) -> Vec<(String, E)> {
+        let mut compiled: Vec<(String, E)> = Vec::new();
+        for column in columns {
+            let (name, text) = (&column.name, &column.expression);
+            let path = format!("{field}.{name}");
+            if compiled.iter().any(|(known, _)| known == name) {
+                let reason = format!("the column '{name}' is named twice");
+                self.mistakes.push(Diagnostic {
+                    suggestion: Some(column.advice_on_clash()),
+                    ..self.declaration.diagnostic(text, &path, reason)
+                });
+            }
+            let expression = compile(&Scalar::of(text), self.projection);
+            if let Some(expression) = self.take(text, &path, expression) {
+                self.lines
+                    .push(format!("{field} {name} = {}", text_of(&expression)));
+                compiled.push((name.clone(), expression));
+            }
+        }
+        compiled
+    }
+}
+
+/// Says what the names in the expressions of a declaration mean.
+pub(crate) fn naming(declaration: &Declaration) -> Naming {
+    let Declaration {
+        from, join, select, ..
+    } = declaration;
+    if join.is_empty() {
+        let columns = select.is_some().then(Vec::new);
+        return Naming {
+            columns,
+            ..Naming::of_table(from.alias.as_deref(), &declaration.schema)
+        }
+        .with_time_fields(declaration);
+    }
+    let name = |source: &Source, is_table| InputName {
+        name: source.alias.as_ref().unwrap_or(&source.topic).clone(),
+        is_table,
+        schema: Schema::default(),
+    };
+    let joined = join
+        .iter()
+        .map(|join| name(&join.source, join.within == Within::Table));
+    Naming {
+        inputs: std::iter::once(name(from, false)).chain(joined).collect(),
+        needs_input: from.alias.is_some(),
+        has_window: join.iter().any(|join| join.within == Within::SameWindow),
+        columns: Some(Vec::new()),
+        ..Naming::default()
+    }
+    .with_time_fields(declaration)
+}
+
+pub(crate) fn is_record_key(expression: &Expression, projection: &Projection) -> bool {
+    let columns = projection.naming.columns.as_deref().unwrap_or_default();
+    let column = expression.field_slot().and_then(|slot| columns.get(slot));
+    matches!(column, Some(FlowColumn::Of(_, Origin::Own(Metadata::Key))))
+}

@@ -1,0 +1,140 @@
+//! The rules for the field `join` of a flat declaration. They keep its state bounded.
+
+use std::collections::BTreeSet;
+
+use crate::compiled::flow::{FlowCompiler, naming};
+use crate::formats::decode::Projection;
+use crate::formats::decode::naming::Naming;
+use crate::query::declaration::{Declaration, Join, WindowKind, Within};
+use crate::query::expression::{Conjunct, Scalar};
+use crate::types::diagnostic::Diagnostic;
+
+/// How many windows of a join may hold the same record. The record is kept once for each.
+const OVERLAP_MAX: i64 = 100;
+
+/// Returns the lines of [`super::Plan::state_text`] for the joins and for the filter after them.
+pub(super) fn check_joins(
+    declaration: &Declaration,
+    mistakes: &mut Vec<Diagnostic>,
+) -> Vec<String> {
+    let mut projection = Projection::with_naming(naming(declaration));
+    let mut compiler = FlowCompiler::new(declaration, &mut projection, mistakes);
+    for (input, join) in (1..).zip(&declaration.join) {
+        if let Some((field, reason)) =
+            why_not(declaration, &compiler.projection.naming, input, join)
+        {
+            compiler.refuse(&join.on, field, reason);
+        }
+        let Join {
+            source,
+            kind,
+            within,
+            ..
+        } = join;
+        compiler
+            .lines
+            .push(format!("join {source:?} {kind:?} {within:?}"));
+        let Some(parts) = compiler.conjuncts(&join.on, "join.on") else {
+            continue;
+        };
+        let texts = parts.iter().map(|part| part.whole.expression.text());
+        compiler
+            .lines
+            .extend(texts.map(|text| format!("join on {text}")));
+        if let Some(reason) = why_not_on(&parts, &compiler.projection.naming, input, join) {
+            compiler.refuse(&join.on, "join.on", reason);
+        }
+    }
+    let mut lines = compiler.lines;
+    let predicate = declaration.predicate.iter();
+    let parts = predicate.flat_map(|text| Scalar::of(text).compile_conjuncts(&mut projection));
+    lines.extend(
+        parts
+            .flatten()
+            .map(|part| format!("where {}", part.whole.expression.text())),
+    );
+    lines
+}
+
+/// The reason why these parts of `on` cannot join the input with this number.
+fn why_not_on(parts: &[Conjunct], naming: &Naming, input: usize, join: &Join) -> Option<String> {
+    if let Some(part) = parts
+        .iter()
+        .find(|part| part.whole.inputs.last() > Some(&input))
+    {
+        let text = part.whole.expression.text();
+        return Some(format!("'{text}' names a topic that is joined later"));
+    }
+    let is_key = |left: &BTreeSet<usize>, right: &BTreeSet<usize>| {
+        left.last().is_some_and(|last| *last < input) && right.iter().eq([&input])
+    };
+    let mut equalities = parts.iter().filter_map(|part| part.sides.as_ref());
+    // A window is a key, too.
+    let has_key = join.within == Within::SameWindow
+        || equalities.any(|(one, other)| {
+            is_key(&one.inputs, &other.inputs) || is_key(&other.inputs, &one.inputs)
+        });
+    let (left, right) = (&naming.inputs[0].name, &naming.inputs[input].name);
+    (!has_key)
+        .then(|| format!("needs an equality between the two sides, such as {left}.id = {right}.id"))
+}
+
+/// The field that makes a join impossible, and the reason.
+fn why_not(
+    declaration: &Declaration,
+    naming: &Naming,
+    input: usize,
+    join: &Join,
+) -> Option<(&'static str, String)> {
+    let Naming {
+        inputs, has_window, ..
+    } = naming;
+    let name = &inputs[input].name;
+    if inputs[..input].iter().any(|other| other.name == *name) {
+        return Some((
+            "join.as",
+            format!("two topics are called '{name}'; give each its own name with 'as'"),
+        ));
+    }
+    let Declaration {
+        window,
+        pattern,
+        time,
+        ..
+    } = declaration;
+    let window = window.as_ref();
+    let (field, reason) = match join.within {
+        Within::Table if join.kind.keeps_right() => (
+            "join.type",
+            "a table is only looked up: its join is inner or left",
+        ),
+        Within::Table => return None,
+        _ if join.time.is_some() && time.clock.is_some() => (
+            "join.time",
+            "has no effect: the job goes by a clock of the brokers",
+        ),
+        Within::Interval { .. } if *has_window => (
+            "join.within",
+            "cannot be an interval if another join has 'same window'",
+        ),
+        Within::Interval {
+            before_ms,
+            after_ms,
+        } if before_ms + after_ms < 0 => ("join.within", "the interval is empty"),
+        Within::Interval { .. } => return None,
+        Within::SameWindow if pattern.is_some() => (
+            "join.within",
+            "must be an interval, since the job has a pattern",
+        ),
+        Within::SameWindow if matches!(window?.kind, WindowKind::Session { .. }) => (
+            "join.within",
+            "two topics have no sessions in common; use an interval or other windows",
+        ),
+        Within::SameWindow if window?.overlap() > OVERLAP_MAX => (
+            "window.every",
+            "a record would be joined in more than 100 windows",
+        ),
+        Within::SameWindow => return None,
+    };
+    Some((field, reason.to_owned()))
+}
