@@ -232,6 +232,50 @@ fn a_rule_whose_column_is_renamed_is_named_and_does_not_stop_the_others() {
 }
 
 #[test]
+fn dropped_results_blind_a_rule_through_a_restart_until_results_are_written() {
+    if only_streamgauge("alerts") {
+        return;
+    }
+    let hook = Hook::start();
+    let mut shop = Shop::open("alerts-dropped", &receiver(&hook));
+    let produce = |shop: &Shop, host_bytes: usize| {
+        let host = "x".repeat(host_bytes);
+        let records = (0..9).map(|n| format!("{{\"temp\":1,\"host\":\"{host}{n}\"}}\n"));
+        let produced = shop.run(&["produce", "hosts-in"], &String::from_iter(records));
+        produced.expect_success("produce");
+    };
+    produce(&shop, 4_000);
+    let more = "group_by: [host]\nwhere: host <> '0'\nconfigs: { max.message.bytes: 2000 }";
+    let both = format!("{}---\n{}", job("hosts", more), rule("Big", "hosts", ""));
+    shop.run(&APPLY, &both).expect_success("apply");
+    assert_heard(&hook, &[("firing RuleBlind Big", "results were dropped")]);
+    shop.until(&["alert", "list"], &["  ops  "]);
+
+    shop.broker.kill_and_restart();
+    let http = shop.broker.http_address();
+    let reads = poll(TIME_MAX, || {
+        // These records are readable, and have no result.
+        shop.run(
+            &["produce", "hosts-in"],
+            &"{\"temp\":1,\"host\":\"0\"}\n".repeat(9),
+        );
+        (get_json(http, "/api/jobs/hosts")["sight"] == "sees").then_some(())
+    });
+    reads.expect("the job reads again");
+    let waits = poll(TIME_MAX, || {
+        let rules = get_json(http, "/api/v1/rules").to_string();
+        rules
+            .contains("recovered from dropped results")
+            .then_some(())
+    });
+    waits.expect("the rule is still blind");
+    assert_eq!(hook.taken(), [Value::Null; 0]);
+
+    produce(&shop, 1);
+    assert_heard(&hook, &[("resolved RuleBlind Big", "before: in job hosts")]);
+}
+
+#[test]
 fn missed_input_blinds_a_rule_until_the_gap_is_accepted() {
     if only_streamgauge("alerts") {
         return;

@@ -105,7 +105,8 @@ fn list_rows(jobs: &[JobSummary]) -> Vec<Vec<String>> {
             state_text(job.state).to_owned(),
             or_dash(job.source_topic.clone()),
             lag_text(job),
-            job.watermark_delay_ms.map_or("-".to_owned(), duration_text),
+            job.watermark_delay_ms
+                .map_or("-".to_owned(), |it| delay_text(it, "")),
             job.results.to_string(),
             job.unreadable.to_string(),
             job.late.to_string(),
@@ -382,11 +383,19 @@ fn state_text(state: JobState) -> &'static str {
 fn watermark_text(job: &JobStatus, watermark_ms: i64) -> String {
     match job.delay_ms(watermark_ms) {
         Some(delay_ms) => format!(
-            "{} ({} behind)",
+            "{} ({})",
             time_text(watermark_ms),
-            duration_text(delay_ms)
+            delay_text(delay_ms, " behind")
         ),
         None => "none yet".to_owned(),
+    }
+}
+
+/// A watermark in the future has a negative delay.
+fn delay_text(delay_ms: i64, behind: &str) -> String {
+    match delay_ms <= -1_000 {
+        true => format!("{} ahead", duration_text(delay_ms.saturating_neg())),
+        false => format!("{}{behind}", duration_text(delay_ms)),
     }
 }
 
@@ -436,6 +445,13 @@ mod tests {
             unreadable: [("time: a number".to_owned(), unreadable)].into(),
             ..JobStatus::default()
         }
+    }
+
+    #[test]
+    fn a_watermark_in_the_future_is_ahead() {
+        let job = job();
+        let text = watermark_text(&job, job.reported_at_ms + 1_800_000);
+        assert!(text.ends_with("(30m ahead)"), "{text}");
     }
 
     #[test]

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use super::fields::{listing, paths};
-use super::{Warning, WarningKind, fields_of, sample_as_json};
+use super::{Sight, Warning, WarningKind, fields_of, sample_as_json};
 use crate::compiled::plan::Plan;
 use crate::engine::combine::CombinerCounters;
 use crate::formats::decode::{PathStep, path_text};
@@ -166,6 +166,21 @@ impl VanishedFields {
         self.before = sampled;
     }
 
+    /// Each watched field: `Blind` if it has vanished, and `Sees` if its latest sample has it.
+    pub fn sights(&self) -> impl Iterator<Item = (&str, Sight)> {
+        let inputs = self.before.inputs.iter().enumerate();
+        inputs.flat_map(move |(at, input)| {
+            input.fields.iter().map(move |(field, _)| {
+                let sight = match self.histories.get(&(at, field.clone())) {
+                    Some(history) if history.has_vanished() => Sight::Blind,
+                    Some(history) if history.run == 0 => Sight::Sees,
+                    _ => Sight::Unknown,
+                };
+                (field.as_str(), sight)
+            })
+        })
+    }
+
     /// A warning for each field that has vanished, with the number of samples that lack it.
     pub fn warnings(&self) -> impl Iterator<Item = (Warning, u64)> {
         let vanished = self.histories.iter().filter(|(_, it)| it.has_vanished());
@@ -190,7 +205,7 @@ mod tests {
     const START_MS: i64 = 1_767_268_801_000;
 
     /// Sends a record a second, with `temp` for each `t` and `temperature` for each `-`.
-    fn warnings(aggregate: &str, records: &str) -> Vec<String> {
+    fn watch(aggregate: &str, records: &str) -> VanishedFields {
         let text = format!(
             "topic: t\nfrom: {{ topic: s }}\ntime: record\nwindow: {{ tumbling: 1m }}\n\
              aggregate:\n  hottest: {aggregate}\n"
@@ -209,7 +224,25 @@ mod tests {
             counters.observed.add(trial.counters().observed.clone());
             vanished.note(SampledFields::new(&plan, &counters), second as i64 * 1_000);
         }
+        vanished
+    }
+
+    fn warnings(aggregate: &str, records: &str) -> Vec<String> {
+        let vanished = watch(aggregate, records);
         vanished.warnings().map(|(it, _)| it.text).collect()
+    }
+
+    #[test]
+    fn a_field_is_known_to_be_there_only_while_the_latest_sample_has_it() {
+        for (records, sight) in [
+            ("-".repeat(60), Sight::Unknown),
+            ("tt--".to_owned(), Sight::Unknown),
+            ("--t".to_owned(), Sight::Sees),
+            ("t".repeat(20) + &"-".repeat(31), Sight::Blind),
+        ] {
+            let vanished = watch("max(temp)", &records);
+            assert_eq!(Vec::from_iter(vanished.sights()), [("temp", sight)]);
+        }
     }
 
     #[test]

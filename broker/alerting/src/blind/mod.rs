@@ -3,7 +3,8 @@
 //! A rule is blind while a job that leads to it is not up to date ([`monitor`]), has missed input,
 //! lacks one of its [`columns`] or cannot use most of its records, and while the rule itself cannot
 //! be evaluated. The alert resolves only once all these jobs are known to be well. A job that has
-//! just restarted, or whose broker does not answer, is known neither way, so nothing changes.
+//! just restarted, or whose broker does not answer, is known neither way, so nothing changes; see
+//! also [`causes`].
 //!
 //! The alert is an ordinary record of the rule's alert topic:
 //!
@@ -13,6 +14,7 @@
 //!         "labels":{"rule":"ManyErrors","topic":"<the alert topic>","severity":"page"}, …}
 //! ```
 
+mod causes;
 mod columns;
 mod monitor;
 #[cfg(test)]
@@ -28,6 +30,7 @@ use streamgauge_aggregator::health::{Sight, rule_error_summary};
 use streamgauge_jobs::status::JobSummary;
 
 use super::alert::{ALERT, Change, State, Time, bounds};
+use causes::Causes;
 pub(crate) use columns::Plans;
 use monitor::Pace;
 pub(crate) use monitor::{Monitor, chain};
@@ -39,6 +42,9 @@ const MISSED: &str = "missed_records > 0";
 const BEHIND: &str = "not evaluated up to now";
 const SKIPPED: &str = "does not fit the results";
 const FAILING: &str = "fails on the results";
+/// The parts of a firing alert's summary before and after the reason.
+const IS_BLIND: &str = " is blind: ";
+const SEE: &str = ". See: streamgauge job describe ";
 /// The label, and the member of the key, with the name of the blind rule.
 pub const RULE: &str = "rule";
 /// A firing alert is written again after this time, as those of rules are.
@@ -132,8 +138,10 @@ pub(crate) fn assess(
         let is_its = |before: &mut &Arc<Change>| declaration.blind_alert && before.labels == labels;
         let before = left.extract_if(.., is_its).next();
         let fault = |job: &str, reason: &str| Fault::doubt(topic, name, job, reason);
+        let open = Causes::open(before.map(|before| &**before), &chain);
         if let Some(cause) = cause(monitor, &chain, name) {
             let mut change = fired(declaration, rule, &cause, now_ms);
+            open.write_to(&mut change);
             if let Some(before) = before {
                 (change.since, change.fired_at) = (before.since, before.fired_at);
             }
@@ -148,9 +156,14 @@ pub(crate) fn assess(
             continue;
         }
         let doubt = doubt(monitor, &chain).map(|(job, reason)| fault(job, &reason));
+        let of_causes = open.first().map(|(job, cause)| {
+            let reason = format!("job {job} is not yet known to have recovered from {cause}");
+            fault(job, &reason)
+        });
+        let doubt = doubt.or(of_causes);
         match before {
             Some(before) if doubt.is_none() && has_recovered(monitor, &chain, before) => {
-                let summary = format!("Rule {name} sees again");
+                let summary = format!("Rule {name} sees again (before: {})", reason_of(before));
                 assessment
                     .changes
                     .push(resolved(before, summary, RECOVERED, now_ms));
@@ -252,10 +265,24 @@ fn doubt<'j>(monitor: &Monitor, chain: &[&'j JobSummary]) -> Option<(&'j str, St
         match monitor.pace(name)? {
             Pace::Behind(reason) | Pace::Doubtful(reason) => Some((name, reason.clone())),
             Pace::Current { .. } => {
-                let blindness = job.blindness.as_ref()?;
-                Some((name, format!("in job {name}, {}", blindness.text)))
+                let own = job.blindness.as_ref().map(|it| it.text.clone());
+                let text = own.or_else(|| ahead_of_source(job, chain))?;
+                Some((name, format!("in job {name}, {text}")))
             }
         }
+    })
+}
+
+/// A reset of a job takes its watermark back from the future, but not those of the jobs after it.
+fn ahead_of_source(job: &JobSummary, chain: &[&JobSummary]) -> Option<String> {
+    let ahead_ms = |job: &JobSummary| job.watermark_delay_ms.unwrap_or(0).saturating_neg().max(0);
+    let source = chain.iter().find(|it| it.topic == job.source_topic)?;
+    // An early result has the end of its window as its time.
+    let explained_ms = source.progress.as_ref()?.expected_delay_ms;
+    let excess_ms = ahead_ms(job).saturating_sub(ahead_ms(source));
+    (excess_ms > explained_ms).then(|| {
+        let source = &source.topic;
+        format!("the watermark is in the future, so the next results of job {source} will be late")
     })
 }
 
@@ -276,6 +303,7 @@ fn has_recovered(monitor: &Monitor, chain: &[&JobSummary], before: &Change) -> b
 fn is_news(before: &Change, now: &Change) -> bool {
     let age_ms = now.window_end.milliseconds() - before.window_end.milliseconds();
     age_ms >= REPEAT_AFTER_MS
+        || Causes::of(now).exceed(&Causes::of(before))
         || (&before.source, &before.expr, &before.notify) != (&now.source, &now.expr, &now.notify)
 }
 
@@ -293,7 +321,7 @@ fn labels(declaration: &Declaration, rule: &Rule) -> BTreeMap<String, String> {
 fn fired(declaration: &Declaration, rule: &Rule, cause: &Cause<'_>, now_ms: i64) -> Change {
     let (name, job, now) = (&rule.alert.text, cause.job, Time::new(now_ms));
     let reason = bounds::truncated(&cause.reason, REASON_BYTES_MAX);
-    let summary = format!("Rule {name} is blind: {reason}. See: streamgauge job describe {job}");
+    let summary = format!("Rule {name}{IS_BLIND}{reason}{SEE}{job}");
     let values = cause.values.iter().cloned();
     Change {
         alert: NAME.to_owned(),
@@ -312,6 +340,13 @@ fn fired(declaration: &Declaration, rule: &Rule, cause: &Cause<'_>, now_ms: i64)
         notify: rule.notify.as_ref().unwrap_or(&declaration.notify).clone(),
         group: [(RULE.to_owned(), name.clone())].into(),
     }
+}
+
+/// The reason in the summary of a firing alert.
+fn reason_of(firing: &Change) -> &str {
+    let summary = firing.annotations.get("summary").map_or("", String::as_str);
+    let reason = summary.split_once(IS_BLIND).map_or(summary, |it| it.1);
+    reason.rsplit_once(SEE).map_or(reason, |it| it.0)
 }
 
 fn resolved(before: &Change, summary: String, reason: &str, now_ms: i64) -> Change {

@@ -328,3 +328,72 @@ fn a_rule_without_the_alert_is_not_called_healthy() {
     }
     assert!(world.faults[0].is_blind && world.faults[0].job == "minutes");
 }
+
+/// `minutes` reports these causes, and has not ruled out those. Its records are readable.
+fn with_causes(mut jobs: Jobs, blind: &[&str], possible: &[&str]) -> Jobs {
+    let job = jobs.get_mut("minutes").unwrap();
+    if !blind.is_empty() {
+        (job.sight, job.blindness) = (Sight::Blind, Some(Blindness::default()));
+    }
+    if let Some(progress) = &mut job.progress {
+        progress.blind_causes = blind.iter().map(|it| it.to_string()).collect();
+        progress.possible_causes = possible.iter().map(|it| it.to_string()).collect();
+    }
+    jobs
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(32))]
+
+    #[test]
+    fn a_cause_that_a_job_has_forgotten_holds_the_alert_until_it_is_ruled_out(
+        restarts in prop::collection::vec((standstills(), 0..30, any::<bool>()), 1..4),
+    ) {
+        let (mut world, rules) = (World::default(), parse(RULES).unwrap());
+        let pass = |world: &mut World, polls, behaviour, blind: &[&str], possible: &[&str]| {
+            for _ in 0..polls {
+                let jobs = with_causes(world.jobs(0, behaviour), blind, possible);
+                world.poll(&rules, &jobs);
+            }
+        };
+        pass(&mut world, 1, Behaviour::Works, &["a"], &["a", "optional"]);
+        pass(&mut world, 1, Behaviour::Works, &["a", "b"], &["a", "b", "optional"]);
+        for (standstill, polls, has_new_leader) in restarts {
+            if has_new_leader {
+                world.monitor = Monitor::default();
+            }
+            for _ in 0..polls {
+                let mut jobs = world.jobs(0, standstill);
+                jobs.get_mut("minutes").unwrap().sight = Sight::Unknown;
+                world.poll(&rules, &jobs);
+            }
+            pass(&mut world, 20, Behaviour::Works, &[], &["b", "optional"]);
+            prop_assert!(world.faults[0].reason.ends_with("recovered from b"));
+        }
+        prop_assert!(world.written.iter().all(|(_, change)| change.state.is_firing()));
+        pass(&mut world, 1, Behaviour::Works, &[], &["optional"]);
+        prop_assert!(world.firing.is_empty() && world.faults.is_empty());
+    }
+}
+
+#[test]
+fn a_reset_under_a_future_watermark_resolves_only_once_the_jobs_after_it_are_back() {
+    let (mut world, rules) = (World::default(), parse(RULES).unwrap());
+    let jobs = world.jobs(0, Behaviour::Works);
+    world.poll(&rules, &with_causes(jobs, &["late"], &["late"]));
+    for (ahead_ms, firing) in [(3_600_000, 2), (60_000, 0)] {
+        let mut jobs = world.jobs(0, Behaviour::Works);
+        jobs.get_mut("hours").unwrap().watermark_delay_ms = Some(-ahead_ms);
+        world.poll(&rules, &jobs);
+        assert_eq!(world.firing.len(), firing, "{ahead_ms}");
+    }
+}
+
+#[test]
+fn the_end_of_the_alert_names_the_job_and_the_cause() {
+    let firing = step(RULES, &jobs(Sight::Blind), &[], 0);
+    assert_eq!(
+        step(RULES, &jobs(Sight::Sees), &firing, 1)[0].summary(),
+        "Rule Many sees again (before: in job minutes, all of the last 5 records are unreadable)"
+    );
+}

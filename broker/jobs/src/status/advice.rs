@@ -1,5 +1,7 @@
 //! What an operator should know or do about a job, from its status.
 
+use std::time::Duration;
+
 use super::limits::on_limits;
 use super::{JobState, JobStatus, SourceStatus};
 
@@ -18,14 +20,28 @@ pub fn advice(job: &JobStatus) -> Vec<String> {
         );
     }
     if job.latest_late.is_some() {
-        let mut text =
-            "Records come too late: raise time.max_out_of_orderness to wait for them.".to_owned();
+        let mut text = on_future_watermark(job).unwrap_or_else(|| {
+            "Records come too late: raise time.max_out_of_orderness to wait for them.".to_owned()
+        });
         if job.late_topic.is_none() {
             text.push_str(" They are only counted; to keep them, declare late: { topic: NAME }.");
         }
         advice.push(text);
     }
     advice
+}
+
+/// Waiting longer is no remedy for records that are late because an earlier one was ahead.
+fn on_future_watermark(job: &JobStatus) -> Option<String> {
+    let ahead_ms = job.delay_ms(job.combine.watermark_ms)?.saturating_neg();
+    let seconds = u64::try_from(ahead_ms / 1_000).ok().filter(|it| *it > 0)?;
+    let ahead = humantime::format_duration(Duration::from_secs(seconds));
+    Some(format!(
+        "Records come too late, because an earlier one has moved the watermark {ahead} into the \
+         future. Wait until the clock reaches it, or run: streamgauge job reset {} --from latest. \
+         A lower time.max_ahead rejects records that are so far ahead.",
+        job.name
+    ))
 }
 
 fn on_sources(job: &JobStatus) -> impl Iterator<Item = String> {
@@ -101,6 +117,18 @@ mod tests {
         assert!(said[1].contains("partition 1 of topic 'orders'"));
         job.state = JobState::Waiting;
         assert_eq!(advice(&job), [""; 0], "its sources are as they were");
+    }
+
+    #[test]
+    fn records_that_are_late_behind_a_watermark_in_the_future_need_a_reset() {
+        let mut job = running();
+        job.latest_late = Some(LateExample::default());
+        job.combine.watermark_ms = 1_800_000;
+        let said = advice(&job).concat();
+        assert!(said.contains("30m into the future") && said.contains("--from latest"));
+        assert!(!said.contains("max_out_of_orderness"), "{said}");
+        job.reported_at_ms = 1_800_000;
+        assert!(advice(&job).concat().contains("max_out_of_orderness"));
     }
 
     #[test]

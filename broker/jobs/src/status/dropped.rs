@@ -24,6 +24,10 @@ impl DroppedResults {
         self.pending += count;
     }
 
+    pub fn sight(&self) -> Sight {
+        self.recent.sight()
+    }
+
     pub fn update(
         &mut self,
         merges: &BTreeMap<i32, MergeStatus>,
@@ -52,7 +56,7 @@ impl DroppedResults {
             ..Progress::default()
         };
         self.recent.note(progress, now_ms);
-        (self.recent.sight() == Sight::Blind).then(|| {
+        (self.sight() == Sight::Blind).then(|| {
             let fates = self.recent.fates(now_ms);
             let (lost, results) = (fates.lost(), fates.records);
             let text =

@@ -10,9 +10,9 @@ use streamgauge_aggregator::merge::RESULT_TOO_LARGE;
 use streamgauge_aggregator::plan::Plan;
 use streamgauge_process::clock;
 
-use super::JobStatus;
 use super::ahead::{self, Reading, WatermarkAhead};
 use super::dropped::DroppedResults;
+use super::{JobStatus, progress};
 
 /// How often the sample records are examined while records arrive.
 const EXAMINE_INTERVAL_MS: i64 = 1_000;
@@ -151,6 +151,24 @@ impl Health {
         let other = other.or_else(|| self.of_vanished_field());
         if other.is_some() && status.sight != Sight::Blind {
             (status.sight, status.blindness) = (Sight::Blind, other);
+        }
+    }
+
+    /// Alerts store these names, so they must not change.
+    pub fn report_causes(&self, progress: &mut progress::Progress) {
+        let of_job = [
+            ("unreadable or late records".to_owned(), self.recent.sight()),
+            ("dropped results".to_owned(), self.dropped.sight()),
+        ];
+        let fields = self.vanished.sights();
+        let of_fields = fields.map(|(field, sight)| (format!("missing field `{field}`"), sight));
+        for (cause, sight) in of_fields.chain(of_job) {
+            if sight == Sight::Blind {
+                progress.blind_causes.insert(cause.clone());
+            }
+            if sight != Sight::Sees {
+                progress.possible_causes.insert(cause);
+            }
         }
     }
 

@@ -455,7 +455,9 @@ impl StatusCell {
             let may_reset = (kept.askable.as_ref()).is_none_or(|it| it.plan.rules.is_none());
             status.show_gaps(&kept.books.gaps(status.version), may_reset);
             let plan = kept.askable.as_ref().map(|askable| &*askable.plan);
-            status.progress = Some(kept.tracker.progress(plan, clock::steady_ms()));
+            let mut progress = kept.tracker.progress(plan, clock::steady_ms());
+            kept.health.report_causes(&mut progress);
+            status.progress = Some(progress);
             status
         })
     }

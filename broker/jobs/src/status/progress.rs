@@ -5,7 +5,7 @@
 //! samples, and all delays grow with the clock. Event time counts as one more queue, whose end is
 //! the time up to which results are due.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use streamgauge_aggregator::job::Job;
@@ -52,6 +52,12 @@ pub struct Progress {
     /// The alert rules that fail on all recent results. `None` until there have been enough.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failing_rules: Option<Vec<String>>,
+    /// Why the job is blind, such as `dropped results`.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub blind_causes: BTreeSet<String>,
+    /// The causes of blindness that the job has not ruled out since it started on its broker.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub possible_causes: BTreeSet<String>,
 }
 
 /// A merge task's part of [`Progress`].
@@ -249,6 +255,7 @@ impl Tracker {
             bottleneck: self.bottleneck.to_owned(),
             skipped_rules: skipped.unwrap_or_default(),
             failing_rules: self.failing_rules.clone(),
+            ..Progress::default()
         }
     }
 }

@@ -28,7 +28,7 @@ export function jobs(main, context) {
     nameOf: (job) => job.topic,
     emptyText: 'No job runs. Each derived topic has one.',
     figure: (job) =>
-      job.state !== 'running' ? STATES[job.state] : markOf(job) || (job.is_quiet ? 'quiet' : duration(job.watermark_delay_ms)),
+      job.state !== 'running' ? STATES[job.state] : markOf(job) || (job.is_quiet ? 'quiet' : delay(job.watermark_delay_ms)),
     warn: (job) => job.state !== 'running' || markOf(job) || (job.watermark_delay_ms > BEHIND_MS_MAX && !job.is_quiet),
     detail: (node, name) => node.append(...detail(name, context)),
   });
@@ -312,7 +312,17 @@ function note(p, now, narrow) {
   if (!p.has_leader) return 'no leader';
   if (p.watermark == null) return p.next_offset ? 'has no watermark' : 'no record yet';
   if (p.idle) return narrow ? `silent for ${duration(now - p.newest)}` : 'silent, not waited for';
-  return p.lag > 100 ? `${number(p.lag)} to read` : `${duration(Math.max(0, now - p.newest))} behind`;
+  return p.lag > 100 ? `${number(p.lag)} to read` : delay(now - p.newest, ' behind');
+}
+
+/**
+ * A time in the future has a negative delay.
+ * @param {number | null} ms
+ * @param {string} behind
+ */
+function delay(ms, behind = '') {
+  if (ms != null && ms <= -1000) return `${duration(-ms)} ahead`;
+  return duration(ms && Math.max(0, ms)) + behind;
 }
 
 const FATES = [

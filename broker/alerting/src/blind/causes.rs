@@ -1,0 +1,67 @@
+//! The causes of a blind alert that only later records or results can disprove.
+//!
+//! A job forgets its recent records when it restarts, moves or is reset. The alert does not: it
+//! lists the causes in its `values`, and keeps each until its job reports evidence against it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::json;
+use streamgauge_aggregator::health::Sight;
+use streamgauge_jobs::status::JobSummary;
+
+use crate::alert::Change;
+
+const MEMBER: &str = "causes";
+/// Further causes of a job are not kept. Those that are keep the alert firing.
+const PER_JOB_MAX: usize = 8;
+
+/// The names of the causes, by job.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Causes(BTreeMap<String, BTreeSet<String>>);
+
+impl Causes {
+    pub fn of(change: &Change) -> Causes {
+        let listed = change.values.get(MEMBER).cloned();
+        let listed = listed.and_then(|value| serde_json::from_value(value).ok());
+        Causes(listed.unwrap_or_default())
+    }
+
+    /// The causes that the jobs report, and those of the alert so far that they have not disproved.
+    pub fn open(before: Option<&Change>, chain: &[&JobSummary]) -> Causes {
+        let mut earlier = before.map(Causes::of).unwrap_or_default().0;
+        let by_job = chain.iter().filter_map(|job| {
+            let mut causes = earlier.remove(&job.topic).unwrap_or_default();
+            causes.retain(|cause| !has_disproved(job, cause));
+            for cause in job.progress.iter().flat_map(|it| &it.blind_causes) {
+                if causes.len() < PER_JOB_MAX {
+                    causes.insert(cause.clone());
+                }
+            }
+            (!causes.is_empty()).then(|| (job.topic.clone(), causes))
+        });
+        Causes(by_job.collect())
+    }
+
+    /// A job and one of its causes.
+    pub fn first(&self) -> Option<(&str, &str)> {
+        let (job, causes) = self.0.first_key_value()?;
+        Some((job, causes.first()?))
+    }
+
+    /// True if `other` lacks one of these.
+    pub fn exceed(&self, other: &Causes) -> bool {
+        let mut jobs = self.0.iter();
+        jobs.any(|(job, causes)| other.0.get(job).is_none_or(|it| !causes.is_subset(it)))
+    }
+
+    pub fn write_to(&self, change: &mut Change) {
+        if !self.0.is_empty() {
+            change.values.insert(MEMBER.to_owned(), json!(self.0));
+        }
+    }
+}
+
+fn has_disproved(job: &JobSummary, cause: &str) -> bool {
+    let mut progress = job.progress.iter();
+    job.sight == Sight::Sees && progress.all(|it| !it.possible_causes.contains(cause))
+}
