@@ -373,21 +373,51 @@ mod tests {
         let progress = after(600, |second, _| in_transaction(0, second));
         assert!(!progress.is_catching_up);
         assert_eq!(progress.delay_ms, 600_000);
-        let quiet = after(600, |_, _| source(7, 7));
-        assert_eq!(progress.expected_delay_ms, quiet.expected_delay_ms);
+        // It may have begun long before, and the jobs downstream have waited since then.
+        let young = after(1, |second, _| in_transaction(0, second));
+        assert!(young.expected_delay_ms >= 900_000);
     }
 
     #[test]
-    fn regular_transactions_are_expected_but_one_that_hangs_is_not() {
-        let excess_ms = |seconds: i64, commits: i64| {
-            let stable = |second: i64| (second / 300).min(commits) * 300;
-            let progress = after(seconds, |at, _| in_transaction(stable(at), at));
-            progress.delay_ms - progress.expected_delay_ms
-        };
-        for seconds in [300, 599, 899, 3_899, 7_499] {
-            assert!(excess_ms(seconds, i64::MAX) < 0, "{seconds}");
+    fn regular_transactions_are_expected_from_the_first_one_on() {
+        for period in [60, 300, 890] {
+            for begins in [0, 20] {
+                let stable = |second: i64| match second < begins {
+                    true => second + 1,
+                    false => second - (second - begins) % period,
+                };
+                for seconds in (0..2 * period + 40).step_by(37) {
+                    let progress = after(seconds, |at, _| in_transaction(stable(at), at));
+                    let is_expected = progress.delay_ms < progress.expected_delay_ms;
+                    assert!(is_expected, "{seconds} s, every {period} s from {begins} s");
+                }
+            }
         }
-        assert!(excess_ms(1_200, 2) > 60_000);
+    }
+
+    #[test]
+    fn a_transaction_that_outlasts_the_longest_timeout_is_not_expected() {
+        for begins in [0, 100] {
+            let stable = |second: i64| (second + 1).min(begins);
+            let progress = after(1_500, |at, _| in_transaction(stable(at), at));
+            assert!(progress.delay_ms - progress.expected_delay_ms > 60_000);
+            assert!(progress.bottleneck.contains("open transaction"));
+        }
+    }
+
+    #[test]
+    fn a_transaction_explains_a_delay_only_while_its_records_are_worked_off() {
+        let quiet_ms = after(1, |_, _| source(7, 7)).expected_delay_ms;
+        let allowed_ms = |seconds: i64, open: std::ops::Range<i64>| {
+            let progress = after(seconds, |at, _| match open.contains(&at) {
+                true => in_transaction(open.start, at),
+                false => source(at + 1, at + 1),
+            });
+            progress.expected_delay_ms - quiet_ms
+        };
+        assert_eq!(allowed_ms(600, 100..400), 300_000);
+        assert_eq!(allowed_ms(800, 100..400), 0);
+        assert_eq!(allowed_ms(100, 0..2), 0);
     }
 
     #[test]
