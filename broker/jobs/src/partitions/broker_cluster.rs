@@ -533,6 +533,10 @@ impl JobCluster for BrokerCluster {
         (config.cleanup_policy.compact).then_some(config.delete_retention_ms)
     }
 
+    fn transaction_timeout_ms_max(&self) -> i64 {
+        i64::from(self.node.config.transaction_max_timeout_ms)
+    }
+
     fn mirror_start(&self, topic_id: Uuid, partition: i32) -> Option<i64> {
         self.node.controller.read(|image| {
             let offsets = &image.mirror(topic_id)?.start_offsets;

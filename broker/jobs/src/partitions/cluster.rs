@@ -156,6 +156,11 @@ pub trait JobCluster: Send + Sync + 'static {
         None
     }
 
+    /// The broker's `transaction.max.timeout.ms`.
+    fn transaction_timeout_ms_max(&self) -> i64 {
+        900_000
+    }
+
     /// The first offset that a link was to copy, if the topic is or was a mirror.
     fn mirror_start(&self, _topic_id: Uuid, _partition: i32) -> Option<i64> {
         None

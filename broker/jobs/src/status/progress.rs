@@ -21,10 +21,8 @@ const SAMPLE_INTERVAL_MS: i64 = 900;
 /// A job whose delay has come down to this has caught up. One whose delay has grown by more than
 /// this and an eighth since it got through its first backlog is not catching up.
 const CAUGHT_UP_MS: i64 = 15_000;
-/// The longest transaction that is remembered: Kafka's default `transaction.max.timeout.ms`.
-const TRANSACTION_MS_MAX: i64 = 900_000;
-/// A transaction is remembered for one to two such periods.
-const TRANSACTION_PERIOD_MS: i64 = 3_600_000;
+/// After a transaction, a job and those downstream get at least this long for its records.
+const WORK_OFF_MS_MIN: i64 = 60_000;
 
 /// How far a job has come. Durations are as of the moment of the report.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,7 +35,7 @@ pub struct Progress {
     pub delay_ms: i64,
     /// The job has written all results that were due this long ago.
     pub result_delay_ms: i64,
-    /// The delay that the job's own windows and time settings explain, and the recent
+    /// The delay that the job's own windows and time settings explain, and the open and recent
     /// transactions in its sources.
     pub expected_delay_ms: i64,
     /// True if only records end the job's windows, so that no result is due by the clock.
@@ -92,6 +90,8 @@ pub(crate) struct Sample {
     pub sources: Vec<(Cursor, i64)>,
     /// How long ago the mirrors among the sources were complete; `None` if one has not been yet.
     pub mirror_age_ms: Option<i64>,
+    /// The longest time for which a producer may keep a transaction open.
+    pub transaction_ms_max: i64,
     pub appends: Cursor,
     /// By internal partition.
     pub merges: Vec<Cursor>,
@@ -126,32 +126,32 @@ enum Start {
     Over,
 }
 
-/// For how long transactions have held back the job's input. A producer such as Flink commits only
-/// every few minutes, and the job is then expected to wait as long again.
+/// The delay that transactions explain. A producer such as Flink commits only every few minutes.
+/// Its coordinator aborts a transaction at its timeout, so only one that stays open for longer
+/// than any timeout hangs.
 #[derive(Debug, Default)]
 struct Transactions {
-    /// The present wait, which explains nothing until it is over.
-    open_ms: i64,
-    /// The longest wait in the last period and in this one.
-    longest_ms: (i64, i64),
-    period: i64,
+    /// Explained delays, each with the instant at which it expires. A sample adds at most one.
+    allowances: Vec<(i64, i64)>,
 }
 
 impl Transactions {
-    fn note(&mut self, open_ms: i64, has_advanced: bool, now_ms: i64) {
-        let period = now_ms / TRANSACTION_PERIOD_MS;
-        if std::mem::replace(&mut self.period, period) != period {
-            self.longest_ms = (self.longest_ms.1, 0);
-        }
-        if has_advanced {
-            self.longest_ms.1 = self.longest_ms.1.max(self.open_ms);
-        }
-        self.open_ms = open_ms;
+    /// Transactions have held back the input for `open_ms`. If they did so before the first sample,
+    /// their age is unknown, and the jobs downstream may have waited for all of `bound_ms`.
+    fn note(&mut self, open_ms: i64, is_age_known: bool, bound_ms: i64, now_ms: i64) {
+        let open_ms = open_ms.min(bound_ms).max(0);
+        let delay_ms = if is_age_known { open_ms } else { bound_ms };
+        // A commit releases all records at once, and the job gets as long again to process them.
+        let expires_ms = now_ms + open_ms.max(WORK_OFF_MS_MIN);
+        self.allowances.retain(|&(other_ms, until_ms)| {
+            until_ms > now_ms && (other_ms > delay_ms || until_ms > expires_ms)
+        });
+        self.allowances.push((delay_ms, expires_ms));
     }
 
     fn expected_ms(&self) -> i64 {
-        let (last_ms, this_ms) = self.longest_ms;
-        last_ms.max(this_ms).min(TRANSACTION_MS_MAX)
+        let delays_ms = self.allowances.iter().map(|(delay_ms, _)| *delay_ms);
+        delays_ms.max().unwrap_or(0)
     }
 }
 
@@ -194,7 +194,6 @@ impl Tracker {
         }
         let has_unread = written.iter().any(|cursor| !cursor.is_at_end());
         written.extend(inner_cursors());
-        let before_ms = self.offsets.complete_at_ms();
         self.offsets.note(&written, ends_at_ms);
         let stable = sample.sources.iter().map(|(readable, _)| *readable);
         let stable = Vec::from_iter(stable.chain(inner_cursors()));
@@ -202,8 +201,9 @@ impl Tracker {
         let stable_at_ms = self.stable_offsets.complete_at_ms();
         let complete_at_ms = self.offsets.complete_at_ms();
         let open_ms = stable_at_ms.map_or(0, |at_ms| at_ms - complete_at_ms.unwrap_or(first_ms));
+        let is_age_known = stable_at_ms.is_none() || complete_at_ms.is_some();
         self.transactions
-            .note(open_ms, complete_at_ms > before_ms, now_ms);
+            .note(open_ms, is_age_known, sample.transaction_ms_max, now_ms);
         let event_time = event_time(plan, status, sample.clock_ms);
         self.event_time.note(&[event_time], Some(now_ms));
 
@@ -312,6 +312,7 @@ mod tests {
             let sample = Sample {
                 clock_ms: second * 1_000,
                 mirror_age_ms: Some(0),
+                transaction_ms_max: 900_000,
                 ..at(second, &mut status)
             };
             tracker.confirmed_at_ms = Some(second * 1_000);
