@@ -471,3 +471,34 @@ fn a_changelog_misses_tombstones_only_if_the_job_was_away_for_their_retention() 
         });
     }
 }
+
+#[test]
+fn an_absence_just_short_of_the_retention_misses_no_tombstones() {
+    for (is_paused, away_s, missed) in [
+        (true, 3_597, 0),
+        (true, 3_603, 8),
+        (false, 3_530, 0),
+        (false, 3_603, 8),
+    ] {
+        let mut world = counting_world(", changelog: upsert", "", 1);
+        world.cluster.set_compacted("in", 3_600_000);
+        world.live(|cluster, _| async move {
+            send(&cluster, 0..10);
+            tokio::time::sleep(Duration::from_secs(400)).await;
+            if is_paused {
+                cluster.set_paused("out", true);
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
+        });
+        world.began_ms = BASE_MS + (400 + away_s) * 1_000;
+        send(&world.cluster, 0..8);
+        world.cluster.partition("in", 0).compact_last_batch();
+        world.cluster.set_paused("out", false);
+        world.live(|_, statuses| async move {
+            let job = || statuses.job("out").unwrap_or_default();
+            let is_through = |it: Account| (it.end_offset, it.waiting) == (18, 0);
+            wait_until(|| job().account.is_some_and(is_through), &statuses).await;
+            assert_eq!(job().missed_records, missed, "{is_paused}, {away_s} s");
+        });
+    }
+}
