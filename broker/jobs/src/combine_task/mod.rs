@@ -304,6 +304,7 @@ impl<'a> Running<'a> {
             if *stop.borrow_and_update() {
                 // Send what was read, so that the next start has little to read again.
                 self.combiner.send_all_covers();
+                self.losses.store_next();
                 self.flush().await?;
                 return Ok(End::Stopped);
             }

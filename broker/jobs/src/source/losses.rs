@@ -29,10 +29,11 @@ use crate::partitions::log::{Chunk, JobLog};
 /// A job that reads a changelog's history gets this much longer than `delete.retention.ms`.
 /// Otherwise no reset could end the warning if that setting is very short.
 const HISTORY_GRACE_MS: i64 = 60_000;
-/// The time at which the job was current is stored this many times per `delete.retention.ms`, and
-/// at most once a second.
+/// The time at which the job was current is stored when it stops, and this many times per
+/// `delete.retention.ms`, within these bounds. A crash seems longer by at most that interval.
 const STORES_PER_RETENTION: i64 = 8;
 const STORE_INTERVAL_MS_MIN: i64 = 1_000;
+const STORE_INTERVAL_MS_MAX: i64 = 60_000;
 
 /// Offsets whose records are gone, in order.
 pub type Lost = Vec<(Range<i64>, Cause)>;
@@ -218,12 +219,20 @@ impl Losses {
                 |(end, _): &mut (i64, i64)| combiner.next_offset(*source) >= Some(*end);
             let reached = currency.awaited.take_if(is_reached);
             currency.at_ms = currency.at_ms.max(reached.map(|(_, at_ms)| at_ms));
-            let interval_ms = (retention_ms / STORES_PER_RETENTION).max(STORE_INTERVAL_MS_MIN);
+            let interval_ms = (retention_ms / STORES_PER_RETENTION)
+                .clamp(STORE_INTERVAL_MS_MIN, STORE_INTERVAL_MS_MAX);
             let due_ms = currency.stored_ms.map(|ms| ms.saturating_add(interval_ms));
             if let Some(at_ms) = currency.at_ms.filter(|at_ms| Some(*at_ms) >= due_ms) {
                 combiner.note_current(*source, at_ms);
                 currency.stored_ms = Some(at_ms);
             }
+        }
+    }
+
+    /// Has the next [`Losses::follow`] store the times even if they are not due.
+    pub fn store_next(&mut self) {
+        for currency in self.currency.values_mut() {
+            currency.stored_ms = None;
         }
     }
 
