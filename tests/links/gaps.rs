@@ -189,6 +189,40 @@ fn a_restarted_mirror_has_a_gap_only_if_its_backlog_was_compacted() {
     local.await_link(|link| link["warnings"].to_string().contains(expected));
 }
 
+#[test]
+fn a_mirror_that_is_younger_than_the_retention_has_missed_no_tombstones() {
+    if only_streamgauge("links") {
+        return;
+    }
+    let source = Local::start("old-source", &[], &["log.cleaner.backoff.ms=100"]);
+    let configs = "-c cleanup.policy=compact -c delete.retention.ms=3600000 -c segment.ms=100 \
+                   -c max.compaction.lag.ms=100 -c min.cleanable.dirty.ratio=0";
+    source.run(&format!("topic create table -p 1 {configs}"), "");
+    let written = std::cell::Cell::new(0_i64);
+    let write = |key: &str| {
+        let timestamp = 1_600_000_000_000 + 1_000 * written.replace(written.get() + 1);
+        let line = json!({ "key": key, "value": "1", "timestamp": timestamp }).to_string();
+        source.run("produce table --format json", &line);
+    };
+    write("a");
+    let bootstrap = source.broker.bootstrap();
+    let mut local = Local::linked("young", &bootstrap, "mirror: [table]", &[]);
+    local.await_mirror("table", "running", 1);
+
+    // As during a first copy, the mirror ends in old records, and the rest has been compacted.
+    local.broker.kill();
+    let removed = || {
+        write("b");
+        json!(written.get() - source.records("table", 0).len() as i64)
+    };
+    until(removed, |count| *count != 0);
+    local.broker.restart();
+    let link = local.await_mirror("table", "running", written.get());
+    let warnings = link["warnings"].to_string();
+    assert!(!warnings.contains("tombstones"), "{warnings}");
+    local.await_metric(GAPS, |gaps| gaps == 0.0);
+}
+
 fn live_keys(broker: &Local, topic: &str) -> Vec<Value> {
     let mut keys = Vec::new();
     for record in broker.records(topic, 0) {
