@@ -7,9 +7,10 @@ use streamgauge_client::Client;
 use streamgauge_client::list_offsets::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP};
 use streamgauge_cluster::controller::command::Command;
 use streamgauge_cluster::controller::decide::NewTopic;
+use streamgauge_cluster::controller::levels::Format;
 use streamgauge_cluster::controller::mirrors::{Mirror, MirrorChange, MirrorState};
 use streamgauge_config::ConfigMap;
-use streamgauge_process::{ids, logging};
+use streamgauge_process::{clock, ids, logging};
 use streamgauge_protocol::error::{ErrorCode, ParseResponseErrorCode};
 use streamgauge_protocol::messages::metadata_response::MetadataResponseTopic;
 use streamgauge_replica::topics::LINK_ALERTS_TOPIC;
@@ -215,6 +216,7 @@ impl Discovery<'_> {
             false => EARLIEST_TIMESTAMP,
         };
         let plan = self.configs(name, rule).await?;
+        let has_gaps = node.controller.read(|it| it.may_write(Format::LinkGaps));
         let mirror = Mirror {
             link: self.link.name.clone(),
             source_cluster_id: self.cluster_id.clone(),
@@ -227,6 +229,7 @@ impl Discovery<'_> {
             source_topic: (local_name != name).then(|| name.to_owned()),
             managed_configs: plan.managed,
             is_forced: false,
+            created_ms: has_gaps.then(clock::now_ms),
         };
         let new = NewTopic {
             name: local_name.clone(),

@@ -3,6 +3,10 @@
 //! A leader that has made the last fetch knows how long an outage was. After a restart or a change
 //! of the leader, the mirror's newest record is a lower bound of that time. An idle topic has old
 //! records too, so a gap then also needs offsets that the source has compacted.
+//!
+//! A tombstone's retention begins with the compaction that removes its key's earlier records. If
+//! the mirror has one of those, that was after the mirror's creation. So a mirror that is younger
+//! than the retention has missed nothing, however old its records are.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -64,7 +68,9 @@ impl MissedTombstones {
             let mut headers = batches.iter().filter_map(|it| BatchHeader::parse(it).ok());
             if backlog.start >= offsets.end {
                 self.backlogs.remove(&key);
-            } else if headers.any(|it| it.base_offset < offsets.end && is_compacted(&it)) {
+            } else if headers.any(|it| it.base_offset < offsets.end && is_compacted(&it))
+                && !is_young(link, key)
+            {
                 missed = missed.or(Some(offsets));
             }
         }
@@ -82,6 +88,15 @@ impl MissedTombstones {
         self.backlogs.remove(&key);
         Ok(())
     }
+}
+
+/// True if the mirror was created less than `delete.retention.ms` ago.
+fn is_young(link: &Link, key: PartitionKey) -> bool {
+    let controller = &link.node.controller;
+    let created_ms = controller.read(|image| image.mirror(key.topic_id)?.created_ms);
+    let age_ms = created_ms.map(|at_ms| clock::now_ms().saturating_sub(at_ms));
+    let known = age_ms.zip(delete_retention_ms(link, key));
+    known.is_some_and(|(age_ms, retention_ms)| age_ms < retention_ms)
 }
 
 /// `None` if the topic is not compacted.

@@ -39,6 +39,9 @@ pub struct Mirror {
     /// Whether the promotion was forced, so that the source may have had other end offsets.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_forced: bool,
+    /// A time before the first fetch. `None` for a mirror from before `metadata.version` 32.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub created_ms: Option<i64>,
 }
 
 /// The configs that the link has set on a mirror. Any other value is an operator's.
@@ -333,6 +336,7 @@ mod tests {
             source_topic: source_topic.map(str::to_owned),
             managed_configs: None,
             is_forced: false,
+            created_ms: None,
         };
         MirrorChange::Create(new, mirror)
     }
