@@ -51,6 +51,8 @@ struct Inner {
     waiters: Vec<Weak<Notify>>,
     deleted: bool,
     is_leaderless: bool,
+    /// The error with which all appends fail.
+    refusal: Option<String>,
     /// Gives the records their append times, if the topic has any, and the least that the next one
     /// may have.
     append_clock: Option<(Clock, i64)>,
@@ -111,6 +113,12 @@ impl MemoryLog {
     #[cfg(test)]
     pub(crate) fn compact_last_batch(&self) {
         self.lock().committed.pop();
+    }
+
+    /// Refuses all appends with this error, or with `None` takes them again.
+    #[cfg(test)]
+    pub(crate) fn set_refusal(&self, refusal: Option<&str>) {
+        self.lock().refusal = refusal.map(str::to_owned);
     }
 
     /// Crashes the log. Only the first `kept` of the unanswered appends survive.
@@ -247,6 +255,9 @@ impl JobLog for MemoryLog {
             let mut inner = self.lock();
             if inner.deleted {
                 return Box::pin(std::future::ready(Err(LogError::NotLeader)));
+            }
+            if let Some(refusal) = inner.refusal.clone() {
+                return Box::pin(std::future::ready(Err(LogError::Failed(refusal))));
             }
             if let Err(error) = inner.check_sequence(&batch) {
                 return Box::pin(std::future::ready(Err(error)));

@@ -1,6 +1,7 @@
 //! Tests what a job's status says while the job waits, and of the records that it cannot use.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use streamgauge_protocol::batch::BatchBuilder;
 
@@ -37,6 +38,35 @@ fn a_running_job_fails_when_its_source_goes_back() {
              the job's offset 3 is past the \
              partition's end offset 1; to begin anew: streamgauge job reset sums --from earliest"
         );
+    });
+}
+
+#[test]
+fn a_job_waits_throughout_its_retries_while_another_broker_lacks_disk_space() {
+    const REFUSAL: &str = "broker 2 is low on disk space";
+    let world = World::new(1, 1, 1);
+    world.send(0, [0, 5_000]);
+    let results = world.cluster.partition("sums", 0);
+    results.set_refusal(Some(REFUSAL));
+    world.live(|statuses, _, _| async move {
+        let waits = |job: &JobStatus| {
+            let reason = job.reason.as_deref().unwrap_or_default();
+            job.state == JobState::Waiting && reason.contains(REFUSAL)
+        };
+        status_when(&statuses, waits).await;
+        // The state is looked at between any two steps of the job's tasks.
+        for _ in 0..3_000 {
+            for _ in 0..20 {
+                let job = statuses.job("sums").unwrap();
+                assert!(waits(&job), "{:?}: {:?}", job.state, job.reason);
+                tokio::task::yield_now().await;
+            }
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        results.set_refusal(None);
+        let job = status_when(&statuses, |job| job.state == JobState::Running).await;
+        assert_eq!((job.reason, job.restarts), (None, 0));
+        assert!(!results.records().is_empty());
     });
 }
 
