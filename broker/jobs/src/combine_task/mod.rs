@@ -24,6 +24,7 @@ use streamgauge_process::logging;
 use streamgauge_protocol::batch::pieces::WHOLE_BYTES_MAX;
 use streamgauge_replica::shard::derived_times::DerivedTimes;
 use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
 
 use crate::config::Clock;
 use crate::error::JobError;
@@ -108,6 +109,7 @@ struct Running<'a> {
     in_flight_bytes: usize,
     /// The number of batches that were sent to the internal partitions.
     appended: i64,
+    started_at: Instant,
     flushed_at_ms: i64,
     published_at_ms: i64,
     /// How many of the combiner's bad records the job's status has, by reason.
@@ -285,6 +287,7 @@ impl<'a> Running<'a> {
             in_flight: FuturesOrdered::new(),
             in_flight_bytes: 0,
             appended: 0,
+            started_at: Instant::now(),
             flushed_at_ms: i64::MIN,
             published_at_ms: i64::MIN,
             bad_published: BTreeMap::new(),

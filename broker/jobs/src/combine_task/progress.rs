@@ -10,11 +10,19 @@ use crate::account::Sent;
 use crate::status::progress::{Cursor, Sample};
 use crate::status::{CombineStatus, RecordExample, SourceStatus};
 
+/// A restarted job repeats its refused writes at once. If a disk is still full, the job has been
+/// refused again this long after its first flush.
+const REFUSED_WITHIN_MS: i64 = 2_000;
+
 impl Running<'_> {
     pub(super) fn publish(&mut self, now_ms: i64) {
         self.published_at_ms = now_ms;
         self.task.readers.expire(now_ms);
         self.publish_bad_records();
+        let running_ms = self.started_at.elapsed().as_millis() as i64;
+        if running_ms - REFUSED_WITHIN_MS > self.task.job.config.flush_interval_ms {
+            self.task.pauses.set_of_disk(None);
+        }
         let counters = self.combiner.counters();
         let states: BTreeMap<_, _> = self.combiner.source_watermarks().collect();
         let least = least_active(states.values().copied());

@@ -144,6 +144,7 @@ async fn start(
         cluster,
         config,
     } = job;
+    let refusal = status.update(|job| job.reason.clone().filter(|reason| is_refusal(reason)));
     let opening = Opening { cluster, status };
     // The merge tasks take over when they are created.
     let _restoring = cluster.state_budget().begin_restore();
@@ -196,6 +197,9 @@ async fn start(
     let derived_times = first_internal.derived_times().unwrap_or_default();
     derived_times.clear();
     let links = MergeLinks::new(&spec, Arc::clone(status), derived_times);
+    let has_combine = spec.duty.reads() && spec.gate != Gate::Shut;
+    // Only a write shows whether another broker has space again. Combine ends this wait.
+    links.pauses.set_of_disk(refusal.filter(|_| has_combine));
     links.pauses.show_running();
 
     let mut tasks = JoinSet::new();
@@ -228,7 +232,7 @@ async fn start(
             Gate::Shut | Gate::Behind(_) => i64::MIN,
         }),
     };
-    if spec.duty.reads() && spec.gate != Gate::Shut {
+    if has_combine {
         let combine = CombineTask {
             readers: (config.reads).join_all(spec.inputs.iter().map(|it| it.topic.topic_id), plan),
             job: job.clone(),

@@ -54,6 +54,12 @@ impl Pauses {
         self.set(i32::MAX, reason);
     }
 
+    /// Notes that a full disk has refused the job's last attempt, or with `None` that this one has
+    /// not been refused.
+    pub(crate) fn set_of_disk(&self, reason: Option<String>) {
+        self.set(i32::MAX - 1, reason);
+    }
+
     /// Shows that the job runs, unless a merge task pauses already.
     pub fn show_running(&self) {
         self.show(|_| {});
