@@ -124,6 +124,34 @@ fn a_receiver_that_is_down_or_missing_is_named_and_told_later() {
 }
 
 #[test]
+fn apply_warns_of_receivers_that_the_file_lacks() {
+    if only_streamgauge("alerts") {
+        return;
+    }
+    let hook = Hook::start();
+    let shop = Shop::open("alerts-unknown", &ops(&hook));
+    let declarations = "topic: counts\nfrom: { topic: orders }\ntime: record\n\
+        window: { tumbling: 1m }\naggregate: { n: count(*) }\n---\n\
+        topic: alerts\nfrom: { topic: counts }\nnotify: [ops, opps]\nrules:\n\
+        - { alert: Few, expr: n < 1 }\n\
+        - { alert: Many, expr: n > 9, notify: [night-shift, opps] }\n";
+    let lacks = "alerts: warning: notify: alert.receivers.file has no receiver";
+    let expected = [
+        format!("{lacks} 'night-shift'; it has ops"),
+        format!("{lacks} 'opps'; did you mean 'ops'?"),
+    ];
+    for arguments in [
+        &["apply", "-f", "-", "--dry-run"][..],
+        &["apply", "-f", "-"][..],
+    ] {
+        let applied = shop.run(arguments, declarations);
+        assert!(applied.status.success(), "{}", applied.stderr);
+        let warnings = applied.stderr.lines().filter(|line| line.contains(lacks));
+        assert_eq!(Vec::from_iter(warnings), expected, "{}", applied.stderr);
+    }
+}
+
+#[test]
 fn mistakes_in_the_receivers_are_named_at_start() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let file = directory.path().join("receivers.yaml");
