@@ -16,6 +16,7 @@ use streamgauge_jobs::declared::{Declared, scripts_in_directories};
 use streamgauge_operations::jobs::{Applied, Change};
 
 use super::error::CommandError;
+use super::receivers::Receivers;
 use super::recompute::{Advice, Spared, spared_jobs};
 use super::statement::StatementArgs;
 use super::terminal::print;
@@ -79,6 +80,8 @@ pub(super) async fn run(args: &ApplyArgs) -> Result<(), CommandError> {
         }
         _ => Spared::new(),
     };
+    // Asked first, since the first alert topic starts the notifier, which then does not answer yet.
+    let receivers = Receivers::look_up(&args.connect, &declarations).await;
     let mut refused = false;
     let mut taken = Vec::new();
     for declaration in &declarations {
@@ -126,6 +129,9 @@ pub(super) async fn run(args: &ApplyArgs) -> Result<(), CommandError> {
     let declared: BTreeSet<&str> = taken.iter().map(|taken| taken.topic.as_str()).collect();
     for declaration in &taken {
         let topic = &declaration.topic;
+        if let Some(receivers) = &receivers {
+            receivers.warn_of_unknown(declaration);
+        }
         if !args.dry_run {
             notes::tell(&mut client, topic).await;
             continue;

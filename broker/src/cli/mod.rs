@@ -26,6 +26,7 @@ mod link;
 mod manual;
 mod notes;
 mod produce;
+mod receivers;
 mod recompute;
 mod record_line;
 mod recover;
