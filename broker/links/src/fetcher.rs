@@ -378,6 +378,8 @@ impl Fetcher {
                 offset: data.high_watermark,
                 at: asked_at,
             };
+            let stable = Some(data.last_stable_offset).filter(|offset| *offset >= 0);
+            view.publish_source_stable_offset(stable.unwrap_or(end.offset));
             view.publish_source_end(end);
             self.follow_start_offset(assigned, partition, data.log_start_offset);
         }

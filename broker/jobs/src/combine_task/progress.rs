@@ -82,6 +82,7 @@ impl Running<'_> {
             clock_ms: now_ms,
             sources: sources.collect(),
             mirror_age_ms: self.mirrors.age().map(|age| age.as_millis() as i64),
+            mirror_stable_age_ms: self.mirrors.stable_age().map(|age| age.as_millis() as i64),
             transaction_ms_max: task.job.cluster.transaction_timeout_ms_max(),
             appends: Cursor::new(answered, self.appended),
             merges: merges.collect(),

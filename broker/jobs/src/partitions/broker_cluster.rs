@@ -149,6 +149,13 @@ impl JobLog for PartitionHandle {
         Box::pin(std::future::ready(self.view().source_end()))
     }
 
+    fn source_ends(&self) -> BoxFuture<'static, Option<(SourceEnd, i64)>> {
+        let view = self.view();
+        let end = view.source_end();
+        let ends = end.map(|end| (end, view.source_stable_offset().min(end.offset)));
+        Box::pin(std::future::ready(ends))
+    }
+
     fn wake(&self, waiter: &Arc<Notify>) {
         self.view().wake(waiter);
     }

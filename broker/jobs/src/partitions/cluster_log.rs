@@ -339,6 +339,11 @@ impl JobLog for ClusterLog {
         Box::pin(async move { shared.reader.source_end().await })
     }
 
+    fn source_ends(&self) -> BoxFuture<'static, Option<(SourceEnd, i64)>> {
+        let shared = Arc::clone(&self.shared);
+        Box::pin(async move { shared.reader.source_ends().await })
+    }
+
     fn check(&self) -> Result<(), LogError> {
         // The tasks run as long as the log exists, unless they panic.
         match self.tasks.iter().any(JoinHandle::is_finished) {

@@ -75,6 +75,13 @@ pub trait JobLog: Send + Sync + 'static {
         Box::pin(std::future::ready(None))
     }
 
+    /// [`JobLog::source_end`] with the source's last stable offset, or with its end if that is
+    /// unknown. A link copies only up to there.
+    fn source_ends(&self) -> BoxFuture<'static, Option<(SourceEnd, i64)>> {
+        let end = self.source_end();
+        Box::pin(async move { end.await.map(|end| (end, end.offset)) })
+    }
+
     /// Fails if something behind the log has ended, so that the log shows no more changes. It must
     /// then be opened anew.
     fn check(&self) -> Result<(), LogError> {

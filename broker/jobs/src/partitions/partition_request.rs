@@ -19,7 +19,7 @@
 //!   time bound      end offset i64 │ time i64
 //!   derived time    end offset i64 │ time i64 │ quiet u8 │ watermark i64 │ reported i64
 //!   offset at       offset i64
-//!   source end      offset i64 │ age, ms u64      or nothing
+//!   source end      offset i64 │ age, ms u64 │ last stable offset i64      or nothing
 //!   out of range    log start i64
 //!   failed          text
 //! ```
@@ -323,9 +323,10 @@ async fn answer_to(
             answer.put_i64(time.reported_ms);
         }
         Operation::SourceEnd => {
-            if let Some(end) = log.source_end().await {
+            if let Some((end, stable_offset)) = log.source_ends().await {
                 answer.put_i64(end.offset);
                 answer.put_u64(end.at.elapsed().as_millis().try_into().unwrap_or(u64::MAX));
+                answer.put_i64(stable_offset);
             }
         }
         Operation::OffsetAt { time_ms } => answer.put_i64(log.offset_at(time_ms).await?),
@@ -438,10 +439,16 @@ pub fn derived_time(answer: Bytes) -> Result<DerivedTime, LogError> {
 
 /// The age counts from `asked_at`, so that the brokers' clocks need not agree.
 pub fn source_end(answer: Bytes, asked_at: Instant) -> Option<SourceEnd> {
+    source_ends(answer, asked_at).map(|(end, _)| end)
+}
+
+pub(crate) fn source_ends(answer: Bytes, asked_at: Instant) -> Option<(SourceEnd, i64)> {
     let mut body = body(answer, -1).ok()?;
     let offset = body.try_get_i64().ok()?;
     let at = asked_at.checked_sub(Duration::from_millis(body.try_get_u64().ok()?))?;
-    Some(SourceEnd { offset, at })
+    // Earlier versions end here.
+    let stable_offset = body.try_get_i64().unwrap_or(offset);
+    Some((SourceEnd { offset, at }, stable_offset))
 }
 
 pub fn offset_at(answer: Bytes) -> Result<i64, LogError> {
@@ -504,6 +511,18 @@ mod tests {
                 );
             }
         }
+    }
+
+    #[test]
+    fn a_source_end_without_a_stable_offset_has_no_open_transaction() {
+        let mut answer = BytesMut::new();
+        answer.put_u8(DONE);
+        answer.put_i64(9);
+        answer.put_u64(0);
+        let stable = |answer: &BytesMut| source_ends(answer.clone().freeze(), Instant::now());
+        assert_eq!(stable(&answer).unwrap().1, 9);
+        answer.put_i64(4);
+        assert_eq!(stable(&answer).unwrap().1, 4);
     }
 
     #[test]

@@ -66,12 +66,17 @@ impl PartitionReader {
 
     /// See [`JobLog::source_end`].
     pub(crate) async fn source_end(&self) -> Option<SourceEnd> {
+        self.source_ends().await.map(|(end, _)| end)
+    }
+
+    /// See [`JobLog::source_ends`].
+    pub(crate) async fn source_ends(&self) -> Option<(SourceEnd, i64)> {
         if let Some(here) = self.led_here() {
-            return here.source_end().await;
+            return here.source_ends().await;
         }
         let asked_at = tokio::time::Instant::now();
         let answer = self.ask(&Operation::SourceEnd, PATIENCE).await.ok()?;
-        partition_request::source_end(answer, asked_at)
+        partition_request::source_ends(answer, asked_at)
     }
 
     async fn read_there(&self, offset: i64, bytes_max: usize) -> Result<Chunk, LogError> {

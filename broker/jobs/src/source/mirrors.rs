@@ -25,10 +25,13 @@ const POLL_INTERVAL_MS: u64 = 250;
 /// results then stop going by the clock, too.
 const LAG_MAX: Duration = Duration::from_secs(5);
 
+/// A source partition with its [`JobLog::source_ends`].
+type Poll = BoxFuture<'static, (i32, Option<(SourceEnd, i64)>)>;
+
 pub struct Mirrors {
     cluster: Arc<dyn JobCluster>,
     partitions: BTreeMap<i32, Mirrored>,
-    polls: FuturesUnordered<BoxFuture<'static, (i32, Option<SourceEnd>)>>,
+    polls: FuturesUnordered<Poll>,
     started_at: Instant,
     /// The partitions that are no tables; empty unless a table is a mirror.
     streams: BTreeMap<i32, Stream>,
@@ -49,9 +52,27 @@ struct Mirrored {
     /// `None` after a promotion.
     link: Option<String>,
     log: Arc<dyn JobLog>,
+    /// Up to the source's high watermark.
+    complete: Reached,
+    /// Up to its last stable offset, which is all that the link can copy.
+    stable: Reached,
+}
+
+/// The last time whose end on the source a mirror has reached.
+#[derive(Default)]
+struct Reached {
     /// The oldest end that the log has not reached. A busy mirror may never reach the newest one.
     awaited: Option<SourceEnd>,
-    complete_at: Option<Instant>,
+    at: Option<Instant>,
+}
+
+impl Reached {
+    /// Returns how long ago that time is.
+    fn update(&mut self, mirror_end: i64) -> Option<Duration> {
+        let reached = self.awaited.take_if(|end| end.offset <= mirror_end);
+        self.at = self.at.max(reached.map(|end| end.at));
+        self.at.map(|at| at.elapsed())
+    }
 }
 
 impl Mirrors {
@@ -68,8 +89,8 @@ impl Mirrors {
                 topic: topic.to_owned(),
                 is_table: plan.is_table(*source),
                 log: Arc::clone(log),
-                awaited: None,
-                complete_at: None,
+                complete: Reached::default(),
+                stable: Reached::default(),
             };
             Some((*source, mirrored))
         });
@@ -108,16 +129,20 @@ impl Mirrors {
         let at = self.started_at + Duration::from_millis(tick * POLL_INTERVAL_MS);
         self.polls.push(Box::pin(async move {
             sleep_until(at).await;
-            (source, log.source_end().await)
+            (source, log.source_ends().await)
         }));
     }
 
     /// Polls the leaders of the mirrors. Returns after a poll of a table, and is safe to cancel.
     pub async fn follow(&mut self) {
-        while let Some((source, end)) = self.polls.next().await {
+        while let Some((source, ends)) = self.polls.next().await {
             if let Some(mirrored) = self.partitions.get_mut(&source) {
                 mirrored.link = self.cluster.mirror_link(&mirrored.topic);
-                mirrored.awaited = mirrored.awaited.or(end);
+                if let Some((end, offset)) = ends {
+                    mirrored.complete.awaited.get_or_insert(end);
+                    let stable_end = SourceEnd { offset, at: end.at };
+                    mirrored.stable.awaited.get_or_insert(stable_end);
+                }
                 let is_table = mirrored.is_table;
                 if mirrored.link.is_some() {
                     self.poll(source);
@@ -138,15 +163,18 @@ impl Mirrors {
                 combiner.set_complete_at(*source, i64::MAX);
                 continue;
             };
-            let is_reached = |end: &mut SourceEnd| end.offset <= mirrored.log.stable_offset();
-            let reached = mirrored.awaited.take_if(is_reached);
-            mirrored.complete_at = mirrored.complete_at.max(reached.map(|end| end.at));
-            let age = mirrored.complete_at.map(|at| at.elapsed());
+            let mirror_end = mirrored.log.stable_offset();
+            let age = mirrored.complete.update(mirror_end);
+            let stable_age = mirrored.stable.update(mirror_end);
             let time_ms = age.map(|age| now_ms.saturating_sub(age.as_millis() as i64));
             combiner.set_complete_at(*source, time_ms.unwrap_or(i64::MIN));
             if age.unwrap_or_else(|| self.started_at.elapsed()) > LAG_MAX {
                 // The source's producers may have been cut off too, and need time to retry.
                 drop(combiner.expect_records(*source, now_ms));
+            }
+            // An open transaction is no lag of the link, but in a table it stops the whole job.
+            let lag = if mirrored.is_table { age } else { stable_age };
+            if lag.unwrap_or_else(|| self.started_at.elapsed()) > LAG_MAX {
                 lagging.get_or_insert((link, &mirrored.topic));
             }
         }
@@ -162,9 +190,18 @@ impl Mirrors {
 
     /// How long ago all mirrors were complete; `None` if one has not been yet.
     pub fn age(&self) -> Option<Duration> {
+        self.oldest(|mirrored| mirrored.complete.at)
+    }
+
+    /// The same, but for the records that open transactions on the source hold back.
+    pub fn stable_age(&self) -> Option<Duration> {
+        self.oldest(|mirrored| mirrored.stable.at)
+    }
+
+    fn oldest(&self, at: impl Fn(&Mirrored) -> Option<Instant>) -> Option<Duration> {
         let mut linked = self.partitions.values().filter(|it| it.link.is_some());
         linked.try_fold(Duration::ZERO, |age, mirrored| {
-            Some(age.max(mirrored.complete_at?.elapsed()))
+            Some(age.max(at(mirrored)?.elapsed()))
         })
     }
 
@@ -173,7 +210,7 @@ impl Mirrors {
             .partitions
             .values()
             .filter(|it| it.is_table && it.link.is_some());
-        let Some(complete_at) = tables.map(|table| table.complete_at).min() else {
+        let Some(complete_at) = tables.map(|table| table.complete.at).min() else {
             return self.streams.clear();
         };
         if complete_at >= Some(self.ends_at) {

@@ -90,6 +90,8 @@ pub(crate) struct Sample {
     pub sources: Vec<(Cursor, i64)>,
     /// How long ago the mirrors among the sources were complete; `None` if one has not been yet.
     pub mirror_age_ms: Option<i64>,
+    /// The same up to the last stable offsets of their sources.
+    pub mirror_stable_age_ms: Option<i64>,
     /// The longest time for which a producer may keep a transaction open.
     pub transaction_ms_max: i64,
     pub appends: Cursor,
@@ -164,8 +166,9 @@ impl Tracker {
     pub fn note(&mut self, plan: &Plan, status: &JobStatus, sample: &Sample, now_ms: i64) {
         let first_ms = self.sampled.map_or(now_ms, |(first_ms, _)| first_ms);
         self.sampled = Some((first_ms, now_ms));
-        let mirrored_at_ms = sample.mirror_age_ms.map(|age_ms| now_ms - age_ms);
+        let mirrored_at_ms = sample.mirror_stable_age_ms.map(|age_ms| now_ms - age_ms);
         let ends_at_ms = self.confirmed_at_ms.min(mirrored_at_ms);
+        let written_at_ms = ends_at_ms.min(sample.mirror_age_ms.map(|age_ms| now_ms - age_ms));
 
         let mut inner = vec![(sample.appends, "its internal topic takes no writes")];
         let merges = sample.merges.iter();
@@ -192,9 +195,10 @@ impl Tracker {
                 None => self.advances.push(Advance::new(cursor, now_ms)),
             }
         }
-        let has_unread = written.iter().any(|cursor| !cursor.is_at_end());
+        let has_unread =
+            written_at_ms < ends_at_ms || written.iter().any(|cursor| !cursor.is_at_end());
         written.extend(inner_cursors());
-        self.offsets.note(&written, ends_at_ms);
+        self.offsets.note(&written, written_at_ms);
         let stable = sample.sources.iter().map(|(readable, _)| *readable);
         let stable = Vec::from_iter(stable.chain(inner_cursors()));
         self.stable_offsets.note(&stable, ends_at_ms);
@@ -309,11 +313,13 @@ mod tests {
         let plan = compile("t", text).unwrap();
         let (mut tracker, mut status) = (Tracker::default(), JobStatus::default());
         for second in 0..=seconds {
+            let sample = at(second, &mut status);
             let sample = Sample {
                 clock_ms: second * 1_000,
-                mirror_age_ms: Some(0),
+                mirror_age_ms: sample.mirror_age_ms.or(Some(0)),
+                mirror_stable_age_ms: sample.mirror_stable_age_ms.or(Some(0)),
                 transaction_ms_max: 900_000,
-                ..at(second, &mut status)
+                ..sample
             };
             tracker.confirmed_at_ms = Some(second * 1_000);
             tracker.note(&plan, &status, &sample, second * 1_000);
@@ -419,6 +425,22 @@ mod tests {
         assert_eq!(allowed_ms(600, 100..400), 300_000);
         assert_eq!(allowed_ms(800, 100..400), 0);
         assert_eq!(allowed_ms(100, 0..2), 0);
+    }
+
+    #[test]
+    fn a_transaction_on_the_source_of_a_mirror_is_expected_but_a_link_that_is_down_is_not() {
+        let mirror = |is_link_up: bool| {
+            after(300, |second, _| Sample {
+                mirror_age_ms: Some(second * 1_000),
+                mirror_stable_age_ms: Some(if is_link_up { 0 } else { second * 1_000 }),
+                ..source(7, 7)
+            })
+        };
+        let (up, down) = (mirror(true), mirror(false));
+        assert_eq!((up.stalled_ms, up.delay_ms), (Some(0), 300_000));
+        assert!(up.expected_delay_ms > 300_000 && up.bottleneck.contains("open transaction"));
+        assert_eq!(down.stalled_ms, Some(300_000));
+        assert!(down.expected_delay_ms < 300_000 && down.bottleneck.contains("link"));
     }
 
     #[test]

@@ -66,6 +66,7 @@ pub struct PartitionView {
     /// Unused but for the first partition of an aggregation's internal topic.
     derived_times: Arc<DerivedTimes>,
     source_end: Mutex<Option<SourceEnd>>,
+    source_stable_offset: AtomicI64,
     /// Is told of every change except those of positions.
     changes: Arc<Changes>,
 }
@@ -103,6 +104,7 @@ impl PartitionView {
             waiters: Waiters::default(),
             derived_times: Arc::default(),
             source_end: Mutex::default(),
+            source_stable_offset: AtomicI64::new(i64::MAX),
             changes,
         }
     }
@@ -247,6 +249,16 @@ impl PartitionView {
             .source_end
             .lock()
             .unwrap_or_else(PoisonError::into_inner) = Some(end);
+    }
+
+    /// The source's last stable offset, at least as recent as a [`Self::source_end`] read before.
+    pub fn source_stable_offset(&self) -> i64 {
+        self.source_stable_offset.load(Ordering::Acquire)
+    }
+
+    /// Call this before [`Self::publish_source_end`].
+    pub fn publish_source_stable_offset(&self, offset: i64) {
+        self.source_stable_offset.store(offset, Ordering::Release);
     }
 
     pub fn is_deleted(&self) -> bool {
