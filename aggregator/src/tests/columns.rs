@@ -164,6 +164,10 @@ fn any_job_of_events() -> impl Strategy<Value = String> {
          where: s.v > s.w and r.b\nselect: [s.o, s.v]",
         "sql: |\n  SELECT <A> AS a, w, count(*) OVER (PARTITION BY <B> ORDER BY _time) AS n \
          FROM s WHERE <WHERE>",
+        "<FROM>\nwhere: <WHERE>\nwindow: { hopping: 300ms, every: 100ms }\ngroup_by: [a: \"<A>\"]\n\
+         aggregate: { n: count(*), s: sum(v) }\ntop: { n: 2, by: [n] }",
+        "sql: |\n  SELECT count(*) AS m FROM (SELECT <A> AS a, max(w) AS hi FROM s \
+         WHERE <WHERE> GROUP BY <A>)",
     ];
     let from = select(&["from: { topic: s }", "from: { topic: s, bad_values: null }"][..]);
     let parts = (select(BODIES), from, select(TIMES), any_condition());
@@ -456,7 +460,11 @@ fn sound_records_are_not_read_twice() {
         let plans = [Arc::new(compile("t", &text).unwrap())];
         let columns = decoder_for(&plans).decode(&slices);
         let places = columns.wanted().columns_of(columns.wanted()).unwrap();
-        let readings = plans[0].read_block(columns.block("s", 0, &places, 0..3));
+        let readings =
+            plans[0]
+                .folding(0)
+                .unwrap()
+                .read_block(columns.block("s", 0, &places, 0..3));
         assert_eq!(readings.block.outcomes, [Outcome::Counts; 3], "{text}");
     }
 }
@@ -475,6 +483,9 @@ fn declared_types_are_converted_in_columns() {
     let plans = [Arc::new(compile("t", text).unwrap())];
     let columns = decoder_for(&plans).decode(&[batch.build().unwrap()]);
     let places = columns.wanted().columns_of(columns.wanted()).unwrap();
-    let readings = plans[0].read_block(columns.block("s", 0, &places, 0..2));
+    let readings = plans[0]
+        .folding(0)
+        .unwrap()
+        .read_block(columns.block("s", 0, &places, 0..2));
     assert_eq!(readings.block.outcomes, [Outcome::Counts; 2]);
 }

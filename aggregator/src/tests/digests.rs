@@ -22,6 +22,8 @@ fn plan(kind: usize) -> Arc<Plan> {
         0 => format!("{COUNTS}\nwindow: {{ tumbling: 10ms }}"),
         1 => format!("{COUNTS}\nwindow: {{ hopping: 30ms, every: 10ms }}\nallowed_lateness: 10ms"),
         2 => format!("{COUNTS}\nwindow: {{ session: 8ms }}"),
+        3 => format!("{COUNTS}\nwindow: {{ tumbling: 10ms }}\ntop: {{ n: 2, by: [n, k] }}"),
+        4 => format!("{COUNTS}\ntop: {{ n: 2, by: [n, k] }}").replace("late: { topic: l }", ""),
         _ => "select: [k, t]".to_owned(),
     };
     let text = format!(
@@ -102,7 +104,7 @@ fn outputs(plan: &Arc<Plan>, batches: &[(i32, Bytes)], by_digests: bool) -> Vec<
 proptest! {
     #[test]
     fn digests_give_the_outputs_of_their_records(
-        kind in 0..4usize,
+        kind in 0..6usize,
         batches in prop::collection::vec((0..3usize, prop::collection::vec((0..8i64, 0..5u8), 1..6)), 1..40),
     ) {
         let (mut offsets, mut time) = ([0; 3], NOW_MS);

@@ -8,6 +8,7 @@ mod digests;
 mod emission;
 mod exactly_once;
 mod flows;
+mod partials;
 pub mod text_job;
 mod trees;
 mod world;

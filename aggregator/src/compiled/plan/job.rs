@@ -1,11 +1,10 @@
 //! The plan as a [`Job`]: from records to rows, and from accumulators to results.
 
-use std::borrow::Cow;
 use std::sync::Arc;
 
 use streamgauge_protocol::batch::RecordRef;
 
-use super::{Latest, Plan};
+use super::{Arguments, Latest, Plan};
 use crate::compiled::alert::Rules;
 use crate::compiled::flow::{self, Flow, Sink, split_source};
 use crate::compiled::job::{Job, ResultText};
@@ -16,7 +15,6 @@ use crate::formats::decode::rows::{ROWS_MAX, Rows, Unread};
 use crate::formats::decode::{RecordInput, Row};
 use crate::query::declaration::ResultKey;
 use crate::query::declaration::legacy::NEVER_MS;
-use crate::query::expression::EvaluationError;
 use crate::types::bounds::check_row;
 use crate::types::value::Value;
 use crate::windowing::accumulator::row::{Place, RowState};
@@ -27,17 +25,14 @@ use crate::windowing::window::{Window, WindowAssigner};
 /// The record that was read last, with the arguments of the aggregates.
 #[derive(Debug, Default)]
 pub struct Inputs<'a> {
-    row: Row<'a>,
     /// The arguments that are more than a field.
     computed: Vec<Value<'static>>,
     /// See [`Job::argument_bytes`].
     argument_bytes: usize,
     position: Position,
-    /// True if `row` has the fields of the record.
-    is_decoded: bool,
     /// With `unnest`: how many rows of the record were read before.
     index: i64,
-    of_flow: flow::Scratch<'a>,
+    decoded: flow::Scratch<'a>,
 }
 
 impl Job for Plan {
@@ -45,14 +40,16 @@ impl Job for Plan {
 
     fn next_scratch<'a>(last: Inputs<'_>) -> Inputs<'a> {
         Inputs {
-            row: last.row.reuse(),
-            of_flow: last.of_flow.reuse(),
+            decoded: last.decoded.reuse(),
             ..Inputs::default()
         }
     }
 
     fn begin_batch<'a>(scratch: &mut Self::Scratch<'a>, records: &'a [u8]) {
-        for row in scratch.of_flow.rows.iter_mut().chain([&mut scratch.row]) {
+        if scratch.decoded.rows.is_empty() {
+            scratch.decoded.rows.push(Row::new());
+        }
+        for row in &mut scratch.decoded.rows {
             row.batch = records;
         }
     }
@@ -167,19 +164,15 @@ impl Job for Plan {
 
     #[inline]
     fn observe(&self, scratch: &Inputs<'_>, observed: &mut Observed) {
-        let own = scratch.is_decoded.then_some((0, &scratch.row));
-        if let Some((input, row)) = own.or_else(|| scratch.of_flow.decoded()) {
+        if let Some((input, row)) = scratch.decoded.decoded() {
             observed.note_row(input, row);
         }
     }
 
     fn add(&self, scratch: &Inputs<'_>, accumulators: &mut [Accumulator]) {
-        self.arguments.add(
-            &scratch.row,
-            &scratch.computed,
-            scratch.position,
-            accumulators,
-        );
+        if let Some((arguments, row)) = self.arguments_of(scratch) {
+            arguments.add(row, &scratch.computed, scratch.position, accumulators);
+        }
     }
 
     fn argument_bytes(&self, scratch: &Inputs<'_>) -> usize {
@@ -191,8 +184,9 @@ impl Job for Plan {
     }
 
     fn add_to_row(&self, scratch: &Inputs<'_>, row: &mut RowState<'_>) {
-        self.arguments
-            .add_to_row(&scratch.row, &scratch.computed, scratch.position, row);
+        if let Some((arguments, record)) = self.arguments_of(scratch) {
+            arguments.add_to_row(record, &scratch.computed, scratch.position, row);
+        }
     }
 
     fn write_group_key(&self, group: &[u8], out: &mut String) {
@@ -237,6 +231,13 @@ impl Plan {
         }
     }
 
+    /// The record that was read last, with the arguments of its aggregates.
+    #[inline]
+    fn arguments_of<'s, 'a>(&self, scratch: &'s Inputs<'a>) -> Option<(&Arguments, &'s Row<'a>)> {
+        let (input, row) = scratch.decoded.decoded()?;
+        Some((self.folding(input)?.arguments, row))
+    }
+
     fn try_read<'a>(
         &self,
         source_partition: i32,
@@ -245,63 +246,41 @@ impl Plan {
         group: &mut Vec<u8>,
         inputs: &mut Inputs<'a>,
     ) -> Result<Reading, Unread> {
-        if let Some(flow) = &self.flow {
-            return Ok(flow.read(
-                source_partition,
-                record,
-                earliest_ms,
-                &mut inputs.of_flow,
-                group,
-            ));
-        }
-        if let Some(tree) = self.tree.as_ref().filter(|tree| tree.takes_events()) {
-            return tree.read(
-                source_partition,
-                record,
-                earliest_ms,
-                &mut inputs.of_flow,
-                group,
-            );
-        }
-        let row = &mut inputs.row;
-        (inputs.is_decoded, inputs.argument_bytes) = (false, 0);
-        self.rows
-            .begin(&self.source.topic, record, &self.decoder, row)?;
-        let input = RecordInput {
-            value: match self.rules {
-                None => record.value,
-                // A result that was taken back has no value, but its key names the group as well.
-                Some(_) => record.value.or(record.key),
-            },
-            ..RecordInput::of(source_partition, record)
+        let ((number, partition), scratch) = (split_source(source_partition), &mut inputs.decoded);
+        let folding = match (self.folding(number), &self.flow, &self.tree) {
+            (Some(folding), ..) => folding,
+            (_, Some(flow), _) => {
+                return Ok(flow.read(source_partition, record, earliest_ms, scratch, group));
+            }
+            (.., Some(tree)) => {
+                return tree.read(source_partition, record, earliest_ms, scratch, group);
+            }
+            _ => return Err("the job has no such input".into()),
         };
-        self.decoder.decode(input, row)?;
-        inputs.is_decoded = true;
-        row.record.value = record.value;
-        let event_time = self.event_time.read(row, earliest_ms)?;
-        let bad = |part: &str, error: EvaluationError| Cow::Owned(format!("{part}: {error}"));
-        if let Some(predicate) = &self.predicate
-            && !predicate
-                .evaluate_predicate(row)
-                .map_err(|error| bad("where", error))?
-        {
-            return Ok(Reading::Filtered { event_time });
+        if scratch.rows.len() <= number {
+            scratch.rows.resize_with(number + 1, Row::new);
         }
-        for column in &self.group_by {
-            column
-                .expression
-                .look(row, |value| value.encode(group))
-                .map_err(|error| bad("group_by", error))?;
-            check_row(group.len())?;
-        }
-        inputs.argument_bytes = self.arguments.read(row, &mut inputs.computed)?;
+        (scratch.decoded, inputs.argument_bytes) = (None, 0);
+        let row = &mut scratch.rows[number];
+        let value = match self.rules {
+            None => record.value,
+            // A result that was taken back has no value, but its key names the group as well.
+            Some(_) => record.value.or(record.key),
+        };
+        folding.decode(partition, record, value, row)?;
+        scratch.decoded = Some(number);
+        let event_time = match folding.read(row, earliest_ms, group)? {
+            Reading::Row { event_time } => event_time,
+            filtered => return Ok(filtered),
+        };
+        inputs.argument_bytes = folding.arguments.read(row, &mut inputs.computed)?;
         check_row(group.len() + inputs.argument_bytes)?;
         inputs.position = Position {
             event_time,
             partition: source_partition,
             offset: record.offset,
         };
-        if self.rows.unnests() {
+        if folding.rows.unnests() {
             // Rows of one record and time count in the order of their list.
             inputs.position.offset = record.offset.wrapping_mul(ROWS_MAX as i64) + inputs.index;
             inputs.index += 1;

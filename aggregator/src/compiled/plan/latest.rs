@@ -27,7 +27,10 @@ impl Plan {
         match self.selection() {
             _ if self.is_nested() || self.rules.is_some() => false,
             Some(selection) => selection.key.is_empty() && is_whole(),
-            None => self.inputs().len() == 1 && !self.writes_records() && !self.writes_table(),
+            None => {
+                let is_folded = self.inputs().len() == 1 && self.folding(0).is_some();
+                is_folded && !self.writes_records() && !self.writes_table()
+            }
         }
     }
 

@@ -13,6 +13,7 @@ mod aggregation;
 pub(crate) mod alerts;
 mod arguments;
 mod columns;
+mod folding;
 mod formats;
 mod job;
 mod joins;
@@ -46,7 +47,7 @@ use crate::windowing::window::WindowAssigner;
 
 pub(crate) use aggregation::Aggregation;
 pub(crate) use arguments::Arguments;
-pub(crate) use columns::Readings;
+pub(crate) use folding::{Folding, Readings};
 
 pub use crate::query::event_time::EventTime;
 pub use crate::types::timestamp::{TimeReading, read_timestamp, timestamp_text};
@@ -368,7 +369,7 @@ impl Plan {
 
     /// The inputs of a flow or a tree; `None` if the plan reads its records itself.
     pub(crate) fn event_inputs(&self) -> Option<&[Input]> {
-        let of_tree = self.tree.as_ref().filter(|tree| tree.takes_events());
+        let of_tree = self.tree.as_ref().filter(|tree| !tree.inputs.is_empty());
         let of_flow = self.flow.as_ref().map(|flow| &flow.inputs[..]);
         of_flow.or(of_tree.map(|tree| &tree.inputs[..]))
     }
@@ -480,7 +481,7 @@ impl Plan {
         match &self.flow {
             Some(flow) => flow.is_partitioned(),
             None if self.selection().is_some() => true,
-            None => self.latest.is_none() && self.event_inputs().is_none(),
+            None => self.latest.is_none() && self.tree.as_ref().is_none_or(|it| !it.takes_events()),
         }
     }
 

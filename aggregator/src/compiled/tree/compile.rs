@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use super::OVERLAP_MAX;
 use super::lookup::StreamTime;
+use super::partials::Request;
 use super::scan::Changes;
 use super::{Calc, Edge, Kind, Lateness, Node, Output, Scan, Tree, Unnest, Windows};
 use crate::compiled::flow::{Conditions, Input, is_in_key};
@@ -58,6 +59,8 @@ pub(super) struct Need {
     pub awaits_versions: bool,
     /// True if the order of the rows is that of the results.
     pub is_ordered: bool,
+    /// Set between an aggregate and the scan that pre-aggregates for it.
+    pub partials: Option<Request>,
 }
 
 /// The slots of an operator.
@@ -112,6 +115,7 @@ impl<'c> Compiler<'c> {
                 scans: Vec::new(),
                 nodes: Vec::new(),
                 shuffle_key: None,
+                tagged: Vec::new(),
                 updates,
                 nulls_bad_values: sources.any(|source| source.bad_values == BadValues::Null),
                 columns: Vec::new(),
@@ -132,7 +136,9 @@ impl<'c> Compiler<'c> {
         let rows = match &relation.operator {
             Operator::Scan(scan) => self.scan(relation, scan, None, wanted, need),
             Operator::Filter(condition) => match &input().operator {
-                Operator::Scan(scan) if self.can_filter_records(input(), condition) => {
+                Operator::Scan(scan)
+                    if need.partials.is_some() || self.can_filter_records(input(), condition) =>
+                {
                     self.scan(input(), scan, Some(condition), wanted, need)
                 }
                 _ => self.filter(input(), condition, wanted, need),
@@ -218,6 +224,7 @@ impl<'c> Compiler<'c> {
                 ..Naming::of_table(Some(&relation.name), &scan.schema)
             });
             let filter = filter.and_then(|it| self.condition(it, &mut projection));
+            let partials = (need.partials.as_ref()).map(|it| self.partials(it, &mut projection));
             // The job's time field is that of its streams.
             let time = match need.is_table && scan.time.is_none() {
                 true => Time::default(),
@@ -278,6 +285,7 @@ impl<'c> Compiler<'c> {
             self.tree.inputs.push(input);
             self.tree.scans.push(Scan {
                 filter,
+                partials,
                 changes,
                 adds_key,
                 ends_with_window,

@@ -1,8 +1,8 @@
 //! A logical plan compiled into a tree of operators. `merge/tree` has their state.
 //!
 //! ```text
-//! combine:  record -> filter -> the columns that the query uses -> event
-//! merge:    events -> operator -> operator … -> results
+//! combine:  record -> filter -> the columns that the query uses -> event | partial
+//! merge:    events, partials -> operator -> operator … -> results
 //! ```
 //!
 //! A row between two operators is an insert or a retraction, and has only the columns that the
@@ -15,6 +15,7 @@ mod compile;
 mod lateness;
 mod lookup;
 mod output;
+mod partials;
 mod results;
 mod row;
 mod scan;
@@ -37,6 +38,7 @@ use crate::windowing::window::WindowAssigner;
 pub(crate) use lateness::Lateness;
 pub(crate) use lookup::{Lookup, Origin as TableOrigin, View};
 pub(crate) use output::Output;
+pub(crate) use partials::Partials;
 pub(crate) use row::Loaded;
 pub(crate) use scan::{Scan, Upsert};
 
@@ -46,7 +48,7 @@ pub(crate) const OVERLAP_MAX: i64 = 1_000;
 /// See the top of this file.
 #[derive(Debug)]
 pub struct Tree {
-    /// Empty if combine pre-aggregates for the only operator.
+    /// Empty for a table of the legacy planner, whose plan reads its records itself.
     pub inputs: Vec<Input>,
     /// One for each input.
     pub(crate) scans: Vec<Scan>,
@@ -54,6 +56,8 @@ pub struct Tree {
     pub(crate) nodes: Vec<Node>,
     /// See [`super::plan::Plan::is_copartitioned`].
     pub(crate) shuffle_key: Option<ShuffleKey>,
+    /// The nodes that take tagged partials, by their tags.
+    pub(crate) tagged: Vec<usize>,
     /// True if results replace each other by their keys.
     pub(crate) updates: bool,
     /// True if an input has `bad_values: null`. That then holds for all expressions.
@@ -157,6 +161,7 @@ pub(crate) struct Aggregate {
     pub windows: Option<WindowAssigner>,
     pub firing: Firing,
     pub takes_retractions: bool,
+    pub takes_partials: bool,
     pub is_root: bool,
     pub time_to_live_ms: Option<i64>,
 }
@@ -264,9 +269,9 @@ pub(crate) struct Match {
 }
 
 impl Tree {
-    /// True if the job's records travel to merge one by one.
+    /// False for a plain window or table, of which combine knows when results are due.
     pub fn takes_events(&self) -> bool {
-        !self.inputs.is_empty()
+        !self.is_lone_aggregate()
     }
 
     /// True if an operator waits for the watermark of this source partition.

@@ -9,7 +9,7 @@
 
 use streamgauge_protocol::batch::RecordRef;
 
-use super::{Edge, Lateness, Loaded, Tree, View};
+use super::{Edge, Lateness, Loaded, Partials, Tree, View};
 use crate::compiled::flow::tuple::JsonObject;
 use crate::compiled::flow::{
     Events, Input, Scratch, Selection, failed_in, put_result, split_source, write_object,
@@ -37,7 +37,9 @@ const NO_BEFORE: &str = "the Debezium event names no row: declare a PRIMARY KEY,
 /// How the records of an input become rows.
 #[derive(Debug)]
 pub(crate) struct Scan {
-    pub(super) filter: Option<Expression>,
+    pub filter: Option<Expression>,
+    /// If set, combine sends these instead of events.
+    pub partials: Option<Partials>,
     pub(super) changes: Changes,
     /// True if the rows of a changelog end with their key.
     pub(super) adds_key: bool,

@@ -27,8 +27,8 @@ impl Tree {
     pub(super) fn find_shuffle_key(&self) -> Option<ShuffleKey> {
         let mut inputs: Vec<[Option<Vec<Route>>; 2]> = vec![[None, None]; self.nodes.len()];
         for (number, (scan, input)) in self.scans.iter().zip(&self.inputs).enumerate() {
-            // The event that deletes a row does not have its columns.
-            if scan.is_changelog() || input.is_table {
+            // The event that deletes a row does not have its columns, nor does a partial.
+            if scan.is_changelog() || input.is_table || scan.partials.is_some() {
                 return None;
             }
             let columns = 0..self.nodes.get(scan.parent.node)?.slots[scan.parent.side].len();

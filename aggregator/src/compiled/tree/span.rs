@@ -62,6 +62,18 @@ impl Tree {
         declared.or_else(|| self.stream_kinds().filter_map(windows_of).last())
     }
 
+    /// True if the aggregates without a window may hold back their rows during a backlog. A TTL or
+    /// a temporal join would give other results then.
+    pub(crate) fn holds_back_backlogs(&self) -> bool {
+        let may_hold = self.nodes.iter().filter_map(|node| match &node.kind {
+            Kind::Aggregate(it) if it.firing == Firing::Continuous => {
+                Some(it.time_to_live_ms.is_none() && !self.is_in_table(node.parent))
+            }
+            _ => None,
+        });
+        !self.has_legacy_planner && may_hold.reduce(|all, next| all && next) == Some(true)
+    }
+
     /// Leaves out the tables of temporal joins, if every version reads them from their start. It
     /// does not read the streams below an aggregation or a join in such a table that way.
     fn stream_kinds(&self) -> impl Iterator<Item = &Kind> {

@@ -32,6 +32,7 @@ impl Tree {
             windows: None,
             firing: Firing::Continuous,
             takes_retractions: false,
+            takes_partials: true,
             is_root: true,
             time_to_live_ms: None,
         };
@@ -95,10 +96,6 @@ impl Compiler<'_> {
         is_root: bool,
     ) -> (Stream, Aggregation) {
         let input = &relation.inputs[0];
-        let mut slots = self.slots_over(input);
-        let aggregation =
-            Aggregation::compile(self.declaration, declared, &mut slots.0, &mut self.mistakes);
-        self.tree.required.raise(slots.0.required);
         let takes_retractions = input.updates();
         let windows = declared.window.as_ref();
         let windows =
@@ -116,16 +113,32 @@ impl Compiler<'_> {
                     false => it,
                 },
             );
-        let need = match &windows {
+        let mut need = match &windows {
             Some(windows) => Need::of(Lateness::Windows(windows.clone())),
             None => Need::default().unless_per_window(declared.firing),
         };
+        need.partials = self.request_partials(input, declared, &windows, is_root);
+        let (takes_partials, mut slots) = (need.partials.is_some(), self.slots_over(input));
+        let mut aggregation = match takes_partials {
+            true => Aggregation::default(),
+            false => {
+                Aggregation::compile(self.declaration, declared, &mut slots.0, &mut self.mistakes)
+            }
+        };
+        self.tree.required.raise(slots.0.required);
         let rows = self.relation(input, &slots.wanted(), need);
+        let partials = self.tree.scans.last().and_then(|it| it.partials.as_ref());
+        if let Some(partials) = partials.filter(|_| takes_partials) {
+            aggregation.clone_from(&partials.aggregation);
+            let node = partials.tag.map(|_| self.tree.nodes.len());
+            self.tree.tagged.extend(node);
+        }
         let aggregate = Aggregate {
             aggregation: aggregation.clone(),
             windows,
             firing: declared.firing,
             takes_retractions,
+            takes_partials,
             is_root,
             time_to_live_ms: self.time_to_live_ms(),
         };

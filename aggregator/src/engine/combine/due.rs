@@ -2,6 +2,7 @@
 //! passed on, but results do.
 
 use super::Combiner;
+use super::pending::PendingRows;
 use crate::compiled::job::Job;
 use crate::windowing::emission::Emission;
 use crate::windowing::watermark::WATERMARK_MIN;
@@ -43,7 +44,8 @@ impl<J: Job> Combiner<J> {
             let end = awaited.map(|time| time - time.rem_euclid(AWAITED_STEP_MS) + AWAITED_STEP_MS);
             end.or_else(|| panes.next_end(&self.assigner, reached))
         });
-        sent.chain(self.pending.first_end()).min()
+        let pending = self.all_pending().filter_map(PendingRows::first_end);
+        sent.chain(pending).min()
     }
 
     pub fn due(&self) -> Due {
@@ -51,14 +53,15 @@ impl<J: Job> Combiner<J> {
         let reached = self
             .watermark
             .max(self.reported_to().unwrap_or(WATERMARK_MIN));
+        let changes_results = |rows: &PendingRows| {
+            !rows.is_empty() && (rows.keeps_latest() || self.job.emission() == Emission::OnChange)
+        };
         match self.first_end() {
             // Any event may give a result.
             _ if self.job.sends_events() && self.encoded_bytes > 0 => Due::Refinement,
             Some(end) if is_over(end, self.internal_watermark_max) => Due::Refinement,
             Some(end) if is_over(end, reached) => Due::Result,
-            _ if self.job.emission() == Emission::OnChange && !self.pending.is_empty() => {
-                Due::Refinement
-            }
+            _ if self.all_pending().any(changes_results) => Due::Refinement,
             _ if self.has_woken() => Due::Refinement,
             _ => Due::Nothing,
         }

@@ -9,8 +9,14 @@ use crate::windowing::window::WindowAssigner;
 
 impl<J: Job> Combiner<J> {
     /// Makes a batch if there are rows for the internal partition, if its covers close a window, if
-    /// a window is over by the clock, or if the last covers were sent long enough ago.
-    pub(super) fn flush_internal(&mut self, index: usize, now_ms: i64) -> Option<PartialBatch> {
+    /// a window is over by the clock, if a backlog ends, or if the last covers were sent long enough
+    /// ago.
+    pub(super) fn flush_internal(
+        &mut self,
+        index: usize,
+        is_backlog: bool,
+        now_ms: i64,
+    ) -> Option<PartialBatch> {
         let sole = self.is_sole();
         let over_by_clock = self.over_by_clock(now_ms);
         let wanted = self.wanted_report;
@@ -39,6 +45,7 @@ impl<J: Job> Combiner<J> {
                     .early_at_ms
                     .is_none_or(|early| now_ms.saturating_sub(early) >= interval_ms),
             };
+        let ends_backlog = internal.is_holding_back && !is_backlog;
         let mut covers = Vec::new();
         let mut has_news = false;
         for (partition, source) in &self.sources {
@@ -76,7 +83,7 @@ impl<J: Job> Combiner<J> {
                 initial: internal.unreported.contains(partition),
             });
         }
-        if !has_news {
+        if !has_news && !ends_backlog {
             assert!(
                 !internal.has_data,
                 "rows for internal partition {index} without a cover of their records"
@@ -92,7 +99,8 @@ impl<J: Job> Combiner<J> {
             .close_between(&self.assigner, told, reached)
             || reaches_awaited
             || (!sole && crosses_pane_end(&self.assigner, told, reached));
-        if !internal.has_data && !due && !closes_window && report_to.is_none() && !is_early_due {
+        let has_results = closes_window || report_to.is_some() || is_early_due || ends_backlog;
+        if !internal.has_data && !due && !has_results {
             return None;
         }
         for cover in &covers {
@@ -110,7 +118,7 @@ impl<J: Job> Combiner<J> {
             internal.sent.insert(cover.source_partition, sent);
         }
         internal.sent_at_ms = Some(now_ms);
-        internal.has_data = false;
+        (internal.has_data, internal.is_holding_back) = (false, is_backlog);
         internal.flushed_tallies = std::mem::take(&mut internal.tallies);
         let watermark_limit = match sole {
             true => internal.watermark,
@@ -142,7 +150,8 @@ impl<J: Job> Combiner<J> {
             internal.open_panes.have_changed = false;
         }
         self.internal_watermark_max = self.internal_watermark_max.max(internal.watermark);
-        let builder = std::mem::take(&mut internal.builder);
+        let mut builder = std::mem::take(&mut internal.builder);
+        builder.is_backlog = is_backlog;
         for cover in covers.iter().filter(|cover| cover.idle) {
             if let Some(source) = self.sources.get_mut(&cover.source_partition) {
                 source.unconfirmed = true;

@@ -58,6 +58,7 @@
 //! source partition from the lowest such offset. The combiner skips exactly those records that an
 //! internal partition already has.
 
+mod backlog;
 mod counters;
 mod counting;
 pub mod digest;
@@ -65,6 +66,7 @@ pub mod due;
 mod flush;
 mod fold;
 mod idleness;
+mod lanes;
 mod open_panes;
 pub mod pending;
 pub mod tally;
@@ -81,17 +83,19 @@ use thiserror::Error;
 
 use super::version::Scope;
 use crate::compiled::job::Job;
-use crate::windowing::partial::{PartialBatch, PartialBatchBuilder, RowTime};
+use crate::windowing::partial::{PartialBatch, PartialBatchBuilder};
 use crate::windowing::watermark::{SourceWatermark, WATERMARK_MIN};
 use crate::windowing::window::{Window, WindowAssigner};
 
 pub use streamgauge_protocol::partitioner;
 
 pub use crate::compiled::observed::{Observed, Sample};
+use backlog::Backlog;
 pub use counters::{BAD_REASONS_MAX, BAD_VALUE_BYTES_MAX, BadRecord, BadRecords, CombinerCounters};
 use counting::Counting;
 use fold::known_rows::KnownRows;
 use idleness::Grace;
+use lanes::Lanes;
 use open_panes::OpenPanes;
 use pending::PendingRows;
 use tally::{Cause, Tallies, Tally};
@@ -193,7 +197,9 @@ pub struct Combiner<J: Job> {
     known_rows: KnownRows,
     /// So many more records bypass the pending rows.
     pub(crate) bypass_left: usize,
+    lanes: Lanes,
     encoded_bytes: usize,
+    backlog: Backlog,
     /// The watermark of the sources: the highest it has been since the last one was assigned.
     watermark: i64,
     grace: Grace,
@@ -255,6 +261,8 @@ struct Internal {
     watermark: i64,
     builder: PartialBatchBuilder,
     has_data: bool,
+    /// True if the last batch may have had the mark of a backlog.
+    is_holding_back: bool,
     open_panes: OpenPanes,
     sent_at_ms: Option<i64>,
     /// When merge was last told to report open windows.
@@ -291,6 +299,8 @@ impl<J: Job> Combiner<J> {
             job,
             known_rows: KnownRows::default(),
             bypass_left: 0,
+            lanes: Lanes::default(),
+            backlog: Backlog::default(),
             scratch: Default::default(),
             config,
             sources: BTreeMap::new(),
@@ -332,11 +342,13 @@ impl<J: Job> Combiner<J> {
         watermark: i64,
         open_panes: impl IntoIterator<Item = Window>,
     ) -> Result<(), CombineError> {
+        let marks_backlogs = self.marks_backlogs();
         let index = usize::try_from(internal_partition).ok();
         let internal = index
             .and_then(|index| self.internals.get_mut(index))
             .ok_or(CombineError::UnknownInternalPartition(internal_partition))?;
         internal.sent = covers.into_iter().collect();
+        internal.is_holding_back = marks_backlogs && !internal.sent.is_empty();
         internal.watermark = internal.watermark.max(watermark);
         for span in open_panes {
             if let Some(pane) = self.assigner.pane_at(span.start()) {
@@ -621,9 +633,9 @@ impl<J: Job> Combiner<J> {
         if self.job.has_periodic_watermarks() {
             self.advance_watermark_of_job();
         }
-        let indexes = 0..self.internals.len();
+        let (indexes, is_backlog) = (0..self.internals.len(), self.is_in_backlog(now_ms));
         indexes
-            .filter_map(|index| self.flush_internal(index, now_ms))
+            .filter_map(|index| self.flush_internal(index, is_backlog, now_ms))
             .collect()
     }
 
@@ -640,49 +652,9 @@ impl<J: Job> Combiner<J> {
         self.pending_bytes() >= self.config.pending_bytes_max
     }
 
-    /// Moves the pending rows into the batches of their internal partitions.
-    fn encode_rows(&mut self) {
-        if self.bypass_left == 0 {
-            let (rows, records) = (self.pending.len(), self.pending.records());
-            self.bypass_left = fold::bypass::records_to_bypass(rows, records);
-        }
-        let internals = &mut self.internals;
-        let counters = &mut self.counters;
-        let assigner = &self.assigner;
-        let mut last_watched = vec![None; internals.len()];
-        self.pending.drain(
-            |internal_partition, pane, time, order, group, accumulators| {
-                let Some(internal) = internals.get_mut(internal_partition as usize) else {
-                    return;
-                };
-                internal
-                    .builder
-                    .add_row(time, order, pane.span, group, accumulators);
-                let watched = match assigner {
-                    // There are too many sessions to watch each of them.
-                    WindowAssigner::Session(sessions) => sessions.watched(pane.span),
-                    _ => Some(*pane),
-                };
-                if let Some(pane) = watched
-                    && last_watched[internal_partition as usize].replace(pane.span)
-                        != Some(pane.span)
-                {
-                    internal.open_panes.add(pane);
-                }
-                if let RowTime::At(time) = time {
-                    internal.judged_at = internal.judged_at.max(time);
-                }
-                internal.has_data = true;
-                counters.rows_out += 1;
-            },
-        );
-        self.known_rows.clear();
-        self.encoded_bytes = 0;
-    }
-
     /// Approximate number of bytes that wait for the next flush.
     pub fn pending_bytes(&self) -> usize {
-        self.pending.bytes() + self.encoded_bytes
+        self.pending.bytes() + self.lanes.bytes + self.encoded_bytes
     }
 
     /// The next offset to read from a source partition.

@@ -10,6 +10,7 @@ use std::ops::Range;
 use foldhash::fast::RandomState;
 use hashbrown::HashTable;
 
+use crate::compiled::tree::Partials;
 use crate::windowing::accumulator::row::{Place, RowLayout, RowState};
 use crate::windowing::accumulator::summary::Summary;
 use crate::windowing::accumulator::{Accumulator, AggregateFunction};
@@ -20,6 +21,11 @@ use crate::windowing::window::{Pane, SessionWindows, Window};
 #[derive(Debug)]
 pub struct PendingRows {
     layout: RowLayout,
+    /// See [`Partials::tag`].
+    tag: Option<u8>,
+    /// For a tagged aggregate without windows: the latest event time in each row, which is sent as
+    /// its pane.
+    latest: Option<Vec<i64>>,
     /// The memory of a row before any record is added, without its group.
     row_bytes: usize,
     /// True if some accumulator can grow with every record, however small. Every record is weighed
@@ -73,6 +79,8 @@ impl PendingRows {
             row_bytes: size_of::<(PendingRow, u64)>() + summaries_bytes + accumulators_bytes,
             grows: layout.grows(),
             layout,
+            tag: None,
+            latest: None,
             hasher: RandomState::default(),
             table: HashTable::new(),
             rows: Vec::new(),
@@ -84,6 +92,45 @@ impl PendingRows {
             bypassed_bytes: 0,
             first_end: None,
         }
+    }
+
+    pub(super) fn tagged(partials: &Partials) -> PendingRows {
+        let aggregation = &partials.aggregation;
+        PendingRows {
+            tag: partials.tag,
+            latest: partials.windows.is_none().then(Vec::new),
+            ..PendingRows::new(&aggregation.functions, aggregation.arguments.places())
+        }
+    }
+
+    pub(super) fn tag(&self) -> Option<u8> {
+        self.tag
+    }
+
+    pub(super) fn keeps_latest(&self) -> bool {
+        self.latest.is_some()
+    }
+
+    /// Notes the event times of the records that are added to rows.
+    #[inline]
+    pub(super) fn note_times(&mut self, records: impl IntoIterator<Item = (RowIndex, i64)>) {
+        let Some(latest) = &mut self.latest else {
+            return;
+        };
+        latest.resize(self.rows.len(), i64::MIN);
+        for (RowIndex(row), time) in records {
+            latest[row as usize] = latest[row as usize].max(time);
+        }
+    }
+
+    /// The pane to send for a row of this pane, whose latest record has this time.
+    #[inline]
+    pub(super) fn sent_span(&self, pane: &Pane, time: i64) -> Window {
+        let instant = self
+            .latest
+            .as_ref()
+            .and_then(|_| Window::new(time, time + 1));
+        instant.unwrap_or(pane.span)
     }
 
     pub fn is_empty(&self) -> bool {
@@ -312,7 +359,13 @@ impl PendingRows {
     ) {
         let (summaries, own) = (self.layout.summaries, self.layout.own.len());
         for (index, row) in self.rows.iter().enumerate() {
+            let latest = self.latest.as_ref().and_then(|latest| latest.get(index));
+            let pane = Pane {
+                span: latest.map_or(row.pane.span, |time| self.sent_span(&row.pane, *time)),
+                ..row.pane
+            };
             let encode = |out: &mut Vec<u8>| {
+                out.extend(self.tag);
                 self.layout.encode(
                     self.records[index],
                     &self.summaries[index * summaries..(index + 1) * summaries],
@@ -323,13 +376,14 @@ impl PendingRows {
             };
             each(
                 row.internal_partition,
-                &row.pane,
+                &pane,
                 row.time,
                 index,
                 &self.groups[row.group.clone()],
                 &encode,
             );
         }
+        self.latest.iter_mut().for_each(Vec::clear);
         self.accumulators.clear();
         self.table.clear();
         self.rows.clear();

@@ -138,7 +138,8 @@ impl<J: Job> Merger<J> {
         let start = self.operator.size();
         // Events move from their queue to the next stage, where they may take more memory.
         // Overlapping windows build a running total for each group when they first report.
-        let before = match self.job.flow().is_some() || self.job.tree().is_some() {
+        let has_nodes = self.job.tree().is_some_and(|it| !it.is_plain_window());
+        let before = match self.job.flow().is_some() || has_nodes {
             true => before,
             false => StateSize::default(),
         };

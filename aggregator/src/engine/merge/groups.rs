@@ -23,7 +23,7 @@ use super::index::{Hash, Index};
 use super::packed::{ALLOCATION_BYTES, Packed};
 use super::slots::Slots;
 use super::state::{StateReader, StateWriter, read_next};
-use crate::types::codec::Reader;
+use crate::types::codec::{CodecError, Reader};
 use crate::windowing::window::Window;
 
 /// Groups with more memory than this are loose.
@@ -52,6 +52,51 @@ impl GroupId {
     }
 }
 
+/// The state of a group.
+pub(super) trait Packable {
+    /// The part of the job that is needed to pack it.
+    type Rules;
+
+    fn empty() -> Self;
+
+    /// Prepares the value for the state of a new group, but keeps its memory.
+    fn reset(&mut self);
+
+    /// Approximate memory, besides the value itself.
+    fn heap_bytes(&self) -> usize;
+
+    fn pack(&self, rules: &Self::Rules, out: &mut Vec<u8>);
+
+    fn unpack(&mut self, rules: &Self::Rules, state: Reader<'_>) -> Result<(), CodecError>;
+}
+
+/// The packed state is the group's next window, then what [`GroupWindows::save`] writes.
+impl<G: GroupWindows> Packable for G {
+    type Rules = Shared<G::Assigner>;
+
+    fn empty() -> G {
+        G::new()
+    }
+
+    fn reset(&mut self) {
+        self.clear();
+    }
+
+    fn heap_bytes(&self) -> usize {
+        self.bytes()
+    }
+
+    fn pack(&self, rules: &Self::Rules, out: &mut Vec<u8>) {
+        self.save(&mut StateWriter::pack(&rules.layout, self.next(), out));
+    }
+
+    fn unpack(&mut self, rules: &Self::Rules, mut state: Reader<'_>) -> Result<(), CodecError> {
+        self.clear();
+        let mut reader = StateReader::packed(&rules.layout, &mut state)?;
+        self.restore(&rules.assigner, &mut reader)
+    }
+}
+
 /// See the top of this file.
 #[derive(Debug)]
 pub(super) struct Groups<G> {
@@ -71,7 +116,6 @@ pub(super) struct Groups<G> {
 
 #[derive(Debug)]
 enum Slot<G> {
-    /// The state is the group's next window, then what [`GroupWindows::save`] writes.
     Packed(Packed),
     Loose(Box<Loose<G>>),
 }
@@ -84,7 +128,7 @@ struct Loose<G> {
     bytes: usize,
 }
 
-impl<G: GroupWindows> Groups<G> {
+impl<G: Packable> Groups<G> {
     /// A table that packs small groups if `packs` is true. If a state can grow without bounds, it
     /// must not be packed each time that a record is added.
     pub fn new(packs: bool) -> Groups<G> {
@@ -93,7 +137,7 @@ impl<G: GroupWindows> Groups<G> {
             table: Index::new(),
             slots: Slots::new(),
             packs,
-            loaded: G::new(),
+            loaded: G::empty(),
             state: Vec::new(),
             reserved_bytes: 0,
             bytes: 0,
@@ -174,7 +218,7 @@ impl<G: GroupWindows> Groups<G> {
 
     /// A group's name and state; `None` if it has been removed. Changes count only once the group
     /// is stored, which must happen before another one is loaded.
-    pub fn load(&mut self, id: GroupId, rules: &Shared<G::Assigner>) -> Option<(&[u8], &mut G)> {
+    pub fn load(&mut self, id: GroupId, rules: &G::Rules) -> Option<(&[u8], &mut G)> {
         match self.slots.get_mut(id)? {
             Slot::Packed(packed) => {
                 unpack(packed.state(), rules, &mut self.loaded);
@@ -185,8 +229,8 @@ impl<G: GroupWindows> Groups<G> {
     }
 
     /// Passes all groups to `visit`, in no particular order.
-    pub fn visit(&self, rules: &Shared<G::Assigner>, mut visit: impl FnMut(&G)) {
-        let mut unpacked = G::new();
+    pub fn visit(&self, rules: &G::Rules, mut visit: impl FnMut(&G)) {
+        let mut unpacked = G::empty();
         for (_, slot) in self.slots.iter() {
             match slot {
                 Slot::Packed(packed) => {
@@ -208,12 +252,15 @@ impl<G: GroupWindows> Groups<G> {
 
     /// The state for a group that is to be inserted.
     pub fn load_new(&mut self) -> &mut G {
-        self.loaded.clear();
+        self.loaded.reset();
         &mut self.loaded
     }
 
     /// The next window of a group, without loading it.
-    pub fn next(&self, id: GroupId) -> Option<Window> {
+    pub fn next(&self, id: GroupId) -> Option<Window>
+    where
+        G: GroupWindows,
+    {
         match self.slots.get(id)? {
             Slot::Packed(packed) => {
                 read_next(&mut packed.state()).expect("the state was written here")
@@ -223,7 +270,7 @@ impl<G: GroupWindows> Groups<G> {
     }
 
     /// Takes the changes of the group that was loaded last.
-    pub fn store(&mut self, id: GroupId, rules: &Shared<G::Assigner>) {
+    pub fn store(&mut self, id: GroupId, rules: &G::Rules) {
         let Some(slot) = self.slots.get_mut(id) else {
             return;
         };
@@ -235,26 +282,26 @@ impl<G: GroupWindows> Groups<G> {
                 packed.set_state(&self.state);
             }
             Slot::Packed(packed) => {
-                let group = std::mem::replace(&mut self.loaded, G::new());
+                let group = std::mem::replace(&mut self.loaded, G::empty());
                 *slot = Slot::Loose(Box::new(Loose::new(packed.split().0, group)));
             }
             Slot::Loose(loose) if self.packs && is_small(&loose.group) => {
                 pack(&loose.group, rules, &mut self.state);
                 *slot = Slot::Packed(Packed::new(&loose.name, &self.state));
             }
-            Slot::Loose(loose) => loose.bytes = loose.group.bytes(),
+            Slot::Loose(loose) => loose.bytes = loose.group.heap_bytes(),
         }
         self.bytes = (self.bytes + slot.bytes()).saturating_sub(before);
         self.reserved_bytes += slot.reserved_bytes();
     }
 
     /// Adds the group that [`Groups::load_new`] has begun. There must be none of this name.
-    pub fn insert(&mut self, name: &[u8], rules: &Shared<G::Assigner>) -> GroupId {
+    pub fn insert(&mut self, name: &[u8], rules: &G::Rules) -> GroupId {
         let slot = if self.packs && is_small(&self.loaded) {
             pack(&self.loaded, rules, &mut self.state);
             Slot::Packed(Packed::new(name, &self.state))
         } else {
-            let group = std::mem::replace(&mut self.loaded, G::new());
+            let group = std::mem::replace(&mut self.loaded, G::empty());
             Slot::Loose(Box::new(Loose::new(name, group)))
         };
         self.insert_slot(self.hash(name), slot)
@@ -364,11 +411,11 @@ impl<G> Slot<G> {
     }
 }
 
-impl<G: GroupWindows> Loose<G> {
+impl<G: Packable> Loose<G> {
     fn new(name: &[u8], group: G) -> Loose<G> {
         Loose {
             name: name.into(),
-            bytes: group.bytes(),
+            bytes: group.heap_bytes(),
             group,
         }
     }
@@ -382,20 +429,18 @@ pub(super) fn touch(bytes: &[u8]) {
     }
 }
 
-fn is_small<G: GroupWindows>(group: &G) -> bool {
-    group.bytes() <= PACKED_BYTES_MAX
+fn is_small<G: Packable>(group: &G) -> bool {
+    group.heap_bytes() <= PACKED_BYTES_MAX
 }
 
-fn pack<G: GroupWindows>(group: &G, rules: &Shared<G::Assigner>, state: &mut Vec<u8>) {
+fn pack<G: Packable>(group: &G, rules: &G::Rules, state: &mut Vec<u8>) {
     state.clear();
-    group.save(&mut StateWriter::pack(&rules.layout, group.next(), state));
+    group.pack(rules, state);
 }
 
-fn unpack<G: GroupWindows>(mut state: Reader<'_>, rules: &Shared<G::Assigner>, into: &mut G) {
-    into.clear();
-    StateReader::packed(&rules.layout, &mut state)
-        .and_then(|mut reader| into.restore(&rules.assigner, &mut reader))
-        .expect("the state was written here");
+fn unpack<G: Packable>(state: Reader<'_>, rules: &G::Rules, into: &mut G) {
+    let unpacked = into.unpack(rules, state);
+    unpacked.expect("the state was written here");
 }
 
 #[cfg(test)]

@@ -85,8 +85,8 @@ use crate::types::levels::LevelError;
 use crate::windowing::accumulator::row::RowLayout;
 use crate::windowing::accumulator::{AggregateFunction, empty_row, encode_all};
 use crate::windowing::partial::{
-    Cover, DeadLetter, Partial, PartialHeader, RowBytes, RowTime, SourceRecord, decode_header,
-    decode_partial,
+    Cover, DeadLetter, Partial, PartialHeader, RowBytes, RowTime, SourceRecord,
+    decode_marked_header, decode_partial,
 };
 use crate::windowing::watermark::{SourceWatermark, WATERMARK_MIN, job_watermark, least_active};
 use crate::windowing::window::{Window, WindowAssigner};
@@ -311,7 +311,9 @@ impl<J: Job> Merger<J> {
         config: MergerConfig,
     ) -> Merger<J> {
         let layout = RowLayout::new(job.functions(), &job.places());
-        let operator: Box<dyn Operator> = match (job.tree(), job.rules()) {
+        // A tree of one node needs nothing beside that node's operator.
+        let tree = job.tree().filter(|tree| !tree.is_plain_window());
+        let operator: Box<dyn Operator> = match (tree, job.rules()) {
             (Some(tree), _) => Box::new(TreeOperator::new(tree, &*job)),
             (None, Some(rules)) if rules.are_over_table() => {
                 Box::new(Windows::<AlertsOfRow>::new(Arc::clone(rules), layout))
@@ -404,7 +406,7 @@ impl<J: Job> Merger<J> {
         if legacy::is_batch(values) {
             return self.apply_legacy(base_offset, end_offset, values);
         }
-        let (header, partials) = decode_batch(values).map_err(corrupt)?;
+        let (header, is_backlog, partials) = decode_batch(values).map_err(corrupt)?;
         if let Some(refusal) = self.refusal(&header) {
             self.next_offset = end_offset;
             self.counters.batches_refused += 1;
@@ -418,6 +420,7 @@ impl<J: Job> Merger<J> {
 
         let size_before = self.operator.size();
         self.take_covers(&header);
+        self.operator.set_backlog(is_backlog);
         let mut outputs = Outputs::default();
         let others = self.least_of_other_combiners(header.combiner_id);
         let mut timed = Vec::new();
@@ -726,12 +729,14 @@ fn windows_operator(
 }
 
 /// Decodes the header and every record after it, so that a batch is known to be whole before
-/// anything changes.
-fn decode_batch<'a>(values: &[&'a [u8]]) -> Result<(PartialHeader, Vec<Partial<'a>>), CodecError> {
+/// anything changes. The flag is the mark of a backlog.
+fn decode_batch<'a>(
+    values: &[&'a [u8]],
+) -> Result<(PartialHeader, bool, Vec<Partial<'a>>), CodecError> {
     let (first, rest) = values.split_first().ok_or(CodecError::Truncated {
         what: "partial batch",
     })?;
-    let header = decode_header(first)?;
+    let (header, is_backlog) = decode_marked_header(first)?;
     if header.records as usize != rest.len() {
         let detail = format!(
             "{} records where the header says {}",
@@ -747,7 +752,7 @@ fn decode_batch<'a>(values: &[&'a [u8]]) -> Result<(PartialHeader, Vec<Partial<'
         .iter()
         .map(|value| decode_partial(value))
         .collect::<Result<_, _>>()?;
-    Ok((header, partials))
+    Ok((header, is_backlog, partials))
 }
 
 #[cfg(test)]

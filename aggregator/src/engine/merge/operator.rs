@@ -47,6 +47,10 @@ pub trait Operator: Debug + Send {
     /// Returns false if the reporter was full before the end. The next call must then be the same.
     fn report(&mut self, due: Due, late_at: i64, reporter: &mut dyn Reporter) -> bool;
 
+    /// Says whether the batch that is applied next is part of a backlog. Rows that the next batch
+    /// may replace need not be reported then.
+    fn set_backlog(&mut self, _is_backlog: bool) {}
+
     /// True if [`Operator::report`] would report or drop something.
     fn has_due(&self, over_at: i64, late_at: i64) -> bool;
 

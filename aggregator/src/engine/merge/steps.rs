@@ -155,7 +155,9 @@ impl<J: Job> Merger<J> {
                     event_time,
                     record,
                 } => {
-                    let added = match event_time < self.scope.times.start {
+                    // The scope of a tree applies to its results.
+                    let is_earlier = event_time < self.scope.times.start;
+                    let added = match is_earlier && !self.job.sends_events() {
                         true => Ok(Added::Late(row.pane)),
                         false => self.operator.add(&row.bytes(), self.late_at()),
                     };

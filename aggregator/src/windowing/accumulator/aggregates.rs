@@ -94,9 +94,15 @@ impl Aggregates {
     }
 
     /// Adds the values that others have counted.
-    pub fn merge(&mut self, layout: &RowLayout, other: Aggregates) {
-        self.merge_short(layout, &other);
-        if let Some(others) = other.others {
+    pub fn merge(&mut self, layout: &RowLayout, mut other: Aggregates) {
+        self.merge_from(layout, &mut other);
+    }
+
+    /// Like [`Aggregates::merge`]. Only the memory of `other` is of use afterwards.
+    #[inline]
+    pub(crate) fn merge_from(&mut self, layout: &RowLayout, other: &mut Aggregates) {
+        self.merge_short(layout, other);
+        if let Some(others) = other.others.take() {
             self.merge_others(*others);
         }
     }

@@ -6,8 +6,8 @@
 //!
 //! ```text
 //! record 0   header:  level u8 | combiner signed32 | source partition count signed32
-//!                     | watermark limit signed | report to signed | reports open u8
-//!                     | records that follow unsigned
+//!                     | watermark limit signed | report to signed
+//!                     | flags u8 (1 reports open, 2 backlog) | records that follow unsigned
 //!                     | covers: count, then each
 //!                       source signed32 | leader epoch signed32 | from signed
 //!                       | to - from unsigned | watermark signed | flags u8 (1 idle, 2 initial)
@@ -41,7 +41,7 @@ use bytes::Bytes;
 
 use super::window::Window;
 use crate::types::codec::{
-    CodecError, Prefix, Reader, put_bool, put_bytes, put_optional_bytes, put_signed, put_unsigned,
+    CodecError, Prefix, Reader, put_bytes, put_optional_bytes, put_signed, put_unsigned,
     put_written,
 };
 use crate::types::levels::{self, Format, Levels};
@@ -184,6 +184,8 @@ pub struct PartialBatch {
 /// Builds a [`PartialBatch`].
 #[derive(Debug, Default)]
 pub struct PartialBatchBuilder {
+    /// True if more records are read right after this batch, so that tables need not be written.
+    pub(crate) is_backlog: bool,
     records: Vec<Bytes>,
     rows: Vec<u8>,
     timed_rows: Vec<u8>,
@@ -259,7 +261,11 @@ impl PartialBatchBuilder {
     pub fn finish(mut self, internal_partition: i32, header: PartialHeader) -> PartialBatch {
         self.close_records();
         let mut records = Vec::with_capacity(self.records.len() + 1);
-        records.push(Bytes::from(encode_header(&header, self.records.len())));
+        records.push(Bytes::from(encode_header(
+            &header,
+            self.is_backlog,
+            self.records.len(),
+        )));
         records.append(&mut self.records);
         PartialBatch {
             internal_partition,
@@ -268,14 +274,14 @@ impl PartialBatchBuilder {
     }
 }
 
-fn encode_header(header: &PartialHeader, records: usize) -> Vec<u8> {
+fn encode_header(header: &PartialHeader, is_backlog: bool, records: usize) -> Vec<u8> {
     let mut out = Vec::with_capacity(24 + header.covers.len() * 24);
     out.push(Levels::KNOWN.partials);
     put_signed(&mut out, i64::from(header.combiner_id));
     put_signed(&mut out, i64::from(header.source_partition_count));
     put_signed(&mut out, header.watermark_limit);
     put_signed(&mut out, header.report_to);
-    put_bool(&mut out, header.reports_open);
+    out.push(u8::from(header.reports_open) | u8::from(is_backlog) << 1);
     put_unsigned(&mut out, records as u64);
     put_unsigned(&mut out, header.covers.len() as u64);
     for cover in &header.covers {
@@ -306,19 +312,23 @@ pub(crate) fn read_cover(reader: &mut Reader<'_>) -> Result<Cover, CodecError> {
         .checked_add_unsigned(length)
         .ok_or_else(|| reader.invalid("a cover past the last offset"))?;
     let watermark = reader.signed()?;
-    let flags = reader.byte()?;
-    if flags > 3 {
-        return Err(reader.unknown(u64::from(flags)));
-    }
+    let [idle, initial] = read_two_flags(reader)?;
     Ok(Cover {
         source_partition,
         leader_epoch,
         from_offset,
         to_offset,
         watermark,
-        idle: flags & 1 != 0,
-        initial: flags & 2 != 0,
+        idle,
+        initial,
     })
+}
+
+fn read_two_flags(reader: &mut Reader<'_>) -> Result<[bool; 2], CodecError> {
+    match reader.byte()? {
+        flags @ 0..=3 => Ok([flags & 1 != 0, flags & 2 != 0]),
+        flags => Err(reader.unknown(u64::from(flags))),
+    }
 }
 
 fn put_row(out: &mut Vec<u8>, pane: Window, group: &[u8], accumulators: impl FnOnce(&mut Vec<u8>)) {
@@ -421,8 +431,13 @@ pub fn encode_dead_letter(reason: &str, record: &SourceRecord) -> Bytes {
 
 /// Reads the first record of a batch.
 pub fn decode_header(bytes: &[u8]) -> Result<PartialHeader, CodecError> {
+    decode_marked_header(bytes).map(|(header, _)| header)
+}
+
+/// Also returns whether the batch has the mark of a backlog.
+pub(crate) fn decode_marked_header(bytes: &[u8]) -> Result<(PartialHeader, bool), CodecError> {
     if legacy::is_header(bytes) {
-        return legacy::decode_header(bytes);
+        return Ok((legacy::decode_header(bytes)?, false));
     }
     let mut reader = Reader::new("partial header", bytes);
     let level = reader.byte()?;
@@ -434,14 +449,14 @@ pub fn decode_header(bytes: &[u8]) -> Result<PartialHeader, CodecError> {
     let source_partition_count = reader.signed32()?;
     let watermark_limit = reader.signed()?;
     let report_to = reader.signed()?;
-    let reports_open = reader.bool()?;
+    let [reports_open, is_backlog] = read_two_flags(&mut reader)?;
     let records = reader.unsigned32()?;
     let mut covers = Vec::new();
     for _ in 0..reader.count()? {
         covers.push(read_cover(&mut reader)?);
     }
     reader.finish()?;
-    Ok(PartialHeader {
+    let header = PartialHeader {
         combiner_id,
         source_partition_count,
         watermark_limit,
@@ -449,7 +464,8 @@ pub fn decode_header(bytes: &[u8]) -> Result<PartialHeader, CodecError> {
         reports_open,
         records,
         covers,
-    })
+    };
+    Ok((header, is_backlog))
 }
 
 /// Reads a record after the first.

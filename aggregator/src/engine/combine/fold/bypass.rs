@@ -56,13 +56,19 @@ impl Combiner<Plan> {
             readings.encode_group(at, group);
             let partition = self.partition_of_group(fold, group) as usize;
             let internal = &mut self.internals[partition];
-            let encode =
-                |out: &mut Vec<u8>| self.pending.layout().encode(1, &summaries, &[], &[], out);
+            let encode = |out: &mut Vec<u8>| {
+                out.extend(self.pending.tag());
+                self.pending.layout().encode(1, &summaries, &[], &[], out)
+            };
+            let span = self.pending.sent_span(&pane, readings.times[at]);
             internal
                 .builder
-                .add_row(RowTime::First, 0, pane.span, group, encode);
+                .add_row(RowTime::First, 0, span, group, encode);
             if last_panes[partition].replace(pane.span) != Some(pane.span) {
-                internal.open_panes.add(pane);
+                match self.pending.tag() {
+                    None => internal.open_panes.add(pane),
+                    Some(_) => internal.open_panes.have_changed = true,
+                }
                 internal.has_data = true;
             }
             self.pending.note_bypassed(&pane, group);

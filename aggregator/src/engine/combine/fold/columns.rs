@@ -9,8 +9,9 @@ use std::sync::Arc;
 
 use super::known_rows::ROOT;
 use super::{EVENT_TIMES, Fold, may_meet_closed_session};
+use crate::compiled::flow::split_source;
 use crate::compiled::job::Job;
-use crate::compiled::plan::{Plan, Readings};
+use crate::compiled::plan::{Folding, Plan, Readings};
 use crate::engine::combine::pending::RowIndex;
 use crate::engine::combine::{Added, CombineError, Combiner};
 use crate::formats::decode::cell::{Cell, TEXT_BYTES_MAX};
@@ -49,9 +50,10 @@ impl Combiner<Plan> {
         if let Some((_, records)) = columns.batches.last() {
             self.sample(&fold, records, now_ms);
         }
-        let complete = match self.job.event_inputs() {
-            Some(_) => self.add_event_blocks(&mut fold, columns, places),
-            None => self.add_blocks(&mut fold, columns, places),
+        let plan = Arc::clone(&self.job);
+        let complete = match plan.folding(split_source(source_partition).0) {
+            Some(folding) => self.add_blocks(&mut fold, &folding, columns, places),
+            None => self.add_event_blocks(&mut fold, columns, places),
         };
         if complete {
             fold.next_offset = fold
@@ -65,21 +67,23 @@ impl Combiner<Plan> {
         })
     }
 
-    fn add_blocks(&mut self, fold: &mut Fold<Plan>, columns: &Columns, places: &[usize]) -> bool {
-        let plan = Arc::clone(&self.job);
+    fn add_blocks(
+        &mut self,
+        fold: &mut Fold<Plan>,
+        folding: &Folding<'_>,
+        columns: &Columns,
+        places: &[usize],
+    ) -> bool {
+        let (input, partition) = split_source(fold.source_partition);
         let (mut run, mut scratch) = (Run::default(), None);
         let mut record_at = columns.cursor();
         let mut is_complete = true;
         let Range { start: first, end } = columns.positions(fold.next_offset..fold.end_offset);
         'blocks: for start in (first..end).step_by(BLOCK_RECORDS) {
             let records = start..end.min(start + BLOCK_RECORDS);
-            let mut readings = plan.read_block(columns.block(
-                &plan.source.topic,
-                fold.source_partition,
-                places,
-                records,
-            ));
-            self.counters.observed.leave_unclear(0, &mut readings.block);
+            let block = columns.block(folding.topic, partition, places, records);
+            let mut readings = folding.read_block(block);
+            (self.counters.observed).leave_unclear(input, &mut readings.block);
             let mut at = 0;
             while let Some(head) = readings.block.heads.get(at) {
                 if self.is_full() {
@@ -137,9 +141,8 @@ impl Combiner<Plan> {
             }
         };
         self.counters.records_in += (end - from) as u64;
-        self.counters
-            .observed
-            .note_columns(0, &readings.block.fields, from..end);
+        let (input, _) = split_source(fold.source_partition);
+        (self.counters.observed).note_columns(input, &readings.block.fields, from..end);
         self.counters.filtered += (end - from - run.records.len()) as u64;
         if fold.sessions.is_none() {
             self.bypass(fold, readings, &mut run.records, &mut run.group);
@@ -298,6 +301,8 @@ impl Combiner<Plan> {
             .iter()
             .map(|(at, row)| (*at as usize, RowIndex(*row)));
         self.pending.count(records.clone().map(|(_, row)| row));
+        let times = records.clone().map(|(at, row)| (row, readings.times[at]));
+        self.pending.note_times(times);
         for (summary, cells) in arguments.summarised.iter().enumerate() {
             let (cells, mut records) = (&cells[..], records.clone());
             let add = |at: usize, summary: &mut Summary| match cells[at].number() {

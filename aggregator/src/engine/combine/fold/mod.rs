@@ -22,6 +22,7 @@ use crate::compiled::job::Job;
 use crate::formats::decode::columns::{SMALL_RECORD_BYTES, is_large};
 use crate::formats::decode::reading::Reading;
 use crate::types::bounds::{HEADER_BYTES, ROW_BYTES_MAX};
+use crate::windowing::accumulator::row::RowLayout;
 use crate::windowing::accumulator::{Accumulator, encode_all};
 use crate::windowing::partial::{RowTime, SourceRecord, encode_dead_letter, encode_late_candidate};
 use crate::windowing::watermark::{SourceWatermark, WATERMARK_MIN};
@@ -99,16 +100,35 @@ impl<J: Job> Combiner<J> {
         let sole = self.is_sole();
         // A digest has its own tallies.
         self.settle();
+        let job = self.job.clone();
+        let (assigner, times) = match job
+            .tree()
+            .and_then(|it| it.tagged_partials(source_partition))
+        {
+            None => (
+                self.assigner.clone(),
+                self.scope.times.start..self.scope.last_end_ms,
+            ),
+            // The scope of a tree applies to its results.
+            Some(partials) => {
+                self.turn_to(partials);
+                let windows = partials.windows.clone();
+                (
+                    windows.unwrap_or_else(WindowAssigner::endless),
+                    i64::MIN..i64::MAX,
+                )
+            }
+        };
         let source = self.sources.get(&source_partition)?;
         self.missing_schema = None;
         Some(Fold {
-            job: self.job.clone(),
-            assigner: self.assigner.clone(),
+            job,
             pane: None,
-            sessions: match self.assigner {
+            sessions: match assigner {
                 WindowAssigner::Session(sessions) => Some(sessions),
                 _ => None,
             },
+            assigner,
             source_partition,
             bound_ms: self.job.max_out_of_orderness_ms().max(source.disorder_ms),
             latest_ms: now_ms.saturating_add(self.job.max_ahead_ms()),
@@ -122,7 +142,7 @@ impl<J: Job> Combiner<J> {
             is_active: false,
             next_offset: source.next_offset,
             end_offset: self.end_offset(source_partition),
-            times: self.scope.times.start..self.scope.last_end_ms,
+            times,
             key: String::new(),
         })
     }
@@ -315,13 +335,17 @@ impl<J: Job> Combiner<J> {
         }
         // A time that the watermark has reached does no harm. A clock that was ahead may have moved
         // the watermark there, and the times that follow a clock never go back.
-        if event_time > fold.latest_ms && event_time > earliest_ms {
+        let is_ahead = event_time > fold.latest_ms && event_time > earliest_ms;
+        // An aggregate without windows takes any record.
+        if is_ahead && !self.pending.keeps_latest() {
             return self.add_from_the_future(fold, record, wanted, group);
         }
         // The record is judged by the watermark before its own event time, because Flink's operator
         // sees the record first. It could not close its own window anyway.
         let watermark = self.watermark;
-        self.observe(fold, event_time);
+        if !is_ahead {
+            self.observe(fold, event_time);
+        }
         let pane = match fold.pane {
             _ if !wanted => None,
             Some(pane) if pane.span.contains(event_time) => Some(pane),
@@ -372,6 +396,7 @@ impl<J: Job> Combiner<J> {
             return;
         };
         let is_large = is_large(record) || fold.job.argument_bytes(scratch) > SMALL_RECORD_BYTES;
+        self.pending.note_times([(row, event_time)]);
         self.pending.update(row, is_large, |row| {
             fold.job.add_to_row(scratch, row);
         });
@@ -502,21 +527,24 @@ impl<J: Job> Combiner<J> {
         let Some(internal) = self.internals.get_mut(partition as usize) else {
             return;
         };
-        let accumulators = accumulators_of(&*self.job, scratch);
+        let accumulators = accumulators_of(&*self.job, self.pending.layout(), scratch);
         let whole = source_record(fold.source_partition, record, self.job.keeps_late_records());
         let encoded = encode_late_candidate(
             judged_at,
             self.pending.len(),
             event_time,
-            pane.span,
+            self.pending.sent_span(pane, event_time),
             group,
-            |out| encode_all(&accumulators, out),
+            |out| {
+                out.extend(self.pending.tag());
+                encode_all(&accumulators, out)
+            },
             &whole,
         );
         self.encoded_bytes += encoded.len();
         internal.builder.add_encoded(encoded);
         internal.judged_at = internal.judged_at.max(judged_at);
-        if fold.sessions.is_some() {
+        if fold.sessions.is_some() || self.pending.tag().is_some() {
             internal.open_panes.reopen();
         }
         internal.has_data = true;
@@ -601,8 +629,12 @@ impl<J: Job> Combiner<J> {
 }
 
 /// The accumulators of the record that was last read into `scratch`, alone.
-fn accumulators_of<J: Job>(job: &J, scratch: &J::Scratch<'_>) -> Vec<Accumulator> {
-    let functions = job.functions().iter().copied();
+fn accumulators_of<J: Job>(
+    job: &J,
+    layout: &RowLayout,
+    scratch: &J::Scratch<'_>,
+) -> Vec<Accumulator> {
+    let functions = layout.places().iter().map(|(function, _)| *function);
     let mut accumulators: Vec<_> = functions.map(Accumulator::new).collect();
     job.add(scratch, &mut accumulators);
     accumulators

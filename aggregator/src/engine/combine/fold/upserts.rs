@@ -85,7 +85,8 @@ impl<J: Job> Combiner<J> {
             Reading::Row { event_time } => {
                 let mut row = Vec::new();
                 put_bytes(&mut row, group);
-                encode_all(&accumulators_of(&*fold.job, scratch), &mut row);
+                let alone = accumulators_of(&*fold.job, self.pending.layout(), scratch);
+                encode_all(&alone, &mut row);
                 (event_time, fold.assigner.pane_at(event_time).and(Some(row)))
             }
         };

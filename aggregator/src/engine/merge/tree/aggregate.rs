@@ -1,5 +1,6 @@
 //! An aggregation that keeps one row for each group, or for each group and window: without a
-//! window, or over rows that can be retracted. A group that has changed is due.
+//! window, or over rows that can be retracted. A group that has changed is due. `totals.rs` has a
+//! leaner form for partials without a TTL.
 
 use std::sync::Arc;
 
@@ -7,7 +8,7 @@ use super::changes::Head;
 use super::{Context, Functions, Stage, instant, state_in};
 use crate::compiled::flow::failed_in;
 use crate::compiled::tree::{Aggregate, Loaded};
-use crate::engine::merge::operator::{Report, Reported};
+use crate::engine::merge::operator::{Added, Report, Reported};
 use crate::engine::merge::store::{AnyStore, Cell, Store, Timers};
 use crate::query::logical::Firing;
 use crate::types::bounds::check_row;
@@ -21,7 +22,7 @@ use crate::windowing::window::Window;
 /// The deadline of a group that has expired. It is due whatever the job's `emit` is.
 const EXPIRED: i64 = i64::MIN;
 /// The deadline of a group without a window that has changed.
-const CHANGED: i64 = i64::MIN + 1;
+pub(super) const CHANGED: i64 = i64::MIN + 1;
 /// A key ends with the start and the end of its window, if it has one.
 const WINDOW_BYTES: usize = 16;
 
@@ -234,7 +235,8 @@ impl Stage for AggregateStage {
         Ok(())
     }
 
-    fn add_partial(&mut self, row: &RowBytes<'_>) -> Result<(), CodecError> {
+    /// The pane of a partial is the instant of its latest record.
+    fn add_partial(&mut self, row: &RowBytes<'_>, _late_at: i64) -> Result<Added, CodecError> {
         decode_all(
             &self.aggregate.aggregation.functions,
             row.accumulators,
@@ -242,7 +244,7 @@ impl Stage for AggregateStage {
         )?;
         self.groups.update(row.group, |group| {
             if group.accumulators.is_empty() {
-                group.accumulators = self.accumulators.clone();
+                (group.accumulators, group.latest) = (self.accumulators.clone(), i64::MIN);
             } else {
                 for (sum, part) in group
                     .accumulators
@@ -253,18 +255,19 @@ impl Stage for AggregateStage {
                     debug_assert!(merged, "all rows of a job have the same functions");
                 }
             }
-            // See `Aggregation::add_latest_timestamp`.
-            if let Some(Value::Int(latest)) = group.accumulators.last().map(Accumulator::result) {
-                group.latest = latest;
-            }
-            (group.rows, group.timers.deadline) = (1, Some(CHANGED));
+            (group.rows, group.latest) = (1, group.latest.max(row.pane.start()));
+            let time_to_live_ms = self.aggregate.time_to_live_ms;
+            group.timers = Timers {
+                deadline: Some(CHANGED),
+                expiry: time_to_live_ms.map(|ttl| group.latest.saturating_add(ttl)),
+            };
         });
-        Ok(())
+        Ok(Added::Counted)
     }
 
     fn fire(&mut self, context: &mut Context<'_>) -> bool {
         let (clock, firing) = (context.clock, self.aggregate.firing);
-        let waits = firing == Firing::Continuous && clock.is_paced && !clock.and_open;
+        let waits = firing == Firing::Continuous && clock.holds_back;
         let due_at = if waits { EXPIRED } else { clock.due_at(firing) };
         let has_due = |groups: &Store<Group>| groups.deadline().is_some_and(|time| time <= due_at);
         // A group that expires at once is emitted first, so that its records do not vanish.

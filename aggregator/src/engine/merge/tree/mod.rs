@@ -26,12 +26,13 @@ mod sink;
 mod sort;
 mod stateless;
 mod temporal;
+mod totals;
 mod windows;
 
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use super::operator::{Due, Operator, Reporter};
+use super::operator::{Added, Due, Operator, Reporter};
 use super::store::AnyStore;
 use super::table::Table;
 use crate::compiled::job::Job;
@@ -68,6 +69,8 @@ pub(super) struct TreeOperator {
     done: usize,
     /// True if the job's `emit` says when continuous aggregates emit.
     is_paced: bool,
+    /// See [`Operator::set_backlog`]. Each batch sets it, so it is in no snapshot.
+    is_backlog: bool,
     /// The `late_at` of the last complete report.
     late_at: i64,
     /// The first item of the snapshot that is being written.
@@ -104,9 +107,16 @@ trait Stage: Debug + Send {
         None
     }
 
-    /// Adds a row that combine has pre-aggregated.
-    fn add_partial(&mut self, _row: &RowBytes<'_>) -> Result<(), CodecError> {
+    /// Adds a row that combine has pre-aggregated. See [`Operator::add`].
+    fn add_partial(&mut self, _row: &RowBytes<'_>, _late_at: i64) -> Result<Added, CodecError> {
         Err(Reader::new("partial row", &[]).invalid("the job takes events"))
+    }
+
+    /// See [`Operator::add_all`].
+    fn add_partials(&mut self, rows: &[RowBytes<'_>], late_at: i64) -> Result<u64, CodecError> {
+        rows.iter()
+            .map(|row| Ok(u64::from(self.add_partial(row, late_at)? != Added::Counted)))
+            .sum()
     }
 
     /// Emits a little of what is due. Returns false, after it has dropped what has expired, if
@@ -159,8 +169,8 @@ struct Clock {
     late_at: i64,
     /// True if open windows emit their rows too.
     and_open: bool,
-    /// See [`TreeOperator::is_paced`].
-    is_paced: bool,
+    /// True if continuous aggregates keep their changed rows for a later report.
+    holds_back: bool,
 }
 
 /// What a node works with during a step.
@@ -190,6 +200,9 @@ impl TreeOperator {
                 Kind::Windows(windows) => Box::new(Arc::clone(windows)),
                 Kind::Latest { ends_with_window } => {
                     Box::new(latest::Latest::new(*ends_with_window))
+                }
+                Kind::Aggregate(it) if totals::Totals::serves(it) => {
+                    Box::new(totals::Totals::new(it, tree.is_lone_aggregate()))
                 }
                 Kind::Aggregate(it) => {
                     match it.windows.as_ref().filter(|_| !it.takes_retractions) {
@@ -222,6 +235,7 @@ impl TreeOperator {
             inboxes: (0..=tree.nodes.len()).map(|_| Changes::default()).collect(),
             done: 0,
             is_paced: matches!(job.emission(), Emission::Every(_)),
+            is_backlog: false,
             late_at: WATERMARK_MIN,
             head: None,
         }

@@ -8,6 +8,7 @@ use super::changes::{Changes, Head};
 use super::{Clock, Context, STEP_ROWS, State, StateMut, TreeOperator};
 use crate::compiled::flow::{Written, split_source};
 use crate::compiled::tree::{Node, Upsert};
+use crate::engine::merge::groups::Fetched;
 use crate::engine::merge::operator::{Added, Due, Extent, Operator, Reporter, StateSize};
 use crate::engine::merge::store::{put_item, put_items};
 use crate::query::logical::Firing;
@@ -28,11 +29,49 @@ impl TreeOperator {
         let all = self.tree.nodes.iter().zip(states);
         all.filter(|(_, state)| !matches!(state, StateMut::None))
     }
+
+    /// The node that takes a partial, and the partial without its tag.
+    fn untagged<'r>(&self, row: &RowBytes<'r>) -> Result<(usize, RowBytes<'r>), CodecError> {
+        if self.tree.tagged.is_empty() {
+            return Ok((0, *row));
+        }
+        let mut reader = Reader::new("partial row", row.accumulators);
+        let tag = reader.byte()?;
+        let node = self.tree.tagged.get(usize::from(tag));
+        let node = *node.ok_or_else(|| reader.unknown(tag.into()))?;
+        let accumulators = reader.exact(reader.remaining())?;
+        Ok((
+            node,
+            RowBytes {
+                accumulators,
+                ..*row
+            },
+        ))
+    }
 }
 
 impl Operator for TreeOperator {
-    fn add(&mut self, row: &RowBytes<'_>, _late_at: i64) -> Result<Added, CodecError> {
-        self.stages[0].add_partial(row).map(|()| Added::Counted)
+    fn add(&mut self, row: &RowBytes<'_>, late_at: i64) -> Result<Added, CodecError> {
+        let (node, row) = self.untagged(row)?;
+        self.stages[node].add_partial(&row, late_at)
+    }
+
+    fn add_all(&mut self, rows: &[RowBytes<'_>], late_at: i64) -> Result<u64, CodecError> {
+        let (mut run, mut node, mut late) = (Fetched::new(), 0, 0);
+        for row in rows {
+            let (next, row) = self.untagged(row)?;
+            if next != node {
+                late += self.stages[node].add_partials(&run, late_at)?;
+                run.clear();
+            }
+            node = next;
+            run.push(row);
+        }
+        Ok(late + self.stages[node].add_partials(&run, late_at)?)
+    }
+
+    fn set_backlog(&mut self, is_backlog: bool) {
+        self.is_backlog = is_backlog;
     }
 
     fn add_event(
@@ -63,7 +102,7 @@ impl Operator for TreeOperator {
                 over_at: self.late_at,
                 late_at,
                 and_open: false,
-                is_paced: self.is_paced,
+                holds_back: false,
             };
             let node = &self.tree.nodes[scan.parent.node];
             let mut context = Context::new(&self.tree, node, clock, inbox, reporter);
@@ -92,7 +131,7 @@ impl Operator for TreeOperator {
             over_at: due.over_at,
             late_at,
             and_open: due.and_open,
-            is_paced: self.is_paced,
+            holds_back: self.is_backlog || self.is_paced && !due.and_open,
         };
         let mut steps = 0;
         while self.step(clock, reporter) {

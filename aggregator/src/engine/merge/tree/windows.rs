@@ -8,10 +8,12 @@ use super::{Context, Stage, State, StateMut};
 use crate::compiled::flow::Grouping;
 use crate::compiled::tree::{Aggregate, Loaded};
 use crate::engine::merge::fold::Fold;
-use crate::engine::merge::operator::Operator;
+use crate::engine::merge::operator::{Added, Operator};
 use crate::engine::merge::windows_operator;
 use crate::query::logical::Firing;
+use crate::types::codec::CodecError;
 use crate::windowing::accumulator::row::RowLayout;
+use crate::windowing::partial::RowBytes;
 use crate::windowing::window::WindowAssigner;
 
 #[derive(Debug)]
@@ -77,6 +79,14 @@ impl Stage for WindowStage {
             self.fold.flush(&mut *self.windows, closed_at);
         }
         Ok(())
+    }
+
+    fn add_partial(&mut self, row: &RowBytes<'_>, late_at: i64) -> Result<Added, CodecError> {
+        self.windows.add(row, late_at)
+    }
+
+    fn add_partials(&mut self, rows: &[RowBytes<'_>], late_at: i64) -> Result<u64, CodecError> {
+        self.windows.add_all(rows, late_at)
     }
 
     fn fire(&mut self, context: &mut Context<'_>) -> bool {
