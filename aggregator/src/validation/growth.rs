@@ -108,7 +108,7 @@ fn of_operator(kind: &Kind, takes_table: bool) -> Vec<Growth<'static>> {
             let is_endless = join.bound == JoinBound::None && join.kept_ms.is_none();
             vec![(is_endless, Growth::JoinedRows)]
         }
-        Kind::Match(found) => vec![(found.flow.span_ms() == 0, Growth::PartialMatches)],
+        Kind::Match(found) => vec![(found.pattern.within_ms.is_none(), Growth::PartialMatches)],
         // `Latest` has the rows of a changelog source, or those of the aggregation below it.
         Kind::Aggregate(_)
         | Kind::Rank(_)

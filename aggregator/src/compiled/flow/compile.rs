@@ -18,26 +18,6 @@ use crate::types::diagnostic::Diagnostic;
 use crate::windowing::window::WindowAssigner;
 
 impl Flow {
-    /// The flow of a declaration with a pattern, whose events are the rows of another operator.
-    pub(crate) fn of_pattern(
-        declaration: &Declaration,
-        projection: &mut Projection,
-        mistakes: &mut Vec<Diagnostic>,
-    ) -> Flow {
-        let unused = Grouping {
-            windows: WindowAssigner::endless(),
-            group_by: Vec::new(),
-            functions: Vec::new(),
-            arguments: Default::default(),
-        };
-        let schemas = Schemas::default();
-        let mut flow = Flow::compile(declaration, projection, unused, &schemas, mistakes);
-        // The rows may be joined ones. All their columns are in one part.
-        let columns = (0..flow.slots).map(|slot| (slot, InputColumn::EventTime));
-        flow.inputs[0].columns = columns.collect();
-        flow
-    }
-
     /// `projection` has the declaration's [`super::naming`], and `grouping` was compiled with it. The flow
     /// must not be used if there are mistakes.
     pub(crate) fn compile(
@@ -60,7 +40,7 @@ impl Flow {
         }
         let (filters, filter) = compiler.filters();
         let sink = match (&declaration.pattern, &declaration.select) {
-            (Some(pattern), _) => Sink::Pattern(Pattern::compile(pattern, &mut compiler)),
+            (Some(pattern), _) => Sink::Pattern(Pattern::compile(pattern, &mut compiler).into()),
             (None, Some(select)) => {
                 let key = compiler.key_columns();
                 Sink::Records(Selection::compile(select, &key, &mut compiler))

@@ -242,7 +242,9 @@ impl Flow {
         let key = match &self.sink {
             _ if !self.is_partitioned() => None,
             Sink::Records(selection) => object(&selection.key, columns)?,
-            Sink::Pattern(pattern) => Some(pattern.key_of(columns)?),
+            Sink::Pattern(pattern) => {
+                Some(pattern.key_of(&columns.row, |slot| columns.text(slot))?)
+            }
             Sink::Windows(_) => None,
         };
         out.extend_from_slice(key.as_deref().unwrap_or_default());

@@ -21,6 +21,8 @@ pub(crate) mod pattern;
 mod selection;
 pub(crate) mod tuple;
 
+use std::sync::Arc;
+
 use super::plan::{Arguments, GroupColumn};
 use crate::formats::decode::{Counter, Row};
 use crate::formats::encode::ColumnType;
@@ -112,7 +114,7 @@ pub(crate) struct Conditions(pub Vec<Expression>);
 #[derive(Debug)]
 pub(crate) enum Sink {
     Records(Selection),
-    Pattern(Pattern),
+    Pattern(Arc<Pattern>),
     Windows(Grouping),
 }
 

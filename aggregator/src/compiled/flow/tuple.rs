@@ -59,6 +59,14 @@ impl Tuple {
         self.position.event_time
     }
 
+    /// The columns of the last record.
+    pub fn last_part(&self) -> &[u8] {
+        self.parts
+            .last()
+            .and_then(Option::as_deref)
+            .unwrap_or_default()
+    }
+
     /// Adds the record of a later input.
     pub fn with_part(mut self, input: usize, columns: Arc<[u8]>) -> Tuple {
         self.parts.resize(input, None);
@@ -156,7 +164,7 @@ impl<'a> Columns<'a> {
     }
 
     /// The JSON of an object or array that the job writes whole.
-    pub(super) fn text(&self, slot: usize) -> Option<&'a str> {
+    pub fn text(&self, slot: usize) -> Option<&'a str> {
         let found = self.texts.iter().find(|(known, _)| *known == slot);
         found.map(|(_, text)| *text)
     }

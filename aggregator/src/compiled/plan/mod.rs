@@ -488,9 +488,12 @@ impl Plan {
     /// True if the job's operators can run in an internal partition for each derived one, because
     /// their key is that of the results. They give the same results in a single internal partition.
     pub fn is_copartitioned(&self) -> bool {
-        let of_flow = self.flow.as_ref().map(|flow| &flow.shuffle_key);
-        let key = of_flow.or(self.tree.as_ref().map(|tree| &tree.shuffle_key));
-        self.latest.is_none() && key.is_some_and(Option::is_some)
+        let of_flow = self
+            .flow
+            .as_ref()
+            .is_some_and(|it| it.shuffle_key.is_some());
+        let of_tree = self.tree.as_ref().is_some_and(|it| it.shuffle.is_some());
+        self.latest.is_none() && (of_flow || of_tree)
     }
 
     /// The meaning of the job's state, as text. Two plans with equal text can continue from each

@@ -91,7 +91,7 @@ impl Tree {
         (tree.inputs, tree.scans) = inputs.into_iter().unzip();
         if !tree.has_legacy_planner && mistakes.is_empty() {
             tree.settle_lateness();
-            tree.shuffle_key = tree.find_shuffle_key();
+            tree.shuffle = tree.find_shuffle();
         }
         // A view that is used twice has its mistakes twice.
         mistakes.sort_by_key(|mistake| (mistake.line, mistake.column));
@@ -114,8 +114,8 @@ impl<'c> Compiler<'c> {
                 inputs: Vec::new(),
                 scans: Vec::new(),
                 nodes: Vec::new(),
-                shuffle_key: None,
                 tagged: Vec::new(),
+                shuffle: None,
                 updates,
                 nulls_bad_values: sources.any(|source| source.bad_values == BadValues::Null),
                 columns: Vec::new(),

@@ -25,7 +25,8 @@ mod stateful;
 
 use std::sync::Arc;
 
-use super::flow::{Conditions, Flow, Input, JoinKey, Selection, ShuffleKey, split_source};
+use super::flow::pattern::Pattern;
+use super::flow::{Conditions, Input, JoinKey, Selection, split_source};
 use super::plan::Aggregation;
 use crate::formats::decode::PathStep;
 use crate::formats::encode::ColumnType;
@@ -41,6 +42,7 @@ pub(crate) use output::Output;
 pub(crate) use partials::Partials;
 pub(crate) use row::Loaded;
 pub(crate) use scan::{Scan, Upsert};
+pub(crate) use shuffle::Shuffle;
 
 /// How many windows may hold the same row if it is copied into each.
 pub(crate) const OVERLAP_MAX: i64 = 1_000;
@@ -55,7 +57,7 @@ pub struct Tree {
     /// Each after its inputs. A node's position names its state in snapshots.
     pub(crate) nodes: Vec<Node>,
     /// See [`super::plan::Plan::is_copartitioned`].
-    pub(crate) shuffle_key: Option<ShuffleKey>,
+    pub(crate) shuffle: Option<Shuffle>,
     /// The nodes that take tagged partials, by their tags.
     pub(crate) tagged: Vec<usize>,
     /// True if results replace each other by their keys.
@@ -260,10 +262,12 @@ pub(crate) struct Join {
     pub kept_ms: Option<i64>,
 }
 
-/// A flow with a pattern. Its matches are JSON objects.
+/// A pattern. Its matches are JSON objects.
 #[derive(Debug)]
 pub(crate) struct Match {
-    pub flow: Arc<Flow>,
+    pub pattern: Arc<Pattern>,
+    /// Its canonical text.
+    pub lines: Vec<String>,
     /// The parts of a match that become the columns of its row, after its key.
     pub paths: Vec<Vec<PathStep>>,
 }
@@ -281,7 +285,7 @@ impl Tree {
             .is_some_and(|scan| scan.waits)
     }
 
-    /// See [`Flow::result_delay_ms`].
+    /// How long after the watermark has passed a time the job may still write results of that time.
     pub fn result_delay_ms(&self) -> i64 {
         self.nodes.last().map_or(0, |root| root.delay_ms)
     }
@@ -289,7 +293,7 @@ impl Tree {
     /// The canonical text of the patterns.
     pub(crate) fn pattern_lines(&self) -> Vec<String> {
         let lines = self.nodes.iter().flat_map(|node| match &node.kind {
-            Kind::Match(found) => found.flow.state_lines.clone(),
+            Kind::Match(found) => found.lines.clone(),
             _ => Vec::new(),
         });
         lines.collect()
@@ -314,7 +318,7 @@ impl Tree {
                 .windows
                 .as_ref()
                 .map_or(0, WindowAssigner::reach_ms),
-            Kind::Match(found) => found.flow.reach_ms(),
+            Kind::Match(found) => found.pattern.within_ms.unwrap_or(0),
             _ => 0,
         });
         reaches.fold(self.result_delay_ms(), i64::saturating_add)

@@ -96,7 +96,7 @@ impl Compiler<'_> {
             ..Calc::default()
         };
         let rows = self.relation(input, &slots.wanted(), Need::ordered());
-        let mut rows = self.add_over_join(calc, slots.names(), rows);
+        let mut rows = self.add_over_join(Kind::Calc(Arc::new(calc)), slots.names(), rows);
         if self.tree.join_windows.is_some() {
             // Like those of other joins, the records are written in the order of their times.
             rows = self.add(Kind::Sort(Arc::default()), vec![String::new(); 2], rows);
@@ -110,16 +110,19 @@ impl Compiler<'_> {
         self.add(Kind::Sink { updates: false }, vec![String::new(); 2], rows);
     }
 
-    /// Adds a projection. It takes the place of one that only arranges the columns of a join, which
-    /// saves a copy of each row and lets a dead letter show all columns.
-    fn add_over_join(&mut self, calc: Calc, mut names: Vec<String>, rows: Stream) -> Stream {
-        let (calc, last) = (
-            Kind::Calc(Arc::new(calc)),
-            self.tree.nodes.len().wrapping_sub(1),
-        );
-        let below = self.tree.nodes.last_mut().filter(|_| rows.nodes == [last]);
+    /// Adds an operator that reads its rows by their slots. It takes the place of a projection that
+    /// only arranges the columns of a join, which saves a copy of each row and lets a dead letter
+    /// show all columns.
+    pub fn add_over_join(&mut self, kind: Kind, mut names: Vec<String>, rows: Stream) -> Stream {
+        let last = self.tree.nodes.len().wrapping_sub(1);
+        let is_replaceable = rows.nodes == [last] && rows.scans.is_empty();
+        let below = self
+            .tree
+            .nodes
+            .last_mut()
+            .filter(|_| is_replaceable && !self.tree.has_legacy_planner);
         let Some((copied, below)) = below.and_then(|it| Some((it.kind.copied_slots()?, it))) else {
-            return self.add(calc, names, rows);
+            return self.add(kind, names, rows);
         };
         for slot in &mut below.slots[0] {
             *slot = copied.iter().position(|it| it == slot).unwrap_or_else(|| {
@@ -127,7 +130,8 @@ impl Compiler<'_> {
                 names.len() - 1
             });
         }
-        (below.kind, below.names) = (calc, names);
+        (below.functions, below.place) = (kind.functions(), None);
+        (below.kind, below.names, below.delay_ms) = (kind, names, rows.delay_ms);
         rows
     }
 

@@ -3,10 +3,18 @@
 
 use std::rc::Rc;
 
-use super::{Edge, Join, Kind, Node, Output, Tree};
-use crate::compiled::flow::{ShuffleKey, Sink};
+use super::{Edge, Join, Kind, Loaded, Node, Output, Tree};
+use crate::compiled::flow::ShuffleKey;
 use crate::query::expression::Expression;
 use crate::query::logical::WINDOW_COLUMNS;
+
+/// How combine finds the key of an event's results.
+#[derive(Debug)]
+pub(crate) enum Shuffle {
+    Columns(ShuffleKey),
+    /// It evaluates `by` of the pattern that takes the events.
+    Pattern,
+}
 
 /// For each scan below an operator, in their order: its number, and a column of its events.
 type Places = Rc<[(usize, usize)]>;
@@ -24,7 +32,38 @@ enum Route {
 }
 
 impl Tree {
-    pub(super) fn find_shuffle_key(&self) -> Option<ShuffleKey> {
+    /// The key that all results of an event have. `None` if the tree is not shuffled, or the event
+    /// has no results because its key cannot be evaluated.
+    pub(crate) fn shuffle_key<'t>(
+        &self,
+        source: i32,
+        event: &[u8],
+        text: &'t mut String,
+    ) -> Option<&'t [u8]> {
+        let node = self.nodes.first()?;
+        match (self.shuffle.as_ref()?, &node.kind) {
+            (Shuffle::Columns(key), _) => key.of_event(source, event, text),
+            (Shuffle::Pattern, Kind::Match(found)) => {
+                let mut row = Loaded::new(node.names.len(), self.nulls_bad_values);
+                row.load(&node.slots[0], event);
+                let key = found.pattern.key_of(&row.row, |slot| row.text(slot));
+                *text = String::from_utf8(key.ok()?).ok()?;
+                Some(text.as_bytes())
+            }
+            (Shuffle::Pattern, _) => None,
+        }
+    }
+
+    pub(super) fn find_shuffle(&self) -> Option<Shuffle> {
+        let of_columns = self.find_shuffle_key().map(Shuffle::Columns);
+        let (Kind::Match(found), true) = (&self.nodes.first()?.kind, self.is_flat) else {
+            return of_columns;
+        };
+        // The results of a flat pattern have its key, unless they declare their own.
+        of_columns.or((!found.pattern.has_own_key()).then_some(Shuffle::Pattern))
+    }
+
+    fn find_shuffle_key(&self) -> Option<ShuffleKey> {
         let mut inputs: Vec<[Option<Vec<Route>>; 2]> = vec![[None, None]; self.nodes.len()];
         for (number, (scan, input)) in self.scans.iter().zip(&self.inputs).enumerate() {
             // The event that deletes a row does not have its columns, nor does a partial.
@@ -140,12 +179,10 @@ fn key_of(kind: &Kind, slots: &[Route]) -> Route {
             let groups = aggregate.aggregation.group_by.iter();
             groups.map(|it| member(&it.name, &it.expression)).collect()
         }
-        Kind::Match(found) => match &found.flow.sink {
-            Sink::Pattern(pattern) if !pattern.has_own_key() => {
-                pattern.by.iter().map(|it| member(&it.0, &it.1)).collect()
-            }
-            _ => None,
-        },
+        Kind::Match(found) if !found.pattern.has_own_key() => {
+            let by = found.pattern.by.iter();
+            by.map(|it| member(&it.0, &it.1)).collect()
+        }
         _ => None,
     };
     members.map_or(Route::None, Route::Object)

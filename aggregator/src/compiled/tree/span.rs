@@ -21,7 +21,7 @@ impl Tree {
     /// True if the records decide where a result ends, as in a session.
     pub(crate) fn has_open_ends(&self) -> bool {
         self.stream_kinds().any(|kind| match kind {
-            Kind::Match(found) => found.flow.span_ms() == 0,
+            Kind::Match(found) => found.pattern.within_ms.unwrap_or(0) == 0,
             other => matches!(windows_of(other), Some(WindowAssigner::Session(_))),
         })
     }
@@ -31,7 +31,7 @@ impl Tree {
     pub(crate) fn span_ms(&self) -> i64 {
         let spans = self.stream_kinds().map(|kind| match kind {
             Kind::Aggregate(aggregate) if aggregate.is_root => 0,
-            Kind::Match(found) => found.flow.span_ms(),
+            Kind::Match(found) => found.pattern.within_ms.unwrap_or(0),
             Kind::Join(join) => match join.bound {
                 JoinBound::Interval {
                     before_ms,

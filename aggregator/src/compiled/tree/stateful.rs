@@ -9,7 +9,8 @@ use super::{
     Aggregate, FirstSeen, Join, Kind, Lateness, Lookup, Match, Output, Over, OverCall, Rank,
     SortKey, Tree,
 };
-use crate::compiled::flow::{Conditions, Flow, JoinKey, is_record_key};
+use crate::compiled::flow::pattern::Pattern;
+use crate::compiled::flow::{Conditions, FlowCompiler, JoinKey, is_record_key};
 use crate::compiled::plan::Aggregation;
 use crate::formats::decode::naming::{JOIN_WINDOW_COLUMNS, Metadata, Origin};
 use crate::formats::decode::{PathStep, Schemas};
@@ -143,7 +144,7 @@ impl Compiler<'_> {
             time_to_live_ms: self.time_to_live_ms(),
         };
         (
-            self.add(Kind::Aggregate(Arc::new(aggregate)), slots.names(), rows),
+            self.add_over_join(Kind::Aggregate(Arc::new(aggregate)), slots.names(), rows),
             aggregation,
         )
     }
@@ -591,10 +592,12 @@ impl Compiler<'_> {
             ..self.declaration.clone()
         };
         let mut slots = self.slots_over(input);
-        let flow = Flow::of_pattern(&declaration, &mut slots.0, &mut self.mistakes);
+        let mut compiler = FlowCompiler::new(&declaration, &mut slots.0, &mut self.mistakes);
+        let pattern = Arc::new(Pattern::compile(&found.pattern, &mut compiler));
+        let lines = compiler.lines;
         self.tree.required.raise(slots.0.required);
         if self.tree.is_flat {
-            self.tree.columns = flow.columns();
+            self.tree.columns = pattern.columns();
         }
         let rows = self.relation(input, &slots.wanted(), Need::of(Lateness::After(0)));
         let mut paths = Vec::new();
@@ -615,7 +618,8 @@ impl Compiler<'_> {
         let outputs = outputs.collect();
         let names = vec![String::new(); paths.len() + 1];
         let compiled = Match {
-            flow: Arc::new(flow),
+            pattern,
+            lines,
             paths,
         };
         let rows = self.add(Kind::Match(Arc::new(compiled)), slots.names(), rows);

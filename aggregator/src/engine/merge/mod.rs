@@ -54,6 +54,7 @@ mod packed;
 mod panes;
 mod queue;
 mod results;
+mod search;
 mod sessions;
 mod shortcut;
 mod slots;
@@ -64,6 +65,7 @@ mod table;
 mod table_alerts;
 mod timeline;
 mod tree;
+mod tuples;
 mod unsaved;
 mod windows;
 

@@ -191,3 +191,25 @@ proptest! {
         prop_assert_eq!(shuffled, single);
     }
 }
+
+#[test]
+fn a_pattern_runs_in_the_partition_of_its_key() {
+    let records = (0..40).map(|id| (0, id, format!(r#"{{"k":{}}}"#, id % 7), id % 5 == 0));
+    let records = Vec::from_iter(records);
+    for (by, key, is_copartitioned) in [
+        ("k", "", true),
+        ("_key, k", "", true),
+        ("half: k % 4", "", true),
+        ("k", "key: [at: _time]", false),
+    ] {
+        let plan = plan(&format!(
+            "from: {{ topic: a }}\npattern: {{ by: [{by}], sequence: [x: true, y: true], \
+             within: 9ms }}\nselect: [t: _time]\n{key}"
+        ));
+        assert_eq!(plan.is_copartitioned(), is_copartitioned, "{by}");
+        let single = run(&plan, 1, &records);
+        assert!(single.0.iter().filter(|it| !it.is_empty()).count() > 1);
+        let internals = if is_copartitioned { 3 } else { 1 };
+        assert_eq!(run(&plan, internals, &records), single, "{by}");
+    }
+}

@@ -4,10 +4,10 @@ mod matcher;
 mod registers;
 
 use super::FlowCompiler;
-use super::selection::object;
-use super::tuple::{Columns, JsonObject};
+use super::selection::write_object;
+use super::tuple::JsonObject;
 use super::{Written, failed_in};
-use crate::formats::decode::Counter;
+use crate::formats::decode::{Counter, Row};
 use crate::formats::encode::ColumnType;
 use crate::formats::source::BadValues;
 use crate::query::declaration::{self, AfterMatch, Quantifier, STEPS_MAX};
@@ -23,7 +23,7 @@ pub(crate) struct Pattern {
     pub by: Vec<(String, Expression)>,
     steps: Vec<Step>,
     registers: Vec<Register>,
-    pub(super) within_ms: Option<i64>,
+    pub within_ms: Option<i64>,
     is_strict: bool,
     after_match: AfterMatch<usize>,
     partial_matches_max: usize,
@@ -32,7 +32,7 @@ pub(crate) struct Pattern {
     key: Vec<(String, MatchExpression)>,
     nulls_bad_values: bool,
     /// The values that became NULL that way in the columns of matches.
-    pub(super) bad_values: Counter,
+    pub bad_values: Counter,
 }
 
 #[derive(Debug)]
@@ -46,10 +46,7 @@ struct Step {
 }
 
 impl Pattern {
-    pub(super) fn compile(
-        declared: &declaration::Pattern,
-        compiler: &mut FlowCompiler<'_>,
-    ) -> Pattern {
+    pub fn compile(declared: &declaration::Pattern, compiler: &mut FlowCompiler<'_>) -> Pattern {
         let declaration::Pattern {
             place,
             sequence,
@@ -131,7 +128,7 @@ impl Pattern {
         !self.key.is_empty()
     }
 
-    pub(super) fn columns(&self) -> Vec<(String, ColumnType)> {
+    pub fn columns(&self) -> Vec<(String, ColumnType)> {
         let type_of = |expression: &Expression| match expression
             .field_slot()
             .map(|at| self.registers[at].kind)
@@ -145,9 +142,15 @@ impl Pattern {
             .collect()
     }
 
-    /// The columns of `by` as a JSON object.
-    pub fn key_of(&self, columns: &Columns<'_>) -> Result<Vec<u8>, String> {
-        Ok(object(&self.by, columns)?.unwrap_or_else(|| b"{}".to_vec()))
+    /// The columns of `by` as a JSON object. For `text_of`, see [`write_object`].
+    pub fn key_of<'t>(
+        &self,
+        row: &Row<'_>,
+        text_of: impl Fn(usize) -> Option<&'t str>,
+    ) -> Result<Vec<u8>, String> {
+        let mut json = String::with_capacity(64);
+        write_object(&self.by, row, text_of, &mut json)?;
+        Ok(json.into_bytes())
     }
 
     /// The record of a match among the events of a key.

@@ -30,11 +30,13 @@ impl<J: Job> Combiner<J> {
         if count == 1 {
             return 0;
         }
-        let of_flow = fold.job.flow().map(|flow| &flow.shuffle_key);
-        let shuffle = of_flow.or(fold.job.tree().map(|tree| &tree.shuffle_key));
-        let of_joins = shuffle.and_then(|key| {
-            (key.as_ref()?).of_event(fold.source_partition, payload, &mut fold.key)
-        });
+        let (source, text) = (fold.source_partition, &mut fold.key);
+        let of_joins = match (fold.job.tree(), fold.job.flow()) {
+            (Some(tree), _) => tree.shuffle_key(source, payload, text),
+            (_, flow) => {
+                flow.and_then(|it| it.shuffle_key.as_ref()?.of_event(source, payload, text))
+            }
+        };
         match of_joins.unwrap_or(key) {
             [] => self.partition_of_source(fold),
             key => partition_for_key(key, count),

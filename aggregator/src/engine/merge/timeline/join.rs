@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 
 use crate::compiled::flow::tuple::Tuple;
 use crate::compiled::flow::{Flow, JoinStage, TableChange};
+use crate::engine::merge::search::Setting;
 use crate::engine::merge::store::{Cell, Store, Timers};
 use crate::engine::merge::table::{Change, Table};
 use crate::query::declaration::Within;
@@ -168,7 +169,7 @@ impl Store<Partners> {
     }
 }
 
-impl Table<Flow> {
+impl Table<Setting> {
     /// Takes a version. If its join key cannot be computed, nothing will find it.
     pub fn add(
         &mut self,
@@ -289,7 +290,7 @@ impl Kept {
 }
 
 impl Cell for Partners {
-    type Context = Flow;
+    type Context = Setting;
 
     fn timers(&self) -> Option<Timers> {
         let oldest = self.sides.iter().filter(|side| !side.entries.is_empty());
@@ -315,9 +316,9 @@ impl Cell for Partners {
         }
     }
 
-    fn decode(flow: &Flow, reader: &mut Reader<'_>) -> Result<Partners, CodecError> {
+    fn decode(setting: &Setting, reader: &mut Reader<'_>) -> Result<Partners, CodecError> {
         let mut partners = Partners {
-            grace_ms: flow.grace_ms().unwrap_or(0),
+            grace_ms: setting.grace_ms,
             ..Partners::default()
         };
         for side in [Side::Left, Side::Right] {

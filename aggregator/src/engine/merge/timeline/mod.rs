@@ -9,17 +9,17 @@
 //! that come after all still find their partners and their partial matches.
 
 mod join;
-mod matches;
 mod operator;
-mod queue;
 
 use std::sync::Arc;
 
 use super::fold::Fold;
 use super::operator::{Operator, Reporter};
 use super::queue::Queue;
+use super::search::{Matches, Search, Setting};
 use super::store::{AnyStore, Store};
 use super::table::Table;
+use super::tuples::Waiting;
 use crate::compiled::flow::tuple::{Columns, Tuple};
 use crate::compiled::flow::{Flow, Sink, split_source};
 use crate::query::declaration::Within;
@@ -28,13 +28,12 @@ use crate::windowing::watermark::WATERMARK_MIN;
 use crate::windowing::window::Window;
 
 use join::{Partners, Side};
-use matches::{Matches, Search};
-use queue::Waiting;
 
 /// See the top of this file.
 #[derive(Debug)]
 pub(super) struct Timeline {
     flow: Arc<Flow>,
+    setting: Setting,
     /// The entry first, then one stage for each join, which so has the number of its input.
     stages: Vec<Stage>,
     /// Empty unless the flow aggregates.
@@ -57,7 +56,7 @@ enum Stage {
     /// The entry, or the place where a pattern waits for what outer joins pass on late.
     Queue(Queue<Waiting>),
     Join(Store<Partners>),
-    Table(Table<Flow>),
+    Table(Table<Setting>),
     Pattern(Store<Search>),
 }
 
@@ -79,12 +78,19 @@ impl Timeline {
             }
             _ => Stage::Join(Store::default()),
         }));
-        if let Sink::Pattern(_) = flow.sink {
+        let mut setting = Setting {
+            pattern: None,
+            delay_ms: flow.delay_ms,
+            grace_ms: flow.grace_ms().unwrap_or(0),
+        };
+        if let Sink::Pattern(pattern) = &flow.sink {
+            setting.pattern = Some(Arc::clone(pattern));
             stages.extend((flow.delay_ms > 0).then(|| Stage::Queue(Queue::default())));
             stages.push(Stage::Pattern(Store::default()));
         }
         Timeline {
             flow,
+            setting,
             stages,
             windows,
             fold: Fold::default(),
@@ -101,7 +107,7 @@ impl Timeline {
     fn advance(&mut self, over_at: i64, reporter: &mut dyn Reporter) -> bool {
         let mut steps = 0;
         loop {
-            if !self.matches.write_next(&self.flow, reporter) && !self.step(over_at, reporter) {
+            if !self.matches.write_next(&self.setting, reporter) && !self.step(over_at, reporter) {
                 return true;
             }
             steps += 1;
@@ -147,8 +153,8 @@ impl Timeline {
             side: Side::Left,
             tuple,
         };
-        match (&mut self.stages[at], &self.flow.sink) {
-            (Stage::Queue(entry), _) if at == 0 => {
+        match &mut self.stages[at] {
+            Stage::Queue(entry) if at == 0 => {
                 entry.pop_tuples(|tuple| {
                     let (stage, side) = match split_source(tuple.position.partition) {
                         (0, _) => (1, Side::Left),
@@ -157,14 +163,13 @@ impl Timeline {
                     self.work.push(Work { stage, side, tuple });
                 });
             }
-            (Stage::Queue(queue), _) => queue.pop_tuples(|tuple| self.work.push(onward(tuple))),
-            (Stage::Join(partners), _) => self.work.extend(partners.pop_alone().map(onward)),
-            (Stage::Pattern(searches), Sink::Pattern(pattern)) => {
-                searches.fire(|key, search| {
-                    search.end_first(&self.flow, pattern, key, &mut self.matches)
-                });
+            Stage::Queue(queue) => queue.pop_tuples(|tuple| self.work.push(onward(tuple))),
+            Stage::Join(partners) => self.work.extend(partners.pop_alone().map(onward)),
+            Stage::Pattern(searches) => {
+                searches
+                    .fire(|key, search| search.end_first(&self.setting, key, &mut self.matches));
             }
-            (Stage::Pattern(_) | Stage::Table(_), _) => unreachable!("stage {at} has no deadlines"),
+            Stage::Table(_) => unreachable!("stage {at} has no deadlines"),
         }
     }
 
@@ -206,7 +211,10 @@ impl Timeline {
                 queue.push(tuple.time() + flow.delay_ms, tuple.clone())
             }
             (Some(Stage::Pattern(searches)), Sink::Pattern(pattern)) => {
-                return searches.add(flow, pattern, tuple, &mut self.matches);
+                let columns = flow.columns_of(tuple);
+                let key = pattern.key_of(&columns.row, |slot| columns.text(slot))?;
+                let event = (&columns.row, tuple.position);
+                return searches.add(&self.setting, &key, event, &mut self.matches);
             }
             _ => {
                 let (columns, fold) = (flow.columns_of(tuple), &mut self.fold);
@@ -224,15 +232,15 @@ impl Timeline {
     /// Drops what only late records could need. No partial match that expires here is a match.
     fn forget(&mut self, late_at: i64) {
         for stage in &mut self.stages {
-            match (stage, &self.flow.sink) {
-                (Stage::Join(partners), _) => partners.forget(late_at),
-                (Stage::Table(table), _) => table.forget(late_at),
-                (Stage::Pattern(searches), Sink::Pattern(pattern)) => {
+            match stage {
+                Stage::Join(partners) => partners.forget(late_at),
+                Stage::Table(table) => table.forget(late_at),
+                Stage::Pattern(searches) => {
                     searches.expire(late_at, |key, search| {
-                        search.end_first(&self.flow, pattern, key, &mut self.matches)
+                        search.end_first(&self.setting, key, &mut self.matches)
                     });
                 }
-                (Stage::Queue(_) | Stage::Pattern(_), _) => {}
+                Stage::Queue(_) => {}
             }
         }
     }
@@ -267,7 +275,7 @@ fn emit(
 }
 
 impl Stage {
-    fn store(&self) -> &dyn AnyStore<Flow> {
+    fn store(&self) -> &dyn AnyStore<Setting> {
         match self {
             Stage::Queue(store) => store,
             Stage::Join(store) => store,
@@ -276,7 +284,7 @@ impl Stage {
         }
     }
 
-    fn store_mut(&mut self) -> &mut dyn AnyStore<Flow> {
+    fn store_mut(&mut self) -> &mut dyn AnyStore<Setting> {
         match self {
             Stage::Queue(store) => store,
             Stage::Join(store) => store,

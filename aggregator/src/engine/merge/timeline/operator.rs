@@ -187,7 +187,7 @@ impl Operator for Timeline {
         }
         let item = reader.exact(reader.remaining())?;
         match self.stages.get_mut(usize::from(owner)) {
-            Some(stage) => stage.store_mut().restore(&self.flow, item),
+            Some(stage) => stage.store_mut().restore(&self.setting, item),
             None if owner == WINDOWS => self.windows.restore(item),
             None => Err(reader.unknown(owner.into())),
         }

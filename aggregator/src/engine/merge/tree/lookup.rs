@@ -119,7 +119,7 @@ impl LookupStage {
         let (row, mut key, mut tie) = (loaded(width, bytes, context), Vec::new(), Vec::new());
         Output::encode_key(&rank.partition_by, &row, position, &mut key)?;
         let ordered = Ordered::of_keys(&rank.order_by[1..], true, position, &row)?;
-        count_bad_values(&row, context);
+        context.count_bad_values(&row);
         let rival = self.table.version_of(&key, position.event_time);
         let rival = rival.and_then(|stored| Reader::new("version", stored).bytes().ok());
         let rival = rival.and_then(|tie| Ordered::decode(&mut Reader::new("tie", tie)).ok());
@@ -173,7 +173,7 @@ impl LookupStage {
             let (mut row, mut key) = (context.loaded(), Vec::new());
             row.load(&context.node.slots[0], left);
             let has_key = join.keys[0].encode(&row.row, &mut key)?;
-            count_bad_values(&row, context);
+            context.count_bad_values(&row);
             let rights = self.table.rows_at(&key, head.time());
             let rights = has_key.then(|| rights.map(|stored| columns_of(stored, has_ties)));
             pair(join, head, left, rights, &mut progress, context)
@@ -206,7 +206,7 @@ fn pair<'r>(
             pair.load(&node.slots[0], left);
             pair.load(&node.slots[1], right);
             let holds = join.residual.hold(&pair.row, "on")?;
-            count_bad_values(&pair, context);
+            context.count_bad_values(&pair);
             if !holds {
                 continue;
             }
@@ -249,7 +249,7 @@ fn apply(
             output.write(&row, position, &mut text, &mut next)?;
             check_row(next.len())?;
         }
-        count_bad_values(&row, context);
+        context.count_bad_values(&row);
         drop(row);
         if !passes {
             return Ok(false);
@@ -265,12 +265,6 @@ fn loaded<'a>(width: usize, bytes: &'a [u8], context: &Context<'_>) -> Loaded<'a
     let mut row = Loaded::new(width, context.nulls_bad_values);
     row.load(&Vec::from_iter(0..width), bytes);
     row
-}
-
-fn count_bad_values(row: &Loaded<'_>, context: &mut Context<'_>) {
-    if let Some(observed) = context.reporter.observed() {
-        observed.bad_values += row.row.bad_values.take();
-    }
 }
 
 impl Stage for LookupStage {
@@ -361,6 +355,10 @@ impl Stage for LookupStage {
         self.look_up_run(&mut waiting, context);
         self.waiting = waiting;
         true
+    }
+
+    fn held_bytes(&self) -> usize {
+        self.waiting.bytes()
     }
 
     fn reads_values(&self) -> bool {

@@ -1,71 +1,210 @@
-//! A pattern over the rows of another node. A timeline looks for the matches.
+//! A pattern. Rows wait for the watermark, and reach it in the order of their times.
+//!
+//! The stage takes the earliest time of all, and a row before the end of a partial match at the same
+//! time. So it decides that a row has not come only after all rows up to that time have passed.
+//!
+//! Each item of a snapshot begins with a byte that says whose it is: [`ROWS`], [`SEARCHES`] or
+//! [`HEAD`].
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use super::changes::Head;
-use super::{Context, Stage, state_in};
+use super::{Context, Functions, STEP_PAIRS, Stage, State, StateMut};
+use crate::compiled::flow::pattern::Pattern;
 use crate::compiled::flow::split_source;
+use crate::compiled::flow::tuple::Tuple;
 use crate::compiled::tree::{Loaded, Match};
-use crate::engine::merge::operator::{Added, Due, Operator};
-use crate::engine::merge::timeline::Timeline;
-use crate::engine::merge::windows_operator;
-use crate::windowing::accumulator::Position;
-use crate::windowing::accumulator::row::RowLayout;
-use crate::windowing::partial::Event;
-use crate::windowing::window::WindowAssigner;
+use crate::engine::merge::operator::{Extent, StateSize};
+use crate::engine::merge::queue::Queue;
+use crate::engine::merge::search::{Matches, Search, Setting};
+use crate::engine::merge::store::{AnyStore, Store, put_items};
+use crate::engine::merge::tuples::Waiting;
+use crate::types::codec::{CodecError, Reader};
+
+const ROWS: u8 = 0;
+const SEARCHES: u8 = 1;
+/// Earlier releases wrote an item that they do not need.
+const HEAD: u8 = 255;
+
+/// A step ends once the partial matches have grown by this much.
+const STEP_BYTES: usize = 1 << 20;
 
 #[derive(Debug)]
 pub(super) struct MatchStage {
-    timeline: Timeline,
+    pattern: Arc<Pattern>,
+    setting: Setting,
+    rows: Queue<Waiting>,
+    searches: Store<Search>,
+    /// The rows of the current millisecond, and the matches to emit. Empty between two reports.
+    released: VecDeque<Tuple>,
+    matches: Matches,
 }
 
 impl MatchStage {
     pub fn new(found: &Match) -> MatchStage {
-        let unused = windows_operator(
-            WindowAssigner::endless(),
-            None,
-            &[],
-            RowLayout::new(&[], &[]),
-        );
         MatchStage {
-            timeline: Timeline::new(Arc::clone(&found.flow), unused),
+            pattern: Arc::clone(&found.pattern),
+            setting: Setting {
+                pattern: Some(Arc::clone(&found.pattern)),
+                ..Setting::default()
+            },
+            rows: Queue::default(),
+            searches: Store::default(),
+            released: VecDeque::new(),
+            matches: Matches::default(),
         }
+    }
+
+    /// Returns false if the pattern needs the row once more.
+    fn offer(&mut self, tuple: &Tuple, context: &mut Context<'_>) -> bool {
+        let (mut row, bytes) = (context.loaded(), self.searches.size().bytes);
+        row.load(&context.node.slots[0], tuple.last_part());
+        let key = self.pattern.key_of(&row.row, |slot| row.text(slot));
+        let event = (&row.row, tuple.position);
+        let outcome =
+            key.and_then(|key| (self.searches).add(&self.setting, &key, event, &mut self.matches));
+        let grown_bytes = self.searches.size().bytes.saturating_sub(bytes);
+        context.pairs_tried += grown_bytes / (STEP_BYTES / STEP_PAIRS);
+        context.count_bad_values(&row);
+        outcome.unwrap_or_else(|reason| {
+            let record = context.record(Head::insert(tuple.position), &row);
+            context.reporter.unreadable(reason, record);
+            true
+        })
+    }
+
+    fn stores(&self) -> [&dyn AnyStore<Setting>; 2] {
+        [&self.rows, &self.searches]
     }
 }
 
 impl Stage for MatchStage {
+    /// The scan has found the row on time.
+    fn enqueue(&mut self, head: Head, row: &[u8]) -> bool {
+        self.rows.push_plain(head.position, row);
+        true
+    }
+
     fn take(
         &mut self,
         head: Head,
         row: &Loaded<'_>,
         context: &mut Context<'_>,
     ) -> Result<(), String> {
-        // To the timeline, all rows come from its only input.
-        let (_, partition) = split_source(head.position.partition);
-        let event = Event {
-            position: Position {
-                partition,
-                ..head.position
-            },
-            follows_gap: false,
-            payload: row.bytes,
-        };
-        let added = self
-            .timeline
-            .add_event(&event, context.clock.closed_at, context);
-        if let Added::Late(span) = added.map_err(|error| error.to_string())? {
-            context.late(head, row, span);
+        let mut position = head.position;
+        if head.time() <= context.clock.closed_at {
+            let mut whole = context.loaded();
+            whole.load(&context.node.slots[0], row.bytes);
+            if context.is_late(head, &whole) {
+                return Ok(());
+            }
         }
+        if context.has_legacy_planner {
+            (_, position.partition) = split_source(position.partition);
+        }
+        self.rows.push_plain(position, row.bytes);
         Ok(())
     }
 
     fn fire(&mut self, context: &mut Context<'_>) -> bool {
-        let due = Due {
-            over_at: context.clock.over_at,
-            and_open: false,
-        };
-        !self.timeline.report(due, context.clock.late_at, context)
+        if self.matches.write_next(&self.setting, context) {
+            return true;
+        }
+        if let Some(tuple) = self.released.pop_front() {
+            if !self.offer(&tuple, context) {
+                self.released.push_front(tuple);
+            }
+            return true;
+        }
+        let is_due = self
+            .deadline()
+            .is_some_and(|it| it <= context.clock.over_at);
+        let has_row = self.rows.deadline() == self.deadline();
+        let end = |key: &[u8], it: &mut Search| it.end_first(&self.setting, key, &mut self.matches);
+        match (is_due, has_row) {
+            (true, true) => self.rows.pop_tuples(|tuple| self.released.push_back(tuple)),
+            (true, false) => _ = self.searches.fire(end),
+            // No partial match that expires is a match.
+            (false, _) => self.searches.expire(context.clock.late_at, end),
+        }
+        if let Some(observed) = context.reporter.observed().filter(|_| !is_due) {
+            observed.bad_values += self.pattern.bad_values.take();
+        }
+        is_due
     }
 
-    state_in!(Operator, timeline);
+    fn reads_values(&self) -> bool {
+        false
+    }
+
+    fn state(&self) -> State<'_> {
+        State::Store(self)
+    }
+
+    fn state_mut(&mut self) -> StateMut<'_> {
+        StateMut::Store(self)
+    }
+}
+
+impl AnyStore<Functions> for MatchStage {
+    fn deadline(&self) -> Option<i64> {
+        self.stores().iter().filter_map(|it| it.deadline()).min()
+    }
+
+    fn expiry(&self) -> Option<i64> {
+        self.searches.expiry()
+    }
+
+    fn size(&self) -> StateSize {
+        let [rows, searches] = self.stores().map(|it| it.size());
+        StateSize {
+            windows: 0,
+            groups: rows.groups + searches.groups,
+            bytes: rows.bytes + searches.bytes + self.released.len() * Tuple::SINGLE_BYTES,
+        }
+    }
+
+    fn reserved_bytes(&self) -> usize {
+        self.stores().iter().map(|it| it.reserved_bytes()).sum()
+    }
+
+    fn knows_changes(&self) -> bool {
+        self.stores().iter().all(|it| it.knows_changes())
+    }
+
+    fn early_bytes(&self) -> usize {
+        self.stores().iter().map(|it| it.early_bytes()).sum()
+    }
+
+    fn begin_save(&mut self, extent: Extent) {
+        self.rows.begin_save(extent);
+        self.searches.begin_save(extent);
+    }
+
+    fn save(&mut self) -> Option<Vec<u8>> {
+        let (owner, items) = match self.rows.save() {
+            Some(items) => (ROWS, items),
+            None => (SEARCHES, self.searches.save()?),
+        };
+        let mut owned = Vec::new();
+        put_items(&mut owned, owner, &items);
+        Some(owned)
+    }
+
+    fn restore(&mut self, _: &Functions, item: &[u8]) -> Result<(), CodecError> {
+        let mut reader = Reader::new("snapshot of a pattern", item);
+        let (owner, item) = (reader.byte()?, reader.exact(reader.remaining())?);
+        match owner {
+            ROWS => self.rows.restore(&self.setting, item),
+            SEARCHES => self.searches.restore(&self.setting, item),
+            HEAD => Ok(()),
+            other => Err(reader.unknown(other.into())),
+        }
+    }
+
+    fn finish_restore(&mut self) {
+        self.rows.finish_restore();
+        self.searches.finish_restore();
+    }
 }

@@ -87,6 +87,16 @@ trait Stage: Debug + Send {
         context: &mut Context<'_>,
     ) -> Result<(), String>;
 
+    /// Takes an insert straight from a scan, if all that the node does with it is to queue it.
+    fn enqueue(&mut self, _head: Head, _row: &[u8]) -> bool {
+        false
+    }
+
+    /// The memory of rows that the node holds during a report, beside its state.
+    fn held_bytes(&self) -> usize {
+        0
+    }
+
     /// Takes the first rows of an inbox together. Returns false if it needs them one by one.
     fn take_run(&mut self, _inbox: &mut Changes, _context: &mut Context<'_>) -> bool {
         false
@@ -359,10 +369,14 @@ impl<'c> Context<'c> {
                 break;
             }
         }
+        self.count_bad_values(&row);
+        inbox.discard(taken);
+    }
+
+    fn count_bad_values(&mut self, row: &Loaded<'_>) {
         if let Some(observed) = self.reporter.observed() {
             observed.bad_values += row.row.bad_values.take();
         }
-        inbox.discard(taken);
     }
 
     fn is_full(&self) -> bool {

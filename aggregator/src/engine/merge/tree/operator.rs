@@ -111,7 +111,15 @@ impl Operator for TreeOperator {
         }
         inbox.turn_to(scan.parent.side);
         if !scan.is_changelog() {
-            inbox.push(Head::insert(position), &[event.payload]);
+            let head = Head {
+                side: scan.parent.side,
+                ..Head::insert(position)
+            };
+            let stage = &mut self.stages[scan.parent.node];
+            // Skipping the inbox changes the order of the steps.
+            if self.tree.has_legacy_planner || !stage.enqueue(head, event.payload) {
+                inbox.push(head, &[event.payload]);
+            }
             return Ok(Added::Counted);
         }
         while !reader.is_empty() {
@@ -211,6 +219,7 @@ impl Operator for TreeOperator {
             bytes: self.inboxes.iter().map(Changes::bytes).sum(),
             ..StateSize::default()
         };
+        size.bytes += self.stages.iter().map(|it| it.held_bytes()).sum::<usize>();
         for state in self.states() {
             let own = match state {
                 State::None => continue,

@@ -46,16 +46,21 @@ impl SortStage {
 }
 
 impl Stage for SortStage {
-    fn take(&mut self, head: Head, row: &Loaded<'_>, _: &mut Context<'_>) -> Result<(), String> {
+    fn enqueue(&mut self, head: Head, row: &[u8]) -> bool {
+        let is_plain = self.keys.is_empty() && !head.is_retraction();
         if let Some(sided) = &mut self.sided {
             sided.clear();
             sided.push(head.side as u8);
-            sided.extend_from_slice(row.bytes);
-            self.moments.push_plain(head.position, sided);
-            return Ok(());
+            sided.extend_from_slice(row);
         }
-        if self.keys.is_empty() && !head.is_retraction() {
-            self.moments.push_plain(head.position, row.bytes);
+        if is_plain {
+            (self.moments).push_plain(head.position, self.sided.as_deref().unwrap_or(row));
+        }
+        is_plain
+    }
+
+    fn take(&mut self, head: Head, row: &Loaded<'_>, _: &mut Context<'_>) -> Result<(), String> {
+        if self.enqueue(head, row.bytes) {
             return Ok(());
         }
         let mut ordered = Ordered::of_keys(&self.keys, false, head.position, row)?;

@@ -2,7 +2,7 @@
 
 use smallvec::SmallVec;
 
-use crate::compiled::flow::Flow;
+use super::search::Setting;
 use crate::compiled::flow::tuple::Tuple;
 use crate::engine::merge::queue::{Moment, Queue};
 use crate::engine::merge::store::{Cell, Timers};
@@ -56,7 +56,7 @@ impl Moment for Waiting {
 }
 
 impl Cell for Waiting {
-    type Context = Flow;
+    type Context = Setting;
 
     fn timers(&self) -> Option<Timers> {
         (!self.tuples.is_empty()).then_some(Timers {
@@ -77,7 +77,7 @@ impl Cell for Waiting {
         }
     }
 
-    fn decode(_: &Flow, reader: &mut Reader<'_>) -> Result<Waiting, CodecError> {
+    fn decode(_: &Setting, reader: &mut Reader<'_>) -> Result<Waiting, CodecError> {
         let mut moment = Waiting {
             due: reader.signed()?,
             ..Waiting::default()

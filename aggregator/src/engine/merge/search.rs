@@ -4,12 +4,22 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use crate::compiled::flow::pattern::{Found, Matcher, Pattern};
-use crate::compiled::flow::tuple::Tuple;
-use crate::compiled::flow::{Flow, Sink};
 use crate::engine::merge::operator::Reporter;
 use crate::engine::merge::store::{Cell, Store, Timers};
+use crate::formats::decode::Row;
 use crate::types::codec::{CodecError, Reader};
+use crate::windowing::accumulator::Position;
 use crate::windowing::partial::SourceRecord;
+
+/// What the cells around a pattern need to know of their job.
+#[derive(Debug, Default)]
+pub(super) struct Setting {
+    pub pattern: Option<Arc<Pattern>>,
+    /// How long after their times the pattern gets its events.
+    pub delay_ms: i64,
+    /// See [`crate::compiled::flow::Flow::grace_ms`].
+    pub grace_ms: i64,
+}
 
 /// A key's matcher, with what it takes long to ask of it.
 #[derive(Debug, Default)]
@@ -33,8 +43,8 @@ impl Matches {
     }
 
     /// Writes the first match. Returns false if there is none.
-    pub fn write_next(&mut self, flow: &Flow, reporter: &mut dyn Reporter) -> bool {
-        let (Sink::Pattern(pattern), Some((key, found))) = (&flow.sink, self.0.pop_front()) else {
+    pub fn write_next(&mut self, setting: &Setting, reporter: &mut dyn Reporter) -> bool {
+        let (Some(pattern), Some((key, found))) = (&setting.pattern, self.0.pop_front()) else {
             return false;
         };
         match pattern.write(&key, &found) {
@@ -48,44 +58,50 @@ impl Matches {
 }
 
 impl Store<Search> {
-    /// See [`Matcher::add`].
+    /// See [`Matcher::add`]. `key` is the event's [`Pattern::key_of`].
     pub fn add(
         &mut self,
-        flow: &Flow,
-        pattern: &Pattern,
-        tuple: &Tuple,
+        setting: &Setting,
+        key: &[u8],
+        (row, position): (&Row<'_>, Position),
         matches: &mut Matches,
     ) -> Result<bool, String> {
-        let columns = flow.columns_of(tuple);
-        let key = pattern.key_of(&columns)?;
-        self.update(&key, |search| {
-            let mut found = Vec::new();
-            let outcome = search
-                .matcher
-                .add(pattern, &columns.row, tuple.position, &mut found);
-            search.measure(flow, pattern);
-            matches.push(&key, found);
-            outcome
+        self.update(key, |search| {
+            search.change(setting, key, matches, |matcher, pattern, found| {
+                matcher.add(pattern, row, position, found)
+            })
         })
+        .unwrap_or(Ok(true))
     }
 }
 
 impl Search {
     /// Decides the oldest partial matches, whose time is up.
-    pub fn end_first(&mut self, flow: &Flow, pattern: &Pattern, key: &[u8], matches: &mut Matches) {
-        let mut found = Vec::new();
-        if let Some(end) = self.matcher.first_end(pattern) {
-            self.matcher.advance(pattern, end, &mut found);
-        }
-        self.measure(flow, pattern);
-        matches.push(key, found);
+    pub fn end_first(&mut self, setting: &Setting, key: &[u8], matches: &mut Matches) {
+        self.change(setting, key, matches, |matcher, pattern, found| {
+            if let Some(end) = matcher.first_end(pattern) {
+                matcher.advance(pattern, end, found);
+            }
+        });
     }
 
-    fn measure(&mut self, flow: &Flow, pattern: &Pattern) {
-        let end = self
-            .matcher
-            .first_end(pattern)
-            .map(|end| end + flow.delay_ms);
+    /// `None` if the job has no pattern.
+    fn change<T>(
+        &mut self,
+        setting: &Setting,
+        key: &[u8],
+        matches: &mut Matches,
+        change: impl FnOnce(&mut Matcher, &Pattern, &mut Vec<Found>) -> T,
+    ) -> Option<T> {
+        let (pattern, mut found) = (setting.pattern.as_deref()?, Vec::new());
+        let outcome = change(&mut self.matcher, pattern, &mut found);
+        self.measure(pattern, setting.delay_ms);
+        matches.push(key, found);
+        Some(outcome)
+    }
+
+    fn measure(&mut self, pattern: &Pattern, delay_ms: i64) {
+        let end = self.matcher.first_end(pattern).map(|end| end + delay_ms);
         // The clock must not end a partial match for nothing: its next event may still come.
         self.timers = match self.matcher.expects_match(pattern) {
             true => Timers {
@@ -102,7 +118,7 @@ impl Search {
 }
 
 impl Cell for Search {
-    type Context = Flow;
+    type Context = Setting;
 
     fn timers(&self) -> Option<Timers> {
         (!self.matcher.is_empty()).then_some(self.timers)
@@ -116,15 +132,15 @@ impl Cell for Search {
         self.matcher.encode(out);
     }
 
-    fn decode(flow: &Flow, reader: &mut Reader<'_>) -> Result<Search, CodecError> {
-        let Sink::Pattern(pattern) = &flow.sink else {
+    fn decode(setting: &Setting, reader: &mut Reader<'_>) -> Result<Search, CodecError> {
+        let Some(pattern) = &setting.pattern else {
             return Err(reader.invalid("the job has no pattern"));
         };
         let mut search = Search {
             matcher: Matcher::decode(pattern, reader)?,
             ..Search::default()
         };
-        search.measure(flow, pattern);
+        search.measure(pattern, setting.delay_ms);
         Ok(search)
     }
 }
