@@ -6,6 +6,7 @@ use std::sync::Arc;
 use streamgauge_protocol::batch::RecordRef;
 
 use super::alert::Rules;
+use super::failures::Failures;
 use super::flow::{Flow, split_source};
 use super::observed::Observed;
 use super::plan::Latest;
@@ -266,4 +267,6 @@ pub struct ResultText {
     pub(crate) times: [String; 3],
     /// The start and the end as members of a JSON object.
     pub(crate) bounds: String,
+    /// The values in the results so far that could not be computed.
+    pub(crate) failures: Failures,
 }

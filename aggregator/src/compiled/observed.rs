@@ -13,6 +13,7 @@ use std::ops::Range;
 
 use streamgauge_protocol::batch::RecordRef;
 
+use super::failures::Failures;
 use super::flow::split_source;
 use crate::formats::decode::cell::Cell;
 use crate::formats::decode::columns::{Block, Outcome};
@@ -46,6 +47,8 @@ pub struct Observed {
     /// The records without a row: header lines, blank lines and empty lists. They are among the
     /// filtered ones.
     pub skipped: u64,
+    /// Those of merge, in the outcome of a trial.
+    pub(crate) failures: Failures,
     /// By input: when a sample was last dropped for a newer one.
     replaced_at_ms: Vec<Option<i64>>,
 }

@@ -10,5 +10,6 @@ mod exactly_once;
 mod flows;
 mod partials;
 pub mod text_job;
+mod times;
 mod trees;
 mod world;

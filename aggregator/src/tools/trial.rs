@@ -89,9 +89,11 @@ impl Trial {
     /// Ends the trial.
     pub fn conclude(mut self) -> Result<Outcome, String> {
         self.flush()?;
+        let mut counters = self.combiner.counters().clone();
+        counters.observed.failures = self.merger.failures();
         Ok(Outcome {
             outputs: self.outputs,
-            counters: self.combiner.counters().clone(),
+            counters,
             merge: self.merger.observed(),
         })
     }
@@ -203,6 +205,7 @@ impl Outcome {
         let counts = counts.with(&self.merge);
         let mut warnings = health::of_records(plan, &self.counters);
         warnings.extend(health::of_counts(plan, &counts));
+        warnings.extend(health::of_failures(&self.counters.observed.failures));
         let decoded = self.counters.observed.decoded.iter();
         let has_read_all_inputs = decoded.filter(|rows| **rows > 0).count() == plan.inputs().len();
         let is_unexplained = warnings.is_empty() && !self.fates().is_mostly_lost();

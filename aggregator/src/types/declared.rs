@@ -28,12 +28,20 @@ pub(crate) enum DeclaredType {
     Double,
     String,
     Binary,
-    /// A timestamp with a precision of at most milliseconds.
+    /// A declared timestamp, with the digits of its fraction. Its values keep the spelling in which
+    /// they were read: a text, or up to milliseconds also a [`Value::Timestamp`].
     Timestamp {
         has_zone: bool,
+        digits: u32,
     },
-    /// A date, a time of day, or a timestamp that is too precise for [`Value::Timestamp`].
-    TimeText,
+    /// A computed timestamp. The digits matter only in a cast to a string.
+    Instant {
+        digits: u32,
+    },
+    /// A text such as `2026-03-02`.
+    Date,
+    /// A text such as `10:01:00`.
+    TimeOfDay,
     Array(Arc<DeclaredType>),
     /// With the type of its values.
     Map(Arc<DeclaredType>),
@@ -50,6 +58,7 @@ pub(crate) enum Conversion {
 
 impl DeclaredType {
     pub const BIGINT: DeclaredType = DeclaredType::Integer { bits: 64 };
+    pub const INSTANT: DeclaredType = DeclaredType::Instant { digits: 3 };
 
     pub fn is_integer(&self) -> bool {
         matches!(self, DeclaredType::Integer { .. })
@@ -58,6 +67,35 @@ impl DeclaredType {
     pub fn is_nested(&self) -> bool {
         use DeclaredType::{Array, Map, Row};
         matches!(self, Array(_) | Map(_) | Row(_))
+    }
+
+    /// True for dates, times of day and timestamps.
+    pub fn is_time(&self) -> bool {
+        use DeclaredType::{Date, Instant, TimeOfDay, Timestamp};
+        matches!(self, Timestamp { .. } | Instant { .. } | Date | TimeOfDay)
+    }
+
+    /// True for a declared timestamp whose values all fit [`Value::Timestamp`].
+    pub fn is_in_milliseconds(&self) -> bool {
+        matches!(self, DeclaredType::Timestamp { digits: ..=3, .. })
+    }
+
+    /// The number of fraction digits of a timestamp.
+    pub fn digits(&self) -> Option<u32> {
+        match self {
+            DeclaredType::Timestamp { digits, .. } | DeclaredType::Instant { digits } => {
+                Some(*digits)
+            }
+            _ => None,
+        }
+    }
+
+    /// The type of the elements of an array, or of the values of a map.
+    pub fn element(&self) -> &DeclaredType {
+        match self {
+            DeclaredType::Array(element) | DeclaredType::Map(element) => element,
+            _ => &DeclaredType::Unknown,
+        }
     }
 
     /// False if [`DeclaredType::convert`] leaves all values unchanged.
@@ -148,7 +186,7 @@ impl DeclaredType {
             },
             (DeclaredType::Double, _) => None,
             (DeclaredType::String, _) => Some(Value::String(value.to_text().into_owned().into())),
-            (DeclaredType::Timestamp { has_zone }, _) => {
+            (DeclaredType::Timestamp { has_zone, .. }, _) if self.is_in_milliseconds() => {
                 match (TimeReading::default().read(value, -1), value) {
                     (Ok(_), Value::String(text)) if !has_zone && is_local_time(text) => {
                         return normalize_local_time(text);
@@ -156,7 +194,7 @@ impl DeclaredType {
                     (time, _) => time.ok().map(Value::Timestamp),
                 }
             }
-            (DeclaredType::TimeText, Value::String(text)) if is_local_time(text) => {
+            (_, Value::String(text)) if self.is_time() && is_local_time(text) => {
                 return normalize_local_time(text);
             }
             _ => return Conversion::Unchanged,
@@ -214,10 +252,12 @@ impl fmt::Display for DeclaredType {
             DeclaredType::Integer { bits: 32 } => "INT",
             DeclaredType::Integer { .. } => "BIGINT",
             DeclaredType::Double => "DOUBLE",
-            DeclaredType::String | DeclaredType::TimeText => "STRING",
+            DeclaredType::String => "STRING",
             DeclaredType::Binary => "BYTES",
-            DeclaredType::Timestamp { has_zone: false } => "TIMESTAMP",
-            DeclaredType::Timestamp { has_zone: true } => "TIMESTAMP_LTZ",
+            DeclaredType::Timestamp { has_zone: true, .. } => "TIMESTAMP_LTZ",
+            DeclaredType::Timestamp { .. } | DeclaredType::Instant { .. } => "TIMESTAMP",
+            DeclaredType::Date => "DATE",
+            DeclaredType::TimeOfDay => "TIME",
             DeclaredType::Array(_) => "ARRAY",
             DeclaredType::Map(_) => "MAP",
             DeclaredType::Row(_) => "ROW",

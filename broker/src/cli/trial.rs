@@ -159,12 +159,11 @@ fn sum_up(plan: &Plan, outcome: &Outcome) {
     let topics = plan.source_topics();
     for (reason, records) in reasons {
         let (input, partition) = split_source(records.source);
-        eprintln!(
-            "  {} ({}), such as offset {} of {}-{partition}",
-            printable(reason),
-            records.count,
-            records.offset,
-            topics.get(input).copied().unwrap_or_default()
-        );
+        let topic = topics.get(input).copied().unwrap_or_default();
+        let place = match records.offset {
+            ..0 => "in results".to_owned(),
+            offset => format!("such as offset {offset} of {topic}-{partition}"),
+        };
+        eprintln!("  {} ({}), {place}", printable(reason), records.count);
     }
 }

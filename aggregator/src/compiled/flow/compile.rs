@@ -190,7 +190,10 @@ impl FlowCompiler<'_> {
             types: declaration.schema.types.clone(),
             ..Schema::default()
         };
-        let mut projection = Projection::with_naming(Naming::of_table(alias.as_deref(), &types));
+        let mut projection = Projection::with_naming(Naming {
+            has_legacy_planner: declaration.has_legacy_planner(),
+            ..Naming::of_table(alias.as_deref(), &types)
+        });
         let event_time = match own_time {
             None if is_table && !may_have_time(&declaration.time, source, &projection) => None,
             // The plan reports the mistakes in the job's own time.

@@ -1,5 +1,6 @@
 //! The compiled groups and columns of an aggregation.
 
+use super::result::note_overflows;
 use super::{Aggregate, Arguments, GroupColumn, ResultColumns, ResultSource};
 use crate::formats::decode::Projection;
 use crate::query::declaration::{COLUMNS_MAX, Declaration, Text};
@@ -177,13 +178,15 @@ impl Aggregation {
         group: &[u8],
         window: Window,
         accumulators: &[Accumulator],
+        failed: &mut dyn FnMut(u64, String),
         out: &mut Vec<u8>,
     ) -> bool {
+        note_overflows(&self.aggregates, accumulators, failed);
         let times = [window.start(), window.end(), window.max_timestamp()].map(Value::Timestamp);
         let mut computed = None;
         if !self.results.is_plain() {
             let leading = times.iter().cloned().chain(self.values(group)).collect();
-            computed = self.results.evaluate(leading, accumulators);
+            computed = self.results.evaluate(leading, accumulators, failed);
             if computed.is_none() {
                 return false;
             }

@@ -26,7 +26,7 @@ pub(crate) struct Arguments {
     steps: Vec<Step>,
     /// The argument of each aggregate.
     values: Vec<Source>,
-    /// The second argument of each aggregate. Empty unless the plan needs positions.
+    /// The second argument of each aggregate. Empty unless the plan needs positions, or has one.
     by: Vec<Source>,
     /// Where combine keeps the state of each aggregate.
     places: Vec<Place>,
@@ -37,6 +37,8 @@ pub(crate) struct Arguments {
     /// The arguments of the aggregates that have accumulators of their own there, each with the
     /// second one.
     own: Vec<(Source, Source)>,
+    /// True if `min` and `max` order the texts that spell times as those times.
+    orders_times: bool,
 }
 
 /// Where an argument is found once the steps are done.
@@ -76,10 +78,14 @@ enum Action {
 impl Arguments {
     pub(super) fn new(aggregates: &[Aggregate], needs_positions: bool) -> Arguments {
         let mut arguments = Arguments::default();
-        if needs_positions {
+        if needs_positions || aggregates.iter().any(|it| it.by.is_some()) {
             for aggregate in aggregates {
                 let source = match &aggregate.by {
                     None => Source::Never,
+                    Some(_) if !aggregate.function.needs_position() => {
+                        arguments.orders_times = true;
+                        Source::Always
+                    }
                     Some(by) => arguments.value(&aggregate.name, by),
                 };
                 arguments.by.push(source);
@@ -132,6 +138,14 @@ impl Arguments {
 
     pub(crate) fn places(&self) -> &[Place] {
         &self.places
+    }
+
+    /// The second argument of the functions that have summaries.
+    fn by_of_summaries(&self) -> &'static Value<'static> {
+        match self.orders_times {
+            true => &Value::Int(1),
+            false => &Value::Null,
+        }
     }
 
     fn value(&mut self, name: &str, argument: &Expression) -> Source {
@@ -227,6 +241,7 @@ impl Arguments {
         let column = |source: &Source| source.column(block, &computed);
         let mut columns = ArgumentColumns {
             summarised: self.summarised.iter().map(column).collect(),
+            by_of_summaries: self.by_of_summaries(),
             own: self
                 .own
                 .iter()
@@ -255,7 +270,7 @@ impl Arguments {
                 text @ Value::String(_) if !self.keeping_texts.contains(&summary) => {
                     row.summarise(summary, &text.to_number().unwrap_or(Value::Null));
                 }
-                value => row.summarise(summary, value),
+                value => row.summarise_by(summary, value, self.by_of_summaries()),
             }
         }
         if !self.own.is_empty() {
@@ -317,6 +332,7 @@ fn read_numbers(cells: &mut [Cell], heaps: &mut Heaps<'_>) {
 /// The arguments of a block of records, in the order of those in [`Arguments`].
 pub(crate) struct ArgumentColumns<'c> {
     pub summarised: Vec<Column<'c>>,
+    pub by_of_summaries: &'static Value<'static>,
     pub own: Vec<(Column<'c>, Column<'c>)>,
 }
 
@@ -393,16 +409,12 @@ impl Step {
                     },
                     _ => source.find(row, computed),
                 };
-                if !value.is_null()
-                    && !value.is_number()
-                    && value.to_number().is_none()
-                    && !row.tolerate_bad_value()
-                {
-                    return Err(Cow::Owned(format!(
-                        "{}: needs a number, got {}",
-                        self.name,
-                        value.name_as_no_number()
-                    )));
+                if !value.is_null() && !value.is_number() && value.to_number().is_none() {
+                    let found = value.name_as_no_number();
+                    let reason = format!("{}: needs a number, got {found}", self.name);
+                    if !row.tolerate(&reason) {
+                        return Err(Cow::Owned(reason));
+                    }
                 }
             }
             Action::ComputeValue(expression) => {

@@ -541,6 +541,13 @@ fn state_text(
     lines.extend(computed.map(|(name, it)| format!("sql {name} = {}", it.text)));
     let types = declaration.schema.types.iter();
     lines.extend(types.map(|(name, declared)| format!("sql {name} {declared:?}")));
+    let arguments = aggregates
+        .iter()
+        .flat_map(|it| it.argument.iter().chain(&it.by));
+    let mut kept = arguments.chain(group_by.iter().map(|column| &column.expression));
+    if kept.any(Expression::converts_times) {
+        lines.push("aggregate with converted times".to_owned());
+    }
     if declaration.reports_empty {
         let forget_after_ms = declaration.forget_after_ms.unwrap_or(FORGET_AFTER_MS);
         lines.push(format!("empty {forget_after_ms}"));

@@ -6,8 +6,8 @@
 //! millisecond of the window, as in Flink. Aggregates may also stand inside expressions, as in
 //! `sum(a) / count(*)`; the result does not show these. Where a value cannot be
 //! computed (a division by zero, a text where a number is needed, more than 38 digits, more than 64
-//! KiB of text), it is NULL: a result has no dead-letter topic. `having` lets through the results
-//! for which it is true.
+//! KiB of text), it is NULL and counted: a result has no dead-letter topic. `having` lets through
+//! the results for which it is true.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -76,7 +76,8 @@ impl ResultColumns {
                 error,
             )
         };
-        let types = declared_types(group_by, aggregates);
+        let has_legacy_planner = inner.projection.naming.has_legacy_planner;
+        let types = declared_types(group_by, aggregates, has_legacy_planner);
         let mut names = names(declaration, group_by, aggregates, &types);
         let first = names.len() - declared.len();
         let order = in_order_of_use(declared, aggregates, &names, inner).map_err(|errors| {
@@ -100,6 +101,11 @@ impl ResultColumns {
                 Ok((expression, slots)) => {
                     used.extend(slots);
                     names[first + at].static_type = Some(expression.static_type());
+                    names[first + at].declared = match expression.declared_type() {
+                        DeclaredType::Instant { .. } => &DeclaredType::INSTANT,
+                        DeclaredType::Date => &DeclaredType::Date,
+                        _ => &DeclaredType::Unknown,
+                    };
                     sources[*at] = Some(ResultSource::Expression(expression));
                 }
                 Err(error) => mistakes.push(mistake(*at, error)),
@@ -169,11 +175,12 @@ impl ResultColumns {
 
     /// Computes the expressions and the aggregates that they use. Returns `None` if `having` does
     /// not let the result through. `leading` holds the window's start, end and time, and the group
-    /// columns.
+    /// columns. `failed` gets the number of values that could not be computed, and a reason.
     pub(super) fn evaluate<'a>(
         &'a self,
         leading: Vec<Value<'a>>,
         accumulators: &'a [Accumulator],
+        failed: &mut dyn FnMut(u64, String),
     ) -> Option<ComputedColumns<'a>> {
         let first = leading.len();
         let mut fields: Vec<Field<'a>> = leading.into_iter().map(Field::Value).collect();
@@ -198,26 +205,53 @@ impl ResultColumns {
         let mut row = Row::new();
         row.fields = fields;
         row.errors_are_null = true;
+        let mut note = |row: &mut Row<'_>, name: &str| {
+            if let Some((count, reason)) = row.take_failures() {
+                failed(count, format!("{name}: {reason}"));
+            }
+        };
         for at in &self.order {
-            if let ResultSource::Expression(expression) = &self.columns[*at].source {
-                let value = match expression.evaluate(&row) {
-                    Ok(Value::String(text)) if text.len() > TEXT_BYTES_MAX => Value::Null,
-                    Ok(value) if value.payload_bytes() > collection_bytes_max => Value::Null,
-                    Ok(value) => value.into_owned(),
-                    Err(_) => Value::Null,
+            let ResultColumn { name, source } = &self.columns[*at];
+            if let ResultSource::Expression(expression) = source {
+                let value = expression.evaluate(&row).unwrap_or(Value::Null);
+                let bytes_max = match value {
+                    Value::String(_) => TEXT_BYTES_MAX,
+                    _ => collection_bytes_max,
                 };
-                row.fields[first + at] = Field::Value(value);
+                let is_too_long =
+                    value.payload_bytes() > bytes_max && row.tolerate(&"the value is too long");
+                let value = if is_too_long { Value::Null } else { value };
+                row.fields[first + at] = Field::Value(value.into_owned());
+                note(&mut row, name);
             }
         }
         let passes = self
             .having
             .as_ref()
             .is_none_or(|having| having.evaluate_predicate(&row).unwrap_or(false));
+        note(&mut row, "having");
         passes.then_some(ComputedColumns {
             row,
             first,
             columns: self,
         })
+    }
+}
+
+/// Tells `failed` of the aggregates that are NULL because they have too many values.
+#[inline]
+pub(super) fn note_overflows(
+    aggregates: &[Aggregate],
+    accumulators: &[Accumulator],
+    failed: &mut dyn FnMut(u64, String),
+) {
+    for (aggregate, accumulator) in aggregates.iter().zip(accumulators) {
+        if accumulator.has_overflowed() {
+            failed(
+                1,
+                format!("{}: the group has too many values", aggregate.name),
+            );
+        }
     }
 }
 
@@ -243,13 +277,14 @@ impl ComputedColumns<'_> {
 fn declared_types<'c>(
     group_by: &'c [GroupColumn],
     aggregates: &[(&'c Aggregate, &String)],
+    has_legacy_planner: bool,
 ) -> BTreeMap<&'c str, DeclaredType> {
     let groups = group_by.iter();
     let groups = groups.map(|group| (&*group.name, group.expression.declared_type()));
     let aggregates = aggregates.iter().map(|(it, _)| {
         (
             &*it.name,
-            DeclaredType::of_aggregate(it.function, it.argument.as_ref()),
+            DeclaredType::of_aggregate(it.function, it.argument.as_ref(), has_legacy_planner),
         )
     });
     groups.chain(aggregates).collect()
@@ -268,12 +303,10 @@ fn names<'d>(
         declared: types.get(name).unwrap_or(&DeclaredType::Unknown),
         aggregate,
     };
-    let text = Some(StaticType::String);
-    let mut names = vec![
-        name("window_start", text, None),
-        name("window_end", text, None),
-        name("window_time", text, None),
-    ];
+    let mut names = Vec::from(logical::WINDOW_COLUMNS.map(|bound| ResultName {
+        declared: &DeclaredType::INSTANT,
+        ..name(bound, Some(StaticType::String), None)
+    }));
     names.extend(declaration.group_by.iter().map(|column| {
         let known = group_by.iter().find(|known| known.name == column.name);
         let static_type = known.map_or(StaticType::Unknown, |known| known.expression.static_type());

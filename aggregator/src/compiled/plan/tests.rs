@@ -236,7 +236,8 @@ fn only_aggregates_that_expressions_use_are_computed_for_them() {
     let functions = plan.functions.iter().copied();
     let accumulators: Vec<_> = functions.map(Accumulator::new).collect();
     let bounds = vec![Value::Null, Value::Null, Value::Null];
-    let computed = plan.results.evaluate(bounds, &accumulators).unwrap();
+    let computed = plan.results.evaluate(bounds, &accumulators, &mut |_, _| {});
+    let computed = computed.unwrap();
     let values = [0, 1, 2, 3].map(|at| computed.value(at).map(Value::to_json));
     let zero = || Some("0".to_string());
     assert_eq!(values, [zero(), zero(), None, zero()]);

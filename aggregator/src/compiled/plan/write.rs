@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use super::result::note_overflows;
 use super::{Plan, ResultSource};
 use crate::compiled::job::ResultText;
 use crate::query::declaration::ResultKey;
@@ -45,6 +46,10 @@ impl Plan {
         text: &'t mut ResultText,
     ) -> Option<&'t [u8]> {
         self.turn_to(window, text);
+        let failures = &mut text.failures;
+        let mut failed =
+            |count: u64, reason: String| failures.note(count, &format!("{reason}, in {group_key}"));
+        note_overflows(&self.aggregates, accumulators, &mut failed);
         let computed = if self.results.is_plain() {
             None
         } else {
@@ -53,7 +58,7 @@ impl Plan {
                 .iter()
                 .map(|time| Value::String(Cow::Borrowed(time)));
             let leading = times.chain(self.group_values(group)).collect();
-            Some(self.results.evaluate(leading, accumulators)?)
+            Some(self.results.evaluate(leading, accumulators, &mut failed)?)
         };
         let json = &mut text.value;
         json.clear();

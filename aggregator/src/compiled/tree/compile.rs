@@ -221,6 +221,7 @@ impl<'c> Compiler<'c> {
         for (discovered, source) in scan.sources.iter().map(|it| (None, it)).chain(discovered) {
             let mut projection = Projection::with_naming(Naming {
                 time_fields: slots.0.naming.time_fields.clone(),
+                has_legacy_planner: self.tree.has_legacy_planner,
                 ..Naming::of_table(Some(&relation.name), &scan.schema)
             });
             let filter = filter.and_then(|it| self.condition(it, &mut projection));
@@ -560,14 +561,15 @@ impl<'c> Compiler<'c> {
 
     fn union(&mut self, relation: &Relation, wanted: &[Wanted], need: Need) -> Stream {
         let mut all = Stream::default();
-        for (number, input) in (1..).zip(&relation.inputs) {
-            let mut slots = self.slots_over(input);
+        let slots = Vec::from_iter(relation.inputs.iter().map(|it| self.slots_over(it)));
+        let columns = self.time_forms(&slots);
+        for (number, (input, mut slots)) in (1..).zip(relation.inputs.iter().zip(slots)) {
             let outputs = wanted.iter().map(|column| match column.1 {
                 Origin::RowKey => Output::object([
                     ("part", Output::Constant(Value::Int(number))),
                     ("row", slots.column(column.clone())),
                 ]),
-                _ => slots.column(column.clone()),
+                _ => self.united(input, &columns, column, &mut slots),
             });
             let outputs = outputs.collect();
             let rows = self.relation(input, &slots.wanted(), need.clone());
@@ -620,6 +622,9 @@ impl<'c> Compiler<'c> {
         inputs: Vec<Stream>,
     ) -> Stream {
         let (node, mut delay_ms) = (self.tree.nodes.len(), 0);
+        let below = inputs.iter().flat_map(|input| &input.nodes);
+        let is_over_results = (below.map(|at| &self.tree.nodes[*at]))
+            .any(|below| below.is_over_results || matches!(below.kind, Kind::Aggregate(_)));
         for (side, input) in inputs.into_iter().enumerate() {
             let edge = Edge { node, side };
             input
@@ -634,6 +639,7 @@ impl<'c> Compiler<'c> {
         }
         self.tree.nodes.push(Node {
             functions: kind.functions(),
+            is_over_results,
             place: None,
             kind,
             parent: None,
@@ -650,19 +656,23 @@ impl<'c> Compiler<'c> {
 
     /// Empty slots for the expressions over a relation.
     pub fn slots_over(&self, relation: &Relation) -> Slots {
-        let mut naming = Naming::of_scope(relation.typed_scope());
+        let mut naming = Naming::of_scope(relation.typed_scope(self.tree.has_legacy_planner));
+        naming.has_legacy_planner = self.tree.has_legacy_planner;
         naming.time_fields = self.time_fields(relation, 0);
         Slots(Projection::with_naming(naming))
     }
 
     /// The time fields of the topics that expressions over a relation read directly.
-    fn time_fields(&self, relation: &Relation, first: usize) -> Vec<TimeField> {
+    pub(super) fn time_fields(&self, relation: &Relation, first: usize) -> Vec<TimeField> {
         match &relation.operator {
             Operator::Scan(scan) => Vec::from_iter(TimeField::new(
                 first,
                 &self.time_of(scan),
                 self.time_alias(relation, scan),
             )),
+            Operator::Project(project) if !self.tree.has_legacy_planner => {
+                self.projected_time_fields(&relation.inputs[0], project, first)
+            }
             Operator::Project(_)
             | Operator::Aggregate(_)
             | Operator::Match(_)
@@ -683,20 +693,7 @@ impl<'c> Compiler<'c> {
     }
 
     pub fn output(&mut self, slots: &mut Slots, name: &str, value: &Scalar) -> Output {
-        self.output_of_field(slots, &format!("select.{name}"), name, value)
-    }
-
-    /// Reports errors under this field of the declaration.
-    pub fn output_of_field(
-        &mut self,
-        slots: &mut Slots,
-        field: &str,
-        name: &str,
-        value: &Scalar,
-    ) -> Output {
-        let compiled = value.compile(&mut slots.0);
-        let compiled = self.take(value, field, compiled);
-        compiled.map_or(Output::Constant(Value::Null), |it| Output::of(name, it))
+        self.converted(slots, &format!("select.{name}"), name, value, |it, _| it)
     }
 
     pub fn condition(

@@ -22,6 +22,7 @@ mod scan;
 mod shuffle;
 mod span;
 mod stateful;
+mod times;
 
 use std::sync::Arc;
 
@@ -95,6 +96,9 @@ pub(crate) struct Node {
     pub functions: Vec<AggregateFunction>,
     /// Where warnings about it point. `None` for the nodes at the root.
     pub place: Option<Text>,
+    /// True above an aggregation. A value that cannot be computed is NULL there, as it is in the
+    /// aggregation's own columns.
+    pub is_over_results: bool,
 }
 
 /// The input of a node.

@@ -117,7 +117,16 @@ impl Output {
         position: Position,
     ) -> Result<Value<'r>, String> {
         Ok(match self {
-            Output::Column(slot) => row.value(*slot),
+            Output::Column(slot) => match row.row.field(*slot) {
+                Field::NoContainer(kind) if row.checks_paths => {
+                    let reason = format!("select: the path leads through {kind}");
+                    row.row
+                        .tolerate(&reason)
+                        .then_some(Value::Null)
+                        .ok_or(reason)?
+                }
+                _ => row.value(*slot),
+            },
             Output::Added(_) => unreachable!("added columns have slots by now"),
             Output::Expression(name, expression) => {
                 expression.evaluate(&row.row).map_err(failed_in(name))?

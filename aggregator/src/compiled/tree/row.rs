@@ -16,6 +16,9 @@ pub(crate) struct Loaded<'a> {
     pub row: Row<'a>,
     /// The row that was loaded last.
     pub bytes: &'a [u8],
+    /// False if a path that leads through a value of another kind gives NULL, as with the legacy
+    /// planner.
+    pub checks_paths: bool,
     /// By slot: the encoding, and the JSON of an object or an array.
     columns: Vec<(&'a [u8], &'a str)>,
 }
@@ -29,6 +32,7 @@ impl<'a> Loaded<'a> {
         Loaded {
             row,
             bytes: &[],
+            checks_paths: false,
             columns: vec![(NULL, ""); slots],
         }
     }

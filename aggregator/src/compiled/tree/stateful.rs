@@ -16,7 +16,7 @@ use crate::formats::decode::naming::{JOIN_WINDOW_COLUMNS, Metadata, Origin};
 use crate::formats::decode::{PathStep, Schemas};
 use crate::formats::source::{BadValues, Source};
 use crate::query::declaration::{Declaration, Time};
-use crate::query::expression::{Conjunct, NamedScalar};
+use crate::query::expression::{Conjunct, Expression, NamedScalar};
 use crate::query::logical::{
     self, ColumnRef, Distinct, Firing, JoinBound, RankFunction, Relation, Role, WINDOW_COLUMNS,
 };
@@ -363,11 +363,14 @@ impl Compiler<'_> {
                 value,
                 offset,
                 default,
-            } => OverCall::Lag {
-                value: self.output(slots, "LAG", value),
-                offset: *offset,
-                default: default.as_ref().map(|it| self.output(slots, "LAG", it)),
-            },
+            } => {
+                let (value, default) = self.lagged(slots, value, default.as_ref());
+                OverCall::Lag {
+                    value,
+                    offset: *offset,
+                    default,
+                }
+            }
             logical::OverCall::Number(function) => OverCall::Number(*function),
         }
     }
@@ -627,22 +630,27 @@ impl Compiler<'_> {
     }
 
     fn members(&mut self, slots: &mut Slots, columns: &[NamedScalar]) -> Vec<(String, Output)> {
-        let named = columns
-            .iter()
-            .map(|column| (column.name.clone(), self.column(slots, column)));
-        named.collect()
+        let names = columns.iter().map(|column| column.name.clone());
+        names.zip(self.key(slots, columns)).collect()
     }
 
     fn key(&mut self, slots: &mut Slots, columns: &[NamedScalar]) -> Vec<Output> {
-        columns
-            .iter()
-            .map(|column| self.column(slots, column))
-            .collect()
+        let parts = columns.iter().map(|NamedScalar { name, expression }| {
+            let field = format!("select.{name}");
+            self.converted(slots, &field, name, expression, Expression::into_key)
+        });
+        parts.collect()
     }
 
     fn sort_keys(&mut self, slots: &mut Slots, keys: &[logical::SortKey]) -> Vec<SortKey> {
         let compiled = keys.iter().map(|key| SortKey {
-            value: self.output_of_field(slots, "top.by", "ORDER BY", &key.expression),
+            value: self.converted(
+                slots,
+                "top.by",
+                "ORDER BY",
+                &key.expression,
+                Expression::into_sort_key,
+            ),
             is_descending: key.is_descending,
             nulls_first: key.nulls_first,
         });

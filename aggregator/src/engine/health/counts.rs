@@ -2,7 +2,8 @@
 
 use super::{Warning, WarningKind};
 use crate::compiled::plan::Plan;
-use crate::engine::merge::MergeObserved;
+use crate::engine::merge::{Failures, MergeObserved};
+use crate::query::expression::TIME_AS_NUMBER;
 
 /// The counters of combine and merge, summed over all partitions.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -38,6 +39,26 @@ pub fn of_counts(plan: &Plan, counts: &Counts) -> Vec<Warning> {
         on_rules(counts),
     ];
     warnings.into_iter().flatten().collect()
+}
+
+/// The warning for values in the results that could not be computed.
+pub fn of_failures(failures: &Failures) -> Option<Warning> {
+    let example = failures.example();
+    let remedy = match example {
+        _ if example.contains("division by zero") => "if NULL is meant, divide by NULLIF(x, 0)",
+        _ if example.contains("too many values") => "give ARRAY_AGG a limit, or use smaller groups",
+        _ if example.contains("-: needs a number") => TIME_AS_NUMBER,
+        _ => "correct the expression; TRY_CAST gives NULL without a warning",
+    };
+    (failures.count() > 0).then(|| {
+        let values = count_text(failures.count(), "value");
+        let summary = format!("{values} in the results could not be computed, and became NULL");
+        Warning::new(
+            WarningKind::BadValues,
+            summary,
+            &format!("for example {example}; {remedy}"),
+        )
+    })
 }
 
 /// The reason why a job with joins has no result after the end of its records, if no counter has

@@ -21,7 +21,7 @@ use crate::compiled::observed::{Observed, Sample};
 use crate::compiled::plan::Plan;
 use crate::formats::decode::{CSV_HEADER_IN_ANOTHER_ORDER, Decoder, repaired};
 
-pub use counts::{Counts, count_text, of_counts, on_no_results};
+pub use counts::{Counts, count_text, of_counts, of_failures, on_no_results};
 pub use recent::{Fates, Progress, Recent, Sight};
 pub(crate) use shape::{SampleField, fields_of};
 pub use vanished::{SampledFields, VanishedFields};

@@ -90,7 +90,7 @@ fn orderings(plan: &Plan) -> Vec<Ordering> {
         };
         orderings.extend(ordered.map(|ordered| Ordering {
             place: aggregate.name.clone(),
-            operands: vec![ordered.node.clone()],
+            operands: vec![ordered.node.as_written().clone()],
         }));
     }
     for (place, expression) in record_expressions(plan) {
@@ -152,7 +152,7 @@ fn record_expressions(plan: &Plan) -> Vec<(&str, &Expression)> {
 fn name_of(node: &Node) -> Option<&str> {
     match node {
         Node::Field { name, .. } => Some(name),
-        Node::Case { branches, .. } => name_of(&branches.first()?.1),
+        Node::Case { branches, .. } => name_of(branches.first()?.1.as_written()),
         _ => None,
     }
 }

@@ -81,6 +81,7 @@ use super::combine::SourceCover;
 use super::snapshot::SnapshotWriter;
 use super::version::Scope;
 use crate::compiled::alert::{Rules, Usual};
+pub use crate::compiled::failures::Failures;
 use crate::compiled::job::Job;
 use crate::types::codec::CodecError;
 use crate::types::levels::LevelError;
@@ -293,6 +294,7 @@ pub struct Merger<J> {
     pub(crate) operator: Box<dyn Operator>,
     pub(crate) counters: MergerCounters,
     observed: MergeObserved,
+    failures: Failures,
     /// The number of results so far, by target.
     pub(crate) sequences: Vec<u64>,
     /// The steps of the last batch that are left.
@@ -350,6 +352,7 @@ impl<J: Job> Merger<J> {
             operator,
             counters: MergerCounters::default(),
             observed: MergeObserved::default(),
+            failures: Failures::default(),
             steps: Steps::new(),
             undecided: Undecided::new(),
             scope: Scope::default(),
@@ -555,6 +558,11 @@ impl<J: Job> Merger<J> {
 
     pub fn observed(&self) -> MergeObserved {
         self.observed
+    }
+
+    /// Counted like [`Merger::observed`].
+    pub fn failures(&self) -> Failures {
+        self.failures
     }
 
     /// The size of the windows' state.

@@ -190,6 +190,9 @@ pub trait Reporter {
     /// Tells of a row that an operator has made too late for the operator above it.
     fn late(&mut self, _record: SourceRecord, _window: Window) {}
 
+    /// Tells of so many values that could not be computed, and are NULL.
+    fn failed(&mut self, _count: u64, _example: &str) {}
+
     /// The counters to raise; `None` if nobody reads them.
     fn observed(&mut self) -> Option<&mut MergeObserved> {
         None

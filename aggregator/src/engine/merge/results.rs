@@ -9,6 +9,7 @@ use super::steps::Undecided;
 use super::{
     DeadLetterRecord, LateRecord, MergeObserved, Merger, MergerCounters, Outputs, ResultRecord,
 };
+use crate::compiled::failures::Failures;
 use crate::compiled::flow::Written;
 use crate::compiled::job::{Job, ResultText};
 use crate::engine::version::Scope;
@@ -33,6 +34,7 @@ pub(super) struct Results<'a, J> {
     outputs: &'a mut Outputs,
     counters: &'a mut MergerCounters,
     observed: &'a mut MergeObserved,
+    failures: &'a mut Failures,
     sequences: &'a mut [u64],
     undecided: &'a Undecided,
     watermark: i64,
@@ -55,6 +57,7 @@ impl<J: Job> Merger<J> {
             outputs,
             counters: &mut self.counters,
             observed: &mut self.observed,
+            failures: &mut self.failures,
             sequences: &mut self.sequences,
             undecided: &self.undecided,
             watermark: self.watermark,
@@ -183,6 +186,9 @@ impl<J: Job> Reporter for Results<'_, J> {
                 &mut self.text,
             )
             .map(|value| self.blocks.copy(value));
+        if self.text.failures.count() > 0 {
+            self.failures.add(&std::mem::take(&mut self.text.failures));
+        }
         self.observed.left_out_by_having += u64::from(value.is_none());
         if value.is_none() && !before.is_shown {
             return before;
@@ -292,6 +298,10 @@ impl<J: Job> Reporter for Results<'_, J> {
             sequence: self.counters.late,
         });
         self.counters.late += 1;
+    }
+
+    fn failed(&mut self, count: u64, example: &str) {
+        self.failures.note(count, example);
     }
 
     fn observed(&mut self) -> Option<&mut MergeObserved> {

@@ -32,6 +32,7 @@ mod search;
 mod typed;
 
 use std::borrow::Cow;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use streamgauge_protocol::batch::RecordRef;
@@ -176,9 +177,11 @@ pub struct Row<'a> {
     pub(crate) topic: String,
     /// The record's headers. They may stay empty unless [`Projection::reads_headers`] is true.
     pub(crate) headers: Vec<(&'a str, Option<&'a [u8]>)>,
-    /// True for the columns of a result. A record with a value that cannot be computed is bad, but
-    /// a result has no dead-letter topic.
+    /// True for rows that are computed from aggregates. A record with a value that cannot be
+    /// computed is bad, but a result has no dead-letter topic.
     pub(crate) errors_are_null: bool,
+    /// The number of values that became NULL that way, and the first reason.
+    failures: (Counter, OnceLock<String>),
     /// `from.bad_values: null`: a value of the wrong type is NULL, and the record still counts.
     pub(crate) bad_values_are_null: bool,
     /// The number of values that became NULL that way since the caller last took it.
@@ -241,6 +244,7 @@ impl<'a> Row<'a> {
             record: RecordInput::default(),
             topic: self.topic,
             errors_are_null: self.errors_are_null,
+            failures: self.failures,
             bad_values_are_null: self.bad_values_are_null,
             bad_values: self.bad_values,
             key: None,
@@ -288,6 +292,24 @@ impl<'a> Row<'a> {
                 *field = Field::Value(double);
             }
         }
+    }
+
+    /// Counts a value that cannot be computed if it is to be NULL. Returns false if it is an error.
+    #[cold]
+    pub(crate) fn tolerate(&self, reason: &dyn std::fmt::Display) -> bool {
+        if self.errors_are_null {
+            self.failures.0.add(1);
+            self.failures.1.get_or_init(|| reason.to_string());
+        }
+        self.errors_are_null || self.tolerate_bad_value()
+    }
+
+    /// The values that [`Row::errors_are_null`] has made NULL since the last call: their number,
+    /// and the reason for the first.
+    #[inline]
+    pub(crate) fn take_failures(&mut self) -> Option<(u64, String)> {
+        let count = Some(self.failures.0.take()).filter(|count| *count > 0)?;
+        Some((count, self.failures.1.take().unwrap_or_default()))
     }
 
     /// Counts a value of the wrong type if it is to be NULL. Returns false if it is an error.

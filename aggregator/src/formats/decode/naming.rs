@@ -39,6 +39,10 @@ pub(crate) struct Naming {
     pub time_fields: Vec<TimeField>,
     /// True if a computed column is taken for a column, and its expression is not compiled.
     pub keeps_computed: bool,
+    /// See `Declaration::has_legacy_planner`.
+    pub has_legacy_planner: bool,
+    /// True if only the types of expressions are wanted, so that no regular expression is compiled.
+    pub is_for_types: bool,
     /// The computed columns whose expressions are being compiled, each with its input.
     pub expanding: Vec<(usize, String)>,
     /// The steps of a pattern, while its expressions are compiled.
@@ -70,8 +74,10 @@ pub(crate) struct Schema {
     pub has_join_window: bool,
     /// The columns of a table that are expressions over its records, with those expressions.
     pub computed: Vec<(String, Computed)>,
-    /// The types of the columns. Empty unless they come from a table that a script declares.
+    /// The types of the columns, as far as they are known.
     pub types: Vec<(String, DeclaredType)>,
+    /// True if the rows come from no declared table. `types` then has only the computed times.
+    pub has_only_times: bool,
 }
 
 /// The expression of a computed column.

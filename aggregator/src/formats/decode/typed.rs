@@ -21,12 +21,8 @@ impl TypedSlots {
         let typed = projection.nodes.iter().filter_map(|node| {
             let slot = node.slot?;
             let declared = input.schema.type_at(projection.path(slot));
-            let is_timestamp = matches!(
-                declared,
-                DeclaredType::Timestamp { .. } | DeclaredType::TimeText
-            );
             // The event time checks its own field.
-            let is_left_to_time = node.is_only_time || node.has_time_settings && is_timestamp;
+            let is_left_to_time = node.is_only_time || node.has_time_settings && declared.is_time();
             (declared.converts() && !is_left_to_time).then_some((slot, declared))
         });
         let typed = Vec::from_iter(typed);
@@ -118,7 +114,7 @@ impl TypedSlots {
 #[cold]
 fn convert_field(declared: &DeclaredType, field: &Field<'_>) -> (Conversion, &'static str) {
     match field {
-        _ if *declared == DeclaredType::TimeText => (Conversion::Unchanged, ""),
+        _ if declared.is_time() && !declared.is_in_milliseconds() => (Conversion::Unchanged, ""),
         Field::Object => (Conversion::Invalid, "an object"),
         Field::Array => (Conversion::Invalid, "an array"),
         Field::Nested(json) => {

@@ -51,11 +51,12 @@ fn nested(terms: &[Term], depth: usize) -> Result<DeclaredType, Refusal> {
         "FLOAT" | "REAL" | "DOUBLE" => DeclaredType::Double,
         "STRING" | "VARCHAR" | "CHAR" => DeclaredType::String,
         "BYTES" | "BINARY" | "VARBINARY" => DeclaredType::Binary,
-        "TIMESTAMP" | "TIMESTAMP_LTZ" if number(0).is_some_and(|digits| digits <= 3) => {
-            let has_zone = name.is("TIMESTAMP_LTZ") || suffix.iter().any(|it| it.is("LOCAL"));
-            DeclaredType::Timestamp { has_zone }
-        }
-        "TIMESTAMP" | "TIMESTAMP_LTZ" | "DATE" | "TIME" => DeclaredType::TimeText,
+        "TIMESTAMP" | "TIMESTAMP_LTZ" => DeclaredType::Timestamp {
+            has_zone: name.is("TIMESTAMP_LTZ") || suffix.iter().any(|it| it.is("LOCAL")),
+            digits: number(0).unwrap_or(6).min(9),
+        },
+        "DATE" => DeclaredType::Date,
+        "TIME" => DeclaredType::TimeOfDay,
         "ARRAY" => DeclaredType::Array(inner(0)?.into()),
         "MAP" => DeclaredType::Map(inner(1)?.into()),
         "MULTISET" => DeclaredType::Map(DeclaredType::BIGINT.into()),

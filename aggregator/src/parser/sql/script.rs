@@ -418,7 +418,7 @@ impl<'t> Script<'t> {
         let target = queries.first().and_then(|query| query.target.as_ref());
         let types = target.into_iter().flat_map(TableDefinition::physical);
         let types = Vec::from_iter(types.map(|(name, kind)| (name.clone(), kind.clone())));
-        if !types.is_empty() && !root.cast_to(&types) && takes_results {
+        if !types.is_empty() && !root.cast_to(&types, initial.has_legacy_planner) && takes_results {
             return self.lower(initial, queries, false, warnings);
         }
         match root.all().len() <= OPERATORS_MAX {

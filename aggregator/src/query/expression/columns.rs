@@ -7,7 +7,7 @@
 use std::borrow::Cow;
 
 use super::evaluate::compare;
-use super::{Comparison, Expression, Node};
+use super::{CastTarget, Comparison, Expression, Node, TimeForm};
 use crate::formats::decode::cell::{Cell, Heaps};
 use crate::formats::decode::columns::{Block, Outcome};
 use crate::formats::decode::{Field, Row};
@@ -119,6 +119,20 @@ fn values<'c>(node: &Node, block: &mut Block<'c>) -> Option<Column<'c>> {
         Node::Key => Cow::Borrowed(block.keys),
         Node::Literal(value) => {
             vec![block.heaps.computed.put_value(value); block.heads.len()].into()
+        }
+        Node::Cast(inner, CastTarget::Time(form), _) => {
+            let mut cells = values(inner, block)?;
+            let stays = |cell: &Cell| *form == TimeForm::Sortable && cell.number().is_some();
+            if !cells.iter().all(stays) {
+                for cell in cells.to_mut() {
+                    match block.heaps.value(cell).map(|value| form.convert(&value)) {
+                        Some(Some(time)) => *cell = block.heaps.computed.put_value(&time),
+                        Some(None) => {}
+                        None => *cell = Cell::UNDECIDED,
+                    }
+                }
+            }
+            cells
         }
         Node::Case {
             operand: None,

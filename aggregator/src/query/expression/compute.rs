@@ -12,13 +12,7 @@ pub(super) fn arithmetic<'r>(
     left: &Value<'_>,
     right: &Value<'_>,
 ) -> Result<Value<'r>, EvaluationError> {
-    let subject = match operator {
-        Arithmetic::Add => "+",
-        Arithmetic::Subtract => "-",
-        Arithmetic::Multiply => "*",
-        Arithmetic::Divide | Arithmetic::DivideIntegers => "/",
-        Arithmetic::Modulo => "%",
-    };
+    let subject = operator.sign();
     if left.is_null() || right.is_null() {
         return Ok(Value::Null);
     }
@@ -68,6 +62,32 @@ pub(super) fn arithmetic<'r>(
     result
         .map(Value::from_decimal)
         .ok_or_else(|| error(subject, "the result needs more than 38 digits"))
+}
+
+/// Over results, zero is no divisor even for doubles, so that a ratio is NULL and not infinite.
+pub(super) fn check_divisor(
+    operator: Arithmetic,
+    left: &Value<'_>,
+    right: &Value<'_>,
+) -> Result<(), EvaluationError> {
+    let divides = matches!(operator.sign(), "/" | "%") && left.to_number().is_some();
+    match divides && right.to_number() == Some(Value::Int(0)) {
+        true => Err(error(operator.sign(), "division by zero")),
+        false => Ok(()),
+    }
+}
+
+impl Arithmetic {
+    #[inline]
+    fn sign(self) -> &'static str {
+        match self {
+            Arithmetic::Add => "+",
+            Arithmetic::Subtract => "-",
+            Arithmetic::Multiply => "*",
+            Arithmetic::Divide | Arithmetic::DivideIntegers => "/",
+            Arithmetic::Modulo => "%",
+        }
+    }
 }
 
 fn no_number(subject: &str, value: &Value<'_>) -> EvaluationError {
@@ -140,13 +160,23 @@ pub(super) fn cast(value: Value<'_>, target: CastTarget) -> Result<Value<'_>, Ev
             let decimal = exact(&value).ok_or_else(|| fail(&value, "a DECIMAL"))?;
             Value::from_decimal(scale.map_or(decimal, |scale| decimal.round(scale)))
         }
-        (CastTarget::Boolean, Value::Bool(value)) => Value::Bool(value),
-        (CastTarget::Boolean, Value::String(text)) if text.eq_ignore_ascii_case("true") => {
-            Value::Bool(true)
+        (CastTarget::Time(form), value) => form.convert(&value).unwrap_or(value),
+        (CastTarget::Boolean | CastTarget::Truth, value) => {
+            let truth = truth(&value, target == CastTarget::Truth);
+            Value::Bool(truth.ok_or_else(|| fail(&value, "a BOOLEAN"))?)
         }
-        (CastTarget::Boolean, Value::String(text)) if text.eq_ignore_ascii_case("false") => {
-            Value::Bool(false)
-        }
-        (CastTarget::Boolean, value) => return Err(fail(&value, "a BOOLEAN")),
     })
+}
+
+/// Flink also takes numbers, and more words than `true` and `false`.
+fn truth(value: &Value<'_>, is_as_in_flink: bool) -> Option<bool> {
+    const WORDS: [&str; 10] = ["true", "false", "t", "f", "yes", "no", "y", "n", "1", "0"];
+    match value {
+        Value::Bool(truth) => Some(*truth),
+        Value::String(text) => {
+            let mut words = WORDS.iter().take(if is_as_in_flink { 10 } else { 2 });
+            Some(words.position(|word| text.eq_ignore_ascii_case(word))? % 2 == 0)
+        }
+        number => (number.is_number() && is_as_in_flink).then(|| *number != Value::Int(0)),
+    }
 }

@@ -1,11 +1,13 @@
-//! The types of expressions over declared tables, as far as results depend on them: integers are
-//! divided as integers, and an array, a map or a row is a value.
+//! The types of expressions, as far as results depend on them: integers are divided as integers, an
+//! array, a map or a row is a value, and times of different origins are converted where they meet.
 
+use super::function::TimeForm;
 use super::{Arithmetic, CastTarget, Expression, Node, Returns};
 use crate::types::decimal::DECIMAL_DIGITS_MAX;
 use crate::types::declared::DeclaredType;
 use crate::types::value::Value;
 use crate::windowing::accumulator::AggregateFunction;
+use crate::windowing::accumulator::combined::Combination;
 
 impl Expression {
     pub(crate) fn declared_type(&self) -> DeclaredType {
@@ -26,15 +28,32 @@ impl Node {
             | Node::Cast(_, CastTarget::BigInt | CastTarget::SmallInt | CastTarget::TinyInt, _) => {
                 DeclaredType::BIGINT
             }
+            Node::Literal(Value::Timestamp(_)) => DeclaredType::INSTANT,
+            Node::Cast(inner, CastTarget::Time(form), _) => form.type_of([inner.declared_type()]),
+            Node::Cast(_, CastTarget::Double, _) => DeclaredType::Double,
             Node::Cast(_, CastTarget::Decimal(Some(scale)), _) => DeclaredType::Decimal {
                 precision: DECIMAL_DIGITS_MAX,
                 scale: *scale,
             },
-            Node::Arithmetic(Arithmetic::Divide, ..) => DeclaredType::Unknown,
-            Node::Arithmetic(_, left, right) => {
-                match left.declared_type().is_integer() && right.declared_type().is_integer() {
-                    true => DeclaredType::BIGINT,
-                    false => DeclaredType::Unknown,
+            Node::Literal(Value::Bool(_))
+            | Node::Cast(_, CastTarget::Truth, _)
+            | Node::Not(_)
+            | Node::And(_)
+            | Node::Or(_)
+            | Node::Compare(..)
+            | Node::IsNull(..)
+            | Node::IsTruth(..)
+            | Node::InList { .. }
+            | Node::Between { .. }
+            | Node::Like { .. } => DeclaredType::Boolean,
+            Node::Arithmetic(operator, left, right) => {
+                match (left.declared_type(), right.declared_type()) {
+                    (DeclaredType::Double, _) | (_, DeclaredType::Double) => DeclaredType::Double,
+                    _ if *operator == Arithmetic::Divide => DeclaredType::Unknown,
+                    (left, right) if left.is_integer() && right.is_integer() => {
+                        DeclaredType::BIGINT
+                    }
+                    _ => DeclaredType::Unknown,
                 }
             }
             Node::Case {
@@ -42,40 +61,62 @@ impl Node {
                 otherwise,
                 ..
             } => common_type(branches.iter().map(|it| &it.1).chain([&**otherwise])),
-            Node::Call(call) => match call.function.returns {
-                Returns::Integer => DeclaredType::BIGINT,
-                Returns::Alike | Returns::Number => Some(common_type(&call.arguments))
-                    .filter(DeclaredType::is_integer)
+            Node::Call(call) => match (&call.declared, call.function.returns) {
+                (Some(inferred), _) => inferred.clone(),
+                (None, Returns::Integer) => DeclaredType::BIGINT,
+                (None, Returns::Alike | Returns::Number) => Some(common_type(&call.arguments))
+                    .filter(|common| common.is_integer() || *common == DeclaredType::Double)
                     .unwrap_or_default(),
-                _ => DeclaredType::Unknown,
+                (None, _) => DeclaredType::Unknown,
             },
             _ => DeclaredType::Unknown,
         }
+    }
+
+    pub(super) fn is_null_literal(&self) -> bool {
+        matches!(self, Node::Literal(Value::Null))
     }
 }
 
 /// The type that all of these nodes have, apart from the literal NULL.
 fn common_type<'n>(nodes: impl IntoIterator<Item = &'n Node>) -> DeclaredType {
-    let nodes = nodes.into_iter();
-    let values = nodes.filter(|node| !matches!(node, Node::Literal(Value::Null)));
+    let values = nodes.into_iter().filter(|node| !node.is_null_literal());
     DeclaredType::common(values.map(Node::declared_type))
 }
 
 impl DeclaredType {
-    /// The type of a value that has any one of these types.
+    /// The type of a value that has any one of these types, and is not converted.
     pub(crate) fn common(types: impl IntoIterator<Item = DeclaredType>) -> DeclaredType {
-        let common = types.into_iter().reduce(|one, other| match one == other {
-            true => one,
-            false if one.is_integer() && other.is_integer() => DeclaredType::BIGINT,
-            false => DeclaredType::Unknown,
+        use DeclaredType::{Double, Unknown};
+        let common = types.into_iter().reduce(|one, other| match (&one, &other) {
+            _ if one == other => one,
+            _ if one.is_integer() && other.is_integer() => DeclaredType::BIGINT,
+            (Double, number) | (number, Double) if number.scale().is_some() => Double,
+            _ if !one.is_time_like(&other) => Unknown,
+            _ => std::cmp::max_by_key(one, other, DeclaredType::digits),
         });
         common.unwrap_or_default()
+    }
+
+    /// Like [`DeclaredType::common`], after the conversion of [`TimeForm::of_mix`].
+    pub(crate) fn of_mix(types: Vec<DeclaredType>) -> DeclaredType {
+        match TimeForm::of_mix(&types) {
+            Some(form) => form.type_of(types),
+            None => DeclaredType::common(types),
+        }
+    }
+
+    /// True for two times that differ at most in their precision.
+    fn is_time_like(&self, other: &DeclaredType) -> bool {
+        std::mem::discriminant(self) == std::mem::discriminant(other)
+            && TimeForm::of(self).is_some_and(|form| Some(form) == TimeForm::of(other))
     }
 
     /// The type of an aggregate's result. See [`is_integer_average`] for AVG.
     pub(crate) fn of_aggregate(
         function: AggregateFunction,
         argument: Option<&Expression>,
+        has_legacy_planner: bool,
     ) -> DeclaredType {
         use AggregateFunction::*;
         let argument = argument.map(Expression::declared_type).unwrap_or_default();
@@ -83,7 +124,47 @@ impl DeclaredType {
             Count | CountDistinct | ApproxCountDistinct => DeclaredType::BIGINT,
             Sum | SumDistinct | Avg | AvgDistinct if argument.is_integer() => DeclaredType::BIGINT,
             Sum | SumDistinct | Min | Max | FirstValue | LastValue | MinBy | MaxBy => argument,
+            _ if function.needs_numbers() && argument == DeclaredType::Double => argument,
+            _ if has_legacy_planner => DeclaredType::Unknown,
+            Combined(Combination::Array) => DeclaredType::Array(argument.into()),
+            Collect => DeclaredType::Map(DeclaredType::BIGINT.into()),
             _ => DeclaredType::Unknown,
+        }
+    }
+}
+
+impl TimeForm {
+    /// The form in which equal values of a type have equal bytes. `None` unless it is a date or a
+    /// timestamp.
+    pub(crate) fn of(declared: &DeclaredType) -> Option<TimeForm> {
+        match declared {
+            DeclaredType::Date => Some(TimeForm::Date),
+            DeclaredType::Timestamp {
+                has_zone: false, ..
+            } => Some(TimeForm::Local),
+            other => other.digits().map(|_| TimeForm::Utc),
+        }
+    }
+
+    /// The form that values of these types get if they share a column. `None` if none is a time, or
+    /// if all are declared alike: those stay as they were read.
+    pub(crate) fn of_mix(types: &[DeclaredType]) -> Option<TimeForm> {
+        let first = types.first()?;
+        let are_as_read = !matches!(first, DeclaredType::Instant { .. })
+            && types.iter().all(|other| first.is_time_like(other));
+        let form = types.iter().filter_map(TimeForm::of).max();
+        form.filter(|_| types.len() > 1 && !are_as_read)
+    }
+
+    /// The type that values of these types have in this form.
+    pub(super) fn type_of(self, types: impl IntoIterator<Item = DeclaredType>) -> DeclaredType {
+        let digits = types.into_iter().filter_map(|it| it.digits()).max();
+        let (has_zone, digits) = (false, digits.unwrap_or(3));
+        match self {
+            TimeForm::Date => DeclaredType::Date,
+            TimeForm::Local => DeclaredType::Timestamp { has_zone, digits },
+            TimeForm::Utc | TimeForm::JoinKey => DeclaredType::Instant { digits },
+            TimeForm::Sortable => DeclaredType::Unknown,
         }
     }
 }

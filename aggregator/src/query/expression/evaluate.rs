@@ -3,8 +3,8 @@
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
-use super::compute::{arithmetic, cast};
-use super::function::{ARGUMENTS_MAX, Arguments, Body, Call, append_text};
+use super::compute::{arithmetic, cast, check_divisor};
+use super::function::{ARGUMENTS_MAX, Arguments, Body, Call, MOD, append_text};
 use super::{Arithmetic, Comparison, EvaluationError, Expression, LikePattern, LikeStep, Node};
 use crate::formats::decode::{Field, Row, text_or_bytes};
 use crate::types::bounds::ROW_BYTES_MAX;
@@ -53,7 +53,7 @@ pub(super) fn error(subject: &str, reason: impl Into<String>) -> EvaluationError
 }
 
 /// Over a result, what cannot be computed is NULL (see [`Row::errors_are_null`]). So it is over a
-/// record with `from.bad_values: null`, where it is counted. This is applied to each node, so that
+/// record with `from.bad_values: null`. Both are counted. This is applied to each node, so that
 /// one part of a condition cannot decide the whole.
 fn or_null<T>(
     result: Result<T, EvaluationError>,
@@ -61,7 +61,7 @@ fn or_null<T>(
     row: &Row<'_>,
 ) -> Result<T, EvaluationError> {
     match result {
-        Err(_) if row.errors_are_null || row.tolerate_bad_value() => Ok(null),
+        Err(error) if row.tolerate(&error) => Ok(null),
         result => result,
     }
 }
@@ -185,7 +185,11 @@ fn try_evaluate<'r>(node: &'r Node, row: &'r Row<'_>) -> Result<Value<'r>, Evalu
         | Node::Between { .. }
         | Node::Like { .. } => truth(node, row)?.map_or(Value::Null, Value::Bool),
         Node::Arithmetic(operator, left, right) => {
-            arithmetic(*operator, &*operand(left, row)?, &*operand(right, row)?)?
+            let (left, right) = (operand(left, row)?, operand(right, row)?);
+            if row.errors_are_null {
+                check_divisor(*operator, &left, &right)?;
+            }
+            arithmetic(*operator, &left, &right)?
         }
         Node::Negate(inner) => match evaluate(inner, row)? {
             Value::Double(value) => Value::Double(-value),
@@ -250,6 +254,9 @@ fn apply<'r, const N: usize>(
     }
     row.held_bytes.set(held);
     let values = values.get(..call.arguments.len()).unwrap_or_default();
+    if let (true, [left, right]) = (row.errors_are_null && *call.function == MOD, values) {
+        check_divisor(Arithmetic::Modulo, left, right)?;
+    }
     let mut strict = values.iter().take(call.function.strict_arguments);
     match call.function.body {
         Body::Concat => concat(values.iter().map(|value| Ok(value.reborrow())), row),

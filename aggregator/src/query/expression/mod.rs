@@ -37,7 +37,7 @@ pub use compile::{
     compile, compile_aggregate, compile_over_columns, compile_over_results, is_aggregate,
     is_aggregate_call, result_type,
 };
-pub(crate) use compile::{CLOCKS, required_over_results};
+pub(crate) use compile::{CLOCKS, TIME_AS_NUMBER, required_over_results};
 pub(crate) use declared::is_integer_average;
 pub(crate) use scalar::{NamedScalar, Scalar, Syntax, quoted, span_at};
 
@@ -49,6 +49,7 @@ use function::Call;
 pub(crate) use function::nested::{unescaped, value_of};
 pub(crate) use function::{
     CONCAT, Flink, GREATEST, Invocation, LEAST, MOD, Parameter, Returns, SharedRegexBudget,
+    TimeForm,
 };
 pub use function::{FunctionReference, Signature, scalar_function_reference, scalar_functions};
 
@@ -246,7 +247,12 @@ pub(crate) enum CastTarget {
     Decimal(Option<u32>),
     Double,
     String,
+    /// Takes only `true` and `false`, with the legacy planner.
     Boolean,
+    /// Takes what Flink casts to a BOOLEAN.
+    Truth,
+    /// Only the compiler adds this. A value that is no time stays as it is.
+    Time(TimeForm),
     SmallInt,
     TinyInt,
     /// A text that is cut to this many characters.
@@ -320,6 +326,20 @@ impl Node {
             Node::Call(call) => Some(call.function.returns),
             _ => None,
         }
+    }
+
+    /// The node without the conversion of times that the compiler may have put around it.
+    pub(crate) fn as_written(&self) -> &Node {
+        match self {
+            Node::Cast(written, CastTarget::Time(_), _) => written,
+            other => other,
+        }
+    }
+
+    /// True if its values are [`Value::Timestamp`] or NULL.
+    fn is_timestamp(&self) -> bool {
+        matches!(self, Node::Literal(Value::Timestamp(_)))
+            || self.returns() == Some(Returns::Timestamp)
     }
 
     /// See [`Expression::compared`].

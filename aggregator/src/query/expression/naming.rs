@@ -46,10 +46,11 @@ impl Naming {
         }
     }
 
-    /// Lets expressions read the time fields of a job as the job does.
+    /// Lets expressions read times as the job and its planner do.
     pub fn with_time_fields(self, declaration: &Declaration) -> Naming {
         Naming {
             time_fields: TimeField::of_inputs(declaration),
+            has_legacy_planner: declaration.has_legacy_planner(),
             ..self
         }
     }
@@ -129,7 +130,7 @@ impl Naming {
     pub fn has_types(&self) -> bool {
         self.inputs
             .iter()
-            .any(|input| !input.schema.types.is_empty())
+            .any(|input| !input.schema.types.is_empty() && !input.schema.has_only_times)
     }
 
     pub fn declared_type(&self, column: &FlowColumn) -> DeclaredType {
@@ -142,6 +143,7 @@ impl Naming {
             FlowColumn::Of(_, Origin::EventTime | Origin::Own(Timestamp | Partition | Offset)) => {
                 DeclaredType::BIGINT
             }
+            FlowColumn::WindowStart | FlowColumn::WindowEnd => DeclaredType::INSTANT,
             _ => DeclaredType::Unknown,
         }
     }

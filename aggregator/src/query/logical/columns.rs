@@ -188,7 +188,9 @@ impl Relation {
 
     fn plain_projection(&self) -> Projection {
         let mut naming = self.naming();
-        naming.keeps_computed = true;
+        // Names mean the same with both planners, and the legacy one refuses less.
+        (naming.keeps_computed, naming.has_legacy_planner) = (true, true);
+        naming.is_for_types = true;
         Projection::with_naming(naming)
     }
 

@@ -1,9 +1,9 @@
-//! Carries the declared types of tables up through the operators, and casts the results to the
-//! types of the target.
+//! Carries the declared types of tables, and those of computed times, up through the operators.
+//! Casts the results to the types of the target.
 
 use sqlparser::ast::{DataType, ExactNumberInfo};
 
-use super::{NamedScalar, Operator, OverCall, Relation, Scalar};
+use super::{NamedScalar, Operator, OverCall, Relation, Scalar, WINDOW_COLUMNS};
 use crate::formats::decode::Projection;
 use crate::formats::decode::naming::{Computed, InputName, Naming};
 use crate::query::expression::{InnerAggregates, ResultName, StaticType, is_integer_average};
@@ -13,13 +13,19 @@ type Types = Vec<(String, DeclaredType)>;
 
 impl Relation {
     /// Like [`Relation::scope`], with the types of the columns. It compiles all expressions below.
-    pub fn typed_scope(&self) -> Vec<InputName> {
+    pub fn typed_scope(&self, has_legacy_planner: bool) -> Vec<InputName> {
         let mut scope = self.scope();
-        if self.inputs.is_empty() || self.scans().all(|scan| scan.schema.types.is_empty()) {
+        let has_only_times = self.scans().all(|scan| scan.schema.types.is_empty());
+        if self.inputs.is_empty() || has_only_times && has_legacy_planner {
             return scope;
         }
-        let below = Vec::from_iter(self.inputs.iter().flat_map(Relation::typed_scope));
-        let mut projection = Projection::with_naming(Naming::of_scope(below.clone()));
+        let below = self.inputs.iter();
+        let below = Vec::from_iter(below.flat_map(|it| it.typed_scope(has_legacy_planner)));
+        let mut projection = Projection::with_naming(Naming {
+            has_legacy_planner,
+            is_for_types: !has_legacy_planner,
+            ..Naming::of_scope(below.clone())
+        });
         let makes_all_columns = matches!(
             self.operator,
             Operator::Project(_) | Operator::Aggregate(_) | Operator::Match(_) | Operator::Union
@@ -28,14 +34,20 @@ impl Relation {
             input.schema.types.clone_from(&below.schema.types);
             input.schema.computed.clone_from(&below.schema.computed);
         }
-        let own = self.own_types(&below, &mut projection);
+        let mut own = self.own_types(&below, &mut projection);
+        own.retain(|(_, it)| !has_only_times || it.is_time() || it.element().is_time());
         let owner = match self.operator {
             Operator::Unnest(_) => scope.last_mut(),
             _ => scope.first_mut(),
         };
         if let Some(InputName { schema, .. }) = owner {
             schema.types.splice(0..0, own);
-            schema.computed.extend(self.truncations(&mut projection));
+            if !has_only_times {
+                schema.computed.extend(self.truncations(&mut projection));
+            }
+        }
+        for input in &mut scope {
+            input.schema.has_only_times = has_only_times;
         }
         scope
     }
@@ -43,10 +55,20 @@ impl Relation {
     /// The types of the columns that this operator makes.
     fn own_types(&self, below: &[InputName], projection: &mut Projection) -> Types {
         let integer = |name: &String| (name.clone(), DeclaredType::BIGINT);
+        let has_legacy_planner = projection.naming.has_legacy_planner;
+        let bounds = WINDOW_COLUMNS.map(|name| (name.to_owned(), DeclaredType::INSTANT));
+        let bounds = bounds.into_iter().filter(|_| !has_legacy_planner);
+        let of_mix = |types: Vec<DeclaredType>| match has_legacy_planner {
+            true => DeclaredType::common(types),
+            false => DeclaredType::of_mix(types),
+        };
         match &self.operator {
+            Operator::Windows(_) => bounds.collect(),
             Operator::Project(project) => column_types(&project.columns, projection),
             Operator::Aggregate(aggregate) => {
                 let mut types = column_types(&aggregate.group_by, projection);
+                let own_groups = types.len();
+                types.extend(bounds.filter(|_| aggregate.window.is_some()));
                 let groups = Vec::from_iter(types.iter().map(|(name, declared)| ResultName {
                     name,
                     static_type: Some(StaticType::Unknown),
@@ -62,7 +84,8 @@ impl Relation {
                     let declared = compiled.map(|(it, _)| it.declared_type());
                     (column.name.clone(), declared.unwrap_or_default())
                 }));
-                types.extend(own);
+                // A column of the same name hides that of the window.
+                types.splice(own_groups..own_groups, own);
                 types
             }
             Operator::Match(found) => {
@@ -79,7 +102,7 @@ impl Relation {
                 let names = below.iter().take(1).flat_map(|part| &part.schema.columns);
                 Vec::from_iter(names.map(|name| {
                     let types = below.iter().map(|part| part.schema.type_of(name));
-                    (name.clone(), DeclaredType::common(types))
+                    (name.clone(), of_mix(types.collect()))
                 }))
             }
             Operator::Unnest(unnest) => {
@@ -105,11 +128,17 @@ impl Relation {
                 let declared = match call {
                     OverCall::Aggregate { call, .. } => call
                         .compile_aggregate(projection)
-                        .map(|it| DeclaredType::of_aggregate(it.function, it.argument.as_ref()))
+                        .map(|it| {
+                            DeclaredType::of_aggregate(
+                                it.function,
+                                it.argument.as_ref(),
+                                has_legacy_planner,
+                            )
+                        })
                         .unwrap_or_default(),
                     OverCall::Lag { value, default, .. } => {
                         let values = default.iter().chain([value]);
-                        DeclaredType::common(values.map(|value| type_of(value, projection)))
+                        of_mix(values.map(|value| type_of(value, projection)).collect())
                     }
                     OverCall::Number(_) => DeclaredType::BIGINT,
                 };
@@ -145,8 +174,8 @@ impl Relation {
     /// Casts the columns of the results to the integer and decimal types of a target, unless they
     /// have no more fraction digits anyway. Returns false, and changes nothing, if a group of an
     /// aggregation needs a cast: that takes a projection above it.
-    pub fn cast_to(&mut self, target: &[(String, DeclaredType)]) -> bool {
-        let scope = self.typed_scope();
+    pub fn cast_to(&mut self, target: &[(String, DeclaredType)], has_legacy_planner: bool) -> bool {
+        let scope = self.typed_scope(has_legacy_planner);
         let cast_of = |column: &NamedScalar| {
             let (_, wanted) = target.iter().find(|(name, _)| *name == column.name)?;
             let found = scope.first()?.schema.type_of(&column.name).scale();

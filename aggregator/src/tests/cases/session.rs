@@ -42,6 +42,7 @@ const NOON_MS: i64 = 1_767_268_800_000;
 /// | `table` | Prints what all records so far amount to in the end. See [`final_rows`]. |
 /// | `explain` | Prints the plan. |
 /// | `warnings` | Prints the warnings about the declaration. |
+/// | `failures` | Prints the warning about the results that `flush` could not compute. |
 /// | `flush` | Prints the new output. |
 /// | `show key bounds letter` | Also prints result keys, window bounds or dead letter values. |
 ///
@@ -115,6 +116,10 @@ impl Session {
                 let job = self.parsed();
                 let of_state = crate::check::state_warnings(&job);
                 output = Ok(in_lines(job.warnings.iter().chain(&of_state)));
+            }
+            "failures" => {
+                let warning = crate::health::of_failures(&self.rig().merger.failures());
+                output = Ok(in_lines(warning.map(|it| it.text)));
             }
             "show" => self.shown = argument,
             _ => panic!("unknown command '{word}'"),

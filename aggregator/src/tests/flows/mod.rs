@@ -37,7 +37,7 @@ const CONFIG: MergerConfig = MergerConfig {
 pub(super) struct Rig {
     pub plan: Arc<Plan>,
     combiner: Combiner<Plan>,
-    merger: Merger<Plan>,
+    pub merger: Merger<Plan>,
     snapshots: Vec<Vec<Bytes>>,
     /// The next offset of each source partition.
     offsets: BTreeMap<i32, i64>,

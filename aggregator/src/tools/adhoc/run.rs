@@ -472,6 +472,7 @@ impl Run {
             &self.plan,
             &counts.with(&self.merger.observed()),
         ));
+        warnings.extend(health::of_failures(&self.merger.failures()));
         warnings.extend(self.rows.missing_keys().map(|column| {
             Warning::of_declaration(format!(
                 "ORDER BY has no effect for `{column}`, which no row has; add it to SELECT"

@@ -141,6 +141,9 @@ impl<'d> Translator<'d> {
 
     /// Translates expressions that have the same type.
     pub fn alike(&mut self, all: &[&Expr], wanted: Type) -> Result<(Vec<String>, Type), String> {
+        if let Some(times) = self.mixed_times(all)? {
+            return Ok((times, Type::Text));
+        }
         let (translated, common) = self.with_common_type(all, wanted)?;
         Ok((translated.into_iter().map(|(sql, _)| sql).collect(), common))
     }
@@ -198,6 +201,9 @@ impl<'d> Translator<'d> {
         if let Expr::Function(call) = expr
             && let Some(translated) = self.other_call(call, wanted)?
         {
+            return Ok(translated);
+        }
+        if let Some(translated) = self.by_types(expr)? {
             return Ok(translated);
         }
         if let Some(call) = Invocation::of(expr).map_err(|error| error.reason)? {

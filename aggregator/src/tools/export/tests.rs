@@ -368,3 +368,24 @@ fn a_schema_that_does_not_fit_is_refused_with_the_cause() {
         assert!(reason.contains(part), "{reason}");
     }
 }
+
+#[test]
+fn times_are_converted_as_in_the_job() {
+    for (expression, part) in [
+        (
+            "coalesce(at, TIMESTAMP '2000-01-01 00:00:00')",
+            "COALESCE(DATE_FORMAT(TRY_CAST(REPLACE(",
+        ),
+        (
+            "cast(floor(at TO HOUR) AS STRING)",
+            "TO HOUR) AS TIMESTAMP(3)) AS STRING)",
+        ),
+        (
+            "cast(at AS DATE) + INTERVAL '1' DAY",
+            "AS TIMESTAMP(3))) AS DATE) AS STRING)",
+        ),
+    ] {
+        let sql = export(&format!("select:\n  - x: |\n      {expression}")).unwrap();
+        assert!(sql.contains(part), "{part} in {sql}");
+    }
+}

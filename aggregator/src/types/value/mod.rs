@@ -29,7 +29,7 @@ use super::decimal::{Decimal, compare_with_double};
 use super::timestamp::timestamp_text;
 
 pub use spelling::read_number;
-pub(crate) use spelling::{nearest_double, read_instant};
+pub(crate) use spelling::{nearest_double, read_instant, sortable_text};
 
 /// The years 1980 to 2199 in milliseconds. Only such a number is compared with a timestamp: any
 /// other is in another unit.

@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use super::Value;
 use crate::types::decimal::{Decimal, DecimalError};
-use crate::types::timestamp::read_timestamp;
+use crate::types::timestamp::{read_timestamp, timestamp_text};
 
 /// The number in a text such as ` 12 `, `+5`, `.5` or `1E3`: exact if 38 digits hold it, otherwise
 /// the nearest double. `NaN` and the infinities are no numbers here.
@@ -35,6 +35,42 @@ pub(super) fn is_number_with_comma(text: &str) -> bool {
 #[inline]
 pub(crate) fn read_instant(text: &str) -> Option<i64> {
     may_be_time(text).then(|| read_timestamp(text))?
+}
+
+impl Value<'_> {
+    /// The milliseconds of a timestamp or of a text that spells one, and the digits below them.
+    pub(crate) fn instant(&self) -> Option<(i64, &str)> {
+        match self {
+            Value::Timestamp(time) => Some((*time, "")),
+            Value::String(text) => Some((read_instant(text)?, below_millisecond(text))),
+            _ => None,
+        }
+    }
+
+    /// A time as a text such as `2026-03-02T10:01:00.000`. Such texts sort as their times do.
+    pub(crate) fn sortable_time(&self) -> Option<Value<'static>> {
+        let (time, below) = self.instant()?;
+        Some(Value::String(sortable_text(time, below).into()))
+    }
+
+    /// Like [`Value::total_cmp`], with each time in the place of its [`Value::sortable_time`].
+    pub(crate) fn cmp_in_time_order(&self, other: &Value<'_>) -> Ordering {
+        let text = |(time, below)| Value::String(sortable_text(time, below).into());
+        let order = match (self.instant(), other.instant()) {
+            (Some(left), Some(right)) => left.cmp(&right),
+            (Some(left), None) => text(left).total_cmp(other),
+            (None, Some(right)) => self.total_cmp(&text(right)),
+            (None, None) => Ordering::Equal,
+        };
+        order.then_with(|| self.total_cmp(other))
+    }
+}
+
+/// See [`Value::sortable_time`].
+pub(crate) fn sortable_text(time: i64, below_millisecond: &str) -> String {
+    let mut text = timestamp_text(time);
+    text.truncate(text.trim_end_matches('Z').len());
+    text + below_millisecond
 }
 
 /// True if a text begins as the spellings of `read_timestamp` do: `2026-03-02`, `20260302T10`,

@@ -83,6 +83,10 @@ impl Combined {
         Value::String(text.into())
     }
 
+    pub(super) fn has_overflowed(&self) -> bool {
+        self.list.complete().is_none()
+    }
+
     pub fn heap_bytes(&self) -> usize {
         size_of::<Combined>() - size_of::<List>() + self.list.heap_bytes()
     }

@@ -3,7 +3,10 @@
 //! came first. A double and a decimal of equal value are written differently; of these two the
 //! double always wins.
 //!
-//! Encoding: the kept value (see kept.rs), if there is one.
+//! If the call has a second argument that is not NULL, texts that spell times are ordered as those
+//! times, and keep their spelling. Calls of the legacy planner have none.
+//!
+//! Encoding: 3 before a text that is ordered so | the kept value (see kept.rs), if there is one.
 
 use std::cmp::Ordering;
 
@@ -18,33 +21,51 @@ pub struct Minimum(Extreme);
 pub struct Maximum(Extreme);
 
 #[derive(Debug, Clone, Default, PartialEq)]
-struct Extreme(Option<Value<'static>>);
+struct Extreme {
+    value: Option<Value<'static>>,
+    /// True if `value` is a text that is ordered as the time that it may spell.
+    is_in_time_order: bool,
+}
+
+const IN_TIME_ORDER: u8 = 3;
 
 macro_rules! extreme {
     ($name:ident, $wins:path) => {
         impl $name {
             /// Of a single value.
             pub(super) fn of(value: Value<'static>) -> $name {
-                $name(Extreme(Some(value)))
+                $name(Extreme {
+                    value: Some(value),
+                    is_in_time_order: false,
+                })
             }
 
             #[inline]
             pub fn add(&mut self, value: &Value<'_>) {
-                if !value.is_null() && self.0.yields_to(value, $wins) {
-                    self.0.0 = Some(value.reborrow().into_owned());
+                self.add_by(value, &Value::Null);
+            }
+
+            #[inline]
+            pub(super) fn add_by(&mut self, value: &Value<'_>, by: &Value<'_>) {
+                let is_in_time_order = matches!(value, Value::String(_)) && !by.is_null();
+                if !value.is_null() && self.0.yields_to(value, is_in_time_order, $wins) {
+                    self.0 = Extreme {
+                        value: Some(value.reborrow().into_owned()),
+                        is_in_time_order,
+                    };
                 }
             }
 
-            pub fn merge(&mut self, other: $name) {
-                if let Some(value) = other.0.0 {
-                    if self.0.yields_to(&value, $wins) {
-                        self.0.0 = Some(value);
-                    }
+            pub fn merge(&mut self, $name(other): $name) {
+                if let Some(value) = &other.value
+                    && self.0.yields_to(value, other.is_in_time_order, $wins)
+                {
+                    self.0 = other;
                 }
             }
 
             pub fn result(&self) -> Value<'_> {
-                self.0.0.as_ref().map_or(Value::Null, Value::reborrow)
+                self.0.value.as_ref().map_or(Value::Null, Value::reborrow)
             }
 
             pub fn heap_bytes(&self) -> usize {
@@ -52,11 +73,17 @@ macro_rules! extreme {
             }
 
             pub fn encode(&self, out: &mut Vec<u8>) {
-                kept::encode(self.0.0.as_ref(), out);
+                out.extend(self.0.is_in_time_order.then_some(IN_TIME_ORDER));
+                kept::encode(self.0.value.as_ref(), out);
             }
 
             pub fn decode(reader: &mut Reader<'_>) -> Result<$name, CodecError> {
-                Ok($name(Extreme(kept::decode(reader)?)))
+                let is_in_time_order = reader.clone().byte()? == IN_TIME_ORDER;
+                reader.exact(is_in_time_order.into())?;
+                Ok($name(Extreme {
+                    value: kept::decode(reader)?,
+                    is_in_time_order,
+                }))
             }
         }
     };
@@ -67,21 +94,27 @@ extreme!(Maximum, Ordering::Greater);
 
 impl Extreme {
     #[inline]
-    fn yields_to(&self, value: &Value<'_>, wins: Ordering) -> bool {
-        let Some(current) = &self.0 else { return true };
+    fn yields_to(&self, value: &Value<'_>, is_in_time_order: bool, wins: Ordering) -> bool {
+        let Some(current) = &self.value else {
+            return true;
+        };
         if let (Value::Double(value), Value::Double(current)) = (value, current)
             && let Some(order) = value.partial_cmp(current)
         {
             return order == wins;
         }
-        match value.total_cmp(current) {
+        let order = match is_in_time_order || self.is_in_time_order {
+            true => value.cmp_in_time_order(current),
+            false => value.total_cmp(current),
+        };
+        match order {
             Ordering::Equal => is_double(value) && !is_double(current),
             other => other == wins,
         }
     }
 
     fn heap_bytes(&self) -> usize {
-        self.0.as_ref().map_or(0, kept::heap_bytes)
+        self.value.as_ref().map_or(0, kept::heap_bytes)
     }
 }
 

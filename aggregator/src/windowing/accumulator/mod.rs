@@ -139,9 +139,11 @@ impl Accumulator {
     }
 
     /// Adds one record's value with the record's position. `by` is the second argument of `min_by`
-    /// and `max_by`, the key of `json_objectagg`, and NULL for all others.
+    /// and `max_by`, the key of `json_objectagg`, and NULL for all others; but see [`extreme`].
     pub fn add_at(&mut self, value: &Value<'_>, by: &Value<'_>, position: Position) {
         match self {
+            Accumulator::Min(minimum) => minimum.add_by(value, by),
+            Accumulator::Max(maximum) => maximum.add_by(value, by),
             Accumulator::Pick(pick) => pick.add(value, by, position),
             Accumulator::List(list) => list.add(value, by, position),
             Accumulator::Combined(combined) => combined.add(value, by, position),
@@ -218,6 +220,19 @@ impl Accumulator {
         match json.starts_with('[') {
             true => Value::List(json.into()),
             false => Value::Null,
+        }
+    }
+
+    /// True if the result is NULL because the values exceed the bounds of a list.
+    #[inline]
+    pub(crate) fn has_overflowed(&self) -> bool {
+        match self {
+            Accumulator::Combined(combined) => combined.has_overflowed(),
+            Accumulator::Tally(tally) if tally.function() == AggregateFunction::Collect => {
+                // No escape is longer than six times its character.
+                tally.heap_bytes() > LIST_BYTES_MAX / 8 && tally.result().is_null()
+            }
+            _ => false,
         }
     }
 

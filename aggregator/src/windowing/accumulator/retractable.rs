@@ -47,7 +47,7 @@ pub(crate) struct Operands<'v> {
 
 impl Retractable {
     pub fn change(&mut self, function: AggregateFunction, of: Operands<'_>, is_retraction: bool) {
-        use AggregateFunction::{Avg, Count, Sum};
+        use AggregateFunction::{Avg, Count, Max, Min, Sum};
         let is_ordered = function.needs_position();
         if of.value.is_null() && !is_ordered {
             return;
@@ -80,9 +80,18 @@ impl Retractable {
                 return;
             }
         }
+        let own = || of.value.clone().into_owned();
+        let (value, by) = match function {
+            // A time is sorted by its instant, and has its spelling as the second value.
+            Min | Max if !of.by.is_null() => match of.value.sortable_time() {
+                Some(time) => (time, own()),
+                None => (own(), Value::Null),
+            },
+            _ => (own(), of.by.clone().into_owned()),
+        };
         let counted = Counted {
-            value: of.value.clone().into_owned(),
-            by: of.by.clone().into_owned(),
+            value,
+            by,
             position: if is_ordered {
                 of.position
             } else {
@@ -125,8 +134,9 @@ impl Retractable {
             Function::Avg => Accumulator::Avg(Average::of(sum(), count)),
             _ => Accumulator::new(function),
         };
-        let mut add = |counted: &Counted| {
-            accumulator.add_at(&counted.value, &counted.by, counted.position);
+        let mut add = |counted: &Counted| match function {
+            Function::Min | Function::Max if !counted.by.is_null() => accumulator.add(&counted.by),
+            _ => accumulator.add_at(&counted.value, &counted.by, counted.position),
         };
         match function {
             Function::Min => self.values.keys().take(1).for_each(add),

@@ -141,8 +141,14 @@ impl RowState<'_> {
     /// Adds a record's value of the argument that this summary stands for.
     #[inline]
     pub fn summarise(&mut self, summary: usize, value: &Value<'_>) {
+        self.summarise_by(summary, value, &Value::Null);
+    }
+
+    /// Like [`RowState::summarise`], with the second argument of `min` and `max`.
+    #[inline]
+    pub(crate) fn summarise_by(&mut self, summary: usize, value: &Value<'_>, by: &Value<'_>) {
         if !self.summaries[summary].add(value) {
-            self.add_beside(summary, value);
+            self.add_beside(summary, value, by);
         }
     }
 
@@ -160,7 +166,7 @@ impl RowState<'_> {
     }
 
     #[cold]
-    fn add_beside(&mut self, summary: usize, value: &Value<'_>) {
+    fn add_beside(&mut self, summary: usize, value: &Value<'_>, by: &Value<'_>) {
         let places = &self.layout.places;
         let beside = self.beside.get_or_insert_with(|| {
             *self.beside_bytes += places.len() * size_of::<Accumulator>();
@@ -169,7 +175,7 @@ impl RowState<'_> {
         for (accumulator, (_, place)) in beside.iter_mut().zip(places) {
             if *place == Place::Summary(summary) {
                 let before = accumulator.heap_bytes();
-                accumulator.add(value);
+                accumulator.add_at(value, by, Position::default());
                 *self.beside_bytes =
                     (*self.beside_bytes + accumulator.heap_bytes()).saturating_sub(before);
             }

@@ -179,6 +179,11 @@ impl Health {
         // Without positions the job does not run, and its counters may be of another declaration.
         if !status.sources.is_empty() {
             warnings.extend(health::of_counts(plan, &status.counts()));
+            let mut failures = streamgauge_aggregator::merge::Failures::default();
+            for merge in status.merges.values() {
+                failures.add(&merge.progress.failures);
+            }
+            warnings.extend(health::of_failures(&failures));
         }
         warnings.extend(health::of_skipped_rules(plan));
         warnings.extend(status.appends_revisions.then(Warning::of_counted_revisions));

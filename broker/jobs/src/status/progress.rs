@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use streamgauge_aggregator::job::Job;
-use streamgauge_aggregator::merge::Merger;
+use streamgauge_aggregator::merge::{Failures, Merger};
 use streamgauge_aggregator::plan::Plan;
 use streamgauge_aggregator::version::flow_reach_ms;
 
@@ -68,6 +68,8 @@ pub struct MergeProgress {
     /// Batches of outputs since the task began.
     pub batches_sent: i64,
     pub batches_committed: i64,
+    /// The values in those outputs that could not be computed.
+    pub failures: Failures,
 }
 
 impl MergeProgress {
@@ -77,6 +79,7 @@ impl MergeProgress {
             due_ms: merger.next_due().map(|due_ms| due_ms.max(after_reported)),
             batches_sent: committed + unanswered as i64,
             batches_committed: committed,
+            failures: merger.failures(),
         }
     }
 }

@@ -88,13 +88,16 @@ impl Summary {
             let partition = partitions
                 .get(&records.source)
                 .map(|it| format!(" of {it}"));
-            format!(
-                "{} left out, such as offset {}{}: {reason}; {}",
-                counted(records.count, "record"),
-                records.offset,
-                partition.unwrap_or_default(),
-                advice.replace("from.format", "the format"),
-            )
+            let left_out = match records.offset {
+                ..0 => format!("{} left out", counted(records.count, "result")),
+                offset => format!(
+                    "{} left out, such as offset {offset}{}",
+                    counted(records.count, "record"),
+                    partition.unwrap_or_default(),
+                ),
+            };
+            let advice = advice.replace("from.format", "the format");
+            format!("{left_out}: {reason}; {advice}")
         });
         let mut texts = Vec::from_iter(unreadable);
         if let Some(shortage) = self.shortage {

@@ -310,8 +310,9 @@ impl Combiner<Plan> {
                 None => cells[at] == Cell::NULL,
             };
             while let Some((at, row)) = self.pending.summarise(summary, &mut records, add) {
-                self.pending
-                    .change(row, false, |row| row.summarise(summary, &value(&cells[at])));
+                self.pending.change(row, false, |row| {
+                    row.summarise_by(summary, &value(&cells[at]), arguments.by_of_summaries)
+                });
             }
         }
         if arguments.own.is_empty() {

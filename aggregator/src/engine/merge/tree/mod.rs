@@ -364,6 +364,7 @@ impl<'c> Context<'c> {
                 row.load(&self.node.slots[head.side], bytes);
                 self.reporter.unreadable(reason, self.record(head, &row));
             }
+            self.note_failures(head, &mut row);
             taken += usize::from(!std::mem::take(&mut self.is_row_unfinished));
             if self.is_full() {
                 break;
@@ -385,7 +386,20 @@ impl<'c> Context<'c> {
 
     /// An empty row with the slots of the node.
     fn loaded<'a>(&self) -> Loaded<'a> {
-        Loaded::new(self.node.names.len(), self.nulls_bad_values)
+        let mut row = Loaded::new(self.node.names.len(), self.nulls_bad_values);
+        row.row.errors_are_null = self.node.is_over_results && !self.has_legacy_planner;
+        row.checks_paths = !self.has_legacy_planner;
+        row
+    }
+
+    /// Reports the values of a row that could not be computed. Its retraction has the same.
+    #[inline]
+    fn note_failures(&mut self, head: Head, row: &mut Loaded<'_>) {
+        if let (Some((count, reason)), false) = (row.row.take_failures(), head.is_retraction()) {
+            let json = row.to_json(&self.node.names, &self.node.slots[head.side]);
+            let json = String::from_utf8_lossy(&json);
+            self.reporter.failed(count, &format!("{reason}, in {json}"));
+        }
     }
 
     /// Reports a row whose window is closed. The retraction of such a row changes nothing.

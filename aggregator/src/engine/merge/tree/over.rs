@@ -209,11 +209,11 @@ fn arguments_of(call: &OverCall, row: &Loaded<'_>, position: Position) -> Result
             let value = evaluate(argument, Value::Int(1))?;
             let is_unfit =
                 function.needs_numbers() && !value.is_null() && value.to_number().is_none();
-            if is_unfit && !row.row.tolerate_bad_value() {
-                return Err(format!(
-                    "OVER: needs a number, got {}",
-                    value.name_as_no_number()
-                ));
+            if is_unfit {
+                let reason = format!("OVER: needs a number, got {}", value.name_as_no_number());
+                if !row.row.tolerate(&reason) {
+                    return Err(reason);
+                }
             }
             (value, evaluate(by, Value::Null)?)
         }

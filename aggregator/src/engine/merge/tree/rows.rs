@@ -78,6 +78,7 @@ impl Reporter for Context<'_> {
             return before;
         };
         let key = self.key(group_key, window);
+        let reporter = &mut *self.reporter;
         let written = self
             .out
             .try_write(Head::insert(position_of(window)), |out| {
@@ -85,9 +86,11 @@ impl Reporter for Context<'_> {
                 if aggregate.firing != Firing::Final {
                     put_bytes(out, key.as_bytes());
                 }
-                let passes = aggregate
-                    .aggregation
-                    .write_row(group, window, accumulators, out);
+                let mut failed = |count: u64, reason: String| {
+                    reporter.failed(count, &format!("{reason}, in {group_key}"));
+                };
+                let aggregation = &aggregate.aggregation;
+                let passes = aggregation.write_row(group, window, accumulators, &mut failed, out);
                 Value::Object(key.as_str().into()).encode(out);
                 passes.then_some(()).ok_or(())
             });

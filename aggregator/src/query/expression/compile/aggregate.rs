@@ -9,8 +9,9 @@ use super::names::bare_name;
 use super::{CompileError, Compiler, Scope, parse, refuse, string_literal, want};
 use crate::formats::decode::Projection;
 use crate::query::expression::function::{ARGUMENTS_MAX, Call, Function, Parameter, Signature};
-use crate::query::expression::{Expression, Node, Scalar, StaticType};
+use crate::query::expression::{Expression, Node, Scalar, StaticType, TimeForm};
 use crate::types::decimal::Decimal;
+use crate::types::declared::DeclaredType;
 use crate::types::diagnostic::did_you_mean;
 use crate::types::required::Required;
 use crate::types::value::Value;
@@ -145,7 +146,8 @@ pub struct AggregateCall {
     pub function: AggregateFunction,
     /// `None` only for `count(*)`.
     pub argument: Option<Expression>,
-    /// The second argument of `min_by` and `max_by`, or the key of `json_objectagg`.
+    /// The second argument of `min_by` and `max_by`, or the key of `json_objectagg`. That of `min`
+    /// and `max` is explained in [`crate::accumulator::extreme`].
     pub by: Option<Expression>,
     /// The canonical SQL text.
     pub text: String,
@@ -375,6 +377,14 @@ pub(super) fn compile_call(
             })?
         }
     };
+    let is_extreme = matches!(function, AggregateFunction::Min | AggregateFunction::Max);
+    let (function, by) = match argument.filter(|_| is_extreme) {
+        Some(time) if compiler.is_time_with_own_spelling(time) => match function {
+            AggregateFunction::Min => (AggregateFunction::MinBy, argument),
+            _ => (AggregateFunction::MaxBy, argument),
+        },
+        _ => (function, by),
+    };
     let mut filter = None;
     if let Some(condition) = &call.filter {
         let (node, static_type) = compiler.node(condition, 1)?;
@@ -392,10 +402,13 @@ pub(super) fn compile_call(
                 let prefix = if is_by { "" } else { separator };
                 let prefix = Node::Literal(Value::String(prefix.to_owned().into()));
                 let parts = vec![prefix, compiler.node(argument, 1)?.0];
-                (Node::Concat(parts), StaticType::String)
+                (compiler.coerced(Node::Concat(parts)), StaticType::String)
             }
             AggregateFunction::CountDistinct if !tuple.is_empty() => {
-                let parts = tuple.iter().map(|part| Ok(compiler.node(part, 1)?.0));
+                let parts = tuple.iter().map(|part| {
+                    let (node, _) = compiler.node(part, 1)?;
+                    Ok(compiler.as_key(node))
+                });
                 (
                     Call::tuple(parts.collect::<Result<_, CompileError>>()?),
                     StaticType::Unknown,
@@ -412,13 +425,17 @@ pub(super) fn compile_call(
             AggregateFunction::Count => compiler.node(argument, 1)?,
             _ => {
                 let (node, static_type) = compiler.node(argument, 1)?;
-                (compiler.as_declared(node), static_type)
+                let node = compiler.as_declared(node);
+                (compiler.as_argument(function, node, is_by), static_type)
             }
         };
         let declared = node.declared_type();
         let is_ordered =
             is_by || matches!(function, AggregateFunction::Min | AggregateFunction::Max);
-        if declared.is_nested() && (function.needs_numbers() || is_ordered) {
+        // A computed array has always been ordered by its text.
+        let is_nested = declared.is_nested()
+            && (compiler.has_legacy_planner() || matches!(node, Node::Nested(_)));
+        if is_nested && (function.needs_numbers() || is_ordered) {
             let reason = format!("{canonical_name} cannot take '{argument}' of type {declared}");
             return Err(refuse(argument, reason));
         }
@@ -442,6 +459,11 @@ pub(super) fn compile_call(
             Some(compiler.filtered(&filter, one, StaticType::Number, parsed))
         }
     };
+    // See `accumulator/extreme.rs`.
+    let orders_times = is_extreme
+        && !compiler.has_legacy_planner()
+        && (argument.as_ref()).is_some_and(|it| it.static_type != StaticType::Number);
+    let by = by.or(orders_times.then(|| Expression::of_node(Node::Literal(Value::Int(1)))));
     // Function names are case-insensitive, so their case must not make another aggregate.
     let text = parsed.to_string().replacen(&name, canonical_name, 1);
     Ok(AggregateCall {
@@ -479,6 +501,28 @@ fn read_limit(limit: &Expr, parameter: &str, most: u32) -> Result<u32, CompileEr
 }
 
 impl Compiler<'_, '_> {
+    fn is_time_with_own_spelling(&mut self, argument: &Expr) -> bool {
+        let is_name = matches!(argument, Expr::Identifier(_) | Expr::CompoundIdentifier(_));
+        is_name && (self.node(argument, 1)).is_ok_and(|(node, _)| self.has_own_spelling(&node))
+    }
+
+    /// Converts the times in an argument that is ordered or counted by its bytes.
+    fn as_argument(&mut self, function: AggregateFunction, mut node: Node, is_by: bool) -> Node {
+        use AggregateFunction::{ApproxCountDistinct, ApproxTopK, Collect, CountDistinct, TopK};
+        let declared = node.declared_type();
+        let may_be_time =
+            matches!(declared, DeclaredType::Unknown | DeclaredType::String) || declared.is_time();
+        if is_by && may_be_time && !self.has_legacy_planner() {
+            self.convert_time(&mut node, TimeForm::Sortable);
+        }
+        match function {
+            CountDistinct | ApproxCountDistinct | Collect | TopK { .. } | ApproxTopK { .. } => {
+                self.as_key(node)
+            }
+            _ => node,
+        }
+    }
+
     /// The argument where the filter is true, and NULL elsewhere, which every aggregate skips.
     fn filtered(
         &self,

@@ -3,7 +3,7 @@
 use sqlparser::ast::{self, DataType, Expr, FunctionArg, FunctionArguments, JsonNullClause};
 
 use super::aggregate::is_aggregate;
-use super::{CompileError, Compiler, Scope, Typed, cast_target, refuse};
+use super::{CompileError, Compiler, Typed, cast_target, refuse};
 use crate::query::expression::function::{
     Body, Call, Constant, Function, Invocation, NULLIF, Parameter, Returns,
 };
@@ -30,6 +30,9 @@ impl Compiler<'_, '_> {
         let user = expr.to_string();
         let (mut operands, mut constants) = (Vec::new(), Vec::new());
         for (parameter, argument) in function.parameters().zip(&invocation.arguments) {
+            if parameter == Parameter::Pattern && self.naming().is_some_and(|it| it.is_for_types) {
+                continue;
+            }
             let constant = Constant::read(parameter, argument);
             let at = if has_position(argument) {
                 argument
@@ -61,11 +64,7 @@ impl Compiler<'_, '_> {
         let on_null = invocation.on_null.as_ref();
         constants
             .extend(on_null.map(|it| Constant::AbsentOnNull(*it == JsonNullClause::AbsentOnNull)));
-        let call = Node::Call(Box::new(Call {
-            function,
-            arguments: with_times_read_alike(operands),
-            constants,
-        }));
+        let call = Call::node(function, with_times_read_alike(operands), constants);
         returned(expr, call, invocation)
     }
 
@@ -102,15 +101,15 @@ impl Compiler<'_, '_> {
         })
     }
 
-    /// Over results, a divisor of zero becomes NULL, and so does the quotient.
+    /// In an alert rule, a divisor of zero becomes NULL, and so does the quotient.
     pub(super) fn divisor(&self, node: Node) -> Node {
-        match self.scope {
-            Scope::Record(_) | Scope::Match(_) => node,
-            Scope::Result { .. } | Scope::AnyResult => Node::Call(Box::new(Call {
-                function: &NULLIF,
-                arguments: vec![node, Node::Literal(Value::Int(0))],
-                constants: Vec::new(),
-            })),
+        match self.naming() {
+            Some(_) => node,
+            None => Call::node(
+                &NULLIF,
+                vec![node, Node::Literal(Value::Int(0))],
+                Vec::new(),
+            ),
         }
     }
 }

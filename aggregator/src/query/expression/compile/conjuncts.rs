@@ -8,7 +8,7 @@ use super::{CompileError, Compiler, Scope, want};
 use crate::formats::decode::Projection;
 use crate::query::expression::function::{Call, Returns, TO_TIMESTAMP};
 use crate::query::expression::scalar::conjuncts;
-use crate::query::expression::{Expression, Node, Scalar, StaticType};
+use crate::query::expression::{Expression, Node, Scalar, StaticType, TimeForm};
 use crate::types::declared::DeclaredType;
 
 /// A part of a condition that AND connects with the others.
@@ -49,28 +49,32 @@ impl Scalar {
     }
 }
 
-/// Keys are compared by their bytes, so what is equal to a computed or declared timestamp must
-/// become one.
+/// Keys are compared by their bytes, so what is equal to a computed or declared time must become
+/// one.
 fn sides(
     left: &Expr,
     right: &Expr,
     projection: &mut Projection,
 ) -> Result<(Operand, Operand), CompileError> {
     let (mut left, mut right) = (operand(left, projection)?, operand(right, projection)?);
-    let is_timestamp = |side: &Operand| side.expression.node.returns() == Some(Returns::Timestamp);
-    let has_timestamp = [&left, &right].into_iter().any(|side| {
-        let declared = side.expression.declared_type();
-        is_timestamp(side) || matches!(declared, DeclaredType::Timestamp { .. })
-    });
-    for side in [&mut left, &mut right] {
-        if has_timestamp && !is_timestamp(side) {
-            let node = &mut side.expression.node;
-            let time = Compiler::new(Scope::Record(projection)).as_time(node.clone());
-            *node = Node::Call(Box::new(Call {
-                function: &TO_TIMESTAMP,
-                arguments: vec![time],
-                constants: Vec::new(),
-            }));
+    let mut compiler = Compiler::new(Scope::Record(projection));
+    let nodes = [&mut left.expression.node, &mut right.expression.node];
+    let types = nodes.each_ref().map(|node| node.declared_type());
+    if !compiler.has_legacy_planner() {
+        let has_time = types.iter().any(|it| TimeForm::of(it).is_some())
+            || nodes.iter().any(|node| compiler.time_field(node).is_some());
+        for node in nodes.into_iter().filter(|_| has_time) {
+            compiler.convert_time(node, TimeForm::JoinKey);
+        }
+        return Ok((left, right));
+    }
+    let is_computed = |node: &Node| node.returns() == Some(Returns::Timestamp);
+    let has_timestamp = nodes.iter().any(|node| is_computed(node))
+        || types.iter().any(DeclaredType::is_in_milliseconds);
+    for node in nodes {
+        if has_timestamp && !is_computed(node) {
+            let time = compiler.as_time(node.clone());
+            *node = Call::node(&TO_TIMESTAMP, vec![time], Vec::new());
         }
     }
     Ok((left, right))

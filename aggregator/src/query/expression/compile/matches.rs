@@ -145,9 +145,14 @@ impl MatchScope<'_> {
         let argument = register.argument.as_ref();
         let (declared, truncates) = match register.kind {
             RegisterKind::Aggregate(function) => (
-                DeclaredType::of_aggregate(function, argument),
+                DeclaredType::of_aggregate(
+                    function,
+                    argument,
+                    self.projection.naming.has_legacy_planner,
+                ),
                 self.projection.naming.has_types() && is_integer_average(function, argument),
             ),
+            RegisterKind::Start | RegisterKind::End => (DeclaredType::INSTANT, false),
             _ => (
                 argument.map(Expression::declared_type).unwrap_or_default(),
                 false,

@@ -3,6 +3,7 @@
 
 mod aggregate;
 mod call;
+mod coerce;
 pub(super) mod conjuncts;
 pub(super) mod matches;
 mod names;
@@ -24,12 +25,14 @@ use super::{
     Node, Scalar, StaticType,
 };
 use crate::formats::decode::Projection;
+use crate::formats::decode::naming::Naming;
 use crate::types::decimal::Decimal;
 use crate::types::declared::DeclaredType;
 use crate::types::required::Required;
 use crate::types::value::{Value, nearest_double};
 
 pub(super) use call::check_clauses;
+pub(crate) use coerce::TIME_AS_NUMBER;
 pub(crate) use names::CLOCKS;
 pub(super) use names::bare_name;
 pub(super) use parse::parse;
@@ -111,8 +114,9 @@ impl Scalar {
     pub fn compile_group(&self, projection: &mut Projection) -> Result<Expression, CompileError> {
         let mut compiler = Compiler::new(Scope::Record(projection));
         let expression = compiler.expression(self.tree()?)?;
+        let node = compiler.as_declared(expression.node);
         Ok(Expression {
-            node: compiler.as_declared(expression.node),
+            node: compiler.as_key(node),
             ..expression
         })
     }
@@ -257,16 +261,22 @@ impl<'p, 'i> Compiler<'p, 'i> {
         }
     }
 
-    /// See [`Naming::has_types`](crate::formats::decode::naming::Naming::has_types).
-    fn has_types(&self) -> bool {
+    /// `None` over results that are there already, as in alert rules.
+    fn naming(&self) -> Option<&Naming> {
         match &self.scope {
-            Scope::Record(projection) => projection.naming.has_types(),
-            Scope::Match(scope) => scope.projection.naming.has_types(),
-            Scope::Result {
-                inner: Some(inner), ..
-            } => inner.projection.naming.has_types(),
-            Scope::Result { inner: None, .. } | Scope::AnyResult => false,
+            Scope::Record(projection) => Some(&projection.naming),
+            Scope::Match(scope) => Some(&scope.projection.naming),
+            Scope::Result { inner, .. } => inner.as_ref().map(|it| &it.projection.naming),
+            Scope::AnyResult => None,
         }
+    }
+
+    fn has_types(&self) -> bool {
+        self.naming().is_some_and(Naming::has_types)
+    }
+
+    fn has_legacy_planner(&self) -> bool {
+        self.naming().is_none_or(|naming| naming.has_legacy_planner)
     }
 
     fn expression(&mut self, parsed: &Expr) -> Result<Expression, CompileError> {
@@ -280,6 +290,14 @@ impl<'p, 'i> Compiler<'p, 'i> {
     }
 
     fn node(&mut self, expr: &Expr, depth: usize) -> Result<Typed, CompileError> {
+        let (node, static_type) = self.written_node(expr, depth)?;
+        Ok(match expr {
+            Expr::Nested(_) => (node, static_type),
+            _ => (self.coerced(node), static_type),
+        })
+    }
+
+    fn written_node(&mut self, expr: &Expr, depth: usize) -> Result<Typed, CompileError> {
         if depth > EXPRESSION_DEPTH_MAX {
             return Err(refuse(
                 expr,

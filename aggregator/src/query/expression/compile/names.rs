@@ -156,7 +156,11 @@ impl Compiler<'_, '_> {
         };
         let name = call.text.as_str().into();
         let (function, argument) = (call.function, call.argument.as_ref());
-        let declared = DeclaredType::of_aggregate(function, argument);
+        let declared = DeclaredType::of_aggregate(
+            function,
+            argument,
+            inner.projection.naming.has_legacy_planner,
+        );
         let truncates =
             inner.projection.naming.has_types() && is_integer_average(function, argument);
         let known = columns

@@ -8,7 +8,7 @@ use crate::formats::decode::Projection;
 use crate::formats::decode::naming::TimeField;
 use crate::formats::decode::naming::{FlowColumn, Origin};
 use crate::query::expression::function::{HASH, Returns};
-use crate::query::expression::{Node, StaticType};
+use crate::query::expression::{CastTarget, Node, StaticType, TimeForm};
 use crate::types::required::Required;
 use crate::types::timestamp::read_timestamp;
 use crate::types::value::{Value, read_instant, read_number};
@@ -35,6 +35,9 @@ impl Compiler<'_, '_> {
         wanted: StaticType,
         user: &str,
     ) -> Result<(), CompileError> {
+        if wanted == StaticType::Number {
+            self.refuse_time(expr, node, user)?;
+        }
         // `json_query` is exempt: declarations that misuse its array have always been accepted.
         if let Node::Call(call) = node
             && matches!(call.function.returns, Returns::Array | Returns::Map)
@@ -65,9 +68,10 @@ impl Compiler<'_, '_> {
         depth: usize,
     ) -> Result<(Node, Vec<Node>), CompileError> {
         let (left, left_type) = self.node(first, depth)?;
-        let (mut nodes, mut types) = (vec![left], vec![left_type]);
+        let (mut nodes, mut types) = (vec![date_as_timestamp(left)], vec![left_type]);
         for other in others {
             let (right, right_type) = self.node(other, depth)?;
+            let right = date_as_timestamp(right);
             let mismatch = || {
                 let (left_type, right_type) = (left_type.name(), right_type.name());
                 let reason =
@@ -82,9 +86,7 @@ impl Compiler<'_, '_> {
                 _ => return Err(mismatch()),
             };
             if let Some((expr, node)) = text {
-                let is_timestamp = matches!(node, Node::Literal(Value::Timestamp(_)))
-                    || node.returns() == Some(Returns::Timestamp);
-                if !may_spell_number(node) && !is_timestamp {
+                if !may_spell_number(node) && !node.is_timestamp() {
                     return Err(suggest_cast(mismatch(), expr, node));
                 }
                 self.require(Required::Level31);
@@ -158,7 +160,7 @@ impl Compiler<'_, '_> {
         }
     }
 
-    fn time_field(&mut self, node: &Node) -> Option<TimeField> {
+    pub(super) fn time_field(&mut self, node: &Node) -> Option<TimeField> {
         let (projection, slot) = self.record_field(node)?;
         let (input, path) = match &projection.naming.columns {
             None => (0, projection.path(slot)),
@@ -195,7 +197,21 @@ impl Compiler<'_, '_> {
             return Err(refuse(expr, reason));
         };
         self.require(Required::Level31);
-        Ok((Node::Literal(Value::Timestamp(time)), StaticType::String))
+        let mut node = Node::Literal(Value::Timestamp(time));
+        if matches!(expr, Expr::TypedString(typed) if typed.data_type == DataType::Date)
+            && !self.has_legacy_planner()
+        {
+            self.convert_time(&mut node, TimeForm::Date);
+        }
+        Ok((node, StaticType::String))
+    }
+}
+
+/// A date that was computed as a timestamp is compared as one, so also with a number.
+fn date_as_timestamp(node: Node) -> Node {
+    match node {
+        Node::Cast(time, CastTarget::Time(TimeForm::Date), _) if time.is_timestamp() => *time,
+        other => other,
     }
 }
 

@@ -116,6 +116,12 @@ impl<'c, 'r> Arguments<'c, 'r> {
         order.ok_or_else(|| self.error(incomparable(left, right)))
     }
 
+    /// The order of the elements of an array.
+    pub(super) fn sort_key<'v>(&self, element: &Value<'v>) -> Value<'v> {
+        let time = self.call.declared.as_ref().and(element.sortable_time());
+        time.unwrap_or_else(|| element.clone())
+    }
+
     /// Fails if a result of this length exceeds both [`GROWN_BYTES_MAX`] and every argument.
     pub(super) fn check_growth(&self, bytes: usize) -> Fallible<()> {
         let is_as_long = |value: &Value<'_>| value.payload_bytes() >= bytes;

@@ -5,12 +5,13 @@ use std::cell::Cell;
 use regex::Regex;
 use sqlparser::ast::{self, Expr};
 
-use super::Parameter;
 use super::calendar::{TimePart, TimeUnit, find_zone};
 use super::json_path::JsonPath;
 use super::printf::PrintfFormat;
 use super::time_format::TimeFormat;
+use super::{Parameter, TimeForm};
 use crate::query::expression::compile::string_literal;
+use crate::types::declared::DeclaredType;
 use crate::types::regexp::RegexBudget;
 use crate::types::timestamp::TimeReading;
 
@@ -26,6 +27,10 @@ pub(crate) enum Constant {
     Choice(&'static str),
     /// The clause `ABSENT ON NULL` (true) or `NULL ON NULL`.
     AbsentOnNull(bool),
+    /// The target of a conversion that the compiler has added.
+    TimeForm(TimeForm),
+    /// The source of such a conversion.
+    Type(DeclaredType),
 }
 
 impl Constant {

@@ -49,7 +49,7 @@ pub(crate) enum Parameter {
     AsText,
     Bytes,
     Number,
-    /// A number. Over results, zero becomes NULL.
+    /// A number. Over results, zero makes the result NULL.
     Divisor,
     /// A whole number: INT in Flink.
     Integer,
@@ -287,6 +287,13 @@ impl Parameter {
             Number | Divisor | Integer | Long => StaticType::Number,
             _ => StaticType::Unknown,
         }
+    }
+
+    /// True if the argument becomes a [`super::Constant`], and is not evaluated.
+    pub fn is_constant(self) -> bool {
+        use Parameter::*;
+        let is_format = matches!(self, OutputFormat | InputFormat | PrintfFormat);
+        is_format || matches!(self, Pattern | JsonPath | Unit | Part | Choice(_))
     }
 
     /// True if the argument may be an object or an array.

@@ -9,6 +9,7 @@
 mod arguments;
 mod calendar;
 mod constant;
+mod conversion;
 mod definition;
 mod json_path;
 pub(super) mod nested;
@@ -23,10 +24,13 @@ mod time_format;
 use std::ops::RangeInclusive;
 
 use super::Node;
+use crate::types::declared::DeclaredType;
 use crate::types::value::Value;
 pub(super) use arguments::{Arguments, append_text};
+pub(super) use calendar::TimeUnit;
 pub(super) use constant::Constant;
 pub(crate) use constant::SharedRegexBudget;
+pub(crate) use conversion::TimeForm;
 pub(super) use definition::{ARGUMENTS_MAX, Body};
 pub(crate) use definition::{Flink, Function, Parameter, Returns};
 pub(crate) use syntax::Invocation;
@@ -40,9 +44,24 @@ pub(crate) struct Call {
     pub arguments: Vec<Node>,
     /// The arguments that were read when the call was compiled, such as patterns.
     pub(super) constants: Vec<Constant>,
+    /// The type of the result. `None` with the legacy planner, whose calls compute as they did.
+    pub(super) declared: Option<DeclaredType>,
 }
 
 impl Call {
+    pub(super) fn node(
+        function: &'static Function,
+        arguments: Vec<Node>,
+        constants: Vec<Constant>,
+    ) -> Node {
+        Node::Call(Box::new(Call {
+            function,
+            arguments,
+            constants,
+            declared: None,
+        }))
+    }
+
     /// One value for the arguments of `count(DISTINCT a, b)`. It is NULL if any of them is.
     pub(super) fn tuple(arguments: Vec<Node>) -> Node {
         static TUPLE: Function = Function::new(
@@ -58,11 +77,7 @@ impl Call {
                 Ok(Value::Bytes(bytes.into()))
             },
         );
-        Node::Call(Box::new(Call {
-            function: &TUPLE,
-            arguments,
-            constants: Vec::new(),
-        }))
+        Call::node(&TUPLE, arguments, Vec::new())
     }
 }
 

@@ -10,6 +10,7 @@ mod order;
 mod peers;
 #[cfg(test)]
 mod tests;
+mod types;
 mod unnest;
 mod views;
 

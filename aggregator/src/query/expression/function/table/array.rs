@@ -1,6 +1,5 @@
 //! Functions over arrays. Elements are equal as group keys are: `1` equals `1.0`, but not `"1"`.
 
-use std::cmp::Ordering;
 use std::collections::HashSet;
 
 use super::super::arguments::to_count;
@@ -61,22 +60,16 @@ pub(super) const FUNCTIONS: &[Function] = &[
     .doc("The position of the first element that equals `x`, or 0 if there is none")
     .example("array_position(ARRAY['a', 'b'], 'b')", "2"),
     Function::new("array_min(array)", &[Array], Returns::Element, |call| {
-        Ok(owned(
-            comparable(call)?
-                .iter()
-                .filter(is_present)
-                .min_by(|a, b| a.total_cmp(b)),
-        ))
+        let present = sorted(call)?.into_iter().find(|element| !element.is_null());
+        Ok(owned(present.as_ref()))
     })
     .doc("The smallest element that is not NULL")
     .example("array_min(ARRAY[3, 1, 2])", "1"),
     Function::new("array_max(array)", &[Array], Returns::Element, |call| {
-        Ok(owned(
-            comparable(call)?
-                .iter()
-                .filter(is_present)
-                .max_by(|a, b| a.total_cmp(b)),
-        ))
+        let present = sorted(call)?
+            .into_iter()
+            .rfind(|element| !element.is_null());
+        Ok(owned(present.as_ref()))
     })
     .doc("The largest element that is not NULL")
     .example("array_max(ARRAY[3, 1, 2])", "3"),
@@ -241,15 +234,18 @@ fn split<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
     call.array(parts.map(|part| Value::String(part.into())))
 }
 
-/// The elements of the first argument. Fails unless those that are not NULL have one type.
-fn comparable<'c>(call: &Arguments<'c, '_>) -> Fallible<Vec<Value<'c>>> {
+/// The elements of the first argument in ascending order, with NULL first. Fails unless the others
+/// have one type.
+fn sorted<'c>(call: &Arguments<'c, '_>) -> Fallible<Vec<Value<'c>>> {
     let elements = call.elements(0)?;
     let mut types = elements.iter().filter(is_present).map(Value::type_name);
     let first = types.next().unwrap_or_default();
-    match types.find(|other| *other != first) {
-        Some(other) => Err(call.error(format!("cannot compare {first} with {other}"))),
-        None => Ok(elements),
+    if let Some(other) = types.find(|other| *other != first) {
+        return Err(call.error(format!("cannot compare {first} with {other}")));
     }
+    let mut keyed = Vec::from_iter(elements.into_iter().map(|it| (call.sort_key(&it), it)));
+    keyed.sort_by(|one, other| one.0.total_cmp(&other.0));
+    Ok(keyed.into_iter().map(|(_, element)| element).collect())
 }
 
 fn sort<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
@@ -257,12 +253,11 @@ fn sort<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
     let are_nulls_first = call
         .optional(2, Arguments::boolean)?
         .unwrap_or(is_ascending);
-    let directed = |order: Ordering, is_kept: bool| if is_kept { order } else { order.reverse() };
-    let mut elements = comparable(call)?;
-    elements.sort_by(|one, other| {
-        let of_nulls = directed(other.is_null().cmp(&one.is_null()), are_nulls_first);
-        of_nulls.then_with(|| directed(one.total_cmp(other), is_ascending))
-    });
+    let mut elements = sorted(call)?;
+    if !is_ascending {
+        elements.reverse();
+    }
+    elements.sort_by_key(|element| element.is_null() != are_nulls_first);
     call.array(elements)
 }
 

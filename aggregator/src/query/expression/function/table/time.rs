@@ -337,7 +337,15 @@ fn within_range(call: &Arguments<'_, '_>, time: Option<DateTime>) -> Outcome<'st
 }
 
 fn part(call: &Arguments<'_, '_>, part: TimePart) -> Outcome<'static> {
-    Ok(Value::Int(part.of(call.time(0)?)))
+    use TimePart::{Hour, Millisecond, Minute, Second};
+    let time = call.time(0).or_else(|error| {
+        let is_of_clock = matches!(part, Hour | Minute | Second | Millisecond);
+        let text = call.text(0).ok().filter(|text| text.contains(':'));
+        let text = text.filter(|_| is_of_clock && call.call.declared.is_some());
+        let clock = text.and_then(|text| text.parse::<jiff::civil::Time>().ok());
+        clock.map(|clock| clock.on(1970, 1, 1)).ok_or(error)
+    });
+    Ok(Value::Int(part.of(time?)))
 }
 
 fn add<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {

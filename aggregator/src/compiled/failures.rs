@@ -1,0 +1,77 @@
+//! The values in a job's results that could not be computed, and are NULL.
+
+use serde::{Deserialize, Serialize};
+
+/// The example is cut to this length, so that a status can be copied without an allocation.
+const EXAMPLE_BYTES_MAX: usize = 240;
+
+/// See the top of this file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "Written", into = "Written")]
+pub struct Failures {
+    count: u64,
+    example: [u8; EXAMPLE_BYTES_MAX],
+    example_bytes: usize,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Written {
+    count: u64,
+    example: String,
+}
+
+impl Failures {
+    pub fn count(&self) -> u64 {
+        self.count
+    }
+
+    /// The latest reason, and the row that it concerns. It may quote source records.
+    pub fn example(&self) -> &str {
+        let bytes = self.example.get(..self.example_bytes).unwrap_or_default();
+        std::str::from_utf8(bytes).unwrap_or_default()
+    }
+
+    /// Adds those of another partition, or later ones.
+    pub fn add(&mut self, other: &Failures) {
+        if other.count > 0 {
+            self.note(other.count, other.example());
+        }
+    }
+
+    pub(crate) fn note(&mut self, count: u64, example: &str) {
+        let letters = example.char_indices().map(|(at, it)| at + it.len_utf8());
+        let end = letters.take_while(|end| *end <= EXAMPLE_BYTES_MAX).last();
+        self.example_bytes = end.unwrap_or(0);
+        self.example[..self.example_bytes]
+            .copy_from_slice(&example.as_bytes()[..self.example_bytes]);
+        self.count = self.count.saturating_add(count);
+    }
+}
+
+impl Default for Failures {
+    fn default() -> Failures {
+        Failures {
+            count: 0,
+            example: [0; EXAMPLE_BYTES_MAX],
+            example_bytes: 0,
+        }
+    }
+}
+
+impl From<Written> for Failures {
+    fn from(written: Written) -> Failures {
+        let mut failures = Failures::default();
+        failures.note(written.count, &written.example);
+        failures
+    }
+}
+
+impl From<Failures> for Written {
+    fn from(failures: Failures) -> Written {
+        Written {
+            count: failures.count,
+            example: failures.example().to_owned(),
+        }
+    }
+}

@@ -1,0 +1,322 @@
+//! Adds the conversions that follow from the types of expressions. The legacy planner adds none.
+//!
+//! A time that was read keeps its spelling, so that results have it as the source does. Comparisons
+//! and orders read texts as times when they are evaluated. Whatever goes by bytes instead gets its
+//! times in one [`TimeForm`]: a key, and a column or an array in which times of different origins
+//! meet.
+
+use sqlparser::ast::Expr;
+
+use super::{
+    CompileError, Compiler, InnerAggregates, NULL, ResultName, Scope, over_results, refuse,
+};
+use crate::formats::decode::Projection;
+use crate::formats::decode::naming::Naming;
+use crate::query::expression::function::{
+    Call, Constant, NULLIF, Parameter, Returns, TimeForm, TimeUnit,
+};
+use crate::query::expression::{Arithmetic, CastTarget, Expression, Node, StaticType};
+use crate::types::declared::DeclaredType;
+use crate::types::value::Value;
+
+impl Expression {
+    /// For a column that it shares with other expressions: see [`TimeForm::of_mix`].
+    pub(crate) fn in_time_form(mut self, form: TimeForm, projection: &mut Projection) -> Self {
+        Compiler::new(Scope::Record(projection)).convert_time(&mut self.node, form);
+        self
+    }
+
+    /// For a part of a key.
+    pub(crate) fn into_key(mut self, projection: &mut Projection) -> Self {
+        self.node = Compiler::new(Scope::Record(projection)).as_key(self.node);
+        self
+    }
+
+    /// For a key of ORDER BY.
+    pub(crate) fn into_sort_key(mut self, projection: &mut Projection) -> Self {
+        let mut compiler = Compiler::new(Scope::Record(projection));
+        if compiler.has_own_spelling(&self.node) {
+            self.node = compiler.as_time(self.node);
+        }
+        self
+    }
+
+    /// True if the legacy planner would encode its times in another form.
+    pub(crate) fn converts_times(&self) -> bool {
+        let mut converts = false;
+        self.node.visit(&mut |node| {
+            converts |= matches!(node, Node::Cast(_, CastTarget::Time(_), _));
+        });
+        converts
+    }
+}
+
+impl Naming {
+    /// The type of a part of an expression over records, or over their aggregates and windows.
+    pub(crate) fn type_of(mut self, expr: &Expr, is_over_results: bool) -> DeclaredType {
+        self.is_for_types = true;
+        let mut projection = Projection::with_naming(self);
+        let columns = ["window_start", "window_end", "window_time"].map(|name| ResultName {
+            name,
+            static_type: Some(StaticType::String),
+            declared: &DeclaredType::INSTANT,
+            aggregate: None,
+        });
+        let mut inner = InnerAggregates {
+            projection: &mut projection,
+            calls: Vec::new(),
+        };
+        let of_results = is_over_results.then(|| over_results(expr, &columns, Some(&mut inner)));
+        let compiled = match of_results {
+            Some(Ok((expression, _))) => Ok(expression),
+            _ => Compiler::new(Scope::Record(&mut projection)).expression(expr),
+        };
+        compiled.map(|it| it.declared_type()).unwrap_or_default()
+    }
+}
+
+impl Compiler<'_, '_> {
+    /// Takes a node whose operands have been through here.
+    pub(super) fn coerced(&mut self, mut node: Node) -> Node {
+        if self.has_legacy_planner() {
+            return node;
+        }
+        match &mut node {
+            Node::Case {
+                branches,
+                otherwise,
+                ..
+            } => {
+                let results = branches.iter_mut().map(|(_, result)| result);
+                self.unite(results.chain([&mut **otherwise]).collect());
+            }
+            Node::Cast(_, target @ CastTarget::Boolean, _) => *target = CastTarget::Truth,
+            Node::Cast(
+                inner,
+                CastTarget::String | CastTarget::Varchar(_) | CastTarget::Char(_),
+                _,
+            ) => self.convert_to_text(inner),
+            Node::Concat(parts) if self.has_types() => {
+                parts.iter_mut().for_each(|part| self.convert_to_text(part));
+            }
+            // A computed column passes its node on.
+            Node::Call(call) if call.declared.is_none() => {
+                self.coerce_arguments(call);
+                call.declared = Some(type_of_result(call));
+                if keeps_date(call) {
+                    return Node::Cast(Box::new(node), CastTarget::Time(TimeForm::Date), false);
+                }
+            }
+            _ => {}
+        }
+        node
+    }
+
+    fn coerce_arguments(&mut self, call: &mut Call) {
+        use Parameter::{Alike, Array, AsText, Element, Ordered};
+        let (function, name) = (call.function, call.function.name());
+        let parameters = function.parameters().filter(|it| !it.is_constant());
+        let operands = parameters.zip(&mut call.arguments);
+        if name.starts_with("concat") && self.has_types() {
+            let parts = operands.filter(|(parameter, _)| *parameter == AsText);
+            return parts.for_each(|(_, part)| self.convert_to_text(part));
+        }
+        if !function.parameters().take(2).any(|it| it == Array) {
+            let is_shared = |parameter| matches!(parameter, Alike | Ordered | Element);
+            let shared = operands.filter(|(parameter, _)| is_shared(*parameter));
+            if *function != NULLIF && name != "row" {
+                self.unite(shared.map(|(_, node)| node).collect());
+            }
+            return;
+        }
+        // The elements of a declared array are not converted when they are read.
+        let operands = Vec::from_iter(operands.filter(|it| matches!(it.0, Array | Element)));
+        let types = operands.iter().map(|(it, node)| element_type(*it, node));
+        let form = types.filter_map(|it| TimeForm::of(&it)).max();
+        let compares = operands.len() > 1 && name != "map_from_arrays" || name == "array_distinct";
+        let Some(form) = form.filter(|_| compares) else {
+            return;
+        };
+        for (parameter, node) in operands {
+            match parameter {
+                Array => {
+                    let declared = node.declared_type().element().clone();
+                    *node = Call::times_in_form(std::mem::replace(node, NULL), form);
+                    if let Node::Call(converted) = node {
+                        let element = form.type_of([declared]);
+                        converted.declared = Some(DeclaredType::Array(element.into()));
+                    }
+                }
+                _ => self.convert_time(node, form),
+            }
+        }
+    }
+
+    /// Gives one form to the times among values that may each become the result.
+    fn unite(&mut self, mut nodes: Vec<&mut Node>) {
+        nodes.retain(|node| !node.is_null_literal());
+        let types = Vec::from_iter(nodes.iter().map(|node| node.declared_type()));
+        if let Some(form) = TimeForm::of_mix(&types) {
+            for node in nodes {
+                self.convert_time(node, form);
+            }
+        }
+    }
+
+    pub(super) fn convert_time(&mut self, node: &mut Node, form: TimeForm) {
+        let is_no_time = matches!(node, Node::Literal(value) if form.convert(value).is_none());
+        if is_no_time || node.is_timestamp() && matches!(form, TimeForm::Utc | TimeForm::JoinKey) {
+            return;
+        }
+        let time = match std::mem::replace(node, NULL) {
+            Node::Nested(field) if !field.declared_type().is_nested() => {
+                match self.as_time(*field) {
+                    field @ Node::Field { .. } => Node::Nested(Box::new(field)),
+                    time => time,
+                }
+            }
+            other if form == TimeForm::Sortable && !self.has_own_spelling(&other) => other,
+            other => self.as_time(other),
+        };
+        *node = Node::Cast(Box::new(time), CastTarget::Time(form), false);
+    }
+
+    /// A declared timestamp may have been read in several spellings.
+    pub(super) fn as_key(&mut self, mut node: Node) -> Node {
+        let declared = node.declared_type();
+        let form = TimeForm::of(&declared).filter(|form| match declared {
+            DeclaredType::Timestamp { .. } => {
+                *form == TimeForm::Local || !declared.is_in_milliseconds()
+            }
+            _ => false,
+        });
+        // The decoder leaves a time field with settings as it is.
+        let field = self.time_field(&node);
+        let has_settings = field.is_some_and(|it| *it.reading != Default::default());
+        if let Some(form) = form.filter(|_| !has_settings && !self.has_legacy_planner()) {
+            self.convert_time(&mut node, form);
+        }
+        node
+    }
+
+    /// True for a time field whose texts only its `time.format` or `time.time_zone` can read.
+    pub(super) fn has_own_spelling(&mut self, node: &Node) -> bool {
+        let field = self.time_field(node).filter(|_| !self.has_legacy_planner());
+        field.is_some_and(|field| !field.reading.reads_texts_as_usual())
+    }
+
+    /// Times become text as in Flink. Over declared tables, so do the other types.
+    pub(super) fn convert_to_text(&mut self, node: &mut Node) {
+        let declared = node.declared_type();
+        let is_typed = matches!(declared, DeclaredType::Double | DeclaredType::Boolean)
+            || declared.is_nested();
+        let differs = TimeForm::of(&declared).is_some() || is_typed && self.has_types();
+        if differs && !self.has_legacy_planner() {
+            let value = self.as_declared(std::mem::replace(node, NULL));
+            *node = Call::text_of(self.as_time(value), declared);
+            if let Node::Call(call) = node {
+                call.declared = Some(DeclaredType::String);
+            }
+        }
+    }
+
+    /// Fails for a time where `user` needs a number. Its value would be an error in every row.
+    pub(super) fn refuse_time(
+        &self,
+        at: &Expr,
+        node: &Node,
+        user: &str,
+    ) -> Result<(), CompileError> {
+        let declared = node.declared_type();
+        if !declared.is_time() || self.has_legacy_planner() {
+            return Ok(());
+        }
+        let mut error = refuse(
+            at,
+            format!("{user} needs a number, but '{at}' is a {declared}"),
+        );
+        error.suggestion = Some(TIME_AS_NUMBER.to_owned());
+        Err(error)
+    }
+}
+
+/// The remedy for a time that is used as a number.
+pub(crate) const TIME_AS_NUMBER: &str = "the time between two times is TIMESTAMPDIFF(SECOND, \
+    earlier, later), and UNIX_TIMESTAMP(t) is a time in seconds";
+
+/// The type of an argument, or of its elements if it must be an array or a map.
+fn element_type(parameter: Parameter, node: &Node) -> DeclaredType {
+    match parameter {
+        Parameter::Array | Parameter::Map | Parameter::Collection => {
+            node.declared_type().element().clone()
+        }
+        _ => node.declared_type(),
+    }
+}
+
+fn type_of_result(call: &Call) -> DeclaredType {
+    use Parameter::{Alike, Array, Collection, Divisor, Element, Map, Number, Ordered, Time};
+    let parameters = call.function.parameters().filter(|it| !it.is_constant());
+    let operands = Vec::from_iter(parameters.zip(&call.arguments));
+    let common = |wanted: &[Parameter]| {
+        let operands = operands.iter().filter(|(it, _)| wanted.contains(it));
+        let values = operands.filter(|(_, node)| !node.is_null_literal());
+        DeclaredType::common(values.map(|(it, node)| element_type(*it, node)))
+    };
+    let nth = |at: usize| call.arguments.get(at).map(Node::declared_type);
+    let (first, second) = (nth(0).unwrap_or_default(), nth(1).unwrap_or_default());
+    match (call.function.returns, call.function.name()) {
+        (Returns::Alike, "nullif") => first,
+        (Returns::Alike, _) => common(&[Alike, Ordered]),
+        (Returns::Number, _) => Some(common(&[Number, Divisor]))
+            .filter(|it| it.is_integer() || *it == DeclaredType::Double)
+            .unwrap_or_default(),
+        (Returns::Boolean, _) => DeclaredType::Boolean,
+        (Returns::Integer, _) => DeclaredType::BIGINT,
+        (Returns::Double, _) => DeclaredType::Double,
+        (Returns::Date, _) => DeclaredType::Date,
+        (Returns::Timestamp, "CAST") => DeclaredType::INSTANT,
+        (Returns::Timestamp, _) => TimeForm::Utc.type_of([common(&[Time])]),
+        (Returns::Element, _) => match (&first, call.arguments.get(1)) {
+            (DeclaredType::Row(fields), Some(Node::Literal(Value::String(name)))) => {
+                let field = fields.iter().find(|(known, _)| known == name);
+                field.map(|it| it.1.clone()).unwrap_or_default()
+            }
+            _ => common(&[Array, Collection]),
+        },
+        (Returns::Array, "map_values") => DeclaredType::Array(first.element().clone().into()),
+        (Returns::Array, _) => DeclaredType::Array(common(&[Array, Element]).into()),
+        (Returns::Map, "row") => {
+            let fields = call.arguments.iter().enumerate();
+            let fields = fields.map(|(at, it)| (format!("EXPR${at}"), it.declared_type()));
+            DeclaredType::Row(fields.collect())
+        }
+        (Returns::Map, "map_from_arrays") => DeclaredType::Map(second.element().clone().into()),
+        (Returns::Map, _) => DeclaredType::Map(common(&[Map, Element]).into()),
+        _ => DeclaredType::Unknown,
+    }
+}
+
+/// True if a call rounds a date, or adds whole days to one.
+fn keeps_date(call: &Call) -> bool {
+    let (Some(Constant::Unit(unit)), Returns::Timestamp, [count @ .., time]) = (
+        call.constants.first(),
+        call.function.returns,
+        &call.arguments[..],
+    ) else {
+        return false;
+    };
+    let is_in_days = |milliseconds: i64| milliseconds % 86_400_000 == 0;
+    time.declared_type() == DeclaredType::Date
+        && match (*unit, count) {
+            (TimeUnit::Months(_), _) | (_, []) => true,
+            (TimeUnit::Milliseconds(unit), _) if is_in_days(unit) => true,
+            // `n * INTERVAL '1' DAY` counts in seconds.
+            (TimeUnit::Milliseconds(unit), [Node::Arithmetic(Arithmetic::Multiply, units, _)]) => {
+                call.function.name() == "INTERVAL"
+                    && matches!(**units, Node::Literal(Value::Int(units))
+                        if units.checked_mul(unit).is_some_and(is_in_days))
+            }
+            _ => false,
+        }
+}

@@ -1,0 +1,162 @@
+//! The conversions that the compiler adds (`compile/coerce.rs`): of times to one form, and of typed
+//! values to the text that Flink gives them.
+
+use super::arguments::{Arguments, Fallible, string};
+use super::calendar::{time_of, to_milliseconds};
+use super::nested::{unescaped, value_of};
+use super::{Call, Constant, Function, Parameter, Returns};
+use crate::formats::decode::children;
+use crate::query::expression::Node;
+use crate::types::declared::DeclaredType;
+use crate::types::timestamp::TimeReading;
+use crate::types::value::{Value, sortable_text};
+
+/// A spelling of times in which equal times have equal bytes. Where the first three meet, the last
+/// of them applies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum TimeForm {
+    /// `2026-03-02` at midnight, and otherwise like `Utc`.
+    Date,
+    /// `2026-03-02 10:01:00`, as Flink's JSON format writes a timestamp without a zone.
+    Local,
+    /// A [`Value::Timestamp`], or its text with further digits if there are any.
+    Utc,
+    /// Like `Utc`, but any number is a time, if only in milliseconds of 1970.
+    JoinKey,
+    /// See [`Value::sortable_time`]. Numbers stay numbers.
+    Sortable,
+}
+
+impl TimeForm {
+    /// `None` if the value is no time, and stays as it is.
+    pub(crate) fn convert(self, value: &Value<'_>) -> Option<Value<'static>> {
+        if self == TimeForm::Sortable {
+            return value.sortable_time();
+        }
+        let (time, below) = value.instant().or_else(|| {
+            let any = || time_of(value).map(to_milliseconds);
+            let Some(number) = value.to_number() else {
+                return Some((any()?, ""));
+            };
+            let epoch = TimeReading::default().read(&number, -1).ok();
+            Some((epoch.or(any().filter(|_| self == TimeForm::JoinKey))?, ""))
+        })?;
+        let text = || sortable_text(time, below);
+        Some(match (self, below) {
+            (TimeForm::Local, _) => string(local_text(&text(), 0)),
+            (TimeForm::Date, "") if time % 86_400_000 == 0 => {
+                string(text().split('T').next().unwrap_or_default())
+            }
+            (_, "") => Value::Timestamp(time),
+            _ => string(text() + "Z"),
+        })
+    }
+}
+
+/// A sortable time with a space for its `T`, and with at least so many digits in its fraction.
+fn local_text(sortable: &str, digits: usize) -> String {
+    let (seconds, fraction) = sortable.split_once('.').unwrap_or((sortable, ""));
+    let (seconds, fraction) = (seconds.replace('T', " "), fraction.trim_end_matches('0'));
+    match digits.max(fraction.len()) {
+        0 => seconds,
+        digits => format!("{seconds}.{fraction:0<digits$}"),
+    }
+}
+
+impl Call {
+    /// The array with its times in one form.
+    pub(crate) fn times_in_form(array: Node, form: TimeForm) -> Node {
+        static TIMES: Function = Function::new(
+            "array(times)",
+            &[Parameter::Array],
+            Returns::Array,
+            |call| {
+                let Some(Constant::TimeForm(form)) = call.call.constants.first() else {
+                    return Ok(Value::Null);
+                };
+                let elements = call.elements(0)?.into_iter();
+                call.array(elements.map(|element| form.convert(&element).unwrap_or(element)))
+            },
+        );
+        Call::node(&TIMES, vec![array], vec![Constant::TimeForm(form)])
+    }
+
+    /// The text of a value of this type, as in Flink's `CAST(x AS STRING)`.
+    pub(crate) fn text_of(value: Node, declared: DeclaredType) -> Node {
+        static TEXT: Function =
+            Function::new("cast(x)", &[Parameter::Element], Returns::Text, |call| {
+                let mut text = String::new();
+                if let Some(Constant::Type(declared)) = call.call.constants.first() {
+                    call.append_as(&mut text, call.value(0), declared)?;
+                }
+                Ok(string(text))
+            });
+        Call::node(&TEXT, vec![value], vec![Constant::Type(declared)])
+    }
+}
+
+impl Arguments<'_, '_> {
+    fn append_as(
+        &self,
+        out: &mut String,
+        value: &Value<'_>,
+        declared: &DeclaredType,
+    ) -> Fallible<()> {
+        let digits = declared.digits();
+        let is_timestamp = digits.is_some() || matches!(value, Value::Timestamp(_));
+        if is_timestamp && let Some(time) = TimeForm::Utc.convert(value) {
+            let text = time.to_text();
+            let digits = digits.unwrap_or(3) as usize;
+            return self.append(out, &local_text(text.trim_end_matches('Z'), digits));
+        }
+        let text = match (value, value.to_f64()) {
+            (Value::List(json) | Value::Object(json), _) => {
+                return self.append_nested(out, json, declared);
+            }
+            (Value::Null | Value::Bool(_), _) => value.to_json().to_uppercase().into(),
+            (_, Some(number)) if *declared == DeclaredType::Double => double_text(number).into(),
+            _ => value.to_text(),
+        };
+        self.append(out, &text)
+    }
+
+    /// Appends `[1, 2]`, `{a=1, b=2}` or `(1, 2)`.
+    fn append_nested(&self, out: &mut String, json: &str, declared: &DeclaredType) -> Fallible<()> {
+        let members = children(json).unwrap_or_default();
+        let of_members = members.iter().map(|it| (it.0, it.1, declared.element()));
+        let (open, close, members): (_, _, Vec<_>) = match declared {
+            _ if json.starts_with('[') => ("[", "]", of_members.collect()),
+            DeclaredType::Row(fields) => {
+                let of_fields = fields.iter().map(|(name, declared)| {
+                    let member = members.iter().rfind(|it| unescaped(it.0) == *name);
+                    ("", member.map_or("null", |it| it.1), declared)
+                });
+                ("(", ")", of_fields.collect())
+            }
+            _ => ("{", "}", of_members.collect()),
+        };
+        out.push_str(open);
+        for (at, (name, json, declared)) in members.into_iter().enumerate() {
+            out.push_str(if at > 0 { ", " } else { "" });
+            if open == "{" {
+                out.extend([&*unescaped(name), "="]);
+            }
+            self.append_as(out, &value_of(json), declared)?;
+        }
+        self.append(out, close)
+    }
+}
+
+/// The text of Java's `Double.toString`.
+fn double_text(number: f64) -> String {
+    if !number.is_finite() {
+        return Value::Double(number).to_json().replace('"', "");
+    }
+    let text = match number == 0.0 || (1e-3..1e7).contains(&number.abs()) {
+        true => number.to_string(),
+        false => format!("{number:E}"),
+    };
+    let (digits, exponent) = text.split_at(text.find('E').unwrap_or(text.len()));
+    let fraction = if digits.contains('.') { "" } else { ".0" };
+    format!("{digits}{fraction}{exponent}")
+}

@@ -1,0 +1,85 @@
+//! Translates the conversions that follow from the types of the job's expressions.
+
+use sqlparser::ast::{BinaryOperator, DataType, Expr};
+
+use crate::formats::decode::naming::Naming;
+use crate::query::expression::{Invocation, Returns, TimeForm, time_literal};
+use crate::tools::export::expression::{Scope, Translator, Type, Typed};
+use crate::types::declared::DeclaredType;
+
+impl Translator<'_> {
+    /// `None` if the types do not change how an expression is translated.
+    pub fn by_types(&mut self, expr: &Expr) -> Result<Option<Typed>, String> {
+        let call = Invocation::of(expr).ok().flatten();
+        let gives_time = call.is_some_and(|it| it.function.returns == Returns::Timestamp)
+            || matches!(expr, Expr::TypedString(_));
+        let text = |sql: String| Some((format!("CAST({sql} AS STRING)"), Type::Text));
+        Ok(match expr {
+            _ if gives_time && self.type_of(expr) == DeclaredType::Date => {
+                text(format!("CAST({} AS DATE)", self.timestamp(expr)?))
+            }
+            Expr::Cast {
+                expr: time,
+                data_type: DataType::String(None) | DataType::Varchar(None) | DataType::Text,
+                ..
+            } => match self.type_of(time).digits() {
+                Some(digits) => {
+                    text(format!("CAST({} AS TIMESTAMP({digits}))", self.timestamp(time)?))
+                }
+                None => None,
+            },
+            // The elements of arrays are strings here.
+            Expr::BinaryOp {
+                left,
+                op: BinaryOperator::Divide,
+                right,
+            } if self.type_of(expr).is_integer() => {
+                let (both, common) = self.alike(&[left, right], Type::Decimal)?;
+                let both = Vec::from_iter(both.into_iter().map(|sql| match common {
+                    Type::Whole => sql,
+                    _ => format!("CAST({sql} AS BIGINT)"),
+                }));
+                Some((format!("({} / NULLIF({}, 0))", both[0], both[1]), Type::Whole))
+            }
+            _ => None,
+        })
+    }
+
+    /// Values that may each become the result, in one spelling if one of them is a computed
+    /// timestamp. `None` if they need no conversion.
+    pub fn mixed_times(&mut self, all: &[&Expr]) -> Result<Option<Vec<String>>, String> {
+        let types = Vec::from_iter(all.iter().map(|expr| self.type_of(expr)));
+        let is_computed = |it: &DeclaredType| matches!(it, DeclaredType::Instant { .. });
+        if TimeForm::of_mix(&types) != Some(TimeForm::Utc) || types.iter().all(is_computed) {
+            return Ok(None);
+        }
+        let mut translated = Vec::new();
+        for (expr, declared) in all.iter().zip(&types) {
+            let is_literal = matches!(expr, Expr::Value(_));
+            let is_no_time = is_literal && time_literal(expr).is_none();
+            translated.push(match is_computed(declared) || is_no_time {
+                true => self.sql(expr, Type::Text)?,
+                false => {
+                    let time = self.timestamp(expr)?;
+                    self.time_text(&time).0
+                }
+            });
+        }
+        Ok(Some(translated))
+    }
+
+    fn type_of(&self, expr: &Expr) -> DeclaredType {
+        if self.job.has_legacy_planner() {
+            return DeclaredType::Unknown;
+        }
+        let naming = self.site.map(|at| {
+            let relation = self.nodes[at].relation;
+            Naming::of_scope(match relation.inputs.as_slice() {
+                [only] => only.typed_scope(false),
+                _ => relation.typed_scope(false),
+            })
+        });
+        let naming = naming.unwrap_or_else(|| self.naming.clone());
+        naming.type_of(expr, self.scope == Scope::Result)
+    }
+}
