@@ -6,7 +6,7 @@
 use sqlparser::ast::Expr;
 
 use super::expression::{Scope, Translator, Type, Typed, cast_target, text_of};
-use super::input::EventTime;
+use super::input::{EventTime, time_of_number};
 use super::{literal, regex};
 use crate::query::expression::{Flink, Invocation, Parameter, Returns, time_literal};
 use crate::types::timestamp::{Unit, timestamp_text};
@@ -163,6 +163,9 @@ impl Translator<'_> {
         let (sql, found) = self.typed(expr, Type::Unknown)?;
         if let Some(event_time) = self.event_time_of(&sql) {
             return Ok(cast(&event_time));
+        }
+        if let Some(unit) = self.time_numbers.get(&sql) {
+            return Ok(cast(&time_of_number((sql, found), *unit)));
         }
         let mut units = self.inputs.iter().map(|input| match input.time {
             EventTime::Field(_, unit) => unit,

@@ -14,7 +14,6 @@ use super::input::Input;
 use super::record::Expansion;
 use super::tree::Node;
 use super::{ExportOptions, literal, quoted};
-use crate::compiled::flow;
 use crate::formats::decode::PathStep;
 use crate::formats::decode::naming::{FlowColumn, Naming};
 use crate::query::declaration::{Declaration, Text};
@@ -22,7 +21,7 @@ use crate::query::expression::{
     CONCAT, Invocation, MOD, NamedScalar, Scalar, is_aggregate, time_literal,
 };
 use crate::query::logical::{LogicalPlan, Operator};
-use crate::types::timestamp::timestamp_text;
+use crate::types::timestamp::{Unit, timestamp_text};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Type {
@@ -62,7 +61,7 @@ pub(super) struct Translator<'d> {
     /// The zone of Flink's session, which is that of the windows.
     pub time_zone: &'d str,
     pub inputs: Vec<Input<'d>>,
-    /// The operators of a logical plan, each before its inputs.
+    /// The operators, each before its inputs.
     pub nodes: Vec<Node<'d>>,
     /// The one whose expressions are being translated.
     pub site: Option<usize>,
@@ -73,6 +72,8 @@ pub(super) struct Translator<'d> {
     /// The fields whose use says nothing certain about their types.
     pub guessed: BTreeSet<FieldName>,
     pub viewed: Viewed,
+    /// The columns of views that are time fields with a unit.
+    pub time_numbers: BTreeMap<String, Unit>,
     /// The differences from Flink that the translated expressions have.
     pub notes: BTreeSet<&'static str>,
 }
@@ -89,15 +90,12 @@ pub(super) struct Viewed {
 impl<'d> Translator<'d> {
     pub fn new(
         job: &'d Declaration,
-        plan: Option<&'d LogicalPlan>,
+        plan: &'d LogicalPlan,
         options: &'d ExportOptions,
     ) -> Result<Self, String> {
-        let (naming, mut inputs) = (flow::naming(job), Vec::new());
-        match plan {
-            Some(plan) => Input::of_scans(job, &plan.root, false, options, &mut inputs)?,
-            None => inputs = Input::of_fields(job, &naming, options)?,
-        }
-        let zone = super::windows(job, plan).find_map(|window| window.time_zone.as_deref());
+        let mut inputs = Vec::new();
+        Input::of_scans(job, &plan.root, false, options, &mut inputs)?;
+        let zone = super::windows(plan).find_map(|window| window.time_zone.as_deref());
         Ok(Translator {
             job,
             options,
@@ -106,11 +104,12 @@ impl<'d> Translator<'d> {
             nodes: Vec::new(),
             site: None,
             expansions: Vec::new(),
-            naming,
+            naming: Naming::default(),
             scope: Scope::Record,
             fields: BTreeMap::new(),
             guessed: BTreeSet::new(),
             viewed: Viewed::default(),
+            time_numbers: BTreeMap::new(),
             notes: BTreeSet::new(),
         })
     }
@@ -469,9 +468,7 @@ impl<'d> Translator<'d> {
             (FlowColumn::Of(input, origin), _, Some(at)) => {
                 self.operand(at, input, origin, wanted)?
             }
-            (FlowColumn::Of(input, origin), ..) => self.of_record(input, &origin, wanted)?,
-            (FlowColumn::WindowStart, ..) => self.time_text(&self.joined_bound("window_start")),
-            (FlowColumn::WindowEnd, ..) => self.time_text(&self.joined_bound("window_end")),
+            _ => return Err(format!("'{}' is not exported here", written.join("."))),
         };
         let Scope::Match(defining) = self.scope else {
             return Ok((sql, found));
@@ -488,20 +485,14 @@ impl<'d> Translator<'d> {
     }
 
     pub fn result_column(&mut self, name: &str, wanted: Type) -> Result<Typed, String> {
-        let (groups, aggregates) = match self.operator() {
-            Some(Operator::Aggregate(aggregate)) => {
-                (aggregate.group_by.clone(), aggregate.columns.clone())
-            }
-            _ => (
-                NamedScalar::all_of(&self.job.group_by),
-                NamedScalar::all_of(&self.job.aggregate),
-            ),
+        let Some(Operator::Aggregate(aggregate)) = self.operator() else {
+            return Ok(self.bound_text(name));
         };
         let is_named = |column: &&NamedScalar| column.name == name;
-        if let Some(column) = aggregates.iter().find(is_named) {
+        if let Some(column) = aggregate.columns.iter().find(is_named) {
             return self.text(&column.expression, Scope::Result, wanted);
         }
-        let Some(column) = groups.iter().find(is_named) else {
+        let Some(column) = aggregate.group_by.iter().find(is_named) else {
             return Ok(self.bound_text(name));
         };
         // The use teaches the type, but the operand must be the one of GROUP BY.

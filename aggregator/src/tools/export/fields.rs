@@ -81,7 +81,7 @@ impl Translator<'_> {
     pub fn has_types(&self) -> bool {
         self.inputs
             .iter()
-            .any(|input| !input.schema.types.is_empty())
+            .any(|input| !input.scan.schema.types.is_empty())
     }
 
     /// The type of a field that may have any. The first use that needs one decides.

@@ -2,16 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use super::expression::Type;
+use super::expression::{Type, Typed};
 use super::fields::{KEY, NUMBER};
 use super::layout::{Declared, Layout, Stored};
-use super::{ExportOptions, PROCESSING_TIME, quoted};
-use crate::formats::decode::naming::{Naming, Schema};
+use super::{ExportOptions, quoted};
+use crate::formats::decode::naming::Naming;
 use crate::formats::decode::{PathStep, Projection};
 use crate::formats::source::Source;
 use crate::query::declaration::{Clock, Declaration, JoinTime, Text};
 use crate::query::expression::Scalar;
-use crate::query::logical::{ChangelogMode, Operator, Relation, Scan, ScanTime};
+use crate::query::logical::{Operator, Relation, Scan, ScanTime};
 use crate::types::declared::DeclaredType;
 use crate::types::timestamp::Unit;
 
@@ -19,9 +19,7 @@ pub(super) struct Input<'d> {
     /// The name in expressions.
     pub name: String,
     pub source: &'d Source,
-    /// `None` unless the job has a logical plan.
-    pub scan: Option<&'d Scan>,
-    pub schema: Schema,
+    pub scan: &'d Scan,
     pub layout: Layout<'d>,
     /// True on the right side of a temporal join.
     pub is_table: bool,
@@ -45,32 +43,6 @@ pub(super) enum EventTime<'d> {
 }
 
 impl<'d> Input<'d> {
-    /// The inputs of a job without a logical plan: `from`, then those of its joins.
-    pub fn of_fields(
-        job: &'d Declaration,
-        naming: &Naming,
-        options: &ExportOptions,
-    ) -> Result<Vec<Input<'d>>, String> {
-        if job.time.clock == Some(Clock::Processing) {
-            return Err(PROCESSING_TIME.to_owned());
-        }
-        let own_times = job.join.iter().map(|join| join.time.as_ref());
-        let sources = job.sources().zip([None].into_iter().chain(own_times));
-        let inputs = sources.enumerate().map(|(at, (source, own_time))| {
-            let named = naming.inputs.get(at);
-            let name = named
-                .map(|input| &input.name)
-                .filter(|name| !name.is_empty());
-            let name = name.unwrap_or(&source.topic).clone();
-            let mut input = Input::new(name, source, ChangelogMode::Append, options)?;
-            input.is_table = named.is_some_and(|input| input.is_table);
-            input.schema = named.map(|input| input.schema.clone()).unwrap_or_default();
-            input.time = input.time_in(job, own_time)?;
-            Ok(input)
-        });
-        inputs.collect()
-    }
-
     /// Adds an input for each scan of a relation.
     pub fn of_scans(
         job: &'d Declaration,
@@ -97,12 +69,23 @@ impl<'d> Input<'d> {
                 });
         };
         let source = scan.sources.first().ok_or("a table has no topic")?;
-        let name = match inputs.iter().any(|input| input.name == relation.name) {
-            true => format!("{} {}", relation.name, inputs.len()),
+        let mut name = match relation.name.is_empty() {
+            true => source.topic.clone(),
             false => relation.name.clone(),
         };
-        let mut input = Input::new(name, source, scan.changelog, options)?;
-        (input.scan, input.schema, input.is_table) = (Some(&**scan), scan.schema.clone(), is_table);
+        if inputs.iter().any(|input| input.name == name) {
+            name += &format!(" {}", inputs.len());
+        }
+        let mut input = Input {
+            name,
+            source,
+            scan,
+            layout: Layout::of(source, scan.changelog, options)?,
+            is_table,
+            time: EventTime::Record,
+            declared: Declared::new(),
+            metadata: BTreeSet::new(),
+        };
         input.time = match &scan.time {
             Some(ScanTime::Processing) => EventTime::Processing,
             Some(ScanTime::Event(own)) => input.time_in(job, Some(own))?,
@@ -111,25 +94,6 @@ impl<'d> Input<'d> {
         };
         inputs.push(input);
         Ok(())
-    }
-
-    fn new(
-        name: String,
-        source: &'d Source,
-        changelog: ChangelogMode,
-        options: &ExportOptions,
-    ) -> Result<Input<'d>, String> {
-        Ok(Input {
-            name,
-            source,
-            scan: None,
-            schema: Schema::default(),
-            layout: Layout::of(source, changelog, options)?,
-            is_table: false,
-            time: EventTime::Record,
-            declared: Declared::new(),
-            metadata: BTreeSet::new(),
-        })
     }
 
     fn time_in(
@@ -153,7 +117,7 @@ impl<'d> Input<'d> {
             unit.is_some()
                 || path
                     .first()
-                    .is_none_or(|name| !self.schema.columns.contains(name))
+                    .is_none_or(|name| !self.scan.schema.columns.contains(name))
         };
         match (time_path(field, of, &self.layout).filter(is_plain), unit) {
             (Some(path), _) => Ok(EventTime::Field(path, unit)),
@@ -171,7 +135,7 @@ impl<'d> Input<'d> {
             return Some(given.clone());
         }
         let path = Vec::from_iter(path.iter().cloned().map(PathStep::Field));
-        match self.schema.type_at(&path) {
+        match self.scan.schema.type_at(&path) {
             DeclaredType::Unknown | DeclaredType::Row(_) => None,
             decimal @ DeclaredType::Decimal { .. } => Some(decimal.to_string()),
             // All integers become BIGINT, so that their sums do not overflow in Flink either.
@@ -230,28 +194,33 @@ impl<'d> Input<'d> {
             (None, Some(_)) => ("BIGINT".to_owned(), path_sql(path), Some(Type::Whole)),
         };
         fields.insert(path.clone(), declared);
-        let number = match (found, unit) {
-            (None, _) => return Ok(format!("AS {value}")),
+        let time = match (found, unit) {
+            (None, _) => value,
             (Some(Type::Text), None) => {
-                let pattern = "'yyyy-MM-dd''T''HH:mm:ss.SSS''Z'''";
-                return Ok(format!("AS TO_TIMESTAMP_LTZ({value}, {pattern}, 'UTC')"));
+                format!("TO_TIMESTAMP_LTZ({value}, 'yyyy-MM-dd''T''HH:mm:ss.SSS''Z''', 'UTC')")
             }
             (Some(_), None) => {
                 return Err("time.unit: is missing; Flink cannot guess it".to_owned());
             }
-            (Some(Type::Text), _) => format!("TRY_CAST({value} AS DECIMAL(25, 6))"),
-            _ => value,
+            (Some(found), Some(unit)) => time_of_number((value, found), *unit),
         };
-        let scaling = match unit {
-            Some(Unit::S) => " * 1000",
-            Some(Unit::Us) => " / 1000",
-            Some(Unit::Ns) => " / 1000000",
-            Some(Unit::Ms) | None => "",
-        };
-        Ok(format!(
-            "AS TO_TIMESTAMP_LTZ(CAST({number}{scaling} AS BIGINT), 3)"
-        ))
+        Ok(format!("AS {time}"))
     }
+}
+
+/// A number of units since the epoch as a time of Flink.
+pub(super) fn time_of_number((value, found): Typed, unit: Unit) -> String {
+    let number = match found {
+        Type::Text => format!("TRY_CAST({value} AS DECIMAL(25, 6))"),
+        _ => value,
+    };
+    let scaling = match unit {
+        Unit::S => " * 1000",
+        Unit::Us => " / 1000",
+        Unit::Ns => " / 1000000",
+        Unit::Ms => "",
+    };
+    format!("TO_TIMESTAMP_LTZ(CAST({number}{scaling} AS BIGINT), 3)")
 }
 
 fn time_path(field: &Text, source: &Source, layout: &Layout) -> Option<Vec<String>> {

@@ -1,5 +1,7 @@
 //! Writes a declaration as Apache Flink's SQL, with tables of its Kafka connector.
 //!
+//! The statement follows the job's logical plan, whichever form declared it.
+//!
 //! Flink needs a type for each field, which a declaration does not have. So the statement is
 //! written several times, and each time learns types from how the fields are used.
 
@@ -22,8 +24,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::formats::format::ResultFormat;
-use crate::query::declaration::{Declaration, Window};
-use crate::query::logical::{Additions, LogicalPlan, Operator};
+use crate::query::declaration::{Declaration, Window, Within};
+use crate::query::logical::{LogicalPlan, Operator};
 use crate::windowing::emission::Emission;
 
 use expression::Translator;
@@ -65,18 +67,12 @@ pub struct Export {
 
 /// Exports a valid declaration. The error names the part that cannot be exported.
 pub fn to_flink(declaration: &Declaration, options: &ExportOptions) -> Result<Export, String> {
-    let lowered = (declaration.tree.is_none() && declaration.is_table())
-        .then(|| LogicalPlan::of_fields(declaration, &Additions::default()));
-    let lowered = lowered.transpose().map_err(|error| error.reason)?;
-    let plan = declaration.tree.as_deref().or(lowered.as_ref());
+    let plan = &*declaration.logical_plan();
     refuse_fields(declaration, plan)?;
     let mut translator = Translator::new(declaration, plan, options)?;
     let query = loop {
         let known = translator.fields.clone();
-        let query = match plan {
-            Some(plan) => translator.tree_query(plan)?,
-            None => translator.query()?,
-        };
+        let query = translator.query(plan)?;
         translator.compute_event_times()?;
         // Types only ever become known, so this ends.
         if translator.fields == known && !translator.guess_types() {
@@ -86,7 +82,7 @@ pub fn to_flink(declaration: &Declaration, options: &ExportOptions) -> Result<Ex
     let mut notes = translator.type_notes();
     notes.extend(differences(&translator, &query));
     let mut statements = Vec::new();
-    if let Some(ttl_ms) = plan.and_then(|plan| state_ttl_ms(declaration, plan)) {
+    if let Some(ttl_ms) = state_ttl_ms(declaration, plan) {
         statements.push(format!("SET 'table.exec.state.ttl' = '{ttl_ms} ms'"));
         notes.push(
             "Flink expires all state after one time to live, by its clock and not by event time."
@@ -141,20 +137,17 @@ fn state_ttl_ms(job: &Declaration, plan: &LogicalPlan) -> Option<i64> {
     within.chain(job.forget_after_ms).max()
 }
 
-fn windows<'d>(
-    job: &'d Declaration,
-    plan: Option<&'d LogicalPlan>,
-) -> impl Iterator<Item = &'d Window> {
-    let relations = plan.into_iter().flat_map(|plan| plan.root.all());
-    let of_plan = relations.filter_map(|relation| match &relation.operator {
+fn windows(plan: &LogicalPlan) -> impl Iterator<Item = &Window> {
+    let relations = plan.root.all().into_iter();
+    relations.filter_map(|relation| match &relation.operator {
         Operator::Windows(window) => Some(window),
         Operator::Aggregate(aggregate) => aggregate.window.as_ref(),
         _ => None,
-    });
-    job.window.iter().chain(of_plan)
+    })
 }
 
-fn refuse_fields(job: &Declaration, plan: Option<&LogicalPlan>) -> Result<(), String> {
+fn refuse_fields(job: &Declaration, plan: &LogicalPlan) -> Result<(), String> {
+    let has_join_window = job.join_window().is_some();
     let refusals = [
         (!job.rules.is_empty(), "rules: Flink SQL has no alerts"),
         (
@@ -162,7 +155,7 @@ fn refuse_fields(job: &Declaration, plan: Option<&LogicalPlan>) -> Result<(), St
             "allowed_lateness: Flink SQL does not refine results",
         ),
         (
-            job.emit != Emission::OnClose && windows(job, plan).next().is_some(),
+            job.emit != Emission::OnClose && windows(plan).next().is_some(),
             "emit: Flink SQL reports a window only at its end",
         ),
         (
@@ -186,8 +179,14 @@ fn refuse_fields(job: &Declaration, plan: Option<&LogicalPlan>) -> Result<(), St
             TIME_FORMAT,
         ),
         (
-            plan.is_none() && job.select.as_ref().is_some_and(Vec::is_empty),
-            "select: is missing, and Flink SQL needs columns",
+            has_join_window && job.join.iter().any(|join| join.within == Within::Table),
+            "join: a table beside a window join is not exported",
+        ),
+        (
+            has_join_window
+                && job.select.is_none()
+                && job.join.iter().any(|join| join.kind.keeps_right()),
+            "join.type: Flink SQL cannot aggregate the windows of a right or full join",
         ),
     ];
     let reasons: Vec<&str> = refusals

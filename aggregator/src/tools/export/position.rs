@@ -7,7 +7,6 @@
 use super::expression::{Translator, Type};
 use super::literal;
 use crate::formats::decode::naming::{Metadata, Origin};
-use crate::query::declaration::Within;
 use crate::query::logical::ChangelogMode;
 
 pub(super) const TIME_CHARS: usize = 15;
@@ -16,33 +15,26 @@ pub(super) const POSITION_CHARS: usize = TIME_CHARS + 2 + 2 + 6 + 19;
 impl Translator<'_> {
     /// The position of the rows that are being aggregated; `None` if Flink cannot know it.
     pub fn position(&mut self) -> Result<Option<String>, String> {
-        let mut joins = self.job.join.iter();
-        match self.site {
-            Some(at) => self.position_of_input(at),
-            None if joins.all(|join| matches!(join.within, Within::Table)) => {
-                self.position_of_record(0)
-            }
-            None => Ok(None),
-        }
+        self.site.map_or(Ok(None), |at| self.position_of_input(at))
     }
 
     pub fn position_of_record(&mut self, at: usize) -> Result<Option<String>, String> {
-        let scan = self.inputs.get(at).and_then(|input| input.scan);
+        let scan = self.inputs[at].scan;
         // Flink gives the retraction of a row the metadata of the later event.
-        if scan.is_some_and(|scan| scan.changelog == ChangelogMode::Debezium) {
+        if scan.changelog == ChangelogMode::Debezium {
             return Ok(None);
         }
         let time = time_prefix(&sortable_ms(&self.time_attribute(at)?));
         let mut own = |column| self.of_record(at, &Origin::Own(column), Type::Unknown);
-        let topic = match scan.filter(|scan| scan.sources.len() > 1) {
-            Some(scan) => {
+        let topic = match scan.sources.len() > 1 {
+            true => {
                 let numbered = scan.sources.iter().enumerate();
                 let cases = numbered
                     .map(|(number, it)| format!("WHEN {} THEN '{number:02}' ", literal(&it.topic)));
                 let (name, cases) = (own(Metadata::Topic)?.0, String::from_iter(cases));
                 format!("CASE {name} {cases}ELSE '99' END")
             }
-            None => "'00'".to_owned(),
+            false => "'00'".to_owned(),
         };
         let partition = padded(&own(Metadata::Partition)?.0, 6);
         let offset = padded(&own(Metadata::Offset)?.0, 19);

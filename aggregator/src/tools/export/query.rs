@@ -1,14 +1,13 @@
-//! The query of a job without a logical plan. Windows and patterns read a view that has the joined
-//! and filtered records.
+//! The parts of a query that are no view: its results, and the clauses of windows and patterns.
 
-use super::expression::{Scope, Translator, Type, Typed, Viewed};
+use super::expression::{Scope, Translator, Type, Typed};
 use super::{interval, literal, quoted};
 use crate::query::declaration::{
-    AfterMatch, Column, JoinKind, Pattern, Quantifier, ResultKey, Window, WindowKind, Within,
+    AfterMatch, Column, Pattern, Quantifier, ResultKey, Window, WindowKind,
 };
 use crate::windowing::window::Length;
 
-const BOUNDS: [&str; 2] = ["window_start", "window_end"];
+pub(super) const BOUNDS: [&str; 2] = ["window_start", "window_end"];
 pub(super) const NO_TIME: &str = "join: Flink SQL cannot go on by the later of two times; that takes an inner \
                        join whose interval looks only one way";
 
@@ -32,17 +31,6 @@ pub(super) enum RecordKey {
 
 pub(super) type Named = Vec<(String, Typed)>;
 
-impl Query {
-    pub fn new(statements: Vec<String>, columns: Named, key: RecordKey) -> Query {
-        let columns = columns.into_iter().map(|(name, (_, found))| (name, found));
-        Query {
-            statements,
-            columns: columns.collect(),
-            key,
-        }
-    }
-}
-
 pub(super) fn insertion(topic: &str, columns: &Named, from: &str) -> String {
     let selected = columns
         .iter()
@@ -54,54 +42,9 @@ pub(super) fn insertion(topic: &str, columns: &Named, from: &str) -> String {
     )
 }
 
-impl<'d> Translator<'d> {
-    pub fn query(&mut self) -> Result<Query, String> {
-        let job = self.job;
-        self.viewed = Viewed::default();
-        self.naming.steps.clear();
-        let (records, time) = self.records()?;
-        let view = quoted(&format!("{} records", job.topic));
-        let (columns, from) = match (&job.pattern, &job.select) {
-            (Some(pattern), Some(select)) => self.matches(pattern, select, &view)?,
-            (None, Some(select)) => {
-                let bounds = BOUNDS.iter().filter(|bound| {
-                    self.naming.has_window && select.iter().all(|column| column.name != **bound)
-                });
-                let mut columns: Named = bounds
-                    .map(|bound| {
-                        (
-                            (*bound).to_owned(),
-                            self.time_text(&self.joined_bound(bound)),
-                        )
-                    })
-                    .collect();
-                columns.extend(self.columns(select, "select", Scope::Record)?);
-                (columns, records.clone())
-            }
-            (_, None) => self.aggregates(&view)?,
-        };
-        let mut statements = Vec::new();
-        if job.pattern.is_some() || job.select.is_none() {
-            let mut viewed = match self.naming.has_window {
-                true => BOUNDS
-                    .map(|bound| format!("{}.{bound}", self.alias(0)))
-                    .to_vec(),
-                false => vec![time.ok_or(NO_TIME)?],
-            };
-            let groups = self.groups()?.into_iter().map(|(_, (column, _))| column);
-            let groups = Vec::from_iter(groups);
-            let columns = self.viewed.columns.iter().enumerate();
-            viewed.extend(columns.map(|(at, sql)| format!("{sql} AS `${at}`")));
-            let query = format!("SELECT\n  {}\nFROM {records}", viewed.join(",\n  "));
-            let query = self.viewed.with_steps(query, &groups);
-            statements.push(format!("CREATE VIEW {view} AS {query}"));
-        }
-        statements.push(insertion(&job.topic, &columns, &from));
-        let key = RecordKey::Columns(self.key(&columns)?);
-        Ok(Query::new(statements, columns, key))
-    }
-
-    fn key(&self, columns: &Named) -> Result<Vec<String>, String> {
+impl Translator<'_> {
+    /// The columns that are the key of a flat job's results.
+    pub fn flat_key(&self, columns: &Named) -> Result<Vec<String>, String> {
         let job = self.job;
         let names = |columns: &[Column]| {
             columns
@@ -134,112 +77,6 @@ impl<'d> Translator<'d> {
             Err(reason) => Err(format!("{field}.{name}: {reason}")),
         };
         columns.iter().map(column).collect()
-    }
-
-    /// The joined and filtered records, and their event time if Flink has it as a time attribute.
-    fn records(&mut self) -> Result<(String, Option<String>), String> {
-        let job = self.job;
-        let mut sql = self.stream(0)?;
-        let mut time = Some(format!("{}.`$time`", self.alias(0)));
-        for (input, join) in (1..).zip(&job.join) {
-            let (on, _) = self
-                .text(&join.on, Scope::Record, Type::Boolean)
-                .map_err(|reason| format!("join.on: {reason}"))?;
-            let (alias, left) = (self.alias(input), time.take().ok_or(NO_TIME)?);
-            sql += &format!("\n{:?} JOIN ", join.kind).to_uppercase();
-            sql += &match join.within {
-                Within::Table if self.naming.has_window => {
-                    return Err("join: a table beside a window join is not exported".to_owned());
-                }
-                Within::Table => format!(
-                    "{} FOR SYSTEM_TIME AS OF {} AS {alias} ON {on}",
-                    self.table(input),
-                    time.insert(left)
-                ),
-                Within::SameWindow => {
-                    let same =
-                        BOUNDS.map(|bound| format!("{}.{bound} = {alias}.{bound}", self.alias(0)));
-                    format!(
-                        "{} ON {on}\n  AND {}",
-                        self.stream(input)?,
-                        same.join(" AND ")
-                    )
-                }
-                Within::Interval {
-                    before_ms,
-                    after_ms,
-                } => {
-                    let right = format!("{alias}.`$time`");
-                    let between = format!(
-                        "{right} BETWEEN {left} - {} AND {left} + {}",
-                        interval(before_ms),
-                        interval(after_ms)
-                    );
-                    time = match join.kind {
-                        JoinKind::Inner | JoinKind::Right if before_ms <= 0 => Some(right),
-                        JoinKind::Inner | JoinKind::Left if after_ms <= 0 => Some(left),
-                        _ => None,
-                    };
-                    format!("{} ON {on}\n  AND {between}", self.stream(input)?)
-                }
-            };
-        }
-        if let Some(predicate) = &job.predicate {
-            let (condition, _) = self
-                .text(predicate, Scope::Record, Type::Boolean)
-                .map_err(|reason| format!("where: {reason}"))?;
-            sql += &format!("\nWHERE {condition}");
-        }
-        Ok((sql, time))
-    }
-
-    fn stream(&self, input: usize) -> Result<String, String> {
-        let from = match self.naming.has_window {
-            true => self.windows(self.window()?, &self.table(input), "`$time`", &[])?,
-            false => self.table(input) + " WHERE `$time` IS NOT NULL",
-        };
-        Ok(format!("(SELECT * FROM {from}) AS {}", self.alias(input)))
-    }
-
-    fn aggregates(&mut self, view: &str) -> Result<(Named, String), String> {
-        let job = self.job;
-        let mut columns: Named = BOUNDS
-            .map(|bound| (bound.to_owned(), self.time_text(bound)))
-            .to_vec();
-        let named = self.groups()?;
-        let groups = Vec::from_iter(named.iter().map(|(_, (column, _))| column.clone()));
-        columns.extend(named);
-        columns.extend(self.columns(&job.aggregate, "aggregate", Scope::Result)?);
-        let mut from = match self.naming.has_window {
-            true if job.join.iter().any(|join| join.kind.keeps_right()) => {
-                return Err(
-                    "join.type: Flink SQL cannot aggregate the windows of a right or full join"
-                        .to_owned(),
-                );
-            }
-            true => view.to_owned(),
-            false => self.windows(self.window()?, view, "`$time`", &groups)?,
-        };
-        from += "\nGROUP BY window_start, window_end";
-        from.extend(groups.iter().map(|group| format!(", {group}")));
-        if let Some(having) = &job.having {
-            let (condition, _) = self
-                .text(having, Scope::Result, Type::Boolean)
-                .map_err(|reason| format!("having: {reason}"))?;
-            from += &format!("\nHAVING {condition}");
-        }
-        Ok((columns, from))
-    }
-
-    /// The groups, as columns of the view.
-    fn groups(&mut self) -> Result<Named, String> {
-        let groups = self.columns(&self.job.group_by, "group_by", Scope::Record)?;
-        let viewed = |(name, (sql, found))| (name, (self.view(sql), found));
-        Ok(groups.into_iter().map(viewed).collect())
-    }
-
-    fn window(&self) -> Result<&'d Window, &'static str> {
-        self.job.window.as_ref().ok_or("window: is missing")
     }
 
     pub fn windows(
@@ -325,9 +162,7 @@ impl<'d> Translator<'d> {
                 quoted(name)
             )
         });
-        let time = self
-            .site
-            .map(|_| "MATCH_ROWTIME() AS `$matched`".to_owned());
+        let time = ["MATCH_ROWTIME() AS `$matched`".to_owned()];
         let skip = match &pattern.after_match {
             AfterMatch::PastLast => "PAST LAST ROW".to_owned(),
             AfterMatch::ToNext => "TO NEXT ROW".to_owned(),
@@ -354,15 +189,6 @@ impl<'d> Translator<'d> {
             columns,
             format!("{view} MATCH_RECOGNIZE (\n  {}\n)", clauses.join("\n  ")),
         ))
-    }
-
-    /// A bound of the window of joined records, of which either side may be missing.
-    pub fn joined_bound(&self, bound: &str) -> String {
-        format!(
-            "COALESCE({}.{bound}, {}.{bound})",
-            self.alias(0),
-            self.alias(1)
-        )
     }
 
     /// `window_start`, `window_end` or `window_time` as the text that results have.

@@ -48,7 +48,7 @@ impl Translator<'_> {
             .ok_or("a whole record is not exported; name its fields")?;
         let is_expanding = (self.expansions.iter())
             .any(|it| it.input == at && it.column.as_deref() == Some(first));
-        let mut computed = self.inputs[at].schema.computed.iter();
+        let mut computed = self.inputs[at].scan.schema.computed.iter();
         let expr = match computed.find(|(name, _)| name == first && !is_expanding) {
             Some((_, found)) if found.text != RECORD_TIME => found.tree.clone()?,
             None if first != PROCTIME => return self.field(at, &names, wanted),

@@ -93,11 +93,9 @@ impl Translator<'_> {
                 Start::Earliest => ("scan.startup.mode", "earliest-offset"),
             });
         }
-        let sources = input
-            .scan
-            .map_or(std::slice::from_ref(input.source), |scan| &scan.sources);
+        let sources = &input.scan.sources;
         let topics = Vec::from_iter(sources.iter().map(|source| &*source.topic)).join(";");
-        let topics = match input.scan.and_then(|scan| scan.topic_pattern.as_ref()) {
+        let topics = match &input.scan.topic_pattern {
             Some(pattern) => ("topic-pattern", &*pattern.text),
             None => ("topic", &*topics),
         };
@@ -117,13 +115,15 @@ impl Translator<'_> {
             is_raw: true,
             format: Some("raw"),
         };
-        let names = input
-            .scan
-            .map(|scan| scan.primary_key.clone())
-            .unwrap_or_default();
+        let names = input.scan.primary_key.clone();
         let typed = names.iter().map(|name| {
             let path = vec![name.clone()];
-            let is_field = input.schema.computed.iter().all(|(own, _)| own != name);
+            let is_field = input
+                .scan
+                .schema
+                .computed
+                .iter()
+                .all(|(own, _)| own != name);
             Some((
                 path.clone(),
                 input.given_type(&path, self.options).filter(|_| is_field)?,
@@ -134,7 +134,7 @@ impl Translator<'_> {
             .filter(|typed| !typed.is_empty());
         let is_text = |typed: &Declared| Vec::from_iter(typed.values()) == ["STRING"];
         let is_json = matches!(input.layout, Layout::Json) && !uses_key;
-        let of_script = input.scan.and_then(|scan| scan.key_format.as_deref());
+        let of_script = input.scan.key_format.as_deref();
         let (typed, format) = match (changelog(input), typed, of_script) {
             (ChangelogMode::Debezium, Some(typed), _) if !uses_key => (typed, None),
             (ChangelogMode::Upsert, Some(typed), Some("json")) if is_json => (typed, Some("json")),
@@ -234,7 +234,7 @@ impl Translator<'_> {
 }
 
 fn changelog(input: &Input) -> ChangelogMode {
-    let mode = input.scan.map(|scan| scan.changelog).unwrap_or_default();
+    let mode = input.scan.changelog;
     if input.is_table {
         mode.as_table()
     } else {

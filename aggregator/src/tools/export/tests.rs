@@ -31,18 +31,18 @@ fn fields_are_quoted_and_typed_by_their_use() {
 #[test]
 fn functions_for_logs_and_json_get_flinks_names() {
     for (expression, part) in [
-        ("m ILIKE 'Err%'", "LOWER(`s`.`m`) LIKE 'err%'"),
-        ("regexp_like(m, 'a+')", "REGEXP(`s`.`m`, 'a+')"),
-        ("if(ok, 1, 2) = 1", "CASE WHEN `s`.`ok` THEN 1 ELSE 2 END"),
+        ("m ILIKE 'Err%'", "LOWER(`m$2`) LIKE 'err%'"),
+        ("regexp_like(m, 'a+')", "REGEXP(`m$2`, 'a+')"),
+        ("if(ok, 1, 2) = 1", "CASE WHEN `ok$2` THEN 1 ELSE 2 END"),
         ("cardinality(items) > 1", "`items` ARRAY<STRING>"),
-        ("json_query(m, '$.a') = '[]'", "JSON_QUERY(`s`.`m`, '$.a')"),
+        ("json_query(m, '$.a') = '[]'", "JSON_QUERY(`m$2`, '$.a')"),
         (
             "json_value(m, '$.a') > 1",
-            "TRY_CAST(JSON_VALUE(`s`.`m`, '$.a') AS DECIMAL",
+            "TRY_CAST(JSON_VALUE(`m$2`, '$.a') AS DECIMAL",
         ),
         (
             "json_value(m, '$.a' RETURNING INT) > 1",
-            "CAST(JSON_VALUE(`s`.`m`, '$.a') AS BIGINT)",
+            "CAST(JSON_VALUE(`m$2`, '$.a') AS BIGINT)",
         ),
         (
             "at > TIMESTAMP '2026-03-02 10:01:00'",
@@ -53,7 +53,7 @@ fn functions_for_logs_and_json_get_flinks_names() {
         assert!(sql.contains(part), "{part} in {sql}");
     }
     let sql = export("aggregate: { n: count_if(ok) }\nwindow: { tumbling: 1m }").unwrap();
-    assert!(sql.contains("CASE WHEN `s`.`ok` THEN 1 END"), "{sql}");
+    assert!(sql.contains("CASE WHEN `ok$1` THEN 1 END"), "{sql}");
 }
 
 fn export_where(condition: &str) -> Result<String, String> {
@@ -75,21 +75,21 @@ fn every_example_is_exported_or_refused_by_name() {
 #[test]
 fn calls_are_spelled_as_their_entries_say() {
     for (condition, part) in [
-        ("position('{1}' IN m) = 1", "POSITION('{1}' IN `s`.`m`)"),
-        ("TRIM(LEADING FROM m) = 'a'", "LTRIM(`s`.`m`, ' ')"),
-        ("m SIMILAR TO 'a.%'", r"REGEXP(`s`.`m`, '\A(?s:a\..*)\z')"),
-        ("left(m, id) = 'a'", "LEFT(`s`.`m`, CAST(`s`.`id` AS INT))"),
+        ("position('{1}' IN m) = 1", "POSITION('{1}' IN `m$2`)"),
+        ("TRIM(LEADING FROM m) = 'a'", "LTRIM(`m$2`, ' ')"),
+        ("m SIMILAR TO 'a.%'", r"REGEXP(`m$2`, '\A(?s:a\..*)\z')"),
+        ("left(m, id) = 'a'", "LEFT(`m$2`, CAST(`id$2` AS INT))"),
         (
             "array_contains(map_keys(m), 'a')",
             "`m` MAP<STRING, STRING>",
         ),
         (
             "json_object('a' VALUE id, 'b' VALUE m ABSENT ON NULL) = ''",
-            "JSON_OBJECT('a' VALUE `s`.`id`, 'b' VALUE `s`.`m` ABSENT ON NULL)",
+            "JSON_OBJECT('a' VALUE `id$2`, 'b' VALUE `m$2` ABSENT ON NULL)",
         ),
         (
             "id - INTERVAL '120' MINUTE > '2026-03-02'",
-            "(TIMESTAMPADD(HOUR, -2, CAST(TO_TIMESTAMP_LTZ(CAST(`s`.`id` AS BIGINT), 3) AS \
+            "(TIMESTAMPADD(HOUR, -2, CAST(TO_TIMESTAMP_LTZ(CAST(`id$2` AS BIGINT), 3) AS \
              TIMESTAMP(3))) > TIMESTAMP '2026-03-02 00:00:00.000')",
         ),
     ] {
@@ -108,7 +108,9 @@ fn times_that_flink_would_read_otherwise_are_refused() {
     };
     let sql = export("select: [h: hour(t)]").unwrap();
     assert!(
-        sql.contains("HOUR(CAST(`s`.`$time` AS TIMESTAMP(3)))"),
+        sql.contains(
+            "HOUR(CAST(TO_TIMESTAMP_LTZ(CAST(`t$1` * 1000 AS BIGINT), 3) AS TIMESTAMP(3)))"
+        ),
         "{sql}"
     );
     for (fields, part) in [
@@ -226,9 +228,22 @@ fn aggregates_that_go_by_order_are_refused_where_flink_has_none() {
 }
 
 #[test]
+fn a_window_join_has_its_bounds_whichever_side_is_missing() {
+    let join = "join: [{ topic: o, on: s.k = o.k, within: same window, type: left }]";
+    let sql = |fields: &str| export(&format!("{join}\nwindow: {{ tumbling: 1m }}\n{fields}"));
+    let records = sql("select: [s.id]").unwrap();
+    for part in ["COALESCE(`$window_end$", "AS `window_start`"] {
+        assert!(records.contains(part), "{part} in {records}");
+    }
+    let counts = sql("group_by: [s.id]\naggregate: { n: count(*) }").unwrap();
+    assert_eq!(counts.matches("TUMBLE(").count(), 2, "{counts}");
+    assert!(counts.contains("'id;window_start;window_end'"), "{counts}");
+}
+
+#[test]
 fn the_hash_of_a_number_is_that_of_its_text() {
     let sql = export_where("hash(id) = hash(m)").unwrap();
-    let hashes = "SHA256(CAST(`s`.`id` AS STRING)) = SHA256(`s`.`m`)";
+    let hashes = "SHA256(CAST(`id$2` AS STRING)) = SHA256(`m$2`)";
     assert!(sql.contains(hashes), "{sql}");
 }
 

@@ -15,11 +15,7 @@ const NOTE: &str = "increase, rate: Flink takes records of equal times in the or
 
 impl Translator<'_> {
     pub(super) fn counter(&mut self, call: &AggregateCall, _: Type) -> Result<Typed, String> {
-        let has_windows = match self.site {
-            Some(at) => self.counters_have_windows(at),
-            None if self.naming.has_window => Err("after a window join"),
-            None => Ok(true),
-        };
+        let has_windows = (self.site).map_or(Ok(true), |at| self.counters_have_windows(at));
         let has_windows = has_windows.map_err(|place| call.refusal(place))?;
         let (mut reading, found) = self.scalar_argument(call, 0, Type::Decimal)?;
         if found == Type::Double {

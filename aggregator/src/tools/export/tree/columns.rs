@@ -1,13 +1,12 @@
 //! The columns of the view of each operator.
 
 use super::{Node, Want};
-use crate::formats::decode::naming::{Metadata, Origin};
+use crate::formats::decode::naming::{JOIN_WINDOW_COLUMNS, Metadata, Origin};
 use crate::formats::decode::{PathStep, path_text};
 use crate::query::declaration::JoinKind;
-use crate::query::logical::{
-    Aggregate, ColumnRef, Firing, Join, JoinBound, Operator, Project, WINDOW_COLUMNS,
-};
+use crate::query::logical::{Aggregate, ColumnRef, Firing, Join, JoinBound, Operator, Project};
 use crate::tools::export::expression::{Scope, Translator, Type, Typed};
+use crate::tools::export::input::EventTime;
 use crate::tools::export::query::NO_TIME;
 use crate::tools::export::quoted;
 
@@ -56,7 +55,14 @@ impl Translator<'_> {
             Want::WindowStart => "start",
             Want::WindowEnd => "end",
         };
-        Ok((self.select(at, parts, hint), found))
+        let Node { relation, scan, .. } = self.nodes[at];
+        let is_scan = matches!(relation.operator, Operator::Scan(_));
+        let is_time = is_scan && parts.iter().any(|sql| self.event_time_of(sql).is_some());
+        let name = self.select(at, parts, hint);
+        if is_time && let EventTime::Field(_, Some(unit)) = self.inputs[scan].time {
+            self.time_numbers.insert(name.clone(), unit);
+        }
+        Ok((name, found))
     }
 
     /// A column that is only passed on keeps its name. Others get one that no other view has.
@@ -122,8 +128,14 @@ impl Translator<'_> {
             (Operator::Windows(_), Want::Time) => raw("window_time"),
             (Operator::Windows(_), Want::WindowStart) => raw("window_start"),
             (Operator::Windows(_), Want::WindowEnd) => raw("window_end"),
-            (Operator::Windows(_), _) if WINDOW_COLUMNS.contains(&name) => {
-                Ok(self.bound_text(name))
+            (Operator::Windows(_), _) if relation.window_columns().contains(&name) => {
+                Ok(self.bound_text(name.trim_start_matches('$')))
+            }
+            // Either side of a window join may be missing.
+            (Operator::Join(_), _) if JOIN_WINDOW_COLUMNS.contains(&name) => {
+                let (left, found) = self.provide(self.nodes[at].inputs[0], want, wanted)?;
+                let right = self.of_input(at, 1, want)?;
+                Ok((format!("COALESCE({left}, {right})"), found))
             }
             (Operator::Aggregate(aggregate), _) => self.of_group(at, aggregate, want, wanted),
             (Operator::Match(_), Want::Time) => raw("`$matched`"),

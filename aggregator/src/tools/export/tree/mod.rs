@@ -18,10 +18,10 @@ use indexmap::{IndexMap, IndexSet};
 
 use super::expression::{Scope, Translator, Type, Typed, Viewed};
 use super::fields::KEY;
-use super::query::{Named, Query, RecordKey, insertion};
+use super::query::{BOUNDS, Named, Query, RecordKey, insertion};
 use super::{literal, quoted};
 use crate::formats::decode::PathStep;
-use crate::formats::decode::naming::{Naming, Origin};
+use crate::formats::decode::naming::{JOIN_WINDOW_COLUMNS, Naming, Origin};
 use crate::query::declaration::{JoinKind, Text, WindowKind};
 use crate::query::logical::{
     Aggregate, ChangelogMode, Firing, JoinBound, LogicalPlan, Operator, RankFunction, Relation,
@@ -62,36 +62,84 @@ impl Want {
 }
 
 impl<'d> Translator<'d> {
-    pub fn tree_query(&mut self, plan: &'d LogicalPlan) -> Result<Query, String> {
+    pub fn query(&mut self, plan: &'d LogicalPlan) -> Result<Query, String> {
         self.nodes.clear();
         self.add_node(&plan.root, &mut 0);
         let mut columns = Named::new();
-        for name in result_columns(&plan.root)? {
+        let names = result_columns(&plan.root)?;
+        let has_bounds = self.job.select.is_some() && self.job.join_window().is_some();
+        for (bound, hidden) in BOUNDS.into_iter().zip(JOIN_WINDOW_COLUMNS) {
+            if has_bounds && names.iter().all(|name| name != bound) {
+                let column = self.provide(0, &Want::named(hidden), Type::Unknown)?;
+                columns.push((bound.to_owned(), column));
+            }
+        }
+        for name in names {
             let column = self.provide(0, &Want::named(&name), Type::Unknown);
-            let column = column.map_err(|reason| format!("{name}: {reason}"))?;
+            let column = column.map_err(|reason| self.label(&name) + &reason)?;
             columns.push((name, column));
         }
-        let is_keyed = plan.root.updates() || matches!(plan.root.operator, Operator::Aggregate(_));
-        let members = match plan.key.as_slice() {
-            [] if is_keyed => Some(self.row_key(0)?),
-            [] => None,
-            names => Some(self.named_key(names)?),
-        };
-        let mut key = RecordKey::Columns(Vec::new());
-        if let Some(members) = members {
-            columns.push((KEY.to_owned(), (json_object(&members), Type::Text)));
-            key = if changes(&plan.root) {
-                RecordKey::Upsert
-            } else {
-                RecordKey::Computed
-            };
-        }
+        let key = self.key(plan, &mut columns)?;
         // Each operator comes before its inputs, so their columns are complete in their turn.
         let views = (0..self.nodes.len()).map(|at| self.views(at));
         let views = views.collect::<Result<Vec<_>, _>>()?;
         let mut statements = Vec::from_iter(views.into_iter().rev().flatten());
         statements.push(insertion(&self.job.topic, &columns, &self.view_name(0)));
-        Ok(Query::new(statements, columns, key))
+        let columns = columns.into_iter().map(|(name, (_, found))| (name, found));
+        Ok(Query {
+            statements,
+            columns: columns.collect(),
+            key,
+        })
+    }
+
+    /// Adds the key to the columns if it is computed.
+    fn key(&mut self, plan: &LogicalPlan, columns: &mut Named) -> Result<RecordKey, String> {
+        let is_keyed = plan.root.updates() || matches!(plan.root.operator, Operator::Aggregate(_));
+        let members = match plan.key.as_slice() {
+            _ if self.is_flat() => return Ok(RecordKey::Columns(self.flat_key(columns)?)),
+            [] if is_keyed => self.row_key(0)?,
+            [] => return Ok(RecordKey::Columns(Vec::new())),
+            names => self.named_key(names)?,
+        };
+        columns.push((KEY.to_owned(), (json_object(&members), Type::Text)));
+        Ok(match changes(&plan.root) {
+            true => RecordKey::Upsert,
+            false => RecordKey::Computed,
+        })
+    }
+
+    /// True if the declaration's fields hold the query, and its results are never revised.
+    fn is_flat(&self) -> bool {
+        self.job.tree.is_none() && !self.job.is_table()
+    }
+
+    /// The beginning of an error in a column of the results.
+    fn label(&self, column: &str) -> String {
+        let job = self.job;
+        let field = match &job.select {
+            _ if !self.is_flat() => "",
+            // A pattern names its fields itself.
+            _ if job.pattern.is_some() => return String::new(),
+            Some(_) => "select.",
+            None if job.group_by.iter().any(|it| it.name == column) => "group_by.",
+            None => "aggregate.",
+        };
+        format!("{field}{column}: ")
+    }
+
+    /// Translates a condition of an operator. An error names its field, if it has one.
+    fn condition(
+        &mut self,
+        at: usize,
+        (field, scope): (&str, Scope),
+        text: &Text,
+    ) -> Result<String, String> {
+        match self.within(at, |this| this.text(text, scope, Type::Boolean)) {
+            Ok((sql, _)) => Ok(sql),
+            Err(reason) if self.is_flat() => Err(format!("{field}: {reason}")),
+            Err(reason) => Err(reason),
+        }
     }
 
     fn add_node(&mut self, relation: &'d Relation, scans: &mut usize) -> usize {
@@ -165,7 +213,11 @@ fn json_object(members: &[(String, String)]) -> String {
 }
 
 fn result_columns(root: &Relation) -> Result<Vec<String>, String> {
-    let schema = root.scope().into_iter().next().map(|input| input.schema);
+    let schema = root
+        .scope()
+        .into_iter()
+        .next()
+        .map(|input| input.schema);
     let schema = schema.filter(|schema| schema.is_closed);
     let mut names = schema
         .ok_or("select: Flink SQL needs columns; name them in place of *")?

@@ -52,6 +52,7 @@ impl Translator<'_> {
             _ if relation.inputs.iter().any(changes) => {
                 Err("for revised rows, which Flink's OVER does not take")
             }
+            _ if self.job.join_window().is_some() => Err("after a window join"),
             Operator::Aggregate(it) if it.window.is_some() => Ok(true),
             Operator::Aggregate(it) if it.firing == Firing::Continuous => Ok(false),
             _ => Err("for rows that have their windows already"),

@@ -9,7 +9,7 @@ use crate::query::logical::{
 };
 use crate::tools::export::expression::{Scope, Translator, Type, Typed};
 use crate::tools::export::interval;
-use crate::tools::export::query::Named;
+use crate::tools::export::query::{BOUNDS, Named};
 
 const ARRIVAL: &str = "`$arrival`";
 
@@ -17,7 +17,11 @@ impl Translator<'_> {
     /// Call this when the operators above have asked for all their columns.
     pub(super) fn views(&mut self, at: usize) -> Result<Vec<String>, String> {
         let relation = self.nodes[at].relation;
-        let line = relation.place.line;
+        let line = if self.is_flat() {
+            0
+        } else {
+            relation.place.line
+        };
         let froms = self.froms(at).map_err(|reason| match line {
             ..=1 => reason,
             _ => format!("line {line}: {reason}"),
@@ -51,10 +55,8 @@ impl Translator<'_> {
             Operator::Union => return Ok(inputs),
             Operator::Scan(_) => self.scanned(node.scan),
             Operator::Filter(condition) => {
-                format!(
-                    "{input}\nWHERE {}",
-                    self.over_input(at, condition, Type::Boolean)?.0
-                )
+                let condition = self.condition(at, ("where", Scope::Record), condition)?;
+                format!("{input}\nWHERE {condition}")
             }
             Operator::Unnest(unnest) => format!("{input}\n{}", self.unnest_join(at, unnest)?),
             Operator::Windows(window) => {
@@ -108,7 +110,11 @@ impl Translator<'_> {
             _ => (Vec::new(), true),
         };
         let mut columns = Vec::new();
-        if needs_time || !self.nodes[at].viewed.counters.is_empty() {
+        if self.job.join_window().is_some() {
+            for (bound, want) in BOUNDS.into_iter().zip([Want::WindowStart, Want::WindowEnd]) {
+                columns.push(format!("{} AS {bound}", self.of_input(at, 0, &want)?));
+            }
+        } else if needs_time || !self.nodes[at].viewed.counters.is_empty() {
             columns.push(format!("{} AS `$time`", self.of_input(at, 0, &Want::Time)?));
         }
         let viewed = &self.nodes[at].viewed;
@@ -120,7 +126,7 @@ impl Translator<'_> {
     }
 
     fn join(&mut self, at: usize, join: &Join, views: &[String]) -> Result<String, String> {
-        let (mut on, _) = self.over_input(at, &join.on, Type::Boolean)?;
+        let mut on = self.condition(at, ("join.on", Scope::Record), &join.on)?;
         let mut right = views[1].clone();
         let is_bounded = matches!(join.bound, JoinBound::Interval { .. } | JoinBound::Window);
         if is_bounded && changes(self.nodes[at].relation) {
@@ -165,8 +171,10 @@ impl Translator<'_> {
         let mut from = self.operands_name(at);
         let mut all = indexmap::IndexSet::new();
         if let Some(window) = &aggregate.window {
-            from = self.windows(window, &from, "`$time`", &groups)?;
-            all.extend(["window_start", "window_end"].map(str::to_owned));
+            if self.job.join_window().is_none() {
+                from = self.windows(window, &from, "`$time`", &groups)?;
+            }
+            all.extend(BOUNDS.map(str::to_owned));
         } else if aggregate.firing != Firing::Continuous {
             all.insert(self.group_by_input(at, &Want::WindowStart)?);
             all.insert(self.group_by_input(at, &Want::WindowEnd)?);
@@ -176,8 +184,8 @@ impl Translator<'_> {
             from += &format!("\nGROUP BY {}", Vec::from_iter(all).join(", "));
         }
         if let Some(having) = &aggregate.having {
-            let having = self.within(at, |this| this.text(having, Scope::Result, Type::Boolean))?;
-            from += &format!("\nHAVING {}", having.0);
+            let having = self.condition(at, ("having", Scope::Result), having)?;
+            from += &format!("\nHAVING {having}");
         }
         Ok(from)
     }
