@@ -11,7 +11,7 @@ pub use super::growth::state_warnings;
 use crate::compiled::plan::Plan;
 pub use crate::compiled::plan::alerts::compile_rules;
 use crate::compiled::plan::alerts::compile_rules_over;
-use crate::query::declaration::{Declaration, bindings, legacy};
+use crate::query::declaration::{Declaration, bindings, legacy, planner};
 use crate::types::diagnostic::Diagnostic;
 
 /// Stands for the file name in the mistakes of a declaration:
@@ -83,6 +83,8 @@ pub fn check_aggregation(
     if old.as_deref().map(as_written) == Some(as_written(&new)) {
         return Ok(());
     }
+    // The controller chooses the planner, whatever the text says.
+    let new = planner::unmarked(&new);
     let has_rules = |text: &str| parse(text).ok().map(|declared| !declared.rules.is_empty());
     if old
         .as_deref()

@@ -80,7 +80,7 @@ pub fn with_bindings_of(topic: &str, old: &str, new: &str, partitions: i32) -> O
         old == bound || parts_for_new_version(topic, old, &bound, partitions).is_empty();
     // A pattern that is written differently has no binding yet.
     let patterns = |text| parse(text).ok().map(|job| job.topic_patterns().join("\n"));
-    (keeps_state && patterns(old) == patterns(new)).then_some(bound)
+    (keeps_state && patterns(old) == patterns(&bound)).then_some(bound)
 }
 
 /// Decides anew which sources have upserts. Patterns keep their topics.
