@@ -6,7 +6,7 @@
 //! merge:    events in order of time -> join -> join … -> where -> records | pattern | windows
 //! ```
 //!
-//! This folder has the compiled job and its pure functions. `merge/timeline` has the state.
+//! This folder has the compiled job and its pure functions. `legacy/timeline` has the state.
 //!
 //! **Delay.** An outer join knows only at the end of its interval that a record has no partner. The
 //! record keeps its event time, so everything after that join goes by a watermark that is held back

@@ -47,6 +47,7 @@ mod fold;
 mod group;
 mod groups;
 mod index;
+#[path = "../../legacy/first_release/replay.rs"]
 mod legacy;
 pub mod operator;
 mod order;
@@ -63,6 +64,7 @@ mod steps;
 mod store;
 mod table;
 mod table_alerts;
+#[path = "../../legacy/timeline/mod.rs"]
 mod timeline;
 mod tree;
 mod tuples;

@@ -34,6 +34,7 @@
 //! has.
 
 mod event;
+#[path = "../../legacy/first_release/partial.rs"]
 pub(crate) mod legacy;
 mod upsert;
 

@@ -25,6 +25,7 @@ mod rows;
 mod sink;
 mod sort;
 mod stateless;
+#[path = "../../../legacy/temporal.rs"]
 mod temporal;
 mod totals;
 mod windows;

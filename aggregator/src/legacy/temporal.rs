@@ -1,4 +1,5 @@
-//! The temporal joins of the legacy planner, which `lookup.rs` has replaced: each left row meets the versions of the right rows that were valid at its time.
+//! The temporal joins of the legacy planner, which `merge/tree/lookup.rs` has replaced: each left
+//! row meets the versions of the right rows that were valid at its time.
 //!
 //! A version is kept until the watermark has passed the next one. A left row that is older than all
 //! versions of a right row takes the oldest, if earlier ones were dropped here or the table has no
