@@ -1,86 +1,74 @@
-//! A plan in words: which stage does what.
+//! A job in words: what combine reads and sends, the plan that runs, and where its results go.
 
-use crate::compiled::flow::{Conditions, Flow};
 use crate::compiled::job::Job;
 use crate::compiled::plan::Plan;
 use crate::formats::decode::{Decoder, path_text};
 use crate::query::declaration::legacy::NEVER_MS;
 use crate::query::declaration::window::duration_text as duration;
-use crate::query::declaration::{Column, Declaration, Pattern, Window, Within};
+use crate::query::declaration::{Declaration, Pattern};
 use crate::query::event_time::EventTime;
+use crate::query::logical::Operator;
 
 /// Describes the plan of a declaration without rules.
 pub fn explain(job: &Declaration, plan: &Plan) -> String {
     let mut lines = Lines(String::new());
-    let flow = plan.flow.as_deref();
     for (number, (source, time)) in plan.inputs().into_iter().enumerate() {
-        let input = plan.event_inputs().map(|inputs| &inputs[number]);
+        let input = plan.event_inputs().and_then(|inputs| inputs.get(number));
+        let decoder = input.map_or(&plan.decoder, |input| &input.decoder);
         lines.stage(&format!("combine {}", source.topic));
         lines.add("unnest", &source.unnest.join("."));
-        lines.add(
-            "decode",
-            &fields(input.map_or(&plan.decoder, |input| &input.decoder)),
-        );
+        lines.add("decode", &fields(decoder));
         lines.add("time", &time_text(time, plan));
-        lines.add(
-            "where",
-            &input.map_or_else(
-                || list(plan.predicate.iter().map(|predicate| predicate.text())),
-                |input| conditions(&input.filter),
-            ),
-        );
-        lines.add(
-            "sends",
-            if plan.sends_events() {
-                "each record"
-            } else {
-                "partial aggregates, by group and pane"
-            },
-        );
+        lines.add("sends", sent(plan, number));
     }
     lines.stage(if plan.is_partitioned() || plan.is_copartitioned() {
         "merge, in each partition"
     } else {
         "merge, in one partition"
     });
+    // The chains of the legacy planner run the plan as it is declared.
+    let compiled = plan.tree.as_ref().and_then(|tree| tree.logical.clone());
+    let logical = compiled.unwrap_or_else(|| job.logical_plan());
+    for line in logical.root.lines() {
+        lines.stage(&format!("  {line}"));
+    }
+    for relation in logical.root.all() {
+        if let Operator::Match(found) = &relation.operator {
+            lines.pattern(&found.pattern);
+        }
+    }
     if plan.latest.is_some() {
-        lines.add(
-            "latest",
-            "the last result of each key; a tombstone takes it back",
-        );
+        let latest = "the last result of each key; a tombstone takes it back";
+        lines.add("latest", latest);
     }
-    if let Some(tree) = &job.tree {
-        // Combine evaluates a filter that is right above a scan.
-        lines
-            .0
-            .extend(tree.root.lines().iter().map(|line| format!("  {line}\n")));
-        lines.add("forget after", &list(job.forget_after_ms.map(duration)));
-        lines.results(job, plan);
-        return lines.0;
+    let delay = Some(plan.result_delay_ms()).filter(|delay_ms| *delay_ms > 0);
+    let delay = delay.map(|it| format!("{}, for records without a partner", duration(it)));
+    lines.add("delay", &list(delay));
+    let growing = plan.aggregates.iter().filter(|it| it.function.grows());
+    lines.add("state grows", &list(growing.map(|it| &it.name)));
+    lines.add("forget after", &list(job.forget_after_ms.map(duration)));
+    lines.stage(&format!("write {}", job.topic));
+    if plan.writes_upserts() {
+        let upserts = "the last value of each key counts; a tombstone deletes its row";
+        lines.add("upserts", upserts);
     }
-    if let Some(flow) = flow {
-        lines.joins(job, flow);
-    }
-    if let Some(pattern) = &job.pattern {
-        lines.pattern(pattern);
-    }
-    lines.add("window", &list(job.window.iter().map(Window::text)));
-    lines.add("group by", &columns(&job.group_by));
-    lines.add("aggregate", &columns(&job.aggregate));
-    let growing = plan
-        .aggregates
-        .iter()
-        .filter(|aggregate| aggregate.function.grows());
-    lines.add(
-        "state grows",
-        &list(growing.map(|aggregate| &aggregate.name)),
-    );
-    lines.add(
-        "having",
-        &list(job.having.iter().map(|having| &having.text)),
-    );
-    lines.results(job, plan);
+    lines.add("late", &list(&plan.late_topic));
+    lines.add("unreadable", &list(&plan.dead_letter_topic));
     lines.0
+}
+
+/// What combine sends of an input. It has applied the filter right above the scan.
+fn sent(plan: &Plan, input: usize) -> &'static str {
+    let scan = plan.tree.as_ref().and_then(|tree| tree.scans.get(input));
+    if !plan.sends_events()
+        || scan.is_some_and(|scan| scan.partials.is_some()) && plan.latest.is_none()
+    {
+        "partial aggregates, by group and pane"
+    } else if plan.selection().is_some() {
+        "each result"
+    } else {
+        "each record"
+    }
 }
 
 struct Lines(String);
@@ -93,63 +81,6 @@ impl Lines {
     fn add(&mut self, label: &str, text: &str) {
         if !text.is_empty() {
             self.0 += &format!("  {label:<11} {text}\n");
-        }
-    }
-
-    fn results(&mut self, job: &Declaration, plan: &Plan) {
-        self.stage(&format!("write {}", job.topic));
-        self.add(
-            "select",
-            &columns(job.select.as_deref().unwrap_or_default()),
-        );
-        if plan.writes_upserts() {
-            self.add(
-                "upserts",
-                "the last value of each key counts; a tombstone deletes its row",
-            );
-        }
-        self.add("late", &list(&plan.late_topic));
-        self.add("unreadable", &list(&plan.dead_letter_topic));
-    }
-
-    fn joins(&mut self, job: &Declaration, flow: &Flow) {
-        for (declared, join) in job.join.iter().zip(&flow.joins) {
-            let within = match join.within {
-                Within::Interval {
-                    before_ms,
-                    after_ms,
-                } => format!(
-                    "from {} before to {} after",
-                    duration(before_ms),
-                    duration(after_ms)
-                ),
-                Within::SameWindow => "in the same window".to_owned(),
-                Within::Table => "as of the event's time".to_owned(),
-            };
-            self.add(
-                &format!("{:?} join", join.kind).to_lowercase(),
-                &format!("{}, {within}", declared.source.topic),
-            );
-            let keys = join.left_key.0.iter().zip(&join.right_key.0);
-            self.add(
-                "  by key",
-                &list(
-                    keys.map(|((left, _), (right, _))| {
-                        format!("{} = {}", left.text(), right.text())
-                    }),
-                ),
-            );
-            self.add("  each pair", &conditions(&join.residual));
-        }
-        self.add("where", &conditions(&flow.filter));
-        if flow.result_delay_ms() > 0 {
-            self.add(
-                "delay",
-                &format!(
-                    "{}, for records without a partner",
-                    duration(flow.result_delay_ms())
-                ),
-            );
         }
     }
 
@@ -169,7 +100,6 @@ impl Lines {
                 pattern.partial_matches_max
             ),
         );
-        self.add("  by key", &columns(&pattern.by));
         for step in &pattern.sequence {
             let times = match step.quantifier.map(|times| (times.min, times.max)) {
                 None => "none".to_owned(),
@@ -196,19 +126,6 @@ fn list(items: impl IntoIterator<Item = impl ToString>) -> String {
 fn fields(decoder: &Decoder) -> String {
     let paths = (0..).map(|slot| decoder.projection().path(slot));
     list(paths.take_while(|path| !path.is_empty()).map(path_text))
-}
-
-fn conditions(conditions: &Conditions) -> String {
-    list(conditions.0.iter().map(|condition| condition.text()))
-}
-
-fn columns(columns: &[Column]) -> String {
-    list(columns.iter().map(
-        |Column { name, expression }| match *name == expression.text {
-            true => name.clone(),
-            false => format!("{name}: {}", expression.text),
-        },
-    ))
 }
 
 fn time_text(time: Option<&EventTime>, plan: &Plan) -> String {

@@ -73,7 +73,11 @@ impl Tree {
         plan: &LogicalPlan,
         schemas: &Schemas,
     ) -> Result<(Tree, Option<Aggregation>), Vec<Diagnostic>> {
+        let mut typed = plan.clone();
+        typed.root.derive_types(declaration.has_legacy_planner());
+        let plan = &Arc::new(typed);
         let mut compiler = Compiler::new(declaration, schemas, plan.root.updates());
+        compiler.tree.logical = Some(Arc::clone(plan));
         let aggregation = match &plan.root.operator {
             Operator::Aggregate(root) => Some(compiler.root_aggregate(&plan.root, root)),
             _ => {
@@ -112,6 +116,7 @@ impl<'c> Compiler<'c> {
             mistakes: Vec::new(),
             tree: Tree {
                 inputs: Vec::new(),
+                logical: None,
                 scans: Vec::new(),
                 nodes: Vec::new(),
                 tagged: Vec::new(),

@@ -33,7 +33,7 @@ use crate::formats::decode::PathStep;
 use crate::formats::encode::ColumnType;
 use crate::query::declaration::{JoinKind, Text};
 use crate::query::expression::Expression;
-use crate::query::logical::{Firing, Frame, JoinBound, RankFunction};
+use crate::query::logical::{LogicalPlan, Firing, Frame, JoinBound, RankFunction};
 use crate::types::required::Required;
 use crate::windowing::accumulator::AggregateFunction;
 use crate::windowing::window::WindowAssigner;
@@ -53,6 +53,8 @@ pub(crate) const OVERLAP_MAX: i64 = 1_000;
 pub struct Tree {
     /// Empty for a table of the legacy planner, whose plan reads its records itself.
     pub inputs: Vec<Input>,
+    /// The plan that it was compiled from, with the types of its columns.
+    pub(crate) logical: Option<Arc<LogicalPlan>>,
     /// One for each input.
     pub(crate) scans: Vec<Scan>,
     /// Each after its inputs. A node's position names its state in snapshots.

@@ -14,7 +14,7 @@ use super::pushdown::{ScanBounds, scan_bounds};
 use super::script::Script;
 use super::select::{self, Item, path_name};
 use super::sets::OPERATORS;
-use super::term::{self, Term, are_equal, as_name, laid_out, split};
+use super::term::{self, Term, are_equal, laid_out, split};
 use super::{Read, Refusal, lower};
 use crate::query::declaration::{Text, is_column_name};
 use crate::types::diagnostic::Diagnostic;
@@ -367,11 +367,7 @@ fn window_column(term: &Term) -> Option<&'static str> {
 }
 
 fn alias(place: &Term, name: &str) -> [Term; 2] {
-    let name = match as_name(name).as_deref() == Some(name) {
-        true => place.replaced(name),
-        false => place.named(name),
-    };
-    [place.replaced("AS"), name]
+    [place.replaced("AS"), place.named(name)]
 }
 
 /// The index at which `part`, a slice of `whole`, begins. The end if it is empty.

@@ -221,6 +221,7 @@ pub(super) fn unite(parts: Vec<Relation>, place: &Text) -> Result<Relation, Refu
         inputs,
         name: String::new(),
         place: place.clone(),
+        types: None,
     })
 }
 

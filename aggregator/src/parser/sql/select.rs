@@ -65,7 +65,8 @@ pub(super) fn has_duplicate<'n>(mut names: impl Iterator<Item = &'n String>) -> 
 
 /// The name that any path gives its column, also one with brackets.
 pub(super) fn path_name(terms: &[Term]) -> Option<String> {
-    field_name(terms).or_else(|| path::column_name(&text_of(terms).text))
+    let tokens = || Vec::from_iter(terms.iter().map(|term| term.token.clone()));
+    field_name(terms).or_else(|| path::column_name_of(&tokens()))
 }
 
 /// The last name of a path such as `customer.country`.

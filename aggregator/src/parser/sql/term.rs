@@ -7,7 +7,7 @@ use super::Refusal;
 use super::hint::Hint;
 use crate::query::declaration::Text;
 use crate::query::declaration::text::Part;
-use crate::query::expression::{Scalar, is_bare_name, quoted, span_at};
+use crate::query::expression::{Scalar, quoted, span_at};
 
 /// The longest statement, in bytes.
 const STATEMENT_BYTES_MAX: usize = 64 * 1024;
@@ -322,26 +322,10 @@ fn name_as_needed(mut term: Term, is_member: bool) -> Term {
         term.text = "_timestamp".to_string();
         return term;
     }
-    if term.is_quoted() {
-        term.text = as_name(name).unwrap_or(term.text);
+    if term.is_quoted() && !name.contains(['"', '\\']) {
+        term.text = quoted(name);
     }
     term
-}
-
-/// The name as an expression has it: in quotes only if it needs them. `None` if it cannot be
-/// written so.
-pub(super) fn as_name(name: &str) -> Option<String> {
-    let is_plain = name.starts_with(|letter: char| letter.is_ascii_alphabetic())
-        && name
-            .chars()
-            .all(|letter| letter.is_ascii_alphanumeric() || letter == '_');
-    if is_plain && is_bare_name(name) {
-        Some(name.to_string())
-    } else if name.contains(['"', '\\']) {
-        None
-    } else {
-        Some(format!("\"{name}\""))
-    }
 }
 
 /// True if both have the same terms. The case of function names and keywords does not count.

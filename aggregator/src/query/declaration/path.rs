@@ -9,8 +9,12 @@ pub const UNNEST_STEPS_MAX: usize = 16;
 /// The name of a column that is declared by its path alone: `host` for `tags.host`, and `app_tier`
 /// for `labels['app-tier']`. `None` if the expression is no path, or ends with an index.
 pub(crate) fn column_name(expression: &str) -> Option<String> {
-    let tokens = tokens(expression);
-    let [Token::Word(first), rest @ ..] = tokens.as_slice() else {
+    column_name_of(&tokens(expression))
+}
+
+/// The same for the tokens of a path, without white space.
+pub(crate) fn column_name_of(tokens: &[Token]) -> Option<String> {
+    let [Token::Word(first), rest @ ..] = tokens else {
         return None;
     };
     let (mut last, mut rest) = (Some(&first.value), rest);

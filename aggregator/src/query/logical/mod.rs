@@ -20,7 +20,7 @@ pub(crate) use time::TimeUse;
 pub(crate) use super::expression::{NamedScalar, Scalar, quoted};
 
 use super::declaration::{JoinKind, JoinTime, Pattern, Text, Window};
-use crate::formats::decode::naming::Schema;
+use crate::formats::decode::naming::{InputName, Schema};
 use crate::formats::source::Source;
 
 /// The most operators of one plan. Views are inlined, so a short script could have very many.
@@ -52,6 +52,8 @@ pub(crate) struct Relation {
     pub name: String,
     /// Where errors about the operator as a whole point.
     pub place: Text,
+    /// Its columns with their types, once the plan is complete. See [`Relation::derive_types`].
+    pub types: Option<Vec<InputName>>,
 }
 
 #[derive(Clone, Debug)]
@@ -278,6 +280,7 @@ impl Relation {
             inputs: Vec::new(),
             name: name.to_owned(),
             place: place.clone(),
+            types: None,
         }
     }
 
@@ -288,6 +291,7 @@ impl Relation {
             name: self.name.clone(),
             inputs: vec![self],
             place: place.clone(),
+            types: None,
         }
     }
 

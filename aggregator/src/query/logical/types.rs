@@ -12,8 +12,21 @@ use crate::types::declared::DeclaredType;
 type Types = Vec<(String, DeclaredType)>;
 
 impl Relation {
-    /// Like [`Relation::scope`], with the types of the columns. It compiles all expressions below.
+    /// Resolves the expressions of each operator against the columns of its inputs, from the scans
+    /// up, and keeps the types that result. The operators must not change afterwards.
+    pub fn derive_types(&mut self, has_legacy_planner: bool) {
+        for input in &mut self.inputs {
+            input.derive_types(has_legacy_planner);
+        }
+        self.types = None;
+        self.types = Some(self.typed_scope(has_legacy_planner));
+    }
+
+    /// Like [`Relation::scope`], with the types of the columns.
     pub fn typed_scope(&self, has_legacy_planner: bool) -> Vec<InputName> {
+        if let Some(derived) = &self.types {
+            return derived.clone();
+        }
         let mut scope = self.scope();
         let has_only_times = self.scans().all(|scan| scan.schema.types.is_empty());
         if self.inputs.is_empty() || has_only_times && has_legacy_planner {
