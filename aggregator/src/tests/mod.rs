@@ -9,6 +9,7 @@ mod emission;
 mod exactly_once;
 mod flows;
 mod partials;
+mod rewrites;
 pub mod text_job;
 mod times;
 mod trees;

@@ -8,11 +8,36 @@ use crate::compiled::tree::{Scan, Tree};
 use crate::formats::decode::Schemas;
 use crate::formats::format::ResultFormat;
 use crate::query::declaration::{Declaration, ResultKey, Time};
-use crate::query::logical::{LogicalPlan, Operator};
+use crate::query::expression::SharedRegexBudget;
+use crate::query::logical::{LogicalPlan, Operator, Scalar};
 use crate::types::diagnostic::Diagnostic;
 
 impl Plan {
-    pub(super) fn of_tree(
+    /// Mistakes are those of the query as it is written, and so is the schema of its results.
+    pub(super) fn of_query(
+        declaration: &Declaration,
+        logical: &LogicalPlan,
+    ) -> Result<Plan, Vec<Diagnostic>> {
+        let written = Plan::of_tree(declaration, logical)?;
+        if declaration.has_legacy_planner() {
+            return Ok(written);
+        }
+        let time_field = declaration.time.field.as_ref().map(Scalar::of);
+        let optimized = logical.optimized(time_field.as_ref()).and_then(|logical| {
+            let _budget = SharedRegexBudget::begin();
+            // An inlined expression may be too deep, or have a type that its column had not.
+            Plan::of_tree(declaration, &logical).ok()
+        });
+        Ok(match optimized {
+            Some(optimized) => Plan {
+                avro: written.avro,
+                ..optimized
+            },
+            None => written,
+        })
+    }
+
+    pub(crate) fn of_tree(
         declaration: &Declaration,
         logical: &LogicalPlan,
     ) -> Result<Plan, Vec<Diagnostic>> {
@@ -115,6 +140,12 @@ impl Plan {
     /// of its topic.
     pub fn maintains_table(&self) -> bool {
         self.writes_upserts() && self.has_unbounded_state()
+    }
+
+    /// True if merge may have rows that it writes only after the next flush; see
+    /// [`crate::engine::combine::Combiner::note_lag`].
+    pub fn holds_back_backlogs(&self) -> bool {
+        (self.tree.as_ref()).is_some_and(|tree| tree.holds_back_backlogs())
     }
 
     /// True if a record of this source replaces the row of its key, however old that is.

@@ -174,18 +174,6 @@ impl Relation {
         names.find(|name| matches!(self.resolve(name), ColumnRef::Of(at, it) if (at, &it) == (input, origin)))
     }
 
-    /// Replaces each column of this relation in an expression. See [`Scalar::with_columns`].
-    pub fn substitute(
-        &self,
-        expression: &Scalar,
-        replace: &mut dyn FnMut(usize, &Origin) -> Option<Scalar>,
-    ) -> Option<Scalar> {
-        expression.with_columns(&mut |name| match self.resolve(name) {
-            ColumnRef::Of(input, origin) => replace(input, &origin),
-            _ => None,
-        })
-    }
-
     fn plain_projection(&self) -> Projection {
         let mut naming = self.naming();
         // Names mean the same with both planners, and the legacy one refuses less.

@@ -10,6 +10,7 @@ mod changelog;
 mod columns;
 mod display;
 mod fields;
+mod optimize;
 mod time;
 mod types;
 

@@ -57,7 +57,7 @@ pub fn final_rows(plan: &Plan, records: &[Sent]) -> Outputs {
 }
 
 /// Of upserts, only the last value of each key is left.
-fn run(plan: &Plan, records: &[Sent], batch: usize, partitions: i32) -> Outputs {
+pub(super) fn run(plan: &Plan, records: &[Sent], batch: usize, partitions: i32) -> Outputs {
     let mut rig = Rig::with_partitions(plan.clone(), partitions);
     rig.now_ms = 2_000_000_000_000;
     for (at, record) in records.iter().enumerate() {
@@ -94,7 +94,7 @@ fn run(plan: &Plan, records: &[Sent], batch: usize, partitions: i32) -> Outputs 
 const END_MS: i64 = 4_000_000_000_000;
 
 /// Sorted, and without the number of revisions, which depends on the batches.
-fn values(outputs: &Outputs) -> Vec<String> {
+pub(super) fn values(outputs: &Outputs) -> Vec<String> {
     let value = |result: &ResultRecord| {
         let mut json: serde_json::Value =
             serde_json::from_slice(result.value.as_ref().unwrap()).unwrap();

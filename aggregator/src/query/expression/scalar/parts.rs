@@ -8,7 +8,7 @@ use sqlparser::ast::{
 use super::Scalar;
 use crate::query::declaration::Text;
 use crate::query::expression::compile::bare_name;
-use crate::query::expression::{Invocation, Parameter};
+use crate::query::expression::{Invocation, Parameter, is_aggregate};
 
 impl Scalar {
     /// The parts that AND connects, in their order.
@@ -35,22 +35,61 @@ impl Scalar {
         &self,
         replace: &mut dyn FnMut(&Scalar) -> Option<Scalar>,
     ) -> Option<Scalar> {
-        if is_column(self.tree().ok()?) {
+        self.with_parts(is_column, replace)
+    }
+
+    /// Like [`Scalar::with_columns`], for each call of an aggregate in an expression over results.
+    /// The expression keeps its spelling if all calls do.
+    pub fn with_aggregates(
+        &self,
+        replace: &mut dyn FnMut(&Scalar) -> Option<Scalar>,
+    ) -> Option<Scalar> {
+        let mut is_same = true;
+        let new = self.with_parts(is_call_of_aggregate, &mut |call| {
+            replace(call).inspect(|new| is_same &= new.text == call.text)
+        })?;
+        Some(if is_same { self.clone() } else { new })
+    }
+
+    /// True for a column, and for a comparison or an aggregate of columns and literals. No value of
+    /// one column then spares the evaluation of another.
+    pub fn reads_all_columns(&self) -> bool {
+        use BinaryOperator::{Eq, Gt, GtEq, Lt, LtEq, NotEq};
+        let Ok(mut tree) = self.tree().cloned() else {
+            return false;
+        };
+        let is_strict = match &tree {
+            column if is_column(column) => return true,
+            Expr::BinaryOp { op, .. } => matches!(op, Eq | NotEq | Lt | LtEq | Gt | GtEq),
+            Expr::IsNull(_) | Expr::IsNotNull(_) | Expr::Like { .. } => true,
+            Expr::Function(call) => call.filter.is_none() && is_call_of_aggregate(&tree),
+            _ => false,
+        };
+        let is_leaf = |it: &&mut Expr| is_column(it) || matches!(**it, Expr::Value(_));
+        is_strict && operands(&mut tree).is_some_and(|all| all.iter().all(is_leaf))
+    }
+
+    fn with_parts(
+        &self,
+        is_replaced: fn(&Expr) -> bool,
+        replace: &mut dyn FnMut(&Scalar) -> Option<Scalar>,
+    ) -> Option<Scalar> {
+        if is_replaced(self.tree().ok()?) {
             return replace(self);
         }
         let (mut tree, mut words) = (self.tree().ok()?.clone(), self.syntax.words);
         let mut open = vec![&mut tree];
         while let Some(part) = open.pop() {
-            if is_column(part) {
-                let new = replace(&self.part(part))?;
-                words += new.syntax.words.saturating_sub(1);
-                super::check_words(words).ok()?;
+            if is_replaced(part) {
+                let old = self.part(part);
+                let new = replace(&old)?;
+                words += new.syntax.words.saturating_sub(old.syntax.words);
                 *part = new.operand().ok()?;
-            } else {
+            } else if !is_column(part) {
                 open.extend(operands(part)?.into_iter().rev());
             }
         }
-        Some(Scalar::of_tree(self, words, Ok(tree)))
+        Some(Scalar::of_tree(self, words, Ok(tree))).filter(|new| new.tree().is_ok())
     }
 
     fn part(&self, tree: &Expr) -> Scalar {
@@ -97,6 +136,10 @@ fn is_column(tree: &Expr) -> bool {
         }
         _ => false,
     }
+}
+
+fn is_call_of_aggregate(tree: &Expr) -> bool {
+    matches!(tree, Expr::Function(call) if is_aggregate(&call.name.to_string())) && !is_column(tree)
 }
 
 /// The values directly below a node. `None` for a node that expressions do not support.
