@@ -352,6 +352,34 @@ fn closing_a_window_needs_little_memory_beside_its_state() {
 }
 
 #[test]
+fn a_total_takes_little_memory_for_a_key_and_counts_it() {
+    const KEYS: usize = 150_000;
+    let text = "topic: t\nsql: SELECT s, COUNT(*) AS c, SUM(n) AS total FROM s GROUP BY s";
+    let plan = Arc::new(compile("t", text).unwrap());
+    let mut combiner = Combiner::new(Arc::clone(&plan), CombinerConfig::new(1, 1));
+    combiner.assign_source(0, 0, 0, 0);
+    let (mut records, mut sent) = (texts(KEYS as i64, 8).peekable(), Vec::new());
+    while let Some((offset, _)) = records.peek() {
+        let mut batch = BatchBuilder::new().base_offset(*offset);
+        for (at, value) in records.by_ref().take(1_000) {
+            batch.push(1_760_000_000_000 + at, None, Some(value.as_bytes()), &[]);
+        }
+        combiner.add_batch(0, &batch.build().unwrap(), 0).unwrap();
+        sent.extend(combiner.flush(0));
+    }
+    let mut merger = Merger::new(plan, 0, 1, MergerConfig::default());
+    let ((), peak_bytes) = allocator::peak_of(|| {
+        for (offset, batch) in (0..).zip(&sent) {
+            let values = Vec::from_iter(batch.records.iter().map(|record| &record[..]));
+            merger.apply(offset, offset + 1, &values).unwrap();
+        }
+    });
+    let size = merger.state_size();
+    assert!(size.groups == KEYS && size.bytes <= 150 * KEYS, "{size:?}");
+    assert!(peak_bytes <= size.bytes + size.bytes / 4, "{peak_bytes}");
+}
+
+#[test]
 fn a_compressed_batch_takes_no_more_memory_than_its_records() {
     let records = vec![b'x'; 33 * MIB];
     let packed = compress(Compression::Zstd, &records).unwrap();

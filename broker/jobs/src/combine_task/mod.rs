@@ -326,6 +326,7 @@ impl<'a> Running<'a> {
             self.advance_time(now_ms)?;
             self.close_at_the_end().map_err(combine_error)?;
             if !held_back && now_ms >= self.flush_at_ms(progressed) {
+                self.note_lag();
                 self.flush().await?;
             } else if now_ms.saturating_sub(self.published_at_ms) >= QUIET_TICK_MS {
                 // The lag grows while the job is held back.
@@ -388,6 +389,18 @@ impl<'a> Running<'a> {
             _ => QUIET_TICK_MS,
         };
         self.flushed_at_ms.saturating_add(after_ms)
+    }
+
+    /// Call this before a flush after which reading goes on.
+    fn note_lag(&mut self) {
+        let lags = self.task.sources.iter().map(|(partition, source)| {
+            let end = self.combiner.end_offset(*partition);
+            let end = source.stable_offset().min(end);
+            let next = self.combiner.next_offset(*partition).unwrap_or(end);
+            end.saturating_sub(next).max(0).unsigned_abs()
+        });
+        let lag = lags.fold(0, u64::saturating_add);
+        self.combiner.note_lag(lag);
     }
 
     fn is_at_gate(&self) -> bool {

@@ -251,7 +251,10 @@ impl Running<'_> {
     async fn unblock(&mut self, partition: i32, now_ms: &mut i64) -> Result<bool, JobError> {
         match self.combiner.missing_schema() {
             None if self.is_at_gate() => return Ok(false),
-            None => self.flush_in_order(partition).await?,
+            None => {
+                self.note_lag();
+                self.flush_in_order(partition).await?;
+            }
             Some(id) if self.wait_for_schema(id, partition).await? => *now_ms = (self.task.clock)(),
             Some(_) => return Ok(false),
         }

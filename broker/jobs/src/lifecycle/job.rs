@@ -10,7 +10,7 @@ use streamgauge_aggregator::flow::source_id;
 use streamgauge_aggregator::version::{Duty, Gate};
 use streamgauge_process::{clock, logging};
 use streamgauge_replica::space::is_refusal;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
 use super::clear::clear;
@@ -18,7 +18,7 @@ use super::start_mark::start_mark;
 use super::steward::Steward;
 use crate::combine_task::CombineTask;
 use crate::error::JobError;
-use crate::merge::merge_links::{MergeHandle, MergeLinks, MergeSetup};
+use crate::merge::merge_links::{MergeHandle, MergeLinks, MergeSetup, states};
 use crate::merge::opening::{JobLogs, Opening};
 use crate::partitions::cluster::{JobCluster, TopicInfo};
 use crate::partitions::log::JobLog;
@@ -39,6 +39,9 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often to ask the leaders of the sources for their ends, and how many at a time.
 const CONFIRM_INTERVAL: Duration = Duration::from_secs(5);
 const CONFIRMS_IN_FLIGHT_MAX: usize = 32;
+
+/// How long a job that stops waits for merge to write the rows that a backlog has held back.
+const RELEASE_TIME_MAX: Duration = Duration::from_secs(2);
 
 type Tasks = JoinSet<Result<(), JobError>>;
 
@@ -218,7 +221,17 @@ async fn start(
         partition: 0,
         schema_id: result_schema.map(|schema| schema.id),
     };
-    let merges = start_merges(&mut tasks, job, &setup, &logs, &links, found, &stop)?;
+    let (stop_merges, merges_stop) = watch::channel(false);
+    let merges_stop = match plan.holds_back_backlogs() {
+        true => merges_stop,
+        false => stop.clone(),
+    };
+    let merges = start_merges(&mut tasks, job, &setup, &logs, &links, found, &merges_stop)?;
+    let (combining, combined) = oneshot::channel();
+    if plan.holds_back_backlogs() {
+        let release = release_rows(merges.clone(), combined, stop.clone(), stop_merges);
+        tasks.spawn(release);
+    }
     let steward = Steward {
         job: job.clone(),
         spec: Arc::clone(&spec),
@@ -254,10 +267,32 @@ async fn start(
             stop: stop.clone(),
             spec,
         };
-        tasks.spawn(combine.run());
+        tasks.spawn(async move {
+            let _combining = combining;
+            combine.run().await
+        });
     }
     tasks.spawn(steward.run(stop));
     Ok(tasks)
+}
+
+/// Stops the merge tasks only after combine's last batches, which release the rows that a backlog
+/// has held back. The sender of `combined` is dropped when combine has ended.
+async fn release_rows(
+    merges: Vec<MergeHandle>,
+    combined: oneshot::Receiver<()>,
+    mut stop: watch::Receiver<bool>,
+    stop_merges: watch::Sender<bool>,
+) -> Result<(), JobError> {
+    drop(stop.wait_for(|stop| *stop).await);
+    let applied = async {
+        let _ = combined.await;
+        states(&merges).await
+    };
+    // Otherwise the job's next start writes these rows.
+    drop(tokio::time::timeout(RELEASE_TIME_MAX, applied).await);
+    stop_merges.send_replace(true);
+    Ok(())
 }
 
 /// `first` and `found` are those of the first internal partition.
