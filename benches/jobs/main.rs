@@ -2,6 +2,7 @@
 //! `README.md` has the parts and the variables.
 
 mod backlog;
+mod costs;
 mod engines;
 mod events;
 mod jobs;
@@ -18,7 +19,7 @@ use streamgauge_benches::table::{cell, spread};
 
 const PARTS: &str = "tumbling,iso,groups,twelve,live,latency,brokers,\
                      sums,logs,filter,lookup,interval,top,deduplication,running,pattern,\
-                     lookup-brokers,interval-brokers,pattern-brokers,state";
+                     lookup-brokers,interval-brokers,pattern-brokers,state,costs";
 
 /// A column of the results.
 #[derive(Clone, Copy, PartialEq)]
@@ -81,6 +82,7 @@ impl Bench {
             "brokers" => backlog::three_brokers(self).await,
             "live" => live::cpu(self).await,
             "latency" => live::latency(self).await,
+            "costs" => costs::against_a_window(self).await,
             "state" => scaling::state(self).await,
             _ => match part.strip_suffix("-brokers") {
                 Some(load) => scaling::three_brokers(self, loads::named(load)).await,

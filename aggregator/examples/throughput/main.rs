@@ -8,8 +8,10 @@
 //! times do. The digest covers all results: two builds with equal digests gave equal results.
 //!
 //! The argument `state` measures instead how much memory merge needs for a million groups, and how
-//! long it takes to save and restore them.
+//! long it takes to save and restore them. The argument `costs` measures other kinds of jobs: all
+//! in `costs.rs`, or the loads and statements that follow it. `PLANNER=new` leaves out the other one.
 
+mod costs;
 mod formats;
 
 use std::alloc::{GlobalAlloc, Layout, System};
@@ -251,6 +253,11 @@ fn main() {
             run_job(&workload.plan(), workload, &batches);
         }
         return;
+    }
+    if let [first, loads @ ..] = &wanted[..]
+        && first == "costs"
+    {
+        return costs::measure(loads);
     }
     if wanted.iter().any(|name| name == "state") {
         measure_state();
