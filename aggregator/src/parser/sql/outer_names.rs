@@ -4,16 +4,16 @@
 //! without a schema may have any field, so a condition that looks like a correlation is refused:
 //! read as fields of the subquery's records, the outer columns would be NULL in every row.
 
-use sqlparser::ast::Expr;
 use sqlparser::tokenizer::Token;
 
+use super::Refusal;
 use super::clauses::Clauses;
-use super::condition::{conjuncts, cut};
+use super::condition::conjuncts;
 use super::correlation::Correlation;
-use super::query::{Definition, Named};
-use super::subquery::{has_select, leading_query};
+use super::query::{Definition, Lowering};
+use super::sources::Spelling;
+use super::subquery::leading_query;
 use super::term::{Term, scalar_of};
-use super::{Refusal, catalog, text_of_topic};
 use crate::formats::decode::naming::InputName;
 use crate::query::logical::Relation;
 
@@ -59,108 +59,94 @@ fn owners<'t>(
     let Ok((correlation, Some(clauses))) = Correlation::read(query, &tables) else {
         return Ok(Vec::new());
     };
-    let Some(inner) = Inner::of(&clauses, known) else {
+    let Ok(inner) = tables_of(&clauses, known) else {
         return Ok(Vec::new());
     };
-    let reads_other_topics = outer.sources().any(|it| !inner.topics.contains(&it.topic));
-    let is_unclear = !inner.topics.is_empty() && reads_other_topics && correlation.is_empty();
-    let mut found = Vec::new();
-    for part in conjuncts(clauses.predicate.unwrap_or_default()) {
-        let names = inner.unknown_names(part, &tables);
-        let declaring = |name: &Term| {
-            let name = name.name().map(str::to_owned)?;
-            let has = |input: &&InputName| input.schema.columns.contains(&name);
-            scope.iter().find(has).filter(|it| !it.name.is_empty())
-        };
-        if inner.topics.is_empty() {
-            let owned = |name: &'t Term| Some((name, declaring(name)?.name.clone()));
-            found.extend(names.into_iter().filter_map(owned));
+    let own = inner.scope();
+    let is_own = |name: &str| {
+        // Every record has `_key` and the like.
+        name.starts_with('_')
+            || own.iter().any(|input| declares(input, name))
+            || clauses.from.tables().any(|it| it.names().contains(&name))
+    };
+    let is_free = |term: &&Term| term.name().is_some_and(|it| !is_own(it));
+    let is_outer = |term: &&Term| is_free(term) && tables.iter().any(|it| term.name() == Some(*it));
+    let declaring = |term: &Term| {
+        let mut named = scope.iter().filter(|input| !input.name.is_empty());
+        named.find(|input| term.name().is_some_and(|name| declares(input, name)))
+    };
+    let predicate = clauses.predicate.unwrap_or_default();
+    let columns = Vec::from_iter(conjuncts(predicate).into_iter().flat_map(columns));
+    let Some(open) = own.iter().find(|input| is_open(input)) else {
+        let names = columns
+            .into_iter()
+            .filter(|it| is_free(it) && !is_outer(it));
+        let owned = names.filter_map(|name| Some((name, declaring(name)?.name.clone())));
+        return Ok(owned.collect());
+    };
+    // The subquery's records have any field of the outer ones if both are of the same topics.
+    let is_shared = |topic: &str| inner.sources().any(|source| source.topic == topic);
+    if outer.sources().all(|source| is_shared(&source.topic)) {
+        return Ok(Vec::new());
+    }
+    // Only an equality can be a correlation, but an EXISTS without any is seldom meant.
+    let lacks_correlation = is_exists && correlation.is_empty();
+    let is_column = |term: &&Term| columns.iter().any(|it| std::ptr::eq(*it, *term));
+    for part in predicate.split(|term| term.is_any(&["AND", "OR", "WHEN", "THEN"])) {
+        let names = Vec::from_iter(part.iter().filter(is_column));
+        let sides = part.split(|term| term.token == Token::Eq);
+        let is_equality = sides
+            .filter(|it| it.iter().any(|it| is_column(&it)))
+            .count()
+            > 1;
+        let relates = is_equality || lacks_correlation && names.len() > 1;
+        if !relates || names.iter().any(is_outer) {
             continue;
         }
-        let is_open = |input: &&InputName| !input.schema.is_closed;
-        let candidate = |name: &&'t Term| {
-            let owner = declaring(name).or(scope.iter().find(is_open));
-            owner.map(|owner| (*name, owner))
-        };
-        let relates_columns = |(left, _, right): (&[Term], &Term, &[Term])| {
-            [left, right].iter().all(|side| !columns(side).is_empty())
-        };
-        let signs: &[&str] = match is_exists {
-            true => &["=", "<>", "!=", "<", "<=", ">", ">=", "BETWEEN", "IN"],
-            false => &["="],
-        };
-        if is_unclear
-            && cut(part, signs).is_some_and(relates_columns)
-            && let Some((name, owner)) = names.iter().rev().find_map(candidate)
-        {
-            let (text, own) = (name.text(), &clauses.from.table.alias);
-            let reason = format!("'{text}' may be a column of the subquery or of the outer query");
-            return Err(name.refuse(reason).suggest(format!(
-                "begin each column of this condition with its table, as in {own}.{text} or {}.{text}",
-                owner.name
-            )));
-        }
-    }
-    Ok(found)
-}
-
-/// The tables of a subquery.
-#[derive(Default)]
-struct Inner {
-    /// The declared columns, and the aliases of the tables.
-    names: Vec<String>,
-    /// The topics without declared columns.
-    topics: Vec<String>,
-}
-
-impl Inner {
-    /// `None` if FROM has anything but tables and topics.
-    fn of(clauses: &Clauses<'_>, known: &[Definition<'_>]) -> Option<Inner> {
-        let mut inner = Inner::default();
-        for table in clauses.from.tables() {
-            let is_named = table.subquery.is_none() && table.unnest.is_none();
-            let is_plain = table.function.is_none() && table.columns.is_empty();
-            if !is_named || !is_plain || clauses.from.recognize.is_some() {
-                return None;
-            }
-            let name = text_of_topic(&table.topic).text;
-            inner.names.extend(table.names().map(str::to_owned));
-            match catalog::find(known, &name) {
-                None => inner.topics.push(name),
-                Some((_, (_, Named::Table(table)))) if table.columns.is_empty() => {
-                    inner.topics.extend(table.topics());
-                }
-                Some((_, (_, Named::Table(table)))) => {
-                    let columns = table.columns.iter().map(|column| column.name.clone());
-                    inner.names.extend(columns);
-                }
-                Some(_) => return None,
+        for name in names.into_iter().rev().filter(is_free) {
+            if let Some(owner) = declaring(name).or(scope.iter().find(|it| is_open(it))) {
+                return Err(ambiguous(name, open, owner));
             }
         }
-        Some(inner)
     }
+    Ok(Vec::new())
+}
 
-    /// The first names of the columns in a condition that no table is known to have.
-    fn unknown_names<'t>(&self, condition: &'t [Term], outer: &[&str]) -> Vec<&'t Term> {
-        let is_unknown = |name: &str| {
-            // Every record has `_key` and the like.
-            !name.starts_with('_')
-                && !outer.contains(&name)
-                && self.names.iter().all(|known| known != name)
-        };
-        let mut names = columns(condition);
-        names.retain(|term| term.name().is_some_and(is_unknown));
-        names
-    }
+/// The FROM of a subquery.
+fn tables_of(clauses: &Clauses<'_>, known: &[Definition<'_>]) -> Result<Relation, Refusal> {
+    let unfiltered = Clauses {
+        predicate: None,
+        ..clauses.clone()
+    };
+    let mut spelling = Spelling::of(&clauses.from, false);
+    // The legacy planner does not come here, so nested subqueries are not lowered ever more often.
+    Lowering::new(true).from(&unfiltered, &mut spelling, false, known)
+}
+
+fn declares(input: &InputName, name: &str) -> bool {
+    input.schema.columns.iter().any(|column| column == name)
+}
+
+fn is_open(input: &InputName) -> bool {
+    !input.schema.is_closed && !input.schema.needs_name
 }
 
 /// The terms with which the columns of an expression begin.
 fn columns(terms: &[Term]) -> Vec<&Term> {
-    if has_select(terms) {
-        return Vec::new();
-    }
-    let mut columns = scalar_of(terms).columns();
-    columns.retain(|column| !matches!(column.tree(), Ok(Expr::Function(_))));
+    let columns = scalar_of(terms).columns();
     let places = Vec::from_iter(columns.iter().map(|column| (column.line, column.column)));
-    Vec::from_iter(terms.iter().filter(|term| places.contains(&term.at())))
+    let is_header = |term: &Term| term.is("header");
+    Vec::from_iter((terms.iter()).filter(|term| places.contains(&term.at()) && !is_header(term)))
+}
+
+fn ambiguous(name: &Term, inner: &InputName, outer: &InputName) -> Refusal {
+    let (text, inner, outer) = (name.text(), &inner.name, &outer.name);
+    let reason = format!("'{text}' may be a column of the subquery or of the outer query");
+    let remedy = match inner.is_empty() || outer.is_empty() {
+        true => "name the tables with AS, and begin each column with its table".to_owned(),
+        false => {
+            format!("begin each column with its table, as in {inner}.{text} or {outer}.{text}")
+        }
+    };
+    name.refuse(reason).suggest(remedy)
 }

@@ -276,7 +276,12 @@ fn joined(
 ) -> Result<(Relation, Vec<Term>), Refusal> {
     let mut all = first.clone();
     for (clause, table) in from.joins.iter().zip(&tables) {
-        let name = &clause.table.alias;
+        let (name, columns) = (&clause.table.alias, &clause.table.columns);
+        let twice = (1..columns.len()).find(|at| columns[..*at].contains(&columns[*at]));
+        if let Some(at) = twice.filter(|_| !lowering.has_legacy_planner) {
+            let reason = format!("the column '{}' is named twice", columns[at]);
+            return Err(clause.word.refuse(reason));
+        }
         if !name.is_empty() && all.scope().iter().any(|input| input.name == *name) {
             let refusal = clause
                 .word

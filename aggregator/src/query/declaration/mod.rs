@@ -35,7 +35,7 @@ use std::sync::Arc;
 use indexmap::IndexMap;
 use schemars::JsonSchema;
 
-use super::expression::CompileError;
+use super::expression::{CompileError, without_own_names};
 use super::logical::LogicalPlan;
 use crate::formats::decode::naming::Schema;
 use crate::types::diagnostic::Diagnostic;
@@ -397,7 +397,7 @@ impl Declaration {
             line,
             column,
             suggestion: error.suggestion,
-            ..self.diagnostic(place, field, error.reason)
+            ..self.diagnostic(place, field, without_own_names(&error.reason))
         }
     }
 

@@ -39,6 +39,7 @@ pub use compile::{
 };
 pub(crate) use compile::{CLOCKS, TIME_AS_NUMBER, required_over_results};
 pub(crate) use declared::is_integer_average;
+pub(crate) use naming::without_own_names;
 pub(crate) use scalar::{NamedScalar, Scalar, Syntax, quoted, span_at};
 
 use crate::formats::decode::naming::TimeField;

@@ -237,6 +237,24 @@ impl Naming {
     }
 }
 
+/// A message in which the columns that the planner has named are what the query has in their place.
+pub(crate) fn without_own_names(message: &str) -> String {
+    let is_number = |text: &str| text.parse::<u32>().is_ok();
+    let is_subquery = |name: &str| {
+        let numbers = name.strip_prefix("$subquery");
+        numbers.is_some_and(|it| it.split('_').all(is_number))
+    };
+    let names = message
+        .split('"')
+        .filter_map(|name| match name.strip_prefix('$') {
+            Some(number) if is_number(number) => Some((name, "… OVER (…)")),
+            _ => is_subquery(name).then_some((name, "(SELECT …)")),
+        });
+    names.fold(message.to_owned(), |message, (name, written)| {
+        message.replace(&format!("\"{name}\""), written)
+    })
+}
+
 fn is_proctime(path: &[PathStep]) -> bool {
     matches!(path, [PathStep::Field(name)] if name == PROCTIME)
 }

@@ -321,9 +321,14 @@ fn node_of(column: FlowColumn, name: &str, projection: &mut Projection) -> Node 
         (FlowColumn::Of(_, Origin::Path(path)), false) => projection.slot(&path),
         (column, _) => projection.naming.slot(column),
     };
+    // The reason of a dead letter is in the log, where the legacy planner's must stay the same.
+    let name = match name.starts_with("$subquery") && !projection.naming.has_legacy_planner {
+        true => "(SELECT …)".into(),
+        false => name.into(),
+    };
     Node::Field {
         slot,
-        name: name.into(),
+        name,
         declared,
     }
 }
