@@ -8,6 +8,7 @@
 //! ```
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
 
@@ -49,8 +50,41 @@ pub struct Observed {
     pub skipped: u64,
     /// Those of merge, in the outcome of a trial.
     pub(crate) failures: Failures,
+    /// Not in digests. Those of nodes are known only once a trial or a query has added them.
+    pub(crate) passages: BTreeMap<Place, Passage>,
     /// By input: when a sample was last dropped for a newer one.
     replaced_at_ms: Vec<Option<i64>>,
+}
+
+/// A place where a job evaluates expressions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Place {
+    /// On the records of an input.
+    Input(usize),
+    /// The same in a tree's changelog, where a record that fails the filter is sent as a deletion.
+    Changelog(usize),
+    /// On the rows of a tree's node. All that follows the joins of a flow is node 0.
+    Node(usize),
+}
+
+/// The rows that have met the condition at one place.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Passage {
+    pub kept: u64,
+    pub left_out: u64,
+}
+
+impl Passage {
+    pub fn add(&mut self, other: Passage) {
+        self.kept += other.kept;
+        self.left_out += other.left_out;
+    }
+
+    #[inline]
+    pub fn count(&mut self, is_kept: bool) {
+        self.kept += u64::from(is_kept);
+        self.left_out += u64::from(!is_kept);
+    }
 }
 
 /// A copy of a source record.

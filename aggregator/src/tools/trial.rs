@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use crate::compiled::plan::Plan;
 use crate::engine::combine::{Combiner, CombinerConfig, CombinerCounters};
-use crate::engine::health::{self, Counts, Fates, Warning};
+use crate::engine::health::{self, Fates, Warning};
 use crate::engine::merge::{MergeError, MergeObserved, Merger, MergerConfig, Outputs};
 use crate::formats::decode::DecodeError;
 use crate::windowing::watermark::END_OF_TIME;
@@ -89,11 +89,9 @@ impl Trial {
     /// Ends the trial.
     pub fn conclude(mut self) -> Result<Outcome, String> {
         self.flush()?;
-        let mut counters = self.combiner.counters().clone();
-        counters.observed.failures = self.merger.failures();
         Ok(Outcome {
             outputs: self.outputs,
-            counters,
+            counters: counters_of(&self.combiner, &self.merger),
             merge: self.merger.observed(),
         })
     }
@@ -128,6 +126,14 @@ pub(super) fn flush_into(
         outputs = merger.go_on()?;
     }
     Ok(())
+}
+
+/// The counters of combine, with the conditions and failures of merge.
+pub(super) fn counters_of(combiner: &Combiner<Plan>, merger: &Merger<Plan>) -> CombinerCounters {
+    let mut counters = combiner.counters().clone();
+    merger.operator.add_observed(&mut counters.observed);
+    counters.observed.failures = merger.failures();
+    counters
 }
 
 /// True if the source has revisions, which come after the results of later windows and are not late.
@@ -197,19 +203,12 @@ impl Outcome {
 
     /// The most serious first. `plan` is that of the trial.
     pub fn warnings(&self, plan: &Plan) -> Vec<Warning> {
-        let counts = Counts {
-            results: self.outputs.results.len() as u64,
-            bad_values: self.counters.observed.bad_values,
-            ..Counts::default()
-        };
-        let counts = counts.with(&self.merge);
-        let mut warnings = health::of_records(plan, &self.counters);
-        warnings.extend(health::of_counts(plan, &counts));
-        warnings.extend(health::of_failures(&self.counters.observed.failures));
+        let results = self.outputs.results.len() as u64;
+        let mut warnings = health::of_run(plan, &self.counters, &self.merge, results);
         let decoded = self.counters.observed.decoded.iter();
         let has_read_all_inputs = decoded.filter(|rows| **rows > 0).count() == plan.inputs().len();
         let is_unexplained = warnings.is_empty() && !self.fates().is_mostly_lost();
-        if is_unexplained && counts.results == 0 && has_read_all_inputs {
+        if is_unexplained && results == 0 && has_read_all_inputs {
             warnings.extend(health::on_no_results(plan));
         }
         warnings.sort_by_key(|warning| warning.kind);

@@ -109,6 +109,8 @@ pub(crate) struct Scratch<'a> {
     pub part: Vec<u8>,
     /// The input whose row has the fields of the record that was read last.
     pub decoded: Option<usize>,
+    /// If that input is a tree's changelog with a filter: whether the row has passed it.
+    pub is_kept: Option<bool>,
 }
 
 impl<'a> Scratch<'a> {
@@ -122,6 +124,7 @@ impl<'a> Scratch<'a> {
             rows: self.rows.into_iter().map(Row::reuse).collect(),
             part: self.part,
             decoded: None,
+            is_kept: None,
         }
     }
 }
@@ -177,6 +180,7 @@ impl Flow {
             rows,
             part,
             decoded,
+            ..
         } = scratch;
         *decoded = None;
         rows.resize_with(self.inputs.len(), Row::new);

@@ -8,7 +8,7 @@ use super::{Arguments, Latest, Plan};
 use crate::compiled::alert::Rules;
 use crate::compiled::flow::{self, Flow, Sink, split_source};
 use crate::compiled::job::{Job, ResultText};
-use crate::compiled::observed::{Observed, Sample};
+use crate::compiled::observed::{self, Observed, Sample};
 use crate::compiled::tree::Tree;
 use crate::formats::decode::reading::{Reading, Split};
 use crate::formats::decode::rows::{ROWS_MAX, Rows, Unread};
@@ -166,6 +166,10 @@ impl Job for Plan {
     fn observe(&self, scratch: &Inputs<'_>, observed: &mut Observed) {
         if let Some((input, row)) = scratch.decoded.decoded() {
             observed.note_row(input, row);
+            if let Some(is_kept) = scratch.decoded.is_kept {
+                let passage = observed.passages.entry(observed::Place::Changelog(input));
+                passage.or_default().count(is_kept);
+            }
         }
     }
 

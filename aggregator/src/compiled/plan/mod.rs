@@ -134,8 +134,6 @@ impl Plan {
         match &declaration.tree {
             Some(tree) => Plan::of_query(declaration, tree),
             None if declaration.has_legacy_planner() => Plan::of_fields(declaration),
-            // Health does not yet find the filter of a tree.
-            None if declaration.predicate.is_some() => Plan::of_fields(declaration),
             None if declaration.join.is_empty() && declaration.select.is_none() => {
                 Plan::of_fields(declaration)
             }

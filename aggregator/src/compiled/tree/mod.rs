@@ -33,7 +33,7 @@ use crate::formats::decode::PathStep;
 use crate::formats::encode::ColumnType;
 use crate::query::declaration::{JoinKind, Text};
 use crate::query::expression::Expression;
-use crate::query::logical::{LogicalPlan, Firing, Frame, JoinBound, RankFunction};
+use crate::query::logical::{Firing, Frame, JoinBound, LogicalPlan, RankFunction};
 use crate::types::required::Required;
 use crate::windowing::accumulator::AggregateFunction;
 use crate::windowing::window::WindowAssigner;
@@ -294,6 +294,33 @@ impl Tree {
     /// How long after the watermark has passed a time the job may still write results of that time.
     pub fn result_delay_ms(&self) -> i64 {
         self.nodes.last().map_or(0, |root| root.delay_ms)
+    }
+
+    /// The nodes from the root down to the aggregation whose rows are the job's results, with only
+    /// projections and filters between. Their conditions count as `having`.
+    pub(crate) fn last_aggregation(&self) -> Vec<usize> {
+        self.down_to_aggregation(self.nodes.len().checked_sub(1))
+    }
+
+    /// The same from any node. Empty if the node does not take the results of one aggregation.
+    pub(crate) fn down_to_aggregation(&self, mut next: Option<usize>) -> Vec<usize> {
+        let mut nodes = Vec::new();
+        while let Some(at) = next {
+            nodes.push(at);
+            match self.nodes[at].kind {
+                Kind::Aggregate(_) => return nodes,
+                Kind::Calc(_) | Kind::Latest { .. } | Kind::Sink { .. } => {}
+                _ => break,
+            }
+            let is_input =
+                |below: &usize| self.nodes[*below].parent.is_some_and(|it| it.node == at);
+            let mut inputs = (0..at).filter(is_input);
+            let has_scans = self.scans.iter().any(|scan| scan.parent.node == at);
+            next = inputs
+                .next()
+                .filter(|_| inputs.next().is_none() && !has_scans);
+        }
+        Vec::new()
     }
 
     /// The canonical text of the patterns.

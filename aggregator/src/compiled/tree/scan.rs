@@ -46,7 +46,7 @@ pub(crate) struct Scan {
     /// True for upserts that are final, and forgotten, once the watermark has passed them.
     pub ends_with_window: bool,
     /// See [`Tree::waits`].
-    pub(super) waits: bool,
+    pub waits: bool,
     pub lateness: Option<Lateness>,
     /// Set if a lookup takes the records as the versions of its table.
     pub view: Option<View>,
@@ -118,7 +118,7 @@ impl Tree {
         out: &mut Vec<u8>,
     ) -> Result<Reading, Unread> {
         let (number, partition) = split_source(source);
-        scratch.decoded = None;
+        (scratch.decoded, scratch.is_kept) = (None, None);
         scratch.rows.resize_with(self.inputs.len(), Row::new);
         let (input, scan) = (self.inputs.get(number).zip(self.scans.get(number)))
             .ok_or("the job has no such input")?;
@@ -164,7 +164,9 @@ impl Tree {
                 match input.decode(partition, record, row) {
                     Ok(()) => {
                         scratch.decoded = Some(number);
-                        reader.put_row(key, row, out)?
+                        let (event_time, passes) = reader.put_row(key, row, out)?;
+                        scratch.is_kept = scan.filter.is_some().then_some(passes);
+                        event_time
                     }
                     Err(_) if record.value.is_none() => reader.put_deletion(key, record, out),
                     // Connect's older tombstones are envelopes with a null payload.
@@ -270,8 +272,8 @@ impl Reader<'_> {
         })
     }
 
-    /// A row that fails the filter deletes the one that it replaces.
-    fn put_row(&self, key: &[u8], row: &Row<'_>, out: &mut Vec<u8>) -> Result<i64, Unread> {
+    /// Also returns whether the row passes the filter. If not, it deletes the one that it replaces.
+    fn put_row(&self, key: &[u8], row: &Row<'_>, out: &mut Vec<u8>) -> Result<(i64, bool), Unread> {
         let is_version = self.scan.view.is_some();
         let (event_time, is_substitute) = match is_version {
             true => self.input.version_time(row)?,
@@ -292,7 +294,7 @@ impl Reader<'_> {
                 text_or_bytes(Some(key)).encode(out);
             }
         });
-        outcome.map(|()| event_time)
+        outcome.map(|()| (event_time, passes))
     }
 
     fn put_deletion(&self, key: &[u8], record: &RecordRef<'_>, out: &mut Vec<u8>) -> i64 {
@@ -359,7 +361,7 @@ impl Reader<'_> {
             input
                 .decoder
                 .decode(RecordInput::of(self.partition, &record), &mut row)?;
-            event_time = self.put_row(&key, &row, out)?;
+            (event_time, _) = self.put_row(&key, &row, out)?;
         }
         Ok(event_time)
     }

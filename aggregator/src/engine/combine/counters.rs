@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use streamgauge_protocol::batch::RecordRef;
 
-use crate::compiled::observed::Observed;
+use crate::compiled::observed::{Observed, Place};
 use crate::windowing::partial::SourceRecord;
 
 /// Counters since this combiner was made. After a restart, records may be counted again; they are
@@ -82,9 +82,13 @@ impl From<&SourceRecord> for BadRecord {
 pub const BAD_REASONS_MAX: usize = 64;
 
 impl CombinerCounters {
-    /// The filtered records, without those that had no row.
+    /// The filtered records, without those that had no row, and the rows that a changelog's filter
+    /// has turned into deletions.
     pub fn left_out_by_where(&self) -> u64 {
-        self.filtered.saturating_sub(self.observed.skipped)
+        let passages = self.observed.passages.iter();
+        let of_changelogs = passages.filter(|(place, _)| matches!(place, Place::Changelog(_)));
+        let deleted: u64 = of_changelogs.map(|(_, passage)| passage.left_out).sum();
+        self.filtered.saturating_sub(self.observed.skipped) + deleted
     }
 
     /// Counts a bad record, and returns the example to replace by it.

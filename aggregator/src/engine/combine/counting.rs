@@ -7,7 +7,9 @@ use std::ops::Range;
 
 use super::tally::{Cause, Missed, Tallies, Tally};
 use super::{Combiner, Internal};
+use crate::compiled::flow::split_source;
 use crate::compiled::job::Job;
+use crate::compiled::observed::Place;
 
 #[derive(Debug, Default)]
 pub(super) struct Counting {
@@ -99,6 +101,10 @@ impl<J: Job> Combiner<J> {
             count_missed(*partition, source, &mut self.internals);
             let tally = std::mem::take(&mut source.tally);
             if tally != Tally::default() {
+                let place = Place::Input(split_source(*partition).0);
+                let passage = self.counters.observed.passages.entry(place).or_default();
+                passage.kept += tally.sent;
+                passage.left_out += tally.filtered;
                 for internal in &mut self.internals {
                     internal.tallies.add(*partition, &tally);
                 }

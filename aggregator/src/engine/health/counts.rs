@@ -1,7 +1,10 @@
 //! The warnings that follow from a job's counters alone.
 
-use super::{Warning, WarningKind};
+use super::sites::{Site, sites};
+use super::{Warning, WarningKind, filter};
+use crate::compiled::observed::Place;
 use crate::compiled::plan::Plan;
+use crate::compiled::tree::Kind;
 use crate::engine::merge::{Failures, MergeObserved};
 use crate::query::expression::TIME_AS_NUMBER;
 
@@ -64,10 +67,17 @@ pub fn of_failures(failures: &Failures) -> Option<Warning> {
 /// The reason why a job with joins has no result after the end of its records, if no counter has
 /// one. A job that still runs may merely be waiting for partners.
 pub fn on_no_results(plan: &Plan) -> Option<Warning> {
-    let flow = plan.flow.as_ref().filter(|flow| !flow.joins.is_empty())?;
-    let filter = match flow.filter.is_empty() {
-        true => "",
-        false => ", or where left out all joined records",
+    let mut nodes = plan.tree.iter().flat_map(|tree| &tree.nodes);
+    let has_joins = nodes.any(|node| matches!(node.kind, Kind::Join(_)))
+        || plan.flow.as_ref().is_some_and(|it| !it.joins.is_empty());
+    if !has_joins {
+        return None;
+    }
+    let filters =
+        |site: &Site<'_>| matches!(site.place, Place::Node(_)) && !site.conditions.is_empty();
+    let filter = match sites(plan).iter().any(filters) {
+        true => ", or where left out all joined records",
+        false => "",
     };
     Some(Warning::new(
         WarningKind::NothingJoined,
@@ -82,16 +92,22 @@ pub fn count_text(count: u64, noun: &str) -> String {
 }
 
 fn on_having(plan: &Plan, counts: &Counts) -> Option<Warning> {
-    let having = plan.results.having.as_ref()?;
     if counts.left_out_by_having == 0 || counts.results > 0 {
         return None;
     }
-    let results = count_text(counts.left_out_by_having, "result");
-    Some(Warning::new(
-        WarningKind::AllLeftOutByHaving,
-        format!("{results} left out by having, and none kept"),
-        &format!("`{}` was never true", having.text()),
-    ))
+    let tree = plan.tree.as_ref().filter(|tree| !tree.inputs.is_empty());
+    let nodes = tree.map(|tree| tree.last_aggregation());
+    let mut conditions = Vec::new();
+    for site in sites(plan) {
+        match (&nodes, site.place) {
+            (None, _) => conditions.extend(site.having),
+            (Some(nodes), Place::Node(at)) if nodes.contains(&at) => {
+                conditions.extend(site.having.into_iter().chain(site.conditions));
+            }
+            _ => {}
+        }
+    }
+    filter::on_having(counts.left_out_by_having, &conditions)
 }
 
 fn on_lookups(plan: &Plan, counts: &Counts) -> Option<Warning> {

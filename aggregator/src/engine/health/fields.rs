@@ -38,7 +38,7 @@ pub(super) fn missing(plan: &Plan, observed: &Observed) -> Vec<Warning> {
             1 => "no record".to_owned(),
             _ => format!("no record of '{}'", source.topic),
         };
-        let found = explain(&missing, &fields, plan.state_text());
+        let found = explain(&missing, &fields, &super::sites::sql_of(plan));
         warnings.extend(found.into_iter().map(|(field, advice)| {
             let summary = format!("{subject} has `{}`", field.text);
             Warning::new(WarningKind::MissingField, summary, &advice)

@@ -1,10 +1,10 @@
-//! Finds a `where` that leaves out every record.
+//! Finds a condition that leaves out every row.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::texts::sample_values;
+use super::sites::{Site, sample_values, sites};
 use super::{Warning, WarningKind, count_text};
-use crate::compiled::observed::Observed;
+use crate::compiled::observed::{Observed, Place};
 use crate::compiled::plan::Plan;
 use crate::engine::combine::CombinerCounters;
 use crate::query::expression::{Expression, Node};
@@ -14,28 +14,46 @@ use crate::types::value::Value;
 /// The most fields of the condition, and the most values of each, that a warning shows.
 const EXAMPLES_MAX: usize = 3;
 
-/// The parts of `where`.
-pub(super) fn conditions(plan: &Plan) -> Vec<&Expression> {
-    let of_flow = plan.flow.iter().flat_map(|flow| {
-        let early = flow.inputs.iter().flat_map(|input| &input.filter.0);
-        early.chain(&flow.filter.0)
-    });
-    plan.predicate.iter().chain(of_flow).collect()
+/// A warning for each condition that has left out rows, and kept none.
+pub(super) fn all_left_out(plan: &Plan, counters: &CombinerCounters) -> Vec<Warning> {
+    let mut warnings = Vec::new();
+    for site in sites(plan) {
+        let count = count_if_none_kept(plan, counters, site.place).filter(|count| *count > 0);
+        let is_over_results = match (site.place, &plan.tree) {
+            (Place::Node(at), Some(tree)) => !tree.down_to_aggregation(Some(at)).is_empty(),
+            _ => false,
+        };
+        let warning = count.and_then(|count| match is_over_results {
+            true => {
+                let conditions = site.having.iter().chain(&site.conditions).copied();
+                on_having(count, &Vec::from_iter(conditions))
+            }
+            false => on_where(plan, &counters.observed, &site, count),
+        });
+        // A view that is used twice has its condition twice.
+        let warning = warning.filter(|warning| !warnings.contains(warning));
+        warnings.extend(warning);
+    }
+    warnings
 }
 
-pub(super) fn all_left_out(plan: &Plan, counters: &CombinerCounters) -> Option<Warning> {
-    let conditions = conditions(plan);
-    let filtered = counters.left_out_by_where();
-    if conditions.is_empty() || filtered == 0 || has_kept_some(plan, counters) {
-        return None;
-    }
-    let texts: Vec<&str> = conditions.iter().map(|part| part.text()).collect();
-    let mut advice = format!("`{}` was never true", texts.join(" AND "));
-    let examples = examples(plan, &counters.observed, &conditions);
+pub(super) fn on_having(count: u64, conditions: &[&Expression]) -> Option<Warning> {
+    let results = count_text(count, "result");
+    let summary = format!("{results} left out by having, and none kept");
+    let (kind, advice) = (WarningKind::AllLeftOutByHaving, never_true(conditions)?);
+    Some(Warning::new(kind, summary, &advice))
+}
+
+fn on_where(plan: &Plan, observed: &Observed, site: &Site<'_>, count: u64) -> Option<Warning> {
+    let mut advice = never_true(&site.conditions)?;
+    let examples = examples(plan, observed, site);
     if !examples.is_empty() {
         advice.push_str(&format!(": in recent records, {}", examples.join(", and ")));
     }
-    let records = count_text(filtered, "record");
+    let records = match site.place {
+        Place::Input(_) | Place::Changelog(_) => count_text(count, "record"),
+        Place::Node(_) => count_text(count, "row"),
+    };
     let summary = format!("{records} left out by where, and none kept");
     Some(Warning::new(
         WarningKind::AllLeftOutByWhere,
@@ -44,22 +62,35 @@ pub(super) fn all_left_out(plan: &Plan, counters: &CombinerCounters) -> Option<W
     ))
 }
 
-fn has_kept_some(plan: &Plan, counters: &CombinerCounters) -> bool {
+fn never_true(conjuncts: &[&Expression]) -> Option<String> {
+    let text = Vec::from_iter(conjuncts.iter().map(|part| part.text())).join(" AND ");
+    // The planner writes such conditions itself, for NOT EXISTS and the like.
+    (!text.is_empty() && !text.contains("$subquery")).then(|| format!("`{text}` was never true"))
+}
+
+/// The rows that the condition at a place has left out; `None` if it has kept any.
+fn count_if_none_kept(plan: &Plan, counters: &CombinerCounters, place: Place) -> Option<u64> {
     let decoded = &counters.observed.decoded;
-    if let Some(flow) = plan.flow.as_ref().filter(|flow| flow.inputs.len() > 1) {
-        let inputs = flow.inputs.iter().zip(decoded);
-        let filtering = inputs.filter(|(input, _)| !input.filter.is_empty());
-        return counters.left_out_by_where() < filtering.map(|(_, rows)| rows).sum();
+    if place != Place::Input(0) || plan.inputs().len() > 1 {
+        let passage = counters.observed.passages.get(&place)?;
+        // The tallies of an input also have its header lines.
+        let count = match place {
+            Place::Input(input) => passage.left_out.min(*decoded.get(input)?),
+            Place::Changelog(_) | Place::Node(_) => passage.left_out,
+        };
+        return (passage.kept == 0).then_some(count);
     }
+    // Unlike the tallies, these counters have the elements of `unnest`, and need no flush.
+    let left_out = counters.filtered.saturating_sub(counters.observed.skipped);
     let bad: u64 = counters.bad.values().map(|records| records.count).sum();
     // `bad` also has records that were never decoded, so the difference alone may miss some rows.
-    counters.rows_out > 0 || counters.left_out_by_where() + bad < decoded.iter().sum()
+    (counters.rows_out == 0 && left_out + bad >= decoded.iter().sum()).then_some(left_out)
 }
 
 /// Such as `status is 'PAID' or 'OPEN'`, for the fields of the conditions.
-fn examples(plan: &Plan, observed: &Observed, conditions: &[&Expression]) -> Vec<String> {
+fn examples(plan: &Plan, observed: &Observed, site: &Site<'_>) -> Vec<String> {
     let mut fields = BTreeMap::new();
-    for condition in conditions {
+    for condition in &site.conditions {
         condition.node.visit(&mut |node| {
             if let Node::Field { name, .. } = node {
                 fields.insert(name, node);
@@ -67,7 +98,7 @@ fn examples(plan: &Plan, observed: &Observed, conditions: &[&Expression]) -> Vec
         });
     }
     let examples = fields.into_iter().filter_map(|(name, node)| {
-        let values = sample_values(plan, observed, node);
+        let values = sample_values(plan, observed, site.place, node);
         let values: BTreeSet<String> = values.iter().map(literal).collect();
         let mut shown: Vec<&str> = values.iter().map(String::as_str).collect();
         if shown.len() > EXAMPLES_MAX {

@@ -9,6 +9,7 @@ mod fields;
 mod filter;
 mod recent;
 mod shape;
+mod sites;
 mod texts;
 mod vanished;
 
@@ -17,6 +18,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::combine::CombinerCounters;
+use super::merge::MergeObserved;
 use crate::compiled::observed::{Observed, Sample};
 use crate::compiled::plan::Plan;
 use crate::formats::decode::{CSV_HEADER_IN_ANOTHER_ORDER, Decoder, repaired};
@@ -125,6 +127,24 @@ pub fn of_records(plan: &Plan, counters: &CombinerCounters) -> Vec<Warning> {
     warnings.extend(shape_of_source(plan, counters));
     warnings.extend(texts::compared(plan, observed));
     warnings.extend(filter::all_left_out(plan, counters));
+    warnings
+}
+
+/// The warnings of a job that has run in one place, and has made so many results.
+pub(crate) fn of_run(
+    plan: &Plan,
+    counters: &CombinerCounters,
+    merge: &MergeObserved,
+    results: u64,
+) -> Vec<Warning> {
+    let counts = Counts {
+        results,
+        bad_values: counters.observed.bad_values,
+        ..Counts::default()
+    };
+    let mut warnings = of_records(plan, counters);
+    warnings.extend(of_counts(plan, &counts.with(merge)));
+    warnings.extend(of_failures(&counters.observed.failures));
     warnings
 }
 

@@ -272,6 +272,76 @@ fn lookups_that_miss_are_counted_and_all_of_them_name_key_format() {
 }
 
 #[test]
+fn expressions_are_examined_wherever_they_stand() {
+    let records = [
+        r#"{"cur":"EUR","v":30,"l":[1]}"#,
+        r#"{"cur":"EUR","v":"-","l":[2]}"#,
+    ];
+    let (never, mixed) = ("cur is 'EUR'", "compared numbers with texts");
+    let (counts, having) = (
+        "SELECT cur, COUNT(*) n FROM s GROUP BY cur",
+        "left out by having",
+    );
+    let first = "SELECT * FROM s QUALIFY ROW_NUMBER() OVER (PARTITION BY v ORDER BY cur) = 1";
+    for (sql, expected) in [
+        (
+            "WITH w AS (SELECT * FROM s) SELECT v FROM w WHERE cur = 'eur'",
+            never,
+        ),
+        (
+            "SELECT v FROM s WHERE cur = 'eur' UNION ALL SELECT v FROM s WHERE cur = 'EUR'",
+            never,
+        ),
+        (
+            "SELECT a.v FROM s a LEFT JOIN s b ON a.v = b.v WHERE a.cur <> b.cur",
+            never,
+        ),
+        (&format!("SELECT v FROM ({first}) WHERE cur = 'eur'"), never),
+        (
+            "SELECT e FROM s CROSS JOIN UNNEST(l) AS u (e) WHERE e > 5 OR cur = 'eur'",
+            never,
+        ),
+        (
+            "SELECT MAX(w) m FROM (SELECT COALESCE(v, 0) w FROM s)",
+            mixed,
+        ),
+        ("SELECT * FROM (SELECT MAX(v) m FROM s GROUP BY cur)", mixed),
+        ("SELECT MAX(v) m FROM (SELECT DISTINCT v FROM s)", mixed),
+        (
+            "SELECT MAX(b.v) m FROM s a JOIN s b ON a.cur = b.cur",
+            mixed,
+        ),
+        (
+            "SELECT MAX(v) OVER (ORDER BY _timestamp) m FROM s",
+            "numbers with texts",
+        ),
+        (&format!("SELECT * FROM ({counts}) WHERE n > 2"), having),
+        (
+            &format!("SELECT * FROM ({counts} HAVING COUNT(*) > 2)"),
+            having,
+        ),
+        (
+            &format!("SELECT COUNT(*) FROM ({counts} HAVING COUNT(*) > 2)"),
+            having,
+        ),
+        (
+            "SELECT a.v FROM s a JOIN s b ON a.cur = b.v",
+            "no record found a partner",
+        ),
+        (
+            "SELECT MAX(n) FROM (SELECT COUNT(*) n FROM s WHERE cur <> \"eur\" OR TRUE)",
+            "write 'eur'",
+        ),
+    ] {
+        let text = format!("topic: t\nsql: {}\n", serde_json::json!(sql));
+        let inputs = compile("t", &text).unwrap().inputs().len();
+        check_text(&text, &vec![&records[..]; inputs], &[expected]);
+    }
+    let table = "topic: t\nfrom: { topic: s, changelog: upsert }\nwhere: cur = 'eur'\n";
+    check_text(table, &[&records], &["2 records left out by where"]);
+}
+
+#[test]
 fn a_rule_that_cannot_be_evaluated_is_named_and_counted() {
     let source = "topic: s\nfrom: { topic: r }\ntime: record\nwindow: { tumbling: 1m }\n\
                   aggregate: { slowest: max(x), n: count(*) }\n";

@@ -47,7 +47,7 @@ impl SampledFields {
         if plan.rules.is_some() || plan.latest.is_some() {
             return SampledFields::default();
         }
-        let (observed, sql) = (&counters.observed, plan.state_text());
+        let (observed, sql) = (&counters.observed, super::sites::sql_of(plan));
         let mut inputs = Vec::new();
         let sources = plan.inputs().into_iter().zip(plan.decoders());
         for (at, ((source, time), decoder)) in sources.enumerate() {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use super::MergeObserved;
 use crate::compiled::alert::{Rules, Usual};
 use crate::compiled::flow::Written;
+use crate::compiled::observed::Observed;
 use crate::query::declaration::Limits;
 use crate::types::codec::CodecError;
 use crate::windowing::accumulator::{Accumulator, Position};
@@ -70,6 +71,9 @@ pub trait Operator: Debug + Send {
     fn newest_result_ms(&self) -> Option<i64> {
         None
     }
+
+    /// Adds how many rows the operator's conditions have kept and left out.
+    fn add_observed(&self, _observed: &mut Observed) {}
 
     fn size(&self) -> StateSize;
 

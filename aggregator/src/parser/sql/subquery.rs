@@ -141,18 +141,13 @@ impl Lowering {
     ) -> Result<(Correlation<'t>, Relation), Refusal> {
         let (word, place) = (test.word, test.word.place());
         let (correlation, clauses) = Correlation::read(test.query, outer.tables)?;
-        // Such an aggregation has a row for no input in SQL, but not here.
-        if let Some(clauses) = &clauses
+        // Grouped by the keys, such an aggregation would lack its row for a key without input.
+        if let Some(clauses) = clauses.as_ref().filter(|_| !correlation.is_empty())
             && (clauses.grouping.as_ref())
                 .map_or(has_aggregate(clauses.selected), |it| it.by.is_empty())
         {
-            let value = select::item(clauses.selected, 0, word).map_or(&[][..], |it| it.terms);
-            let is_plain_in = !test.is_negated && !test.values.is_empty() && correlation.is_empty();
-            if !is_plain_in || !is_null_without_rows(&pieces(value)) {
-                let refusal =
-                    word.refuse("this subquery of IN or EXISTS needs GROUP BY to aggregate");
-                return Err(refusal.suggest("compare its value, as in (SELECT COUNT(*) …) > 1"));
-            }
+            let refusal = word.refuse("this subquery of IN or EXISTS needs GROUP BY to aggregate");
+            return Err(refusal.suggest("compare its value, as in (SELECT COUNT(*) …) > 1"));
         }
         let constant = [word.replaced("TRUE")];
         let mut relation = match clauses.filter(|_| !correlation.is_empty()) {

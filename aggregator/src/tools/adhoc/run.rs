@@ -16,16 +16,14 @@ use crate::compiled::flow::split_source;
 use crate::compiled::job::Job;
 use crate::compiled::plan::Plan;
 use crate::engine::combine::{BAD_REASONS_MAX, CombineError, Combiner, CombinerConfig};
-use crate::engine::health::{self, Counts, Warning};
-use crate::engine::merge::{MergeError, Merger, MergerConfig, Outputs, ResultRecord};
+use crate::engine::health::{self, Warning};
+use crate::engine::merge::{MergeError, Merger, MergerConfig, Outputs};
 use crate::formats::decode::DecodeError;
 use crate::formats::decode::columns::ColumnDecoder;
 use crate::query::declaration::legacy::NEVER_MS;
-use crate::tools::trial::{Unreadable, flush_into, may_be_revised, unreadable_in};
-use crate::windowing::accumulator::Accumulator;
+use crate::tools::trial::{Unreadable, counters_of, flush_into, may_be_revised, unreadable_in};
 use crate::windowing::emission::Emission;
 use crate::windowing::watermark::{END_OF_TIME, UNORDERED};
-use crate::windowing::window::Window;
 
 /// While a query follows its topics, a partition is idle after this time.
 const IDLE_TIMEOUT_MS: i64 = 1_000;
@@ -358,29 +356,7 @@ impl Run {
             return Ok(Step::Done);
         }
         let step = self.flush(now_ms, is_stopped)?;
-        let has_groups = self.results + self.merger.observed().left_out_by_having > 0;
-        if !has_groups && !self.is_interrupted {
-            self.add_empty_total();
-        }
         Ok(step.filter(|_| self.is_interrupted).unwrap_or(Step::Done))
-    }
-
-    /// In SQL, aggregates without GROUP BY have a row even if there are no records.
-    fn add_empty_total(&mut self) {
-        let plan = &*self.plan;
-        let is_total = plan.writes_table() && plan.group_by.is_empty();
-        let Some(window) = Window::new(0, 1).filter(|_| is_total) else {
-            return;
-        };
-        let empty = Vec::from_iter(plan.functions().iter().copied().map(Accumulator::new));
-        self.rows.add(ResultRecord {
-            key: None,
-            value: plan.result_value(&[], window, 0, &empty).map(Bytes::from),
-            headers: Vec::new(),
-            timestamp: 0,
-            target: 0,
-            sequence: 0,
-        });
     }
 
     /// Returns a step if the query cannot go on.
@@ -461,18 +437,11 @@ impl Run {
 
     /// The likely reasons for a result that its author does not expect, the most serious first.
     pub fn warnings(&self) -> Vec<Warning> {
-        let counters = self.combiner.counters();
-        let counts = Counts {
-            results: self.results,
-            bad_values: counters.observed.bad_values,
-            ..Counts::default()
-        };
-        let mut warnings = health::of_records(&self.plan, counters);
-        warnings.extend(health::of_counts(
-            &self.plan,
-            &counts.with(&self.merger.observed()),
-        ));
-        warnings.extend(health::of_failures(&self.merger.failures()));
+        let (counters, merge) = (
+            counters_of(&self.combiner, &self.merger),
+            self.merger.observed(),
+        );
+        let mut warnings = health::of_run(&self.plan, &counters, &merge, self.results);
         warnings.extend(self.rows.missing_keys().map(|column| {
             Warning::of_declaration(format!(
                 "ORDER BY has no effect for `{column}`, which no row has; add it to SELECT"

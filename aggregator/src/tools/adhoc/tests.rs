@@ -166,6 +166,47 @@ fn results_are_named_selected_sorted_and_cut() {
 }
 
 #[test]
+fn a_total_over_no_rows_has_its_row_wherever_it_stands() {
+    let none = "SELECT count(*) AS n, sum(amount) AS s FROM orders WHERE shop = 'x'";
+    let (all, row) = ("SELECT count(*) AS n FROM orders", "{n:0,s:null}");
+    for (sql, expected) in [
+        (format!("SELECT * FROM ({none})"), row),
+        (format!("WITH e AS ({none}) SELECT n, s FROM e"), row),
+        (format!("CREATE VIEW e AS {none}; SELECT n, s FROM e"), row),
+        (none.replace("SELECT", "SELECT DISTINCT"), row),
+        (format!("{none} HAVING count(*) = 0"), row),
+        (format!("SELECT * FROM ({none} HAVING count(*) > 0)"), ""),
+        (
+            format!("SELECT count(*) AS totals FROM ({none})"),
+            "{totals:1}",
+        ),
+        (
+            format!("SELECT e.n, a.n AS m FROM ({none}) e, ({all}) a"),
+            "{n:0,m:5}",
+        ),
+        (
+            format!("SELECT n FROM ({none}) UNION ALL {all} ORDER BY 1"),
+            "{n:0} {n:5}",
+        ),
+        (
+            format!("{all} WHERE amount - 1 IN (SELECT n FROM ({none}))"),
+            "{n:1}",
+        ),
+        (
+            format!("{all} WHERE EXISTS (SELECT * FROM ({none}))"),
+            "{n:5}",
+        ),
+        (format!("SELECT * FROM ({none} GROUP BY shop)"), ""),
+    ] {
+        check(&sql, expected);
+    }
+    for sql in [all.to_owned(), format!("SELECT * FROM ({all})")] {
+        let (_, rows) = Rig::new(&sql, Vec::new(), EVER, OPTIONS).read();
+        assert_eq!(rows, [r#"{"n":0}"#], "{sql}");
+    }
+}
+
+#[test]
 fn stored_records_are_late_only_by_the_rules_of_a_job() {
     let sql = format!("{MINUTES} ORDER BY 1 LIMIT 1");
     check(

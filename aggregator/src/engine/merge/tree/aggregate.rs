@@ -265,6 +265,32 @@ impl Stage for AggregateStage {
         Ok(Added::Counted)
     }
 
+    fn open_total(&mut self, time: i64, closed_at: i64) {
+        let (aggregate, aggregation) = (&*self.aggregate, &self.aggregate.aggregation);
+        let is_total = aggregate.firing == Firing::Continuous && aggregation.group_by.is_empty();
+        if !is_total || self.groups.get(&[]).is_some() {
+            return;
+        }
+        let (functions, ttl) = (&aggregation.functions, aggregate.time_to_live_ms);
+        self.groups.update(&[], |group| {
+            // No retraction takes this row back, so the group outlives its real rows.
+            (group.rows, group.latest) = (1, time);
+            group.since = ttl.map_or(i64::MIN, |ttl| closed_at.saturating_sub(ttl));
+            match aggregate.takes_retractions {
+                true => group
+                    .retractables
+                    .resize_with(functions.len(), Retractable::default),
+                false => group
+                    .accumulators
+                    .extend(functions.iter().copied().map(Accumulator::new)),
+            }
+            group.timers = Timers {
+                deadline: Some(CHANGED),
+                expiry: ttl.map(|ttl| time.saturating_add(ttl)),
+            };
+        });
+    }
+
     fn fire(&mut self, context: &mut Context<'_>) -> bool {
         let (clock, firing) = (context.clock, self.aggregate.firing);
         let waits = firing == Firing::Continuous && clock.holds_back;

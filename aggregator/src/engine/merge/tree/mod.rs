@@ -37,6 +37,7 @@ use super::operator::{Added, Due, Operator, Reporter};
 use super::store::AnyStore;
 use super::table::Table;
 use crate::compiled::job::Job;
+use crate::compiled::observed::Passage;
 use crate::compiled::tree::{Kind, Loaded, Node, Tree, View};
 use crate::query::logical::Firing;
 use crate::types::codec::{CodecError, Reader};
@@ -66,6 +67,10 @@ pub(super) struct TreeOperator {
     stages: Vec<Box<dyn Stage>>,
     /// One for each node, and an unused one for the root. All are empty between two reports.
     inboxes: Vec<Changes>,
+    /// One for each node. `None` if its condition counts as the job's `having`.
+    passages: Vec<Option<Passage>>,
+    /// Set if the next report opens all totals, even those without input: the time of their rows.
+    first_time: Option<i64>,
     /// The nodes before this one are done with the report that is being made.
     done: usize,
     /// True if the job's `emit` says when continuous aggregates emit.
@@ -130,6 +135,10 @@ trait Stage: Debug + Send {
             .sum()
     }
 
+    /// Gives an aggregation without groups its row, unless it has one. SQL has that row even if the
+    /// aggregation has no input.
+    fn open_total(&mut self, _time: i64, _closed_at: i64) {}
+
     /// Emits a little of what is due. Returns false, after it has dropped what has expired, if
     /// nothing is left.
     fn fire(&mut self, _context: &mut Context<'_>) -> bool {
@@ -190,6 +199,8 @@ struct Context<'c> {
     clock: Clock,
     out: &'c mut Changes,
     reporter: &'c mut dyn Reporter,
+    /// See [`TreeOperator::passages`].
+    passage: Option<&'c mut Passage>,
     nulls_bad_values: bool,
     has_legacy_planner: bool,
     /// Set by a node whose next inbox has filled up in the middle of a row. It gets the row again.
@@ -240,7 +251,11 @@ impl TreeOperator {
                 Kind::Sink { updates } => Box::new(sink::Sink::new(*updates)),
             }
         };
+        let having = tree.last_aggregation();
+        let passage = |at| (!having.contains(&at)).then(Passage::default);
         TreeOperator {
+            passages: (0..tree.nodes.len()).map(passage).collect(),
+            first_time: None,
             tree: Arc::clone(tree),
             stages: tree.nodes.iter().map(stage).collect(),
             inboxes: (0..=tree.nodes.len()).map(|_| Changes::default()).collect(),
@@ -267,6 +282,11 @@ impl TreeOperator {
         let (inbox, out) = (&mut below[at], &mut above[0]);
         out.turn_to(node.parent.map_or(0, |edge| edge.side));
         let mut context = Context::new(tree, node, clock, out, reporter);
+        context.passage = self.passages[at].as_mut();
+        let of_row = inbox.iter().next().map(|(head, _)| head.time());
+        if let (Some(time), false) = (of_row.or(self.first_time), tree.has_legacy_planner) {
+            stage.open_total(time, context.clock.closed_at);
+        }
         if !inbox.is_empty() {
             if stage.take_run(inbox, &mut context) {
                 return true;
@@ -305,7 +325,7 @@ impl Clock {
 
     /// True at the end of a bounded input. The rows are then the result, and no TTL deletes them.
     fn has_ended(self) -> bool {
-        self.late_at > END_OF_TIME / 2
+        has_ended(self.late_at)
     }
 
     /// The windows that are due.
@@ -340,6 +360,7 @@ impl<'c> Context<'c> {
             clock: clock.delayed(node.delay_ms),
             out,
             reporter,
+            passage: None,
             nulls_bad_values: tree.nulls_bad_values,
             has_legacy_planner: tree.has_legacy_planner,
             is_row_unfinished: false,
@@ -385,6 +406,19 @@ impl<'c> Context<'c> {
         self.out.bytes() >= INBOX_BYTES || self.pairs_tried >= STEP_PAIRS
     }
 
+    /// Counts a row that the node's condition keeps or leaves out.
+    fn count(&mut self, is_kept: bool) {
+        match &mut self.passage {
+            Some(passage) => passage.count(is_kept),
+            None if is_kept => {}
+            None => {
+                if let Some(observed) = self.reporter.observed() {
+                    observed.left_out_by_having += 1;
+                }
+            }
+        }
+    }
+
     /// An empty row with the slots of the node.
     fn loaded<'a>(&self) -> Loaded<'a> {
         let mut row = Loaded::new(self.node.names.len(), self.nulls_bad_values);
@@ -423,6 +457,11 @@ impl<'c> Context<'c> {
         let json = row.to_json(&self.node.names, &self.node.slots[head.side]);
         SourceRecord::at(head.position, json)
     }
+}
+
+/// See [`Clock::has_ended`].
+fn has_ended(late_at: i64) -> bool {
+    late_at > END_OF_TIME / 2
 }
 
 /// The window of a single millisecond.

@@ -5,8 +5,9 @@
 //! project differently.
 
 use super::changes::{Changes, Head};
-use super::{Clock, Context, STEP_ROWS, State, StateMut, TreeOperator};
+use super::{Clock, Context, STEP_ROWS, State, StateMut, TreeOperator, has_ended};
 use crate::compiled::flow::{Written, split_source};
+use crate::compiled::observed::{Observed, Place};
 use crate::compiled::tree::{Node, Upsert};
 use crate::engine::merge::groups::Fetched;
 use crate::engine::merge::operator::{Added, Due, Extent, Operator, Reporter, StateSize};
@@ -53,6 +54,9 @@ impl TreeOperator {
 impl Operator for TreeOperator {
     fn add(&mut self, row: &RowBytes<'_>, late_at: i64) -> Result<Added, CodecError> {
         let (node, row) = self.untagged(row)?;
+        if self.tree.scans.len() > 1 {
+            keep_earlier(&mut self.first_time, row.pane.start());
+        }
         self.stages[node].add_partial(&row, late_at)
     }
 
@@ -63,6 +67,9 @@ impl Operator for TreeOperator {
             if next != node {
                 late += self.stages[node].add_partials(&run, late_at)?;
                 run.clear();
+            }
+            if self.tree.scans.len() > 1 {
+                keep_earlier(&mut self.first_time, row.pane.start());
             }
             node = next;
             run.push(row);
@@ -94,6 +101,10 @@ impl Operator for TreeOperator {
             && let Some(span) = lateness.closed_span(position.event_time, late_at)
         {
             return Ok(Added::Late(span));
+        }
+        // A total over windows has no row before the first one closes, unless other inputs wait.
+        if !scan.waits || self.tree.scans.len() > 1 {
+            keep_earlier(&mut self.first_time, position.event_time);
         }
         let inbox = &mut self.inboxes[scan.parent.node];
         if let Some(view) = &scan.view {
@@ -139,8 +150,12 @@ impl Operator for TreeOperator {
             over_at: due.over_at,
             late_at,
             and_open: due.and_open,
-            holds_back: self.is_backlog || self.is_paced && !due.and_open,
+            holds_back: (self.is_backlog || self.is_paced && !due.and_open) && !has_ended(late_at),
         };
+        // Combine sends the end more than once.
+        if clock.has_ended() && !has_ended(self.late_at) {
+            self.first_time.get_or_insert(0);
+        }
         let mut steps = 0;
         while self.step(clock, reporter) {
             // A step takes about as long as a few dozen results.
@@ -149,7 +164,7 @@ impl Operator for TreeOperator {
                 return false;
             }
         }
-        (self.done, self.late_at) = (0, late_at);
+        (self.done, self.late_at, self.first_time) = (0, late_at, None);
         true
     }
 
@@ -212,6 +227,14 @@ impl Operator for TreeOperator {
     fn open_panes(&self) -> Vec<Window> {
         // Combine goes by `next_due` instead.
         Vec::new()
+    }
+
+    fn add_observed(&self, observed: &mut Observed) {
+        let passages = self.passages.iter().enumerate();
+        let passages = passages.filter_map(|(at, passage)| Some((Place::Node(at), (*passage)?)));
+        for (place, own) in passages {
+            observed.passages.entry(place).or_default().add(own);
+        }
     }
 
     fn size(&self) -> StateSize {
@@ -324,4 +347,9 @@ impl Operator for TreeOperator {
             }
         }
     }
+}
+
+#[inline]
+fn keep_earlier(known: &mut Option<i64>, time: i64) {
+    *known = Some(known.map_or(time, |known| known.min(time)));
 }

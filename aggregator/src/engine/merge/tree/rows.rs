@@ -94,6 +94,7 @@ impl Reporter for Context<'_> {
                 Value::Object(key.as_str().into()).encode(out);
                 passes.then_some(()).ok_or(())
             });
+        self.count(written.is_ok());
         if written.is_err() && before.is_shown {
             self.retract(group_key, window);
         }

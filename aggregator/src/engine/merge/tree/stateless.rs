@@ -34,8 +34,14 @@ impl Stage for CalcStage {
         row: &Loaded<'_>,
         context: &mut Context<'_>,
     ) -> Result<(), String> {
-        if !self.calc.filter.hold(&row.row, "where")? {
-            return Ok(());
+        if !self.calc.filter.is_empty() {
+            let is_kept = self.calc.filter.hold(&row.row, "where")?;
+            if !head.is_retraction() {
+                context.count(is_kept);
+            }
+            if !is_kept {
+                return Ok(());
+            }
         }
         let mut timed = head;
         timed.position.event_time = row.latest_time(&self.calc.time).unwrap_or(head.time());

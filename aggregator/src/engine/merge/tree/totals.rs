@@ -17,10 +17,10 @@ use crate::engine::merge::unsaved::{Next, Unsaved};
 use crate::query::logical::Firing;
 use crate::types::codec::{CodecError, Reader, put_bool, put_bytes, put_signed, put_unsigned};
 use crate::types::value::Value;
-use crate::windowing::accumulator::Accumulator;
 use crate::windowing::accumulator::aggregates::Aggregates;
 use crate::windowing::accumulator::row::RowLayout;
-use crate::windowing::partial::RowBytes;
+use crate::windowing::accumulator::{Accumulator, encode_all};
+use crate::windowing::partial::{RowBytes, RowTime};
 
 #[derive(Debug)]
 pub(super) struct Totals {
@@ -28,6 +28,8 @@ pub(super) struct Totals {
     /// True if the time of a result is its last aggregate; see `Aggregation::add_latest_timestamp`.
     /// Otherwise the pane of a partial is the instant of its latest record.
     has_timestamps: bool,
+    /// Without GROUP BY: the accumulators of a partial without records.
+    empty: Option<Vec<u8>>,
     groups: Groups<Total>,
     /// The groups to report, each with its serial.
     changed: Vec<(u32, GroupId)>,
@@ -61,7 +63,11 @@ impl Totals {
     pub fn new(aggregate: &Arc<Aggregate>, has_timestamps: bool) -> Totals {
         let aggregation = &aggregate.aggregation;
         let layout = RowLayout::new(&aggregation.functions, aggregation.arguments.places());
+        let mut empty = Vec::new();
+        let accumulators = aggregation.functions.iter().copied().map(Accumulator::new);
+        encode_all(&Vec::from_iter(accumulators), &mut empty);
         Totals {
+            empty: aggregation.group_by.is_empty().then_some(empty),
             groups: Groups::new(!layout.grows()),
             layout,
             has_timestamps,
@@ -183,6 +189,21 @@ impl Stage for Totals {
             self.add(row, self.groups.find_hashed(hash, row.group))?;
         }
         Ok(0)
+    }
+
+    fn open_total(&mut self, time: i64, _closed_at: i64) {
+        if let (0, Some(empty), Some(pane)) = (self.groups.len(), self.empty.clone(), instant(time))
+        {
+            let row = RowBytes {
+                time: RowTime::First,
+                order: 0,
+                pane,
+                group: &[],
+                accumulators: &empty,
+            };
+            let added = self.add(&row, None);
+            debug_assert!(added.is_ok(), "the row has the job's own encoding");
+        }
     }
 
     fn fire(&mut self, context: &mut Context<'_>) -> bool {

@@ -1,0 +1,299 @@
+//! Lists the places where a job evaluates expressions, and computes their values in the samples.
+//!
+//! A sample record reaches a node of a tree alone: it passes every condition, and the other side of
+//! a join is NULL. So an expression has sample values wherever it stands, unless it needs the
+//! columns of two records or the result of an aggregate.
+
+use crate::compiled::flow::tuple::Tuple;
+use crate::compiled::flow::{Flow, source_id};
+use crate::compiled::observed::{Observed, Place};
+use crate::compiled::plan::{Aggregate, Aggregation, GroupColumn, Plan};
+use crate::compiled::tree::{
+    self, Calc, Kind, Loaded, Output, OverCall, Partials, TableOrigin, Tree,
+};
+use crate::formats::decode::Row;
+use crate::query::expression::{Expression, Node};
+use crate::query::logical::WINDOW_COLUMNS;
+use crate::types::value::Value;
+use crate::windowing::accumulator::{AggregateFunction, Position};
+
+/// The expressions over the rows of one place. The names are those of columns or clauses.
+pub(super) struct Site<'p> {
+    pub place: Place,
+    /// The conjuncts of `where`.
+    pub conditions: Vec<&'p Expression>,
+    /// This one is over the results of the place.
+    pub having: Option<&'p Expression>,
+    /// The arguments whose least or greatest value an aggregate takes.
+    pub ordered: Vec<(&'p str, &'p Expression)>,
+    /// All expressions over the rows, including the conditions.
+    pub expressions: Vec<(&'p str, &'p Expression)>,
+}
+
+pub(super) fn sites(plan: &Plan) -> Vec<Site<'_>> {
+    if let Some(tree) = plan.tree.as_ref().filter(|tree| !tree.inputs.is_empty()) {
+        let scans = tree.scans.iter().zip(&tree.inputs).enumerate();
+        let scans = scans.map(|(at, (scan, input))| {
+            let place = match scan.is_changelog() {
+                true => Place::Changelog(at),
+                false => Place::Input(at),
+            };
+            let mut site = Site::new(place, scan.filter.iter().chain(&input.filter.0));
+            if let Some(Partials { aggregation, .. }) = &scan.partials {
+                site.add_aggregation(&aggregation.group_by, &aggregation.aggregates);
+            }
+            site
+        });
+        let nodes = tree.nodes.iter().enumerate();
+        let nodes = nodes.map(|(at, node)| Site::of_node(at, &node.kind));
+        let mut sites = Vec::from_iter(scans.chain(nodes));
+        if let Some((root, selection)) = sites.last_mut().zip(tree.selection.as_ref()) {
+            root.add_members(&selection.value);
+        }
+        return sites;
+    }
+    let mut sites = Vec::new();
+    let mut last = Site::new(Place::Input(0), &plan.predicate);
+    if let Some(flow) = &plan.flow {
+        let inputs = flow.inputs.iter().enumerate();
+        sites.extend(inputs.map(|(at, input)| Site::new(Place::Input(at), &input.filter.0)));
+        last = Site::new(Place::Node(0), &flow.filter.0);
+        last.add("on", flow.joins.iter().flat_map(|join| &join.residual.0));
+    }
+    last.add_aggregation(&plan.group_by, &plan.aggregates);
+    last.having = plan.results.having.as_ref();
+    sites.push(last);
+    sites
+}
+
+/// The text of the job's expressions, in lines that begin with `where` or with `name = `.
+pub(super) fn sql_of(plan: &Plan) -> String {
+    let mut text = plan.state_text().to_owned();
+    for (name, expression) in sites(plan).iter().flat_map(|site| &site.expressions) {
+        let sign = if *name == "where" { "" } else { " =" };
+        text.push_str(&format!("\n{name}{sign} {}", expression.text()));
+    }
+    text
+}
+
+impl<'p> Site<'p> {
+    fn new(place: Place, conditions: impl IntoIterator<Item = &'p Expression>) -> Site<'p> {
+        let conditions = Vec::from_iter(conditions);
+        Site {
+            place,
+            expressions: conditions.iter().map(|part| ("where", *part)).collect(),
+            conditions,
+            having: None,
+            ordered: Vec::new(),
+        }
+    }
+
+    fn of_node(at: usize, kind: &'p Kind) -> Site<'p> {
+        let mut site = Site::new(Place::Node(at), None);
+        match kind {
+            Kind::Calc(calc) => {
+                site = Site::new(site.place, &calc.filter.0);
+                calc.outputs.iter().for_each(|it| site.add_output(it));
+            }
+            Kind::Aggregate(aggregate) => {
+                let aggregation = &aggregate.aggregation;
+                if !aggregate.takes_partials {
+                    site.add_aggregation(&aggregation.group_by, &aggregation.aggregates);
+                }
+                site.having = aggregation.results.having.as_ref();
+            }
+            Kind::Over(over) => {
+                for call in &over.calls {
+                    if let OverCall::Aggregate {
+                        function,
+                        argument,
+                        by,
+                        ..
+                    } = call
+                    {
+                        site.add_call("over", *function, argument.as_ref(), by.as_ref());
+                    }
+                }
+            }
+            Kind::Join(join) => site.add("on", &join.residual.0),
+            _ => {}
+        }
+        site
+    }
+
+    fn add(&mut self, name: &'p str, expressions: impl IntoIterator<Item = &'p Expression>) {
+        let named = expressions.into_iter().map(|it| (name, it));
+        self.expressions.extend(named);
+    }
+
+    fn add_members(&mut self, members: &'p [(String, Expression)]) {
+        let named = members.iter().map(|(name, it)| (name.as_str(), it));
+        self.expressions.extend(named);
+    }
+
+    fn add_output(&mut self, output: &'p Output) {
+        match output {
+            Output::Expression(name, expression) => self.add(name, [expression]),
+            Output::Record(members) => self.add_members(members),
+            Output::Object { members, .. } => members.iter().for_each(|it| self.add_output(&it.1)),
+            _ => {}
+        }
+    }
+
+    fn add_aggregation(&mut self, group_by: &'p [GroupColumn], aggregates: &'p [Aggregate]) {
+        for column in group_by {
+            self.add(&column.name, [&column.expression]);
+        }
+        for it in aggregates {
+            self.add_call(&it.name, it.function, it.argument.as_ref(), it.by.as_ref());
+        }
+    }
+
+    fn add_call(
+        &mut self,
+        name: &'p str,
+        function: AggregateFunction,
+        argument: Option<&'p Expression>,
+        by: Option<&'p Expression>,
+    ) {
+        use AggregateFunction::{Max, MaxBy, Min, MinBy};
+        let ordered = match function {
+            Min | Max => argument,
+            MinBy | MaxBy => by,
+            _ => None,
+        };
+        self.ordered.extend(ordered.map(|it| (name, it)));
+        self.add(name, argument.into_iter().chain(by));
+    }
+}
+
+/// The values that a part of an expression at this place has in the samples, without NULL.
+pub(super) fn sample_values(
+    plan: &Plan,
+    observed: &Observed,
+    place: Place,
+    node: &Node,
+) -> Vec<Value<'static>> {
+    let (expression, mut values) = (Expression::of_node(node.clone()), Vec::new());
+    let mut visit = |row: &Row<'_>| values.extend(expression.evaluate(row).map(Value::into_owned));
+    for sample in &observed.samples {
+        plan.visit_rows(sample, |input, record| {
+            match (place, &plan.flow, &plan.tree) {
+                (Place::Input(own) | Place::Changelog(own), ..) if own != input => {}
+                (_, Some(flow), _) => _ = visit_in_flow(flow, input, record, &mut visit),
+                (Place::Node(at), _, Some(tree)) => {
+                    visit_in_tree(tree, at, input, record, &mut visit);
+                }
+                // Such a filter is over the columns of the tree's only node.
+                (_, _, Some(tree)) if tree.inputs.iter().any(|it| !it.filter.is_empty()) => {
+                    visit_in_tree(tree, 0, input, record, &mut visit);
+                }
+                _ => visit(record),
+            }
+        });
+    }
+    values.retain(|value| !value.is_null());
+    values
+}
+
+fn visit_in_flow(
+    flow: &Flow,
+    input: usize,
+    record: &Row<'_>,
+    visit: &mut dyn FnMut(&Row<'_>),
+) -> Option<()> {
+    let (mut bytes, mut position) = (Vec::new(), Position::default());
+    position.partition = source_id(input, 0);
+    let input = flow.inputs.get(input)?;
+    input.put_columns(record, 0, &mut bytes).ok()?;
+    let tuple = Tuple::new(position, bytes.into());
+    let columns = flow.columns_of(&tuple);
+    visit(&columns.row);
+    // The job has counted the bad values of this record already.
+    columns.row.bad_values.take();
+    Some(())
+}
+
+/// Returns `None` if the record does not reach the node `target`.
+fn visit_in_tree(
+    tree: &Tree,
+    target: usize,
+    input: usize,
+    record: &Row<'_>,
+    visit: &mut dyn FnMut(&Row<'_>),
+) -> Option<()> {
+    let (scan, input) = (tree.scans.get(input)?, tree.inputs.get(input)?);
+    let (mut edge, mut bytes) = (scan.parent, Vec::new());
+    input.put_columns(record, 0, &mut bytes).ok()?;
+    while edge.node <= target {
+        let node = tree.nodes.get(edge.node)?;
+        if let (Kind::Join(join), 1) = (&node.kind, edge.side) {
+            let view = match join.lookup.as_ref().map(|lookup| &lookup.origin) {
+                Some(TableOrigin::Latest(.., view)) => Some(view),
+                _ => scan.view.as_ref().filter(|_| edge.node == scan.parent.node),
+            };
+            for (calc, width) in view.iter().flat_map(|view| &view.0) {
+                let mut row = Loaded::new(*width, tree.nulls_bad_values);
+                row.load(&Vec::from_iter(0..*width), &bytes);
+                let next = projected(calc, &row);
+                drop(row);
+                bytes = next;
+            }
+        }
+        if let Some(partials) = scan
+            .partials
+            .as_ref()
+            .filter(|_| edge.node == scan.parent.node)
+        {
+            (bytes, edge) = (groups_of(&partials.aggregation, record), node.parent?);
+            continue;
+        }
+        let mut row = Loaded::new(node.names.len(), tree.nulls_bad_values);
+        row.load(&node.slots[edge.side], &bytes);
+        if edge.node == target {
+            visit(&row.row);
+            return Some(());
+        }
+        let next = passed_on(node, &row)?;
+        drop(row);
+        (bytes, edge) = (next, node.parent?);
+    }
+    None
+}
+
+/// The first columns that a node emits for a row. It computes the others from several rows.
+fn passed_on(node: &tree::Node, row: &Loaded<'_>) -> Option<Vec<u8>> {
+    let mut out = Vec::new();
+    match &node.kind {
+        Kind::Calc(calc) => return Some(projected(calc, row)),
+        Kind::Aggregate(aggregate) => return Some(groups_of(&aggregate.aggregation, &row.row)),
+        Kind::Join(_) => {
+            let slots = node.slots.iter().flatten();
+            out.extend(slots.flat_map(|slot| row.encoded(*slot)));
+        }
+        Kind::Unnest(unnest) => out.extend(row.first_columns(unnest.kept)),
+        Kind::Match(_) => return None,
+        _ => out.extend(row.bytes),
+    }
+    Some(out)
+}
+
+fn projected(calc: &Calc, row: &Loaded<'_>) -> Vec<u8> {
+    let mut out = Vec::new();
+    for output in &calc.outputs {
+        let written = output.write(row, Position::default(), &mut String::new(), &mut out);
+        written.unwrap_or_else(|_| Value::Null.encode(&mut out));
+    }
+    out
+}
+
+/// The columns of an aggregation's result that precede its aggregates.
+fn groups_of(aggregation: &Aggregation, row: &Row<'_>) -> Vec<u8> {
+    let mut out = Vec::new();
+    (0..WINDOW_COLUMNS.len()).for_each(|_| Value::Null.encode(&mut out));
+    for column in &aggregation.group_by {
+        let value = column.expression.evaluate(row);
+        value.unwrap_or(Value::Null).encode(&mut out);
+    }
+    out
+}
