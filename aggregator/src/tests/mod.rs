@@ -10,6 +10,7 @@ mod exactly_once;
 mod flows;
 mod partials;
 mod rewrites;
+mod spellings;
 pub mod text_job;
 mod times;
 mod trees;

@@ -24,6 +24,7 @@
 //! `CASES=sql/` runs only the files whose path contains `sql/`. `UPDATE_EXPECTED=1` replaces each
 //! expectation that does not match with the actual output; review the result with `git diff`.
 
+mod queries;
 mod session;
 
 use std::collections::BTreeMap;
@@ -32,6 +33,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
+pub use queries::queries;
 use session::Session;
 pub use session::evaluate;
 

@@ -20,7 +20,7 @@ use crate::tools::trial::Trial;
 use crate::validation::check::{SourceTopic, compile_over};
 
 /// 2026-01-01T12:00:00Z.
-const NOON_MS: i64 = 1_767_268_800_000;
+pub const NOON_MS: i64 = 1_767_268_800_000;
 
 /// The state of one case.
 ///
@@ -168,19 +168,7 @@ impl Session {
     }
 
     fn send(&mut self, argument: &str) {
-        let (topic, rest) = first_word(argument);
-        let (time, rest) = first_word(rest);
-        let (key, value) = match rest.strip_prefix("key=").map(first_word) {
-            Some((key, value)) => (Some(bytes(key)), value),
-            None => (None, rest),
-        };
-        let value = (!value.is_empty()).then(|| bytes(value));
-        let sent = Sent {
-            topic: topic.to_owned(),
-            time_ms: millis(time),
-            key,
-            value,
-        };
+        let sent = sent(argument);
         sent.add_to(self.rig(), 0);
         self.sent.push(sent);
     }
@@ -290,7 +278,23 @@ pub fn evaluate(text: &str, json: &str) -> Result<String, String> {
         .map_err(|error| error.to_string())
 }
 
-fn with_statement(argument: &str) -> String {
+/// The record in a line of the command `send`.
+pub(super) fn sent(line: &str) -> Sent {
+    let (topic, rest) = first_word(line);
+    let (time, rest) = first_word(rest);
+    let (key, value) = match rest.strip_prefix("key=").map(first_word) {
+        Some((key, value)) => (Some(bytes(key)), value),
+        None => (None, rest),
+    };
+    Sent {
+        topic: topic.to_owned(),
+        time_ms: millis(time),
+        key,
+        value: (!value.is_empty()).then(|| bytes(value)),
+    }
+}
+
+pub(super) fn with_statement(argument: &str) -> String {
     let (statement, fields) = argument.split_once("--- ").unwrap_or((argument, ""));
     let statement = statement.trim_end().replace('\n', "\n  ");
     format!("sql: |\n  {statement}\ntopic: t\n{fields}\n")
@@ -316,7 +320,7 @@ fn millis(text: &str) -> i64 {
     text.parse().expect("a time is a number of milliseconds")
 }
 
-fn bytes(text: &str) -> Vec<u8> {
+pub(super) fn bytes(text: &str) -> Vec<u8> {
     let mut parts = text.split("\\x");
     let mut bytes = Vec::from(parts.next().unwrap());
     for part in parts {

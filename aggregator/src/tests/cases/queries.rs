@@ -1,0 +1,80 @@
+//! Collects the jobs of the cases with their records, for the test of spellings.
+
+use std::fs;
+use std::path::Path;
+
+use super::session::{NOON_MS, Session, bytes, sent, with_statement};
+use super::{files_below, parse};
+use crate::query::declaration::Declaration;
+use crate::tests::trees::Sent;
+
+/// A job, and the records that a case sends to it.
+#[derive(Clone, Default)]
+pub struct Query {
+    /// The file and the line of the job.
+    pub name: String,
+    pub declaration: String,
+    pub records: Vec<Sent>,
+}
+
+/// The jobs that get records, in the files whose path contains `filter`.
+pub fn queries(filter: &str) -> Vec<Query> {
+    let (root, mut queries) = (Path::new(env!("CARGO_MANIFEST_DIR")), Vec::new());
+    for path in files_below(&root.join("testdata")) {
+        let file = path.strip_prefix(root).unwrap().display().to_string();
+        let text = fs::read_to_string(&path).unwrap();
+        for case in parse(&text)
+            .unwrap()
+            .iter()
+            .filter(|_| file.contains(filter))
+        {
+            let (mut session, mut query) = (Session::default(), Query::default());
+            for command in &case.commands {
+                let argument = session.expand(&command.argument);
+                match command.word {
+                    "let" => _ = session.execute("let", &command.argument),
+                    "job" | "sql" => {
+                        let next = Query {
+                            name: format!("{file}:{}", command.lines.start + 1),
+                            declaration: match command.word {
+                                "job" => format!("topic: t\n{argument}\n"),
+                                _ => with_statement(&argument),
+                            },
+                            records: Vec::new(),
+                        };
+                        queries.push(std::mem::replace(&mut query, next));
+                    }
+                    "send" => query.records.extend(argument.lines().map(sent)),
+                    "run" | "feed" => queries.push(query.with_values(&argument)),
+                    // The records that follow are results.
+                    "rules" => break,
+                    _ => {}
+                }
+            }
+            queries.push(query);
+        }
+    }
+    queries.retain(|query| !query.records.is_empty());
+    queries
+}
+
+impl Query {
+    /// The job with these values, one a line, in each of its topics.
+    fn with_values(&self, values: &str) -> Query {
+        let jobs = Declaration::parse_all(&self.declaration, "t.yaml").unwrap();
+        let mut topics = Vec::from_iter(jobs[0].sources().map(|source| &source.topic));
+        topics.dedup();
+        let records = topics.into_iter().flat_map(|topic| {
+            values.lines().map(|value| Sent {
+                topic: topic.clone(),
+                time_ms: NOON_MS,
+                key: None,
+                value: Some(bytes(value)),
+            })
+        });
+        Query {
+            records: records.collect(),
+            ..self.clone()
+        }
+    }
+}

@@ -1,0 +1,193 @@
+//! The differences between spellings that are meant.
+//!
+//! Three more are part of the comparison in `mod.rs`: a job adds the columns of its key to its
+//! outermost aggregation, ad hoc queries name unnamed columns, and declared types spell their times.
+
+use super::Aspect::{Keys, Late, LeftOutByWhere, Refusal, Rows, Unreadable, Warnings};
+use super::Difference;
+use super::Spelling::{AdHoc, Backlog, BehindWith, DeclaredTables, LegacyPlanner, Sql, Subquery};
+use super::runs::writes_table_late;
+use crate::compiled::tree::Kind;
+
+/// Stands for the error of a run that has panicked. Nothing excuses it.
+pub const PANIC: &str = "it panics";
+
+type Rule = (&'static str, fn(&Difference<'_>) -> bool);
+
+const MEANT: &[Rule] = &[
+    (
+        "the order of reading decides which records are behind the watermark; ad hoc, none is",
+        |it| {
+            let has_stragglers = it.outcomes.iter().any(|outcome| outcome.has_stragglers);
+            let may_differ = it.case.has_stragglers || has_stragglers && !it.case.is_random;
+            matches!(it.spelling, Backlog | AdHoc) && it.aspect != Refusal && may_differ
+        },
+    ),
+    (
+        "a live record cannot meet a table's row that is written after it",
+        |it| it.spelling == Backlog && writes_table_late(it.plan, it.case),
+    ),
+    (
+        "a condition may hold for a row that is revised later, if the batches are small",
+        |it| {
+            let is_in_merge = it.has_only("AllLeftOutByHaving") || it.has_only("in merge");
+            matches!(it.spelling, Backlog | AdHoc) && it.plan.writes_upserts() && is_in_merge
+        },
+    ),
+    (
+        "a plain window join adds its window to the selected columns, and a nested one does not",
+        |it| {
+            let [one, other] = it.only.each_ref().map(|rows| {
+                let mut rows = Vec::from_iter(rows.iter().map(|row| {
+                    let cells = row.trim_matches(['{', '}']).split(", ");
+                    Vec::from_iter(cells.filter(|cell| !cell.starts_with("window_")))
+                }));
+                rows.sort();
+                rows
+            });
+            let is_window_join = it.text.contains(".window_start = ");
+            matches!(it.spelling, BehindWith | DeclaredTables) && is_window_join && one == other
+        },
+    ),
+    ("only a trial warns that a join has no results", |it| {
+        it.spelling == AdHoc && it.has_only("NothingJoined")
+    }),
+    (
+        "with the legacy planner, a total over no rows has no row, since a replay must not differ",
+        |it| {
+            it.spelling == LegacyPlanner && it.has_total() && [Rows, Warnings].contains(&it.aspect)
+        },
+    ),
+    (
+        "with the legacy planner, the table of a nested join goes by the timestamps of its records",
+        |it| {
+            let has_table = it.text.contains("SYSTEM_TIME") || it.text.contains("table:");
+            it.spelling == LegacyPlanner && has_table && it.plan.is_nested()
+        },
+    ),
+    (
+        "with the legacy planner, a time that was read stays a text where it meets a computed one",
+        |it| {
+            let mixes = [
+                "COALESCE(u",
+                "THEN u",
+                " IN (",
+                "UNION",
+                "INTERSECT",
+                "EXCEPT",
+                "= b.u",
+            ];
+            let mixes = mixes.iter().any(|part| it.text.contains(part));
+            it.spelling == LegacyPlanner && it.aspect != Refusal && it.case.is_random && mixes
+        },
+    ),
+    (
+        "the legacy planner keeps the wrong times, types and failures that these cases are about",
+        |it| {
+            let files = ["queries/times.txt", "queries/failures.txt"];
+            let types = [
+                "ARRAY_MAX(a) / 2",
+                "CAST(a AS STRING)",
+                "CAST(n AS BOOLEAN)",
+            ];
+            let is_corrected = files.iter().any(|file| it.case.name.contains(file))
+                || types.iter().any(|part| it.text.contains(part));
+            it.spelling == LegacyPlanner && is_corrected
+        },
+    ),
+    (
+        "the legacy planner counts neither rows that are left out after a join, nor failed results",
+        |it| {
+            it.spelling == LegacyPlanner
+                && it.aspect == Warnings
+                && it.only[0].concat().contains("in merge")
+        },
+    ),
+    ("the legacy planner refuses what its release did", |it| {
+        it.spelling == LegacyPlanner && it.aspect == Refusal && !it.case.is_random
+    }),
+    (
+        "an ad hoc query fails if it is ordered by a column without times, and a job counts records",
+        |it| it.spelling == AdHoc && it.aspect == Refusal && it.outcomes[0].unreadable > 0,
+    ),
+    (
+        "the fields empty and key: group are for an outermost aggregation",
+        |it| it.spelling == Subquery && (it.has_only(": empty: ") || it.has_only(": key: ")),
+    ),
+    (
+        "the SQL and the tables that this test derives from a case need not be valid",
+        |it| {
+            matches!(it.spelling, Sql | DeclaredTables)
+                && it.aspect == Refusal
+                && !it.case.is_random
+        },
+    ),
+    (
+        "the key of a nested query names selected columns, and its expressions no aliases",
+        |it| {
+            let is_unknown = it.has_only("no column 'n'") || it.has_only("'fits' is neither");
+            it.aspect == Refusal && !it.case.is_random && is_unknown
+        },
+    ),
+    (
+        "a view has no unreadable metadata, and no time that an expression over it computes",
+        |it| {
+            let is_hidden = it.has_only("is the metadata") || it.has_only("the query computes it");
+            it.spelling == BehindWith && it.aspect == Refusal && !it.case.is_random && is_hidden
+        },
+    ),
+    ("an ad hoc query has one result", |it| {
+        it.spelling == AdHoc && it.has_only("the script writes several")
+    }),
+];
+
+/// Faults that are known, and not mended yet.
+const OPEN: &[Rule] = &[
+    ("OPEN: a filter stays above a view or a join", |it| {
+        let has_filter = it.text.contains("WHERE") || it.text.contains("where:");
+        let is_of_text = !matches!(it.spelling, Backlog | AdHoc);
+        is_of_text && has_filter && [LeftOutByWhere, Late, Warnings].contains(&it.aspect)
+    }),
+    ("OPEN: a subquery finds no outer column of a view", |it| {
+        it.spelling == BehindWith && it.has_only("there is no column 'id'")
+    }),
+    (
+        "OPEN: the time field loses its unit, format and zone in a view",
+        |it| {
+            let settings = ["unit: s", "format: 'dd", "time_zone:"];
+            it.spelling == BehindWith && settings.iter().any(|part| it.text.contains(part))
+        },
+    ),
+    ("OPEN: a nested join has no _time", |it| {
+        it.aspect == Refusal && it.has_only("'_time' does not say")
+    }),
+    (
+        "OPEN: declared tables have no interval join by the timestamps of their records",
+        |it| {
+            let is_by_record = it.text.contains("._timestamp ") || it.text.contains("$rowtime");
+            let aspects = [Rows, Keys, Late, Unreadable, Warnings];
+            it.spelling == DeclaredTables && is_by_record && aspects.contains(&it.aspect)
+        },
+    ),
+];
+
+pub(super) fn reason_for(difference: &Difference<'_>) -> Option<&'static str> {
+    let mut rules = MEANT.iter().chain(OPEN);
+    let (reason, _) = rules.find(|(_, applies)| applies(difference))?;
+    (difference.only[1] != [PANIC]).then_some(*reason)
+}
+
+impl Difference<'_> {
+    /// True if all lines that differ contain this.
+    fn has_only(&self, part: &str) -> bool {
+        self.only.iter().flatten().all(|line| line.contains(part))
+    }
+
+    fn has_total(&self) -> bool {
+        let mut nodes = self.plan.tree.iter().flat_map(|tree| &tree.nodes);
+        nodes.any(|node| match &node.kind {
+            Kind::Aggregate(it) => it.windows.is_none() && it.aggregation.group_by.is_empty(),
+            _ => false,
+        })
+    }
+}

@@ -1,0 +1,439 @@
+//! A query means the same however it is spelled and run.
+//!
+//! Each job of `testdata`, and each random one, runs in all [`Spelling`]s that it has, on live
+//! records and on a backlog. Any difference in an [`Aspect`] fails, unless `differences.rs` lists
+//! it.
+
+mod differences;
+mod random;
+mod runs;
+mod texts;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::env;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use super::cases::queries;
+use super::trees::Sent;
+use crate::compiled::plan::Plan;
+use crate::engine::health::{Warning, WarningKind};
+use crate::query::declaration::{Declaration, planner};
+use crate::tools::adhoc::{AdHoc, Settings};
+use crate::types::timestamp::read_timestamp;
+use runs::{Arrival, Outcome, Row};
+use texts::Statement;
+
+#[test]
+fn the_jobs_of_the_cases_agree_in_all_spellings() {
+    let filter = env::var("CASES").unwrap_or_default();
+    let mut report = Report::default();
+    let queries = queries(&filter).into_iter();
+    for query in queries.filter(|it| !it.declaration.contains("# streamgauge:")) {
+        let job = Declaration::parse_all(&query.declaration, "t.yaml").unwrap();
+        report.check(&Case {
+            tables: Vec::from_iter(texts::tables_of(&job[0], &query.records)),
+            name: query.name,
+            declaration: query.declaration,
+            records: query.records,
+            partitions: 1,
+            has_stragglers: false,
+            is_random: false,
+        });
+    }
+    let shares = [90, 90, 30, 75, 75, 30, 65];
+    report.conclude(filter.is_empty().then_some(shares));
+}
+
+#[test]
+fn random_jobs_agree_in_all_spellings() {
+    let number = |name| env::var(name).ok().map(|it| it.parse::<u64>().unwrap());
+    let seeds = match number("SPELLINGS_SEED") {
+        Some(seed) => seed..seed + 1,
+        None => 0..number("SPELLINGS_SEEDS").unwrap_or(150),
+    };
+    let mut report = Report::default();
+    seeds.clone().for_each(|it| report.check(&random::case(it)));
+    let shares = [65, 90, 30, 80, 80, 65, 75];
+    report.conclude((seeds.count() >= 100).then_some(shares));
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Spelling {
+    /// With the mark of a job that an earlier release has planned.
+    LegacyPlanner,
+    /// The same text, on a backlog against on live records.
+    Backlog,
+    /// The statement for the fields of YAML. The spellings below begin with it.
+    Sql,
+    /// With `WITH a AS (SELECT * FROM a)` for each source.
+    BehindWith,
+    /// As `SELECT * FROM (query)`.
+    Subquery,
+    DeclaredTables,
+    /// Against the job of the same statement.
+    AdHoc,
+}
+
+const SPELLINGS: [Spelling; 7] = [
+    Spelling::LegacyPlanner,
+    Spelling::Backlog,
+    Spelling::Sql,
+    Spelling::BehindWith,
+    Spelling::Subquery,
+    Spelling::DeclaredTables,
+    Spelling::AdHoc,
+];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Aspect {
+    /// The spelling is refused, or panics.
+    Refusal,
+    Rows,
+    /// The rows with their keys, and their columns in order. It is compared if the rows agree.
+    Keys,
+    /// The partitions, timestamps and bytes of the results. It is compared if the keys agree.
+    Records,
+    Late,
+    Unreadable,
+    LeftOutByWhere,
+    Warnings,
+}
+
+struct Case {
+    name: String,
+    declaration: String,
+    records: Vec<Sent>,
+    /// Of each source topic.
+    partitions: i32,
+    /// Alternative declarations of the topics.
+    tables: Vec<String>,
+    /// True if records may be further out of order than the job expects.
+    has_stragglers: bool,
+    is_random: bool,
+}
+
+/// Two runs that disagree. The second one is in another spelling.
+struct Difference<'d> {
+    case: &'d Case,
+    spelling: Spelling,
+    aspect: Aspect,
+    /// The declaration or the statement of the second run.
+    text: &'d str,
+    /// The plan of the first run.
+    plan: &'d Plan,
+    outcomes: [&'d Outcome; 2],
+    /// The lines of the aspect that only the first run has, and those that only the second has.
+    only: [Vec<String>; 2],
+}
+
+/// A text that has run as a job.
+struct Job {
+    text: String,
+    plan: Plan,
+    live: Outcome,
+    backlog: Outcome,
+}
+
+#[derive(Default)]
+struct Report {
+    cases: usize,
+    /// The cases whose rows were compared in each spelling, without an excuse for a difference.
+    compared: BTreeMap<Spelling, BTreeSet<usize>>,
+    excused: BTreeMap<&'static str, usize>,
+    /// One for each case, spelling and aspect.
+    failures: BTreeMap<(usize, Spelling, Aspect), String>,
+}
+
+impl Report {
+    fn check(&mut self, case: &Case) {
+        self.cases += 1;
+        let written = Job::run(&case.declaration, case);
+        let written = written.unwrap_or_else(|error| panic!("{}: {error}", case.name));
+        let outcomes = [&written.live, &written.backlog];
+        self.compare(
+            case,
+            Spelling::Backlog,
+            &written.plan,
+            &written.text,
+            outcomes,
+        );
+        let legacy = planner::marked(&case.declaration);
+        self.respell(case, Spelling::LegacyPlanner, &written, &legacy);
+
+        let job = Declaration::parse_all(&case.declaration, "t.yaml").unwrap();
+        let Some(statement) = Statement::of(&job[0]) else {
+            return;
+        };
+        let first = match job[0].sql {
+            Some(_) => Some(written),
+            None => self.respell(case, Spelling::Sql, &written, &statement.declaration()),
+        };
+        let Some(first) = first else { return };
+        self.check_ad_hoc(case, &first, &statement.sql);
+        let declared = case.tables.iter().map(|it| statement.with_tables(it));
+        let mut others = Vec::from_iter(declared.map(|it| (Spelling::DeclaredTables, it)));
+        others.push((
+            Spelling::BehindWith,
+            statement.behind_with(&first.plan.source_topics()),
+        ));
+        others.push((Spelling::Subquery, statement.as_subquery()));
+        for (at, (spelling, other)) in others.into_iter().enumerate() {
+            if let Some(other) = other
+                && let Some(job) = self.respell(case, spelling, &first, &other.declaration())
+                && (at == 0 || spelling == Spelling::Subquery)
+            {
+                self.check_ad_hoc(case, &job, &other.sql);
+            }
+        }
+    }
+
+    fn respell(&mut self, case: &Case, spelling: Spelling, first: &Job, text: &str) -> Option<Job> {
+        let other = Job::run(text, case);
+        let other = other.map_err(|error| self.refused(case, spelling, first, text, error));
+        let other = other.ok()?;
+        for outcomes in [[&first.live, &other.live], [&first.backlog, &other.backlog]] {
+            self.compare(case, spelling, &first.plan, text, outcomes);
+        }
+        Some(other)
+    }
+
+    fn check_ad_hoc(&mut self, case: &Case, job: &Job, sql: &str) {
+        let outcome = without_panic(|| {
+            let query = AdHoc::parse(sql).map_err(|error| error.to_string())?;
+            let declaration = query.declaration(&Settings::default()).map_err(first)?;
+            let plan = Plan::compile(&declaration).map_err(first)?;
+            // The fields beside a statement have no ad hoc spelling.
+            let has_same_sources = reading(&plan) == reading(&job.plan);
+            has_same_sources
+                .then(|| runs::ad_hoc(&query, plan, case))
+                .transpose()
+        });
+        match outcome {
+            Ok(None) => {}
+            Ok(Some(it)) => {
+                self.compare(case, Spelling::AdHoc, &job.plan, sql, [&job.backlog, &it])
+            }
+            Err(error) => self.refused(case, Spelling::AdHoc, job, sql, error),
+        }
+    }
+
+    fn refused(&mut self, case: &Case, spelling: Spelling, first: &Job, text: &str, error: String) {
+        self.is_excused(&Difference {
+            case,
+            spelling,
+            aspect: Aspect::Refusal,
+            text,
+            plan: &first.plan,
+            outcomes: [&first.live, &first.live],
+            only: [Vec::new(), vec![error]],
+        });
+    }
+
+    fn compare(
+        &mut self,
+        case: &Case,
+        spelling: Spelling,
+        plan: &Plan,
+        text: &str,
+        outcomes: [&Outcome; 2],
+    ) {
+        let (mut have_same_rows, mut counts) = (true, true);
+        for &aspect in spelling.aspects() {
+            let [one, other] = [0, 1].map(|side| aspect.lines(spelling, outcomes, side));
+            let is_of_rows = matches!(aspect, Aspect::Rows | Aspect::Keys | Aspect::Records);
+            if one == other || is_of_rows && !have_same_rows {
+                continue;
+            }
+            have_same_rows &= !is_of_rows;
+            let is_excused = self.is_excused(&Difference {
+                case,
+                spelling,
+                aspect,
+                text,
+                plan,
+                outcomes,
+                only: [without(&one, &other), without(&other, &one)],
+            });
+            counts &= !(is_excused && aspect == Aspect::Rows);
+        }
+        let compared = self.compared.entry(spelling).or_default();
+        compared.extend(counts.then_some(self.cases));
+    }
+
+    /// Notes a failure if not.
+    fn is_excused(&mut self, difference: &Difference<'_>) -> bool {
+        if let Some(reason) = differences::reason_for(difference) {
+            *self.excused.entry(reason).or_default() += 1;
+            return true;
+        }
+        let (case, text) = (difference.case, difference.text);
+        let (spelling, aspect) = (difference.spelling, difference.aspect);
+        let mut message = format!("{spelling:?} differs in {aspect:?}: {}\n", case.name);
+        message.extend([case.declaration.trim_end(), "\n~~\n", text.trim_end(), "\n"]);
+        for (sign, lines) in ["-", "+"].iter().zip(&difference.only) {
+            message.extend(lines.iter().take(6).map(|line| format!("{sign} {line}\n")));
+        }
+        if env::var("SPELLINGS_SEED").is_ok() {
+            message += &format!("in {} partitions:\n", case.partitions);
+            for record in &case.records {
+                let value = String::from_utf8_lossy(record.value.as_deref().unwrap_or(b"-"));
+                message += &format!("{} {value}\n", record.topic);
+            }
+        }
+        let key = (self.cases, spelling, aspect);
+        self.failures.entry(key).or_insert(message);
+        false
+    }
+
+    /// `shares` has, for each of [`SPELLINGS`], the least percentage of cases that it must compare.
+    fn conclude(self, shares: Option<[usize; 7]>) {
+        let mut failures = Vec::from_iter(self.failures.into_values());
+        for (at, spelling) in SPELLINGS.iter().enumerate() {
+            let count = self.compared.get(spelling).map_or(0, BTreeSet::len);
+            let line = format!("{spelling:?} has compared {count} of {} cases", self.cases);
+            println!("{line}");
+            let is_too_few = shares.is_some_and(|shares| count * 100 < shares[at] * self.cases);
+            failures.extend(is_too_few.then(|| format!("only {line}\n")));
+        }
+        for (reason, count) in self.excused {
+            println!("{count:5} times: {reason}");
+        }
+        assert!(failures.is_empty(), "\n{}", failures.join("\n"));
+    }
+}
+
+impl Job {
+    fn run(text: &str, case: &Case) -> Result<Job, String> {
+        without_panic(|| {
+            let declarations = Declaration::parse_all(text, "t.yaml").map_err(first)?;
+            let plan = Plan::compile(&declarations[0]).map_err(first)?;
+            Ok(Job {
+                text: text.to_owned(),
+                live: runs::as_job(&plan, case, Arrival::Live),
+                backlog: runs::as_job(&plan, case, Arrival::Backlog),
+                plan,
+            })
+        })
+    }
+}
+
+impl Spelling {
+    fn aspects(self) -> &'static [Aspect] {
+        use Aspect::{Keys, Late, LeftOutByWhere, Records, Rows, Unreadable, Warnings};
+        match self {
+            Spelling::LegacyPlanner => &[Rows, Keys, Records, Late, Unreadable, Warnings],
+            Spelling::Backlog | Spelling::Sql | Spelling::BehindWith => {
+                &[Rows, Keys, Late, Unreadable, LeftOutByWhere, Warnings]
+            }
+            Spelling::Subquery | Spelling::DeclaredTables => {
+                &[Rows, Late, Unreadable, LeftOutByWhere, Warnings]
+            }
+            Spelling::AdHoc => &[Rows, Late, Unreadable, Warnings],
+        }
+    }
+}
+
+impl Aspect {
+    /// This aspect of one of two outcomes, as sorted lines.
+    fn lines(self, spelling: Spelling, outcomes: [&Outcome; 2], side: usize) -> Vec<String> {
+        let (own, rows) = (outcomes[side], outcomes[side].rows.iter());
+        let mut lines = match self {
+            Aspect::Refusal => Vec::new(),
+            Aspect::Rows => rows
+                .map(|it| values(it, spelling, outcomes[1 - side]))
+                .collect(),
+            Aspect::Keys => rows
+                .map(|it| format!("{} {}", it.key, text(&it.cells)))
+                .collect(),
+            Aspect::Records => rows.map(|it| format!("{} {}", it.key, it.record)).collect(),
+            Aspect::Late => own.late.clone(),
+            Aspect::Unreadable => vec![own.unreadable.to_string()],
+            Aspect::LeftOutByWhere => vec![own.left_out_by_where.to_string()],
+            Aspect::Warnings => own.warnings.iter().map(gist).collect(),
+        };
+        lines.sort();
+        lines
+    }
+}
+
+/// A warning without the text of expressions, and without counts that include revisions.
+fn gist(warning: &Warning) -> String {
+    let summary = match warning.kind {
+        WarningKind::AllLeftOutByHaving => "",
+        WarningKind::AllLeftOutByWhere if warning.summary.contains(" row") => "in merge",
+        WarningKind::BadValues if warning.summary.contains("in the results") => "in merge",
+        WarningKind::NumbersAsTexts => warning.summary.rsplit('`').next().unwrap(),
+        _ => &warning.summary,
+    };
+    let examples = warning.text.split("in recent records").nth(1);
+    let example = examples.and_then(|text| text.split('\'').nth(1));
+    let word = example.filter(|it| it.chars().all(char::is_alphabetic));
+    format!("{:?}: {summary} {}", warning.kind, word.unwrap_or(""))
+}
+
+/// The columns of a row in the order of their names, as far as the spelling keeps them.
+fn values(row: &Row, spelling: Spelling, other: &Outcome) -> String {
+    let mut cells = row.cells.clone();
+    let others = other.rows.iter().flat_map(|it| &it.cells);
+    let other_names = BTreeSet::from_iter(others.map(|(name, _)| name));
+    match spelling {
+        // A job adds the columns of its key to those that its outermost aggregation selects.
+        Spelling::Subquery | Spelling::AdHoc if !other.rows.is_empty() => {
+            let is_added = |name: &String| {
+                name.starts_with("window_") || row.key.contains(&format!("\"{name}\":"))
+            };
+            cells.retain(|(name, _)| other_names.contains(name) || !is_added(name));
+            // Ad hoc queries name the columns that have no name in their own way.
+            let unnamed = cells.iter_mut().filter(|it| !other_names.contains(&it.0));
+            for (at, (name, _)) in unnamed.enumerate().filter(|_| spelling == Spelling::AdHoc) {
+                *name = format!("unnamed {at}");
+            }
+        }
+        // A declared column is NULL where the field is missing, and its type spells its times.
+        Spelling::DeclaredTables => {
+            cells.retain(|(_, value)| value != "null");
+            for (_, value) in cells.iter_mut().filter(|it| it.1.starts_with('"')) {
+                let time = read_timestamp(value.trim_matches('"'));
+                *value = time.map_or(value.clone(), |time| format!("time {time}"));
+            }
+        }
+        _ => {}
+    }
+    cells.sort();
+    text(&cells)
+}
+
+fn text(cells: &[(String, String)]) -> String {
+    let cells = cells.iter().map(|(name, value)| format!("{name}: {value}"));
+    format!("{{{}}}", Vec::from_iter(cells).join(", "))
+}
+
+/// The lines that are left if each of `others` takes one away.
+fn without(lines: &[String], others: &[String]) -> Vec<String> {
+    let mut left = lines.to_vec();
+    for other in others {
+        left.iter()
+            .position(|it| it == other)
+            .map(|at| left.remove(at));
+    }
+    left
+}
+
+/// The settings by which a plan reads its topics.
+fn reading(plan: &Plan) -> Vec<String> {
+    let inputs = plan.inputs().into_iter().map(|(it, time)| {
+        let format = (&it.format, &it.key_format, &it.unnest, it.bad_values);
+        let is_changelog = plan.reads_as_changelog(&it.topic);
+        let time = time.map(|time| time.text());
+        format!("{} {format:?} {is_changelog} {time:?}", it.topic)
+    });
+    inputs.collect()
+}
+
+fn first(errors: Vec<impl ToString>) -> String {
+    errors.first().map(ToString::to_string).unwrap_or_default()
+}
+
+fn without_panic<T>(run: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
+    catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| Err(differences::PANIC.to_owned()))
+}

@@ -1,0 +1,344 @@
+//! Random declarations from a grammar, with random records.
+//!
+//! | topic | records |
+//! |---|---|
+//! | `a`, `b` | Streams with the event time `t`, another time `u`, and numbers and a text in `mixed`. |
+//! | `r` | A table with versions at the times `t`. It is written first. |
+//! | `c` | Upserts and deletions. |
+//!
+//! No two records have the same `t`, and their timestamps are a day later.
+
+use std::collections::BTreeMap;
+
+use serde_json::json;
+
+use super::Case;
+use crate::tests::trees::Sent;
+use crate::types::timestamp::timestamp_text;
+
+/// 2026-01-01T12:00:00Z.
+const NOON_MS: i64 = 1_767_268_800_000;
+const DAY_MS: i64 = 86_400_000;
+
+/// Declarations in YAML, and statements. `«name»` stands for a line of that rule in [`RULES`], and
+/// for the same line wherever it recurs. `«name2»` is another draw.
+const FORMS: &str = r#"
+from: { topic: a }; where: "«condition»"; select: { id: id, y: "«number»", w: "«time»" }
+from: { topic: b }; where: "«condition»"
+from: { topic: a }; «by_t»; «where»; «group_by»; «window»; «aggregate»; «having»; «lateness»
+from: { topic: a }; «by_t»; group_by: [k]; window: { session: 6s }; «aggregate»; «lateness»
+from: { topic: a }; «where»; «group_by»; «aggregate»; «having»
+«upserts»; where: "«of_c»"; «by_k»; aggregate: { n: count(*), s: sum(x), m: max(x) }
+«a»; «by_t»; join: [«lookup»]; «where_r»; select: { id: a.id, rate: r.rate }
+«a»; «by_t»; join: [«lookup»]; «where_r»; «by_a»; «maybe_window»; aggregate: { s: sum(r.rate) }
+«a»; «by_t»; join: [«interval»]; «where_b»; select: { l: a.id, r: b.id }; «lateness»
+«a»; «by_t»; join: [«interval»]; «where_b»; «by_a»; «maybe_window»; aggregate: { «of_pairs» }
+«a»; «by_t»; join: [«lookup», «interval»]; select: { l: a.id, r: b.id, rate: r.rate }
+«a»; «by_t»; join: [«window_join»]; «where_b»; «fixed»; select: { l: a.id, r: b.id }
+«a»; «by_t»; join: [«window_join»]; «where_b»; «fixed»; «by_a»; aggregate: { «of_pairs» }
+SELECT a.id, r.rate FROM a «left» JOIN r FOR SYSTEM_TIME AS OF PROCTIME() AS r ON a.k = r.k
+«versions» SELECT a.id, d.rate FROM a «left» JOIN d FOR SYSTEM_TIME AS OF a.t ON a.k = d.k
+SELECT a.id AS l, b.id AS r FROM a «outer» JOIN b ON «equality» «and_b»
+SELECT id FROM a WHERE «time» «in» (SELECT «time2» FROM b WHERE «condition»)
+SELECT «time» AS w FROM a «set» SELECT «time2» AS w FROM b
+SELECT w, COUNT(*) AS n FROM (SELECT «time» AS w FROM a UNION ALL SELECT «time2» FROM b) GROUP BY w
+SELECT e.n AS l, f.n AS r FROM («total») e, («total2») f
+«total» UNION ALL «total2»
+SELECT DISTINCT «call» AS n FROM a WHERE «rare» «having_sql»
+SELECT COUNT(*) AS rows_, MAX(n) AS m FROM («total»)
+SELECT id FROM b WHERE x «in» («total»)
+SELECT k, n FROM (SELECT k, COUNT(*) AS n FROM a WHERE «condition» GROUP BY k) WHERE n > «digit»
+SELECT id, k FROM a WHERE «condition» QUALIFY ROW_NUMBER() OVER («per» ORDER BY «order») <= 2
+SELECT id, «call» OVER («per» ORDER BY t «frame») AS s FROM a WHERE «condition»
+SELECT k, COUNT(*) AS n FROM «tumble» GROUP BY «bounds», k QUALIFY «first_of_window»
+SELECT MAX(n) AS m, COUNT(*) AS w FROM (SELECT k, COUNT(*) AS n FROM «tumble» GROUP BY «bounds», k)
+SELECT * FROM a MATCH_RECOGNIZE (PARTITION BY k ORDER BY t «rise»)
+"#;
+
+/// Each rule is a name, and its alternatives in indented lines. `-` is the empty text.
+const RULES: &str = r#"
+digit
+  1
+  3
+  7
+  99
+number
+  x
+  x * 2 + id
+  COALESCE(x, -1)
+  MOD(7, x)
+time
+  t
+  u
+  FLOOR(t TO MINUTE)
+  FLOOR(u TO MINUTE)
+  u + INTERVAL '10' SECOND
+  COALESCE(u, TIMESTAMP '2000-01-01 00:00:00')
+  CASE WHEN x > 4 THEN u ELSE TIMESTAMP '2026-01-01 12:00:20' END
+condition
+  x > «digit»
+  k <> 'q'
+  k = 'P'
+  u IS NOT NULL AND x < 8
+  «time3» >= TIMESTAMP '2026-01-01 12:00:20'
+  x < 3 OR k = 'p'
+rare
+  x > 99
+  x > 7
+  k = 'P'
+call
+  COUNT(*)
+  SUM(x)
+  MAX(x)
+any_call
+  «call»
+  SUM(«number»)
+  MAX(«time»)
+  MIN(«time»)
+  COUNT(DISTINCT «time»)
+  MAX(mixed)
+  MAX(nothing)
+  COUNT(*) FILTER (WHERE «condition2»)
+total
+  SELECT COUNT(*) AS n FROM a WHERE x > 99
+  SELECT COUNT(*) AS n FROM a WHERE x > 7
+  SELECT SUM(x) AS n FROM b WHERE k = 'P'
+  SELECT COUNT(*) AS n FROM b
+a
+  from: { topic: a, as: a }
+upserts
+  from: { topic: c, changelog: upsert }
+of_c
+  x > 6
+  x > 1
+  k = 'P'
+by_t
+  time: { field: t, max_out_of_orderness: «disorder» }
+lateness
+  -
+  -
+  allowed_lateness: 3s
+where
+  -
+  where: "«condition»"
+where_r
+  -
+  where: a.x > 2
+  where: a.k = 'P'
+  where: r.rate > «digit»
+where_b
+  -
+  where: a.x > 2
+  where: b.x IS NULL
+  where: a.x < b.x
+group_by
+  -
+  group_by: [k]
+  group_by: { g: "«time2»" }
+by_k
+  -
+  group_by: [k]
+by_a
+  -
+  group_by: { k: a.k }
+aggregate
+  aggregate: { n: count(*), m: "«any_call»" }
+of_pairs
+  n: count(*), s: sum(b.x)
+  n: count(*), m: max(b.mixed)
+having
+  -
+  -
+  having: count(*) > «digit2»
+having_sql
+  -
+  HAVING COUNT(*) < «digit»
+fixed
+  window: { tumbling: 10s }
+  window: { hopping: 20s, every: 10s }
+window
+  «fixed»
+  «fixed»
+  window: { cumulative: 30s, every: 10s }
+maybe_window
+  -
+  «fixed»
+lookup
+  { table: r, as: r, on: a.k = r.k, type: «lookup_type» }
+  { table: r, as: r, on: a.k = r.key, type: «lookup_type» }
+lookup_type
+  inner
+  left
+type
+  inner
+  left
+  right
+  full
+interval
+  { topic: b, as: b, on: a.k = b.k, within: { before: 2s, after: 7s }, type: «type» }
+  { topic: b, as: b, on: a.k = b.k AND a.x <= b.x, within: 9s, type: «type» }
+window_join
+  { topic: b, as: b, on: a.k = b.k, within: same window, type: «type» }
+left
+  -
+  LEFT
+outer
+  «left»
+  RIGHT
+  FULL
+equality
+  a.k = b.k
+  a.u = b.u
+  FLOOR(a.t TO MINUTE) = b.u
+and_b
+  -
+  AND b.x > 4
+  WHERE b.x > «digit»
+in
+  IN
+  NOT IN
+set
+  UNION
+  UNION ALL
+  INTERSECT
+  EXCEPT
+versions
+  WITH d AS (SELECT k, rate, t FROM r QUALIFY ROW_NUMBER() OVER (PARTITION BY k ORDER BY t DESC) = 1)
+per
+  -
+  PARTITION BY k
+order
+  x DESC, id
+  t
+  «time» DESC, id
+frame
+  ROWS BETWEEN 2 PRECEDING AND CURRENT ROW
+  RANGE BETWEEN INTERVAL '8' SECOND PRECEDING AND CURRENT ROW
+tumble
+  TABLE(TUMBLE(TABLE a, DESCRIPTOR(t), INTERVAL '10' SECOND))
+bounds
+  window_start, window_end
+first_of_window
+  ROW_NUMBER() OVER (PARTITION BY «bounds» ORDER BY COUNT(*) DESC, k) = 1
+rise
+  MEASURES p.id AS l, q.id AS r PATTERN (p q) WITHIN INTERVAL '20' SECOND DEFINE q AS q.x > p.x
+"#;
+
+pub fn case(seed: u64) -> Case {
+    let mut random = Random(seed);
+    let forms = Vec::from_iter(FORMS.trim().lines());
+    let number = (seed % forms.len() as u64) as usize;
+    // Records are up to so many seconds out of order, and the job expects so many.
+    let (disorder, bound) = [(0, 0), (12, 12), (12, 12), (12, 2)][random.below(4) as usize];
+    let mut drawn = BTreeMap::from([("disorder".to_owned(), format!("{bound}s"))]);
+    let query = expand(forms[number], &mut random, &mut drawn);
+    let declaration = match query.starts_with("from:") {
+        true => format!("topic: t\n{}\n", query.replace("; ", "\n")),
+        false => format!(
+            "topic: t\nsql: {}\ntime: {{ max_out_of_orderness: {bound}s }}\n",
+            json!(query)
+        ),
+    };
+    // The tables have no column `mixed`, which the second form selects with all others.
+    let is_declarable = ["mixed", "nothing", "r.key", "from: { topic: b }"]
+        .iter()
+        .all(|it| !query.contains(it));
+    let has_zones = random.below(2) == 0;
+    let kinds = ["TIMESTAMP(3)", "TIMESTAMP_LTZ(3)"].into_iter();
+    Case {
+        name: format!("form {} with SPELLINGS_SEED={seed}", number + 1),
+        declaration,
+        records: records(&mut random, disorder, has_zones),
+        partitions: 1 + random.below(2) as i32,
+        tables: Vec::from_iter(kinds.filter(|_| is_declarable).map(|it| tables(it, bound))),
+        has_stragglers: disorder > bound,
+        is_random: true,
+    }
+}
+
+fn expand(text: &str, random: &mut Random, drawn: &mut BTreeMap<String, String>) -> String {
+    let Some((before, rest)) = text.split_once('«') else {
+        return text.to_owned();
+    };
+    let (name, after) = rest.split_once('»').unwrap();
+    if !drawn.contains_key(name) {
+        let rule = name.trim_end_matches(char::is_numeric);
+        let lines = RULES.lines().skip_while(|line| *line != rule).skip(1);
+        let lines = Vec::from_iter(lines.map_while(|line| line.strip_prefix("  ")));
+        let line = lines[random.below(lines.len() as i64) as usize];
+        let line = expand(if line == "-" { "" } else { line }, random, drawn);
+        drawn.insert(name.to_owned(), line);
+    }
+    let line = drawn[name].clone();
+    format!("{before}{line}{}", expand(after, random, drawn))
+}
+
+fn tables(time: &str, bound: i64) -> String {
+    let watermark = format!("WATERMARK FOR t AS t - INTERVAL '{bound}' SECOND");
+    // Like an undeclared topic, the tables have a watermark after each record.
+    let options = "'scan.watermark.emit.strategy' = 'on-event'";
+    let stream = format!("(id INT, k STRING, x INT, t {time}, u {time}, {watermark})");
+    format!(
+        "CREATE TABLE a {stream} WITH ({options});\nCREATE TABLE b {stream} WITH ({options});\n\
+         CREATE TABLE r (k STRING, rate INT, t {time}, {watermark}) WITH ({options});\n\
+         CREATE TABLE c (id INT PRIMARY KEY NOT ENFORCED, k STRING, x INT) \
+         WITH ('connector' = 'upsert-kafka');\n"
+    )
+}
+
+fn records(random: &mut Random, disorder: i64, has_zones: bool) -> Vec<Sent> {
+    let time = |since_noon_ms: i64| match timestamp_text(NOON_MS + since_noon_ms) {
+        text if has_zones => text,
+        text => text.replace('T', " ").replace('Z', "").replace(".000", ""),
+    };
+    let (mut records, mut now_s) = (Vec::new(), 0);
+    for id in 0..34 {
+        let k = ["p", "q", "s"][random.below(3) as usize];
+        let x = Some(random.below(11)).filter(|x| *x < 10);
+        let (topic, key, value) = match id {
+            ..6 => {
+                // The first versions precede the streams. The others come in any order of time.
+                let since_s = if id < 2 { -20 } else { random.below(60) };
+                let k = ["p", "q"][id as usize % 2];
+                let value = json!({"k": k, "rate": id + 1, "t": time(since_s * 1000 + id)});
+                ("r", Some(k.to_owned()), Some(value))
+            }
+            28.. => {
+                let id = random.below(3);
+                let value = (random.below(3) > 0).then(|| json!({"id": id, "k": k, "x": x}));
+                ("c", Some(id.to_string()), value)
+            }
+            _ => {
+                now_s += random.below(6);
+                let t = time((now_s - random.below(disorder.max(1))) * 1000 + id);
+                let u = (random.below(5) > 0).then(|| time(random.below(4) * 10_000));
+                let mixed = if x == Some(3) {
+                    json!("n/a")
+                } else {
+                    json!(id)
+                };
+                let value = json!({"id": id, "k": k, "x": x, "t": t, "u": u, "mixed": mixed});
+                (["a", "a", "b"][random.below(3) as usize], None, Some(value))
+            }
+        };
+        records.push(Sent {
+            topic: topic.to_owned(),
+            time_ms: NOON_MS + DAY_MS + id,
+            key: key.map(String::into_bytes),
+            value: value.map(|value| value.to_string().into_bytes()),
+        });
+    }
+    records
+}
+
+/// SplitMix64, so that a seed means the same in every build.
+struct Random(u64);
+
+impl Random {
+    fn below(&mut self, bound: i64) -> i64 {
+        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        ((mixed ^ (mixed >> 31)) % bound as u64) as i64
+    }
+}

@@ -1,0 +1,349 @@
+//! Runs a query over its records: as a job on live records, as a job on a backlog, or ad hoc.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use streamgauge_protocol::batch::{BatchBuilder, BatchHeader};
+use streamgauge_protocol::partitioner::partition_for_key;
+
+use super::Case;
+use crate::compiled::flow::{source_id, split_source};
+use crate::compiled::job::Job;
+use crate::compiled::plan::Plan;
+use crate::engine::combine::{Combiner, CombinerConfig};
+use crate::engine::health::{Warning, WarningKind};
+use crate::engine::merge::{MergeObserved, Merger, MergerConfig, Outputs, ResultRecord};
+use crate::formats::decode::{children, compact};
+use crate::tests::trees::Sent;
+use crate::tools::adhoc::{AdHoc, PartitionScan, Run, RunOptions, Step, Watermarks};
+use crate::tools::trial;
+use crate::windowing::watermark::END_OF_TIME;
+
+/// After all times of the tests.
+const NOW_MS: i64 = 2_000_000_000_000;
+const DAY_MS: i64 = 86_400_000;
+/// The partitions of the derived topic.
+const PARTITIONS: usize = 2;
+/// A backlog is read in batches of so many records.
+const BATCH_RECORDS: usize = 3;
+
+/// All that users see of a run.
+#[derive(Debug, Default)]
+pub struct Outcome {
+    /// The rows that are left after all revisions.
+    pub rows: Vec<Row>,
+    /// The topic, partition and offset of each late record.
+    pub late: Vec<String>,
+    pub unreadable: u64,
+    pub left_out_by_where: u64,
+    pub warnings: Vec<Warning>,
+    /// True if a record was behind the watermark, so that it may have missed a window or a partner.
+    pub has_stragglers: bool,
+}
+
+#[derive(Debug, Default)]
+pub struct Row {
+    pub key: String,
+    /// The names and the JSON of the columns, without `revision`, which depends on the batches.
+    pub cells: Vec<(String, String)>,
+    /// The partition. Unless rows are revised, also the timestamp and the bytes of the value.
+    pub record: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Arrival {
+    /// Each record is processed before the next one is written.
+    Live,
+    /// All records are there when the job starts, and combine chooses the order of reading.
+    Backlog,
+}
+
+/// A job's combiner and mergers, arranged as in a broker.
+struct Runtime {
+    plan: Arc<Plan>,
+    combiner: Combiner<Plan>,
+    mergers: Vec<Merger<Plan>>,
+    outputs: Outputs,
+}
+
+pub fn as_job(plan: &Plan, case: &Case, arrival: Arrival) -> Outcome {
+    let sources = sources(plan, case);
+    let mut runtime = Runtime::new(plan.clone(), &sources);
+    match arrival {
+        Arrival::Live => {
+            let mut offsets = BTreeMap::new();
+            for (at, record) in case.records.iter().enumerate() {
+                let mut logs = Logs::from_iter(sources.iter().map(|it| (*it, VecDeque::new())));
+                for source in sources.iter().filter(|it| is_in(plan, case, at, **it)) {
+                    let offset = offsets.entry(*source).or_insert(0);
+                    logs.insert(*source, VecDeque::from([batch(*offset, &[record])]));
+                    *offset += 1;
+                }
+                runtime.read(logs);
+            }
+        }
+        Arrival::Backlog => runtime.read(logs(plan, case)),
+    }
+    for source in sources {
+        let combiner = &mut runtime.combiner;
+        combiner.advance_watermark(source, END_OF_TIME).unwrap();
+    }
+    // By then, the interval of `emit` has passed.
+    runtime.flush(NOW_MS + DAY_MS);
+    runtime.outcome()
+}
+
+impl Runtime {
+    fn new(mut plan: Plan, sources: &[i32]) -> Runtime {
+        // The end of the records would otherwise give a day of empty windows.
+        plan.forget_after_ms = None;
+        // At the end, each partition would report the total. In a broker, no job of a total ends.
+        let is_total = plan.writes_table() && plan.group_by.is_empty();
+        let is_shuffled = !is_total && (plan.is_partitioned() || plan.is_copartitioned());
+        let (internals, targets) = match is_shuffled {
+            true => (PARTITIONS as i32, 1),
+            false => (1, PARTITIONS),
+        };
+        let (plan, count) = (Arc::new(plan), sources.len() as i32);
+        let config = CombinerConfig {
+            empty_cover_interval_ms: 0,
+            ..CombinerConfig::new(internals, count)
+        };
+        let mut combiner = Combiner::new(Arc::clone(&plan), config);
+        for source in sources {
+            combiner.assign_source(*source, 0, 0, NOW_MS);
+        }
+        let config = MergerConfig {
+            targets,
+            ..MergerConfig::default()
+        };
+        let mergers = (0..internals).map(|at| Merger::new(Arc::clone(&plan), at, count, config));
+        Runtime {
+            mergers: mergers.collect(),
+            plan,
+            combiner,
+            outputs: Outputs::default(),
+        }
+    }
+
+    /// Reads the partitions to their ends, with a flush after each batch.
+    fn read(&mut self, mut logs: Logs) {
+        loop {
+            let mut available = Vec::new();
+            for source in logs.keys().filter(|source| !logs[source].is_empty()) {
+                available.push(*source);
+                self.combiner.has_unread(*source).unwrap();
+            }
+            for source in logs.keys().filter(|source| !available.contains(source)) {
+                self.combiner.caught_up(*source, NOW_MS).unwrap();
+            }
+            self.flush(NOW_MS);
+            if available.is_empty() {
+                return;
+            }
+            if self.combiner.pick(&available).is_none() {
+                // The streams wait for further versions of a table, until that is idle.
+                for source in logs.keys().filter(|source| self.plan.is_table(**source)) {
+                    self.combiner.caught_up(*source, NOW_MS + DAY_MS).unwrap();
+                }
+            }
+            let source = self.combiner.pick(&available).unwrap();
+            let batch = logs.get_mut(&source).unwrap().pop_front().unwrap();
+            let added = self.combiner.add_batch(source, &batch, NOW_MS);
+            assert!(added.unwrap().complete);
+        }
+    }
+
+    fn flush(&mut self, now_ms: i64) {
+        for (partition, merger) in (0..).zip(&self.mergers) {
+            self.combiner.note_awaited(partition, merger.next_due());
+        }
+        for batch in self.combiner.flush(now_ms) {
+            let partition = batch.internal_partition as usize;
+            let merger = &mut self.mergers[partition];
+            let values = Vec::from_iter(batch.records.iter().map(|record| &record[..]));
+            let offset = merger.next_offset();
+            let mut next = Some(merger.apply(offset, offset + 1, &values).unwrap());
+            while let Some(mut outputs) = next {
+                assert_eq!(outputs.refused, None);
+                let results = outputs.results.iter_mut();
+                results.for_each(|result| result.target += partition);
+                self.outputs.results.extend(outputs.results);
+                self.outputs.late.extend(outputs.late);
+                self.outputs.dead_letters.extend(outputs.dead_letters);
+                next = (!merger.is_done()).then(|| merger.go_on().unwrap());
+            }
+        }
+    }
+
+    fn outcome(self) -> Outcome {
+        let (plan, mut merge) = (&*self.plan, MergeObserved::default());
+        let mut counters = self.combiner.counters().clone();
+        for merger in &self.mergers {
+            let own = merger.observed();
+            merge.left_out_by_having += own.left_out_by_having;
+            merge.lookups += own.lookups;
+            merge.lookup_misses += own.lookup_misses;
+            merge.bad_values += own.bad_values;
+            merger.operator.add_observed(&mut counters.observed);
+            if merger.failures().count() > 0 {
+                counters.observed.failures = merger.failures();
+            }
+        }
+        let outcome = trial::Outcome {
+            outputs: self.outputs,
+            counters,
+            merge,
+        };
+        let late = outcome.outputs.late.iter().map(|late| {
+            let (input, partition) = split_source(late.record.source_partition);
+            let topic = plan.source_topics()[input];
+            format!("{topic}-{partition}@{}", late.record.offset)
+        });
+        Outcome {
+            rows: rows(plan, &outcome.outputs.results),
+            late: late.collect(),
+            unreadable: outcome.fates().unreadable,
+            left_out_by_where: outcome.counters.left_out_by_where(),
+            warnings: outcome.warnings(plan),
+            has_stragglers: outcome.counters.late_candidates > 0
+                || !outcome.outputs.late.is_empty(),
+        }
+    }
+}
+
+fn rows(plan: &Plan, results: &[ResultRecord]) -> Vec<Row> {
+    let are_revised = plan.writes_upserts() || !plan.writes_records();
+    let mut results = Vec::from_iter(results);
+    if are_revised {
+        let latest = BTreeMap::from_iter(results.iter().map(|it| ((&it.key, it.target), *it)));
+        results = latest.into_values().collect();
+    }
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    let rows = results.into_iter().filter_map(|result| {
+        let value = result.value.as_deref()?;
+        Some(Row {
+            key: text(result.key.as_deref().unwrap_or(b"-")),
+            cells: cells(&compact(value)),
+            record: match are_revised {
+                true => format!("in {}", result.target),
+                false => format!(
+                    "in {} at {} {}",
+                    result.target,
+                    result.timestamp,
+                    text(value)
+                ),
+            },
+        })
+    });
+    rows.collect()
+}
+
+fn cells(json: &str) -> Vec<(String, String)> {
+    let members = children(json).filter(|_| json.starts_with('{'));
+    let members = members.unwrap_or(vec![("value", json)]).into_iter();
+    let members = members.filter(|(name, _)| *name != "revision");
+    Vec::from_iter(members.map(|(name, value)| (name.to_owned(), value.to_owned())))
+}
+
+pub fn ad_hoc(query: &AdHoc, plan: Plan, case: &Case) -> Result<Outcome, String> {
+    let mut logs = logs(&plan, case);
+    let header = |batch: &Bytes| BatchHeader::parse(batch).unwrap();
+    let scans = logs.iter().map(|(source, log)| PartitionScan {
+        source: *source,
+        offsets: 0..log.back().map_or(0, |last| header(last).next_offset()),
+        period: i64::MIN..i64::MAX,
+        last_ms: i64::MAX,
+    });
+    let options = RunOptions {
+        watermarks: Watermarks::Held,
+        rows_max: usize::MAX,
+        memory_bytes_max: 64 << 20,
+    };
+    let mut run = Run::new(query, plan, scans.collect(), options, NOW_MS);
+    let mut rows = Vec::new();
+    loop {
+        match run.work(NOW_MS, &|| false)? {
+            Step::Done => break,
+            Step::HasRows => rows.extend(run.take_rows()),
+            Step::NeedsRecords => {
+                let wanted = run.wanted(1);
+                assert!(!wanted.is_empty(), "the query reads nothing");
+                for (source, _) in wanted {
+                    let batch = logs.get_mut(&source).unwrap().pop_front().unwrap();
+                    let next_offset = header(&batch).next_offset();
+                    run.push(source, vec![(header(&batch), batch)], next_offset);
+                }
+            }
+            step => panic!("{step:?}"),
+        }
+    }
+    assert_eq!(run.finish(NOW_MS, &|| false)?, Step::Done);
+    rows.extend(run.take_rows());
+    let (tally, mut warnings) = (run.tally(), run.warnings());
+    warnings.retain(|warning| warning.kind != WarningKind::Declaration);
+    let rows = rows.iter().map(|row| Row {
+        cells: cells(&row.json),
+        ..Row::default()
+    });
+    Ok(Outcome {
+        rows: rows.collect(),
+        late: vec!["a record".to_owned(); tally.late as usize],
+        unreadable: tally.unreadable.values().map(|it| it.count).sum(),
+        warnings,
+        ..Outcome::default()
+    })
+}
+
+/// The unread batches of each source partition.
+type Logs = BTreeMap<i32, VecDeque<Bytes>>;
+
+fn sources(plan: &Plan, case: &Case) -> Vec<i32> {
+    let of_input = |input| (0..case.partitions).map(move |partition| source_id(input, partition));
+    (0..plan.inputs().len()).flat_map(of_input).collect()
+}
+
+fn logs(plan: &Plan, case: &Case) -> Logs {
+    let logs = sources(plan, case).into_iter().map(|source| {
+        let records = case.records.iter().enumerate();
+        let records = records.filter(|(at, _)| is_in(plan, case, *at, source));
+        let records = Vec::from_iter(records.map(|(_, record)| record));
+        let chunks = (0..)
+            .step_by(BATCH_RECORDS)
+            .zip(records.chunks(BATCH_RECORDS));
+        (source, chunks.map(|(at, chunk)| batch(at, chunk)).collect())
+    });
+    logs.collect()
+}
+
+/// True if the record at this position of the case is in this source partition.
+fn is_in(plan: &Plan, case: &Case, at: usize, source: i32) -> bool {
+    let ((input, partition), record) = (split_source(source), &case.records[at]);
+    let own = match &record.key {
+        Some(key) => partition_for_key(key, case.partitions),
+        None => at as i32 % case.partitions,
+    };
+    own == partition && plan.source_topics()[input] == record.topic
+}
+
+fn batch(base_offset: i64, records: &[&Sent]) -> Bytes {
+    let mut batch = BatchBuilder::new().base_offset(base_offset);
+    for it in records {
+        batch.push(it.time_ms, it.key.as_deref(), it.value.as_deref(), &[]);
+    }
+    batch.build().unwrap()
+}
+
+/// True if a table gets a record after a stream has got one.
+pub fn writes_table_late(plan: &Plan, case: &Case) -> bool {
+    let topics = plan.source_topics();
+    let is_table = |record: &Sent| {
+        let mut inputs = topics.iter().enumerate();
+        inputs.any(|(input, topic)| *topic == record.topic && plan.is_table(source_id(input, 0)))
+    };
+    case.records
+        .iter()
+        .skip_while(|it| is_table(it))
+        .any(is_table)
+}
