@@ -6,6 +6,7 @@ use std::sync::Arc;
 use streamgauge_protocol::batch::RecordRef;
 
 use super::Plan;
+use crate::compiled::tree::Tree;
 use crate::compiled::upserts::{UpsertKey, Upserts};
 use crate::formats::decode::{Decoder, Field, PathStep, Projection, RecordInput, Row};
 use crate::types::timestamp::read_timestamp;
@@ -24,8 +25,14 @@ impl Plan {
     /// True for aggregations of one topic, and for filters that keep the keys of their records.
     pub fn can_take_upserts(&self) -> bool {
         let is_whole = || self.rows(0).is_some_and(|rows| !rows.may_split());
+        // A query that only looks nested has the same operators as a flat one.
+        let is_plain = |tree: &Arc<Tree>| {
+            tree.has_one_topic && (tree.selection.is_some() || tree.is_plain_window())
+        };
+        let is_nested = self.is_nested()
+            && (self.has_legacy_planner || !self.tree.as_ref().is_some_and(is_plain));
         match self.selection() {
-            _ if self.is_nested() || self.rules.is_some() => false,
+            _ if is_nested || self.rules.is_some() => false,
             Some(selection) => selection.key.is_empty() && is_whole(),
             None => {
                 let is_folded = self.inputs().len() == 1 && self.folding(0).is_some();

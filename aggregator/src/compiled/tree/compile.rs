@@ -97,6 +97,8 @@ impl Tree {
             tree.settle_lateness();
             tree.shuffle = tree.find_shuffle();
         }
+        let mut scans = plan.root.scans();
+        tree.has_one_topic = tree.inputs.len() == 1 && scans.all(|it| !it.has_several_topics());
         // A view that is used twice has its mistakes twice.
         mistakes.sort_by_key(|mistake| (mistake.line, mistake.column));
         mistakes.dedup();
@@ -121,6 +123,7 @@ impl<'c> Compiler<'c> {
                 nodes: Vec::new(),
                 tagged: Vec::new(),
                 shuffle: None,
+                has_one_topic: false,
                 updates,
                 nulls_bad_values: sources.any(|source| source.bad_values == BadValues::Null),
                 columns: Vec::new(),

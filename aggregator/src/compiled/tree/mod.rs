@@ -63,6 +63,8 @@ pub struct Tree {
     pub(crate) shuffle: Option<Shuffle>,
     /// The nodes that take tagged partials, by their tags.
     pub(crate) tagged: Vec<usize>,
+    /// True if it reads one topic, once, and no pattern can add another.
+    pub(crate) has_one_topic: bool,
     /// True if results replace each other by their keys.
     pub(crate) updates: bool,
     /// True if an input has `bad_values: null`. That then holds for all expressions.

@@ -201,6 +201,23 @@ fn a_session_that_grows_counts_once() {
 }
 
 #[test]
+fn a_subquery_that_changes_nothing_leaves_a_rollup_and_a_filter_what_they_are() {
+    let sessions = format!("{MINUTES}window: {{ session: 5m }}\nkey: group");
+    let filter = "topic: f\nsql: WITH w AS (SELECT * FROM m) SELECT * FROM w WHERE total > 0";
+    let hours = "topic: t\nsql: WITH w AS (SELECT * FROM m) SELECT shop, SUM(total) AS total \
+                 FROM w GROUP BY shop, TUMBLE(_timestamp, INTERVAL '1' HOUR)";
+    let over_filter = hours.replace("FROM m", "FROM f");
+    for jobs in [&[&sessions, hours][..], &[&sessions, filter, &over_filter]] {
+        let mut chain = Chain::new(jobs);
+        for minute in [2, 4, 6] {
+            chain.sell(minute * MINUTE, "a", 1);
+            chain.pause(100 * MINUTE);
+        }
+        assert_eq!(chain.finish(), ["00:00:00-01:00:00 shop:a total:3"]);
+    }
+}
+
+#[test]
 fn a_revision_that_moves_a_row_to_another_group_takes_the_first_result_back() {
     let by_size = HOURS.replace("[shop]", "[large: total > 15]");
     let mut chain = Chain::new(&[&minutes(""), &by_size]);

@@ -119,7 +119,7 @@ fn rebind_by(
     };
     // Rollups and filters have a step of their own for results; see `Plan::with_upserts`.
     // The declared key of a join need not be unique, so it could not name the pair to retract.
-    let takes_any = plan.is_nested() || plan.writes_table();
+    let takes_any = plan.is_nested() && !plan.can_take_upserts() || plan.writes_table();
     if takes_any || !job.join.is_empty() && job.key_columns.is_empty() {
         let has_results = |topic: &String| {
             Changelog::of(topic, find).is_some_and(|changelog| changelog.is_keyed_by_window())

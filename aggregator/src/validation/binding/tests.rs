@@ -68,6 +68,10 @@ fn a_source_is_bound_if_its_records_replace_each_other_and_the_job_can_take_that
             results,
         ),
         (&format!("from: {{ topic: minutes }}\n{hours}"), none),
+        (
+            "sql: SELECT n FROM (SELECT * FROM minutes) WHERE n > 1",
+            none,
+        ),
         ("from: { topic: minutes }\ndistinct: { by: [shop] }", none),
         (
             &format!(
