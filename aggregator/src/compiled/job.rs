@@ -105,11 +105,11 @@ pub trait Job {
         input.is_some_and(|input| input.is_table)
     }
 
-    /// True for the partitions that give a join the rows to look up. Their records are read before
-    /// all others.
-    fn is_read_first(&self, source_partition: i32) -> bool {
-        let feeds_lookup = |tree: &Arc<Tree>| tree.feeds_current_rows(source_partition);
-        self.is_table(source_partition) || self.tree().is_some_and(feeds_lookup)
+    /// The number of lookups whose tables the rows of a partition make up; 0 for a stream. The
+    /// partitions with the highest number are read first.
+    fn lookup_depth(&self, source_partition: i32) -> usize {
+        let of_tree = self.tree().map(|tree| tree.lookup_depth(source_partition));
+        of_tree.unwrap_or_else(|| self.is_table(source_partition).into())
     }
 
     /// If set, the records of the source replace each other, and travel to merge one by one.

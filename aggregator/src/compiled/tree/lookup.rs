@@ -6,8 +6,8 @@
 
 use std::sync::Arc;
 
-use super::compile::{Compiler, Need, Stream};
-use super::{Calc, Kind, Node, Output, Rank};
+use super::compile::{Compiler, Need, Stream, Wanted};
+use super::{Calc, Kind, Lateness, Node, Output, Rank};
 use crate::compiled::flow::may_have_time;
 use crate::formats::decode::Projection;
 use crate::formats::source::Source;
@@ -113,8 +113,52 @@ impl StreamTime {
 }
 
 impl Compiler<'_> {
-    /// What a temporal join needs of its table.
-    pub(super) fn table_need(&self, join: &Relation, bound: JoinBound, shape: Shape) -> Need {
+    /// Compiles the right side of a temporal join, and also returns its nodes and scans that lead
+    /// to the join. `is_on_key` says that the join's key is the key of the right side's records.
+    pub(super) fn table(
+        &mut self,
+        join: &Relation,
+        bound: JoinBound,
+        shape: Shape,
+        wanted: &[Wanted],
+        is_on_key: bool,
+        above: &Need,
+    ) -> (Lookup, Stream) {
+        let (table, first) = (
+            &join.inputs[1],
+            (self.tree.scans.len(), self.tree.nodes.len()),
+        );
+        let rows = self.relation(table, wanted, self.table_need(join, bound, shape));
+        let (origin, rows) = self.take_table(shape, first, rows);
+        let mut is_by_key = false;
+        if let [only] = &mut self.tree.scans[first.0..] {
+            let has_one_topic = table.scans().all(|scan| !scan.has_several_topics());
+            is_by_key = is_on_key && has_one_topic && only.may_have_join_key();
+            only.has_join_key = is_by_key;
+        }
+        // Left rows may be behind the watermark by the grace period of the joins around the lookup.
+        let below = join.inputs[0].all().into_iter();
+        let below = below.filter_map(|relation| match &relation.operator {
+            Operator::Join(join) => join.bound.grace_ms(),
+            _ => None,
+        });
+        let above = match above.lateness {
+            Some(Lateness::After(grace_ms @ 1..)) => Some(grace_ms),
+            _ => None,
+        };
+        let kept_ms = below
+            .chain(above)
+            .min()
+            .filter(|_| bound == JoinBound::AsOfEventTime);
+        let lookup = Lookup {
+            origin,
+            is_by_key,
+            kept_ms: kept_ms.unwrap_or(0),
+        };
+        (lookup, rows)
+    }
+
+    fn table_need(&self, join: &Relation, bound: JoinBound, shape: Shape) -> Need {
         let is_timed = bound == JoinBound::AsOfEventTime;
         let mut streams = join.inputs[0].all().into_iter();
         let stream_time = streams.find_map(|relation| match &relation.operator {
@@ -136,7 +180,7 @@ impl Compiler<'_> {
 
     /// Moves the nodes of a table that was just compiled into its join, as far as its shape allows.
     /// `first` has the numbers of its first scan and its first node. Also returns what is left.
-    pub(super) fn take_table(
+    fn take_table(
         &mut self,
         shape: Shape,
         first: (usize, usize),

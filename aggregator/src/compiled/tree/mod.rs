@@ -12,6 +12,7 @@
 //! by a watermark that is held back by that long.
 
 mod compile;
+mod join;
 mod lateness;
 mod lookup;
 mod output;

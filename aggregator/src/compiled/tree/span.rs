@@ -89,12 +89,18 @@ impl Tree {
         self.lookups_from(edge).next().is_some()
     }
 
-    /// True if the rows of a source partition make up a table that a join by processing time looks
-    /// up, and do not wait for the watermark on their way there.
-    pub(crate) fn feeds_current_rows(&self, source: i32) -> bool {
-        let scan = self.scans.get(split_source(source).0);
-        let mut lookups = self.lookups_from(scan.filter(|it| !it.waits).map(|it| it.parent));
-        lookups.any(|bound| bound == JoinBound::AsOfProcessingTime)
+    /// See [`crate::compiled::job::Job::lookup_depth`]. A stream counts only if a join by processing
+    /// time looks its rows up, and they do not wait for the watermark on their way there.
+    pub(crate) fn lookup_depth(&self, source: i32) -> usize {
+        let mut inputs = self.scans.iter().zip(&self.inputs);
+        let Some((scan, input)) = inputs.nth(split_source(source).0) else {
+            return 0;
+        };
+        let is_current = |bound: &JoinBound| *bound == JoinBound::AsOfProcessingTime && !scan.waits;
+        let lookups = self.lookups_from(Some(scan.parent));
+        lookups
+            .filter(|bound| input.is_table || is_current(bound))
+            .count()
     }
 
     /// The temporal joins in whose tables the rows of an edge are.

@@ -71,6 +71,7 @@ mod open_panes;
 pub mod pending;
 pub mod tally;
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
@@ -465,8 +466,12 @@ impl<J: Job> Combiner<J> {
         let complete_to = waiting.map(Source::versions_max).min().unwrap_or(i64::MAX);
         let known = available.iter().filter_map(|partition| {
             let watermark = self.sources.get(partition)?.state.watermark;
-            let is_stream = !self.job.is_read_first(*partition);
-            (!is_stream || watermark <= complete_to).then_some((is_stream, watermark, *partition))
+            let depth = self.job.lookup_depth(*partition);
+            (depth > 0 || watermark <= complete_to).then_some((
+                Reverse(depth),
+                watermark,
+                *partition,
+            ))
         });
         known.min().map(|(.., partition)| partition)
     }

@@ -123,6 +123,8 @@ fn a_table_is_read_before_its_stream_whatever_makes_its_rows() {
         "(SELECT host, team FROM teams)",
         "(SELECT host, MAX(team) AS team FROM teams GROUP BY host)",
         "(SELECT t.host, u.team FROM teams t JOIN units u ON t.unit = u.unit)",
+        "(SELECT t.host, u.team FROM teams t JOIN units FOR SYSTEM_TIME AS OF PROCTIME() u \
+         ON t.unit = u.unit)",
     ] {
         let text = format!(
             "topic: t\nsql: WITH x AS (SELECT * FROM {table} y) SELECT x.team FROM calls c \

@@ -131,7 +131,7 @@ impl Run {
             let source = partition.source;
             combiner.assign_source(source, 0, partition.offsets.start, now_ms);
             combiner.set_disorder(source, if is_held { UNORDERED } else { 0 });
-            scan.add(partition, plan.is_read_first(source));
+            scan.add(partition, plan.lookup_depth(source));
         }
         let mut merger = Merger::new(Arc::clone(&plan), 0, count, MergerConfig::default());
         // The slack lets the batch that passes the limit end, and the windows be reported.
@@ -331,8 +331,8 @@ impl Run {
             }
             scan.offsets.end = i64::MAX;
             scan.last_ms = i64::MAX;
-            let is_table = self.plan.is_read_first(scan.source);
-            self.scan.add(scan, is_table);
+            let depth = self.plan.lookup_depth(scan.source);
+            self.scan.add(scan, depth);
         }
     }
 

@@ -30,7 +30,8 @@ pub struct PartitionScan {
 pub(super) struct Partition {
     /// Its offsets begin with the next one to fetch.
     pub scan: PartitionScan,
-    pub is_table: bool,
+    /// See [`crate::compiled::job::Job::lookup_depth`].
+    depth: usize,
     pub batches: VecDeque<(BatchHeader, Bytes)>,
     bytes: usize,
     /// The records in a row that were past the period.
@@ -84,10 +85,10 @@ impl Partition {
 }
 
 impl Scan {
-    pub fn add(&mut self, scan: PartitionScan, is_table: bool) {
+    pub fn add(&mut self, scan: PartitionScan, depth: usize) {
         let partition = Partition {
             scan,
-            is_table,
+            depth,
             batches: VecDeque::new(),
             bytes: 0,
             past_period: 0,
@@ -97,10 +98,9 @@ impl Scan {
 
     /// Tables are read before all streams, so that lookups find their rows.
     fn active(&self) -> impl Iterator<Item = &Partition> {
-        let has_tables = !self.is_live && self.partitions.values().any(|it| it.is_table);
-        self.partitions
-            .values()
-            .filter(move |it| it.is_table || !has_tables)
+        let deepest = self.partitions.values().map(|it| it.depth).max();
+        let all = self.partitions.values();
+        all.filter(move |it| self.is_live || Some(it.depth) == deepest)
     }
 
     /// The sources with less than `bytes` in their buffers, each with the offset to fetch.

@@ -218,7 +218,7 @@ impl CombineTask {
         let remedy = begin_anew(&self.spec, &self.plan);
         let checks = stream::iter(checks).buffer_unordered(CHECKS_IN_FLIGHT_MAX);
         let mut checks = checks.boxed();
-        let is_awaited = |source: &i32| is_job_start && self.plan.is_read_first(*source);
+        let is_awaited = |source: &i32| is_job_start && self.plan.lookup_depth(*source) > 0;
         let tables = self.sources.iter().filter(|(source, _)| is_awaited(source));
         let tables = Vec::from_iter(tables.map(|(_, log)| log.catch_up()));
         Box::pin(async move {

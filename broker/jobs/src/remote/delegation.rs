@@ -202,7 +202,7 @@ impl Delegation {
 
     fn other_leader(&self, source: i32) -> Option<i32> {
         let (plan, (input, partition)) = (&self.job.plan, split_source(source));
-        if plan.is_read_first(source) || plan.rules.is_some() {
+        if plan.lookup_depth(source) > 0 || plan.rules.is_some() {
             return None;
         }
         let leader = self

@@ -409,3 +409,36 @@ fn a_full_flow_goes_on_when_its_records_expire_unless_it_is_far_too_large() {
         });
     }
 }
+
+#[test]
+fn a_lookup_by_processing_time_finds_every_row_for_a_backlog() {
+    for seed in 0..4 {
+        let mut world = World::new(seed, 3, 1);
+        let cluster = Arc::clone(&world.cluster);
+        cluster.delete("sums");
+        cluster.create("names", 2, None);
+        (0..6).for_each(|key| send(&cluster, "names", key % 2, BASE_MS, key));
+        (0..60).for_each(|at| send(&cluster, "events", at % 3, BASE_MS + at as i64, at % 6));
+        let sql = "sql: SELECT e.k AS a, n.name AS b, 0 AS c FROM events e \
+                   LEFT JOIN names FOR SYSTEM_TIME AS OF PROCTIME() AS n ON e.k = n.k";
+        declare(&cluster, "found", 1, sql);
+        if seed % 2 == 1 {
+            let declaration = cluster.derived_topic("found").unwrap().declaration;
+            cluster.alter("found", &planner::marked(&declaration));
+        }
+        runtime().block_on(async {
+            let brokers = MemoryBrokers::new(Arc::clone(&cluster), 3, seed);
+            let mut lives = Lives::start_all(&brokers, &world);
+            for _ in 0..3 {
+                lives.have_trouble(&mut world.random).await;
+            }
+            brokers.heal();
+            (1..=BROKERS).for_each(|id| lives.start(id));
+            let log = cluster.partition("found", 0);
+            let has_all = |_: &Lives| log.high_watermark() >= 60;
+            lives.wait_until("all records are joined", has_all).await;
+        });
+        let expected = (0..60).map(|at| json!([at % 6, at % 6 + 10, 0]));
+        assert_eq!(results(&cluster, "found"), sorted(expected.collect()));
+    }
+}

@@ -287,6 +287,10 @@ impl TreeOperator {
         if let (Some(time), false) = (of_row.or(self.first_time), tree.has_legacy_planner) {
             stage.open_total(time, context.clock.closed_at);
         }
+        // A lookup needs the current rows of its table, whatever the job's `emit` is.
+        if clock.holds_back && !tree.has_legacy_planner && tree.is_in_table(node.parent) {
+            context.clock.holds_back = false;
+        }
         if !inbox.is_empty() {
             if stage.take_run(inbox, &mut context) {
                 return true;

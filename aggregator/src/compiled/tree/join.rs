@@ -1,0 +1,213 @@
+//! Compiles a join: its keys, what it needs of the time of its inputs, and the delay that it adds.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::compile::{Compiler, Need, Slots, Stream, Wanted, position_among};
+use super::lookup::Shape;
+use super::{Calc, Join, Kind, Lateness, Output};
+use crate::compiled::flow::{Conditions, JoinKey, is_record_key};
+use crate::formats::decode::naming::{JOIN_WINDOW_COLUMNS, Origin};
+use crate::query::expression::Conjunct;
+use crate::query::logical::{self, JoinBound, Relation};
+
+impl Compiler<'_> {
+    pub fn join(
+        &mut self,
+        relation: &Relation,
+        join: &logical::Join,
+        wanted: &[Wanted],
+        need: Need,
+    ) -> Stream {
+        let [left, right] = [&relation.inputs[0], &relation.inputs[1]];
+        let (mut slots, width) = (self.slots_over(relation), left.scope().len());
+        // Dead letters show the columns in the order of their slots, and so the keys first.
+        let condition =
+            (!self.tree.has_legacy_planner).then(|| self.join_condition(join, width, &mut slots));
+        let outputs = wanted.iter().map(|column| match column.1 {
+            // The left row may be missing.
+            _ if join.bound == JoinBound::Window
+                && position_among(column, JOIN_WINDOW_COLUMNS).is_some() =>
+            {
+                Output::Latest(
+                    [0, width]
+                        .map(|input| slots.slot((input, column.1.clone())))
+                        .into(),
+                )
+            }
+            Origin::RowKey if join.bound.is_temporal() && !left.updates() => {
+                slots.column((0, Origin::RowKey))
+            }
+            Origin::RowKey => Output::object([
+                ("left", slots.column((0, Origin::RowKey))),
+                ("right", slots.column((width, Origin::RowKey))),
+            ]),
+            _ => slots.column(column.clone()),
+        });
+        let outputs: Vec<Output> = outputs.collect();
+        let (keys, residual) =
+            condition.unwrap_or_else(|| self.join_condition(join, width, &mut slots));
+        self.tree.required.raise(slots.0.required);
+        let is_new = !self.tree.has_legacy_planner;
+        let shape = (is_new && join.bound.is_temporal()).then(|| Shape::of(right, join.bound));
+        let is_interleaved = is_new
+            && matches!(join.bound, JoinBound::Interval { .. })
+            && (need.is_ordered && !need.waits && !relation.updates());
+        let ([of_left, of_right], kept_ms, delay_ms) = self.join_timing(join, need.clone());
+        let has_key = join.bound.is_temporal() && shape.is_none_or(|it| it == Shape::Changes);
+        let right_key_slot = has_key.then(|| slots.slot((width, Origin::RowKey)));
+        let (mut of_sides, mut columns) = ([Vec::new(), Vec::new()], [Vec::new(), Vec::new()]);
+        for (slot, (input, origin)) in slots.wanted().into_iter().enumerate() {
+            let side = usize::from(input >= width);
+            of_sides[side].push(slot);
+            columns[side].push((input - side * width, origin));
+        }
+        let left_rows = self.relation(left, &columns[0], of_left);
+        let (lookup, right_rows) = match shape {
+            Some(shape) => {
+                if join.bound == JoinBound::AsOfEventTime {
+                    self.release_undelayed(&left_rows);
+                }
+                let key = keys[1].0.as_slice();
+                let is_on_key = matches!(key, [(key, _)] if is_record_key(key, &slots.0));
+                let (lookup, rows) =
+                    self.table(relation, join.bound, shape, &columns[1], is_on_key, &need);
+                (Some(lookup), rows)
+            }
+            None => (None, self.relation(right, &columns[1], of_right)),
+        };
+        let mut inputs = vec![left_rows, right_rows];
+        if is_interleaved {
+            let rows = self.add_node(Kind::Interleave, slots.names(), of_sides.clone(), inputs);
+            self.release_undelayed(&rows);
+            inputs = vec![rows];
+        }
+        let kind = Kind::Join(Arc::new(Join {
+            kind: join.kind,
+            bound: join.bound,
+            keys,
+            residual,
+            time_of: join.time_of,
+            updates: relation.updates(),
+            lookup,
+            right_key_slot,
+            has_substitute_times: right.scans().all(|scan| scan.time.is_none()),
+            kept_ms,
+        }));
+        let mut rows = self.add_node(kind, slots.names(), of_sides.clone(), inputs);
+        rows.delay_ms = rows.delay_ms.saturating_add(delay_ms);
+        // The projection puts the columns of the two sides back into their slots.
+        let joined = [of_sides.concat(), Vec::new()];
+        let calc = Arc::new(Calc {
+            outputs,
+            ..Calc::default()
+        });
+        self.add_node(Kind::Calc(calc), slots.names(), joined, vec![rows])
+    }
+
+    /// Lets the queue in front of a join pass each row on as soon as the watermark has reached it.
+    /// A row that an outer join below emits later passes at once.
+    pub fn release_undelayed(&mut self, rows: &Stream) {
+        let below = self.tree.nodes.iter_mut().rev();
+        let mut queues = below.skip_while(|node| matches!(node.kind, Kind::Calc(_)));
+        if let Some(queue) = queues.next().filter(|_| rows.nodes.len() == 1)
+            && match &queue.kind {
+                Kind::Sort(keys) => keys.is_empty(),
+                other => matches!(other, Kind::Interleave),
+            }
+        {
+            queue.delay_ms = 0;
+        }
+    }
+
+    /// Divides the condition into the equalities between the two sides, and the rest.
+    fn join_condition(
+        &mut self,
+        join: &logical::Join,
+        width: usize,
+        slots: &mut Slots,
+    ) -> ([JoinKey; 2], Conditions) {
+        let (mut keys, mut residual) = ([JoinKey::default(), JoinKey::default()], Vec::new());
+        let compiled = join.on.compile_conjuncts(&mut slots.0);
+        let Some(conjuncts) = self.take(&join.on, "join.on", compiled) else {
+            return (keys, Conditions(residual));
+        };
+        let side_of = |inputs: &BTreeSet<usize>| match (inputs.first()?, inputs.last()?) {
+            (_, last) if *last < width => Some(0),
+            (first, _) => (*first >= width).then_some(1),
+        };
+        for Conjunct { whole, sides } in conjuncts {
+            let sides = sides.and_then(|(one, other)| {
+                match (side_of(&one.inputs)?, side_of(&other.inputs)?) {
+                    (0, 1) => Some([one.expression, other.expression]),
+                    (1, 0) => Some([other.expression, one.expression]),
+                    _ => None,
+                }
+            });
+            let Some(sides) = sides else {
+                residual.push(whole.expression);
+                continue;
+            };
+            let is_text = sides.iter().any(|side| is_record_key(side, &slots.0));
+            for (key, side) in keys.iter_mut().zip(sides) {
+                key.0.push((side, is_text));
+            }
+        }
+        (keys, Conditions(residual))
+    }
+
+    /// What a join needs of its two inputs, its [`Join::kept_ms`], and the delay that it adds.
+    fn join_timing(&self, join: &logical::Join, need: Need) -> ([Need; 2], Option<i64>, i64) {
+        let both = |need: Need| [need.clone(), need];
+        let table = Need {
+            is_table: true,
+            ..Need::default()
+        };
+        match join.bound {
+            JoinBound::None => (both(Need::default()), self.time_to_live_ms(), 0),
+            JoinBound::Window => (both(Need::of(Lateness::After(0))), Some(0), 0),
+            JoinBound::Interval {
+                before_ms,
+                after_ms,
+            } => {
+                let grace_ms = join.bound.grace_ms().unwrap_or(0);
+                let of_left =
+                    (join.kind.keeps_left() || join.time_of == Some(0)).then_some(after_ms);
+                let of_right =
+                    (join.kind.keeps_right() || join.time_of == Some(1)).then_some(before_ms);
+                let delay_ms = of_left.max(of_right).unwrap_or(0).max(0);
+                (
+                    both(Need::of(Lateness::After(grace_ms))),
+                    Some(grace_ms),
+                    delay_ms,
+                )
+            }
+            JoinBound::AsOfEventTime => (
+                [
+                    Need {
+                        waits: true,
+                        ..need
+                    },
+                    table,
+                ],
+                Some(0),
+                0,
+            ),
+            JoinBound::AsOfProcessingTime => ([need, table], Some(0), 0),
+        }
+    }
+}
+
+impl JoinBound {
+    /// How far a row may be behind the watermark and still find all its partners: half an interval,
+    /// as in Flink. `None` unless the bound is an interval.
+    pub(super) fn grace_ms(self) -> Option<i64> {
+        match self {
+            JoinBound::Interval {
+                before_ms,
+                after_ms,
+            } => Some((before_ms + after_ms).max(0) / 2),
+            _ => None,
+        }
+    }
+}
