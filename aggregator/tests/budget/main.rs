@@ -105,6 +105,9 @@ fn each_operator_of_a_tree_stops_at_the_limit() {
         &format!("SELECT COUNT(DISTINCT s) {frame} AS m FROM s"),
         "SELECT LAG(s, 100000) OVER (ORDER BY _timestamp) AS m FROM s",
         "SELECT a.s FROM s a JOIN s b ON a.s = b.n",
+        "SELECT b.s FROM s a JOIN s FOR SYSTEM_TIME AS OF PROCTIME() b ON a.n = b.s",
+        "WITH v AS (SELECT s FROM s QUALIFY ROW_NUMBER() OVER (PARTITION BY s ORDER BY _timestamp \
+         DESC) = 1) SELECT v.s FROM s a JOIN v FOR SYSTEM_TIME AS OF a._timestamp ON a.n = v.s",
         "SELECT COUNT(DISTINCT a.s || b.s) AS m FROM s a JOIN s b ON a.k = b.k",
     ] {
         let records = if sql.contains("||") { 300 } else { 8_000 };

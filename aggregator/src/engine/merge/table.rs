@@ -277,7 +277,7 @@ impl Version {
             .columns
             .as_ref()
             .map_or(0, |columns| columns.len() + 32);
-        size_of::<Version>() + columns + self.indexed.as_ref().map_or(0, |value| value.len() + 128)
+        size_of::<Version>() + columns + self.indexed.as_ref().map_or(0, |value| value.len() + 192)
     }
 }
 
