@@ -328,10 +328,6 @@ fn expressions_are_examined_wherever_they_stand() {
             "SELECT a.v FROM s a JOIN s b ON a.cur = b.v",
             "no record found a partner",
         ),
-        (
-            "SELECT MAX(n) FROM (SELECT COUNT(*) n FROM s WHERE cur <> \"eur\" OR TRUE)",
-            "write 'eur'",
-        ),
     ] {
         let text = format!("topic: t\nsql: {}\n", serde_json::json!(sql));
         let inputs = compile("t", &text).unwrap().inputs().len();
@@ -339,6 +335,8 @@ fn expressions_are_examined_wherever_they_stand() {
     }
     let table = "topic: t\nfrom: { topic: s, changelog: upsert }\nwhere: cur = 'eur'\n";
     check_text(table, &[&records], &["2 records left out by where"]);
+    let quoted = table.replace('\'', "\"");
+    check_text(&quoted, &[&records], &["write 'eur'", "none kept"]);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 //! Three more are part of the comparison in `mod.rs`: a job adds the columns of its key to its
 //! outermost aggregation, ad hoc queries name unnamed columns, and declared types spell their times.
 
-use super::Aspect::{Keys, Late, LeftOutByWhere, Refusal, Rows, Unreadable, Warnings};
+use super::Aspect::{Refusal, Rows, Warnings};
 use super::Difference;
 use super::Spelling::{AdHoc, Backlog, BehindWith, DeclaredTables, LegacyPlanner, Sql, Subquery};
 use super::runs::writes_table_late;
@@ -30,8 +30,10 @@ const MEANT: &[Rule] = &[
     (
         "a condition may hold for a row that is revised later, if the batches are small",
         |it| {
-            let is_in_merge = it.has_only("AllLeftOutByHaving") || it.has_only("in merge");
-            matches!(it.spelling, Backlog | AdHoc) && it.plan.writes_upserts() && is_in_merge
+            let is_in_merge = ["ByHaving", "in merge", "NothingJoined"].iter().any(|part| it.has_only(part));
+            matches!(it.spelling, Backlog | AdHoc | LegacyPlanner)
+                && it.plan.writes_upserts()
+                && is_in_merge
         },
     ),
     (
@@ -115,6 +117,14 @@ const MEANT: &[Rule] = &[
         |it| it.spelling == Subquery && (it.has_only(": empty: ") || it.has_only(": key: ")),
     ),
     (
+        "declared tables have an interval join only on their WATERMARK, and these have none",
+        |it| {
+            let is_by_record =
+                it.text.contains("._timestamp BETWEEN") || it.text.contains(".`$rowtime");
+            it.spelling == DeclaredTables && !it.case.is_random && is_by_record
+        },
+    ),
+    (
         "the SQL and the tables that this test derives from a case need not be valid",
         |it| {
             matches!(it.spelling, Sql | DeclaredTables)
@@ -142,34 +152,9 @@ const MEANT: &[Rule] = &[
 ];
 
 /// Faults that are known, and not mended yet.
-const OPEN: &[Rule] = &[
-    ("OPEN: a filter stays above a view or a join", |it| {
-        let has_filter = it.text.contains("WHERE") || it.text.contains("where:");
-        let is_of_text = !matches!(it.spelling, Backlog | AdHoc);
-        is_of_text && has_filter && [LeftOutByWhere, Late, Warnings].contains(&it.aspect)
-    }),
-    ("OPEN: a subquery finds no outer column of a view", |it| {
-        it.spelling == BehindWith && it.has_only("there is no column 'id'")
-    }),
-    (
-        "OPEN: the time field loses its unit, format and zone in a view",
-        |it| {
-            let settings = ["unit: s", "format: 'dd", "time_zone:"];
-            it.spelling == BehindWith && settings.iter().any(|part| it.text.contains(part))
-        },
-    ),
-    ("OPEN: a nested join has no _time", |it| {
-        it.aspect == Refusal && it.has_only("'_time' does not say")
-    }),
-    (
-        "OPEN: declared tables have no interval join by the timestamps of their records",
-        |it| {
-            let is_by_record = it.text.contains("._timestamp ") || it.text.contains("$rowtime");
-            let aspects = [Rows, Keys, Late, Unreadable, Warnings];
-            it.spelling == DeclaredTables && is_by_record && aspects.contains(&it.aspect)
-        },
-    ),
-];
+const OPEN: &[Rule] = &[("OPEN: a nested join has no _time", |it| {
+    it.aspect == Refusal && it.has_only("'_time' does not say")
+})];
 
 pub(super) fn reason_for(difference: &Difference<'_>) -> Option<&'static str> {
     let mut rules = MEANT.iter().chain(OPEN);

@@ -21,7 +21,8 @@ const NOON_MS: i64 = 1_767_268_800_000;
 const DAY_MS: i64 = 86_400_000;
 
 /// Declarations in YAML, and statements. `«name»` stands for a line of that rule in [`RULES`], and
-/// for the same line wherever it recurs. `«name2»` is another draw.
+/// for the same line wherever it recurs. `«name2»` is another draw. After `~` comes the statement
+/// for fields that `texts.rs` does not translate.
 const FORMS: &str = r#"
 from: { topic: a }; where: "«condition»"; select: { id: id, y: "«number»", w: "«time»" }
 from: { topic: b }; where: "«condition»"
@@ -36,6 +37,9 @@ from: { topic: a }; «where»; «group_by»; «aggregate»; «having»
 «a»; «by_t»; join: [«lookup», «interval»]; select: { l: a.id, r: b.id, rate: r.rate }
 «a»; «by_t»; join: [«window_join»]; «where_b»; «fixed»; select: { l: a.id, r: b.id }
 «a»; «by_t»; join: [«window_join»]; «where_b»; «fixed»; «by_a»; aggregate: { «of_pairs» }
+«a»; join: [«regular»]; select: { l: a.id, r: b.id } ~ SELECT a.id AS l, b.id AS r FROM «regular_sql»
+from: { topic: a }; select: [k, x, id]; top: { n: 2, by: [x, id], per: k } ~ SELECT k, x, id, «top»
+from: { topic: a }; «by_t»; «pattern»; select: { k: p.k, l: p.id, r: q.id } ~ SELECT * FROM a «rise»
 SELECT a.id, r.rate FROM a «left» JOIN r FOR SYSTEM_TIME AS OF PROCTIME() AS r ON a.k = r.k
 «versions» SELECT a.id, d.rate FROM a «left» JOIN d FOR SYSTEM_TIME AS OF a.t ON a.k = d.k
 SELECT a.id AS l, b.id AS r FROM a «outer» JOIN b ON «equality» «and_b»
@@ -52,7 +56,7 @@ SELECT id, k FROM a WHERE «condition» QUALIFY ROW_NUMBER() OVER («per» ORDER
 SELECT id, «call» OVER («per» ORDER BY t «frame») AS s FROM a WHERE «condition»
 SELECT k, COUNT(*) AS n FROM «tumble» GROUP BY «bounds», k QUALIFY «first_of_window»
 SELECT MAX(n) AS m, COUNT(*) AS w FROM (SELECT k, COUNT(*) AS n FROM «tumble» GROUP BY «bounds», k)
-SELECT * FROM a MATCH_RECOGNIZE (PARTITION BY k ORDER BY t «rise»)
+SELECT MAX(s) AS m FROM (SELECT k, SUM(x) AS s FROM a GROUP BY k, SESSION(t, INTERVAL '4' SECOND))
 "#;
 
 /// Each rule is a name, and its alternatives in indented lines. `-` is the empty text.
@@ -220,8 +224,20 @@ bounds
   window_start, window_end
 first_of_window
   ROW_NUMBER() OVER (PARTITION BY «bounds» ORDER BY COUNT(*) DESC, k) = 1
+regular
+  { topic: b, as: b, on: a.k = b.k AND a.x < b.x, within: unbounded, type: «type» }
+regular_sql
+  a «type» JOIN b ON a.k = b.k AND a.x < b.x
+top
+  ROW_NUMBER() OVER (PARTITION BY k ORDER BY x DESC, id DESC) AS `rank` FROM a QUALIFY `rank` <= 2
+pattern
+  pattern: { by: [k], strict: true, sequence: [p: x < 8, q: x > p.x], within: 20s }
 rise
-  MEASURES p.id AS l, q.id AS r PATTERN (p q) WITHIN INTERVAL '20' SECOND DEFINE q AS q.x > p.x
+  MATCH_RECOGNIZE (PARTITION BY k ORDER BY t MEASURES p.id AS l, q.id AS r «steps»)
+steps
+  AFTER MATCH SKIP PAST LAST ROW PATTERN (p q) WITHIN INTERVAL '20' SECOND «define»
+define
+  DEFINE p AS p.x < 8, q AS q.x > p.x
 "#;
 
 pub fn case(seed: u64) -> Case {
@@ -232,6 +248,10 @@ pub fn case(seed: u64) -> Case {
     let (disorder, bound) = [(0, 0), (12, 12), (12, 12), (12, 2)][random.below(4) as usize];
     let mut drawn = BTreeMap::from([("disorder".to_owned(), format!("{bound}s"))]);
     let query = expand(forms[number], &mut random, &mut drawn);
+    let (query, sql) = match query.split_once(" ~ ") {
+        Some((fields, sql)) => (fields, Some(sql.to_owned())),
+        None => (query.as_str(), None),
+    };
     let declaration = match query.starts_with("from:") {
         true => format!("topic: t\n{}\n", query.replace("; ", "\n")),
         false => format!(
@@ -248,6 +268,7 @@ pub fn case(seed: u64) -> Case {
     Case {
         name: format!("form {} with SPELLINGS_SEED={seed}", number + 1),
         declaration,
+        sql,
         records: records(&mut random, disorder, has_zones),
         partitions: 1 + random.below(2) as i32,
         tables: Vec::from_iter(kinds.filter(|_| is_declarable).map(|it| tables(it, bound))),

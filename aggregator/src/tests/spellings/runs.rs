@@ -38,6 +38,8 @@ pub struct Outcome {
     pub unreadable: u64,
     pub left_out_by_where: u64,
     pub warnings: Vec<Warning>,
+    /// The warnings of `apply` about state without a bound. Only random jobs have them.
+    pub growth: Vec<String>,
     /// True if a record was behind the watermark, so that it may have missed a window or a partner.
     pub has_stragglers: bool,
 }
@@ -80,10 +82,10 @@ pub fn as_job(plan: &Plan, case: &Case, arrival: Arrival) -> Outcome {
                     logs.insert(*source, VecDeque::from([batch(*offset, &[record])]));
                     *offset += 1;
                 }
-                runtime.read(logs);
+                runtime.read(logs, 0);
             }
         }
-        Arrival::Backlog => runtime.read(logs(plan, case)),
+        Arrival::Backlog => runtime.read(logs(plan, case), 1_000_000),
     }
     for source in sources {
         let combiner = &mut runtime.combiner;
@@ -128,7 +130,7 @@ impl Runtime {
     }
 
     /// Reads the partitions to their ends, with a flush after each batch.
-    fn read(&mut self, mut logs: Logs) {
+    fn read(&mut self, mut logs: Logs, lag: u32) {
         loop {
             let mut available = Vec::new();
             for source in logs.keys().filter(|source| !logs[source].is_empty()) {
@@ -138,6 +140,9 @@ impl Runtime {
             for source in logs.keys().filter(|source| !available.contains(source)) {
                 self.combiner.caught_up(*source, NOW_MS).unwrap();
             }
+            // Of a backlog, far more is left than these few records.
+            self.combiner
+                .note_lag(u64::from(lag) * available.len() as u64);
             self.flush(NOW_MS);
             if available.is_empty() {
                 return;
@@ -207,6 +212,7 @@ impl Runtime {
             unreadable: outcome.fates().unreadable,
             left_out_by_where: outcome.counters.left_out_by_where(),
             warnings: outcome.warnings(plan),
+            growth: Vec::new(),
             has_stragglers: outcome.counters.late_candidates > 0
                 || !outcome.outputs.late.is_empty(),
         }

@@ -37,8 +37,9 @@ pub struct Statement {
 }
 
 impl Statement {
-    /// The statement of a declaration, or the translation of its fields.
-    pub fn of(job: &Declaration) -> Option<Statement> {
+    /// The statement of a declaration, or the translation of its fields unless `sql` has one.
+    pub fn of(job: &Declaration, sql: Option<&str>) -> Option<Statement> {
+        let given = job.sql.as_ref().map(|it| it.text.as_str()).or(sql);
         let (mut settings, mut flat, mut field) = (String::new(), String::new(), "");
         for line in job.text.lines() {
             if line.starts_with(char::is_alphabetic) {
@@ -48,7 +49,7 @@ impl Statement {
                 flat.extend([&line.replace(", changelog: upsert", ""), "\n"]);
             }
             match (field, &job.sql) {
-                ("pattern" | "distinct" | "top", None) => return None,
+                ("pattern" | "distinct" | "top", None) => _ = given?,
                 ("join", None) if line.contains("changelog") => return None,
                 ("sql", _) | ("join", None) => {}
                 _ if QUERY_FIELDS.contains(&field) => {}
@@ -56,8 +57,7 @@ impl Statement {
                 _ => settings.extend([&ALIAS.replace(line, ""), "\n"]),
             }
         }
-        if let Some(sql) = &job.sql {
-            let sql = sql.text.clone();
+        if let Some(sql) = given.map(str::to_owned) {
             return Some(Statement { sql, settings });
         }
         // The fields of a declaration hold its whole query only if that is a plain one.

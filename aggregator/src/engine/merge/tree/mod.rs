@@ -69,7 +69,7 @@ pub(super) struct TreeOperator {
     inboxes: Vec<Changes>,
     /// One for each node. `None` if its condition counts as the job's `having`.
     passages: Vec<Option<Passage>>,
-    /// Set if the next report opens all totals, even those without input: the time of their rows.
+    /// The earliest time of the rows since the last report, for totals that open without input.
     first_time: Option<i64>,
     /// The nodes before this one are done with the report that is being made.
     done: usize,
@@ -282,9 +282,16 @@ impl TreeOperator {
         let (inbox, out) = (&mut below[at], &mut above[0]);
         out.turn_to(node.parent.map_or(0, |edge| edge.side));
         let mut context = Context::new(tree, node, clock, out, reporter);
+        // A total opens before its first row where it would hold back the rows of other inputs, or
+        // where it has seen all of its only input. The job's last aggregation has no passage.
+        let opens_early = match &tree.scans[..] {
+            [scan] => !scan.waits,
+            _ => self.passages[at].is_some(),
+        };
         context.passage = self.passages[at].as_mut();
+        let early = self.first_time.filter(|_| opens_early || clock.has_ended());
         let of_row = inbox.iter().next().map(|(head, _)| head.time());
-        if let (Some(time), false) = (of_row.or(self.first_time), tree.has_legacy_planner) {
+        if let (Some(time), false) = (of_row.or(early), tree.has_legacy_planner) {
             stage.open_total(time, context.clock.closed_at);
         }
         // A lookup needs the current rows of its table, whatever the job's `emit` is.

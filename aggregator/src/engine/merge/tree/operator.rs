@@ -54,9 +54,7 @@ impl TreeOperator {
 impl Operator for TreeOperator {
     fn add(&mut self, row: &RowBytes<'_>, late_at: i64) -> Result<Added, CodecError> {
         let (node, row) = self.untagged(row)?;
-        if self.tree.scans.len() > 1 {
-            keep_earlier(&mut self.first_time, row.pane.start());
-        }
+        keep_earlier(&mut self.first_time, row.pane.start());
         self.stages[node].add_partial(&row, late_at)
     }
 
@@ -68,9 +66,7 @@ impl Operator for TreeOperator {
                 late += self.stages[node].add_partials(&run, late_at)?;
                 run.clear();
             }
-            if self.tree.scans.len() > 1 {
-                keep_earlier(&mut self.first_time, row.pane.start());
-            }
+            keep_earlier(&mut self.first_time, row.pane.start());
             node = next;
             run.push(row);
         }
@@ -102,10 +98,7 @@ impl Operator for TreeOperator {
         {
             return Ok(Added::Late(span));
         }
-        // A total over windows has no row before the first one closes, unless other inputs wait.
-        if !scan.waits || self.tree.scans.len() > 1 {
-            keep_earlier(&mut self.first_time, position.event_time);
-        }
+        keep_earlier(&mut self.first_time, position.event_time);
         let inbox = &mut self.inboxes[scan.parent.node];
         if let Some(view) = &scan.view {
             let clock = Clock {
