@@ -84,9 +84,7 @@ impl TemporalStage {
                 let mut pair = context.loaded();
                 pair.load(&node.slots[0], row.bytes);
                 pair.load(&node.slots[1], right);
-                let holds = join.residual.hold(&pair.row, "on")?;
-                context.note_failures(head, &mut pair);
-                if !holds {
+                if !join.residual.hold(&pair.row, "on")? {
                     continue;
                 }
             }

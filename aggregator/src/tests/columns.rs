@@ -56,11 +56,13 @@ const GROUPS: &[&str] = &[
     "k", "k", "v", "b", "o.x", "o[1]", "_key", "upper(k)", "v > w", "cast(v as double)", "v / 3",
     "k || _topic || _key", "_offset % 2 + _partition + _timestamp % 2",
     "CASE WHEN b THEN k WHEN v > 1 THEN 'a rather long literal' END",
+    "CASE WHEN b THEN k ELSE TIMESTAMP '2026-01-01 00:00:00' END",
 ];
 #[rustfmt::skip]
 const AGGREGATES: &[&str] = &[
     "count(*)", "sum(v)", "avg(v)", "min(w)", "max(k)", "count(o)", "count(k)", "sum(v * w)",
     "sum(cast(w as double))", "count(distinct k)", "last_value(k)", "max_by(_key, v)",
+    "min_by(v, k)",
     "count(v + w)", "stddev_pop(w)", "count_if(b)", "median(v)", "sum(cardinality(o))",
 ];
 const WINDOWS: &[&str] = &[

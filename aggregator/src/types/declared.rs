@@ -16,6 +16,8 @@ pub(crate) enum DeclaredType {
     /// Each value has its own type.
     #[default]
     Unknown,
+    /// A column that is the literal NULL. It takes the type of those with which it is united.
+    Null,
     Boolean,
     Integer {
         bits: u32,
@@ -245,7 +247,7 @@ impl fmt::Display for DeclaredType {
             DeclaredType::Decimal { precision, scale } => {
                 return write!(out, "DECIMAL({precision}, {scale})");
             }
-            DeclaredType::Unknown => "ANY",
+            DeclaredType::Unknown | DeclaredType::Null => "ANY",
             DeclaredType::Boolean => "BOOLEAN",
             DeclaredType::Integer { bits: 8 } => "TINYINT",
             DeclaredType::Integer { bits: 16 } => "SMALLINT",

@@ -205,7 +205,7 @@ impl ResultColumns {
         let mut row = Row::new();
         row.fields = fields;
         row.errors_are_null = true;
-        let mut note = |row: &mut Row<'_>, name: &str| {
+        let mut note = |row: &Row<'_>, name: &str| {
             if let Some((count, reason)) = row.take_failures() {
                 failed(count, format!("{name}: {reason}"));
             }
@@ -222,14 +222,14 @@ impl ResultColumns {
                     value.payload_bytes() > bytes_max && row.tolerate(&"the value is too long");
                 let value = if is_too_long { Value::Null } else { value };
                 row.fields[first + at] = Field::Value(value.into_owned());
-                note(&mut row, name);
+                note(&row, name);
             }
         }
         let passes = self
             .having
             .as_ref()
             .is_none_or(|having| having.evaluate_predicate(&row).unwrap_or(false));
-        note(&mut row, "having");
+        note(&row, "having");
         passes.then_some(ComputedColumns {
             row,
             first,

@@ -70,7 +70,7 @@ impl Compiler<'_> {
         scratch.naming.is_for_types = true;
         let types = default.into_iter().chain([value]).map(|scalar| {
             let compiled = scalar.compile(&mut scratch);
-            compiled.map(|it| it.declared_type()).unwrap_or_default()
+            compiled.map(|it| it.column_type(false)).unwrap_or_default()
         });
         let form = TimeForm::of_mix(&Vec::from_iter(types));
         let form = form.filter(|_| !self.tree.has_legacy_planner);

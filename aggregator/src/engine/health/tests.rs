@@ -430,3 +430,12 @@ fn pairs_within_pairs_take_bounded_time() {
         "no record has `amount`",
     );
 }
+
+#[test]
+fn a_result_that_cannot_be_computed_is_shown_with_its_group() {
+    check(
+        "group_by: [k]\naggregate: { hi: max(t), took: hi - 1 }",
+        &[r#"{"k":"a","t":"2026-01-05 10:00:00"}"#],
+        &[r#"for example took: -: needs a number, got a string, in {"k":"a"}"#],
+    );
+}

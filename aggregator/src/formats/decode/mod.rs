@@ -32,7 +32,7 @@ mod search;
 mod typed;
 
 use std::borrow::Cow;
-use std::sync::OnceLock;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use streamgauge_protocol::batch::RecordRef;
@@ -181,7 +181,7 @@ pub struct Row<'a> {
     /// computed is bad, but a result has no dead-letter topic.
     pub(crate) errors_are_null: bool,
     /// The number of values that became NULL that way, and the first reason.
-    failures: (Counter, OnceLock<String>),
+    failures: (Counter, Mutex<Option<String>>),
     /// `from.bad_values: null`: a value of the wrong type is NULL, and the record still counts.
     pub(crate) bad_values_are_null: bool,
     /// The number of values that became NULL that way since the caller last took it.
@@ -299,7 +299,9 @@ impl<'a> Row<'a> {
     pub(crate) fn tolerate(&self, reason: &dyn std::fmt::Display) -> bool {
         if self.errors_are_null {
             self.failures.0.add(1);
-            self.failures.1.get_or_init(|| reason.to_string());
+            if let Ok(mut first) = self.failures.1.lock() {
+                first.get_or_insert_with(|| reason.to_string());
+            }
         }
         self.errors_are_null || self.tolerate_bad_value()
     }
@@ -307,9 +309,9 @@ impl<'a> Row<'a> {
     /// The values that [`Row::errors_are_null`] has made NULL since the last call: their number,
     /// and the reason for the first.
     #[inline]
-    pub(crate) fn take_failures(&mut self) -> Option<(u64, String)> {
+    pub(crate) fn take_failures(&self) -> Option<(u64, String)> {
         let count = Some(self.failures.0.take()).filter(|count| *count > 0)?;
-        Some((count, self.failures.1.take().unwrap_or_default()))
+        Some((count, self.failures.1.lock().ok()?.take()?))
     }
 
     /// Counts a value of the wrong type if it is to be NULL. Returns false if it is an error.

@@ -122,7 +122,9 @@ fn values<'c>(node: &Node, block: &mut Block<'c>) -> Option<Column<'c>> {
         }
         Node::Cast(inner, CastTarget::Time(form), _) => {
             let mut cells = values(inner, block)?;
-            let stays = |cell: &Cell| *form == TimeForm::Sortable && cell.number().is_some();
+            let stays = |cell: &Cell| {
+                *cell == Cell::NULL || *form == TimeForm::Sortable && cell.number().is_some()
+            };
             if !cells.iter().all(stays) {
                 for cell in cells.to_mut() {
                     match block.heaps.value(cell).map(|value| form.convert(&value)) {

@@ -13,6 +13,14 @@ impl Expression {
     pub(crate) fn declared_type(&self) -> DeclaredType {
         self.node.declared_type()
     }
+
+    /// Like [`Expression::declared_type`], for a column that may be united with others.
+    pub(crate) fn column_type(&self, has_legacy_planner: bool) -> DeclaredType {
+        match self.node.is_null_literal() && !has_legacy_planner {
+            true => DeclaredType::Null,
+            false => self.declared_type(),
+        }
+    }
 }
 
 impl Node {
@@ -88,7 +96,8 @@ impl DeclaredType {
     /// The type of a value that has any one of these types, and is not converted.
     pub(crate) fn common(types: impl IntoIterator<Item = DeclaredType>) -> DeclaredType {
         use DeclaredType::{Double, Unknown};
-        let common = types.into_iter().reduce(|one, other| match (&one, &other) {
+        let types = types.into_iter().filter(|it| *it != DeclaredType::Null);
+        let common = types.reduce(|one, other| match (&one, &other) {
             _ if one == other => one,
             _ if one.is_integer() && other.is_integer() => DeclaredType::BIGINT,
             (Double, number) | (number, Double) if number.scale().is_some() => Double,
@@ -149,10 +158,11 @@ impl TimeForm {
     /// The form that values of these types get if they share a column. `None` if none is a time, or
     /// if all are declared alike: those stay as they were read.
     pub(crate) fn of_mix(types: &[DeclaredType]) -> Option<TimeForm> {
+        let types = Vec::from_iter(types.iter().filter(|it| **it != DeclaredType::Null));
         let first = types.first()?;
         let are_as_read = !matches!(first, DeclaredType::Instant { .. })
             && types.iter().all(|other| first.is_time_like(other));
-        let form = types.iter().filter_map(TimeForm::of).max();
+        let form = types.iter().filter_map(|it| TimeForm::of(it)).max();
         form.filter(|_| types.len() > 1 && !are_as_read)
     }
 

@@ -48,7 +48,9 @@ impl Relation {
             input.schema.computed.clone_from(&below.schema.computed);
         }
         let mut own = self.own_types(&below, &mut projection);
-        own.retain(|(_, it)| !has_only_times || it.is_time() || it.element().is_time());
+        own.retain(|(_, it)| {
+            !has_only_times || it.is_time() || it.element().is_time() || *it == DeclaredType::Null
+        });
         let owner = match self.operator {
             Operator::Unnest(_) => scope.last_mut(),
             _ => scope.first_mut(),
@@ -233,6 +235,8 @@ fn column_types(columns: &[NamedScalar], projection: &mut Projection) -> Types {
 
 /// The compiler reports the errors in an expression later.
 fn type_of(expression: &Scalar, projection: &mut Projection) -> DeclaredType {
+    let has_legacy_planner = projection.naming.has_legacy_planner;
     let compiled = expression.compile(projection);
-    compiled.map(|it| it.declared_type()).unwrap_or_default()
+    let declared = compiled.map(|it| it.column_type(has_legacy_planner));
+    declared.unwrap_or_default()
 }

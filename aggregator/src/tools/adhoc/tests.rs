@@ -480,3 +480,16 @@ fn fields_are_counted_and_a_time_is_proposed() {
     assert_eq!(json!(found.fields.last()), last);
     assert_eq!(fields(&[json!({ "id": 1_700_000_000 })]).time, None);
 }
+
+#[test]
+fn a_value_that_cannot_be_computed_is_null_and_reported() {
+    let sql = "SELECT 6 / n AS q FROM (SELECT shop, count(amount) AS n FROM orders GROUP BY shop)";
+    check(&format!("{sql} ORDER BY q"), "{q:null} {q:3} {q:3}");
+    let mut rig = Rig::new(sql, orders(), EVER, OPTIONS);
+    rig.read();
+    let warnings = rig.run.warnings();
+    assert!(
+        matches!(&warnings[..], [only] if only.text.contains("division by zero")),
+        "{warnings:?}"
+    );
+}

@@ -114,7 +114,7 @@ impl Extreme {
     }
 
     fn heap_bytes(&self) -> usize {
-        self.value.as_ref().map_or(0, kept::heap_bytes)
+        self.value.as_ref().map_or(0, Value::payload_bytes)
     }
 }
 

@@ -37,15 +37,6 @@ pub(super) fn decode(reader: &mut Reader<'_>) -> Result<Option<Value<'static>>, 
     }
 }
 
-/// The heap memory of a value's text.
-pub(super) fn heap_bytes(value: &Value<'_>) -> usize {
-    match value {
-        Value::String(text) | Value::List(text) | Value::Object(text) => text.len(),
-        Value::Bytes(bytes) => bytes.len(),
-        _ => 0,
-    }
-}
-
 /// The length of a value's JSON text.
 pub(super) fn json_bytes(value: &Value<'_>) -> usize {
     match value {

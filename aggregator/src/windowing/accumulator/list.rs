@@ -105,7 +105,7 @@ impl List {
     }
 
     fn insert(&mut self, rank: Rank, value: Value<'static>) {
-        self.text_bytes += kept::heap_bytes(&value) + rank.heap_bytes();
+        self.text_bytes += value.payload_bytes() + rank.heap_bytes();
         self.json_bytes += json_bytes(&value) + rank.text_bytes();
         let mut key = (rank, u32::MAX);
         key.1 = match self.values.range(..&key).next_back() {
@@ -121,7 +121,7 @@ impl List {
     /// Drops the last value, and takes none from its rank on any more.
     fn cut_last(&mut self) {
         if let Some(((rank, _), value)) = self.values.pop_last() {
-            self.text_bytes -= kept::heap_bytes(&value) + rank.heap_bytes();
+            self.text_bytes -= value.payload_bytes() + rank.heap_bytes();
             self.json_bytes -= json_bytes(&value) + rank.text_bytes();
             self.cut = Some(rank);
         }
@@ -192,7 +192,7 @@ impl List {
 
 impl Rank {
     fn text_bytes(&self) -> usize {
-        self.by.as_ref().map_or(0, |by| kept::heap_bytes(&by.1))
+        self.by.as_ref().map_or(0, |by| by.1.payload_bytes())
     }
 
     fn heap_bytes(&self) -> usize {

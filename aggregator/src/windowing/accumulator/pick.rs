@@ -83,7 +83,7 @@ impl Pick {
 
     pub fn heap_bytes(&self) -> usize {
         let texts = self.best.as_ref().map_or(0, |best| {
-            kept::heap_bytes(&best.by) + kept::heap_bytes(&best.value)
+            best.by.payload_bytes() + best.value.payload_bytes()
         });
         size_of::<Pick>() + texts
     }

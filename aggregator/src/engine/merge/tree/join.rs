@@ -269,7 +269,6 @@ impl Partners {
                 pair.load(&node.slots[other_side], other_row);
                 let holds = join.residual.hold(&pair.row, "on");
                 context.count_bad_values(pair);
-                context.note_failures(head, pair);
                 if !holds.unwrap_or_else(|reason| {
                     outcome = Err(reason);
                     false

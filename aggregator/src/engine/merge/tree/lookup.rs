@@ -85,8 +85,7 @@ impl LookupStage {
                 (context.reporter).unreadable(reason, SourceRecord::at(position, json));
                 false
             });
-            let head = Head::insert(position);
-            context.note_failures(Head { side: 1, ..head }, &mut right);
+            context.count_bad_values(&right);
         }
         stored.truncate(if is_found {
             usize::MAX
@@ -176,7 +175,6 @@ impl LookupStage {
             row.load(&context.node.slots[0], left);
             let has_key = join.keys[0].encode(&row.row, &mut key)?;
             context.count_bad_values(&row);
-            context.note_failures(head, &mut row);
             let rights = self.table.rows_at(&key, head.time());
             let rights = has_key.then(|| rights.map(|stored| columns_of(stored, has_ties)));
             pair(join, head, left, rights, &mut progress, context)
@@ -210,7 +208,6 @@ fn pair<'r>(
             pair.load(&node.slots[1], right);
             let holds = join.residual.hold(&pair.row, "on")?;
             context.count_bad_values(&pair);
-            context.note_failures(head, &mut pair);
             if !holds {
                 continue;
             }

@@ -397,7 +397,10 @@ impl<'c> Context<'c> {
                 row.load(&self.node.slots[head.side], bytes);
                 self.reporter.unreadable(reason, self.record(head, &row));
             }
-            self.note_failures(head, &mut row);
+            match head.is_retraction() {
+                true => _ = row.row.take_failures(),
+                false => self.count_failures(&row, &self.node.slots[head.side..=head.side]),
+            }
             taken += usize::from(!std::mem::take(&mut self.is_row_unfinished));
             if self.is_full() {
                 break;
@@ -407,7 +410,9 @@ impl<'c> Context<'c> {
         inbox.discard(taken);
     }
 
+    /// Reports the values that have become NULL because they could not be computed.
     fn count_bad_values(&mut self, row: &Loaded<'_>) {
+        self.count_failures(row, &self.node.slots);
         if let Some(observed) = self.reporter.observed() {
             observed.bad_values += row.row.bad_values.take();
         }
@@ -438,11 +443,11 @@ impl<'c> Context<'c> {
         row
     }
 
-    /// Reports the values of a row that could not be computed. Its retraction has the same.
+    /// The example shows the columns of these sides.
     #[inline]
-    fn note_failures(&mut self, head: Head, row: &mut Loaded<'_>) {
-        if let (Some((count, reason)), false) = (row.row.take_failures(), head.is_retraction()) {
-            let json = row.to_json(&self.node.names, &self.node.slots[head.side]);
+    fn count_failures(&mut self, row: &Loaded<'_>, sides: &[Vec<usize>]) {
+        if let Some((count, reason)) = row.row.take_failures() {
+            let json = row.to_json(&self.node.names, &sides.concat());
             let json = String::from_utf8_lossy(&json);
             self.reporter.failed(count, &format!("{reason}, in {json}"));
         }

@@ -99,6 +99,10 @@ impl Compiler<'_, '_> {
             Node::Concat(parts) if self.has_types() => {
                 parts.iter_mut().for_each(|part| self.convert_to_text(part));
             }
+            // `CAST(NULL AS TIMESTAMP)` is no reason to respell the times beside it.
+            Node::Call(call) if call.function.returns.is_time() && call.arguments == [NULL] => {
+                return NULL;
+            }
             // A computed column passes its node on.
             Node::Call(call) if call.declared.is_none() => {
                 self.coerce_arguments(call);
@@ -165,7 +169,8 @@ impl Compiler<'_, '_> {
 
     pub(super) fn convert_time(&mut self, node: &mut Node, form: TimeForm) {
         let is_no_time = matches!(node, Node::Literal(value) if form.convert(value).is_none());
-        if is_no_time || node.is_timestamp() && matches!(form, TimeForm::Utc | TimeForm::JoinKey) {
+        let has_form = matches!(node, Node::Cast(_, CastTarget::Time(own), _) if *own == form);
+        if is_no_time || has_form || node.is_timestamp() && matches!(form, TimeForm::Utc | TimeForm::JoinKey) {
             return;
         }
         let time = match std::mem::replace(node, NULL) {
