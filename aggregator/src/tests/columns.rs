@@ -112,11 +112,17 @@ fn any_script() -> impl Strategy<Value = String> {
     };
     let parts = (types(), types(), any::<bool>(), select(&CONDITIONS[..12]));
     parts.prop_map(|(v, w, ignores_errors, condition)| {
+        // A timestamp is refused where a number is needed.
+        let half = if v.contains("TIMESTAMP") {
+            "SECOND(v)"
+        } else {
+            "v / 2"
+        };
         format!(
             "topic: t\ndead_letter: {{ topic: d }}\nsql: |\n  \
              CREATE TABLE s (t BIGINT, k STRING, b BOOLEAN, v {v}, w {w}) \
              WITH ('json.ignore-parse-errors' = '{ignores_errors}'); \
-             SELECT k, v, COUNT(w) AS n, MAX(w) AS hi, AVG(v / 2) AS mean FROM s \
+             SELECT k, v, COUNT(w) AS n, MAX(w) AS hi, AVG({half}) AS mean FROM s \
              WHERE {condition} GROUP BY k, v, TUMBLE(t, INTERVAL '1' SECOND)"
         )
     })

@@ -88,6 +88,12 @@ impl Aggregation {
                 }
             }
         }
+        for group in &group_by {
+            projection.note_result(&group.name, None, Some(&group.expression));
+        }
+        for it in &aggregates {
+            projection.note_result(&it.name, Some(it.function), it.argument.as_ref());
+        }
         let mut results = ResultColumns::default();
         let mut inner = InnerAggregates {
             projection,

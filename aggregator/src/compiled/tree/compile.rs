@@ -670,7 +670,7 @@ impl<'c> Compiler<'c> {
         Slots(Projection::with_naming(naming))
     }
 
-    /// The time fields of the topics that expressions over a relation read directly.
+    /// The columns of a relation that have the values of a topic's time field.
     pub(super) fn time_fields(&self, relation: &Relation, first: usize) -> Vec<TimeField> {
         match &relation.operator {
             Operator::Scan(scan) => Vec::from_iter(TimeField::new(
@@ -678,13 +678,10 @@ impl<'c> Compiler<'c> {
                 &self.time_of(scan),
                 self.time_alias(relation, scan),
             )),
-            Operator::Project(project) if !self.tree.has_legacy_planner => {
-                self.projected_time_fields(&relation.inputs[0], project, first)
-            }
             Operator::Project(_)
             | Operator::Aggregate(_)
             | Operator::Match(_)
-            | Operator::Union => Vec::new(),
+            | Operator::Union => self.passed_time_fields(relation, first),
             _ => {
                 let (mut fields, mut first) = (Vec::new(), first);
                 for input in &relation.inputs {

@@ -2,10 +2,11 @@
 
 use super::Output;
 use super::compile::{Compiler, Slots, Wanted, position_among};
+use crate::compiled::plan::Aggregation;
 use crate::formats::decode::naming::{Origin, TimeField};
 use crate::formats::decode::{PathStep, Projection};
-use crate::query::expression::{Expression, Scalar, TimeForm};
-use crate::query::logical::{ColumnRef, Project, Relation};
+use crate::query::expression::{Expression, NamedScalar, Scalar, TimeForm};
+use crate::query::logical::{Operator, Relation};
 use crate::types::value::Value;
 
 /// The columns of a union, each with the form of its times if the parts differ in it.
@@ -105,32 +106,46 @@ impl Compiler<'_> {
         }
     }
 
-    /// The time fields that a projection passes on, as those of the input with this number.
-    pub(super) fn projected_time_fields(
-        &self,
-        input: &Relation,
-        project: &Project,
-        number: usize,
-    ) -> Vec<TimeField> {
-        let (fields, mut projected) = (self.time_fields(input, 0), Vec::new());
-        let columns = project.columns.iter().filter(|_| !fields.is_empty());
-        let columns = Vec::from_iter(columns.map(|it| (&it.name, input.resolve(&it.expression))));
-        for field in fields {
-            let named = columns.iter().filter(|(_, source)| {
-                matches!(source, ColumnRef::Of(of, Origin::Path(path))
-                    if *of == field.input && *path == field.path)
-            });
-            let named = named.map(|(name, _)| vec![PathStep::Field(name.to_string())]);
-            let is_hidden = (project.columns.iter())
-                .any(|it| field.path.first() == Some(&PathStep::Field(it.name.clone())));
-            let is_in_rest = project.rest.contains(&field.input) && !is_hidden;
-            let paths = named.chain(is_in_rest.then(|| field.path.clone()));
-            projected.extend(paths.map(|path| TimeField {
-                input: number,
-                path,
-                ..field.clone()
-            }));
+    /// The time fields among the columns that an operator makes, as those of the input `number`.
+    pub(super) fn passed_time_fields(&self, relation: &Relation, number: usize) -> Vec<TimeField> {
+        if self.tree.has_legacy_planner {
+            return Vec::new();
         }
-        projected
+        let input = &relation.inputs[0];
+        let mut slots = self.slots_over(input);
+        let mut fields = slots.0.naming.time_fields.clone();
+        slots.0.naming.is_for_types = true;
+        match &relation.operator {
+            _ if fields.is_empty() => {}
+            Operator::Project(project) => {
+                for NamedScalar { name, expression } in &project.columns {
+                    let compiled = expression.compile(&mut slots.0).ok();
+                    slots.0.note_result(name, None, compiled.as_ref());
+                    fields.retain(|it| it.path.first() != Some(&PathStep::Field(name.clone())));
+                }
+                fields.retain(|field| project.rest.contains(&field.input));
+            }
+            Operator::Aggregate(aggregate) => {
+                Aggregation::compile(self.declaration, aggregate, &mut slots.0, &mut Vec::new());
+                fields.clear();
+            }
+            Operator::Union => {
+                for part in &relation.inputs[1..] {
+                    let own = self.time_fields(part, 0);
+                    let is_alike = |one: &TimeField, other: &TimeField| {
+                        one.path == other.path && one.reading == other.reading
+                    };
+                    fields.retain(|field| own.iter().any(|it| is_alike(it, field)));
+                }
+            }
+            _ => fields.clear(),
+        }
+        let named = slots.0.naming.time_results.into_iter();
+        fields.extend(named.map(|(name, field)| TimeField {
+            path: vec![PathStep::Field(name)],
+            ..field
+        }));
+        fields.iter_mut().for_each(|field| field.input = number);
+        fields
     }
 }

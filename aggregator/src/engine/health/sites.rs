@@ -26,6 +26,8 @@ pub(super) struct Site<'p> {
     pub having: Option<&'p Expression>,
     /// The arguments whose least or greatest value an aggregate takes.
     pub ordered: Vec<(&'p str, &'p Expression)>,
+    /// The values that are matched by their bytes: each that of a key, or both sides of a join.
+    pub keys: Vec<(&'p str, Vec<&'p Expression>)>,
     /// All expressions over the rows, including the conditions.
     pub expressions: Vec<(&'p str, &'p Expression)>,
 }
@@ -85,6 +87,7 @@ impl<'p> Site<'p> {
             conditions,
             having: None,
             ordered: Vec::new(),
+            keys: Vec::new(),
         }
     }
 
@@ -115,7 +118,11 @@ impl<'p> Site<'p> {
                     }
                 }
             }
-            Kind::Join(join) => site.add("on", &join.residual.0),
+            Kind::Join(join) => {
+                site.add("on", &join.residual.0);
+                let pairs = join.keys[0].0.iter().zip(&join.keys[1].0);
+                (site.keys).extend(pairs.map(|(left, right)| ("on", vec![&left.0, &right.0])));
+            }
             _ => {}
         }
         site
@@ -143,6 +150,7 @@ impl<'p> Site<'p> {
     fn add_aggregation(&mut self, group_by: &'p [GroupColumn], aggregates: &'p [Aggregate]) {
         for column in group_by {
             self.add(&column.name, [&column.expression]);
+            self.keys.push((&column.name, vec![&column.expression]));
         }
         for it in aggregates {
             self.add_call(&it.name, it.function, it.argument.as_ref(), it.by.as_ref());
@@ -162,6 +170,8 @@ impl<'p> Site<'p> {
             MinBy | MaxBy => by,
             _ => None,
         };
+        let counted = argument.filter(|_| function == AggregateFunction::CountDistinct);
+        self.keys.extend(counted.map(|it| (name, vec![it])));
         self.ordered.extend(ordered.map(|it| (name, it)));
         self.add(name, argument.into_iter().chain(by));
     }

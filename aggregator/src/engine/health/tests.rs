@@ -439,3 +439,26 @@ fn a_result_that_cannot_be_computed_is_shown_with_its_group() {
         &[r#"for example took: -: needs a number, got a string, in {"k":"a"}"#],
     );
 }
+
+#[test]
+fn undeclared_times_in_several_spellings_are_named_as_keys() {
+    let usual = [
+        r#"{"t":"2026-01-05T10:00:00Z"}"#,
+        r#"{"t":"2026-01-05T10:00:01.5Z"}"#,
+    ];
+    let mixed = [usual[0], r#"{"t":"2026-01-05 11:00:00"}"#];
+    let (count, warning) = ("aggregate: { n: count(*) }", "`t` compared times as texts");
+    check(&format!("group_by: [t]\n{count}"), &usual, &[]);
+    check(&format!("group_by: [t]\n{count}"), &mixed, &[warning]);
+    check(
+        &format!("group_by: {{ t: cast(t as timestamp) }}\n{count}"),
+        &mixed,
+        &[],
+    );
+    let join = "topic: t\nsql: SELECT l.t FROM l JOIN r ON l.t = r.t\n";
+    check_text(
+        join,
+        &[&mixed[..1], &mixed[1..]],
+        &["`on` compared times as texts"],
+    );
+}

@@ -1,7 +1,8 @@
 //! Finds numbers that arrive as texts and are compared as texts, so that `"9.5"` exceeds `"30.0"`.
 //!
 //! A text that spells a number counts as that number wherever only a number makes sense. `min`,
-//! `max` and `a > b` also make sense for texts, so they leave texts as they are.
+//! `max` and `a > b` also make sense for texts, so they leave texts as they are. Keys do so too, even if
+//! the texts spell the same time.
 
 use super::sites::{sample_values, sites};
 use super::{Warning, WarningKind};
@@ -10,6 +11,9 @@ use crate::compiled::plan::Plan;
 use crate::query::expression::{Comparison, GREATEST, LEAST, Node};
 use crate::types::diagnostic::shortened;
 use crate::types::value::{Value, read_number};
+
+/// The most times of one field that are compared with each other.
+const TIMES_MAX: usize = 32;
 
 /// A place where a job orders values.
 struct Ordering<'p> {
@@ -60,6 +64,47 @@ pub(super) fn compared(plan: &Plan, observed: &Observed) -> Vec<Warning> {
         );
         if !warnings.contains(&warning) {
             warnings.push(warning);
+        }
+    }
+    for warning in times_as_keys(plan, observed) {
+        if !warnings.contains(&warning) {
+            warnings.push(warning);
+        }
+    }
+    warnings
+}
+
+/// A warning for each key that has times in several spellings.
+fn times_as_keys(plan: &Plan, observed: &Observed) -> Vec<Warning> {
+    // The signs between the digits of an ISO time, without those of its fraction.
+    let signs = |text: &str| text.replace(|it: char| it.is_ascii_digit() || it == '.', "");
+    let mut warnings = Vec::new();
+    for site in sites(plan) {
+        for (name, sides) in &site.keys {
+            let fields = sides.iter().filter(|side| side.field_slot().is_some());
+            let values = Vec::from_iter(fields.flat_map(|field| {
+                let values = sample_values(plan, observed, site.place, &field.node).into_iter();
+                values.filter(|it| it.instant().is_some()).take(TIMES_MAX)
+            }));
+            let differ = |one: &Value<'_>, other: &Value<'_>| {
+                let (text, other_text) = (one.to_text(), other.to_text());
+                let is_iso = !text.contains(|it: char| it.is_ascii_lowercase());
+                one != other && one.instant() == other.instant()
+                    || is_iso && signs(&text) != signs(&other_text)
+            };
+            let mut pairs = values
+                .iter()
+                .flat_map(|one| values.iter().map(move |it| (one, it)));
+            warnings.extend(pairs.find(|(one, other)| differ(one, other)).map(|(one, other)| {
+                let advice = format!(
+                    "{} and {} are spelled differently, and equal times may not match: write \
+                     cast(… as timestamp), or declare the column",
+                    one.to_json(),
+                    other.to_json()
+                );
+                let summary = format!("`{name}` compared times as texts");
+                Warning::new(WarningKind::NumbersAsTexts, summary, &advice)
+            }));
         }
     }
     warnings

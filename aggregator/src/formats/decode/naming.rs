@@ -37,6 +37,8 @@ pub(crate) struct Naming {
     /// The slots of the columns into which functions look. The inputs must keep their JSON.
     pub nested: BTreeSet<usize>,
     pub time_fields: Vec<TimeField>,
+    /// The groups and aggregates that have the values of a time field, by name.
+    pub time_results: Vec<(String, TimeField)>,
     /// True if a computed column is taken for a column, and its expression is not compiled.
     pub keeps_computed: bool,
     /// See `Declaration::has_legacy_planner`.

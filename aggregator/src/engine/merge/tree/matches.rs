@@ -67,7 +67,6 @@ impl MatchStage {
         let grown_bytes = self.searches.size().bytes.saturating_sub(bytes);
         context.pairs_tried += grown_bytes / (STEP_BYTES / STEP_PAIRS);
         context.count_bad_values(&row);
-        context.note_failures(Head::insert(tuple.position), &mut row);
         outcome.unwrap_or_else(|reason| {
             let record = context.record(Head::insert(tuple.position), &row);
             context.reporter.unreadable(reason, record);

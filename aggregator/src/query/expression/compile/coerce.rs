@@ -18,6 +18,7 @@ use crate::query::expression::function::{
 use crate::query::expression::{Arithmetic, CastTarget, Expression, Node, StaticType};
 use crate::types::declared::DeclaredType;
 use crate::types::value::Value;
+use crate::windowing::accumulator::AggregateFunction;
 
 impl Expression {
     /// For a column that it shares with other expressions: see [`TimeForm::of_mix`].
@@ -48,6 +49,38 @@ impl Expression {
             converts |= matches!(node, Node::Cast(_, CastTarget::Time(_), _));
         });
         converts
+    }
+}
+
+impl Projection {
+    /// Lets expressions over results read a group (`function` is `None`) or an aggregate as the
+    /// time field whose values it has, if it does.
+    pub(crate) fn note_result(
+        &mut self,
+        name: &str,
+        function: Option<AggregateFunction>,
+        value: Option<&Expression>,
+    ) {
+        use AggregateFunction::{FirstValue, LastValue, Max, MaxBy, Min, MinBy};
+        let picks = |it| matches!(it, Min | Max | FirstValue | LastValue | MinBy | MaxBy);
+        let node = match value
+            .filter(|_| function.is_none_or(picks))
+            .map(|it| &it.node)
+        {
+            // An aggregate with a FILTER.
+            Some(Node::Case {
+                branches,
+                otherwise,
+                ..
+            }) if branches.len() == 1 && otherwise.is_null_literal() => &branches[0].1,
+            Some(node) => node,
+            None => return,
+        };
+        // A result has no record whose timestamp could supply the year.
+        let field = Compiler::new(Scope::Record(self)).time_field(node);
+        let field = field.filter(|it| !it.reading.lacks_year() && !self.naming.has_legacy_planner);
+        let results = &mut self.naming.time_results;
+        results.extend(field.map(|field| (name.to_owned(), field)));
     }
 }
 
@@ -170,7 +203,10 @@ impl Compiler<'_, '_> {
     pub(super) fn convert_time(&mut self, node: &mut Node, form: TimeForm) {
         let is_no_time = matches!(node, Node::Literal(value) if form.convert(value).is_none());
         let has_form = matches!(node, Node::Cast(_, CastTarget::Time(own), _) if *own == form);
-        if is_no_time || has_form || node.is_timestamp() && matches!(form, TimeForm::Utc | TimeForm::JoinKey) {
+        if is_no_time
+            || has_form
+            || node.is_timestamp() && matches!(form, TimeForm::Utc | TimeForm::JoinKey)
+        {
             return;
         }
         let time = match std::mem::replace(node, NULL) {

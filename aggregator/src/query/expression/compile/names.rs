@@ -156,6 +156,7 @@ impl Compiler<'_, '_> {
         };
         let name = call.text.as_str().into();
         let (function, argument) = (call.function, call.argument.as_ref());
+        (inner.projection).note_result(&call.text, Some(function), argument);
         let declared = DeclaredType::of_aggregate(
             function,
             argument,

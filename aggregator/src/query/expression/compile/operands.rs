@@ -161,6 +161,10 @@ impl Compiler<'_, '_> {
     }
 
     pub(super) fn time_field(&mut self, node: &Node) -> Option<TimeField> {
+        if let (Scope::Result { .. }, Node::Field { name, .. }) = (&self.scope, node) {
+            let mut results = self.naming()?.time_results.iter();
+            return results.find(|it| *it.0 == **name).map(|it| it.1.clone());
+        }
         let (projection, slot) = self.record_field(node)?;
         let (input, path) = match &projection.naming.columns {
             None => (0, projection.path(slot)),
