@@ -57,6 +57,18 @@ fn check_sum(field: &str, record: &str, expected: &str) {
 }
 
 #[test]
+fn a_column_that_is_read_from_the_key_is_not_missing() {
+    for query in ["id, n FROM s", "id, SUM(n) AS n FROM s GROUP BY id"] {
+        let text = format!(
+            "topic: t\nsql: CREATE TABLE s (id STRING, n INT) WITH ('key.format' = 'raw', \
+             'key.fields' = 'id', 'value.fields-include' = 'EXCEPT_KEY'); SELECT {query}"
+        );
+        check_text(&text, &[&[r#"{"n":1}"#]], &[]);
+        check_text(&text, &[&[r#"{"m":1}"#]], &["no record has `n`"]);
+    }
+}
+
+#[test]
 fn a_missing_field_is_named_with_the_nearest_one() {
     let expected = "no record has `amout`; did you mean `amount`?";
     check_sum("amout", r#"{"amount":3,"account":1}"#, expected);
