@@ -10,6 +10,7 @@ use crate::query::expression::{
 use crate::types::declared::DeclaredType;
 use crate::types::timestamp::{read_timestamp, timestamp_text};
 use crate::types::value::Value;
+use crate::windowing::window::Window;
 
 /// The columns have the order that their slots in a decoded result have: the window's start, end
 /// and last millisecond, the group, the rest.
@@ -136,6 +137,19 @@ impl Columns {
         // A column that is of another type than it should be counts as NULL.
         row.errors_are_null = true;
         Some(row)
+    }
+
+    /// Completes the row of a result in this window, if the source's results omit a bound.
+    pub fn add_omitted_bounds(source: &Plan, window: Window, row: &mut Row<'_>) {
+        if source.omitted_bounds.is_empty() {
+            return;
+        }
+        let times = [window.start(), window.end(), window.max_timestamp()];
+        // A timestamp does not tell where a session began.
+        let known = usize::from(source.window.is_session());
+        for (field, time) in row.fields.iter_mut().zip(times).skip(known) {
+            *field = Field::Value(Value::String(timestamp_text(time).into()));
+        }
     }
 
     /// The columns that are neither of the window nor of the group, each with its value; `None` for

@@ -12,6 +12,7 @@
 use super::Rules;
 use super::baseline::{Baseline, Usual};
 use super::change::State;
+use super::columns::Columns;
 use super::history::{History, Verdicts};
 use super::record::{Sight, Transition, duration_text};
 use super::rule::Rule;
@@ -469,6 +470,9 @@ pub(super) fn look<T>(
     };
     let json = result.or(zeros.as_deref());
     let mut row = json.and_then(|json| rules.columns.decode(json));
+    if let Some(row) = &mut row {
+        Columns::add_omitted_bounds(&rules.source, rules.shown(window), row);
+    }
     let of_result = row.as_mut().filter(|_| result.is_some());
     let has_failure =
         of_result.is_some_and(|row| rules.iter().any(|rule| rule.failure(row).is_some()));

@@ -63,6 +63,7 @@ impl Plan {
             has_periodic_watermarks: false,
             tree: None,
             is_table: false,
+            omitted_bounds: Vec::new(),
             aggregates,
             results: ResultColumns::default(),
             window: rules.windows.clone(),

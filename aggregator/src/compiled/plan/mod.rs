@@ -95,6 +95,8 @@ pub struct Plan {
     /// See [`super::job::Job::tree`].
     pub(crate) tree: Option<Arc<Tree>>,
     is_table: bool,
+    /// The bounds of their windows that results have only in their keys.
+    pub(crate) omitted_bounds: Vec<&'static str>,
     has_periodic_watermarks: bool,
     rows: Rows,
     functions: Vec<AggregateFunction>,
@@ -272,6 +274,7 @@ impl Plan {
             flow,
             tree,
             is_table,
+            omitted_bounds: Vec::new(),
             has_periodic_watermarks: declaration.has_periodic_watermarks,
             aggregates,
             results,

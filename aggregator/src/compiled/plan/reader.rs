@@ -10,6 +10,7 @@ use crate::formats::decode::{Field, PathStep, Projection, RecordInput, Row};
 use crate::formats::encode::AvroResults;
 use crate::types::timestamp::read_timestamp;
 use crate::types::value::Value;
+use crate::windowing::window::WindowAssigner;
 
 /// Reads the results of one plan.
 #[derive(Debug)]
@@ -19,6 +20,8 @@ pub struct ResultReader {
     layout: Layout,
     window_start: usize,
     window_end: usize,
+    /// Set if results omit a bound, which then follows from their timestamps.
+    windows: Option<WindowAssigner>,
     groups: Vec<usize>,
     columns: Vec<usize>,
     /// Keeps memory, and what was learned of the records, from batch to batch.
@@ -81,6 +84,7 @@ impl ResultReader {
             },
             window_start,
             window_end,
+            windows: (!plan.omitted_bounds.is_empty()).then(|| plan.window.clone()),
             groups,
             columns,
             row: Row::new(),
@@ -139,12 +143,15 @@ impl ResultReader {
             _ => None,
         };
         let window_end = match record.value {
-            Some(_) if self.layout == Layout::GroupAndWindow => time(self.window_end)?,
+            Some(_) if self.layout == Layout::GroupAndWindow && self.windows.is_none() => time(self.window_end)?,
             _ => time(self.window_end).unwrap_or(record.timestamp.saturating_add(1)),
         };
         Some(StoredResult {
             offset: record.offset,
-            window_start: time(self.window_start),
+            window_start: time(self.window_start).or_else(|| {
+                let windows = self.windows.as_ref().filter(|it| !it.is_session())?;
+                Some(windows.next_ending_after(record.timestamp)?.start())
+            }),
             window_end,
             key: record.key,
             value: record.value,
@@ -239,6 +246,19 @@ mod tests {
             .read(&batch, |result| found.extend(result.numbers()))
             .unwrap();
         assert_eq!(format!("{found:?}"), "[9.5, 1e-45, NaN]");
+    }
+
+    #[test]
+    fn a_result_without_bounds_has_the_window_of_its_timestamp() {
+        let text = "sql: CREATE TABLE t (n BIGINT); INSERT INTO t SELECT COUNT(*) FROM s \
+                    GROUP BY TUMBLE(_timestamp, INTERVAL '1' MINUTE)";
+        let batch = BatchBuilder::new().record(119_999, None, Some(br#"{"n":1}"#));
+        let batch = BatchRecords::open(&batch.build().unwrap(), 1 << 20).unwrap();
+        let mut found = Vec::new();
+        ResultReader::new(&compile("t", text).unwrap())
+            .read(&batch, |it| found.push((it.window_start, it.window_end)))
+            .unwrap();
+        assert_eq!(found, [(Some(60_000), 120_000)]);
     }
 
     #[test]

@@ -73,6 +73,10 @@ impl Plan {
                 &plan.results,
             );
         }
+        if !plan.is_table && !plan.aggregates.is_empty() {
+            plan.omitted_bounds.clone_from(&declaration.omitted_bounds);
+            columns.retain(|(name, _)| !plan.omitted_bounds.contains(&name.as_str()));
+        }
         if plan.is_table {
             plan.key = ResultKey::Group;
         }
@@ -115,6 +119,9 @@ impl Plan {
                 lines.join("\n")
             }
         };
+        for name in &plan.omitted_bounds {
+            plan.state_text.extend(["\nsql without ", name]);
+        }
         if !tree.has_legacy_planner {
             plan.state_text.push_str("\nplanner 2");
         }

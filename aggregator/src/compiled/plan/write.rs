@@ -6,6 +6,7 @@ use super::result::note_overflows;
 use super::{Plan, ResultSource};
 use crate::compiled::job::ResultText;
 use crate::query::declaration::ResultKey;
+use crate::query::logical::WINDOW_COLUMNS;
 use crate::types::timestamp::timestamp_text;
 use crate::types::value::Value;
 use crate::windowing::accumulator::Accumulator;
@@ -63,8 +64,13 @@ impl Plan {
         let json = &mut text.value;
         json.clear();
         json.push('{');
-        if !self.is_table {
+        if !self.is_table && self.omitted_bounds.is_empty() {
             json.push_str(&text.bounds);
+        } else if !self.is_table {
+            let bounds = WINDOW_COLUMNS[..2].iter().zip(&text.times);
+            for (name, time) in bounds.filter(|it| !self.omitted_bounds.contains(it.0)) {
+                json.extend(["\"", name, "\":\"", time, "\""]);
+            }
         }
         if revision > 0 && !self.is_table {
             json.push_str(",\"revision\":");
@@ -92,7 +98,7 @@ impl Plan {
             }
         }
         json.push('}');
-        if self.is_table {
+        if json.starts_with("{,") {
             // No bounds precede the first comma.
             json.remove(1);
         }

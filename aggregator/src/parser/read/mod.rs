@@ -412,6 +412,7 @@ impl Reader<'_> {
             required: Required::default(),
             schema: Default::default(),
             has_periodic_watermarks: false,
+            omitted_bounds: take(&mut query.settings.omitted_bounds),
             tree: None,
             ad_hoc: None,
         };

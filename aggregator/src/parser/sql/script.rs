@@ -370,6 +370,11 @@ impl<'t> Script<'t> {
         if let Some((sink, target)) = sink.zip(first.target.as_ref()) {
             settings.topic = topic.map(|topic| target.name.with_text(topic.to_owned()));
             settings.format = Some(sink.format);
+            if target.physical().next().is_some() && !lowering.has_legacy_planner {
+                let is_omitted = |name: &&str| first.columns.iter().all(|it| it != name);
+                let bounds = WINDOW_COLUMNS[..2].iter().copied();
+                settings.omitted_bounds = bounds.filter(is_omitted).collect();
+            }
             if !sink.key.is_empty() && !has_key(&plan.root, &sink) {
                 plan.root = self.lower(lowering, &queries, false, &mut Vec::new())?;
                 if !sink.takes_upserts {

@@ -14,6 +14,8 @@ const IDLE_TIMEOUT: &str = "table.exec.source.idle-timeout";
 pub(in crate::parser) struct Settings {
     pub(in crate::parser) topic: Option<Text>,
     pub(in crate::parser) format: Option<ResultFormat>,
+    /// The bounds of a window for which a declared target has no column.
+    pub(in crate::parser) omitted_bounds: Vec<&'static str>,
     /// Both are durations, as they are written.
     pub(in crate::parser) time_to_live: Option<Text>,
     pub(in crate::parser) idle_timeout: Option<Text>,

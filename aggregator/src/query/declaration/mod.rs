@@ -194,6 +194,9 @@ pub struct Declaration {
     /// See [`crate::compiled::job::Job::has_periodic_watermarks`].
     #[schemars(skip)]
     pub(crate) has_periodic_watermarks: bool,
+    /// The bounds of their windows that results have only in their keys.
+    #[schemars(skip)]
+    pub(crate) omitted_bounds: Vec<&'static str>,
     /// The whole query, if the fields above cannot hold it. They then describe only its first
     /// topic, and its outermost aggregation if it ends with one.
     #[schemars(skip)]
