@@ -143,7 +143,9 @@ impl ResultReader {
             _ => None,
         };
         let window_end = match record.value {
-            Some(_) if self.layout == Layout::GroupAndWindow && self.windows.is_none() => time(self.window_end)?,
+            Some(_) if self.layout == Layout::GroupAndWindow && self.windows.is_none() => {
+                time(self.window_end)?
+            }
             _ => time(self.window_end).unwrap_or(record.timestamp.saturating_add(1)),
         };
         Some(StoredResult {

@@ -60,8 +60,9 @@ fn missing_in(plan: &Plan, observed: &Observed, input: usize) -> Vec<Missing> {
     let tables = decoder.projection().naming.inputs.iter();
     let computed = Vec::from_iter(tables.flat_map(|it| &it.schema.computed).map(|it| &it.0));
     let is_in_key = |slot| matches!(decoder.projection().path(slot), [PathStep::Field(name)] if computed.contains(&name));
-    let is_missing =
-        |slot: usize| seen.get(slot) != Some(&true) && !optional.contains(&slot) && !is_in_key(slot);
+    let is_missing = |slot: usize| {
+        seen.get(slot) != Some(&true) && !optional.contains(&slot) && !is_in_key(slot)
+    };
     let paths = paths(decoder).filter(|(slot, _)| is_missing(*slot));
     let missing = paths.map(|(_, path)| {
         let names = path.iter().filter_map(|step| match step {

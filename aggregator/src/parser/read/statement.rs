@@ -1,11 +1,11 @@
-//! Reads `sql`, and the fields beside a statement that runs as a chain.
+//! Reads `sql`, and the fields beside a flat statement.
 
 use super::{Kind, Mapping, Node, Query, Reader, SOURCE_FIELDS};
 use crate::formats::source::Source;
 use crate::parser::sql::{self, Read};
 use crate::query::declaration::TIMES;
 use crate::query::declaration::{Join, Pattern, Text, Time, Within};
-use crate::query::logical::chain::{Chain, Joined};
+use crate::query::logical::flat::{Flat, Joined};
 use crate::query::logical::{NamedScalar, Scalar};
 use crate::types::diagnostic::Diagnostic;
 
@@ -37,14 +37,14 @@ impl Reader<'_> {
         }
         let lowered = self.lowered.take();
         match lowered.unwrap_or_else(|| sql::read(sql, topic, self.has_legacy_planner)) {
-            Ok(Read::Chain {
-                chain,
+            Ok(Read::Flat {
+                flat,
                 has_generated_names,
             }) => {
                 self.note_newer(has_generated_names);
-                self.chained(mapping, *chain)
+                self.flat(mapping, *flat)
             }
-            Ok(Read::Tree(planned)) => self.planned(mapping, planned.0, planned.1),
+            Ok(Read::Nested(planned)) => self.planned(mapping, planned.0, planned.1),
             Err(refusal) => {
                 let place = Text {
                     line: refusal.line,
@@ -57,17 +57,17 @@ impl Reader<'_> {
         }
     }
 
-    /// Reads the fields beside a statement whose plan is a chain.
-    fn chained(&mut self, mapping: &Mapping<'_>, chain: Chain) -> Query {
-        let alias = (!chain.joins.is_empty()).then_some(chain.from.alias);
-        let from = self.source_of_statement(mapping, chain.from.topic, alias);
-        let time = match (chain.from.time, self.find(mapping, "time")) {
+    /// Reads the fields beside a flat statement.
+    fn flat(&mut self, mapping: &Mapping<'_>, flat: Flat) -> Query {
+        let alias = (!flat.joins.is_empty()).then_some(flat.from.alias);
+        let from = self.source_of_statement(mapping, flat.from.topic, alias);
+        let time = match (flat.from.time, self.find(mapping, "time")) {
             (Some(time), _) => self.time_of_statement(mapping, time.field),
             (None, Some(node)) => self.time(node, None),
             (None, None) => Some(Time::default()),
         };
         let field = time.as_ref().and_then(|time| time.field.as_ref());
-        let mut join: Vec<Join> = chain
+        let mut join: Vec<Join> = flat
             .joins
             .into_iter()
             .map(|joined| self.joined(joined, field))
@@ -75,7 +75,7 @@ impl Reader<'_> {
         if let Some(node) = self.find(mapping, "join") {
             self.settings_of_joins(node, &mut join, field);
         }
-        let mut pattern = chain.pattern;
+        let mut pattern = flat.pattern;
         if let Some(node) = self.find(mapping, "pattern") {
             self.settings_of_pattern(node, pattern.as_mut());
         }
@@ -84,13 +84,13 @@ impl Reader<'_> {
             from,
             time,
             join,
-            predicate: chain.predicate,
+            predicate: flat.predicate,
             pattern,
-            select: chain.select,
-            group_by: NamedScalar::to_columns(&chain.aggregate.group_by),
-            window: chain.window,
-            aggregate: NamedScalar::to_columns(&chain.aggregate.columns),
-            having: chain.aggregate.having.as_ref().map(Scalar::to_text),
+            select: flat.select,
+            group_by: NamedScalar::to_columns(&flat.aggregate.group_by),
+            window: flat.window,
+            aggregate: NamedScalar::to_columns(&flat.aggregate.columns),
+            having: flat.aggregate.having.as_ref().map(Scalar::to_text),
             ..Query::default()
         }
     }

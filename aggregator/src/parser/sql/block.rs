@@ -45,7 +45,7 @@ impl Lowering {
         known: &[Definition<'_>],
         target: Target<'_>,
     ) -> Result<Relation, Refusal> {
-        let mut spelling = Spelling::of(&clauses.from, self.is_for_chain);
+        let mut spelling = Spelling::of(&clauses.from, self.is_flat);
         let function = self.aggregated_function(clauses, &spelling);
         let has_joins = !clauses.from.joins.is_empty();
         let mut relation = self.from(
@@ -107,7 +107,7 @@ impl Lowering {
                     .suggest("name the columns"));
             }
             // Results have a column of this name. Only a legacy declaration may replace it.
-            let is_taken = |name: &String| name == "revision" && !self.is_for_chain;
+            let is_taken = |name: &String| name == "revision" && !self.is_flat;
             let is_reserved = match target.names {
                 [] => items.iter().any(|item| is_taken(&item.any_name())),
                 names => names.iter().any(is_taken),
@@ -129,7 +129,7 @@ impl Lowering {
                     Ok(Operator::Aggregate(results))
                         if results.has_name_twice()
                             && !self.has_legacy_planner
-                            && !self.is_for_chain => {}
+                            && !self.is_flat => {}
                     other => return Ok(relation.then(other?, &word.place())),
                 }
             }
@@ -152,7 +152,7 @@ impl Lowering {
     }
 
     /// The table function in FROM, if the aggregation forms its windows. It then keeps each row
-    /// once. The aggregation of a chain always does.
+    /// once. The aggregation of a flat query always does.
     fn aggregated_function(
         &self,
         clauses: &Clauses<'_>,
@@ -167,7 +167,7 @@ impl Lowering {
         {
             *terms = spelling.normal(terms);
         }
-        (self.is_for_chain || groups_by_windows(clauses, grouping, spelling)).then_some(function)
+        (self.is_flat || groups_by_windows(clauses, grouping, spelling)).then_some(function)
     }
 }
 

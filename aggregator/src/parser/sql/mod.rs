@@ -7,8 +7,8 @@
 //! GROUP BY shop, TUMBLE(order_time, INTERVAL '1' MINUTE)
 //! ```
 //!
-//! Every query becomes a logical plan (`query.rs`), which runs as a chain if it can (`plain.rs`) and
-//! else as a tree. Only the clauses are read here. The tokens of each expression then go to
+//! Every query becomes a logical plan (`query.rs`), or the fields of a declaration if they can hold
+//! it (`plain.rs`). Only the clauses are read here. The tokens of each expression then go to
 //! `sqlparser`, with their places in the file, and the plan keeps the tree.
 //!
 //! The clauses are not read by `sqlparser`: its tree has a place for everything that any database
@@ -46,7 +46,7 @@ mod window;
 
 use crate::query::declaration::Text;
 use crate::query::expression::SharedRegexBudget;
-use crate::query::logical::chain::Chain;
+use crate::query::logical::flat::Flat;
 use crate::query::logical::{LogicalPlan, PlanError};
 pub(crate) use adhoc::{AdHocStatement, OrderKey};
 use plain::Plain;
@@ -62,11 +62,11 @@ const REACH_MS_MAX: i64 = 36_525 * 86_400_000;
 /// What an SQL text declares.
 #[derive(Clone, Debug)]
 pub(super) enum Read {
-    Chain {
-        chain: Box<Chain>,
+    Flat {
+        flat: Box<Flat>,
         has_generated_names: bool,
     },
-    Tree(Box<(LogicalPlan, Settings)>),
+    Nested(Box<(LogicalPlan, Settings)>),
 }
 
 /// The part of a statement that cannot be run, its place in the file, and the reason.
@@ -132,16 +132,16 @@ fn lower(
     if let Some(Plain {
         has_generated_names,
     }) = clauses.as_ref().and_then(Plain::of)
-        && let Ok((plan, _)) = script.plan(topic, &lowering.for_chain())
-        && let Some(chain) = Chain::of(&plan.root).map(Box::new)
+        && let Ok((plan, _)) = script.plan(topic, &lowering.for_flat())
+        && let Some(flat) = Flat::of(&plan.root).map(Box::new)
     {
-        return Ok(Read::Chain {
-            chain,
+        return Ok(Read::Flat {
+            flat,
             has_generated_names,
         });
     }
     let planned = script.plan(topic, &lowering)?;
-    Ok(Read::Tree(Box::new(planned)))
+    Ok(Read::Nested(Box::new(planned)))
 }
 
 /// The topics that a script inserts into, each once.

@@ -1,8 +1,9 @@
 //! Plain statements: one SELECT over undeclared topics, without subqueries or window functions.
 //!
-//! Such a statement is planned for a [chain](crate::query::logical::chain) first. A chain has no
-//! scopes: each name in a join begins with its topic, and a joined record has one time and one
-//! window. [`Topics`] spells expressions accordingly. Whatever it refuses is planned for a tree.
+//! Such a statement is the SQL spelling of the YAML fields, if it is a
+//! [flat query](crate::query::logical::flat). The fields have no scopes: each name in a join begins
+//! with its topic, and a joined record has one time and one window. [`Topics`] spells expressions
+//! accordingly. Whatever it refuses is lowered as a nested query.
 
 use sqlparser::tokenizer::Token;
 
@@ -63,7 +64,7 @@ fn has_only_topics(from: &FromClause<'_>) -> bool {
         && (from.recognize.is_none() || from.joins.is_empty())
 }
 
-/// The topics of a statement that is planned for a chain. The first has the number 0.
+/// The topics of a statement that is planned for a flat query. The first has the number 0.
 #[derive(Clone, Copy)]
 pub(super) struct Topics<'t>(pub(super) &'t FromClause<'t>);
 

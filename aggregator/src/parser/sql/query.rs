@@ -51,8 +51,8 @@ pub(super) struct Lowering {
     depth: usize,
     /// The tables and SELECTs so far.
     parts: usize,
-    /// True if the plan is of use only as a chain. See `plain.rs`.
-    pub(super) is_for_chain: bool,
+    /// True if the plan is of use only as a flat query. See `plain.rs`.
+    pub(super) is_flat: bool,
     /// See [`crate::query::declaration::Declaration::has_legacy_planner`].
     pub(super) has_legacy_planner: bool,
 }
@@ -65,9 +65,9 @@ impl Lowering {
         }
     }
 
-    pub(super) fn for_chain(&self) -> Lowering {
+    pub(super) fn for_flat(&self) -> Lowering {
         Lowering {
-            is_for_chain: true,
+            is_flat: true,
             ..Lowering::new(self.has_legacy_planner)
         }
     }

@@ -23,12 +23,12 @@ pub(super) struct Spelling<'t> {
     only_table: Option<Vec<&'t str>>,
     /// Empty until FROM is lowered.
     pub(super) merged: Merged,
-    /// Set if the plan is for a chain.
+    /// Set if the plan is for a flat query.
     topics: Option<Topics<'t>>,
 }
 
 impl<'t> Spelling<'t> {
-    pub(super) fn of(from: &'t FromClause<'t>, is_for_chain: bool) -> Spelling<'t> {
+    pub(super) fn of(from: &'t FromClause<'t>, is_flat: bool) -> Spelling<'t> {
         let only_table = from.joins.is_empty().then(|| match &from.recognize {
             Some(recognize) => Vec::from_iter(recognize.alias.as_deref()),
             None => from.table.names().to_vec(),
@@ -36,7 +36,7 @@ impl<'t> Spelling<'t> {
         Spelling {
             only_table,
             merged: Merged::default(),
-            topics: is_for_chain.then_some(Topics(from)),
+            topics: is_flat.then_some(Topics(from)),
         }
     }
 
@@ -146,8 +146,8 @@ impl Lowering {
             Missing::IsNull
         };
         let predicate = spelling.with_window(&predicate, missing)?;
-        // The aggregation of a chain forms its windows after the filter.
-        if self.is_for_chain
+        // The aggregation of a flat query forms its windows after the filter.
+        if self.is_flat
             && is_grouped
             && from.table.function.is_some()
             && has_window_column(&predicate)
@@ -174,7 +174,7 @@ impl Lowering {
             return Err(refusal.suggest("write FROM orders CROSS JOIN UNNEST(items) AS item"));
         }
         // In a plain statement, a subquery is `SELECT *` from a topic.
-        let subquery = table.subquery.filter(|_| !self.is_for_chain);
+        let subquery = table.subquery.filter(|_| !self.is_flat);
         let mut relation = match (subquery, table.topic.as_slice()) {
             (Some(query), _) => self.query(query, known, Target::default())?,
             (None, query @ [open, ..]) if open.token == Token::LParen => {
@@ -202,7 +202,7 @@ impl Lowering {
                 ));
             }
             let time = normalised(&function.window.time, &table.names());
-            match self.is_for_chain {
+            match self.is_flat {
                 true => go_by_field(&mut relation, 0, &time)?,
                 false => relation.go_by(&scalar_of(&time), TimeUse::Exact)?,
             };
@@ -265,7 +265,7 @@ fn other_join(word: &Term) -> Refusal {
 type Joined = (Relation, Vec<Vec<Term>>);
 
 /// Joins the tables, and returns the rest of WHERE. Each part of it goes as far down as it can
-/// without changing the result. In a chain, that is no further than the condition of a join.
+/// without changing the result. In a flat query, that is no further than the condition of a join.
 fn joined(
     first: Relation,
     from: &FromClause<'_>,
@@ -348,7 +348,7 @@ fn joined(
                 join
             }
             (None, Some(rest)) => pair(relation, right, clause, JoinBound::Window, &on(&rest)?),
-            // A chain has no other window joins.
+            // A flat query has no other window joins.
             _ if spelling.topics.is_some() && clause.table.function.is_some() => {
                 return Err(Refusal::default());
             }

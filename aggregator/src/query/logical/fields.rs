@@ -18,7 +18,7 @@ use crate::types::required::Required;
 /// The column that `top` adds.
 const RANK: &str = "rank";
 
-/// The fields that only a tree of operators can run.
+/// The fields that make a query nested.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Additions {
     /// The topics of `from.topic` after the first.
@@ -159,7 +159,7 @@ impl Declaration {
     }
 
     /// Makes a plan the query of this declaration. If it is a projection or an aggregation of one
-    /// topic, the fields take all of it, so that the job runs in each partition and on columns.
+    /// topic, the fields take all of it, and the query is flat.
     pub(crate) fn take_plan(&mut self, plan: LogicalPlan) {
         (self.join, self.pattern, self.predicate) = (Vec::new(), None, None);
         let root = match &plan.root.operator {
@@ -177,13 +177,13 @@ impl Declaration {
         let has_legacy_planner = self.has_legacy_planner();
         self.required
             .raise(Required::Level31.when(has_legacy_planner));
-        if self.take_chain(&plan).is_none() {
+        if self.take_flat(&plan).is_none() {
             self.tree = Some(Arc::new(plan));
         }
     }
 
     /// `None`, and no change, unless the fields can take the plan.
-    fn take_chain(&mut self, plan: &LogicalPlan) -> Option<()> {
+    fn take_flat(&mut self, plan: &LogicalPlan) -> Option<()> {
         let (predicate, below) = match plan.root.inputs.first()? {
             Relation {
                 operator: Operator::Filter(condition),

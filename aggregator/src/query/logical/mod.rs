@@ -1,15 +1,15 @@
 //! The logical plan: a query as a tree of relational operators, whose expressions are trees too.
 //!
-//! SQL and YAML both lower to it. `compiled/tree` turns it into operators. A plan that is a single
-//! chain of joins, a filter and a window or a pattern needs no tree (`chain.rs`): the fields of its
-//! [`Declaration`](super::declaration::Declaration) hold it.
+//! SQL and YAML both lower to it, and `compiled/tree` turns it into operators. The fields of a
+//! [`Declaration`](super::declaration::Declaration) hold a *flat* query (`flat.rs`), and its `tree`
+//! holds any other, *nested* one.
 
 mod binding;
-pub(crate) mod chain;
 mod changelog;
 mod columns;
 mod display;
 mod fields;
+pub(crate) mod flat;
 mod optimize;
 mod time;
 mod types;

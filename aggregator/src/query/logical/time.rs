@@ -41,8 +41,8 @@ impl Relation {
         self.request_time(&resolved, usage, column)
     }
 
-    /// Like [`Relation::go_by`] in a [chain](super::chain), where a joined row always has the later
-    /// of its times, and windows are formed last. `field` is an expression over one topic.
+    /// Like [`Relation::go_by`] in a [flat query](super::flat), where a joined row always has the
+    /// later of its times, and windows are formed last. `field` is an expression over one topic.
     pub fn go_by_field(&mut self, input: usize, field: &Scalar) -> Result<i64, PlanError> {
         let column = ColumnRef::TimeField(input, field.clone());
         self.request_time(&column, TimeUse::Exact, field)
@@ -62,10 +62,10 @@ impl Relation {
             return Ok(0);
         }
         let (source, role) = (self.source_of(column), self.role(column));
-        let is_in_chain = matches!(column, ColumnRef::TimeField(..));
+        let is_flat = matches!(column, ColumnRef::TimeField(..));
         match (&mut self.operator, source) {
             (Operator::Scan(scan), _) => scan.go_by(column, usage, place).map(|()| 0),
-            (Operator::Windows(_), _) if is_in_chain => {
+            (Operator::Windows(_), _) if is_flat => {
                 self.inputs[0].request_time(column, usage, place)
             }
             (Operator::Aggregate(aggregate), _) if aggregate.firing == Firing::Continuous => {
@@ -100,7 +100,7 @@ impl Relation {
             }
             (Operator::Join(join), Source::Input(side, below)) => {
                 let is_possible = match join.bound {
-                    _ if is_in_chain => join.has_later_time_in(side),
+                    _ if is_flat => join.has_later_time_in(side),
                     JoinBound::None => false,
                     JoinBound::Window => true,
                     JoinBound::Interval { .. } => *join.time_of.get_or_insert(side) == side,

@@ -1,12 +1,11 @@
-//! Recognizes a plan that needs no operator tree: one of
+//! Recognizes a *flat* query, which the fields of a declaration can hold: one of
 //!
 //! ```text
 //! topic -> join … -> filter -> projection | windowed aggregation
 //! topic -> filter -> pattern -> projection
 //! ```
 //!
-//! Such a chain runs on the flow and window operators, as the fields of a declaration do. So both
-//! forms of a job have the same state.
+//! So both spellings of such a job have the same plan, the same state and the same results.
 
 use super::{
     Aggregate, JoinBound, Match, NamedScalar, Operator, Project, Relation, ScanTime, quoted,
@@ -15,7 +14,7 @@ use crate::query::declaration::{Column, JoinKind, JoinTime, Pattern, Text, Windo
 
 /// See the top of this file.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Chain {
+pub(crate) struct Flat {
     pub from: Input,
     pub joins: Vec<Joined>,
     pub predicate: Option<Text>,
@@ -43,43 +42,43 @@ pub(crate) struct Joined {
     pub within: Within,
 }
 
-impl Chain {
-    /// `None` if the plan needs a tree. Its scans must be of undeclared topics.
-    pub fn of(root: &Relation) -> Option<Chain> {
+impl Flat {
+    /// `None` if the query is nested. Its scans must be of undeclared topics.
+    pub fn of(root: &Relation) -> Option<Flat> {
         let input = root.inputs.first()?;
         match (&root.operator, &input.operator) {
             (Operator::Project(project), Operator::Match(found)) => {
-                Chain::filtered(input.inputs.first()?)?.with_pattern(found, project)
+                Flat::filtered(input.inputs.first()?)?.with_pattern(found, project)
             }
-            (Operator::Project(project), _) => Chain::filtered(input)?.with_projection(project),
-            (Operator::Aggregate(aggregate), _) => Some(Chain {
+            (Operator::Project(project), _) => Flat::filtered(input)?.with_projection(project),
+            (Operator::Aggregate(aggregate), _) => Some(Flat {
                 window: Some(aggregate.window.clone()?),
                 aggregate: aggregate.clone(),
-                ..Chain::filtered(input)?
+                ..Flat::filtered(input)?
             }),
             _ => None,
         }
     }
 
-    fn filtered(relation: &Relation) -> Option<Chain> {
+    fn filtered(relation: &Relation) -> Option<Flat> {
         let Operator::Filter(condition) = &relation.operator else {
-            return Chain::joined(relation);
+            return Flat::joined(relation);
         };
-        Some(Chain {
+        Some(Flat {
             predicate: Some(condition.to_text()),
-            ..Chain::joined(relation.inputs.first()?)?
+            ..Flat::joined(relation.inputs.first()?)?
         })
     }
 
-    fn joined(relation: &Relation) -> Option<Chain> {
+    fn joined(relation: &Relation) -> Option<Flat> {
         let (join, left, right) = match (&relation.operator, relation.inputs.as_slice()) {
-            (Operator::Join(join), [left, right]) => (join, left, Chain::scanned(right)?),
-            // A lookup in a chain takes its records in order anyway.
-            (Operator::Sort(_), [input]) => return Chain::joined(input),
-            _ => return Chain::scanned(relation),
+            (Operator::Join(join), [left, right]) => (join, left, Flat::scanned(right)?),
+            // The fields imply the sort in front of a lookup.
+            (Operator::Sort(_), [input]) => return Flat::joined(input),
+            _ => return Flat::scanned(relation),
         };
-        let mut chain = Chain::joined(left)?;
-        let within = match (join.bound, &chain.window, &right.window) {
+        let mut flat = Flat::joined(left)?;
+        let within = match (join.bound, &flat.window, &right.window) {
             (JoinBound::AsOfEventTime, _, None) => Within::Table,
             (JoinBound::Window, Some(_), Some(_)) => Within::SameWindow,
             (
@@ -95,22 +94,22 @@ impl Chain {
             },
             _ => return None,
         };
-        chain.joins.push(Joined {
+        flat.joins.push(Joined {
             input: right.from,
             on: join.on.to_text(),
             kind: join.kind,
             within,
         });
-        Some(chain)
+        Some(flat)
     }
 
-    fn scanned(relation: &Relation) -> Option<Chain> {
+    fn scanned(relation: &Relation) -> Option<Flat> {
         match &relation.operator {
-            Operator::Windows(window) => Some(Chain {
+            Operator::Windows(window) => Some(Flat {
                 window: Some(window.clone()),
-                ..Chain::scanned(relation.inputs.first()?)?
+                ..Flat::scanned(relation.inputs.first()?)?
             }),
-            Operator::Scan(scan) => Some(Chain {
+            Operator::Scan(scan) => Some(Flat {
                 from: Input {
                     topic: relation.place.clone(),
                     alias: relation.name.clone(),
@@ -120,13 +119,13 @@ impl Chain {
                         None => None,
                     },
                 },
-                ..Chain::default()
+                ..Flat::default()
             }),
             _ => None,
         }
     }
 
-    fn with_projection(mut self, project: &Project) -> Option<Chain> {
+    fn with_projection(mut self, project: &Project) -> Option<Flat> {
         let joins_windows = self.joins.iter().any(|it| it.within == Within::SameWindow);
         let is_record = project.rest == [0] && project.columns.is_empty() && self.joins.is_empty();
         self.select = Some(NamedScalar::to_columns(&project.columns));
@@ -135,7 +134,7 @@ impl Chain {
     }
 
     /// The projection may only choose and rename the columns of the matches.
-    fn with_pattern(mut self, found: &Match, project: &Project) -> Option<Chain> {
+    fn with_pattern(mut self, found: &Match, project: &Project) -> Option<Flat> {
         let chosen = |column: &NamedScalar| {
             let text = &column.expression.text;
             let mut named = found.columns.iter();
