@@ -127,8 +127,7 @@ pub trait Job {
 
     /// True if combine computes the result of each record.
     fn is_filter(&self) -> bool {
-        self.flow().is_some_and(|flow| flow.is_stateless())
-            || self.tree().is_some_and(|tree| tree.selection.is_some())
+        self.tree().is_some_and(|tree| tree.selection.is_some())
     }
 
     /// True if all results of a group have the same key, so that only its latest window counts.

@@ -86,11 +86,16 @@ pub fn check_change(old: &Plan, new: &Plan) -> Change {
             }
         }
         if fresh.is_empty() {
-            fresh.push("the declaration".to_string());
+            let is_moved = lines(old, "planner") != lines(new, "planner");
+            fresh.push(
+                if is_moved {
+                    "the planner"
+                } else {
+                    "the declaration"
+                }
+                .to_string(),
+            );
         }
-    }
-    if fresh.is_empty() && !has_same_state(old, new) {
-        fresh.push("the planner".to_string());
     }
     if !fresh.is_empty() {
         return Change::NeedsFreshState(fresh);
@@ -108,17 +113,6 @@ pub fn check_change(old: &Plan, new: &Plan) -> Change {
     } else {
         Change::Compatible
     }
-}
-
-/// True if the log and the snapshots of one plan mean the same under the other. The planners agree
-/// on partial aggregates, but not on events.
-pub(crate) fn has_same_state(old: &Plan, new: &Plan) -> bool {
-    let legacy = [old, new].map(|plan| plan.has_legacy_planner().then_some(plan));
-    let are_compatible = match legacy {
-        [Some(legacy), None] | [None, Some(legacy)] => legacy.event_inputs().is_none(),
-        _ => true,
-    };
-    are_compatible && old.state_text() == new.state_text()
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use streamgauge_protocol::batch::RecordRef;
 
 use super::input::{InputColumn, put_result};
-use super::{Flow, Input, Selection, Sink};
+use super::{Input, Selection};
 use crate::formats::decode::cell::{Cell, Heaps};
 use crate::formats::decode::columns::{Block, Outcome, Wanted};
 use crate::formats::decode::reading::Reading;
@@ -160,23 +160,6 @@ impl Input {
             payload,
             is_by_record_key: false,
         }
-    }
-}
-
-impl Flow {
-    pub(crate) fn read_block<'c>(&self, input: &Input, mut block: Block<'c>) -> Events<'c> {
-        if let Some(selection) = self.selection() {
-            return input.select_block(block, None, selection);
-        }
-        let times = input.read_times(&mut block);
-        let columns = input.read_columns(&mut block, &times);
-        let key = input.over_columns(&columns, &mut block, |block| match &self.sink {
-            Sink::Pattern(pattern) if self.is_partitioned() => {
-                Some(Object::new(&pattern.by, block))
-            }
-            _ => None,
-        });
-        input.events(block, times, key, Payload::Columns(columns))
     }
 }
 

@@ -11,7 +11,6 @@ use std::borrow::Cow;
 
 use streamgauge_protocol::batch::RecordRef;
 
-use super::selection::object;
 use super::tuple::{Columns, put_column};
 use super::{Conditions, Flow, Sink, failed_in, put_as_text, split_source};
 use crate::formats::decode::naming::{Metadata, Origin};
@@ -19,7 +18,7 @@ use crate::formats::decode::reading::Reading;
 use crate::formats::decode::rows::{Rows, Unread};
 use crate::formats::decode::{
     DecodeError, Decoder, Field, JSON_DEPTH_MAX, PathStep, Projection, RecordInput, Row, Schemas,
-    path_text, repaired, text_at, text_or_bytes,
+    path_text, text_at, text_or_bytes,
 };
 use crate::formats::format::Format;
 use crate::formats::source::Source;
@@ -218,13 +217,7 @@ impl Flow {
         let mut columns = Columns::new(self);
         columns.load(input.slots(), part);
         columns.row.bad_values_are_null = row.bad_values_are_null;
-        // A value that is passed on as it is must be JSON that any reader takes.
-        let repaired = record.value.filter(|_| row.has_faults).and_then(repaired);
-        let record = &RecordRef {
-            value: repaired.as_deref().map(str::as_bytes).or(record.value),
-            ..*record
-        };
-        let event = self.event(input, record, &columns, part, event_time, out);
+        let event = self.event(input, &columns, part, event_time, out);
         row.bad_values
             .set(row.bad_values.get() + columns.row.bad_values.take());
         event
@@ -234,7 +227,6 @@ impl Flow {
     fn event(
         &self,
         input: &Input,
-        record: &RecordRef<'_>,
         columns: &Columns<'_>,
         part: &[u8],
         event_time: i64,
@@ -243,23 +235,11 @@ impl Flow {
         if !input.filter.hold(&columns.row, "where")? {
             return Ok(Reading::Filtered { event_time });
         }
-        let key = match &self.sink {
-            _ if !self.is_partitioned() => None,
-            Sink::Records(selection) => object(&selection.key, columns)?,
-            Sink::Pattern(pattern) => {
-                Some(pattern.key_of(&columns.row, |slot| columns.text(slot))?)
-            }
-            Sink::Windows(_) => None,
-        };
-        out.extend_from_slice(key.as_deref().unwrap_or_default());
-        let key_bytes = out.len();
-        match &self.sink {
-            Sink::Records(selection) if self.is_stateless() => {
-                let value = object(&selection.value, columns)?;
-                put_result(record, key.as_deref(), value.as_deref(), out)?;
-            }
-            _ => out.extend_from_slice(part),
+        if let (Sink::Pattern(pattern), true) = (&self.sink, self.is_partitioned()) {
+            out.extend(pattern.key_of(&columns.row, |slot| columns.text(slot))?);
         }
+        let key_bytes = out.len();
+        out.extend_from_slice(part);
         Ok(Reading::Event {
             event_time,
             key_bytes,

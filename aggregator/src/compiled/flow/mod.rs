@@ -1,5 +1,5 @@
-//! Flows: jobs whose records travel one by one. These are joins, patterns, and jobs that only
-//! filter or map.
+//! Records that travel one by one: the inputs, selections and patterns that trees are made of, and
+//! the [`Flow`], which is a flat join or pattern of the legacy planner.
 //!
 //! ```text
 //! combine:  record -> the columns that expressions use -> event
@@ -128,9 +128,9 @@ pub(crate) struct Grouping {
 }
 
 impl Flow {
-    /// True if each record is handled alone, so that none has to wait or can be late.
+    /// Always false: a job without state has a tree.
     pub fn is_stateless(&self) -> bool {
-        self.joins.is_empty() && matches!(self.sink, Sink::Records(_))
+        false
     }
 
     /// True if combine knows the partition of a record's results. Otherwise the job has a single
@@ -139,14 +139,6 @@ impl Flow {
     pub fn is_partitioned(&self) -> bool {
         self.joins.is_empty()
             && !matches!(&self.sink, Sink::Pattern(pattern) if pattern.has_own_key())
-    }
-
-    /// The results of a stateless flow.
-    pub(crate) fn selection(&self) -> Option<&Selection> {
-        match &self.sink {
-            Sink::Records(selection) if self.joins.is_empty() => Some(selection),
-            _ => None,
-        }
     }
 
     pub fn aggregates(&self) -> bool {

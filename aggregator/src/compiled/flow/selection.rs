@@ -130,7 +130,7 @@ fn member(name: &str, slot: usize) -> (String, Expression) {
 }
 
 /// A JSON object of named expressions; `None` if there are none.
-pub(super) fn object(
+fn object(
     members: &[(String, Expression)],
     columns: &Columns<'_>,
 ) -> Result<Option<Vec<u8>>, String> {

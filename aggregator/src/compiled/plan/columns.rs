@@ -14,18 +14,17 @@ impl Plan {
 
     /// The columns that the job reads of one of [`Plan::inputs`]; `None` if it needs whole records.
     pub fn wanted_of(&self, input: usize) -> Option<Wanted> {
-        if self.rules.is_some() || self.latest.is_some() {
+        if self.latest.is_some() {
             return None;
         }
-        let inputs = self.event_inputs().unwrap_or_default();
-        match (self.folding(input), &self.tree) {
-            (Some(folding), _) => folding.wanted().filter(|_| input < inputs.len().max(1)),
-            (None, Some(tree)) => tree.scans.get(input)?.wanted(inputs.get(input)?),
-            (None, None) => inputs.get(input)?.wanted(None),
+        let tree = self.tree.as_ref()?;
+        match self.folding(input) {
+            Some(folding) => folding.wanted(),
+            None => tree.scans.get(input)?.wanted(tree.inputs.get(input)?),
         }
     }
 
-    /// Reads some records of a flow's or a tree's source partition.
+    /// Reads some records of a source partition that has [wanted](Plan::wanted_of) columns.
     pub(crate) fn read_events<'c>(
         &'c self,
         source: i32,
@@ -34,12 +33,8 @@ impl Plan {
         records: Range<usize>,
     ) -> Events<'c> {
         let (number, partition) = split_source(source);
-        let input = &self.event_inputs().unwrap_or_default()[number];
-        let block = columns.block(&input.source.topic, partition, places, records);
-        match (&self.flow, &self.tree) {
-            (Some(flow), _) => flow.read_block(input, block),
-            (None, Some(tree)) => tree.read_block(number, block),
-            (None, None) => unreachable!("only flows and trees have events"),
-        }
+        let tree = self.tree.as_ref().expect("only trees want columns");
+        let topic = &tree.inputs[number].source.topic;
+        tree.read_block(number, columns.block(topic, partition, places, records))
     }
 }

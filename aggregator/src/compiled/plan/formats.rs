@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Aggregate, GroupColumn, ResultColumns, ResultSource};
-use crate::formats::decode::Decoder;
+use super::{GroupColumn, Plan, ResultSource};
 use crate::formats::encode::{AvroResults, ColumnType};
 use crate::formats::format::ResultFormat;
 use crate::query::declaration::{Declaration, Text};
@@ -19,57 +18,41 @@ pub(super) fn avro_results(
         return Ok(None);
     }
     if columns.is_empty() {
-        let reason = "avro needs 'select'; without it, values are passed on as they are".to_owned();
+        let reason = "avro needs 'select'; without it, values are passed on as they are";
         return Err(mistake(declaration, "format", reason));
     }
     let avro =
-        AvroResults::new(columns).map_err(|reason| mistake(declaration, "format", reason))?;
+        AvroResults::new(columns).map_err(|reason| mistake(declaration, "format", &reason))?;
     Ok(Some(Arc::new(avro)))
 }
 
-/// The columns of an aggregation's result.
-pub(super) fn window_columns(
-    has_window: bool,
-    group_by: &[GroupColumn],
-    aggregates: &[Aggregate],
-    results: &ResultColumns,
-) -> Vec<(String, ColumnType)> {
-    let mut columns = vec![
-        ("window_start".to_owned(), ColumnType::Bound),
-        ("window_end".to_owned(), ColumnType::Bound),
-        ("revision".to_owned(), ColumnType::Revision),
-    ];
-    columns.retain(|_| has_window);
-    for GroupColumn { name, expression } in group_by {
-        columns.push((name.clone(), ColumnType::of_expression(expression)));
+impl Plan {
+    /// The columns of an aggregation's result.
+    pub(super) fn aggregated_columns(&self) -> Vec<(String, ColumnType)> {
+        let mut columns = vec![
+            ("window_start".to_owned(), ColumnType::Bound),
+            ("window_end".to_owned(), ColumnType::Bound),
+            ("revision".to_owned(), ColumnType::Revision),
+        ];
+        columns.retain(|(name, _)| !self.is_table && !self.omitted_bounds.contains(&name.as_str()));
+        for GroupColumn { name, expression } in &self.group_by {
+            columns.push((name.clone(), ColumnType::of_expression(expression)));
+        }
+        for column in &self.results.columns {
+            let kind = match &column.source {
+                ResultSource::Aggregate(at) => {
+                    ColumnType::of_aggregate(self.aggregates[*at].function)
+                }
+                ResultSource::Expression(expression) => ColumnType::of_expression(expression),
+            };
+            columns.push((column.name.clone(), kind));
+        }
+        columns
     }
-    for column in &results.columns {
-        let kind = match &column.source {
-            ResultSource::Aggregate(at) => ColumnType::of_aggregate(aggregates[*at].function),
-            ResultSource::Expression(expression) => ColumnType::of_expression(expression),
-        };
-        columns.push((column.name.clone(), kind));
-    }
-    columns
 }
 
-/// Fails if an expression reads a field that no record of the format can have.
-pub(super) fn check_fields(
-    declaration: &Declaration,
-    decoder: &Decoder,
-) -> Result<(), Vec<Diagnostic>> {
-    decoder
-        .check_fields()
-        .map_err(|reason| mistake(declaration, "from.format", reason))
-}
-
-fn mistake(declaration: &Declaration, field: &str, reason: String) -> Vec<Diagnostic> {
-    let place = Text {
-        line: 1,
-        column: 1,
-        ..Text::default()
-    };
-    vec![declaration.diagnostic(&place, field, reason)]
+pub(super) fn mistake(declaration: &Declaration, field: &str, reason: &str) -> Vec<Diagnostic> {
+    vec![declaration.diagnostic(&Text::at_top(), field, reason)]
 }
 
 impl ColumnType {

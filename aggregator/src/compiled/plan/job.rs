@@ -144,7 +144,7 @@ impl Job for Plan {
 
     fn may_delegate(&self) -> bool {
         let mut inputs = self.event_inputs().into_iter().flatten();
-        self.latest.is_none() && !self.rows.unnests() && !inputs.any(|input| input.rows.unnests())
+        self.latest.is_none() && !inputs.any(|input| input.rows.unnests())
     }
 
     fn read<'a>(

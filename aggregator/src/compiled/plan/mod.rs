@@ -12,6 +12,7 @@
 mod aggregation;
 pub(crate) mod alerts;
 mod arguments;
+mod chain;
 mod columns;
 mod folding;
 mod formats;
@@ -27,18 +28,15 @@ mod write;
 use std::sync::Arc;
 
 use super::alert::Rules;
-use super::flow::{self, Flow, Grouping, Input, Selection};
+use super::flow::{Flow, Input, Selection};
 use super::tree::Tree;
-use crate::formats::decode::naming::Naming;
 use crate::formats::decode::rows::Rows;
 use crate::formats::decode::{Decoder, Projection, Schemas};
 use crate::formats::encode::AvroResults;
 use crate::formats::format::{Csv, Format};
 use crate::formats::source::Source;
-use crate::query::declaration::legacy::NEVER_MS;
-use crate::query::declaration::{Declaration, FORGET_AFTER_MS, Limits, ResultKey, Text};
-use crate::query::expression::{CompileError, Expression, Scalar, SharedRegexBudget};
-use crate::query::logical;
+use crate::query::declaration::{Declaration, FORGET_AFTER_MS, Limits, ResultKey};
+use crate::query::expression::{Expression, SharedRegexBudget};
 use crate::types::diagnostic::Diagnostic;
 use crate::types::required::Required;
 use crate::windowing::accumulator::AggregateFunction;
@@ -68,6 +66,7 @@ pub struct Plan {
     pub schemas: Schemas,
     /// If set, the runtime turns each result into Avro with this.
     pub avro: Option<Arc<AvroResults>>,
+    /// The `where` of a plain window or table.
     pub predicate: Option<Expression>,
     pub group_by: Vec<GroupColumn>,
     pub aggregates: Vec<Aggregate>,
@@ -88,7 +87,7 @@ pub struct Plan {
     pub limits: Limits,
     /// See [`super::job::Job::rules`].
     pub rules: Option<Arc<Rules>>,
-    /// See [`super::job::Job::flow`]. A flow reads and filters its records itself.
+    /// See [`super::job::Job::flow`].
     pub flow: Option<Arc<Flow>>,
     /// See [`super::job::Job::latest`].
     pub latest: Option<Arc<Latest>>,
@@ -135,130 +134,23 @@ impl Plan {
         let _budget = SharedRegexBudget::begin();
         match &declaration.tree {
             Some(tree) => Plan::of_query(declaration, tree),
-            None if declaration.has_legacy_planner() => Plan::of_fields(declaration),
-            None if declaration.join.is_empty() && declaration.select.is_none() => {
-                Plan::of_fields(declaration)
-            }
+            None if chain::is_chain(declaration) => Plan::of_chain(declaration),
             None => Plan::of_query(declaration, &declaration.logical_plan()),
         }
     }
 
-    fn of_fields(declaration: &Declaration) -> Result<Plan, Vec<Diagnostic>> {
-        let mut mistakes = Vec::new();
-        let mut projection = Projection::with_naming(flow::naming(declaration));
-        let is_flow = projection.naming.columns.is_some();
-        let mut report = |place: &Text, field: &str, error: CompileError| {
-            mistakes.push(declaration.mistake(place, field, error));
-        };
-        let mut predicate = None;
-        if let Some(text) = declaration.predicate.as_ref().filter(|_| !is_flow) {
-            let compiled = Scalar::of(text)
-                .compile(&mut projection)
-                .and_then(|expression| {
-                    expression.must_be_condition()?;
-                    Ok(expression)
-                });
-            match compiled {
-                Ok(expression) => predicate = Some(expression),
-                Err(error) => report(text, "where", error),
-            }
-        }
-        let declared = logical::Aggregate::of_fields(declaration);
-        let mut aggregation =
-            Aggregation::compile(declaration, &declared, &mut projection, &mut mistakes);
-        let is_table = declaration.is_table();
-        // A table over a flow has a tree, unless the declaration has another mistake.
-        if is_table
-            && !is_flow
-            && let Err(error) = aggregation.add_latest_timestamp(&mut projection)
-        {
-            mistakes.push(declaration.mistake(&Text::default(), "aggregate", error));
-        }
-        let tree = is_table.then(|| Arc::new(Tree::of_table(declaration, aggregation.clone())));
-        let Aggregation {
-            group_by,
-            aggregates,
-            aggregate_texts,
-            results,
-            functions,
-            arguments,
-        } = aggregation;
-        let mut report = |place: &Text, field: &str, error: CompileError| {
-            mistakes.push(declaration.mistake(place, field, error));
-        };
-        // The inputs of a flow read their times themselves.
-        let mut of_input =
-            Projection::with_naming(Naming::of_one(declaration.from.alias.as_deref()));
-        let timed = if is_flow {
-            &mut of_input
-        } else {
-            &mut projection
-        };
-        let event_time = EventTime::compile(&declaration.time, timed).unwrap_or_else(|error| {
-            report(
-                &declaration.time.field.clone().unwrap_or_default(),
-                "time.field",
-                error,
-            );
-            EventTime::Record
-        });
-        let window = match &declaration.window {
-            Some(window) => window.assigner(),
-            None => WindowAssigner::tumbling(1, 0),
-        };
-        let topics = declaration.sources().map(|source| source.topic.as_str());
-        let schemas = Schemas::default().for_topics(topics);
-        let of_joins = is_flow.then(|| joins::check_joins(declaration, &mut mistakes));
-        let flow = window.clone().filter(|_| is_flow).map(|windows| {
-            let grouping = Grouping {
-                windows,
-                group_by: group_by.clone(),
-                functions: functions.clone(),
-                arguments: arguments.clone(),
-            };
-            Arc::new(Flow::compile(
-                declaration,
-                &mut projection,
-                grouping,
-                &schemas,
-                &mut mistakes,
-            ))
-        });
-        if window.is_none() && mistakes.is_empty() {
-            let place = Text {
-                line: 1,
-                column: 1,
-                ..Text::default()
-            };
-            mistakes.push(declaration.diagnostic(&place, "window", "no such windows can be"));
-        }
-        let Some(window) = window.filter(|_| mistakes.is_empty()) else {
-            return Err(mistakes);
-        };
-        let mut state_text = state_text(
-            declaration,
-            predicate.as_ref(),
-            &group_by,
-            &aggregates,
-            &aggregate_texts,
-            &event_time,
-            &window,
-        );
-        let of_flow = flow.iter().flat_map(|flow| flow.state_lines.clone());
-        for line in results
-            .texts()
-            .chain(of_joins.into_iter().flatten())
-            .chain(of_flow)
-        {
-            state_text.push('\n');
-            state_text.push_str(&line);
-        }
+    /// The declaration's settings and the aggregation of its results, without operators.
+    fn new(
+        declaration: &Declaration,
+        aggregation: Option<Aggregation>,
+        projection: Projection,
+        schemas: Schemas,
+    ) -> Result<Plan, Vec<Diagnostic>> {
+        let is_table = aggregation.is_some() && declaration.window.is_none();
+        let aggregation = aggregation.unwrap_or_default();
         let (rows, decoder) = Rows::new(&declaration.from, projection, &schemas);
-        formats::check_fields(declaration, &decoder)?;
-        let columns = match flow.as_ref().filter(|flow| !flow.aggregates()) {
-            Some(flow) => flow.columns(),
-            None => formats::window_columns(!is_table, &group_by, &aggregates, &results),
-        };
+        let window = windows(declaration)
+            .ok_or_else(|| formats::mistake(declaration, "window", "no such windows can be"))?;
         Ok(Plan {
             topic: declaration.topic.clone(),
             partitions: declaration.partitions,
@@ -266,33 +158,25 @@ impl Plan {
             decoder,
             rows,
             schemas,
-            avro: formats::avro_results(declaration, columns)?,
-            predicate,
-            group_by,
-            functions,
-            arguments,
-            flow,
-            tree,
+            avro: None,
+            predicate: None,
+            group_by: aggregation.group_by,
+            aggregates: aggregation.aggregates,
+            results: aggregation.results,
+            functions: aggregation.functions,
+            arguments: aggregation.arguments,
+            flow: None,
+            tree: None,
             is_table,
             omitted_bounds: Vec::new(),
             has_periodic_watermarks: declaration.has_periodic_watermarks,
-            aggregates,
-            results,
             window,
-            event_time,
+            event_time: EventTime::Record,
             max_out_of_orderness_ms: declaration.time.max_out_of_orderness_ms,
             idle_timeout_ms: declaration.time.idle_timeout_ms,
-            // No window can close early.
-            max_ahead_ms: if is_table {
-                NEVER_MS
-            } else {
-                declaration.time.max_ahead_ms
-            },
+            max_ahead_ms: declaration.time.max_ahead_ms,
             allowed_lateness_ms: declaration.allowed_lateness_ms,
-            emission: match declaration.emit {
-                Emission::OnClose if is_table => Emission::OnChange,
-                emit => emit,
-            },
+            emission: declaration.emit,
             forget_after_ms: declaration
                 .reports_empty
                 .then(|| declaration.forget_after_ms.unwrap_or(FORGET_AFTER_MS)),
@@ -309,7 +193,7 @@ impl Plan {
             limits: declaration.limits,
             rules: None,
             latest: None,
-            state_text,
+            state_text: String::new(),
             is_legacy: declaration.is_legacy(),
             has_legacy_planner: declaration.has_legacy_planner(),
         })
@@ -368,11 +252,10 @@ impl Plan {
         }
     }
 
-    /// The inputs of a flow or a tree; `None` if the plan reads its records itself.
+    /// `None` for rules, whose plan reads its records itself.
     pub(crate) fn event_inputs(&self) -> Option<&[Input]> {
-        let of_tree = self.tree.as_ref().filter(|tree| !tree.inputs.is_empty());
         let of_flow = self.flow.as_ref().map(|flow| &flow.inputs[..]);
-        of_flow.or(of_tree.map(|tree| &tree.inputs[..]))
+        of_flow.or(self.tree.as_ref().map(|tree| &tree.inputs[..]))
     }
 
     /// True if an expression has a function, operator or literal that brokers below
@@ -441,8 +324,7 @@ impl Plan {
 
     /// Set if combine computes the result of each record.
     pub(crate) fn selection(&self) -> Option<&Selection> {
-        let of_tree = self.tree.as_ref().and_then(|tree| tree.selection.as_ref());
-        of_tree.or_else(|| self.flow.as_ref()?.selection())
+        self.tree.as_ref()?.selection.as_ref()
     }
 
     /// True if the declaration's fields cannot hold the query.
@@ -469,11 +351,10 @@ impl Plan {
             .map_or(of_flow, |tree| tree.result_delay_ms())
     }
 
-    /// See [`Flow::is_stateless`]. The results of such a job are in the order in which it has read
-    /// them, so [`Plan::result_disorder_ms`] does not hold for a backlog.
+    /// True if each record is handled alone. The results are then in the order in which the job has
+    /// read them, so [`Plan::result_disorder_ms`] does not hold for a backlog.
     pub fn is_stateless(&self) -> bool {
-        self.flow.as_ref().is_some_and(|flow| flow.is_stateless())
-            || self.tree.as_ref().is_some_and(|tree| tree.is_stateless())
+        self.tree.as_ref().is_some_and(|tree| tree.is_stateless())
     }
 
     /// See [`Flow::is_partitioned`]. A rollup is not: a revision may move a row to another group,
@@ -505,6 +386,14 @@ impl Plan {
     }
 }
 
+/// Single milliseconds if the job has no windows.
+fn windows(declaration: &Declaration) -> Option<WindowAssigner> {
+    match &declaration.window {
+        Some(window) => window.assigner(),
+        None => WindowAssigner::tumbling(1, 0),
+    }
+}
+
 /// The internal log does not say whether a tree's aggregates wait for `emit.every`, so a replay
 /// under the other setting would give other results.
 fn pacing_line(declaration: &Declaration) -> Option<String> {
@@ -513,15 +402,15 @@ fn pacing_line(declaration: &Declaration) -> Option<String> {
 
 /// Has one line for each part, such as `group_by name = canonical SQL`. The first word of a line
 /// names the declaration's field.
-fn state_text(
-    declaration: &Declaration,
-    predicate: Option<&Expression>,
-    group_by: &[GroupColumn],
-    aggregates: &[Aggregate],
-    aggregate_texts: &[String],
-    event_time: &EventTime,
-    window: &WindowAssigner,
-) -> String {
+fn state_text(declaration: &Declaration, plan: &Plan, aggregate_texts: &[String]) -> String {
+    let Plan {
+        group_by,
+        aggregates,
+        event_time,
+        window,
+        ..
+    } = plan;
+    let predicate = plan.predicate.as_ref();
     let mut lines = vec![
         format!("from.topic {}", declaration.from.topic),
         format!("from.format {:?}", declaration.from.format),
@@ -568,6 +457,7 @@ fn state_text(
             .map(|(aggregate, text)| format!("aggregate {} = {text}", aggregate.name)),
     );
     lines.extend(pacing_line(declaration).filter(|_| declaration.is_table()));
+    lines.extend(plan.results.texts());
     lines.join("\n")
 }
 

@@ -1,16 +1,17 @@
-//! The plan of a declaration whose query is a tree of operators.
+//! From the logical plan of a declaration to the [`Plan`] with its tree of operators.
 
 use std::sync::Arc;
 
 use super::joins::check_joins;
 use super::{Plan, formats, pacing_line};
 use crate::compiled::tree::{Scan, Tree};
-use crate::formats::decode::Schemas;
-use crate::formats::format::ResultFormat;
-use crate::query::declaration::{Declaration, ResultKey, Time};
+use crate::formats::decode::{Projection, Schemas};
+use crate::query::declaration::Declaration;
+use crate::query::declaration::legacy::NEVER_MS;
 use crate::query::expression::SharedRegexBudget;
 use crate::query::logical::{LogicalPlan, Operator, Scalar};
 use crate::types::diagnostic::Diagnostic;
+use crate::windowing::emission::Emission;
 
 impl Plan {
     /// Mistakes are those of the query as it is written, and so is the schema of its results.
@@ -55,30 +56,21 @@ impl Plan {
                 return Err([mistakes, others].concat());
             }
         };
-        let mut aggregate_texts = Vec::new();
-        let mut plan = Plan::of_fields(&without_query(declaration))?;
-        let mut columns = tree.columns.clone();
-        if let Some(aggregation) = aggregation {
-            plan.is_table = declaration.window.is_none();
-            plan.group_by = aggregation.group_by;
-            plan.aggregates = aggregation.aggregates;
-            aggregate_texts = aggregation.aggregate_texts;
-            plan.results = aggregation.results;
-            plan.functions = aggregation.functions;
-            plan.arguments = aggregation.arguments;
-            columns = formats::window_columns(
-                !plan.is_table,
-                &plan.group_by,
-                &plan.aggregates,
-                &plan.results,
-            );
+        let texts = aggregation.as_ref().map(|it| it.aggregate_texts.clone());
+        let mut plan = Plan::new(declaration, aggregation, Projection::default(), schemas)?;
+        let is_lone = tree.is_lone_aggregate();
+        if let (true, [input], [scan]) = (is_lone, &tree.inputs[..], &tree.scans[..]) {
+            (plan.decoder, plan.predicate) = (input.decoder.clone(), scan.filter.clone());
         }
-        if !plan.is_table && !plan.aggregates.is_empty() {
+        if plan.is_table && (is_lone || is_flat) {
+            // No window can close early.
+            plan.max_ahead_ms = NEVER_MS;
+            if plan.emission == Emission::OnClose {
+                plan.emission = Emission::OnChange;
+            }
+        }
+        if !plan.is_table && texts.is_some() {
             plan.omitted_bounds.clone_from(&declaration.omitted_bounds);
-            columns.retain(|(name, _)| !plan.omitted_bounds.contains(&name.as_str()));
-        }
-        if plan.is_table {
-            plan.key = ResultKey::Group;
         }
         let mut streams = tree.inputs.iter().filter(|input| !input.is_table);
         if let Some(first) = streams.next() {
@@ -94,20 +86,17 @@ impl Plan {
                 reason,
             )]);
         }
+        let columns = match texts {
+            Some(_) => plan.aggregated_columns(),
+            None => tree.columns.clone(),
+        };
         plan.avro = formats::avro_results(declaration, columns)?;
         plan.state_text = match of_joins {
             None => state_text(declaration, logical, &tree),
             Some(of_joins) => {
-                let mut lines = vec![super::state_text(
-                    declaration,
-                    None,
-                    &plan.group_by,
-                    &plan.aggregates,
-                    &aggregate_texts,
-                    &plan.event_time,
-                    &plan.window,
-                )];
-                lines.extend(plan.results.texts().chain(of_joins));
+                let texts = texts.unwrap_or_default();
+                let mut lines = vec![super::state_text(declaration, &plan, &texts)];
+                lines.extend(of_joins.into_iter().filter(|_| !is_lone));
                 let joined = tree.inputs.iter().skip(1);
                 lines.extend(joined.map(|it| format!("join time {}", it.event_time.text())));
                 lines.extend(
@@ -122,10 +111,12 @@ impl Plan {
         for name in &plan.omitted_bounds {
             plan.state_text.extend(["\nsql without ", name]);
         }
-        if !tree.has_legacy_planner {
+        // The planners agree on the state of a plain window, table or filter.
+        let is_plain = is_flat && (is_lone || tree.selection.is_some());
+        if !tree.has_legacy_planner && !is_plain {
             plan.state_text.push_str("\nplanner 2");
         }
-        (plan.schemas, plan.flow, plan.tree) = (schemas, None, Some(Arc::new(tree)));
+        plan.tree = Some(Arc::new(tree));
         Ok(plan)
     }
 
@@ -171,27 +162,6 @@ impl Plan {
         let trees = self.tree.iter();
         let all = trees.flat_map(|tree| tree.inputs.iter().zip(&tree.scans));
         all.filter_map(move |(input, scan)| (input.source.topic == topic).then_some(scan))
-    }
-}
-
-/// The declaration's settings, with a query that cannot have mistakes.
-fn without_query(declaration: &Declaration) -> Declaration {
-    Declaration {
-        format: ResultFormat::Json,
-        time: Time {
-            field: None,
-            ..declaration.time.clone()
-        },
-        join: Vec::new(),
-        pattern: None,
-        select: Some(Vec::new()),
-        predicate: None,
-        group_by: Vec::new(),
-        aggregate: Vec::new(),
-        having: None,
-        key_columns: Vec::new(),
-        tree: None,
-        ..declaration.clone()
     }
 }
 

@@ -110,7 +110,7 @@ impl Tree {
 }
 
 impl<'c> Compiler<'c> {
-    pub fn new(declaration: &'c Declaration, schemas: &'c Schemas, updates: bool) -> Compiler<'c> {
+    fn new(declaration: &'c Declaration, schemas: &'c Schemas, updates: bool) -> Compiler<'c> {
         let mut sources = declaration.sources();
         Compiler {
             declaration,
@@ -384,7 +384,7 @@ impl<'c> Compiler<'c> {
             .iter()
             .map(|column| slots.column(column.clone()))
             .collect();
-        let filter = Conditions(Vec::from_iter(self.condition(condition, &mut slots.0)));
+        let filter = self.conditions(condition, &mut slots.0);
         let rows = self.relation(input, &slots.wanted(), need);
         let calc = Calc {
             filter,
@@ -713,6 +713,18 @@ impl<'c> Compiler<'c> {
             "where",
             compiled.and_then(|it| it.must_be_condition().map(|()| it)),
         )
+    }
+
+    /// A filter over rows. That of a flat query ends at the first part of an `AND` that is NULL, so
+    /// the parts after it cannot make the record unreadable.
+    pub fn conditions(&mut self, condition: &Scalar, projection: &mut Projection) -> Conditions {
+        if !self.tree.is_flat {
+            return Conditions(Vec::from_iter(self.condition(condition, projection)));
+        }
+        let parts = condition.compile_conjuncts(projection);
+        self.tree.required.raise(projection.required);
+        let parts = self.take(condition, "where", parts).into_iter().flatten();
+        Conditions(parts.map(|part| part.whole.expression).collect())
     }
 
     /// Notes the mistake in an expression, if it has one.

@@ -52,7 +52,6 @@ pub(crate) const OVERLAP_MAX: i64 = 1_000;
 /// See the top of this file.
 #[derive(Debug)]
 pub struct Tree {
-    /// Empty for a table of the legacy planner, whose plan reads its records itself.
     pub inputs: Vec<Input>,
     /// The plan that it was compiled from, with the types of its columns.
     pub(crate) logical: Option<Arc<LogicalPlan>>,

@@ -72,7 +72,7 @@ impl Compiler<'_> {
         let Operator::Scan(scan) = &below.operator else {
             return None;
         };
-        if self.tree.has_legacy_planner
+        if self.tree.has_legacy_planner && !self.tree.is_flat
             || scan.changelog != ChangelogMode::Append
             || scan.sources.is_empty()
             || windows.is_none() && declared.firing != Firing::Continuous
@@ -96,7 +96,7 @@ impl Compiler<'_> {
         let _budget = SharedRegexBudget::begin();
         Aggregation::compile(self.declaration, declared, &mut slots.0, &mut Vec::new());
         drop(condition.map(|it| it.compile(&mut slots.0)));
-        if slots.wanted().iter().any(needs_event) {
+        if !self.tree.has_legacy_planner && slots.wanted().iter().any(needs_event) {
             return None;
         }
         Some(Request {

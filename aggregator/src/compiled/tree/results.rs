@@ -37,13 +37,14 @@ impl Compiler<'_> {
             _ => return self.sink(plan),
         };
         let mut slots = self.slots_over(input);
-        let selection = self.selection(plan, project, &mut slots);
         let Some(scan) = scan else {
+            let selection = self.selection(plan, project, &mut slots);
             return self.joined_records(input, selection, slots);
         };
-        let early = condition.filter(|it| self.can_filter_records(below, it));
+        let early = condition.filter(|it| !self.tree.is_flat && self.can_filter_records(below, it));
         let late = condition.filter(|_| early.is_none());
-        let late = late.and_then(|it| self.condition(it, &mut slots.0));
+        let late = late.map_or_else(Vec::new, |it| self.conditions(it, &mut slots.0).0);
+        let selection = self.selection(plan, project, &mut slots);
         let known = self.mistakes.clone();
         let rows = self.scan(below, scan, early, &slots.wanted(), Need::default());
         // A computed column that is selected, and is the event time, has its mistake once.
@@ -51,7 +52,7 @@ impl Compiler<'_> {
         self.mistakes
             .retain(|it| it.field != "time.field" || is_new(it));
         for input in &mut self.tree.inputs {
-            input.filter = Conditions(Vec::from_iter(late.clone()));
+            input.filter = Conditions(late.clone());
         }
         self.add(Kind::Sink { updates: false }, slots.names(), rows);
         self.tree.selection = Some(selection);

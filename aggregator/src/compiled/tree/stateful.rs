@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use super::compile::{Compiler, Need, Slots, Stream, Wanted, position_among};
 use super::{
-    Aggregate, FirstSeen, Kind, Lateness, Match, Output, Over, OverCall, Rank, SortKey, Tree,
+    Aggregate, FirstSeen, Kind, Lateness, Match, Output, Over, OverCall, Rank, SortKey,
 };
 use crate::compiled::flow::FlowCompiler;
 use crate::compiled::flow::pattern::Pattern;
 use crate::compiled::plan::Aggregation;
+use crate::formats::decode::PathStep;
 use crate::formats::decode::naming::{Metadata, Origin};
-use crate::formats::decode::{PathStep, Schemas};
 use crate::formats::source::{BadValues, Source};
 use crate::query::declaration::{Declaration, Time};
 use crate::query::expression::{Expression, NamedScalar};
@@ -19,29 +19,6 @@ use crate::query::logical::{
 };
 use crate::types::value::Value;
 use crate::windowing::accumulator::AggregateFunction;
-
-impl Tree {
-    /// The tree of a table whose rows combine pre-aggregates.
-    pub(crate) fn of_table(declaration: &Declaration, aggregation: Aggregation) -> Tree {
-        let schemas = Schemas::default();
-        let mut compiler = Compiler::new(declaration, &schemas, true);
-        let aggregate = Aggregate {
-            aggregation,
-            windows: None,
-            firing: Firing::Continuous,
-            takes_retractions: false,
-            takes_partials: true,
-            is_root: true,
-            time_to_live_ms: None,
-        };
-        compiler.add(
-            Kind::Aggregate(Arc::new(aggregate)),
-            Vec::new(),
-            Stream::default(),
-        );
-        compiler.tree
-    }
-}
 
 impl Kind {
     pub(super) fn functions(&self) -> Vec<AggregateFunction> {

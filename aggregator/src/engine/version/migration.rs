@@ -8,7 +8,6 @@ use super::{Begin, Version, Versions};
 use crate::compiled::plan::{EventTime, Plan};
 use crate::query::declaration::{ResultKey, Start, legacy, planner};
 use crate::validation::binding::{appended_table, has_patterns};
-use crate::validation::change::has_same_state;
 use crate::validation::check::{SourceTopic, compile_skipping_rules, parse};
 
 /// How a version gets to the current planner.
@@ -44,7 +43,7 @@ impl Migration {
         let Some(new) = new.filter(has_its_sources) else {
             return Some(Migration::Impossible("the query is now read otherwise"));
         };
-        if has_same_state(&old, &new) {
+        if old.state_text() == new.state_text() {
             return Some(Migration::InPlace);
         }
         let obstacle = obstacle(version, &old).or_else(|| obstacle(version, &new));

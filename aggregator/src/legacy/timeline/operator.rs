@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::{Stage, Timeline};
 use crate::compiled::flow::tuple::Tuple;
-use crate::compiled::flow::{TableChange, Written, split_source};
+use crate::compiled::flow::{TableChange, split_source};
 use crate::engine::merge::operator::{Added, Due, Extent, Operator, Reporter, StateSize};
 use crate::engine::merge::store::{put_item, put_items};
 use crate::types::codec::{CodecError, Reader, put_signed};
@@ -30,10 +30,6 @@ impl Operator for Timeline {
         reporter: &mut dyn Reporter,
     ) -> Result<Added, CodecError> {
         let (flow, time) = (&*self.flow, event.position.event_time);
-        if flow.is_stateless() {
-            reporter.write_result_of(event.position, Written::decode(event.payload, time)?);
-            return Ok(Added::Counted);
-        }
         let (input, _) = split_source(event.position.partition);
         if input >= flow.inputs.len() {
             return Err(Reader::new("event", &[]).invalid("the job has no such input"));

@@ -18,7 +18,7 @@ impl<J: Job> Fold<J> {
         let (job, source) = (&self.job, self.source_partition);
         match job.tree() {
             Some(tree) => tree.waits(source),
-            None => !job.is_table(source) && job.flow().is_some_and(|flow| !flow.is_stateless()),
+            None => !job.is_table(source) && job.flow().is_some(),
         }
     }
 }

@@ -1,0 +1,63 @@
+//! The plan of a flat join or pattern that has the legacy planner, whose state is that of a [`Flow`].
+
+use std::sync::Arc;
+
+use super::joins::check_joins;
+use super::{Aggregation, EventTime, Plan, formats, state_text, windows};
+use crate::compiled::flow::{Flow, Grouping, naming};
+use crate::formats::decode::naming::Naming;
+use crate::formats::decode::{Projection, Schemas};
+use crate::query::declaration::Declaration;
+use crate::query::logical;
+use crate::types::diagnostic::Diagnostic;
+use crate::windowing::window::WindowAssigner;
+
+/// `declaration` is a flat one.
+pub(super) fn is_chain(declaration: &Declaration) -> bool {
+    let keeps_records = !declaration.join.is_empty() || declaration.pattern.is_some();
+    declaration.has_legacy_planner() && keeps_records
+}
+
+impl Plan {
+    pub(super) fn of_chain(declaration: &Declaration) -> Result<Plan, Vec<Diagnostic>> {
+        let mut mistakes = Vec::new();
+        let mut projection = Projection::with_naming(naming(declaration));
+        let declared = logical::Aggregate::of_fields(declaration);
+        let aggregation =
+            Aggregation::compile(declaration, &declared, &mut projection, &mut mistakes);
+        let of_input = Naming::of_one(declaration.from.alias.as_deref());
+        let event_time =
+            EventTime::compile(&declaration.time, &mut Projection::with_naming(of_input));
+        let event_time = event_time.unwrap_or_else(|error| {
+            let place = declaration.time.field.clone().unwrap_or_default();
+            mistakes.push(declaration.mistake(&place, "time.field", error));
+            EventTime::Record
+        });
+        let topics = declaration.sources().map(|source| source.topic.as_str());
+        let schemas = Schemas::default().for_topics(topics);
+        let of_joins = check_joins(declaration, &mut mistakes);
+        let grouping = Grouping {
+            windows: windows(declaration).unwrap_or_else(WindowAssigner::endless),
+            group_by: aggregation.group_by.clone(),
+            functions: aggregation.functions.clone(),
+            arguments: aggregation.arguments.clone(),
+        };
+        let flow = Flow::compile(declaration, &mut projection, grouping, &schemas, &mut mistakes);
+        if !mistakes.is_empty() {
+            return Err(mistakes);
+        }
+        let texts = aggregation.aggregate_texts.clone();
+        let aggregation = flow.aggregates().then_some(aggregation);
+        let mut plan = Plan::new(declaration, aggregation, projection, schemas)?;
+        let columns = match flow.aggregates() {
+            true => plan.aggregated_columns(),
+            false => flow.columns(),
+        };
+        plan.avro = formats::avro_results(declaration, columns)?;
+        plan.event_time = event_time;
+        let own = vec![state_text(declaration, &plan, &texts)];
+        plan.state_text = [own, of_joins, flow.state_lines.clone()].concat().join("\n");
+        plan.flow = Some(Arc::new(flow));
+        Ok(plan)
+    }
+}
