@@ -2,7 +2,8 @@
 //!
 //! | file | is reached by |
 //! |---|---|
-//! | `timeline` | joins and patterns of the [legacy planner](crate::declaration::planner) |
+//! | `chain` | flat joins and patterns of the [legacy planner](crate::declaration::planner) |
+//! | `timeline` | the same jobs, for their state |
 //! | `temporal.rs` | the lookups in that planner's trees |
 //! | `first_release` | the batches and snapshots that the first release has left in internal topics |
 //!

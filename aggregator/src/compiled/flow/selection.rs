@@ -2,16 +2,15 @@
 
 use bytes::Bytes;
 
-use super::tuple::Columns;
 use super::{FlowCompiler, failed_in};
+use crate::formats::decode::Row;
 use crate::formats::decode::naming::{FlowColumn, Metadata, Origin};
-use crate::formats::decode::{Field, Row};
 use crate::formats::encode::ColumnType;
 use crate::query::declaration::Column;
 use crate::query::expression::{Expression, Node};
 use crate::types::bounds::check_row;
 use crate::types::codec::{CodecError, Reader};
-use crate::types::value::{Value, write_json_string};
+use crate::types::value::write_json_string;
 
 /// A record for the derived topic.
 #[derive(Debug, Default)]
@@ -99,22 +98,6 @@ impl Selection {
             .map(|(name, expression)| (name.clone(), ColumnType::of_expression(expression)))
             .collect()
     }
-
-    /// The record of a joined tuple.
-    pub fn write(&self, columns: &Columns<'_>, timestamp: i64) -> Result<Written, String> {
-        let record_key = |slot: &usize| match columns.row.field(*slot) {
-            Field::Value(Value::String(key)) => Some(key.as_bytes().to_vec()),
-            Field::Value(Value::Bytes(key)) => Some(key.to_vec()),
-            _ => None,
-        };
-        let key = object(&self.key, columns)?;
-        Ok(Written {
-            key: key.or_else(|| self.record_keys.iter().find_map(record_key)),
-            value: object(&self.value, columns)?.unwrap_or_default(),
-            headers: Vec::new(),
-            timestamp,
-        })
-    }
 }
 
 /// A member of the results that the declaration does not name.
@@ -127,19 +110,6 @@ fn member(name: &str, slot: usize) -> (String, Expression) {
             declared: Default::default(),
         }),
     )
-}
-
-/// A JSON object of named expressions; `None` if there are none.
-fn object(
-    members: &[(String, Expression)],
-    columns: &Columns<'_>,
-) -> Result<Option<Vec<u8>>, String> {
-    if members.is_empty() {
-        return Ok(None);
-    }
-    let mut json = String::with_capacity(128);
-    write_object(members, &columns.row, |slot| columns.text(slot), &mut json)?;
-    Ok(Some(json.into_bytes()))
 }
 
 /// Appends a JSON object of named expressions. `text_of` gives the JSON of a slot that has no

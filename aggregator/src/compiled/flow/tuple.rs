@@ -14,13 +14,13 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use super::{Flow, Sink, split_source};
-use crate::formats::decode::{Counter, Field, Row, repaired};
+use super::split_source;
+use crate::formats::decode::{Field, repaired};
 use crate::types::codec::{CodecError, Reader, put_bool, put_optional_bytes, put_unsigned};
 use crate::types::timestamp::timestamp_text;
 use crate::types::value::{Value, nearest_double, write_json_string};
 use crate::windowing::accumulator::Position;
-use crate::windowing::partial::{SourceRecord, put_window, read_window};
+use crate::windowing::partial::{put_window, read_window};
 use crate::windowing::window::Window;
 
 const OBJECT: u8 = 8;
@@ -39,7 +39,7 @@ pub(crate) struct Tuple {
     /// The window in which it is joined, if the joins go by windows.
     pub window: Option<Window>,
     /// By input.
-    parts: SmallVec<[Option<Arc<[u8]>>; 2]>,
+    pub(super) parts: SmallVec<[Option<Arc<[u8]>>; 2]>,
 }
 
 impl Tuple {
@@ -114,103 +114,6 @@ impl Tuple {
             window,
             parts,
         })
-    }
-}
-
-/// The columns of a tuple, ready for expressions.
-#[derive(Debug)]
-pub(crate) struct Columns<'a> {
-    pub row: Row<'a>,
-    /// The slots that have no single value, with their JSON.
-    texts: Vec<(usize, &'a str)>,
-    /// Gets the count of the row's bad values in the end.
-    bad_values: &'a Counter,
-}
-
-impl Drop for Columns<'_> {
-    fn drop(&mut self) {
-        match self.row.bad_values.get() {
-            0 => {}
-            count => self.bad_values.add(count),
-        }
-    }
-}
-
-impl<'a> Columns<'a> {
-    /// All columns are NULL at first.
-    pub(crate) fn new(flow: &'a Flow) -> Columns<'a> {
-        let mut row = Row::new();
-        row.fields
-            .resize_with(flow.slots, || Field::Value(Value::Null));
-        row.bad_values_are_null = flow.nulls_bad_values;
-        Columns {
-            row,
-            texts: Vec::new(),
-            bad_values: &flow.bad_values,
-        }
-    }
-
-    /// Takes the columns of one input. The bytes are this flow's own encoding; a damaged log is
-    /// noticed by its checksum before it gets here.
-    pub(super) fn load(&mut self, slots: impl Iterator<Item = usize>, mut part: &'a [u8]) {
-        for slot in slots {
-            let Some(json) = load_column(&mut part, &mut self.row.fields[slot]) else {
-                return;
-            };
-            if !json.is_empty() {
-                self.texts.push((slot, json));
-            }
-        }
-    }
-
-    /// The JSON of an object or array that the job writes whole.
-    pub fn text(&self, slot: usize) -> Option<&'a str> {
-        let found = self.texts.iter().find(|(known, _)| *known == slot);
-        found.map(|(_, text)| *text)
-    }
-}
-
-impl Flow {
-    /// Returns the number of values that `bad_values: null` has made NULL in merge, and resets it.
-    pub(crate) fn take_bad_values(&self) -> u64 {
-        let of_matches = match &self.sink {
-            Sink::Pattern(pattern) => pattern.bad_values.take(),
-            Sink::Records(_) | Sink::Windows(_) => 0,
-        };
-        self.bad_values.take() + of_matches
-    }
-
-    pub(crate) fn columns_of<'a>(&'a self, tuple: &'a Tuple) -> Columns<'a> {
-        let mut columns = Columns::new(self);
-        for (input, part) in self.inputs.iter().zip(&tuple.parts) {
-            if let Some(part) = part {
-                columns.load(input.slots(), part);
-            }
-        }
-        let bounds = tuple
-            .window
-            .iter()
-            .flat_map(|window| [window.start(), window.end()]);
-        for (bound, slot) in bounds.zip(self.window_slots) {
-            if let Some(slot) = slot {
-                columns.row.fields[slot] =
-                    Field::Value(Value::String(timestamp_text(bound).into()));
-            }
-        }
-        columns
-    }
-
-    /// A tuple as a dead letter. Merge does not have its records, so the value is an object of the
-    /// columns that the job uses.
-    pub(crate) fn record_of(&self, tuple: &Tuple) -> SourceRecord {
-        let columns = self.columns_of(tuple);
-        let mut object = JsonObject::new();
-        for (slot, name) in self.inputs.iter().flat_map(|input| input.field_names()) {
-            if let Field::Value(value) = columns.row.field(slot) {
-                value.write_json(object.member(&name));
-            }
-        }
-        SourceRecord::at(tuple.position, object.finish())
     }
 }
 
@@ -306,24 +209,5 @@ impl JsonObject {
     pub fn finish(mut self) -> Vec<u8> {
         self.0.push('}');
         self.0.into_bytes()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_flow_gets_the_count_of_bad_values_in_its_columns() {
-        let text = "topic: t\nfrom: { topic: s, bad_values: null }\npattern: { within: 1m, sequence: [a: v < 1, b: v > 9] }";
-        let flow = crate::validation::check::compile(
-            "t",
-            &crate::query::declaration::planner::marked(text),
-        )
-        .unwrap()
-        .flow
-        .unwrap();
-        assert!(Columns::new(&flow).row.tolerate_bad_value());
-        assert_eq!([flow.take_bad_values(), flow.take_bad_values()], [1, 0]);
     }
 }

@@ -12,6 +12,7 @@
 mod aggregation;
 pub(crate) mod alerts;
 mod arguments;
+#[path = "../../legacy/chain/plan.rs"]
 mod chain;
 mod columns;
 mod folding;

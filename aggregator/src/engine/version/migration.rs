@@ -138,7 +138,7 @@ mod tests {
                 in_place,
             ),
             (rules.to_owned(), in_place),
-            (declared("where: x > 1"), cutover),
+            (declared("where: x > 1"), in_place),
             (declared(&format!("{INTERVAL}select: [s.k]")), cutover),
             (declared(&format!("{window_join}{WINDOW}")), cutover),
             (declared(&format!("{LOOKUP}{WINDOW}")), cutover),

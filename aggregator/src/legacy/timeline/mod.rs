@@ -1,4 +1,4 @@
-//! The operator of a [flow](crate::compiled::flow): releases events in the order of their times,
+//! The operator of a [flow](crate::compiled::flow::Flow): releases events in the order of their times,
 //! and takes them through the joins to the job's records, pattern or windows.
 //!
 //! Each stage has a store whose cells have deadlines. The timeline always takes the earliest
@@ -20,8 +20,8 @@ use super::search::{Matches, Search, Setting};
 use super::store::{AnyStore, Store};
 use super::table::Table;
 use super::tuples::Waiting;
-use crate::compiled::flow::tuple::{Columns, Tuple};
-use crate::compiled::flow::{Flow, Sink, split_source};
+use crate::compiled::flow::tuple::Tuple;
+use crate::compiled::flow::{Columns, Flow, Sink, split_source};
 use crate::query::declaration::Within;
 use crate::windowing::accumulator::Position;
 use crate::windowing::watermark::WATERMARK_MIN;

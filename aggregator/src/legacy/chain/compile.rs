@@ -2,11 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use super::input::{Input, InputColumn};
-use super::{
-    Conditions, Flow, FlowCompiler, Grouping, JoinKey, JoinStage, Pattern, Selection, Sink,
-    is_record_key, may_have_time,
-};
+use super::{Conditions, Flow, Grouping, Input, JoinKey, JoinStage, Pattern, Selection, Sink};
+use crate::compiled::flow::input::InputColumn;
+use crate::compiled::flow::{FlowCompiler, is_record_key, may_have_time};
 use crate::formats::decode::naming::{FlowColumn, Naming, Schema};
 use crate::formats::decode::rows::Rows;
 use crate::formats::decode::{Projection, Schemas};
@@ -18,7 +16,7 @@ use crate::types::diagnostic::Diagnostic;
 use crate::windowing::window::WindowAssigner;
 
 impl Flow {
-    /// `projection` has the declaration's [`super::naming`], and `grouping` was compiled with it. The flow
+    /// `projection` has the declaration's `naming`, and `grouping` was compiled with it. The flow
     /// must not be used if there are mistakes.
     pub(crate) fn compile(
         declaration: &Declaration,

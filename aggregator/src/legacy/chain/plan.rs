@@ -42,7 +42,13 @@ impl Plan {
             functions: aggregation.functions.clone(),
             arguments: aggregation.arguments.clone(),
         };
-        let flow = Flow::compile(declaration, &mut projection, grouping, &schemas, &mut mistakes);
+        let flow = Flow::compile(
+            declaration,
+            &mut projection,
+            grouping,
+            &schemas,
+            &mut mistakes,
+        );
         if !mistakes.is_empty() {
             return Err(mistakes);
         }
@@ -56,7 +62,9 @@ impl Plan {
         plan.avro = formats::avro_results(declaration, columns)?;
         plan.event_time = event_time;
         let own = vec![state_text(declaration, &plan, &texts)];
-        plan.state_text = [own, of_joins, flow.state_lines.clone()].concat().join("\n");
+        plan.state_text = [own, of_joins, flow.state_lines.clone()]
+            .concat()
+            .join("\n");
         plan.flow = Some(Arc::new(flow));
         Ok(plan)
     }
