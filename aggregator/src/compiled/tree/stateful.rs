@@ -3,9 +3,7 @@
 use std::sync::Arc;
 
 use super::compile::{Compiler, Need, Slots, Stream, Wanted, position_among};
-use super::{
-    Aggregate, FirstSeen, Kind, Lateness, Match, Output, Over, OverCall, Rank, SortKey,
-};
+use super::{Aggregate, FirstSeen, Kind, Lateness, Match, Output, Over, OverCall, Rank, SortKey};
 use crate::compiled::flow::FlowCompiler;
 use crate::compiled::flow::pattern::Pattern;
 use crate::compiled::plan::Aggregation;

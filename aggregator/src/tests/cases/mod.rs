@@ -21,6 +21,8 @@
 //!   command without `==>` must print nothing. `...` matches any text within the line.
 //! - `let NAME TEXT` defines `${NAME}`. `${NAME/OLD/NEW}` also replaces the first `OLD`.
 //!
+//! The files in `flows/` and `sql/` run a second time, with the legacy planner.
+//!
 //! `CASES=sql/` runs only the files whose path contains `sql/`. `UPDATE_EXPECTED=1` replaces each
 //! expectation that does not match with the actual output; review the result with `git diff`.
 
@@ -49,11 +51,18 @@ fn every_file_in_testdata_passes() {
     for path in paths {
         let name = path.display();
         let text = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{name}: {error}"));
-        let mut failures = run_file(&text);
+        let mut failures = run_file(&text, false);
         if update && !failures.is_empty() {
             let text = updated(&text, &failures);
             fs::write(&path, &text).unwrap();
-            failures = run_file(&text);
+            failures = run_file(&text, false);
+        }
+        let is_flat = |folder| path.starts_with(root.join("testdata").join(folder));
+        if failures.is_empty() && ["flows", "sql"].into_iter().any(is_flat) {
+            failures = run_file(&text, true);
+            for failure in failures.values_mut() {
+                failure.message.insert_str(0, "with the legacy planner: ");
+            }
         }
         for (index, failure) in failures {
             report += &format!("{name}:{}: {}\n\n", index + 1, failure.message);
@@ -96,7 +105,7 @@ struct Failure {
 }
 
 /// Returns the failures by line index.
-fn run_file(text: &str) -> BTreeMap<usize, Failure> {
+fn run_file(text: &str, has_legacy_planner: bool) -> BTreeMap<usize, Failure> {
     let cases = match parse(text) {
         Ok(cases) => cases,
         Err((index, reason)) => {
@@ -107,6 +116,7 @@ fn run_file(text: &str) -> BTreeMap<usize, Failure> {
     let mut failures = BTreeMap::new();
     for case in cases {
         let mut session = Session::default();
+        session.has_legacy_planner = has_legacy_planner;
         for command in case.commands {
             let (problem, fix) = match check(&mut session, &command) {
                 Ok(None) => continue,
@@ -253,7 +263,7 @@ fn updated(text: &str, failures: &BTreeMap<usize, Failure>) -> String {
 fn every_wrong_expectation_is_reported_and_can_be_updated() {
     let text = "case a\neval 1 + 1 ==> 3\neval 'abc' ==> \"a...\neval 'abc' ==> ...b\n\n\
                 case b\neval 1 +\n    2\neval 4\n==> 4\n==> 5\n";
-    let failures = run_file(text);
+    let failures = run_file(text, false);
     assert_eq!(Vec::from_iter(failures.keys().copied()), [1, 3, 6, 8]);
     let message = "case a\neval 1 + 1\nexpected:\n==> 3\nactual:\n==> 2";
     assert_eq!(failures[&1].message, message);
@@ -282,7 +292,7 @@ fn a_malformed_file_fails_and_cannot_be_updated() {
             "another job",
         ),
     ] {
-        let failure = &run_file(text)[&index];
+        let failure = &run_file(text, false)[&index];
         assert!(failure.message.contains(reason), "{}", failure.message);
         assert!(failure.fix.is_none(), "{text}");
     }

@@ -51,6 +51,7 @@ pub const NOON_MS: i64 = 1_767_268_800_000;
 /// which checks every batch against a merger that is restored from snapshots.
 #[derive(Default)]
 pub struct Session {
+    pub has_legacy_planner: bool,
     variables: HashMap<String, String>,
     record: Option<String>,
     declaration: String,
@@ -79,7 +80,7 @@ impl Session {
             "job" => output = self.start(format!("topic: t\n{argument}\n")),
             "sql" => output = self.start(with_statement(&argument)),
             "same" => {
-                let other = plan(&with_statement(&argument)).unwrap();
+                let other = plan(&self.stored(with_statement(&argument))).unwrap();
                 let job = &self.rig().plan;
                 assert_eq!(other.state_text(), job.state_text(), "another job");
                 assert_eq!(other.source.topic, job.source.topic, "another job");
@@ -144,10 +145,17 @@ impl Session {
         format!("{before}{value}{}", self.expand(after))
     }
 
+    fn stored(&self, declaration: String) -> String {
+        match self.has_legacy_planner {
+            true => crate::query::declaration::planner::marked(&declaration),
+            false => declaration,
+        }
+    }
+
     fn start(&mut self, declaration: String) -> Result<String, String> {
         self.rig = None;
         self.sent.clear();
-        self.declaration = declaration;
+        self.declaration = self.stored(declaration);
         self.rig = Some(Rig::of(plan(&self.declaration)?));
         Ok(String::new())
     }

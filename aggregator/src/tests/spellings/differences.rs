@@ -30,7 +30,9 @@ const MEANT: &[Rule] = &[
     (
         "a condition may hold for a row that is revised later, if the batches are small",
         |it| {
-            let is_in_merge = ["ByHaving", "in merge", "NothingJoined"].iter().any(|part| it.has_only(part));
+            let is_in_merge = ["ByHaving", "in merge", "NothingJoined"]
+                .iter()
+                .any(|part| it.has_only(part));
             matches!(it.spelling, Backlog | AdHoc | LegacyPlanner)
                 && it.plan.writes_upserts()
                 && is_in_merge
@@ -49,6 +51,16 @@ const MEANT: &[Rule] = &[
             });
             let is_window_join = it.text.contains(".window_start = ");
             matches!(it.spelling, BehindWith | DeclaredTables) && is_window_join && one == other
+        },
+    ),
+    (
+        "in SQL, a window's bound hides the field of its name",
+        |it| it.spelling == Sql && it.text.contains("c.window_start AS `own`"),
+    ),
+    (
+        "the legacy planner writes the bounds that the target of INSERT INTO does not declare",
+        |it| {
+            it.spelling == LegacyPlanner && it.aspect == Rows && !it.plan.omitted_bounds.is_empty()
         },
     ),
     ("only a trial warns that a join has no results", |it| {
