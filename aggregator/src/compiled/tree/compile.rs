@@ -176,7 +176,7 @@ impl<'c> Compiler<'c> {
     }
 
     /// False if the condition reads a column that only the rows of a scan have, not its records.
-    pub fn can_filter_records(&self, scan: &Relation, condition: &Scalar) -> bool {
+    fn can_filter_records(&self, scan: &Relation, condition: &Scalar) -> bool {
         let mut slots = self.slots_over(scan);
         let has_key_format = scan.sources().any(|source| source.key_format.is_some());
         let is_of_row = |(_, origin): &Wanted| match origin {
@@ -715,10 +715,10 @@ impl<'c> Compiler<'c> {
         )
     }
 
-    /// A filter over rows. That of a flat query ends at the first part of an `AND` that is NULL, so
-    /// the parts after it cannot make the record unreadable.
+    /// A filter over rows. It ends at the first part of an `AND` that is NULL, so the parts after
+    /// that cannot make the record unreadable.
     pub fn conditions(&mut self, condition: &Scalar, projection: &mut Projection) -> Conditions {
-        if !self.tree.is_flat {
+        if self.tree.has_legacy_planner && !self.tree.is_flat {
             return Conditions(Vec::from_iter(self.condition(condition, projection)));
         }
         let parts = condition.compile_conjuncts(projection);

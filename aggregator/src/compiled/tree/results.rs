@@ -41,18 +41,16 @@ impl Compiler<'_> {
             let selection = self.selection(plan, project, &mut slots);
             return self.joined_records(input, selection, slots);
         };
-        let early = condition.filter(|it| !self.tree.is_flat && self.can_filter_records(below, it));
-        let late = condition.filter(|_| early.is_none());
-        let late = late.map_or_else(Vec::new, |it| self.conditions(it, &mut slots.0).0);
+        let filter = condition.map_or_else(Vec::new, |it| self.conditions(it, &mut slots.0).0);
         let selection = self.selection(plan, project, &mut slots);
         let known = self.mistakes.clone();
-        let rows = self.scan(below, scan, early, &slots.wanted(), Need::default());
+        let rows = self.scan(below, scan, None, &slots.wanted(), Need::default());
         // A computed column that is selected, and is the event time, has its mistake once.
         let is_new = |it: &Diagnostic| known.iter().all(|old| !old.reason.ends_with(&it.reason));
         self.mistakes
             .retain(|it| it.field != "time.field" || is_new(it));
         for input in &mut self.tree.inputs {
-            input.filter = Conditions(late.clone());
+            input.filter = Conditions(filter.clone());
         }
         self.add(Kind::Sink { updates: false }, slots.names(), rows);
         self.tree.selection = Some(selection);
