@@ -87,7 +87,7 @@ pub trait Job {
         None
     }
 
-    /// If set, records travel to merge one by one, as [`Reading::Event`].
+    /// Set only for a flat join or pattern of the legacy planner, which has no tree.
     fn flow(&self) -> Option<&Arc<Flow>> {
         None
     }

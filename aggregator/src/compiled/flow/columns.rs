@@ -97,7 +97,7 @@ impl Input {
         self.events(block, times, key, Payload::Result(value))
     }
 
-    /// Applies the input's own filter, and then `evaluate`, to a block whose fields are the columns.
+    /// Applies the input's own filter, and then `evaluate`, to a block of the columns.
     fn over_columns<'c, T>(
         &self,
         columns: &[Column<'c>],

@@ -344,7 +344,7 @@ impl Plan {
         self.is_table || updates && self.writes_records()
     }
 
-    /// See [`Flow::result_delay_ms`].
+    /// How long after the watermark has passed a time the job may still write results of that time.
     pub fn result_delay_ms(&self) -> i64 {
         let of_flow = self.flow.as_ref().map_or(0, |flow| flow.result_delay_ms());
         self.tree
@@ -358,8 +358,9 @@ impl Plan {
         self.tree.as_ref().is_some_and(|tree| tree.is_stateless())
     }
 
-    /// See [`Flow::is_partitioned`]. A rollup is not: a revision may move a row to another group,
-    /// and a tombstone does not name the group.
+    /// True if combine knows the partition of a record's results. Otherwise the job has a single
+    /// internal partition, unless it [is copartitioned](Plan::is_copartitioned). A rollup is not: a
+    /// revision may move a row to another group, and a tombstone does not name the group.
     pub fn is_partitioned(&self) -> bool {
         match &self.flow {
             Some(flow) => flow.is_partitioned(),

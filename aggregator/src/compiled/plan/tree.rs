@@ -78,8 +78,8 @@ impl Plan {
         }
         if streams.any(|input| input.event_time.follows_clock() != plan.event_time.follows_clock())
         {
-            let reason = "one stream goes by processing time, and another by event time; a job has one \
-                          kind of time";
+            let reason = "one stream goes by processing time, and another by event time; a job has \
+                          one kind of time";
             return Err(vec![declaration.diagnostic(
                 &logical.root.place,
                 "sql",
@@ -91,31 +91,21 @@ impl Plan {
             None => tree.columns.clone(),
         };
         plan.avro = formats::avro_results(declaration, columns)?;
-        plan.state_text = match of_joins {
-            None => state_text(declaration, logical, &tree),
+        let mut lines = match of_joins {
+            None => vec![state_text(declaration, logical, &tree)],
             Some(of_joins) => {
-                let texts = texts.unwrap_or_default();
-                let mut lines = vec![super::state_text(declaration, &plan, &texts)];
-                lines.extend(of_joins.into_iter().filter(|_| !is_lone));
-                let joined = tree.inputs.iter().skip(1);
-                lines.extend(joined.map(|it| format!("join time {}", it.event_time.text())));
-                lines.extend(
-                    tree.selection_lines
-                        .iter()
-                        .cloned()
-                        .chain(tree.pattern_lines()),
-                );
-                lines.join("\n")
+                let own = super::state_text(declaration, &plan, &texts.unwrap_or_default());
+                [vec![own], flat_lines(&tree, of_joins)].concat()
             }
         };
-        for name in &plan.omitted_bounds {
-            plan.state_text.extend(["\nsql without ", name]);
-        }
+        let omitted = plan.omitted_bounds.iter();
+        lines.extend(omitted.map(|name| format!("sql without {name}")));
         // The planners agree on the state of a plain window, table or filter.
         let is_plain = is_flat && (is_lone || tree.selection.is_some());
         if !tree.has_legacy_planner && !is_plain {
-            plan.state_text.push_str("\nplanner 2");
+            lines.push("planner 2".to_owned());
         }
+        plan.state_text = lines.join("\n");
         plan.tree = Some(Arc::new(tree));
         Ok(plan)
     }
@@ -165,7 +155,17 @@ impl Plan {
     }
 }
 
-/// See [`Plan::state_text`].
+/// The lines of [`Plan::state_text`] for the joins, filter, columns and pattern of a flat query.
+fn flat_lines(tree: &Tree, mut lines: Vec<String>) -> Vec<String> {
+    if tree.is_lone_aggregate() {
+        return Vec::new();
+    }
+    let joined = tree.inputs.iter().skip(1);
+    lines.extend(joined.map(|it| format!("join time {}", it.event_time.text())));
+    [lines, tree.selection_lines.clone(), tree.pattern_lines()].concat()
+}
+
+/// The [`Plan::state_text`] of a nested query.
 fn state_text(declaration: &Declaration, logical: &LogicalPlan, tree: &Tree) -> String {
     let mut lines = vec![
         format!("format {:?}", declaration.format),

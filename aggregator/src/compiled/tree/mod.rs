@@ -12,6 +12,7 @@
 //! by a watermark that is held back by that long.
 
 mod compile;
+mod inputs;
 mod join;
 mod lateness;
 mod lookup;
@@ -23,6 +24,7 @@ mod scan;
 mod shuffle;
 mod span;
 mod stateful;
+mod stateless;
 mod times;
 
 use std::sync::Arc;

@@ -2,7 +2,7 @@
 //!
 //! | | flat query | nested query |
 //! |---|---|---|
-//! | no columns named | the record as it is; joined records by their names | the fields of all records |
+//! | no columns named | the record itself; joined ones by their names | the fields of all records |
 //! | key of a join | the first key of its streams' records | the key of the left record |
 //! | window join | adds the window's bounds; the later record's time | the window's time |
 //! | partition without state | that of the source record | by the key |

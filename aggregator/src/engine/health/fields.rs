@@ -59,7 +59,10 @@ fn missing_in(plan: &Plan, observed: &Observed, input: usize) -> Vec<Missing> {
     // A column of the record's key is looked for in the value too.
     let tables = decoder.projection().naming.inputs.iter();
     let computed = Vec::from_iter(tables.flat_map(|it| &it.schema.computed).map(|it| &it.0));
-    let is_in_key = |slot| matches!(decoder.projection().path(slot), [PathStep::Field(name)] if computed.contains(&name));
+    let is_in_key = |slot| match decoder.projection().path(slot) {
+        [PathStep::Field(name)] => computed.contains(&name),
+        _ => false,
+    };
     let is_missing = |slot: usize| {
         seen.get(slot) != Some(&true) && !optional.contains(&slot) && !is_in_key(slot)
     };

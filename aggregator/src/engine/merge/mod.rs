@@ -121,7 +121,7 @@ pub struct MergerConfig {
     /// [`Merger::go_on`].
     pub results_max: usize,
     /// The number of partitions to which the merger writes results. That is 1 unless the job has a
-    /// single internal partition; see [`crate::compiled::flow::Flow::is_partitioned`].
+    /// single internal partition; see [`crate::compiled::plan::Plan::is_partitioned`].
     pub targets: usize,
 }
 

@@ -143,7 +143,8 @@ mod tests {
 
     #[test]
     fn the_flow_gets_the_count_of_bad_values_in_its_columns() {
-        let text = "topic: t\nfrom: { topic: s, bad_values: null }\npattern: { within: 1m, sequence: [a: v < 1, b: v > 9] }";
+        let text = "topic: t\nfrom: { topic: s, bad_values: null }\n\
+                    pattern: { within: 1m, sequence: [a: v < 1, b: v > 9] }";
         let flow = crate::validation::check::compile(
             "t",
             &crate::query::declaration::planner::marked(text),

@@ -1,4 +1,4 @@
-//! The compiled form of a flat join or pattern that has the legacy planner. `timeline` has its state.
+//! A flat join or pattern as the legacy planner compiles it. `timeline` has its state.
 //!
 //! ```text
 //! combine:  record -> the columns that expressions use -> event

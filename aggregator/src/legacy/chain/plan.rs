@@ -1,4 +1,4 @@
-//! The plan of a flat join or pattern that has the legacy planner, whose state is that of a [`Flow`].
+//! The plan of a flat join or pattern of the legacy planner: it has a [`Flow`], not a tree.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The operator of a [flow](crate::compiled::flow::Flow): releases events in the order of their times,
+//! The operator of a [`Flow`]: releases events in the order of their times,
 //! and takes them through the joins to the job's records, pattern or windows.
 //!
 //! Each stage has a store whose cells have deadlines. The timeline always takes the earliest

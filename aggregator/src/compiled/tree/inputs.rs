@@ -1,0 +1,212 @@
+//! Compiles the scans of a logical plan into the inputs of a tree.
+
+use super::compile::{Compiler, Need, Stream, Wanted};
+use super::scan::Changes;
+use super::{Edge, Kind, Lateness, Output, Scan};
+use crate::compiled::flow::{Input, is_in_key};
+use crate::formats::decode::naming::{Metadata, Naming, Origin};
+use crate::formats::decode::{Decoder, Projection};
+use crate::formats::format::Format;
+use crate::formats::source::Source;
+use crate::query::declaration::{Clock, Time};
+use crate::query::event_time::EventTime;
+use crate::query::logical::{self, ChangelogMode, Relation, Scalar, ScanTime};
+
+impl Compiler<'_> {
+    /// False if the condition reads a column that only the rows of a scan have, not its records.
+    pub fn can_filter_records(&self, scan: &Relation, condition: &Scalar) -> bool {
+        let mut slots = self.slots_over(scan);
+        let has_key_format = scan.sources().any(|source| source.key_format.is_some());
+        let is_of_row = |(_, origin): &Wanted| match origin {
+            Origin::Path(path) => has_key_format && is_in_key(path, true),
+            other => *other == Origin::EventTime,
+        };
+        self.tree.has_legacy_planner
+            || condition.compile(&mut slots.0).is_err()
+            || !slots.wanted().iter().any(is_of_row)
+    }
+
+    pub fn scan(
+        &mut self,
+        relation: &Relation,
+        scan: &logical::Scan,
+        filter: Option<&Scalar>,
+        wanted: &[Wanted],
+        need: Need,
+    ) -> Stream {
+        let is_changelog = scan.changelog != ChangelogMode::Append;
+        let mut slots = self.slots_over(relation);
+        let outputs = wanted.iter().map(|column| match column.1 {
+            Origin::RowKey if is_changelog => Output::Added(0),
+            Origin::RowKey => {
+                let mut own = |column| slots.column((0, Origin::Own(column)));
+                let topic = scan
+                    .has_several_topics()
+                    .then(|| ("topic", own(Metadata::Topic)));
+                let place = [
+                    ("partition", own(Metadata::Partition)),
+                    ("offset", Output::Offset),
+                ];
+                Output::object(Vec::from_iter(topic.into_iter().chain(place)))
+            }
+            _ => slots.column(column.clone()),
+        });
+        let outputs: Vec<Output> = outputs.collect();
+        let needs_key = wanted.iter().any(|column| column.1 == Origin::RowKey);
+        if needs_key && scan.sources.iter().any(|source| !source.unnest.is_empty()) {
+            let reason = "the query revises single rows, but the rows of from.unnest share the key \
+                          of their record; write CROSS JOIN UNNEST(…) in SQL instead";
+            self.refuse(&relation.place, "from.unnest", reason);
+        }
+        let adds_key = is_changelog && needs_key;
+        let mut all = Stream::default();
+        let discovered = scan
+            .discovered
+            .iter()
+            .map(|(at, source)| (Some(*at), source));
+        for (discovered, source) in scan.sources.iter().map(|it| (None, it)).chain(discovered) {
+            let mut projection = Projection::with_naming(Naming {
+                time_fields: slots.0.naming.time_fields.clone(),
+                has_legacy_planner: self.tree.has_legacy_planner,
+                ..Naming::of_table(Some(&relation.name), &scan.schema)
+            });
+            let filter = filter.and_then(|it| self.condition(it, &mut projection));
+            let partials = (need.partials.as_ref()).map(|it| self.partials(it, &mut projection));
+            // The job's time field is that of its streams.
+            let time = match need.is_table && scan.time.is_none() {
+                true => Time::default(),
+                false => self.time_of(scan),
+            };
+            for input in &mut projection.naming.inputs {
+                input.name = self
+                    .time_alias(relation, scan)
+                    .unwrap_or_default()
+                    .to_owned();
+            }
+            let is_joined = self.tree.is_flat && !self.tree.inputs.is_empty();
+            let field = match is_joined && scan.time.is_some() {
+                true => "join.time.field",
+                false => "time.field",
+            };
+            let event_time = EventTime::compile(&time, &mut projection);
+            let mut event_time = self.take(&time.field.unwrap_or_default(), field, event_time);
+            // The job that makes the results holds the watermark back until they are final.
+            let ends_with_window = scan.has_results
+                && !need.is_table
+                && event_time.as_ref().is_some_and(EventTime::is_end_of_result);
+            let (changes, format) = self.changes(scan, source);
+            let of_rows = Source {
+                format,
+                ..source.clone()
+            };
+            let stream_time = need.stream_time.as_ref().filter(|_| scan.time.is_none());
+            let lacks_time = stream_time.is_some_and(|time| {
+                let (time, lacks_time) = time.of_table(&of_rows, &mut projection);
+                event_time = Some(time);
+                lacks_time
+            });
+            let origins = slots.wanted().into_iter().map(|(_, origin)| origin);
+            let mut input = Input::of_columns(
+                &of_rows,
+                event_time.unwrap_or(EventTime::Record),
+                origins,
+                need.is_table,
+                projection,
+                self.schemas,
+            );
+            input.source.format = source.format.clone();
+            (input.has_own_time, input.lacks_time) = (stream_time.is_none(), lacks_time);
+            if let Err(reason) = input.decoder.check_fields() {
+                let field = if is_joined {
+                    "join.format"
+                } else {
+                    "from.format"
+                };
+                self.refuse(&relation.place, field, reason);
+            }
+            let mut rows = Stream {
+                scans: vec![self.tree.scans.len()],
+                ..Stream::default()
+            };
+            let is_waited_for = !is_changelog && !need.is_table;
+            self.tree.inputs.push(input);
+            self.tree.scans.push(Scan {
+                filter,
+                partials,
+                changes,
+                adds_key,
+                ends_with_window,
+                waits: ends_with_window || need.waits && is_waited_for,
+                lateness: match ends_with_window {
+                    // The result that such a record revises may be forgotten.
+                    true => Some(Lateness::After(0)),
+                    false => need.lateness.clone().filter(|_| is_waited_for),
+                },
+                view: None,
+                has_join_key: false,
+                has_table_watermark: need.awaits_versions && scan.watermark_column.is_some(),
+                order_error: scan.order_error().filter(|_| !self.tree.has_legacy_planner),
+                parent: Edge::default(),
+                discovered,
+            });
+            if is_changelog {
+                rows = self.add(Kind::Latest { ends_with_window }, Vec::new(), rows);
+            }
+            all.extend(rows);
+        }
+        self.calc(all, &slots, usize::from(adds_key), outputs)
+    }
+
+    /// Also returns the format of the rows.
+    fn changes(&self, scan: &logical::Scan, source: &Source) -> (Changes, Format) {
+        match scan.changelog {
+            ChangelogMode::Append => (Changes::None, source.format.clone()),
+            ChangelogMode::Upsert => (Changes::Upserts, source.format.clone()),
+            ChangelogMode::Debezium => {
+                let changes = Changes::Debezium {
+                    envelope: Box::new(Decoder::new(
+                        &source.format,
+                        Projection::default(),
+                        self.schemas,
+                    )),
+                    primary_key: scan.primary_key.clone(),
+                };
+                (changes, Format::Json)
+            }
+        }
+    }
+
+    /// The name with which the time field of a scan may begin.
+    pub fn time_alias<'r>(
+        &'r self,
+        relation: &'r Relation,
+        scan: &'r logical::Scan,
+    ) -> Option<&'r str> {
+        match (self.tree.is_flat, &scan.time) {
+            (false, _) => Some(&relation.name),
+            (true, Some(_)) => scan.sources.first()?.alias.as_deref(),
+            (true, None) => self.declaration.from.alias.as_deref(),
+        }
+    }
+
+    /// The settings that a scan leaves out are those of the job.
+    pub fn time_of(&self, scan: &logical::Scan) -> Time {
+        let job = self.declaration.time.clone();
+        match &scan.time {
+            Some(ScanTime::Processing) => Time {
+                clock: Some(Clock::Processing),
+                field: None,
+                ..job
+            },
+            Some(ScanTime::Event(own)) if own.field.is_some() || job.clock.is_none() => Time {
+                clock: None,
+                field: own.field.clone(),
+                unit: own.unit.or(job.unit),
+                format: own.format.clone().or(job.format.clone()),
+                time_zone: own.time_zone.clone().or(job.time_zone.clone()),
+                ..job
+            },
+            _ => job,
+        }
+    }
+}
