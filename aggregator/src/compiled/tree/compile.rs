@@ -255,7 +255,11 @@ impl<'c> Compiler<'c> {
         match &relation.operator {
             Operator::Scan(scan) => Vec::from_iter(TimeField::new(
                 first,
-                &self.time_of(scan),
+                // A column that may hold no times is compared and joined as it is.
+                &match scan.has_optional_time {
+                    true => self.declaration.time.clone(),
+                    false => self.time_of(scan),
+                },
                 self.time_alias(relation, scan),
             )),
             Operator::Project(_)

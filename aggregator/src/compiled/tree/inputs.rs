@@ -145,6 +145,8 @@ impl Compiler<'_> {
                 view: None,
                 has_join_key: false,
                 has_table_watermark: need.awaits_versions && scan.watermark_column.is_some(),
+                has_optional_time: scan.has_optional_time,
+                outer_names: scan.outer_names.clone(),
                 order_error: scan.order_error().filter(|_| !self.tree.has_legacy_planner),
                 parent: Edge::default(),
                 discovered,

@@ -91,7 +91,9 @@ impl Compiler<'_> {
             updates: relation.updates(),
             lookup,
             right_key_slot,
-            has_substitute_times: right.scans().all(|scan| scan.time.is_none()),
+            has_substitute_times: right
+                .scans()
+                .all(|it| it.time.is_none() || it.has_optional_time),
             kept_ms,
         }));
         let mut rows = self.add_node(kind, slots.names(), of_sides.clone(), inputs);

@@ -16,6 +16,7 @@ use crate::query::event_time::EventTime;
 use crate::query::logical::{
     self, ChangelogMode, JoinBound, Operator, RankFunction, Relation, ScanTime, TimeUse,
 };
+use crate::types::timestamp::TimeReading;
 use crate::types::value::Value;
 
 /// The table of a temporal join.
@@ -26,6 +27,8 @@ pub(crate) struct Lookup {
     pub is_by_key: bool,
     /// How far behind the watermark left rows are expected.
     pub kept_ms: i64,
+    /// Set if the first sort key of [`Origin::Latest`] is a time only where this can read it.
+    pub optional_time: Option<TimeReading>,
 }
 
 /// Where the versions of a table come from.
@@ -33,7 +36,7 @@ pub(crate) struct Lookup {
 pub(crate) enum Origin {
     /// The records of changelog topics. Each of their scans has a [`View`].
     Records,
-    /// The rows of which a rank would keep the latest for each key, with their number of columns.
+    /// The rows of which a rank would keep one for each key, with their number of columns.
     Latest(Arc<Rank>, usize, View),
     /// The inserts and retractions of any other relation.
     Changes,
@@ -81,12 +84,13 @@ impl Shape {
     }
 }
 
-/// True if a rank keeps the row with the latest event time of each key.
+/// True if a rank keeps one row of each key, by a column that gives the rows their times.
 fn keeps_latest(rank: &logical::Rank, input: &Relation) -> bool {
     let has_times = |scan: &logical::Scan| matches!(scan.time, Some(ScanTime::Event(_)));
     let is_time = |key: &logical::SortKey| {
         let offset_ms = input.clone().go_by(&key.expression, TimeUse::Exact);
-        key.is_descending && input.scans().all(has_times) && matches!(offset_ms, Ok(0))
+        let is_latest = key.is_descending || input.scans().any(|scan| scan.has_optional_time);
+        is_latest && input.scans().all(has_times) && matches!(offset_ms, Ok(0))
     };
     (rank.limit, rank.function) == (Some(1), RankFunction::RowNumber)
         && rank.firing == logical::Firing::Continuous
@@ -150,7 +154,13 @@ impl Compiler<'_> {
             .chain(above)
             .min()
             .filter(|_| bound == JoinBound::AsOfEventTime);
+        let mut inputs = self.tree.scans.iter().zip(&self.tree.inputs).skip(first.0);
+        let optional_time = inputs.find_map(|(scan, input)| match &input.event_time {
+            EventTime::Field { reading, .. } if scan.has_optional_time => Some(reading.clone()),
+            _ => None,
+        });
         let lookup = Lookup {
+            optional_time,
             origin,
             is_by_key,
             kept_ms: kept_ms.unwrap_or(0),

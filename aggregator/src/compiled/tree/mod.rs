@@ -266,7 +266,7 @@ pub(crate) struct Join {
     pub lookup: Option<Lookup>,
     /// Of a temporal join: the slot of the right row's key in its table, if the join needs it.
     pub right_key_slot: Option<usize>,
-    /// True for a table whose versions have only the timestamps of their records.
+    /// True for a table whose versions may have only the timestamps of their records.
     pub has_substitute_times: bool,
     /// How long after its last partner was due a row is kept; `None` for ever.
     pub kept_ms: Option<i64>,

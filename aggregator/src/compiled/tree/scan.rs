@@ -23,6 +23,7 @@ use crate::formats::decode::{
 use crate::formats::format::Format;
 use crate::query::event_time::EventTime;
 use crate::query::expression::Expression;
+use crate::query::logical::OuterNames;
 use crate::types::codec::{self, CodecError, put_bytes, put_written};
 
 const HAS_ROW: u8 = 1;
@@ -56,6 +57,9 @@ pub(crate) struct Scan {
     pub(super) has_table_watermark: bool,
     /// If an ORDER BY has chosen the time field: the cause of each error in reading that field.
     pub order_error: Option<String>,
+    /// True if a record whose time field holds no time goes by its timestamp.
+    pub(super) has_optional_time: bool,
+    pub outer_names: Option<OuterNames>,
     pub parent: Edge,
     /// The position of the topic among those that patterns have discovered.
     pub discovered: Option<usize>,
@@ -265,11 +269,14 @@ impl Reader<'_> {
     }
 
     fn event_time(&self, row: &Row<'_>) -> Result<i64, Unread> {
-        let time = self.input.event_time.read(row, self.earliest_ms);
-        time.map_err(|reason| match &self.scan.order_error {
-            Some(cause) => format!("{cause} ({reason})").into(),
-            None => reason.into(),
-        })
+        let read = |time: &EventTime| time.read(row, self.earliest_ms);
+        match (read(&self.input.event_time), &self.scan.order_error) {
+            (Err(_), _) if self.scan.has_optional_time => Ok(read(&EventTime::Record)?),
+            (Err(reason), Some(cause)) if self.passes(row).unwrap_or(true) => {
+                Err(format!("{cause} ({reason})").into())
+            }
+            (time, _) => Ok(time?),
+        }
     }
 
     /// Also returns whether the row passes the filter. If not, it deletes the one that it replaces.

@@ -14,6 +14,8 @@ const WARNINGS_MAX: usize = 20;
 /// The most fields that are listed if none is near.
 const LISTED_MAX: usize = 12;
 
+const OUTER_NAME: &str = "a subquery takes an unqualified name as its own field";
+
 /// A field that no record has.
 struct Missing {
     /// As the declaration has it.
@@ -41,10 +43,53 @@ pub(super) fn missing(plan: &Plan, observed: &Observed) -> Vec<Warning> {
         let found = explain(&missing, &fields, &super::sites::sql_of(plan));
         warnings.extend(found.into_iter().map(|(field, advice)| {
             let summary = format!("{subject} has `{}`", field.text);
-            Warning::new(WarningKind::MissingField, summary, &advice)
+            let outer = on_outer_name(plan, observed, input, field, &fields);
+            let parts = Vec::from_iter(outer.into_iter().chain([advice]));
+            let advice = parts.join("; ");
+            let advice = advice.trim_end_matches("; ");
+            Warning::new(WarningKind::MissingField, summary, advice)
         }));
     }
     warnings
+}
+
+/// The first of those warnings that is about a name which a subquery may mean as an outer column.
+pub(crate) fn missing_outer_name(plan: &Plan, observed: &Observed) -> Option<Warning> {
+    let mut warnings = missing(plan, observed).into_iter();
+    warnings.find(|warning| warning.text.contains(OUTER_NAME))
+}
+
+/// The remedy, if the field is an unqualified name of a subquery, and none of its topics has it.
+fn on_outer_name(
+    plan: &Plan,
+    observed: &Observed,
+    input: usize,
+    missing: &Missing,
+    fields: &[SampleField],
+) -> Option<String> {
+    let (scans, name) = (&plan.tree.as_ref()?.scans, missing.names.first()?);
+    let own = scans.get(input)?.outer_names.as_ref()?;
+    let outer = own.tables.get(name)?;
+    let decoders = plan.decoders();
+    let mut inputs = scans.iter().zip(decoders).zip(&observed.seen);
+    let is_seen = inputs.any(|((scan, decoder), seen)| {
+        let has_it = |(slot, path): (usize, &[PathStep])| {
+            seen.get(slot) == Some(&true) && matches!(path, [PathStep::Field(it), ..] if it == name)
+        };
+        scan.outer_names.as_ref().map(|it| it.subquery) == Some(own.subquery)
+            && paths(decoder).any(has_it)
+    });
+    let is_sampled = fields.iter().any(|it| it.names().first() == Some(name));
+    let (table, text) = (
+        if outer.is_empty() { "alias" } else { outer },
+        &missing.text,
+    );
+    (!is_seen && !is_sampled).then(|| {
+        format!(
+            "{OUTER_NAME}: write `{table}.{text}` for the outer column, or qualify it with the \
+                 subquery's table"
+        )
+    })
 }
 
 fn missing_in(plan: &Plan, observed: &Observed, input: usize) -> Vec<Missing> {

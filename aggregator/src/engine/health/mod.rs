@@ -24,6 +24,7 @@ use crate::compiled::plan::Plan;
 use crate::formats::decode::{CSV_HEADER_IN_ANOTHER_ORDER, Decoder, repaired};
 
 pub use counts::{Counts, count_text, of_counts, of_failures, on_no_results};
+pub(crate) use fields::missing_outer_name;
 pub use recent::{Fates, Progress, Recent, Sight};
 pub(crate) use shape::{SampleField, fields_of};
 pub use vanished::{SampledFields, VanishedFields};

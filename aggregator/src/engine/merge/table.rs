@@ -130,10 +130,28 @@ impl<X: Debug> Table<X> {
         });
     }
 
-    /// The columns of a key's last version with exactly this time.
+    /// The columns of a key's last version up to this time.
     pub fn version_of(&self, key: &[u8], time: i64) -> Option<&[u8]> {
         let version = self.version(self.rows.get(key)?, time)?;
-        version.columns.as_deref().filter(|_| version.time == time)
+        version.columns.as_deref().filter(|_| version.time <= time)
+    }
+
+    /// Drops a key's versions after a time, up to the first whose columns are not beaten.
+    pub fn drop_after(&mut self, key: &[u8], time: i64, is_beaten: impl Fn(&[u8]) -> bool) {
+        let Some(versions) = self.rows.get(key).map(|row| &row.versions) else {
+            return;
+        };
+        let first = versions.partition_point(|version| version.time <= time);
+        let is_dropped = |it: &&Version| it.columns.as_deref().is_some_and(&is_beaten);
+        let count = versions.range(first..).take_while(is_dropped).count();
+        if count > 0 {
+            self.rows.update(key, |row| {
+                for version in row.versions.drain(first..first + count) {
+                    row.bytes -= version.bytes();
+                    version.leave(&mut self.index, key);
+                }
+            });
+        }
     }
 
     /// The rows that a value finds as of a time, in the order of their keys.
@@ -208,11 +226,7 @@ impl<X: Debug> Table<X> {
             };
             row.lacks_earlier = version.columns.is_some();
             row.bytes -= version.bytes();
-            if let Some(value) = version.indexed
-                && self.index.get_mut(&value).is_some_and(|it| !it.remove(key))
-            {
-                self.index.remove(&value);
-            }
+            version.leave(&mut self.index, key);
         });
     }
 
@@ -272,6 +286,15 @@ impl Keys {
 }
 
 impl Version {
+    /// Takes this version of a key out of the index.
+    fn leave(self, index: &mut HashMap<Arc<[u8]>, Keys, RandomState>, key: &[u8]) {
+        if let Some(value) = self.indexed
+            && index.get_mut(&value).is_some_and(|it| !it.remove(key))
+        {
+            index.remove(&value);
+        }
+    }
+
     fn bytes(&self) -> usize {
         let columns = self
             .columns

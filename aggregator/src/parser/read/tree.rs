@@ -184,6 +184,7 @@ impl Reader<'_> {
             is_used = true;
             scan.changelog = changelog.unwrap_or(scan.changelog);
             scan.is_changelog_declared |= changelog.is_some();
+            scan.has_optional_time &= time.is_none();
             scan.time = time.clone().map(ScanTime::Event).or(scan.time.take());
             for source in &mut scan.sources {
                 let own = std::mem::take(source);

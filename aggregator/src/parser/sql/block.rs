@@ -126,8 +126,9 @@ impl Lowering {
                 ) {
                     Err(refusal) if refusal.needs_projection || !target.names.is_empty() => {}
                     // The projection reports the error, unless its columns get other names.
-                    Ok(Operator::Aggregate(results))
-                        if results.has_name_twice()
+                    Ok(_)
+                        if select::has_clash(&items)
+                            && target.names.is_empty()
                             && !self.has_legacy_planner
                             && !self.is_flat => {}
                     other => return Ok(relation.then(other?, &word.place())),

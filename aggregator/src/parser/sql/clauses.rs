@@ -73,6 +73,13 @@ pub(super) const AFTER_TABLE: [&str; 17] = [
 ];
 
 impl<'t> Clauses<'t> {
+    /// True if SELECT has this name, or a `*` for all columns.
+    pub(super) fn selects(&self, name: &str) -> bool {
+        let is_all = |item: &&[Term]| item.last().is_some_and(|it| it.text() == "*");
+        self.selected.iter().any(|term| term.name() == Some(name))
+            || super::term::split(self.selected).iter().any(is_all)
+    }
+
     pub(super) fn read(terms: &'t [Term]) -> Result<Clauses<'t>, Refusal> {
         let Some(first) = terms.first() else {
             return Err(Refusal::default());

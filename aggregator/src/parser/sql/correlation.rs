@@ -121,7 +121,7 @@ impl Lowering {
 }
 
 /// The names of these tables where they qualify a column.
-fn references<'t>(terms: &'t [Term], tables: &[&str]) -> impl Iterator<Item = &'t Term> {
+pub(super) fn references<'t>(terms: &'t [Term], tables: &[&str]) -> impl Iterator<Item = &'t Term> {
     paths(terms).filter_map(|path| match path {
         [table, _, ..] if table.name().is_some_and(|name| tables.contains(&name)) => Some(table),
         _ => None,

@@ -14,29 +14,9 @@ const JOINS: [&str; 8] = [
     ",", "JOIN", "INNER", "LEFT", "RIGHT", "FULL", "CROSS", "NATURAL",
 ];
 
-/// The words with which other dialects begin or change a join. They are no keywords here.
-const OTHER_JOINS: [&str; 20] = [
-    "ALL",
-    "ANY",
-    "ARRAY",
-    "ASOF",
-    "BROADCAST",
-    "EXCEPTION",
-    "GLOBAL",
-    "HASH",
-    "INTERVAL",
-    "LOOKUP",
-    "LOOP",
-    "LT",
-    "MERGE",
-    "OUTER",
-    "PASTE",
-    "POSITIONAL",
-    "SPLICE",
-    "STRAIGHT",
-    "STRAIGHT_JOIN",
-    "TEMPORAL",
-];
+/// The words with which other dialects begin a join that gives other rows than JOIN alone. They are
+/// no keywords here. A hint such as HASH changes no row, and may be read as an alias.
+const OTHER_JOINS: [&str; 6] = ["ANY", "ASOF", "OUTER", "PASTE", "POSITIONAL", "SPLICE"];
 
 #[derive(Clone)]
 pub(super) struct FromClause<'t> {

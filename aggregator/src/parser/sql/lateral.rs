@@ -6,9 +6,10 @@ use sqlparser::tokenizer::Token;
 use super::Refusal;
 use super::clauses::Clauses;
 use super::condition::{conjunction, conjuncts, cut};
+use super::correlation::references;
 use super::grouping::has_aggregate;
 use super::query::{Definition, Lowering, Target};
-use super::term::{Term, paths};
+use super::term::Term;
 use crate::query::logical::{NamedScalar, Operator, Relation};
 
 impl Lowering {
@@ -23,12 +24,8 @@ impl Lowering {
     ) -> Result<(Relation, Vec<Vec<Term>>), Refusal> {
         let mut clauses = Clauses::read(terms)?;
         let is_own = |name: &str| clauses.from.tables().any(|table| table.alias == name);
-        let is_outer = |terms: &[Term]| {
-            let mut tables = paths(terms)
-                .filter(|path| path.len() > 1)
-                .filter_map(|path| path[0].name());
-            tables.any(|name| outer.contains(&name) && !is_own(name))
-        };
+        let outer = Vec::from_iter(outer.iter().copied().filter(|name| !is_own(name)));
+        let is_outer = |terms: &[Term]| references(terms, &outer).next().is_some();
         let (mut selected, mut own, mut on) = (clauses.selected.to_vec(), Vec::new(), Vec::new());
         let mut keys = Vec::new();
         for part in conjuncts(clauses.predicate.unwrap_or_default()) {

@@ -1,8 +1,8 @@
-//! Unqualified names in the WHERE of a subquery, which may mean a column of the outer query.
+//! Unqualified names in a subquery, which may mean a column of the outer query.
 //!
 //! SQL looks for a name in the subquery's tables first. Declared tables decide that. A topic
-//! without a schema may have any field, so a condition that looks like a correlation is refused:
-//! read as fields of the subquery's records, the outer columns would be NULL in every row.
+//! without a schema may have any field, so the name is taken as its own, and only its records can
+//! show otherwise: see [`OuterNames`].
 
 use sqlparser::tokenizer::Token;
 
@@ -13,16 +13,38 @@ use super::correlation::Correlation;
 use super::query::{Definition, Lowering};
 use super::sources::Spelling;
 use super::subquery::leading_query;
-use super::term::{Term, scalar_of};
+use super::term::{Term, paths, scalar_of};
 use crate::formats::decode::naming::InputName;
-use crate::query::logical::Relation;
+use crate::query::logical::{OuterNames, Relation};
+
+/// Notes in the scans of a lowered subquery which of its names the outer query may have.
+pub(super) fn note(inner: &mut Relation, query: &[Term], outer: &Relation) {
+    // The subquery's records have any field of the outer ones if both are of the same topics.
+    let is_shared = |topic: &str| inner.sources().any(|source| source.topic == topic);
+    let has_other_topics = !outer.sources().all(|source| is_shared(&source.topic));
+    let scope = outer.scope();
+    let open = scope.iter().find(|it| has_other_topics && is_open(it));
+    let names = Vec::from_iter(paths(query).filter_map(|path| {
+        let name = path.first()?.name()?;
+        let owner = scope.iter().find(|it| declares(it, name)).or(open)?;
+        Some((name.to_owned(), owner.name.clone()))
+    }));
+    inner.visit_scans(&mut |scan, _| {
+        let noted = scan.outer_names.get_or_insert_with(|| OuterNames {
+            subquery: query.first().map(Term::at).unwrap_or_default(),
+            tables: Default::default(),
+        });
+        for (name, table) in names
+            .iter()
+            .filter(|it| !scan.schema.columns.contains(&it.0))
+        {
+            noted.tables.entry(name.clone()).or_insert(table.clone());
+        }
+    });
+}
 
 /// Writes the name of its table before each column of `outer` in the subqueries of a condition.
-pub(super) fn qualify(
-    condition: &[Term],
-    outer: &Relation,
-    known: &[Definition<'_>],
-) -> Result<Vec<Term>, Refusal> {
+pub(super) fn qualify(condition: &[Term], outer: &Relation, known: &[Definition<'_>]) -> Vec<Term> {
     let (mut written, mut rest) = (Vec::<Term>::new(), condition);
     while let [first, after @ ..] = rest {
         let Some((query, after)) = leading_query(rest) else {
@@ -30,8 +52,7 @@ pub(super) fn qualify(
             rest = after;
             continue;
         };
-        let is_exists = written.last().is_some_and(|word| word.is("EXISTS"));
-        let owners = owners(query, is_exists, outer, known)?;
+        let owners = owners(query, outer, known).unwrap_or_default();
         for term in &rest[..rest.len() - after.len()] {
             match owners.iter().find(|(name, _)| std::ptr::eq(*name, term)) {
                 Some((_, table)) => {
@@ -43,73 +64,34 @@ pub(super) fn qualify(
         }
         rest = after;
     }
-    Ok(written)
+    written
 }
 
-/// The names in a subquery that only an outer table has, each with that table.
+/// The names in a subquery's WHERE that only an outer table has, each with that table. `None` if
+/// the subquery may have any name, or has an error, which is reported when it is lowered.
 fn owners<'t>(
     query: &'t [Term],
-    is_exists: bool,
     outer: &Relation,
     known: &[Definition<'_>],
-) -> Result<Vec<(&'t Term, String)>, Refusal> {
+) -> Option<Vec<(&'t Term, String)>> {
     let scope = outer.scope();
     let tables = Vec::from_iter(scope.iter().map(|input| input.name.as_str()));
-    // Errors are reported when the subquery is lowered.
-    let Ok((correlation, Some(clauses))) = Correlation::read(query, &tables) else {
-        return Ok(Vec::new());
-    };
-    let Ok(inner) = tables_of(&clauses, known) else {
-        return Ok(Vec::new());
-    };
-    let own = inner.scope();
-    let is_own = |name: &str| {
+    let clauses = Correlation::read(query, &tables).ok()?.1?;
+    let own = tables_of(&clauses, known).ok()?.scope();
+    let is_taken = |name: &str| {
         // Every record has `_key` and the like.
         name.starts_with('_')
-            || own.iter().any(|input| declares(input, name))
+            || tables.contains(&name)
+            || own.iter().any(|it| is_open(it) || declares(it, name))
             || clauses.from.tables().any(|it| it.names().contains(&name))
     };
-    let is_free = |term: &&Term| term.name().is_some_and(|it| !is_own(it));
-    let is_outer = |term: &&Term| is_free(term) && tables.iter().any(|it| term.name() == Some(*it));
-    let declaring = |term: &Term| {
+    let columns = conjuncts(clauses.predicate?).into_iter().flat_map(columns);
+    let owned = columns.filter_map(|term| {
+        let name = term.name().filter(|name| !is_taken(name))?;
         let mut named = scope.iter().filter(|input| !input.name.is_empty());
-        named.find(|input| term.name().is_some_and(|name| declares(input, name)))
-    };
-    let predicate = clauses.predicate.unwrap_or_default();
-    let columns = Vec::from_iter(conjuncts(predicate).into_iter().flat_map(columns));
-    let Some(open) = own.iter().find(|input| is_open(input)) else {
-        let names = columns
-            .into_iter()
-            .filter(|it| is_free(it) && !is_outer(it));
-        let owned = names.filter_map(|name| Some((name, declaring(name)?.name.clone())));
-        return Ok(owned.collect());
-    };
-    // The subquery's records have any field of the outer ones if both are of the same topics.
-    let is_shared = |topic: &str| inner.sources().any(|source| source.topic == topic);
-    if outer.sources().all(|source| is_shared(&source.topic)) {
-        return Ok(Vec::new());
-    }
-    // Only an equality can be a correlation, but an EXISTS without any is seldom meant.
-    let lacks_correlation = is_exists && correlation.is_empty();
-    let is_column = |term: &&Term| columns.iter().any(|it| std::ptr::eq(*it, *term));
-    for part in predicate.split(|term| term.is_any(&["AND", "OR", "WHEN", "THEN"])) {
-        let names = Vec::from_iter(part.iter().filter(is_column));
-        let sides = part.split(|term| term.token == Token::Eq);
-        let is_equality = sides
-            .filter(|it| it.iter().any(|it| is_column(&it)))
-            .count()
-            > 1;
-        let relates = is_equality || lacks_correlation && names.len() > 1;
-        if !relates || names.iter().any(is_outer) {
-            continue;
-        }
-        for name in names.into_iter().rev().filter(is_free) {
-            if let Some(owner) = declaring(name).or(scope.iter().find(|it| is_open(it))) {
-                return Err(ambiguous(name, open, owner));
-            }
-        }
-    }
-    Ok(Vec::new())
+        Some((term, named.find(|it| declares(it, name))?.name.clone()))
+    });
+    Some(owned.collect())
 }
 
 /// The FROM of a subquery.
@@ -137,16 +119,4 @@ fn columns(terms: &[Term]) -> Vec<&Term> {
     let places = Vec::from_iter(columns.iter().map(|column| (column.line, column.column)));
     let is_header = |term: &Term| term.is("header");
     Vec::from_iter((terms.iter()).filter(|term| places.contains(&term.at()) && !is_header(term)))
-}
-
-fn ambiguous(name: &Term, inner: &InputName, outer: &InputName) -> Refusal {
-    let (text, inner, outer) = (name.text(), &inner.name, &outer.name);
-    let reason = format!("'{text}' may be a column of the subquery or of the outer query");
-    let remedy = match inner.is_empty() || outer.is_empty() {
-        true => "name the tables with AS, and begin each column with its table".to_owned(),
-        false => {
-            format!("begin each column with its table, as in {inner}.{text} or {outer}.{text}")
-        }
-    };
-    name.refuse(reason).suggest(remedy)
 }

@@ -63,6 +63,13 @@ pub(super) fn has_duplicate<'n>(mut names: impl Iterator<Item = &'n String>) -> 
     names.any(|name| !seen.insert(name))
 }
 
+/// True if two different expressions have the same name.
+pub(super) fn has_clash(items: &[Item<'_>]) -> bool {
+    let mut seen = std::collections::BTreeMap::new();
+    let mut all = items.iter();
+    all.any(|it| !are_equal(seen.entry(it.any_name()).or_insert(it.terms), it.terms))
+}
+
 /// The name that any path gives its column, also one with brackets.
 pub(super) fn path_name(terms: &[Term]) -> Option<String> {
     let tokens = || Vec::from_iter(terms.iter().map(|term| term.token.clone()));

@@ -117,12 +117,21 @@ impl Lowering {
         let (mut tables, mut scope) = (Vec::new(), first.scope());
         let names = Vec::from_iter(from.tables().map(|table| table.alias.as_str()));
         for (number, join @ JoinClause { table, word, .. }) in (1..).zip(&from.joins) {
+            let columns = &table.columns;
+            let mut twice =
+                (columns.iter().enumerate()).filter(|it| columns[..it.0].contains(it.1));
+            if let Some((_, name)) =
+                twice.find(|it| !self.has_legacy_planner && clauses.selects(it.1))
+            {
+                return Err(word.refuse(format!("the column '{name}' is named twice")));
+            }
             let mut joined = match table.subquery.filter(|_| table.is_lateral) {
                 _ if table.unnest.is_some() => None,
                 Some(terms) => {
                     let (mut relation, on) =
                         self.lateral(terms, &names[..number], number, known)?;
                     relation.name.clone_from(&table.alias);
+                    super::outer_names::note(&mut relation, terms, &first);
                     Some((relation, on))
                 }
                 None => Some((self.table(table, word, false, known)?, Vec::new())),
@@ -254,7 +263,7 @@ impl Lowering {
 fn other_join(word: &Term) -> Refusal {
     let name = word.text().to_ascii_uppercase();
     let remedy = match name.as_str() {
-        "ASOF" | "LT" | "TEMPORAL" | "LOOKUP" => "join a table or a view FOR SYSTEM_TIME AS OF",
+        "ASOF" => "join a table or a view FOR SYSTEM_TIME AS OF",
         _ => "known are INNER, LEFT, RIGHT, FULL and CROSS JOIN",
     };
     let refusal = word.refuse(format!("{name} JOIN is not supported"));
@@ -276,12 +285,7 @@ fn joined(
 ) -> Result<(Relation, Vec<Term>), Refusal> {
     let mut all = first.clone();
     for (clause, table) in from.joins.iter().zip(&tables) {
-        let (name, columns) = (&clause.table.alias, &clause.table.columns);
-        let twice = (1..columns.len()).find(|at| columns[..*at].contains(&columns[*at]));
-        if let Some(at) = twice.filter(|_| !lowering.has_legacy_planner) {
-            let reason = format!("the column '{}' is named twice", columns[at]);
-            return Err(clause.word.refuse(reason));
-        }
+        let name = &clause.table.alias;
         if !name.is_empty() && all.scope().iter().any(|input| input.name == *name) {
             let refusal = clause
                 .word

@@ -74,7 +74,7 @@ impl Lowering {
     ) -> Result<Relation, Refusal> {
         let condition = &match self.has_legacy_planner {
             true => condition.to_vec(),
-            false => outer_names::qualify(condition, &relation, known)?,
+            false => outer_names::qualify(condition, &relation, known),
         };
         let scope = relation.scope();
         let tables = Vec::from_iter(scope.iter().map(|input| input.name.as_str()));
@@ -179,6 +179,7 @@ impl Lowering {
         }
         let names = Vec::from_iter((0..wanted + keys).map(|at| format!("column{at}")));
         rename(&mut relation, &names, "IN")?;
+        outer_names::note(&mut relation, test.query, &outer.relation);
         Ok((correlation, relation))
     }
 
@@ -213,7 +214,8 @@ impl Lowering {
             let value = select::item(clauses.selected, 0, term)?.terms;
             let pieces = pieces(value);
             let calls = Vec::from_iter(pieces.iter().copied().filter(|piece| piece.len() > 1));
-            let aggregates = self.decorrelated(&clauses, &correlation, &calls, outer.known)?;
+            let mut aggregates = self.decorrelated(&clauses, &correlation, &calls, outer.known)?;
+            outer_names::note(&mut aggregates, query, &outer.relation);
             let (right, columns) = outer.hidden(aggregates, term)?;
             let (results, keys) = columns.split_at(calls.len().min(columns.len()));
             let mut on = outer.correlated(&correlation, keys);

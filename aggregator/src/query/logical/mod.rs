@@ -100,6 +100,10 @@ pub(crate) struct Scan {
     pub time: Option<ScanTime>,
     /// True if only an ORDER BY says that the field of `time` holds times.
     pub is_ordered_by_field: bool,
+    /// True if a record in which that field holds no time goes by its timestamp.
+    pub has_optional_time: bool,
+    /// Set in a subquery that can read an outer query.
+    pub outer_names: Option<OuterNames>,
     /// The delay of WATERMARK.
     pub out_of_orderness_ms: i64,
     /// True for a WATERMARK, unless the table asks for one after each record.
@@ -108,6 +112,16 @@ pub(crate) struct Scan {
     pub processing_columns: Vec<String>,
     /// The column of WATERMARK.
     pub watermark_column: Option<String>,
+}
+
+/// The unqualified names of a subquery that its outer query may have. They are read as fields of
+/// the subquery's topics. One that none of their records has was probably meant as an outer column.
+#[derive(Clone, Debug)]
+pub(crate) struct OuterNames {
+    /// The line and the column of the subquery, which all its scans share.
+    pub subquery: (usize, usize),
+    /// The outer table of each name.
+    pub tables: std::collections::BTreeMap<String, String>,
 }
 
 #[derive(Clone, Debug)]
@@ -347,15 +361,6 @@ impl Relation {
         discovered.sort_by_key(|(position, _)| *position);
         let first = self.scans().flat_map(|scan| &scan.sources);
         first.chain(discovered.into_iter().map(|(_, source)| source))
-    }
-}
-
-impl Aggregate {
-    /// True if two of the groups and columns have the same name.
-    pub fn has_name_twice(&self) -> bool {
-        let mut names = std::collections::BTreeSet::new();
-        let mut all = self.group_by.iter().chain(&self.columns);
-        all.any(|column| !names.insert(&column.name))
     }
 }
 

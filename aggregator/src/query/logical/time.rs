@@ -136,7 +136,7 @@ impl Relation {
     }
 
     /// In a join by event time with a view that keeps one row of each key, makes the column by
-    /// which the view chooses that row the time of its versions.
+    /// which the view chooses that row the time of its versions, in the records where it is a time.
     pub fn time_versions(&mut self) {
         if let (Operator::Join(join), [_, table]) = (&self.operator, &mut self.inputs[..])
             && join.bound == JoinBound::AsOfEventTime
@@ -156,6 +156,13 @@ impl Relation {
                 // A column that is known to be no time leaves the rows the times that they have.
                 let mut timed = input.clone();
                 if key.is_some_and(|key| timed.go_by(key, TimeUse::Order).is_ok()) {
+                    let mut before = input.scans();
+                    timed.visit_scans(&mut |scan, _| {
+                        if before.next().is_some_and(|it| it.time.is_none()) {
+                            scan.has_optional_time = std::mem::take(&mut scan.is_ordered_by_field);
+                        }
+                    });
+                    drop(before);
                     *input = timed;
                 }
             }

@@ -125,6 +125,10 @@ const MEANT: &[Rule] = &[
         |it| it.spelling == AdHoc && it.aspect == Refusal && it.outcomes[0].unreadable > 0,
     ),
     (
+        "an ad hoc query fails if a subquery's records lack an unqualified name, and a job warns",
+        |it| it.spelling == AdHoc && it.aspect == Refusal && it.has_only("an unqualified name"),
+    ),
+    (
         "the fields empty and key: group are for an outermost aggregation",
         |it| it.spelling == Subquery && (it.has_only(": empty: ") || it.has_only(": key: ")),
     ),

@@ -16,6 +16,7 @@ use serde_json::json;
 
 use crate::compiled::plan::Plan;
 use crate::engine::combine::CombinerCounters;
+use crate::engine::health::missing_outer_name;
 pub use crate::parser::ScanBounds;
 use crate::parser::{AdHocJob, AdHocStatement};
 use crate::query::declaration::{Declaration, Redeclare};
@@ -125,8 +126,15 @@ impl AdHoc {
     }
 }
 
-/// Fails if an ORDER BY that takes only a time has found none in most records of its topic.
-fn check_orders(plan: &Plan, counters: &CombinerCounters) -> Result<(), String> {
+/// Fails if the records contradict the plan: a subquery's topics lack an unqualified name, or an
+/// ORDER BY that takes only a time has found none in most records of its topic.
+fn check_records(plan: &Plan, counters: &CombinerCounters) -> Result<(), String> {
+    if let Some(warning) = missing_outer_name(plan, &counters.observed) {
+        return Err(warning.text);
+    }
+    // Those that WHERE leaves out have the plain reason, and do not count.
+    let left_out = unreadable_in(counters).filter(|it| it.0.starts_with("time:"));
+    let left_out: u64 = left_out.map(|(_, records)| records.count).sum();
     let scans = plan.tree.iter().flat_map(|tree| &tree.scans);
     for (scan, decoded) in scans.zip(&counters.observed.decoded) {
         let Some(cause) = &scan.order_error else {
@@ -134,10 +142,13 @@ fn check_orders(plan: &Plan, counters: &CombinerCounters) -> Result<(), String> 
         };
         let own = Vec::from_iter(unreadable_in(counters).filter(|it| it.0.starts_with(cause)));
         let count: u64 = own.iter().map(|(_, records)| records.count).sum();
-        if let Some((reason, _)) = own.first().filter(|_| count > decoded / 2) {
+        if let Some((reason, _)) = own
+            .first()
+            .filter(|_| count > decoded.saturating_sub(left_out) / 2)
+        {
             return Err(format!(
-                "{reason}; OVER, a subquery without LIMIT and the view of a temporal join sort by \
-                 time alone, so sort by other values in the outermost SELECT, or rank with a limit"
+                "{reason}; OVER and a subquery without LIMIT sort by time alone, so sort by other \
+                 values in the outermost SELECT, or rank with a limit"
             ));
         }
     }

@@ -343,7 +343,9 @@ impl Run {
 
     /// Ends all windows after the records that were read, so that [`Run::take_rows`] has all rows.
     pub fn finish(&mut self, now_ms: i64, is_stopped: &dyn Fn() -> bool) -> Result<Step, String> {
-        super::check_orders(&self.plan, self.combiner.counters())?;
+        if self.options.watermarks != Watermarks::OfJob {
+            super::check_records(&self.plan, self.combiner.counters())?;
+        }
         self.is_finished = true;
         self.scan.close();
         for source in std::mem::take(&mut self.scan.partitions).into_keys() {

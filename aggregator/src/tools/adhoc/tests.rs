@@ -270,6 +270,53 @@ fn an_order_that_takes_only_times_refuses_other_values() {
 }
 
 #[test]
+fn records_that_where_leaves_out_need_no_time() {
+    let values = [json!({ "t": NOW_MS, "k": 1 }), json!({}), json!({})];
+    let read = |sql| {
+        let log = Vec::from_iter(values.clone().map(|value| (0, value)));
+        Rig::new(sql, log, EVER, OPTIONS).try_read()
+    };
+    let rows = read("SELECT count(*) OVER (ORDER BY t) AS n FROM e WHERE k = 1");
+    assert_eq!(rows.unwrap().1, [r#"{"n":1}"#]);
+    assert!(read("SELECT count(*) OVER (ORDER BY k) AS n FROM e WHERE k = 1").is_err());
+}
+
+#[test]
+fn a_subquery_fails_if_its_records_lack_an_unqualified_name() {
+    // Every topic of the rig has the same records.
+    let read = |condition: &str| {
+        let sql = format!("SELECT shop FROM orders WHERE amount = 10 AND {condition}");
+        Rig::new(&sql, orders(), EVER, OPTIONS).try_read()
+    };
+    for condition in [
+        "EXISTS (SELECT 1 FROM calls WHERE amount = v * 10)",
+        "EXISTS (SELECT 1 FROM calls WHERE v > 1)",
+        "NOT EXISTS (SELECT 1 FROM (SELECT * FROM calls) WHERE v > 1)",
+        "EXISTS (SELECT 1 FROM calls c WHERE c.shop = orders.shop AND v > 1)",
+        "amount IN (SELECT v FROM calls)",
+        "amount > (SELECT MIN(amount + v) FROM calls)",
+        "shop IN (SELECT shop FROM a WHERE EXISTS (SELECT 1 FROM calls WHERE v > 1))",
+    ] {
+        let error = read(condition).expect_err(condition);
+        assert!(
+            error.starts_with("no record of 'calls' has `v`; a subquery"),
+            "{error}"
+        );
+    }
+    for condition in [
+        "EXISTS (SELECT 1 FROM calls WHERE amount = amount)",
+        "NOT EXISTS (SELECT 1 FROM calls WHERE calls.v > 1)",
+        "NOT EXISTS (SELECT 1 FROM orders WHERE v > 1)",
+    ] {
+        assert_eq!(
+            read(condition).unwrap().1,
+            [r#"{"shop":"a"}"#],
+            "{condition}"
+        );
+    }
+}
+
+#[test]
 fn a_join_of_stored_records_needs_no_bound_on_time() {
     let sql = "SELECT l.amount FROM orders l JOIN orders r ON l.shop = r.shop";
     let declaration = AdHoc::parse(sql).unwrap().declaration(&Settings::default());

@@ -26,7 +26,7 @@ pub(super) struct LookupStage {
     left_key: Option<KeyColumns>,
     /// True if the right rows come from other nodes.
     takes_rows: bool,
-    /// True if each stored row begins with the length-prefixed values that break a tie of times.
+    /// True if each stored row begins with the length-prefixed values by which it is ranked.
     has_ties: bool,
     /// The left rows of this report. They wait until those nodes have given all their changes.
     waiting: Changes,
@@ -108,8 +108,8 @@ impl LookupStage {
         });
     }
 
-    /// Takes a row of which `rank` would keep the latest. Of rows with the same time, the one that
-    /// it prefers is the version.
+    /// Takes a row of which `rank` would keep one for each key. The version at a time is the row
+    /// that it prefers among those up to that time.
     fn put_ranked(
         &mut self,
         position: Position,
@@ -119,12 +119,25 @@ impl LookupStage {
     ) -> Result<(), String> {
         let (row, mut key, mut tie) = (loaded(width, bytes, context), Vec::new(), Vec::new());
         Output::encode_key(&rank.partition_by, &row, position, &mut key)?;
-        let ordered = Ordered::of_keys(&rank.order_by[1..], true, position, &row)?;
+        let mut ordered = Ordered::of_keys(&rank.order_by, false, position, &row)?;
         context.count_bad_values(&row);
-        let rival = self.table.version_of(&key, position.event_time);
-        let rival = rival.and_then(|stored| Reader::new("version", stored).bytes().ok());
-        let rival = rival.and_then(|tie| Ordered::decode(&mut Reader::new("tie", tie)).ok());
-        if rival.is_none_or(|rival| ordered <= rival) {
+        let lookup = self.join.lookup.as_ref();
+        let is_time = lookup
+            .and_then(|it| it.optional_time.as_ref())
+            .is_none_or(|reading| {
+                let is_read = |value| reading.read(value, position.event_time).is_ok();
+                ordered.first_value().is_some_and(is_read)
+            });
+        if is_time {
+            ordered.go_by_time();
+        }
+        let beats = |stored: &[u8]| {
+            let tie = Reader::new("version", stored).bytes().ok();
+            let rival = tie.and_then(|tie| Ordered::decode(&mut Reader::new("tie", tie)).ok());
+            rival.is_none_or(|rival| ordered <= rival)
+        };
+        if (self.table.version_of(&key, position.event_time)).is_none_or(beats) {
+            self.table.drop_after(&key, position.event_time, beats);
             put_written(&mut tie, |out| ordered.encode(out));
             let version = Version {
                 key: &key,
@@ -132,7 +145,8 @@ impl LookupStage {
                 content: Content::Row(bytes),
                 tie: &tie,
                 follows_gap: false,
-                has_substitute_time: false,
+                // One record without a value must not let versions stand in for earlier ones.
+                has_substitute_time: !is_time && ordered.first_value().is_some(),
             };
             self.put(version, view, context);
         }

@@ -40,6 +40,19 @@ impl Ordered {
         }
     }
 
+    /// Takes the row's event time as the first key, which it was read from.
+    pub fn go_by_time(&mut self) {
+        if let Some(first) = self.keys.first_mut() {
+            first.value = Value::Timestamp(self.position.event_time);
+            self.prefers_later = first.is_descending;
+        }
+    }
+
+    /// `None` for NULL.
+    pub fn first_value(&self) -> Option<&Value<'static>> {
+        Some(&self.keys.first()?.value).filter(|value| !value.is_null())
+    }
+
     /// The row itself is left empty. A text that spells a time is sorted as that time. Where the
     /// latest time comes first, so does the latest of its rows.
     pub fn of_keys(

@@ -213,11 +213,7 @@ fn json_object(members: &[(String, String)]) -> String {
 }
 
 fn result_columns(root: &Relation) -> Result<Vec<String>, String> {
-    let schema = root
-        .scope()
-        .into_iter()
-        .next()
-        .map(|input| input.schema);
+    let schema = root.scope().into_iter().next().map(|input| input.schema);
     let schema = schema.filter(|schema| schema.is_closed);
     let mut names = schema
         .ok_or("select: Flink SQL needs columns; name them in place of *")?

@@ -23,9 +23,10 @@ impl Translator<'_> {
                 data_type: DataType::String(None) | DataType::Varchar(None) | DataType::Text,
                 ..
             } => match self.type_of(time).digits() {
-                Some(digits) => {
-                    text(format!("CAST({} AS TIMESTAMP({digits}))", self.timestamp(time)?))
-                }
+                Some(digits) => text(format!(
+                    "CAST({} AS TIMESTAMP({digits}))",
+                    self.timestamp(time)?
+                )),
                 None => None,
             },
             // The elements of arrays are strings here.
@@ -39,7 +40,10 @@ impl Translator<'_> {
                     Type::Whole => sql,
                     _ => format!("CAST({sql} AS BIGINT)"),
                 }));
-                Some((format!("({} / NULLIF({}, 0))", both[0], both[1]), Type::Whole))
+                Some((
+                    format!("({} / NULLIF({}, 0))", both[0], both[1]),
+                    Type::Whole,
+                ))
             }
             _ => None,
         })
