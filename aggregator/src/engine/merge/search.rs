@@ -47,6 +47,9 @@ impl Matches {
         let (Some(pattern), Some((key, found))) = (&setting.pattern, self.0.pop_front()) else {
             return false;
         };
+        if found.has_overflowed() {
+            reporter.failed(1, "the match has too many values for a list");
+        }
         match pattern.write(&key, &found) {
             Ok(written) => reporter.write_result_of(found.last_event(), written),
             Err(reason) => {

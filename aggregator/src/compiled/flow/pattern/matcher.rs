@@ -78,6 +78,11 @@ pub(crate) struct Found {
 }
 
 impl Found {
+    /// True if an aggregate of the match is NULL because it has too many values.
+    pub fn has_overflowed(&self) -> bool {
+        self.registers.has_overflowed()
+    }
+
     pub fn last_event(&self) -> Position {
         self.registers.last
     }

@@ -124,6 +124,12 @@ impl Registers {
         }
     }
 
+    /// See [`Accumulator::has_overflowed`].
+    pub fn has_overflowed(&self) -> bool {
+        let mut accumulators = (0..self.contents.len()).filter_map(|at| self.accumulator(at));
+        accumulators.any(Accumulator::has_overflowed)
+    }
+
     /// Approximate memory.
     pub fn bytes(&self) -> usize {
         let of_value = |value: &Value<'_>| size_of::<Value>() + value.payload_bytes();

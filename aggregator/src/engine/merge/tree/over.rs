@@ -30,6 +30,8 @@ pub(super) struct OverStage {
     key: Vec<u8>,
     /// Memory for the arguments of a row.
     arguments: Vec<Kept>,
+    /// The results that are NULL because their frames have too many values, and are not reported.
+    overflows: u64,
 }
 
 #[derive(Debug, Default)]
@@ -70,6 +72,7 @@ impl OverStage {
             peers: Changes::default(),
             key: Vec::new(),
             arguments: Vec::new(),
+            overflows: 0,
         }
     }
 
@@ -88,7 +91,7 @@ impl OverStage {
                             function,
                             frame: Frame::Range(_),
                             ..
-                        } => state.put_result(*function, out),
+                        } => state.put_result(*function, &mut self.overflows, out),
                         _ => out.extend_from_slice(next()),
                     }
                 }
@@ -147,7 +150,7 @@ impl Stage for OverStage {
                     .zip(&mut partition.calls)
                     .zip(self.arguments.drain(..))
                 {
-                    state.add(call, kept, is_peer, out);
+                    state.add(call, kept, is_peer, &mut self.overflows, out);
                 }
             });
         });
@@ -156,6 +159,9 @@ impl Stage for OverStage {
 
     fn fire(&mut self, context: &mut Context<'_>) -> bool {
         self.emit_peers(context.out);
+        if let count @ 1.. = std::mem::take(&mut self.overflows) {
+            (context.reporter).failed(count, "OVER: the frame has too many values");
+        }
         self.partitions
             .expire(context.clock.late_at, |_, partition| {
                 partition.calls.clear()
@@ -238,14 +244,21 @@ fn arguments_of(call: &OverCall, row: &Loaded<'_>, position: Position) -> Result
 
 impl CallState {
     /// Takes a row. Appends its length-prefixed result, unless later rows may change that.
-    fn add(&mut self, call: &OverCall, mut row: Kept, is_peer: bool, out: &mut Vec<u8>) {
+    fn add(
+        &mut self,
+        call: &OverCall,
+        mut row: Kept,
+        is_peer: bool,
+        overflows: &mut u64,
+        out: &mut Vec<u8>,
+    ) {
         match call {
             OverCall::Aggregate {
                 function, frame, ..
             } => {
                 self.slide(*function, *frame, row);
                 if let Frame::Rows(_) = frame {
-                    put_written(out, |out| self.put_result(*function, out));
+                    put_written(out, |out| self.put_result(*function, overflows, out));
                 }
             }
             OverCall::Lag { offset, .. } => {
@@ -292,10 +305,14 @@ impl CallState {
         }
     }
 
-    fn put_result(&self, function: AggregateFunction, out: &mut Vec<u8>) {
+    fn put_result(&self, function: AggregateFunction, overflows: &mut u64, out: &mut Vec<u8>) {
+        let mut put = |accumulator: &Accumulator| {
+            *overflows += u64::from(accumulator.has_overflowed());
+            accumulator.value().encode_typed(out);
+        };
         match &self.running {
-            Some(running) => running.value().encode_typed(out),
-            None => self.sliding.accumulator(function).value().encode_typed(out),
+            Some(running) => put(running),
+            None => put(&self.sliding.accumulator(function)),
         }
     }
 

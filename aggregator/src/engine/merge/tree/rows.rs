@@ -141,6 +141,10 @@ impl Reporter for Context<'_> {
         self.reporter.unreadable(reason, record);
     }
 
+    fn failed(&mut self, count: u64, example: &str) {
+        self.reporter.failed(count, example);
+    }
+
     fn observed(&mut self) -> Option<&mut MergeObserved> {
         self.reporter.observed()
     }
