@@ -12,9 +12,9 @@ use crate::types::value::{Value, nearest_double, write_json_string};
 pub(crate) struct KeyColumns(Vec<(usize, bool)>);
 
 /// The columns of the results' key, if the operators combine only rows that have equal values in
-/// them. Each has its name, and its position in the events of each input.
+/// them. Each has the text before its value, and its position in the events of each input.
 #[derive(Debug)]
-pub(crate) struct ShuffleKey(pub Vec<(String, Vec<usize>)>);
+pub(crate) struct ShuffleKey(Vec<(String, Vec<usize>)>);
 
 impl KeyColumns {
     /// `slots` has the slot of each column of a row.
@@ -55,6 +55,16 @@ fn field_at(mut part: &[u8], column: usize) -> Option<Field<'_>> {
 }
 
 impl ShuffleKey {
+    /// Takes the columns by their names. `None` if there are none.
+    pub fn new(mut members: Vec<(String, Vec<usize>)>) -> Option<ShuffleKey> {
+        for (at, (name, _)) in members.iter_mut().enumerate() {
+            let mut before = String::from(if at == 0 { '{' } else { ',' });
+            write_json_string(name, &mut before);
+            *name = before + ":";
+        }
+        (!members.is_empty()).then_some(ShuffleKey(members))
+    }
+
     /// The key that all results of an event have, in its canonical spelling: a result may spell a
     /// double otherwise.
     pub fn of_event<'t>(
@@ -64,10 +74,8 @@ impl ShuffleKey {
         text: &'t mut String,
     ) -> Option<&'t [u8]> {
         text.clear();
-        for (name, columns) in &self.0 {
-            text.push(if text.is_empty() { '{' } else { ',' });
-            write_json_string(name, text);
-            text.push(':');
+        for (before, columns) in &self.0 {
+            text.push_str(before);
             let value = match field_at(event, *columns.get(split_source(source).0)?) {
                 Some(Field::Value(value)) => Some(value),
                 Some(Field::NumberOutOfRange(digits)) => nearest_double(digits),

@@ -106,7 +106,7 @@ impl Tree {
             (columns.len() == self.scans.len()).then_some((name, columns))
         });
         let members: Vec<_> = members.collect::<Option<_>>()?;
-        (!members.is_empty() && !self.is_stateless()).then_some(ShuffleKey(members))
+        ShuffleKey::new(members).filter(|_| !self.is_stateless())
     }
 }
 

@@ -34,6 +34,10 @@ pub(super) struct Search {
 pub(super) struct Matches(VecDeque<(Arc<[u8]>, Found)>);
 
 impl Matches {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     fn push(&mut self, key: &[u8], found: Vec<Found>) {
         if !found.is_empty() {
             let key = Arc::from(key);

@@ -25,6 +25,15 @@ impl Queue<Waiting> {
         });
     }
 
+    /// Like [`Queue::pop_tuples`], for tuples of one record each.
+    pub fn pop_rows(&mut self, mut take: impl FnMut(Position, &[u8])) {
+        if let Some(mut moment) = self.pop(&mut take) {
+            moment.tuples.sort_by_key(|tuple| tuple.position);
+            let tuples = moment.tuples.iter();
+            tuples.for_each(|tuple| take(tuple.position, tuple.last_part()));
+        }
+    }
+
     /// Takes out the tuples that are due first, in the order of their positions.
     pub fn pop_tuples(&mut self, mut take: impl FnMut(Tuple)) {
         if let Some(mut moment) = self.pop(|position, row| take(tuple_of(position, row))) {

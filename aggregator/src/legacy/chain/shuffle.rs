@@ -43,7 +43,7 @@ impl Flow {
             Some((name.clone(), columns))
         });
         let members: Vec<_> = members.collect::<Option<_>>()?;
-        (!members.is_empty()).then_some(ShuffleKey(members))
+        ShuffleKey::new(members)
     }
 
     /// For each input, a column that the joins make equal to this one. `None` unless each join has

@@ -73,7 +73,10 @@ impl LookupStage {
         let is_by_key = join.lookup.as_ref().is_some_and(|lookup| lookup.is_by_key);
         let (mut stored, mut is_found) = (version.tie.to_vec(), false);
         self.keys.clear();
-        if let Content::Row(row) = version.content {
+        let mut columns = None;
+        if let (Content::Row(row), true) = (&version.content, is_by_key && view.0.is_empty()) {
+            (columns, is_found) = (Some(*row), true);
+        } else if let Content::Row(row) = version.content {
             let mut right = context.loaded();
             let applied = apply(view, row, position, context, &mut stored);
             right.load(&context.node.slots[1], &stored[version.tie.len()..]);
@@ -101,7 +104,7 @@ impl LookupStage {
             } else {
                 i64::MIN
             },
-            columns: is_kept.then_some(&stored[..]),
+            columns: columns.or(is_kept.then_some(&stored[..])),
             found_by: is_found.then_some(&self.keys[..]),
             follows_gap: version.follows_gap,
             has_substitute_time: version.has_substitute_time,

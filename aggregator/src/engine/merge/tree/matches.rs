@@ -1,19 +1,17 @@
 //! A pattern. Rows wait for the watermark, and reach it in the order of their times.
 //!
-//! The stage takes the earliest time of all, and a row before the end of a partial match at the same
-//! time. So it decides that a row has not come only after all rows up to that time have passed.
+//! The stage takes the earliest time of all, and a row before the end of a partial match at the
+//! same time. So it decides that a row has not come only after all rows up to then have passed.
 //!
 //! Each item of a snapshot begins with a byte that says whose it is: [`ROWS`], [`SEARCHES`] or
 //! [`HEAD`].
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::changes::Head;
+use super::changes::{Changes, Head};
 use super::{Context, Functions, STEP_PAIRS, Stage, State, StateMut};
 use crate::compiled::flow::pattern::Pattern;
-use crate::compiled::flow::split_source;
-use crate::compiled::flow::tuple::Tuple;
+use crate::compiled::flow::{split_source, write_object};
 use crate::compiled::tree::{Loaded, Match};
 use crate::engine::merge::operator::{Extent, StateSize};
 use crate::engine::merge::queue::Queue;
@@ -27,6 +25,8 @@ const SEARCHES: u8 = 1;
 /// Earlier releases wrote an item that they do not need.
 const HEAD: u8 = 255;
 
+/// Rows leave the queue in runs of about this size.
+const RUN_BYTES: usize = if cfg!(test) { 200 } else { 16 << 10 };
 /// A step ends once the partial matches have grown by this much.
 const STEP_BYTES: usize = 1 << 20;
 
@@ -36,9 +36,11 @@ pub(super) struct MatchStage {
     setting: Setting,
     rows: Queue<Waiting>,
     searches: Store<Search>,
-    /// The rows of the current millisecond, and the matches to emit. Empty between two reports.
-    released: VecDeque<Tuple>,
+    /// The next rows that are due, and the matches to emit. Empty between two reports.
+    released: Changes,
     matches: Matches,
+    /// Memory for a key.
+    key: String,
 }
 
 impl MatchStage {
@@ -51,27 +53,45 @@ impl MatchStage {
             },
             rows: Queue::default(),
             searches: Store::default(),
-            released: VecDeque::new(),
+            released: Changes::default(),
             matches: Matches::default(),
+            key: String::new(),
         }
     }
 
-    /// Returns false if the pattern needs the row once more.
-    fn offer(&mut self, tuple: &Tuple, context: &mut Context<'_>) -> bool {
-        let (mut row, bytes) = (context.loaded(), self.searches.size().bytes);
-        row.load(&context.node.slots[0], tuple.last_part());
-        let key = self.pattern.key_of(&row.row, |slot| row.text(slot));
-        let event = (&row.row, tuple.position);
-        let outcome =
-            key.and_then(|key| (self.searches).add(&self.setting, &key, event, &mut self.matches));
-        let grown_bytes = self.searches.size().bytes.saturating_sub(bytes);
-        context.pairs_tried += grown_bytes / (STEP_BYTES / STEP_PAIRS);
+    /// Offers the released rows to the pattern, until there is a match to emit or a partial match
+    /// to end. Returns false if one must end before the first row.
+    fn offer_run(&mut self, context: &mut Context<'_>) -> bool {
+        let (mut row, mut offered, mut taken) = (context.loaded(), 0, 0);
+        for (head, bytes) in self.released.iter() {
+            if self.searches.deadline().is_some_and(|it| it < head.time()) {
+                break;
+            }
+            let state_bytes = self.searches.size().bytes;
+            row.load(&context.node.slots[0], bytes);
+            self.key.clear();
+            let key = write_object(&self.pattern.by, &row.row, |at| row.text(at), &mut self.key);
+            let (key_bytes, event) = (self.key.as_bytes(), (&row.row, head.position));
+            let outcome = key.and_then(|()| {
+                (self.searches).add(&self.setting, key_bytes, event, &mut self.matches)
+            });
+            // The pattern takes a row in portions if it has many partial matches.
+            let is_taken = outcome.unwrap_or_else(|reason| {
+                let record = context.record(head, &row);
+                context.reporter.unreadable(reason, record);
+                true
+            });
+            (offered, taken) = (offered + 1, taken + usize::from(is_taken));
+            let grown_bytes = self.searches.size().bytes.saturating_sub(state_bytes);
+            context.pairs_tried += 1 + grown_bytes / (STEP_BYTES / STEP_PAIRS);
+            if !is_taken || !self.matches.is_empty() || context.is_full() {
+                break;
+            }
+        }
         context.count_bad_values(&row);
-        outcome.unwrap_or_else(|reason| {
-            let record = context.record(Head::insert(tuple.position), &row);
-            context.reporter.unreadable(reason, record);
-            true
-        })
+        drop(row);
+        self.released.discard(taken);
+        offered > 0
     }
 
     fn stores(&self) -> [&dyn AnyStore<Setting>; 2] {
@@ -111,22 +131,23 @@ impl Stage for MatchStage {
         if self.matches.write_next(&self.setting, context) {
             return true;
         }
-        if let Some(tuple) = self.released.pop_front() {
-            if !self.offer(&tuple, context) {
-                self.released.push_front(tuple);
+        let is_due = |time: Option<i64>| time.is_some_and(|it| it <= context.clock.over_at);
+        if self.released.is_empty() {
+            while is_due(self.rows.deadline()) && self.released.bytes() < RUN_BYTES {
+                let take =
+                    |position, row: &[u8]| self.released.push(Head::insert(position), &[row]);
+                self.rows.pop_rows(take);
             }
+        }
+        let is_due = is_due(self.searches.deadline());
+        if !self.released.is_empty() && self.offer_run(context) {
             return true;
         }
-        let is_due = self
-            .deadline()
-            .is_some_and(|it| it <= context.clock.over_at);
-        let has_row = self.rows.deadline() == self.deadline();
         let end = |key: &[u8], it: &mut Search| it.end_first(&self.setting, key, &mut self.matches);
-        match (is_due, has_row) {
-            (true, true) => self.rows.pop_tuples(|tuple| self.released.push_back(tuple)),
-            (true, false) => _ = self.searches.fire(end),
+        match is_due {
+            true => _ = self.searches.fire(end),
             // No partial match that expires is a match.
-            (false, _) => self.searches.expire(context.clock.late_at, end),
+            false => self.searches.expire(context.clock.late_at, end),
         }
         if let Some(observed) = context.reporter.observed().filter(|_| !is_due) {
             observed.bad_values += self.pattern.bad_values.take();
@@ -161,7 +182,7 @@ impl AnyStore<Functions> for MatchStage {
         StateSize {
             windows: 0,
             groups: rows.groups + searches.groups,
-            bytes: rows.bytes + searches.bytes + self.released.len() * Tuple::SINGLE_BYTES,
+            bytes: rows.bytes + searches.bytes + self.released.bytes(),
         }
     }
 
