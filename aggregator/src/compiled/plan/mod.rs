@@ -436,9 +436,9 @@ fn state_text(declaration: &Declaration, plan: &Plan, aggregate_texts: &[String]
     let arguments = aggregates
         .iter()
         .flat_map(|it| it.argument.iter().chain(&it.by));
-    let mut kept = arguments.chain(group_by.iter().map(|column| &column.expression));
-    if kept.any(Expression::converts_times) {
-        lines.push("aggregate with converted times".to_owned());
+    let kept = arguments.chain(group_by.iter().map(|column| &column.expression));
+    if let parts @ 1_usize.. = kept.map(Expression::typed_parts).sum::<usize>() {
+        lines.push(format!("aggregate with {parts} typed parts"));
     }
     if declaration.reports_empty {
         let forget_after_ms = declaration.forget_after_ms.unwrap_or(FORGET_AFTER_MS);

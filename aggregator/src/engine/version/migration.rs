@@ -130,7 +130,18 @@ mod tests {
         let window_join = INTERVAL.replace("1m", "same window");
         let pattern = "pattern: { sequence: [a: x, b: y], within: 1m }\nselect: [a.x]";
         let (in_place, cutover) = (Some(Migration::InPlace), Some(Migration::Cutover));
+        let grouped = |key: &str| {
+            format!(
+                "topic: t\nsql: CREATE TABLE s (f DOUBLE, a ARRAY<INT>, n INT, t TIMESTAMP(3)); \
+                 SELECT {key} AS k, COUNT(*) AS c FROM s \
+                 GROUP BY {key}, TUMBLE(_timestamp, INTERVAL '1' MINUTE)"
+            )
+        };
         for (text, expected) in [
+            (grouped("n / 2"), in_place),
+            (grouped("ARRAY_MAX(a) / 2"), cutover),
+            (grouped("CAST(f AS STRING)"), cutover),
+            (grouped("t"), cutover),
             (declared(WINDOW), in_place),
             (declared(&sessions), in_place),
             (

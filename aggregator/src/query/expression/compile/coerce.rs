@@ -42,13 +42,24 @@ impl Expression {
         self
     }
 
-    /// True if the legacy planner would encode its times in another form.
-    pub(crate) fn converts_times(&self) -> bool {
-        let mut converts = false;
+    /// The number of its parts that follow from types. If the planners differ in it, they differ in
+    /// the values too.
+    pub(crate) fn typed_parts(&self) -> usize {
+        let mut count = 0;
         self.node.visit(&mut |node| {
-            converts |= matches!(node, Node::Cast(_, CastTarget::Time(_), _));
+            count += usize::from(match node {
+                Node::Cast(_, CastTarget::Time(_), _)
+                | Node::Arithmetic(Arithmetic::DivideIntegers, ..) => true,
+                Node::Call(call) => {
+                    matches!(
+                        call.constants[..],
+                        [Constant::TimeForm(_) | Constant::Type(_)]
+                    )
+                }
+                _ => false,
+            });
         });
-        converts
+        count
     }
 }
 
