@@ -101,7 +101,7 @@ pub fn measure(wanted: &[String]) {
     ];
     let others = wanted.iter().map(|given| {
         let load = LOADS.iter().find(|(name, _)| name == given);
-        load.copied().unwrap_or(("given", given))
+        load.copied().unwrap_or(("given", given.as_str()))
     });
     let loads = match wanted {
         [] => LOADS.to_vec(),
@@ -228,6 +228,7 @@ fn run(plan: &Arc<Plan>, topics: &[(&str, Topic)]) -> Outcome {
         let advanced = job.combiner.advance_watermark(*source, NOW_MS);
         advanced.expect("the source is assigned");
     }
+    job.combiner.send_all_covers();
     job.flush(0);
     let with_state = ALLOCATED_BYTES.get();
     let states = job.mergers.drain(..).map(|it| it.state_size().bytes);
