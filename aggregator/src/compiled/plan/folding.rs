@@ -21,6 +21,7 @@ pub(crate) struct Folding<'p> {
     decoder: &'p Decoder,
     event_time: &'p EventTime,
     filter: Option<&'p Expression>,
+    ends_at_null: bool,
     group_by: &'p [GroupColumn],
     aggregates: &'p [Aggregate],
     pub(super) arguments: &'p Arguments,
@@ -46,6 +47,7 @@ impl Plan {
                 decoder: &self.decoder,
                 event_time: &self.event_time,
                 filter: self.predicate.as_ref(),
+                ends_at_null: false,
                 group_by: &self.group_by,
                 aggregates: &self.aggregates,
                 arguments: &self.arguments,
@@ -59,6 +61,7 @@ impl Plan {
             decoder: &input.decoder,
             event_time: &input.event_time,
             filter: scan.filter.as_ref(),
+            ends_at_null: scan.ends_at_null,
             group_by: &aggregation.group_by,
             aggregates: &aggregation.aggregates,
             arguments: &aggregation.arguments,
@@ -98,7 +101,7 @@ impl Folding<'_> {
         let bad = |part: &str, error: EvaluationError| Cow::Owned(format!("{part}: {error}"));
         if let Some(filter) = self.filter
             && !filter
-                .evaluate_predicate(row)
+                .passes(row, self.ends_at_null)
                 .map_err(|error| bad("where", error))?
         {
             return Ok(Reading::Filtered { event_time });

@@ -132,6 +132,7 @@ impl Compiler<'_> {
             self.tree.inputs.push(input);
             self.tree.scans.push(Scan {
                 filter,
+                ends_at_null: !self.tree.has_legacy_planner,
                 partials,
                 changes,
                 adds_key,

@@ -39,6 +39,8 @@ const NO_BEFORE: &str = "the Debezium event names no row: declare a PRIMARY KEY,
 #[derive(Debug)]
 pub(crate) struct Scan {
     pub filter: Option<Expression>,
+    /// See [`Expression::passes`]. The filter may be made of several, which guard each other.
+    pub ends_at_null: bool,
     /// If set, combine sends these instead of events.
     pub partials: Option<Partials>,
     pub(super) changes: Changes,
@@ -264,7 +266,7 @@ struct Reader<'s> {
 impl Reader<'_> {
     fn passes(&self, row: &Row<'_>) -> Result<bool, Unread> {
         let filter = self.scan.filter.as_ref();
-        let passes = filter.map(|filter| filter.evaluate_predicate(row));
+        let passes = filter.map(|filter| filter.passes(row, self.scan.ends_at_null));
         Ok(passes.transpose().map_err(failed_in("where"))? != Some(false))
     }
 

@@ -37,6 +37,28 @@ impl Expression {
         Ok(truth(&self.node, row)? == Some(true))
     }
 
+    /// Like [`Expression::evaluate_predicate`]. With `ends_at_null`, a part of an `AND` that is
+    /// NULL keeps the parts after it from failing.
+    pub(crate) fn passes(
+        &self,
+        row: &Row<'_>,
+        ends_at_null: bool,
+    ) -> Result<bool, EvaluationError> {
+        fn holds(node: &Node, row: &Row<'_>) -> Result<bool, EvaluationError> {
+            match node {
+                Node::And(parts) => {
+                    (parts.iter()).try_fold(true, |all, part| Ok(all && holds(part, row)?))
+                }
+                _ => Ok(truth(node, row)? == Some(true)),
+            }
+        }
+        if !ends_at_null {
+            return self.evaluate_predicate(row);
+        }
+        row.held_bytes.set(0);
+        holds(&self.node, row)
+    }
+
     /// True if the value is not NULL. Objects and arrays count as present, although they have no
     /// value of their own.
     pub fn is_present(&self, row: &Row<'_>) -> Result<bool, EvaluationError> {
