@@ -85,6 +85,10 @@ impl<'t> Spelling<'t> {
     ) -> Result<i64, Refusal> {
         match self.topics {
             Some(topics) => topics.go_by(relation, time),
+            // The later of the times of the joined rows.
+            None if matches!(time, [name] if name.is("_time")) && relation.is_joined_in_time() => {
+                Ok(0)
+            }
             None => Ok(relation.go_by(&scalar_of(time), usage)?),
         }
     }

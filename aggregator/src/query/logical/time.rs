@@ -189,6 +189,18 @@ impl Relation {
         }
     }
 
+    /// True if this is a join, perhaps with a filter, whose rows come in the order of their times.
+    pub fn is_joined_in_time(&self) -> bool {
+        match (&self.operator, &self.inputs[..]) {
+            (Operator::Filter(_), [input]) => input.is_joined_in_time(),
+            (Operator::Join(join), [left, _]) => {
+                join.bound != JoinBound::None
+                    && (left.scope().len() == 1 || left.is_joined_in_time())
+            }
+            _ => false,
+        }
+    }
+
     /// True if these columns include the window of the rows.
     pub fn is_per_window<'t>(&self, columns: impl Iterator<Item = &'t Scalar>) -> bool {
         let mut roles = columns.filter_map(|column| self.role_of(column));
