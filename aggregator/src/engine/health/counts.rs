@@ -73,8 +73,9 @@ pub fn on_no_results(plan: &Plan) -> Option<Warning> {
     if !has_joins {
         return None;
     }
-    let filters =
-        |site: &Site<'_>| matches!(site.place, Place::Node(_)) && !site.conditions.is_empty();
+    let filters = |site: &Site<'_>| {
+        matches!(site.place, Place::Node(_)) && site.expressions.iter().any(|it| it.0 == "where")
+    };
     let filter = match sites(plan).iter().any(filters) {
         true => ", or where left out all joined records",
         false => "",
@@ -95,8 +96,7 @@ fn on_having(plan: &Plan, counts: &Counts) -> Option<Warning> {
     if counts.left_out_by_having == 0 || counts.results > 0 {
         return None;
     }
-    let tree = plan.tree.as_ref().filter(|tree| !tree.inputs.is_empty());
-    let nodes = tree.map(|tree| tree.last_aggregation());
+    let nodes = plan.tree.as_ref().map(|tree| tree.last_aggregation());
     let mut conditions = Vec::new();
     for site in sites(plan) {
         match (&nodes, site.place) {

@@ -4,14 +4,13 @@
 //! a join is NULL. So an expression has sample values wherever it stands, unless it needs the
 //! columns of two records or the result of an aggregate.
 
-use crate::compiled::flow::tuple::Tuple;
-use crate::compiled::flow::{Flow, source_id};
 use crate::compiled::observed::{Observed, Place};
 use crate::compiled::plan::{Aggregate, Aggregation, GroupColumn, Plan};
 use crate::compiled::tree::{
     self, Calc, Kind, Loaded, Output, OverCall, Partials, TableOrigin, Tree,
 };
 use crate::formats::decode::Row;
+use crate::query::declaration::JoinKind;
 use crate::query::expression::{Expression, Node};
 use crate::query::logical::WINDOW_COLUMNS;
 use crate::types::value::Value;
@@ -33,7 +32,7 @@ pub(super) struct Site<'p> {
 }
 
 pub(super) fn sites(plan: &Plan) -> Vec<Site<'_>> {
-    if let Some(tree) = plan.tree.as_ref().filter(|tree| !tree.inputs.is_empty()) {
+    if let Some(tree) = &plan.tree {
         let scans = tree.scans.iter().zip(&tree.inputs).enumerate();
         let scans = scans.map(|(at, (scan, input))| {
             let place = match scan.is_changelog() {
@@ -54,14 +53,16 @@ pub(super) fn sites(plan: &Plan) -> Vec<Site<'_>> {
         }
         return sites;
     }
-    let mut sites = Vec::new();
-    let mut last = Site::new(Place::Input(0), &plan.predicate);
-    if let Some(flow) = &plan.flow {
-        let inputs = flow.inputs.iter().enumerate();
-        sites.extend(inputs.map(|(at, input)| Site::new(Place::Input(at), &input.filter.0)));
-        last = Site::new(Place::Node(0), &flow.filter.0);
-        last.add("on", flow.joins.iter().flat_map(|join| &join.residual.0));
-    }
+    let Some(flow) = &plan.flow else {
+        return Vec::new();
+    };
+    let inputs = flow.inputs.iter().enumerate();
+    let inputs = inputs.map(|(at, input)| Site::new(Place::Input(at), &input.filter.0));
+    let (mut sites, mut last) = (
+        Vec::from_iter(inputs),
+        Site::new(Place::Node(0), &flow.filter.0),
+    );
+    last.add("on", flow.joins.iter().flat_map(|join| &join.residual.0));
     last.add_aggregation(&plan.group_by, &plan.aggregates);
     last.having = plan.results.having.as_ref();
     sites.push(last);
@@ -120,6 +121,10 @@ impl<'p> Site<'p> {
             }
             Kind::Join(join) => {
                 site.add("on", &join.residual.0);
+                // The optimizer moves the conditions above an inner join into it.
+                let is_filter = join.kind == JoinKind::Inner;
+                site.conditions
+                    .extend(join.residual.0.iter().filter(|_| is_filter));
                 let pairs = join.keys[0].0.iter().zip(&join.keys[1].0);
                 (site.keys).extend(pairs.map(|(left, right)| ("on", vec![&left.0, &right.0])));
             }
@@ -190,7 +195,7 @@ pub(super) fn sample_values(
         plan.visit_rows(sample, |input, record| {
             match (place, &plan.flow, &plan.tree) {
                 (Place::Input(own) | Place::Changelog(own), ..) if own != input => {}
-                (_, Some(flow), _) => _ = visit_in_flow(flow, input, record, &mut visit),
+                (_, Some(flow), _) => flow.visit_sample(input, record, &mut visit),
                 (Place::Node(at), _, Some(tree)) => {
                     visit_in_tree(tree, at, input, record, &mut visit);
                 }
@@ -204,24 +209,6 @@ pub(super) fn sample_values(
     }
     values.retain(|value| !value.is_null());
     values
-}
-
-fn visit_in_flow(
-    flow: &Flow,
-    input: usize,
-    record: &Row<'_>,
-    visit: &mut dyn FnMut(&Row<'_>),
-) -> Option<()> {
-    let (mut bytes, mut position) = (Vec::new(), Position::default());
-    position.partition = source_id(input, 0);
-    let input = flow.inputs.get(input)?;
-    input.put_columns(record, 0, &mut bytes).ok()?;
-    let tuple = Tuple::new(position, bytes.into());
-    let columns = flow.columns_of(&tuple);
-    visit(&columns.row);
-    // The job has counted the bad values of this record already.
-    columns.row.bad_values.take();
-    Some(())
 }
 
 /// Returns `None` if the record does not reach the node `target`.

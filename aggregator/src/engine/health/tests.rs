@@ -308,6 +308,10 @@ fn expressions_are_examined_wherever_they_stand() {
             "SELECT a.v FROM s a LEFT JOIN s b ON a.v = b.v WHERE a.cur <> b.cur",
             never,
         ),
+        (
+            "SELECT a.v FROM s a JOIN s b ON a.v = b.v WHERE a.cur <> b.cur",
+            never,
+        ),
         (&format!("SELECT v FROM ({first}) WHERE cur = 'eur'"), never),
         (
             "SELECT e FROM s CROSS JOIN UNNEST(l) AS u (e) WHERE e > 5 OR cur = 'eur'",

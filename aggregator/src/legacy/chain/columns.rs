@@ -2,11 +2,12 @@
 
 use super::{Flow, Selection, Sink};
 use crate::compiled::flow::tuple::{JsonObject, Tuple, load_column};
-use crate::compiled::flow::{Written, write_object};
+use crate::compiled::flow::{Written, source_id, write_object};
 use crate::formats::decode::{Counter, Field, Row};
 use crate::query::expression::Expression;
 use crate::types::timestamp::timestamp_text;
 use crate::types::value::Value;
+use crate::windowing::accumulator::Position;
 use crate::windowing::partial::SourceRecord;
 
 /// The columns of a tuple, ready for expressions.
@@ -70,6 +71,25 @@ impl Flow {
             Sink::Records(_) | Sink::Windows(_) => 0,
         };
         self.bad_values.take() + of_matches
+    }
+
+    /// Passes on a decoded record of an input as a row that is joined to nothing.
+    pub(crate) fn visit_sample(
+        &self,
+        input: usize,
+        record: &Row<'_>,
+        visit: impl FnOnce(&Row<'_>),
+    ) {
+        let (mut bytes, mut position) = (Vec::new(), Position::default());
+        position.partition = source_id(input, 0);
+        let input = self.inputs.get(input);
+        if input.is_some_and(|input| input.put_columns(record, 0, &mut bytes).is_ok()) {
+            let tuple = Tuple::new(position, bytes.into());
+            let columns = self.columns_of(&tuple);
+            visit(&columns.row);
+            // The job has counted the bad values of this record already.
+            columns.row.bad_values.take();
+        }
     }
 
     pub(crate) fn columns_of<'a>(&'a self, tuple: &'a Tuple) -> Columns<'a> {

@@ -268,6 +268,7 @@ impl Partners {
             if let Some(pair) = &mut pair {
                 pair.load(&node.slots[other_side], other_row);
                 let holds = join.residual.hold(&pair.row, "on");
+                context.count(holds == Ok(true));
                 context.count_bad_values(pair);
                 if !holds.unwrap_or_else(|reason| {
                     outcome = Err(reason);

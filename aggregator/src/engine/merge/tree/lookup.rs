@@ -224,6 +224,7 @@ fn pair<'r>(
             pair.load(&node.slots[0], left);
             pair.load(&node.slots[1], right);
             let holds = join.residual.hold(&pair.row, "on")?;
+            context.count(holds);
             context.count_bad_values(&pair);
             if !holds {
                 continue;
