@@ -69,7 +69,9 @@ const MEANT: &[Rule] = &[
     (
         "with the legacy planner, a total over no rows has no row, since a replay must not differ",
         |it| {
-            it.spelling == LegacyPlanner && it.has_total() && [Rows, Warnings].contains(&it.aspect)
+            let is_negated = it.text.contains("NOT IN") || it.text.contains("NOT EXISTS");
+            let lacks_rows = it.aspect == Rows && (it.only[1].is_empty() || is_negated);
+            it.spelling == LegacyPlanner && it.has_total() && (lacks_rows || it.aspect == Warnings)
         },
     ),
     (
@@ -167,14 +169,8 @@ const MEANT: &[Rule] = &[
     }),
 ];
 
-/// Faults that are known, and not mended yet.
-const OPEN: &[Rule] = &[("OPEN: a nested join has no _time", |it| {
-    it.aspect == Refusal && it.has_only("'_time' does not say")
-})];
-
 pub(super) fn reason_for(difference: &Difference<'_>) -> Option<&'static str> {
-    let mut rules = MEANT.iter().chain(OPEN);
-    let (reason, _) = rules.find(|(_, applies)| applies(difference))?;
+    let (reason, _) = MEANT.iter().find(|(_, applies)| applies(difference))?;
     (difference.only[1] != [PANIC]).then_some(*reason)
 }
 

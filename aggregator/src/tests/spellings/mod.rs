@@ -55,7 +55,7 @@ fn random_jobs_agree_in_all_spellings() {
     };
     let mut report = Report::default();
     seeds.clone().for_each(|it| report.check(&random::case(it)));
-    let shares = [65, 90, 30, 80, 80, 65, 75];
+    let shares = [65, 90, 25, 70, 70, 40, 65];
     report.conclude((seeds.count() >= 99).then_some(shares));
 }
 

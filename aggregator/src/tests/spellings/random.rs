@@ -6,11 +6,12 @@
 //! | `r` | A table with versions at the times `t`. It is written first. |
 //! | `c` | Upserts and deletions. |
 //!
-//! No two records have the same `t`, and their timestamps are a day later.
+//! No two records have the same `t`, and their timestamps are a day later. In a third of the cases,
+//! some records are faulty.
 
 use std::collections::BTreeMap;
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::Case;
 use crate::tests::trees::Sent;
@@ -24,9 +25,9 @@ const DAY_MS: i64 = 86_400_000;
 /// for the same line wherever it recurs. `«name2»` is another draw. After `~` comes the statement
 /// for fields that `texts.rs` does not translate.
 const FORMS: &str = r#"
-from: { topic: a }; where: "«condition»"; select: { id: id, y: "«number»", w: "«time»" }
+from: { topic: a }; where: "«condition»"; select: { id: id, y: "«number»", w: "«time»" }; «key_id»
 from: { topic: b }; where: "«condition»"
-from: { topic: a }; «by_t»; «where»; «group_by»; «window»; «aggregate»; «having»; «lateness»
+from: { topic: a }; «by_t»; «where»; «group_by»; «window»; «aggregate»; «having»; «lateness»; «emit»
 from: { topic: a }; «by_t»; group_by: [k]; window: { session: 6s }; «aggregate»; «lateness»
 from: { topic: a }; «where»; «group_by»; «aggregate»; «having»
 «upserts»; where: "«of_c»"; «by_k»; aggregate: { n: count(*), s: sum(x), m: max(x) }
@@ -35,6 +36,9 @@ from: { topic: a }; «where»; «group_by»; «aggregate»; «having»
 «a»; «by_t»; join: [«interval»]; «where_b»; select: { l: a.id, r: b.id }; «lateness»
 «a»; «by_t»; join: [«interval»]; «where_b»; «by_a»; «maybe_window»; aggregate: { «of_pairs» }
 «a»; «by_t»; join: [«lookup», «interval»]; select: { l: a.id, r: b.id, rate: r.rate }
+«a»; «by_t»; join: [«any_join»]; «where_a»; «key»
+«a»; «by_t»; join: [«interval», «lookup»]; «where_r»; «by_a»; «fixed»; aggregate: { «of_pairs» }; «emit»
+«a»; «by_t»; join: [«lookup»]; «where_r»; «rates»
 «a»; «by_t»; join: [«window_join»]; «where_b»; «fixed»; select: { l: a.id, r: b.id }
 «a»; «by_t»; join: [«window_join»]; «where_b»; «fixed»; «by_a»; aggregate: { «of_pairs» }
 «a»; join: [«regular»]; select: { l: a.id, r: b.id } ~ SELECT a.id AS l, b.id AS r FROM «regular_sql»
@@ -56,6 +60,10 @@ SELECT id, k FROM a WHERE «condition» QUALIFY ROW_NUMBER() OVER («per» ORDER
 SELECT id, «call» OVER («per» ORDER BY t «frame») AS s FROM a WHERE «condition»
 SELECT k, COUNT(*) AS n FROM «tumble» GROUP BY «bounds», k QUALIFY «first_of_window»
 SELECT MAX(n) AS m, COUNT(*) AS w FROM (SELECT k, COUNT(*) AS n FROM «tumble» GROUP BY «bounds», k)
+SELECT k, «call» AS n FROM «view» v «where_v» GROUP BY k, «group_window»
+SELECT v.id AS l, b.id AS r FROM «view» v «outer» JOIN b ON v.k = b.k AND «between» «where_v»
+SELECT v.id, r.rate FROM «view» v «left» JOIN r FOR SYSTEM_TIME AS OF v.t ON v.k = r.k «where_v»
+SELECT * FROM (SELECT * FROM «view» QUALIFY ROW_NUMBER() OVER («per» ORDER BY t DESC, id) = 1) v «where_v»
 SELECT MAX(s) AS m FROM (SELECT k, SUM(x) AS s FROM a GROUP BY k, SESSION(t, INTERVAL '4' SECOND))
 "#;
 
@@ -224,6 +232,41 @@ bounds
   window_start, window_end
 first_of_window
   ROW_NUMBER() OVER (PARTITION BY «bounds» ORDER BY COUNT(*) DESC, k) = 1
+view
+  (SELECT id, k, x, t FROM a WHERE «condition»)
+  (SELECT id, UPPER(k) || '' AS big, k, «number» AS x, t FROM a)
+  (SELECT id, k, x, t FROM a UNION ALL SELECT id + 100 AS id, k, x, t FROM b WHERE «condition»)
+where_v
+  -
+  WHERE v.x > «digit3»
+  WHERE v.k = 'p' AND v.x IS NOT NULL
+group_window
+  TUMBLE(t, INTERVAL '10' SECOND)
+  HOP(t, INTERVAL '5' SECOND, INTERVAL '15' SECOND)
+  SESSION(t, INTERVAL '5' SECOND)
+between
+  b.t BETWEEN v.t - INTERVAL '3' SECOND AND v.t + INTERVAL '6' SECOND
+any_join
+  «lookup»
+  «interval»
+where_a
+  -
+  where: a.x > 2
+key
+  -
+  key: { k: a.k }
+key_id
+  -
+  key: [id]
+emit
+  -
+  -
+  emit: on_change
+  emit: { every: 1s }
+rates
+  pattern: { by: { k: a.k }, sequence: [p: r.rate > 0, q+: a.x > 3], within: 15s }; «of_match»
+of_match
+  select: { l: p.a.id, n: count(q) }
 regular
   { topic: b, as: b, on: a.k = b.k AND a.x < b.x, within: unbounded, type: «type» }
 regular_sql
@@ -263,13 +306,18 @@ pub fn case(seed: u64) -> Case {
     let is_declarable = ["mixed", "nothing", "r.key", "from: { topic: b }"]
         .iter()
         .all(|it| !query.contains(it));
-    let has_zones = random.below(2) == 0;
+    let (has_zones, has_faults) = (random.below(2) == 0, random.below(3) == 0);
+    let mut records = records(&mut random, disorder, has_zones);
+    if has_faults {
+        records.iter_mut().for_each(|it| spoil(it, &mut random));
+    }
+    let is_declarable = is_declarable && !has_faults;
     let kinds = ["TIMESTAMP(3)", "TIMESTAMP_LTZ(3)"].into_iter();
     Case {
         name: format!("form {} with SPELLINGS_SEED={seed}", number + 1),
         declaration,
         sql,
-        records: records(&mut random, disorder, has_zones),
+        records,
         partitions: 1 + random.below(2) as i32,
         tables: Vec::from_iter(kinds.filter(|_| is_declarable).map(|it| tables(it, bound))),
         has_stragglers: disorder > bound,
@@ -350,6 +398,24 @@ fn records(random: &mut Random, disorder: i64, has_zones: bool) -> Vec<Sent> {
         });
     }
     records
+}
+
+/// Now and then deletes the value, or gives a field a wrong type or none.
+fn spoil(record: &mut Sent, random: &mut Random) {
+    let value = record.value.as_deref().map(serde_json::from_slice::<Value>);
+    let Some(mut value) = value.and_then(Result::ok) else {
+        return;
+    };
+    match random.below(20) {
+        0 => return record.value = None,
+        1 => value["t"] = Value::Null,
+        2 => value["k"] = Value::Null,
+        3 => value["x"] = json!("-"),
+        4 => value["x"] = json!([1]),
+        5 => value = json!("no object"),
+        _ => {}
+    }
+    record.value = Some(value.to_string().into_bytes());
 }
 
 /// SplitMix64, so that a seed means the same in every build.
