@@ -189,13 +189,18 @@ impl Relation {
         }
     }
 
-    /// True if this is a join, perhaps with a filter, whose rows come in the order of their times.
+    /// True if this is a join, perhaps with a filter, whose rows come in the order of their times,
+    /// and whose pairs have the later of theirs.
     pub fn is_joined_in_time(&self) -> bool {
         match (&self.operator, &self.inputs[..]) {
             (Operator::Filter(_), [input]) => input.is_joined_in_time(),
             (Operator::Join(join), [left, _]) => {
-                join.bound != JoinBound::None
-                    && (left.scope().len() == 1 || left.is_joined_in_time())
+                let has_time = match join.bound {
+                    JoinBound::None => false,
+                    JoinBound::Interval { .. } => join.time_of.is_none(),
+                    _ => true,
+                };
+                has_time && (left.scope().len() == 1 || left.is_joined_in_time())
             }
             _ => false,
         }
