@@ -1,7 +1,7 @@
 //! The differences between spellings that are meant.
 //!
 //! Three more are part of the comparison in `mod.rs`: a job adds the columns of its key to its
-//! outermost aggregation, ad hoc queries name unnamed columns, and declared types spell their times.
+//! outermost aggregation, ad hoc queries name unnamed columns, and declared types spell times.
 
 use super::Aspect::{Refusal, Rows, Warnings};
 use super::Difference;
@@ -103,12 +103,21 @@ const MEANT: &[Rule] = &[
             let files = ["queries/times.txt", "queries/failures.txt"];
             let types = [
                 "ARRAY_MAX(a) / 2",
+                "ARRAY_AGG(n)) / 2",
                 "CAST(a AS STRING)",
                 "CAST(n AS BOOLEAN)",
             ];
             let is_corrected = files.iter().any(|file| it.case.name.contains(file))
                 || types.iter().any(|part| it.text.contains(part));
             it.spelling == LegacyPlanner && is_corrected
+        },
+    ),
+    (
+        "with the legacy planner, a record can be late for a nested session that is still open",
+        |it| {
+            let has_more_late = it.outcomes[1].late.len() > it.outcomes[0].late.len();
+            let has_sessions = it.text.contains("SESSION(") && it.plan.is_nested();
+            it.spelling == LegacyPlanner && has_sessions && has_more_late
         },
     ),
     (
@@ -123,7 +132,7 @@ const MEANT: &[Rule] = &[
         it.spelling == LegacyPlanner && it.aspect == Refusal && !it.case.is_random
     }),
     (
-        "an ad hoc query fails if it is ordered by a column without times, and a job counts records",
+        "an ad hoc query fails if it is ordered by a column without times; a job counts records",
         |it| it.spelling == AdHoc && it.aspect == Refusal && it.outcomes[0].unreadable > 0,
     ),
     (

@@ -152,8 +152,15 @@ struct Report {
 impl Report {
     fn check(&mut self, case: &Case) {
         self.cases += 1;
-        let written = Job::run(&case.declaration, case);
-        let written = written.unwrap_or_else(|error| panic!("{}: {error}", case.name));
+        let written = match Job::run(&case.declaration, case) {
+            Ok(written) => written,
+            Err(error) => {
+                let key = (self.cases, Spelling::Backlog, Aspect::Refusal);
+                let message = format!("{} does not run: {error}\n{}", case.name, case.declaration);
+                self.failures.insert(key, message);
+                return;
+            }
+        };
         let outcomes = [&written.live, &written.backlog];
         self.compare(
             case,

@@ -2,7 +2,7 @@
 //!
 //! | topic | records |
 //! |---|---|
-//! | `a`, `b` | Streams with the event time `t`, another time `u`, and numbers and a text in `mixed`. |
+//! | `a`, `b` | Streams with the event time `t`, another time `u`, and numbers or texts in `mixed`. |
 //! | `r` | A table with versions at the times `t`. It is written first. |
 //! | `c` | Upserts and deletions. |
 //!

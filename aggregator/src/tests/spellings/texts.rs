@@ -199,6 +199,8 @@ fn translated(job: &Declaration) -> Option<String> {
             JoinKind::Full => "FULL",
         };
         let right = match join.within {
+            // SQL cannot look a pair up at the later of its two times.
+            Within::Table if window_time == "_time" => return None,
             Within::Table => {
                 format!("`{topic}` FOR SYSTEM_TIME AS OF {first}.{time} AS {name} ON {on}")
             }
