@@ -14,7 +14,7 @@ use streamgauge_aggregator::combine::Combiner;
 use streamgauge_aggregator::flow::split_source;
 use streamgauge_aggregator::job::Job;
 use streamgauge_aggregator::plan::Plan;
-use streamgauge_replica::shard::mirror::SourceEnd;
+use streamgauge_replica::shard::mirror::{Reached, SourceEnd};
 use tokio::time::{Instant, sleep_until};
 
 use crate::partitions::cluster::JobCluster;
@@ -56,23 +56,6 @@ struct Mirrored {
     complete: Reached,
     /// Up to its last stable offset, which is all that the link can copy.
     stable: Reached,
-}
-
-/// The last time whose end on the source a mirror has reached.
-#[derive(Default)]
-struct Reached {
-    /// The oldest end that the log has not reached. A busy mirror may never reach the newest one.
-    awaited: Option<SourceEnd>,
-    at: Option<Instant>,
-}
-
-impl Reached {
-    /// Returns how long ago that time is.
-    fn update(&mut self, mirror_end: i64) -> Option<Duration> {
-        let reached = self.awaited.take_if(|end| end.offset <= mirror_end);
-        self.at = self.at.max(reached.map(|end| end.at));
-        self.at.map(|at| at.elapsed())
-    }
 }
 
 impl Mirrors {
@@ -139,9 +122,8 @@ impl Mirrors {
             if let Some(mirrored) = self.partitions.get_mut(&source) {
                 mirrored.link = self.cluster.mirror_link(&mirrored.topic);
                 if let Some((end, offset)) = ends {
-                    mirrored.complete.awaited.get_or_insert(end);
-                    let stable_end = SourceEnd { offset, at: end.at };
-                    mirrored.stable.awaited.get_or_insert(stable_end);
+                    mirrored.complete.note(end);
+                    mirrored.stable.note(SourceEnd { offset, at: end.at });
                 }
                 let is_table = mirrored.is_table;
                 if mirrored.link.is_some() {
@@ -164,8 +146,8 @@ impl Mirrors {
                 continue;
             };
             let mirror_end = mirrored.log.stable_offset();
-            let age = mirrored.complete.update(mirror_end);
-            let stable_age = mirrored.stable.update(mirror_end);
+            let age = mirrored.complete.update(mirror_end).map(|at| at.elapsed());
+            let stable_age = mirrored.stable.update(mirror_end).map(|at| at.elapsed());
             let time_ms = age.map(|age| now_ms.saturating_sub(age.as_millis() as i64));
             combiner.set_complete_at(*source, time_ms.unwrap_or(i64::MIN));
             if age.unwrap_or_else(|| self.started_at.elapsed()) > LAG_MAX {
@@ -190,12 +172,12 @@ impl Mirrors {
 
     /// How long ago all mirrors were complete; `None` if one has not been yet.
     pub fn age(&self) -> Option<Duration> {
-        self.oldest(|mirrored| mirrored.complete.at)
+        self.oldest(|mirrored| mirrored.complete.at())
     }
 
     /// The same, but for the records that open transactions on the source hold back.
     pub fn stable_age(&self) -> Option<Duration> {
-        self.oldest(|mirrored| mirrored.stable.at)
+        self.oldest(|mirrored| mirrored.stable.at())
     }
 
     fn oldest(&self, at: impl Fn(&Mirrored) -> Option<Instant>) -> Option<Duration> {
@@ -210,7 +192,7 @@ impl Mirrors {
             .partitions
             .values()
             .filter(|it| it.is_table && it.link.is_some());
-        let Some(complete_at) = tables.map(|table| table.complete.at).min() else {
+        let Some(complete_at) = tables.map(|table| table.complete.at()).min() else {
             return self.streams.clear();
         };
         if complete_at >= Some(self.ends_at) {
