@@ -38,6 +38,7 @@ pub fn lookups_wait_and_latest_is_the_end_of_the_source(kafka: &Kafka) {
     let job = || by_topic(&local.api("/api/jobs")["items"], "located").clone();
     let waiting = until(job, |job| job["reason"].to_string().contains("link 'main'"));
     assert_eq!(waiting["lag"], 1, "the click waits in its topic: {waiting}");
+    assert_eq!(waiting["state"], "running", "a transaction is no fault");
     producer.commit().unwrap();
     source.write("lag-users", &user("SE"));
     until_equal(|| (here.read_json("located"), vec![row("NL")]));

@@ -8,7 +8,7 @@ use streamgauge_aggregator::watermark::least_active;
 use super::Running;
 use crate::account::Sent;
 use crate::status::progress::{Cursor, Sample};
-use crate::status::{CombineStatus, RecordExample, SourceStatus};
+use crate::status::{CombineStatus, JobState, RecordExample, SourceStatus};
 
 /// A restarted job repeats its refused writes at once. If a disk is still full, the job has been
 /// refused again this long after its first flush.
@@ -61,18 +61,36 @@ impl Running<'_> {
             job.sources = sources;
             job.combine = combine;
         });
+        self.publish_reason();
         self.task.status.note_observed(&self.task.plan, counters);
         let sample = || self.sample(now_ms);
         self.task.status.note_progress(&self.task.plan, sample);
     }
 
+    /// Shows why a job that runs is slow to emit results.
+    pub(super) fn publish_reason(&self) {
+        let of_table = self.mirrors.table_wait().map(|(_, reason)| reason);
+        let reason = self.task.times.refusal().or(of_table);
+        self.task.status.update(|job| {
+            if job.state == JobState::Running {
+                job.reason = reason;
+            }
+        });
+    }
+
     fn sample(&self, now_ms: i64) -> Sample {
         let task = &*self.task;
+        let table_wait_ms = self
+            .mirrors
+            .table_wait()
+            .map(|(wait, _)| wait.as_millis() as i64);
         let sources = task.sources.iter().map(|(partition, log)| {
             let position = self.combiner.next_offset(*partition).unwrap_or(0);
             let end = self.combiner.end_offset(*partition);
             let readable = Cursor::new(position, log.stable_offset().min(end));
-            (readable, log.high_watermark().min(end))
+            // The sample's time is that up to which the table is complete, and so is this end's.
+            let held_from = table_wait_ms.and(self.mirrors.held_from(*partition));
+            (readable, held_from.unwrap_or(log.high_watermark()).min(end))
         });
         let merges = task.internals.iter().zip(&task.merges).map(|(log, merge)| {
             Cursor::new(merge.applied.load(Ordering::Acquire), log.high_watermark())
@@ -83,6 +101,7 @@ impl Running<'_> {
             sources: sources.collect(),
             mirror_age_ms: self.mirrors.age().map(|age| age.as_millis() as i64),
             mirror_stable_age_ms: self.mirrors.stable_age().map(|age| age.as_millis() as i64),
+            table_wait_ms,
             transaction_ms_max: task.job.cluster.transaction_timeout_ms_max(),
             appends: Cursor::new(answered, self.appended),
             merges: merges.collect(),

@@ -7,7 +7,6 @@ use streamgauge_aggregator::watermark::least_active;
 use super::{Running, combine_error};
 use crate::error::JobError;
 use crate::source::source_time::Answer;
-use crate::status::JobState;
 
 impl Running<'_> {
     /// Ends the windows that are over by the clock, if the job's event times allow that.
@@ -79,12 +78,7 @@ impl Running<'_> {
         times
             .take(answer, &mut self.combiner, now_ms)
             .map_err(combine_error)?;
-        let refusal = times.refusal();
-        self.task.status.update(|job| {
-            if job.state == JobState::Running {
-                job.reason = refusal;
-            }
-        });
+        self.publish_reason();
         Ok(())
     }
 }

@@ -2,9 +2,10 @@
 //! take a link that lags for a quiet stream.
 //!
 //! A record is looked up in a mirrored table only once the table is complete up to its arrival. It
-//! waits for that in its topic, where it takes no memory.
+//! waits for that in its topic, where it takes no memory. That includes the wait for an open
+//! transaction on the table's source, which is no lag of the link.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,6 +25,8 @@ const POLL_INTERVAL_MS: u64 = 250;
 /// A mirror that is further behind ends its partition's idleness. The jobs that read this one's
 /// results then stop going by the clock, too.
 const LAG_MAX: Duration = Duration::from_secs(5);
+/// At one for each [`LAG_MAX`], enough for a transaction of over an hour.
+const STREAM_ENDS_MAX: usize = 1_024;
 
 /// A source partition with its [`JobLog::source_ends`].
 type Poll = BoxFuture<'static, (i32, Option<(SourceEnd, i64)>)>;
@@ -35,15 +38,14 @@ pub struct Mirrors {
     started_at: Instant,
     /// The partitions that are no tables; empty unless a table is a mirror.
     streams: BTreeMap<i32, Stream>,
-    /// When [`Stream::end`] was taken.
-    ends_at: Instant,
+    /// Past ends of `streams`, the oldest first. Each is readable once the tables are complete up
+    /// to its time.
+    stream_ends: VecDeque<(Instant, Vec<i64>)>,
 }
 
 struct Stream {
     log: Arc<dyn JobLog>,
     readable_to: i64,
-    /// The next value of `readable_to`.
-    end: i64,
 }
 
 struct Mirrored {
@@ -84,18 +86,18 @@ impl Mirrors {
             let stream = Stream {
                 log: Arc::clone(log),
                 readable_to: 0,
-                end: log.stable_offset(),
             };
             (*source, stream)
         });
-        let mirrors = Mirrors {
+        let mut mirrors = Mirrors {
             cluster: Arc::clone(cluster),
             partitions: partitions.collect(),
             polls: FuturesUnordered::new(),
             started_at: Instant::now(),
             streams: streams.collect(),
-            ends_at: Instant::now(),
+            stream_ends: VecDeque::new(),
         };
+        mirrors.note_stream_ends();
         mirrors
             .partitions
             .keys()
@@ -154,9 +156,7 @@ impl Mirrors {
                 // The source's producers may have been cut off too, and need time to retry.
                 drop(combiner.expect_records(*source, now_ms));
             }
-            // An open transaction is no lag of the link, but in a table it stops the whole job.
-            let lag = if mirrored.is_table { age } else { stable_age };
-            if lag.unwrap_or_else(|| self.started_at.elapsed()) > LAG_MAX {
+            if stable_age.unwrap_or_else(|| self.started_at.elapsed()) > LAG_MAX {
                 lagging.get_or_insert((link, &mirrored.topic));
             }
         }
@@ -180,6 +180,26 @@ impl Mirrors {
         self.oldest(|mirrored| mirrored.stable.at())
     }
 
+    /// For how long the streams have waited for an open transaction on the source of a table, and
+    /// the same in words. `None` for a short wait, and for a table whose link lags.
+    pub fn table_wait(&self) -> Option<(Duration, String)> {
+        let age = |reached: &Reached| reached.at().unwrap_or(self.started_at).elapsed();
+        let tables = self.partitions.values();
+        let tables = tables.filter(|it| it.is_table && age(&it.stable) <= LAG_MAX);
+        let waits = tables.filter_map(|it| Some((age(&it.complete), it.link.as_ref()?, &it.topic)));
+        let (wait, link, topic) = waits.max().filter(|(wait, ..)| *wait > LAG_MAX)?;
+        let reason = format!(
+            "lookups wait for an open transaction in topic '{topic}' on the source of link '{link}'"
+        );
+        Some((wait, reason))
+    }
+
+    /// The offset from which the records of a partition wait for a mirrored table, if any do.
+    pub fn held_from(&self, source: i32) -> Option<i64> {
+        let stream = self.streams.get(&source)?;
+        (stream.readable_to < stream.log.stable_offset()).then_some(stream.readable_to)
+    }
+
     fn oldest(&self, at: impl Fn(&Mirrored) -> Option<Instant>) -> Option<Duration> {
         let mut linked = self.partitions.values().filter(|it| it.link.is_some());
         linked.try_fold(Duration::ZERO, |age, mirrored| {
@@ -195,16 +215,28 @@ impl Mirrors {
         let Some(complete_at) = tables.map(|table| table.complete.at()).min() else {
             return self.streams.clear();
         };
-        if complete_at >= Some(self.ends_at) {
-            for stream in self.streams.values_mut() {
-                stream.readable_to = std::mem::replace(&mut stream.end, stream.log.stable_offset());
+        let passed = (self.stream_ends).partition_point(|(at, _)| Some(*at) <= complete_at);
+        for (_, ends) in self.stream_ends.drain(..passed) {
+            for (stream, end) in self.streams.values_mut().zip(ends) {
+                stream.readable_to = end;
             }
-            self.ends_at = Instant::now();
         }
+        self.note_stream_ends();
         // A read can go past `readable_to`. The tables then hold back the watermark.
         let mut streams = self.streams.iter();
         if streams.all(|(source, it)| combiner.next_offset(*source) <= Some(it.readable_to)) {
             combiner.release_tables();
+        }
+    }
+
+    /// A long wait adds further ends, so that a commit admits the records that came before it.
+    fn note_stream_ends(&mut self) {
+        let newest = self.stream_ends.back();
+        if newest.is_none_or(|(at, _)| at.elapsed() > LAG_MAX)
+            && self.stream_ends.len() < STREAM_ENDS_MAX
+        {
+            let ends = Vec::from_iter(self.streams.values().map(|it| it.log.stable_offset()));
+            self.stream_ends.push_back((Instant::now(), ends));
         }
     }
 

@@ -95,6 +95,8 @@ pub(crate) struct Sample {
     pub mirror_age_ms: Option<i64>,
     /// The same up to the last stable offsets of their sources.
     pub mirror_stable_age_ms: Option<i64>,
+    /// For how long the streams have waited for a transaction on the source of a mirrored table.
+    pub table_wait_ms: Option<i64>,
     /// The longest time for which a producer may keep a transaction open.
     pub transaction_ms_max: i64,
     pub appends: Cursor,
@@ -191,6 +193,10 @@ impl Tracker {
             read.end = read.end.saturating_add(readable.end.max(readable.position));
             written.push(Cursor::new(readable.position, *high_watermark));
         }
+        let table_wait_ms = sample.table_wait_ms;
+        if table_wait_ms.is_some_and(|wait_ms| wait_ms <= sample.transaction_ms_max) {
+            read.end = read.position;
+        }
         let known = inner_cursors().map(|cursor| (cursor, Some(now_ms)));
         for (at, (cursor, end_at_ms)) in [(read, ends_at_ms)].into_iter().chain(known).enumerate() {
             match self.advances.get_mut(at) {
@@ -208,7 +214,8 @@ impl Tracker {
         let stable_at_ms = self.stable_offsets.complete_at_ms();
         let complete_at_ms = self.offsets.complete_at_ms();
         let open_ms = stable_at_ms.map_or(0, |at_ms| at_ms - complete_at_ms.unwrap_or(first_ms));
-        let is_age_known = stable_at_ms.is_none() || complete_at_ms.is_some();
+        let open_ms = open_ms.max(table_wait_ms.unwrap_or(0));
+        let is_age_known = stable_at_ms.or(table_wait_ms).is_none() || complete_at_ms.is_some();
         self.transactions
             .note(open_ms, is_age_known, sample.transaction_ms_max, now_ms);
         let event_time = event_time(plan, status, sample.clock_ms);
@@ -444,6 +451,33 @@ mod tests {
         assert!(up.expected_delay_ms > 300_000 && up.bottleneck.contains("open transaction"));
         assert_eq!(down.stalled_ms, Some(300_000));
         assert!(down.expected_delay_ms < 300_000 && down.bottleneck.contains("link"));
+    }
+
+    #[test]
+    fn transactions_on_the_source_of_a_mirrored_table_are_expected_unless_they_hang() {
+        // The stream gets a record each second, and is read up to the table's last commit.
+        let lookups = |seconds: i64, period: i64| {
+            after(seconds, |second, _| {
+                let (open, read) = (second % period, second - second % period);
+                let table_wait_ms = (open > 5).then_some(open * 1_000);
+                let end = table_wait_ms.map_or(second + 1, |_| read);
+                Sample {
+                    sources: vec![(Cursor::new(read, second + 1), end)],
+                    mirror_age_ms: Some(open * 1_000),
+                    table_wait_ms,
+                    ..Sample::default()
+                }
+            })
+        };
+        for seconds in (0..2_500).step_by(89) {
+            let progress = lookups(seconds, 800);
+            assert!(progress.stalled_ms < Some(CAUGHT_UP_MS), "{seconds} s");
+            assert!(
+                progress.delay_ms < progress.expected_delay_ms,
+                "{seconds} s"
+            );
+        }
+        assert_eq!(lookups(1_000, 9_000).stalled_ms, Some(100_000));
     }
 
     #[test]
