@@ -25,7 +25,7 @@ use streamgauge_protocol::batch::BatchBuilder;
 use tokio::time::timeout;
 
 use super::alert::{AlertId, Change};
-use super::blind::{self, Jobs, Monitor, Plans};
+use super::blind::{self, Causes, Jobs, Monitor, Plans};
 use super::machine::{Reply, Request};
 use super::reader::{Mailbox, Resigned, ask};
 use super::records::Place;
@@ -41,8 +41,8 @@ const READ_MS_MAX: i64 = 8_000;
 /// The same change is not written again within this time, even if the notifier had no room for it.
 const REWRITE_AFTER_MS: i64 = 600_000;
 
-/// An alert, with the job and the kind of its cause if it is to fire.
-type Wish = (AlertId, Option<(String, String)>);
+/// An alert, with the job and the kind of its cause, and the causes to store, if it is to fire.
+type Wish = (AlertId, Option<(String, String, Causes)>);
 
 /// A change that is to be written.
 struct Wanted {
@@ -217,7 +217,11 @@ impl Wanted {
     fn new(topic: &AlertTopic, change: Change, firing: &[Arc<Change>]) -> Wanted {
         let was_firing = firing.iter().any(|before| before.labels == change.labels);
         let record = blind::record(&change, was_firing);
-        let cause = (change.source.clone(), change.expr.clone());
+        let cause = (
+            change.source.clone(),
+            change.expr.clone(),
+            Causes::of(&change),
+        );
         let id = AlertId::new(&topic.name, &change);
         Wanted {
             wish: (id, change.state.is_firing().then_some(cause)),

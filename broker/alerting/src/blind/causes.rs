@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::json;
 use streamgauge_aggregator::health::Sight;
-use streamgauge_jobs::status::JobSummary;
+use streamgauge_jobs::status::progress::Progress;
+use streamgauge_jobs::status::{JobState, JobSummary};
 
 use crate::alert::Change;
 
@@ -16,8 +17,8 @@ const MEMBER: &str = "causes";
 const PER_JOB_MAX: usize = 8;
 
 /// The names of the causes, by job.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Causes(BTreeMap<String, BTreeSet<String>>);
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Causes(BTreeMap<String, BTreeSet<String>>);
 
 impl Causes {
     pub fn of(change: &Change) -> Causes {
@@ -39,7 +40,13 @@ impl Causes {
             }
             (!causes.is_empty()).then(|| (job.topic.clone(), causes))
         });
-        Causes(by_job.collect())
+        let mut open = BTreeMap::from_iter(by_job);
+        // The chain may be incomplete: a job's source has been deleted and may come back, or no
+        // broker reports the topics that it joins.
+        if chain.iter().any(|job| job.state != JobState::Running) {
+            open.append(&mut earlier);
+        }
+        Causes(open)
     }
 
     /// A job and one of its causes.
@@ -62,6 +69,11 @@ impl Causes {
 }
 
 fn has_disproved(job: &JobSummary, cause: &str) -> bool {
-    let mut progress = job.progress.iter();
-    job.sight == Sight::Sees && progress.all(|it| !it.possible_causes.contains(cause))
+    let is_ruled_out = match &job.progress {
+        // A backlog may be older than the cause.
+        Some(progress) => !progress.is_catching_up && !progress.possible_causes.contains(cause),
+        // Brokers of earlier releases look for no other cause.
+        None => cause == Progress::UNUSABLE_RECORDS,
+    };
+    job.sight == Sight::Sees && is_ruled_out
 }

@@ -30,7 +30,7 @@ use streamgauge_aggregator::health::{Sight, rule_error_summary};
 use streamgauge_jobs::status::JobSummary;
 
 use super::alert::{ALERT, Change, State, Time, bounds};
-use causes::Causes;
+pub(crate) use causes::Causes;
 pub(crate) use columns::Plans;
 use monitor::Pace;
 pub(crate) use monitor::{Monitor, chain};

@@ -377,6 +377,44 @@ proptest! {
 }
 
 #[test]
+fn a_cause_outlasts_reports_that_are_no_evidence_against_it() {
+    let reports: [fn(&mut Jobs); 3] = [
+        // A broker of an earlier release runs the job.
+        |jobs| jobs.get_mut("minutes").unwrap().progress = None,
+        // It reads old records after a reset.
+        |jobs| {
+            let progress = jobs.get_mut("minutes").unwrap().progress.as_mut();
+            progress.unwrap().is_catching_up = true;
+        },
+        // It has been deleted, and is applied again.
+        |jobs| {
+            jobs.remove("minutes");
+            jobs.get_mut("hours").unwrap().state = JobState::Waiting;
+        },
+    ];
+    for (case, report) in reports.into_iter().enumerate() {
+        let (mut world, rules) = (World::default(), parse(RULES).unwrap());
+        let jobs = world.jobs(0, Behaviour::Works);
+        world.poll(&rules, &with_causes(jobs, &["a"], &["a"]));
+        // Another cause has the alert written again.
+        let mut jobs = world.jobs(0, Behaviour::Works);
+        jobs.get_mut("alerts").unwrap().missed_records = 1;
+        report(&mut jobs);
+        world.poll(&rules, &jobs);
+        for _ in 0..20 {
+            let jobs = world.jobs(0, Behaviour::Works);
+            world.poll(&rules, &with_causes(jobs, &[], &["a"]));
+        }
+        assert_eq!(world.firing.len(), 2, "case {case}");
+        // A plain topic has taken the job's place.
+        let mut jobs = world.jobs(0, Behaviour::Works);
+        jobs.remove("minutes");
+        world.poll(&rules, &jobs);
+        assert!(world.firing.is_empty(), "case {case}");
+    }
+}
+
+#[test]
 fn a_reset_under_a_future_watermark_resolves_only_once_the_jobs_after_it_are_back() {
     let (mut world, rules) = (World::default(), parse(RULES).unwrap());
     let jobs = world.jobs(0, Behaviour::Works);

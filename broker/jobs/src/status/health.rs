@@ -157,7 +157,10 @@ impl Health {
     /// Alerts store these names, so they must not change.
     pub fn report_causes(&self, progress: &mut progress::Progress) {
         let of_job = [
-            ("unreadable or late records".to_owned(), self.recent.sight()),
+            (
+                progress::Progress::UNUSABLE_RECORDS.to_owned(),
+                self.recent.sight(),
+            ),
             ("dropped results".to_owned(), self.dropped.sight()),
         ];
         let fields = self.vanished.sights();

@@ -58,6 +58,11 @@ pub struct Progress {
     pub possible_causes: BTreeSet<String>,
 }
 
+impl Progress {
+    /// The one of [`Progress::blind_causes`] that brokers without this report detect too.
+    pub const UNUSABLE_RECORDS: &str = "unreadable or late records";
+}
+
 /// A merge task's part of [`Progress`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
