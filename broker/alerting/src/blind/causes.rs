@@ -71,7 +71,11 @@ impl Causes {
 fn has_disproved(job: &JobSummary, cause: &str) -> bool {
     let is_ruled_out = match &job.progress {
         // A backlog may be older than the cause.
-        Some(progress) => !progress.is_catching_up && !progress.possible_causes.contains(cause),
+        Some(progress) if progress.is_catching_up => false,
+        Some(progress) => {
+            let mut possible = progress.possible_causes.iter();
+            !possible.any(|it| cause.starts_with(it.as_str()))
+        }
         // Brokers of earlier releases look for no other cause.
         None => cause == Progress::UNUSABLE_RECORDS,
     };

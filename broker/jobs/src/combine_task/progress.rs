@@ -62,6 +62,9 @@ impl Running<'_> {
             job.combine = combine;
         });
         self.publish_reason();
+        if let Some(bytes_max) = self.result_bytes_max {
+            self.task.status.note_result_bytes_max(bytes_max);
+        }
         self.task.status.note_observed(&self.task.plan, counters);
         let sample = || self.sample(now_ms);
         self.task.status.note_progress(&self.task.plan, sample);

@@ -9,6 +9,8 @@ use streamgauge_aggregator::merge::RESULT_TOO_LARGE;
 
 use super::{Blindness, MergeStatus};
 
+const CAUSE: &str = "dropped results";
+
 /// The recent results of one job.
 #[derive(Debug, Default)]
 pub(super) struct DroppedResults {
@@ -17,11 +19,38 @@ pub(super) struct DroppedResults {
     taken: BTreeMap<i32, (u64, u64)>,
     /// Dropped results wait here for merge's next status, which has those written along with them.
     pending: u64,
+    /// The size limit of a result.
+    bytes_max: Option<usize>,
 }
 
 impl DroppedResults {
     pub fn note_dropped(&mut self, count: u64) {
         self.pending += count;
+    }
+
+    /// Results that were dropped under a lower limit say nothing about this one.
+    pub fn set_bytes_max(&mut self, bytes_max: usize) {
+        let before = self.bytes_max.replace(bytes_max);
+        if before.is_some_and(|before| before < bytes_max) {
+            (self.recent, self.pending) = (Recent::default(), 0);
+        }
+    }
+
+    /// The name of the cause under the present limit. Alerts store it, so it must not change.
+    pub fn cause(&self) -> String {
+        match self.bytes_max {
+            Some(bytes_max) => format!("{CAUSE} (over {bytes_max} bytes)"),
+            None => CAUSE.to_owned(),
+        }
+    }
+
+    /// The cause that is not ruled out until results are written. A job that is silent while all is
+    /// well may never write one, so another limit must do.
+    pub fn possible_cause(&self, may_be_silent: bool) -> String {
+        match may_be_silent {
+            true => self.cause(),
+            false => CAUSE.to_owned(),
+        }
     }
 
     pub fn sight(&self) -> Sight {
@@ -91,6 +120,20 @@ mod tests {
             );
         }
         assert!(!is_blind(&mut job, 5, 3, 60));
+    }
+
+    #[test]
+    fn a_higher_limit_rules_out_dropped_results_only_if_the_job_may_be_silent() {
+        let mut job = DroppedResults::default();
+        job.set_bytes_max(100);
+        job.note_dropped(3);
+        assert!(is_blind(&mut job, 0, 3, 1));
+        let cause = job.cause();
+        assert!(cause.starts_with(&job.possible_cause(true)));
+        job.set_bytes_max(1_000);
+        assert!(!is_blind(&mut job, 0, 3, 2));
+        assert!(!cause.starts_with(&job.possible_cause(true)));
+        assert!(cause.starts_with(&job.possible_cause(false)));
     }
 
     #[test]

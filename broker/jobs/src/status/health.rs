@@ -52,7 +52,9 @@ struct Taken {
 #[derive(Debug, Default)]
 pub(super) struct Health {
     recent: Recent,
-    dropped: DroppedResults,
+    pub dropped: DroppedResults,
+    /// True for alert rules, and once HAVING has left out a result.
+    may_be_silent: bool,
     ahead: WatermarkAhead,
     pub vanished: VanishedFields,
     taken: Taken,
@@ -125,6 +127,7 @@ impl Health {
         };
         let (wall_ms, watermark_ms) = (clock::now_ms(), status.combine.watermark_ms);
         let reads_results = plan.rules.is_some() || plan.latest.is_some();
+        self.may_be_silent = plan.rules.is_some() || status.counts().left_out_by_having > 0;
         let mut progress = self.progress(now);
         if reads_results {
             // A reset of the source's job writes old results again, which its readers had in time.
@@ -156,16 +159,17 @@ impl Health {
 
     /// Alerts store these names, so they must not change.
     pub fn report_causes(&self, progress: &mut progress::Progress) {
-        let of_job = [
-            (
-                progress::Progress::UNUSABLE_RECORDS.to_owned(),
-                self.recent.sight(),
-            ),
-            ("dropped results".to_owned(), self.dropped.sight()),
-        ];
+        if self.dropped.sight() == Sight::Blind {
+            progress.blind_causes.insert(self.dropped.cause());
+        }
+        if self.dropped.sight() != Sight::Sees {
+            let cause = self.dropped.possible_cause(self.may_be_silent);
+            progress.possible_causes.insert(cause);
+        }
+        let unusable = progress::Progress::UNUSABLE_RECORDS.to_owned();
         let fields = self.vanished.sights();
         let of_fields = fields.map(|(field, sight)| (format!("missing field `{field}`"), sight));
-        for (cause, sight) in of_fields.chain(of_job) {
+        for (cause, sight) in of_fields.chain([(unusable, self.recent.sight())]) {
             if sight == Sight::Blind {
                 progress.blind_causes.insert(cause.clone());
             }

@@ -564,6 +564,11 @@ impl StatusCell {
         });
     }
 
+    /// Notes the size from which on results are dropped.
+    pub(super) fn note_result_bytes_max(&self, bytes_max: usize) {
+        self.change(|kept| kept.health.dropped.set_bytes_max(bytes_max));
+    }
+
     /// Notes that combine is at work, and how far it has come, if the last sample is old enough.
     pub(super) fn note_progress(&self, plan: &Plan, sample: impl FnOnce() -> Sample) {
         let now_ms = clock::steady_ms();

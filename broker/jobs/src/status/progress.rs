@@ -54,6 +54,7 @@ pub struct Progress {
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub blind_causes: BTreeSet<String>,
     /// The causes of blindness that the job has not ruled out since it started on its broker.
+    /// Each stands for all causes that begin with it.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub possible_causes: BTreeSet<String>,
 }
