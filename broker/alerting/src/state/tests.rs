@@ -7,8 +7,9 @@ use proptest::prelude::*;
 use streamgauge_coordinators::coordinator::machine::LogRecord;
 
 use super::*;
-use crate::alert::Time;
 use crate::alert::tests::{change, change_of_null};
+use crate::alert::{State as AlertState, Time};
+use crate::incident;
 use crate::matcher::Matcher;
 use crate::policy::GroupBy;
 

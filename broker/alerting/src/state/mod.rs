@@ -9,20 +9,23 @@
 //! moment, and again for each attempt. Each receiver takes only some at a time, and does not hold
 //! up others.
 
+mod intake;
+mod sending;
+#[cfg(test)]
+mod tests;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use streamgauge_process::logging;
 use uuid::Uuid;
 
-use super::alert::{AlertId, Change, State as AlertState};
+use super::alert::{AlertId, Change};
 use super::built_in;
-use super::due::{Member, NEVER, Told, is_refreshed};
+use super::due::{Member, NEVER, Told};
 use super::footprint;
 use super::health::{Feedback, ReceiverState};
-use super::incident;
 use super::legacy::LegacyIds;
-use super::policy::{Manner, Policy, REFRESH_INTERVAL_MS, RESOLVED_KEPT_MS};
+use super::policy::{Manner, Policy};
 use super::records::{Alert, GroupKey, Place, Record};
 use super::silence::{self, Silence};
 
@@ -35,10 +38,6 @@ const DETAILED_BYTES_MAX: usize = if cfg!(test) { 128 << 10 } else { 48 << 20 };
 const SILENCES_MAX: usize = 1_000;
 /// The memory of all silences' patterns from which on no further silence is accepted.
 const SILENCE_PATTERN_BYTES_MAX: usize = 64 << 20;
-/// The most messages that are under way to one receiver.
-const MESSAGES_MAX: usize = 4;
-/// The longest pause that a receiver can ask for.
-const RETRY_AFTER_MS_MAX: i64 = 3_600_000;
 /// After a change of leader, nothing is sent until the alert topics have been read to their end:
 /// some alerts may be over. If a topic cannot be read, the others do not wait longer than this.
 const CATCH_UP_MS_MAX: i64 = 30_000;
@@ -367,204 +366,6 @@ impl State {
         groups.collect()
     }
 
-    fn take(
-        &mut self,
-        topic: &str,
-        topic_id: Uuid,
-        changes: Vec<Change>,
-        now_ms: i64,
-        step: &mut Step,
-    ) {
-        for (id, (mut change, ended)) in self.latest(topic, changes, now_ms) {
-            let before = self.alerts.get(&id);
-            if before.is_none() && change.state.is_over() && ended.is_none() {
-                continue;
-            }
-            let is_full =
-                self.alerts.len() >= ALERTS_MAX || self.alert_bytes >= 2 * DETAILED_BYTES_MAX;
-            if before.is_none() && is_full && topic_id != built_in::TOPIC_ID {
-                if self.left_out == 0 {
-                    logging::error!(
-                        topic,
-                        max = ALERTS_MAX,
-                        bytes = self.alert_bytes,
-                        "there are too many alerts; no more are told"
-                    );
-                }
-                self.left_out += 1;
-                continue;
-            }
-            if !is_full {
-                // Those that were left out are written again within the hour.
-                self.left_out = 0;
-            }
-            let is_firing = change.state.is_firing();
-            let changed_at = match before {
-                _ if ended.is_some() && !is_firing => now_ms,
-                Some(before) if before.change.state.is_firing() == is_firing => before.changed_at,
-                // An alert that has never fired has ceased to do so long ago.
-                None if !is_firing => 0,
-                _ => now_ms,
-            };
-            self.report_missing(&change);
-            self.shorten_if_crowded(&mut change);
-            if let Some(ended) = ended {
-                self.note_incident(id, ended, now_ms, step);
-            }
-            if is_firing {
-                self.held_incidents.remove(&id);
-            }
-            let alert = Alert {
-                topic: topic.to_owned(),
-                topic_id,
-                changed_at,
-                change: Arc::new(change),
-            };
-            let is_kept = self.is_kept(id, &alert, now_ms);
-            self.write(Record::Alert(id, is_kept.then_some(alert)), step);
-        }
-    }
-
-    /// Of several changes that are read together, only the last counts for each alert, and the end
-    /// of its longest recent incident.
-    fn latest(
-        &self,
-        topic: &str,
-        changes: Vec<Change>,
-        now_ms: i64,
-    ) -> BTreeMap<AlertId, (Change, Option<Change>)> {
-        let mut latest: BTreeMap<AlertId, (Change, Option<Change>)> = BTreeMap::new();
-        for change in changes {
-            let (id, change) = self.identify(topic, change);
-            let (before, mut ended) = match latest.remove(&id) {
-                Some((before, ended)) => (Some(before.state), ended),
-                None => (self.alerts.get(&id).map(|it| it.change.state), None),
-            };
-            if before.is_some_and(AlertState::is_firing)
-                && incident::is_news(&change, self.silences.values(), now_ms)
-                && ended.as_ref().map(incident::duration_ms) <= Some(incident::duration_ms(&change))
-            {
-                ended = Some(change.clone());
-            }
-            latest.insert(id, (change, ended));
-        }
-        latest
-    }
-
-    /// Makes an incident news for the receivers that would have heard of it live, and have not.
-    fn note_incident(&mut self, id: AlertId, mut ended: Change, now_ms: i64, step: &mut Step) {
-        self.shorten_if_crowded(&mut ended);
-        for key in self.groups_of(&ended) {
-            let Some(policy) = self.policies.get(&key.receiver) else {
-                continue;
-            };
-            if incident::duration_ms(&ended) < policy.group_wait_ms {
-                continue;
-            }
-            let told = self.groups.get(&key).map(|group| &group.told);
-            if policy.manner == Manner::Refreshed {
-                // An Alertmanager gets an alert at once, but drops one that ends within group_wait.
-                // That is right only if as little event time has passed.
-                let is_as_if_live = self.alerts.get(&id).is_some_and(|alert| {
-                    let sent_end_ms = alert.change.window_end.milliseconds();
-                    alert.change.state.is_firing()
-                        && (now_ms - alert.changed_at >= policy.group_wait_ms
-                            || ended.window_end.milliseconds() - sent_end_ms < policy.group_wait_ms)
-                });
-                if !is_as_if_live {
-                    let notice = Arc::new(incident::unnotified(&ended));
-                    self.held_incidents.insert(id, notice);
-                }
-            } else if !told.is_some_and(|told| told.awaits_end(id)) {
-                let mut told = told.cloned().unwrap_or_default();
-                told.maybe.insert(id);
-                told.unnotified.insert(id);
-                self.set_told(key, told, step);
-                self.incidents.insert(id, ended.clone());
-            }
-        }
-    }
-
-    fn shorten_if_crowded(&mut self, change: &mut Change) {
-        let is_crowded = self.alert_bytes + footprint::bytes(change) > DETAILED_BYTES_MAX;
-        if is_crowded {
-            footprint::shorten(change);
-        }
-        if is_crowded && !std::mem::replace(&mut self.has_shortened, true) {
-            logging::warn!(
-                alert = change.alert,
-                bytes_max = DETAILED_BYTES_MAX,
-                "alerts take too much memory, so some lose their values and annotations; shorten \
-                 the annotations, or alert on fewer groups"
-            );
-        }
-    }
-
-    /// The alert that a change belongs to, and the change with that alert's labels.
-    fn identify(&self, topic: &str, mut change: Change) -> (AlertId, Change) {
-        let id = AlertId::new(topic, &change);
-        let legacy = self.legacy_ids.find(topic, &change);
-        let legacy = legacy.and_then(|legacy| self.alerts.get_key_value(&legacy));
-        let Some((legacy_id, stored)) = legacy.filter(|_| !self.alerts.contains_key(&id)) else {
-            return (id, change);
-        };
-        change.labels.clone_from(&stored.change.labels);
-        change.group.clone_from(&stored.change.group);
-        (*legacy_id, change)
-    }
-
-    /// Whether the alert goes on, or somebody is still to be told that it is over.
-    fn is_kept(&self, id: AlertId, alert: &Alert, now_ms: i64) -> bool {
-        let is_awaited = |key: GroupKey| match self.manner(&key) {
-            Some(Manner::Refreshed) => now_ms < alert.changed_at + RESOLVED_KEPT_MS,
-            _ => {
-                let group = self.groups.get(&key);
-                group.is_some_and(|group| group.told.awaits_end(id))
-            }
-        };
-        !alert.change.state.is_over() || self.groups_of(&alert.change).into_iter().any(is_awaited)
-    }
-
-    fn report_missing(&mut self, change: &Change) {
-        for receiver in &change.notify {
-            if !self.policies.contains_key(receiver) && self.reported.insert(receiver.clone()) {
-                logging::warn!(
-                    alert = change.alert,
-                    receiver,
-                    "the receiver of an alert is not in the file that alert.receivers.file names, \
-                     so the receiver of `route` is notified instead, if the file has one"
-                );
-            }
-        }
-    }
-
-    fn keep_topics(&mut self, topics: &BTreeSet<Uuid>, now_ms: i64, step: &mut Step) {
-        let places = self.positions.keys().copied();
-        let gone: Vec<Place> = places
-            .filter(|place| !topics.contains(&place.topic))
-            .collect();
-        for place in gone {
-            self.write(Record::Position(place, None), step);
-        }
-        let alerts = self.alerts.iter();
-        let gone: Vec<AlertId> = alerts
-            .filter(|(_, alert)| alert.topic_id != built_in::TOPIC_ID)
-            .filter(|(_, alert)| !topics.contains(&alert.topic_id) && !alert.change.state.is_over())
-            .map(|(id, _)| *id)
-            .collect();
-        for id in gone {
-            let Some(mut alert) = self.alerts.get(&id).cloned() else {
-                continue;
-            };
-            if alert.change.state.is_firing() {
-                alert.changed_at = now_ms;
-            }
-            Arc::make_mut(&mut alert.change).state = AlertState::Resolved;
-            let is_kept = self.is_kept(id, &alert, now_ms);
-            self.write(Record::Alert(id, is_kept.then_some(alert)), step);
-        }
-    }
-
     fn set_policies(&mut self, policies: Arc<Policies>) {
         self.policies = policies;
         self.reported.clear();
@@ -597,76 +398,6 @@ impl State {
         for id in old {
             self.write(Record::Silence(id, None), step);
         }
-    }
-
-    fn attempted(&mut self, outcome: Outcome, feedback: Feedback, now_ms: i64, step: &mut Step) {
-        let name = outcome.group.receiver.clone();
-        let pause_ms_max = match self.manner(&outcome.group) {
-            Some(Manner::Refreshed) => REFRESH_INTERVAL_MS,
-            _ => RETRY_AFTER_MS_MAX,
-        };
-        let reason = outcome.result.as_ref().err();
-        let reason = reason.map(|failure| failure.reason.clone());
-        self.note(outcome, step);
-        let receiver = self.receiver_states.entry(name.clone()).or_default();
-        if let Some(pause_ms) = feedback.retry_after_ms {
-            receiver.pause(now_ms + pause_ms.min(pause_ms_max));
-        }
-        match reason.or(feedback.rejected) {
-            Some(reason) => receiver.fail(reason, now_ms),
-            None => self.recover(&name),
-        }
-    }
-
-    /// Notes that a receiver works, unless one of its groups still fails.
-    fn recover(&mut self, name: &str) {
-        let mut groups = self.groups.iter();
-        if !groups.any(|(key, group)| key.receiver == name && group.told.error.is_some())
-            && let Some(receiver) = self.receiver_states.get_mut(name)
-        {
-            receiver.failing = None;
-        }
-    }
-
-    /// Takes in what became of a message.
-    fn note(&mut self, outcome: Outcome, step: &mut Step) {
-        let key = outcome.group;
-        if self.sending.get(&key) == Some(&outcome.tried_at) {
-            self.sending.remove(&key);
-        }
-        let group = self.groups.get(&key);
-        let mut told = group.map_or_else(Told::default, |group| group.told.clone());
-        let is_latest = told.tried_at <= outcome.tried_at;
-        let Content {
-            firing,
-            over,
-            new,
-            known,
-        } = outcome.content;
-        match outcome.result {
-            Ok(()) => {
-                told.retain(|id| !has(&over, id));
-                told.maybe.retain(|id| !has(&firing, id));
-                told.unnotified.retain(|id| !has(&firing, id));
-                told.firing.extend(firing);
-                told.at = told.at.max(outcome.tried_at);
-                if is_latest {
-                    (told.tries, told.error) = (0, None);
-                }
-                let sent = Record::Sent(key.receiver.clone(), Some(told.at));
-                self.write_for(&key, sent, step);
-            }
-            Err(failure) => {
-                if !failure.is_doubtful {
-                    told.maybe.retain(|id| !has(&new, id) && !has(&known, id));
-                    told.firing.extend(known);
-                }
-                if is_latest {
-                    told.error = Some(failure.reason);
-                }
-            }
-        }
-        self.set_told(key, told, step);
     }
 
     fn set_told(&mut self, key: GroupKey, told: Told, step: &mut Step) {
@@ -744,122 +475,6 @@ impl State {
             }
         }
     }
-
-    /// Whether the messages under way leave room for one of this group.
-    fn has_room(&self, key: &GroupKey, now_ms: i64) -> bool {
-        let receiver = self.receiver_states.get(&key.receiver);
-        let messages_max = match receiver.is_some_and(|it| it.is_throttled(now_ms)) {
-            true => 1,
-            false => MESSAGES_MAX,
-        };
-        let sending = self.sending.keys();
-        let to_receiver = sending.filter(|other| other.receiver == key.receiver);
-        !self.sending.contains_key(key) && to_receiver.count() < messages_max
-    }
-
-    /// The end of the pause that the group's receiver has asked for.
-    fn paused_until(&self, key: &GroupKey) -> i64 {
-        let receiver = self.receiver_states.get(&key.receiver);
-        receiver.and_then(|it| it.paused_until).unwrap_or(i64::MIN)
-    }
-
-    fn send_due(&mut self, now_ms: i64, step: &mut Step) {
-        let due = self
-            .groups
-            .iter()
-            .filter(|(key, group)| group.due_at.max(self.paused_until(key)) <= now_ms);
-        let mut due: Vec<(i64, GroupKey)> = due
-            .map(|(key, group)| (group.due_at, key.clone()))
-            .collect();
-        due.sort();
-        for (_, key) in due {
-            if self.has_room(&key, now_ms) {
-                self.send(key, now_ms, step);
-            }
-        }
-    }
-
-    fn send(&mut self, key: GroupKey, now_ms: i64, step: &mut Step) {
-        let (Some(group), Some(policy)) = (self.groups.get(&key), self.policies.get(&key.receiver))
-        else {
-            return;
-        };
-        let told = &group.told;
-        let members: Vec<Member> = self.members(group, now_ms).collect();
-        if told.due_at(policy, members.iter().copied(), now_ms) > now_ms {
-            // A silence has begun or ended since, so that the group is to be looked at again.
-            self.changed.insert(key);
-            return;
-        }
-        let is_told = |member: &&Member| match policy.manner {
-            Manner::Messages => {
-                let is_hushed = matches!(member.hush, silence::Hush::Lasts { .. });
-                !is_hushed && (member.is_firing || told.awaits_end(member.id))
-            }
-            Manner::Refreshed => is_refreshed(member, now_ms),
-        };
-        let chosen = members.iter().filter(is_told);
-        let (firing, over): (Vec<&Member>, Vec<&Member>) =
-            chosen.partition(|member| member.is_firing);
-        let ids = |members: &[&Member]| members.iter().map(|member| member.id).collect();
-        let mut content = Content {
-            firing: ids(&firing),
-            over: ids(&over),
-            ..Content::default()
-        };
-        let is_unnotified = |id: &AlertId| group.told.unnotified.contains(id);
-        let is_wanted = |member: &&Member| policy.send_resolved || is_unnotified(&member.id);
-        let over: Vec<&Member> = over.into_iter().filter(is_wanted).collect();
-        let mut told = told.clone();
-        if !policy.send_resolved {
-            let news = firing.iter().chain(&over).map(|member| **member);
-            if told.due_at(policy, news, now_ms) > now_ms {
-                // The receiver does not want to know that alerts are over, and there is no other
-                // news.
-                told.retain(|id| !has(&content.over, id) || is_unnotified(id));
-                return self.set_told(key, told, step);
-            }
-        }
-        let ids = content.firing.iter().copied();
-        content.new = ids.filter(|id| !told.awaits_end(*id)).collect();
-        let ids = content.over.iter().copied();
-        content.known = ids.filter(|id| told.firing.contains(id)).collect();
-        let alerts = firing.into_iter().chain(over).filter_map(|member| {
-            let mut change = Arc::clone(&self.alerts.get(&member.id)?.change);
-            if !member.is_firing && is_unnotified(&member.id) {
-                let ended = self.incidents.get(&member.id).unwrap_or(&change);
-                change = Arc::new(incident::unnotified(ended));
-            } else if policy.manner == Manner::Refreshed
-                && now_ms < member.changed_at + incident::HELD_MS
-                && let Some(notice) = self.held_incidents.get(&member.id)
-            {
-                change = Arc::clone(notice);
-            }
-            Some(Reported {
-                change,
-                is_firing: member.is_firing,
-            })
-        });
-        step.deliveries.push(Delivery {
-            group: key.clone(),
-            tried_at: now_ms,
-            content: content.clone(),
-            alerts: alerts.collect(),
-            left_out: 0,
-        });
-        self.sending.insert(key.clone(), now_ms);
-        // Until there is an answer, the receiver may have heard all this or nothing.
-        told.firing.retain(|id| !has(&content.over, id));
-        told.maybe
-            .extend(content.new.into_iter().chain(content.known));
-        told.tries = told.tries.saturating_add(1);
-        told.tried_at = now_ms;
-        self.set_told(key, told, step);
-    }
-}
-
-fn has(content: &[AlertId], id: &AlertId) -> bool {
-    content.binary_search(id).is_ok()
 }
 
 fn set<K: Ord, V>(map: &mut BTreeMap<K, V>, key: K, value: Option<V>) {
@@ -868,7 +483,3 @@ fn set<K: Ord, V>(map: &mut BTreeMap<K, V>, key: K, value: Option<V>) {
         None => drop(map.remove(&key)),
     }
 }
-
-#[cfg(test)]
-#[path = "state_tests.rs"]
-mod tests;

@@ -1,0 +1,215 @@
+//! Takes the changes of alerts into the state, within its bounds.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use streamgauge_process::logging;
+use uuid::Uuid;
+
+use super::{ALERTS_MAX, DETAILED_BYTES_MAX, State, Step};
+use crate::alert::{AlertId, Change, State as AlertState};
+use crate::built_in;
+use crate::footprint;
+use crate::incident;
+use crate::policy::{Manner, RESOLVED_KEPT_MS};
+use crate::records::{Alert, GroupKey, Place, Record};
+
+impl State {
+    pub(super) fn take(
+        &mut self,
+        topic: &str,
+        topic_id: Uuid,
+        changes: Vec<Change>,
+        now_ms: i64,
+        step: &mut Step,
+    ) {
+        for (id, (mut change, ended)) in self.latest(topic, changes, now_ms) {
+            let before = self.alerts.get(&id);
+            if before.is_none() && change.state.is_over() && ended.is_none() {
+                continue;
+            }
+            let is_full =
+                self.alerts.len() >= ALERTS_MAX || self.alert_bytes >= 2 * DETAILED_BYTES_MAX;
+            if before.is_none() && is_full && topic_id != built_in::TOPIC_ID {
+                if self.left_out == 0 {
+                    logging::error!(
+                        topic,
+                        max = ALERTS_MAX,
+                        bytes = self.alert_bytes,
+                        "there are too many alerts; no more are told"
+                    );
+                }
+                self.left_out += 1;
+                continue;
+            }
+            if !is_full {
+                // Those that were left out are written again within the hour.
+                self.left_out = 0;
+            }
+            let is_firing = change.state.is_firing();
+            let changed_at = match before {
+                _ if ended.is_some() && !is_firing => now_ms,
+                Some(before) if before.change.state.is_firing() == is_firing => before.changed_at,
+                // An alert that has never fired has ceased to do so long ago.
+                None if !is_firing => 0,
+                _ => now_ms,
+            };
+            self.report_missing(&change);
+            self.shorten_if_crowded(&mut change);
+            if let Some(ended) = ended {
+                self.note_incident(id, ended, now_ms, step);
+            }
+            if is_firing {
+                self.held_incidents.remove(&id);
+            }
+            let alert = Alert {
+                topic: topic.to_owned(),
+                topic_id,
+                changed_at,
+                change: Arc::new(change),
+            };
+            let is_kept = self.is_kept(id, &alert, now_ms);
+            self.write(Record::Alert(id, is_kept.then_some(alert)), step);
+        }
+    }
+
+    /// Of several changes that are read together, only the last counts for each alert, and the end
+    /// of its longest recent incident.
+    fn latest(
+        &self,
+        topic: &str,
+        changes: Vec<Change>,
+        now_ms: i64,
+    ) -> BTreeMap<AlertId, (Change, Option<Change>)> {
+        let mut latest: BTreeMap<AlertId, (Change, Option<Change>)> = BTreeMap::new();
+        for change in changes {
+            let (id, change) = self.identify(topic, change);
+            let (before, mut ended) = match latest.remove(&id) {
+                Some((before, ended)) => (Some(before.state), ended),
+                None => (self.alerts.get(&id).map(|it| it.change.state), None),
+            };
+            if before.is_some_and(AlertState::is_firing)
+                && incident::is_news(&change, self.silences.values(), now_ms)
+                && ended.as_ref().map(incident::duration_ms) <= Some(incident::duration_ms(&change))
+            {
+                ended = Some(change.clone());
+            }
+            latest.insert(id, (change, ended));
+        }
+        latest
+    }
+
+    /// Makes an incident news for the receivers that would have heard of it live, and have not.
+    fn note_incident(&mut self, id: AlertId, mut ended: Change, now_ms: i64, step: &mut Step) {
+        self.shorten_if_crowded(&mut ended);
+        for key in self.groups_of(&ended) {
+            let Some(policy) = self.policies.get(&key.receiver) else {
+                continue;
+            };
+            if incident::duration_ms(&ended) < policy.group_wait_ms {
+                continue;
+            }
+            let told = self.groups.get(&key).map(|group| &group.told);
+            if policy.manner == Manner::Refreshed {
+                // An Alertmanager gets an alert at once, but drops one that ends within group_wait.
+                // That is right only if as little event time has passed.
+                let is_as_if_live = self.alerts.get(&id).is_some_and(|alert| {
+                    let sent_end_ms = alert.change.window_end.milliseconds();
+                    alert.change.state.is_firing()
+                        && (now_ms - alert.changed_at >= policy.group_wait_ms
+                            || ended.window_end.milliseconds() - sent_end_ms < policy.group_wait_ms)
+                });
+                if !is_as_if_live {
+                    let notice = Arc::new(incident::unnotified(&ended));
+                    self.held_incidents.insert(id, notice);
+                }
+            } else if !told.is_some_and(|told| told.awaits_end(id)) {
+                let mut told = told.cloned().unwrap_or_default();
+                told.maybe.insert(id);
+                told.unnotified.insert(id);
+                self.set_told(key, told, step);
+                self.incidents.insert(id, ended.clone());
+            }
+        }
+    }
+
+    fn shorten_if_crowded(&mut self, change: &mut Change) {
+        let is_crowded = self.alert_bytes + footprint::bytes(change) > DETAILED_BYTES_MAX;
+        if is_crowded {
+            footprint::shorten(change);
+        }
+        if is_crowded && !std::mem::replace(&mut self.has_shortened, true) {
+            logging::warn!(
+                alert = change.alert,
+                bytes_max = DETAILED_BYTES_MAX,
+                "alerts take too much memory, so some lose their values and annotations; shorten \
+                 the annotations, or alert on fewer groups"
+            );
+        }
+    }
+
+    /// The alert that a change belongs to, and the change with that alert's labels.
+    fn identify(&self, topic: &str, mut change: Change) -> (AlertId, Change) {
+        let id = AlertId::new(topic, &change);
+        let legacy = self.legacy_ids.find(topic, &change);
+        let legacy = legacy.and_then(|legacy| self.alerts.get_key_value(&legacy));
+        let Some((legacy_id, stored)) = legacy.filter(|_| !self.alerts.contains_key(&id)) else {
+            return (id, change);
+        };
+        change.labels.clone_from(&stored.change.labels);
+        change.group.clone_from(&stored.change.group);
+        (*legacy_id, change)
+    }
+
+    /// Whether the alert goes on, or somebody is still to be told that it is over.
+    pub(super) fn is_kept(&self, id: AlertId, alert: &Alert, now_ms: i64) -> bool {
+        let is_awaited = |key: GroupKey| match self.manner(&key) {
+            Some(Manner::Refreshed) => now_ms < alert.changed_at + RESOLVED_KEPT_MS,
+            _ => {
+                let group = self.groups.get(&key);
+                group.is_some_and(|group| group.told.awaits_end(id))
+            }
+        };
+        !alert.change.state.is_over() || self.groups_of(&alert.change).into_iter().any(is_awaited)
+    }
+
+    pub(super) fn report_missing(&mut self, change: &Change) {
+        for receiver in &change.notify {
+            if !self.policies.contains_key(receiver) && self.reported.insert(receiver.clone()) {
+                logging::warn!(
+                    alert = change.alert,
+                    receiver,
+                    "the receiver of an alert is not in the file that alert.receivers.file names, \
+                     so the receiver of `route` is notified instead, if the file has one"
+                );
+            }
+        }
+    }
+
+    pub(super) fn keep_topics(&mut self, topics: &BTreeSet<Uuid>, now_ms: i64, step: &mut Step) {
+        let places = self.positions.keys().copied();
+        let gone: Vec<Place> = places
+            .filter(|place| !topics.contains(&place.topic))
+            .collect();
+        for place in gone {
+            self.write(Record::Position(place, None), step);
+        }
+        let alerts = self.alerts.iter();
+        let gone: Vec<AlertId> = alerts
+            .filter(|(_, alert)| alert.topic_id != built_in::TOPIC_ID)
+            .filter(|(_, alert)| !topics.contains(&alert.topic_id) && !alert.change.state.is_over())
+            .map(|(id, _)| *id)
+            .collect();
+        for id in gone {
+            let Some(mut alert) = self.alerts.get(&id).cloned() else {
+                continue;
+            };
+            if alert.change.state.is_firing() {
+                alert.changed_at = now_ms;
+            }
+            Arc::make_mut(&mut alert.change).state = AlertState::Resolved;
+            let is_kept = self.is_kept(id, &alert, now_ms);
+            self.write(Record::Alert(id, is_kept.then_some(alert)), step);
+        }
+    }
+}

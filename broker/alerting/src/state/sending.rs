@@ -1,0 +1,211 @@
+//! Builds the messages that are due, and notes the outcome of each attempt.
+
+use std::sync::Arc;
+
+use super::{Content, Delivery, Outcome, Reported, State, Step};
+use crate::alert::AlertId;
+use crate::due::{Member, Told, is_refreshed};
+use crate::health::Feedback;
+use crate::incident;
+use crate::policy::{Manner, REFRESH_INTERVAL_MS};
+use crate::records::{GroupKey, Record};
+use crate::silence;
+
+/// The most messages that are under way to one receiver.
+const MESSAGES_MAX: usize = 4;
+/// The longest pause that a receiver can ask for.
+const RETRY_AFTER_MS_MAX: i64 = 3_600_000;
+
+impl State {
+    pub(super) fn attempted(
+        &mut self,
+        outcome: Outcome,
+        feedback: Feedback,
+        now_ms: i64,
+        step: &mut Step,
+    ) {
+        let name = outcome.group.receiver.clone();
+        let pause_ms_max = match self.manner(&outcome.group) {
+            Some(Manner::Refreshed) => REFRESH_INTERVAL_MS,
+            _ => RETRY_AFTER_MS_MAX,
+        };
+        let reason = outcome.result.as_ref().err();
+        let reason = reason.map(|failure| failure.reason.clone());
+        self.note(outcome, step);
+        let receiver = self.receiver_states.entry(name.clone()).or_default();
+        if let Some(pause_ms) = feedback.retry_after_ms {
+            receiver.pause(now_ms + pause_ms.min(pause_ms_max));
+        }
+        match reason.or(feedback.rejected) {
+            Some(reason) => receiver.fail(reason, now_ms),
+            None => self.recover(&name),
+        }
+    }
+
+    /// Notes that a receiver works, unless one of its groups still fails.
+    pub(super) fn recover(&mut self, name: &str) {
+        let mut groups = self.groups.iter();
+        if !groups.any(|(key, group)| key.receiver == name && group.told.error.is_some())
+            && let Some(receiver) = self.receiver_states.get_mut(name)
+        {
+            receiver.failing = None;
+        }
+    }
+
+    /// Takes in what became of a message.
+    fn note(&mut self, outcome: Outcome, step: &mut Step) {
+        let key = outcome.group;
+        if self.sending.get(&key) == Some(&outcome.tried_at) {
+            self.sending.remove(&key);
+        }
+        let group = self.groups.get(&key);
+        let mut told = group.map_or_else(Told::default, |group| group.told.clone());
+        let is_latest = told.tried_at <= outcome.tried_at;
+        let Content {
+            firing,
+            over,
+            new,
+            known,
+        } = outcome.content;
+        match outcome.result {
+            Ok(()) => {
+                told.retain(|id| !has(&over, id));
+                told.maybe.retain(|id| !has(&firing, id));
+                told.unnotified.retain(|id| !has(&firing, id));
+                told.firing.extend(firing);
+                told.at = told.at.max(outcome.tried_at);
+                if is_latest {
+                    (told.tries, told.error) = (0, None);
+                }
+                let sent = Record::Sent(key.receiver.clone(), Some(told.at));
+                self.write_for(&key, sent, step);
+            }
+            Err(failure) => {
+                if !failure.is_doubtful {
+                    told.maybe.retain(|id| !has(&new, id) && !has(&known, id));
+                    told.firing.extend(known);
+                }
+                if is_latest {
+                    told.error = Some(failure.reason);
+                }
+            }
+        }
+        self.set_told(key, told, step);
+    }
+
+    /// Whether the messages under way leave room for one of this group.
+    pub(super) fn has_room(&self, key: &GroupKey, now_ms: i64) -> bool {
+        let receiver = self.receiver_states.get(&key.receiver);
+        let messages_max = match receiver.is_some_and(|it| it.is_throttled(now_ms)) {
+            true => 1,
+            false => MESSAGES_MAX,
+        };
+        let sending = self.sending.keys();
+        let to_receiver = sending.filter(|other| other.receiver == key.receiver);
+        !self.sending.contains_key(key) && to_receiver.count() < messages_max
+    }
+
+    /// The end of the pause that the group's receiver has asked for.
+    pub(super) fn paused_until(&self, key: &GroupKey) -> i64 {
+        let receiver = self.receiver_states.get(&key.receiver);
+        receiver.and_then(|it| it.paused_until).unwrap_or(i64::MIN)
+    }
+
+    pub(super) fn send_due(&mut self, now_ms: i64, step: &mut Step) {
+        let due = self
+            .groups
+            .iter()
+            .filter(|(key, group)| group.due_at.max(self.paused_until(key)) <= now_ms);
+        let mut due: Vec<(i64, GroupKey)> = due
+            .map(|(key, group)| (group.due_at, key.clone()))
+            .collect();
+        due.sort();
+        for (_, key) in due {
+            if self.has_room(&key, now_ms) {
+                self.send(key, now_ms, step);
+            }
+        }
+    }
+
+    fn send(&mut self, key: GroupKey, now_ms: i64, step: &mut Step) {
+        let (Some(group), Some(policy)) = (self.groups.get(&key), self.policies.get(&key.receiver))
+        else {
+            return;
+        };
+        let told = &group.told;
+        let members: Vec<Member> = self.members(group, now_ms).collect();
+        if told.due_at(policy, members.iter().copied(), now_ms) > now_ms {
+            // A silence has begun or ended since, so that the group is to be looked at again.
+            self.changed.insert(key);
+            return;
+        }
+        let is_told = |member: &&Member| match policy.manner {
+            Manner::Messages => {
+                let is_hushed = matches!(member.hush, silence::Hush::Lasts { .. });
+                !is_hushed && (member.is_firing || told.awaits_end(member.id))
+            }
+            Manner::Refreshed => is_refreshed(member, now_ms),
+        };
+        let chosen = members.iter().filter(is_told);
+        let (firing, over): (Vec<&Member>, Vec<&Member>) =
+            chosen.partition(|member| member.is_firing);
+        let ids = |members: &[&Member]| members.iter().map(|member| member.id).collect();
+        let mut content = Content {
+            firing: ids(&firing),
+            over: ids(&over),
+            ..Content::default()
+        };
+        let is_unnotified = |id: &AlertId| group.told.unnotified.contains(id);
+        let is_wanted = |member: &&Member| policy.send_resolved || is_unnotified(&member.id);
+        let over: Vec<&Member> = over.into_iter().filter(is_wanted).collect();
+        let mut told = told.clone();
+        if !policy.send_resolved {
+            let news = firing.iter().chain(&over).map(|member| **member);
+            if told.due_at(policy, news, now_ms) > now_ms {
+                // The receiver does not want to know that alerts are over, and there is no other
+                // news.
+                told.retain(|id| !has(&content.over, id) || is_unnotified(id));
+                return self.set_told(key, told, step);
+            }
+        }
+        let ids = content.firing.iter().copied();
+        content.new = ids.filter(|id| !told.awaits_end(*id)).collect();
+        let ids = content.over.iter().copied();
+        content.known = ids.filter(|id| told.firing.contains(id)).collect();
+        let alerts = firing.into_iter().chain(over).filter_map(|member| {
+            let mut change = Arc::clone(&self.alerts.get(&member.id)?.change);
+            if !member.is_firing && is_unnotified(&member.id) {
+                let ended = self.incidents.get(&member.id).unwrap_or(&change);
+                change = Arc::new(incident::unnotified(ended));
+            } else if policy.manner == Manner::Refreshed
+                && now_ms < member.changed_at + incident::HELD_MS
+                && let Some(notice) = self.held_incidents.get(&member.id)
+            {
+                change = Arc::clone(notice);
+            }
+            Some(Reported {
+                change,
+                is_firing: member.is_firing,
+            })
+        });
+        step.deliveries.push(Delivery {
+            group: key.clone(),
+            tried_at: now_ms,
+            content: content.clone(),
+            alerts: alerts.collect(),
+            left_out: 0,
+        });
+        self.sending.insert(key.clone(), now_ms);
+        // Until there is an answer, the receiver may have heard all this or nothing.
+        told.firing.retain(|id| !has(&content.over, id));
+        told.maybe
+            .extend(content.new.into_iter().chain(content.known));
+        told.tries = told.tries.saturating_add(1);
+        told.tried_at = now_ms;
+        self.set_told(key, told, step);
+    }
+}
+
+fn has(content: &[AlertId], id: &AlertId) -> bool {
+    content.binary_search(id).is_ok()
+}
