@@ -1,0 +1,295 @@
+//! Applies the batches of the internal partition, and pauses while the state is full.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use streamgauge_aggregator::combine::BadRecord;
+use streamgauge_aggregator::combine::tally::Tallies;
+use streamgauge_aggregator::merge::{MergeError, Merger, Outputs};
+use streamgauge_aggregator::plan::Plan;
+use streamgauge_process::logging;
+use streamgauge_protocol::batch::{BatchHeader, BatchIter};
+
+use super::{Pause, Running};
+use crate::error::JobError;
+use crate::partitions::log::JobLog;
+use crate::state::internal::{Entry, Fence, classify};
+use crate::status::RecordExample;
+use crate::status::limits::{BrokerLimits, full_state};
+
+const READ_BYTES_MAX: usize = 256 * 1024;
+/// Applying pauses while a checkpoint needs more memory than this, because its groups change faster
+/// than it is written.
+const CHECKPOINT_BYTES_MAX: usize = 16 << 20;
+
+/// The longest wait for other jobs to restore their states. Some may never start.
+const RESTORES_TIME_MAX: Duration = Duration::from_secs(10);
+
+impl Running {
+    /// Applies one chunk of the log. Returns false if there is none, if outputs or a checkpoint
+    /// must be sent first, or if the state is full and no window ends.
+    pub(super) async fn apply_available(&mut self) -> Result<bool, JobError> {
+        self.awaits_restores = self.restored_at.elapsed() < RESTORES_TIME_MAX
+            && self
+                .share
+                .awaits_restores(self.task.cluster.memory_bytes_max());
+        if self.awaits_restores {
+            return Ok(false);
+        }
+        if !self.merger.is_done() {
+            return self.send_more();
+        }
+        self.task
+            .links
+            .applied
+            .store(self.position, Ordering::Release);
+        let end = self.task.log.stable_offset();
+        if self.position >= end
+            || self.outputs.is_full()
+            || self.merger.snapshot_bytes() >= CHECKPOINT_BYTES_MAX
+        {
+            return Ok(false);
+        }
+        let limits = self.update_limits();
+        if let Some(pause) = &self.pause
+            && !limits.supersedes(pause.limits)
+        {
+            let searched_to = pause.searched_to;
+            return match searched_to < end {
+                true => self.look_for_relief(searched_to, end).await,
+                false => Ok(false),
+            };
+        }
+        let (batches, next_offset) = read_batches(&*self.task.log, self.position).await?;
+        for (header, batch) in &batches {
+            let entry = classify(header, batch)
+                .map_err(|error| JobError::corrupt(header.base_offset, error))?;
+            if let Entry::Rules(mark) = &entry {
+                self.take_rules(mark)?;
+                self.checkpoints.note_applied(batch.len());
+            }
+            if let Entry::Fence(fence) = &entry {
+                self.take_fence(fence)?;
+            }
+            if let Entry::Partials {
+                epoch,
+                result_bytes_max,
+                tallies,
+            } = entry
+                && epoch >= self.fence.epoch
+            {
+                self.merger.set_result_bytes_max(result_bytes_max);
+                self.merger
+                    .set_relieved(header.base_offset < self.relief_at);
+                if !self.apply(header, batch, tallies)? {
+                    self.pause = Some(Pause {
+                        limits,
+                        searched_to: self.position,
+                        covers: BTreeMap::new(),
+                    });
+                    return Ok(true);
+                }
+                self.end_pause();
+            }
+            self.position = header.last_offset() + 1;
+            if !self.merger.is_done() {
+                return Ok(true);
+            }
+        }
+        // Normally this changes nothing: only compaction leaves offsets without batches, and
+        // internal topics are not compacted.
+        self.position = self.position.max(next_offset);
+        self.task
+            .links
+            .applied
+            .store(self.position, Ordering::Release);
+        Ok(true)
+    }
+
+    /// Looks in one chunk of the log for a batch that ends a window. The state is then too large
+    /// only for a moment, so everything up to there can be applied. The job's status says that the
+    /// job pauses only if there is no such batch up to the log's end.
+    async fn look_for_relief(&mut self, from: i64, end: i64) -> Result<bool, JobError> {
+        let (batches, next_offset) = read_batches(&*self.task.log, from).await?;
+        let Some(pause) = &mut self.pause else {
+            return Ok(true);
+        };
+        for (header, batch) in &batches {
+            if self.merger.is_relief(batch, &mut pause.covers) {
+                self.relief_at = header.last_offset() + 1;
+                self.end_pause();
+                return Ok(true);
+            }
+        }
+        pause.searched_to = next_offset;
+        if next_offset >= end {
+            let limits = pause.limits;
+            self.show_full_state(limits);
+        }
+        Ok(true)
+    }
+
+    /// Gives the merger the limits that the broker has now.
+    fn update_limits(&mut self) -> BrokerLimits {
+        self.share.set(self.merger.memory_bytes());
+        let of_all_jobs = self.task.cluster.memory_bytes_max();
+        let limits = BrokerLimits {
+            of_partition: self.task.cluster.state_bytes_max(),
+            of_all_jobs,
+            share: self.share.bytes_max(of_all_jobs),
+        };
+        self.merger.set_state_bytes_max(limits.of_partition);
+        self.merger.set_memory_bytes_max(limits.share);
+        limits
+    }
+
+    fn show_full_state(&self, limits: BrokerLimits) {
+        let partition = self.task.internal_partition;
+        let reason = full_state(
+            partition,
+            self.merger.state_size(),
+            self.task.limits,
+            limits,
+        );
+        self.task.links.pauses.set(partition, Some(reason));
+    }
+
+    fn take_fence(&mut self, fence: &Fence) -> Result<(), JobError> {
+        if fence.epoch <= self.fence.epoch {
+            return Ok(());
+        }
+        if fence.is_last && !self.fence.is_last {
+            self.outputs.send(self.merger.end_alerts())?;
+        }
+        self.merger.set_scope(fence.scope.clone());
+        self.fence = fence.clone();
+        Ok(())
+    }
+
+    fn end_pause(&mut self) {
+        if self.pause.take().is_some() {
+            self.task
+                .links
+                .pauses
+                .set(self.task.internal_partition, None);
+        }
+    }
+
+    /// Sends the next results of a batch that has very many. Returns false if others or a
+    /// checkpoint must be sent first, or if the state is full.
+    pub(super) fn send_more(&mut self) -> Result<bool, JobError> {
+        if self.outputs.is_full() || self.merger.snapshot_bytes() >= CHECKPOINT_BYTES_MAX {
+            self.activity.end();
+            return Ok(false);
+        }
+        let limits = self.update_limits();
+        let outputs = match self.work(Merger::go_on) {
+            Ok(outputs) => outputs,
+            Err(MergeError::StateFull { .. }) => {
+                self.is_interrupted = true;
+                self.show_full_state(limits);
+                return Ok(false);
+            }
+            Err(error) => return Err(JobError::Retry(error.to_string())),
+        };
+        if std::mem::take(&mut self.is_interrupted) {
+            self.task
+                .links
+                .pauses
+                .set(self.task.internal_partition, None);
+        }
+        self.send(outputs)?;
+        Ok(true)
+    }
+
+    /// Has the merger do a portion of a batch. The task is at work until the batch's last portion.
+    fn work(
+        &mut self,
+        portion: impl FnOnce(&mut Merger<Plan>) -> Result<Outputs, MergeError>,
+    ) -> Result<Outputs, MergeError> {
+        if !self.is_interrupted {
+            self.activity
+                .begin("merge", self.task.internal_partition, self.position);
+        }
+        let outputs = portion(&mut self.merger);
+        if outputs.is_err() || self.merger.is_done() {
+            self.activity.end();
+        }
+        outputs
+    }
+
+    /// Applies a batch. Returns false if the state is full.
+    fn apply(
+        &mut self,
+        header: &BatchHeader,
+        batch: &Bytes,
+        tallies: Option<Tallies>,
+    ) -> Result<bool, JobError> {
+        let is_new = header.last_offset() >= self.merger.next_offset();
+        let outputs = match self.work(|merger| merger.apply_batch(batch)) {
+            Ok(outputs) => outputs,
+            Err(MergeError::StateFull { .. }) => return Ok(false),
+            Err(MergeError::Level(error)) => {
+                return Err(JobError::level(&self.task.plan.topic, error));
+            }
+            Err(error) => return Err(JobError::Retry(error.to_string())),
+        };
+        self.checkpoints.note_applied(batch.len());
+        if is_new && outputs.refused.is_none() {
+            self.bookkeeper.begin(tallies);
+        }
+        if let Some(refusal) = &outputs.refused
+            && header.base_offset >= self.live_from
+        {
+            logging::debug!(
+                topic = %self.task.plan.topic, internal_partition = self.task.internal_partition, ?refusal,
+                "a batch of partials was refused"
+            );
+            self.task.links.note_refusal();
+        }
+        self.send(outputs)?;
+        Ok(true)
+    }
+
+    /// Sends outputs, and notes the records among them that are in no result.
+    fn send(&mut self, outputs: Outputs) -> Result<(), JobError> {
+        self.bookkeeper.note(&outputs);
+        if self.merger.is_done() {
+            let start_offset = |source| self.task.start.start_offset(source);
+            self.bookkeeper.finish(self.merger.covers(), start_offset);
+        }
+        let status = &self.task.links.status;
+        if let Some(latest) = outputs.late.last() {
+            status.note_late(outputs.late.len() as u64, latest);
+        }
+        for dead in outputs
+            .dead_letters
+            .iter()
+            .filter(|dead| dead.is_from_merge)
+        {
+            let example = RecordExample::from(&BadRecord::from(&dead.letter.record));
+            status.note_unreadable(&dead.letter.reason, 1, example);
+        }
+        self.outputs.send(outputs)
+    }
+}
+
+/// Reads the next batches from an offset on. Returns the offset after them as well.
+async fn read_batches(
+    log: &dyn JobLog,
+    offset: i64,
+) -> Result<(Vec<(BatchHeader, Bytes)>, i64), JobError> {
+    let chunk = log.read(offset, READ_BYTES_MAX).await?;
+    let mut batches = Vec::new();
+    for slice in &chunk.slices {
+        for batch in BatchIter::new(slice.clone()) {
+            let batch = batch.map_err(|error| JobError::corrupt(offset, error))?;
+            if batch.0.last_offset() >= offset {
+                batches.push(batch);
+            }
+        }
+    }
+    Ok((batches, chunk.next_offset))
+}

@@ -1,0 +1,186 @@
+//! Restores the state from a checkpoint, and writes new ones.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use streamgauge_aggregator::merge::Merger;
+use streamgauge_aggregator::merge::operator::Extent;
+use streamgauge_aggregator::snapshot::SnapshotError;
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use super::{MergeTask, Running};
+use crate::account::Bookkeeper;
+use crate::error::JobError;
+use crate::merge::output::{OutputWriter, output_counts};
+use crate::state::checkpoint::Checkpoints;
+use crate::state::internal::{CheckpointMeta, StartMark};
+use crate::state::scan::Found;
+
+impl Running {
+    pub(super) async fn restore(task: MergeTask, found: Found) -> Result<Running, JobError> {
+        if let Some(unreadable) = &found.unreadable {
+            return Err(JobError::level(&task.plan.topic, unreadable.error));
+        }
+        let now_ms = (task.clock)();
+        let log = Arc::clone(&task.log);
+        let checkpoints = Checkpoints::new(task.policy, log, found.chain.as_ref(), now_ms);
+        let detector = task.cluster.crash_detector();
+        let [activity, checkpoint_activity] =
+            [(); 2].map(|()| detector.activity(&task.plan.topic, task.first_producer_id));
+        let mut rules = None;
+        let (mut merger, checkpoint) = match found.chain {
+            Some(chain) => {
+                let checkpoint = chain.latest().meta.clone();
+                let mut plan = Arc::clone(&task.plan);
+                if plan.rules.is_some() {
+                    plan = task.plan_of(&checkpoint.start)?;
+                    rules = Some(checkpoint.start.clone());
+                }
+                let partition = task.internal_partition;
+                let restore =
+                    || Merger::restore(plan, partition, task.config, chain.into_snapshots());
+                let merger = activity
+                    .during("restore", partition, checkpoint.state_offset, restore)
+                    .map_err(|error| match error {
+                        SnapshotError::Level(error) => JobError::level(&task.plan.topic, error),
+                        error => JobError::Permanent(error.to_string()),
+                    })?;
+                (merger, Some(checkpoint))
+            }
+            None => {
+                if found.start_offset > 0 {
+                    return Err(JobError::Permanent(format!(
+                        "internal partition {} begins at offset {} without a checkpoint: records were deleted from it",
+                        task.internal_partition, found.start_offset
+                    )));
+                }
+                let merger = Merger::new(
+                    Arc::clone(&task.plan),
+                    task.internal_partition,
+                    task.source_partitions,
+                    task.config,
+                );
+                (merger, None)
+            }
+        };
+        let outputs = OutputWriter::open(
+            task.output_logs.clone(),
+            task.first_producer_id,
+            task.internal_partition,
+            task.plan
+                .source_topics()
+                .into_iter()
+                .map(str::to_owned)
+                .collect(),
+            output_counts(&merger),
+            checkpoint.as_ref(),
+        )
+        .await?
+        .with_schema(task.result_schema.clone());
+        let position = merger.next_offset();
+        let ledger = checkpoint.as_ref().map(|it| it.ledger.clone());
+        let mut bookkeeper = Bookkeeper::new(ledger.unwrap_or_default());
+        bookkeeper.finish(merger.covers(), |source| task.start.start_offset(source));
+        let fence = checkpoint
+            .map(|checkpoint| *checkpoint.fence)
+            .unwrap_or_default();
+        merger.set_scope(fence.scope.clone());
+        // The merger's own plan may be that of earlier alert rules.
+        merger.set_limits(task.limits);
+        Ok(Running {
+            fence,
+            live_from: task.log.stable_offset(),
+            merger,
+            outputs,
+            checkpoints,
+            bookkeeper,
+            position,
+            waiting: Vec::new(),
+            pause: None,
+            is_interrupted: false,
+            share: task.cluster.state_budget().join(&task.plan.topic),
+            restored_at: Instant::now(),
+            awaits_restores: false,
+            activity,
+            checkpoint_activity,
+            relief_at: 0,
+            rules,
+            changing_rules: None,
+            rules_pause: Duration::ZERO,
+            task,
+        })
+    }
+
+    /// Waits until all outputs so far are committed. Otherwise a restored state could skip an
+    /// output that was never appended.
+    pub(super) async fn begin_checkpoint(&mut self) -> Result<(), JobError> {
+        self.outputs.drain().await?;
+        let now_ms = (self.task.clock)();
+        let after = self.checkpoints.predecessor();
+        let after = after.filter(|_| self.merger.can_save_changes());
+        self.merger.begin_snapshot(match after {
+            Some(_) => Extent::Changes,
+            None => Extent::Everything,
+        });
+        let meta = CheckpointMeta {
+            // Not made from the clock, which may go back between two starts.
+            id: Uuid::new_v4().as_u128() as u64,
+            after,
+            state_offset: self.merger.next_offset(),
+            start: match &self.rules {
+                Some(rules) => rules.clone(),
+                None => StartMark::clone(&self.task.start),
+            },
+            output_ends: self.outputs.ends(),
+            output_generations: self.outputs.generations(),
+            fence: Box::new(self.fence.clone()),
+            ledger: self.bookkeeper.ledger().clone(),
+        };
+        self.checkpoints.begin(&meta, now_ms)
+    }
+
+    /// Passes on as many chunks of the snapshot as the checkpoint can take now.
+    pub(super) fn write_chunks(&mut self) -> Result<(), JobError> {
+        let (partition, offset) = (self.task.internal_partition, self.position);
+        while self.checkpoints.wants_chunk()
+            && let Some(chunk) =
+                self.checkpoint_activity
+                    .during("checkpoint", partition, offset, || self.merger.next_chunk())
+        {
+            self.checkpoints.add_chunk(&chunk, (self.task.clock)())?;
+        }
+        Ok(())
+    }
+
+    async fn write_checkpoint(&mut self) -> Result<(), JobError> {
+        while self.checkpoints.is_writing() {
+            self.write_chunks()?;
+            self.checkpoints.advance().await?;
+        }
+        Ok(())
+    }
+
+    /// Leaves a checkpoint of everything applied, so that the next start replays little and nothing
+    /// twice.
+    pub(super) async fn finish(&mut self) -> Result<(), JobError> {
+        while !self.merger.is_done() {
+            if self.send_more()? {
+                // A batch may take very long, and the task is dropped if it does not end in time.
+                tokio::task::yield_now().await;
+            } else if self.is_interrupted {
+                // No checkpoint can begin within a batch. The next task replays it.
+                return self.write_checkpoint().await;
+            } else {
+                self.outputs.next_answer().await?;
+                self.write_checkpoint().await?;
+            }
+        }
+        self.write_checkpoint().await?;
+        if self.checkpoints.is_wanted() {
+            self.begin_checkpoint().await?;
+            self.write_checkpoint().await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,217 @@
+//! The merge task of one internal partition: restores the state, replays the log, applies what
+//! commits, sends outputs and makes checkpoints.
+
+mod applying;
+mod checkpointing;
+mod publishing;
+mod rules;
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use streamgauge_aggregator::declaration::Limits;
+use streamgauge_aggregator::merge::{Merger, MergerConfig};
+use streamgauge_aggregator::partial::Cover;
+use streamgauge_aggregator::plan::Plan;
+use tokio::sync::{Notify, mpsc, oneshot, watch};
+use tokio::time::Instant;
+
+use super::merge_links::{MergeLinks, MergeState};
+use super::output::{OutputLogs, OutputWriter};
+use crate::account::Bookkeeper;
+use crate::config::Clock;
+use crate::error::JobError;
+use crate::partitions::cluster::JobCluster;
+use crate::partitions::log::{JobLog, LogError};
+use crate::safeguards::budget::Share;
+use crate::safeguards::crashes::Activity;
+use crate::source::schemas::ResultSchema;
+use crate::state::checkpoint::{CheckpointPolicy, Checkpoints};
+use crate::state::internal::{Fence, StartMark};
+use crate::state::scan::{Found, scan};
+use crate::status::limits::BrokerLimits;
+use crate::status::requests::UsualQuestion;
+
+/// How often a task that waits for memory checks whether other jobs have freed some.
+const BUDGET_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Everything that a merge task is given.
+pub struct MergeTask {
+    pub plan: Arc<Plan>,
+    pub internal_partition: i32,
+    pub internal_partitions: i32,
+    pub source_partitions: i32,
+    pub start: Arc<StartMark>,
+    pub log: Arc<dyn JobLog>,
+    /// The logs for results, late records and dead letters.
+    pub output_logs: Vec<Option<OutputLogs>>,
+    pub(super) result_schema: Option<ResultSchema>,
+    pub first_producer_id: i64,
+    pub config: MergerConfig,
+    /// Says how much memory the state may take.
+    pub cluster: Arc<dyn JobCluster>,
+    pub policy: CheckpointPolicy,
+    pub clock: Clock,
+    pub requests: mpsc::Receiver<oneshot::Sender<MergeState>>,
+    /// From people who look at charts.
+    pub questions: mpsc::Receiver<UsualQuestion>,
+    pub links: MergeLinks,
+    pub limits: Limits,
+    pub broker_id: i32,
+    /// The task also tells the time of these derived partitions, which only later versions write.
+    pub later_partitions: Range<i32>,
+    pub stop: watch::Receiver<bool>,
+}
+
+struct Running {
+    task: MergeTask,
+    merger: Merger<Plan>,
+    outputs: OutputWriter,
+    checkpoints: Checkpoints,
+    bookkeeper: Bookkeeper,
+    /// The next internal offset to read.
+    position: i64,
+    /// Batches below this offset are replayed; nobody is notified if they are refused.
+    live_from: i64,
+    fence: Fence,
+    waiting: Vec<(i64, oneshot::Sender<MergeState>)>,
+    /// Set while the state is too large for the next batch.
+    pause: Option<Pause>,
+    /// True while the state is too large for the rest of the last batch.
+    is_interrupted: bool,
+    share: Share,
+    restored_at: Instant,
+    /// See [`Share::awaits_restores`].
+    awaits_restores: bool,
+    activity: Arc<Activity>,
+    /// Checkpoints are written between the portions of a batch.
+    checkpoint_activity: Arc<Activity>,
+    /// Batches below this offset are applied even if the state is full, because the last of them
+    /// ends a window.
+    relief_at: i64,
+    /// Which alert rules the merger judges by. `None` if there are none, or before the log names
+    /// them.
+    rules: Option<StartMark>,
+    /// Set while the task's own rules are on their way to the log.
+    changing_rules: Option<BoxFuture<'static, Result<i64, LogError>>>,
+    /// How long to wait before they are written.
+    rules_pause: Duration,
+}
+
+/// The next batch is applied once the limit is another one, or a later batch ends a window.
+struct Pause {
+    limits: BrokerLimits,
+    /// No batch from the next one up to this offset ends a window.
+    searched_to: i64,
+    /// How far these batches lead, by source partition.
+    covers: BTreeMap<i32, Cover>,
+}
+
+impl MergeTask {
+    /// Runs until it is told to stop. `found` is what [`crate::state::scan::scan`] has found in the
+    /// log, if that was scanned already.
+    pub fn run(self, found: Option<Found>) -> impl Future<Output = Result<(), JobError>> {
+        let restoring = self.cluster.state_budget().begin_restore();
+        self.restore_and_run(found, restoring)
+    }
+
+    async fn restore_and_run(
+        self,
+        found: Option<Found>,
+        restoring: Arc<()>,
+    ) -> Result<(), JobError> {
+        let found = match found {
+            Some(found) => found,
+            None => {
+                self.log.catch_up().await?;
+                scan(&self.log).await?
+            }
+        };
+        let mut running = Running::restore(self, found).await?;
+        running.share.set(running.merger.memory_bytes());
+        drop(restoring);
+        let result = running.run().await;
+        // Everything sent must be answered before another task begins. Otherwise that one could not
+        // be sure of the last sequences.
+        let drained = running.outputs.drain().await;
+        result.and(drained)
+    }
+}
+
+impl Running {
+    async fn run(&mut self) -> Result<(), JobError> {
+        let notify = Arc::new(Notify::new());
+        let mut stop = self.task.stop.clone();
+        let mut settings = self.task.cluster.changes();
+        loop {
+            if *stop.borrow_and_update() {
+                return self.finish().await;
+            }
+            settings.borrow_and_update();
+            self.task.log.wake(&notify);
+            let progressed = self.apply_available().await?;
+            if !progressed {
+                self.change_rules()?;
+            }
+            // A handover that follows the answer must find the version's gaps.
+            if let Some(ledger) = self.bookkeeper.take_change() {
+                let status = &self.task.links.status;
+                status.set_ledger(self.task.internal_partition, ledger);
+            }
+            self.answer_requests();
+            self.publish();
+            let state_bytes = self.merger.state_size().bytes;
+            self.share.set(self.merger.memory_bytes());
+            if self.merger.is_done() && self.checkpoints.is_due(state_bytes, (self.task.clock)()) {
+                self.begin_checkpoint().await?;
+            }
+            self.write_chunks()?;
+            if progressed {
+                // Let other tasks run between two chunks.
+                tokio::task::yield_now().await;
+            }
+            let due_in = self.checkpoints.due_at_ms() - (self.task.clock)();
+            let due = Duration::from_millis(due_in.max(1).unsigned_abs());
+            tokio::select! {
+                biased;
+                changed = stop.changed() => if changed.is_err() { return self.finish().await; },
+                Some(reply) = self.task.requests.recv() => {
+                    self.waiting.retain(|(_, reply)| !reply.is_closed());
+                    // All appends that combine has had answers for are below this offset.
+                    self.waiting.push((self.task.log.appended_end(), reply));
+                }
+                Some(question) = self.task.questions.recv() => {
+                    let UsualQuestion { group, alert, starts_ms, reply } = question;
+                    // Whoever has asked may be gone.
+                    drop(reply.send(self.merger.usual_at(&group, &alert, &starts_ms)));
+                }
+                answered = self.outputs.next_answer(), if !self.outputs.is_drained() => answered?,
+                changed = answer_of(&mut self.changing_rules), if self.changing_rules.is_some() => {
+                    // The batch comes back with the log.
+                    changed?;
+                }
+                written = self.checkpoints.advance(), if self.checkpoints.is_writing() => written?,
+                () = std::future::ready(()), if progressed => {}
+                () = notify.notified() => {}
+                Ok(()) = settings.changed() => {}
+                () = tokio::time::sleep(BUDGET_INTERVAL), if self.pause.is_some() || self.is_interrupted || self.awaits_restores => {}
+                () = tokio::time::sleep(due), if self.checkpoints.is_wanted() && !self.checkpoints.is_writing() => {}
+            }
+        }
+    }
+}
+
+/// Waits for an append, if there is one.
+async fn answer_of(
+    append: &mut Option<BoxFuture<'static, Result<i64, LogError>>>,
+) -> Result<(), JobError> {
+    if let Some(appending) = append {
+        let answer = appending.await;
+        *append = None;
+        answer.map_err(|error| JobError::retry("the rules cannot be appended", error))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,136 @@
+//! Reports how far the task has come: to combine, to downstream jobs and in the status.
+
+use streamgauge_aggregator::job::Job;
+use streamgauge_replica::shard::derived_times::DerivedTime;
+
+use super::{MergeTask, Running};
+use crate::merge::merge_links::MergeState;
+use crate::status::MergeStatus;
+use crate::status::limits::LimitStatus;
+use crate::status::progress::MergeProgress;
+
+impl Running {
+    pub(super) fn answer_requests(&mut self) {
+        // A pause may have to end before the task's own rules can count.
+        let may_begin = self.has_own_rules() || self.pause.is_some();
+        if !self.merger.is_done() || !may_begin {
+            return;
+        }
+        // A pause may end only with what a new combiner sends, so its request cannot wait for that.
+        // If the log's next batches are applied after all, the new combiner's are refused, and it
+        // starts anew.
+        let searched_to = self.pause.as_ref().map(|pause| pause.searched_to);
+        let position = searched_to.unwrap_or(self.position);
+        let (ready, waiting) = std::mem::take(&mut self.waiting)
+            .into_iter()
+            .partition(|(end, _)| *end <= position);
+        self.waiting = waiting;
+        for (_, reply) in ready {
+            let state = MergeState {
+                covers: self.merger.covers().collect(),
+                watermark: self.merger.watermark(),
+                reported_to: self
+                    .merger
+                    .reported_to()
+                    .saturating_sub(self.task.plan.result_delay_ms()),
+                open_panes: self.merger.open_panes(),
+                newest_result_ms: self.merger.newest_result_ms(),
+                epoch: self.fence.epoch,
+                is_written: self.outputs.is_drained(),
+                current_at_ms: self.bookkeeper.ledger().current_at_ms(),
+            };
+            drop(reply.send(state));
+        }
+    }
+
+    /// Says how far the results are complete: once all that were made are in their log.
+    fn publish_time(&self) {
+        if !self.merger.is_done() {
+            return;
+        }
+        let MergeTask {
+            plan,
+            internal_partition,
+            config,
+            ..
+        } = &self.task;
+        if plan.sends_events() {
+            self.task
+                .links
+                .set_awaited(*internal_partition, self.merger.next_due());
+            self.task
+                .links
+                .next_final
+                .send_replace(self.merger.next_final());
+        }
+        let time_max = self
+            .fence
+            .next_result_ms
+            .map_or(i64::MAX, |next| next.saturating_sub(1));
+        let delayed = |time_ms: i64| time_ms.saturating_sub(plan.result_delay_ms()).min(time_max);
+        let is_quiet = self.merger.covers().all(|(_, cover)| cover.state.idle);
+        for (partition, target) in (*internal_partition..).zip(0..config.targets) {
+            let Some(end_offset) = self.outputs.results_end(target) else {
+                return;
+            };
+            let time = DerivedTime {
+                end_offset,
+                time_ms: delayed(plan.late_at(self.merger.watermark())),
+                watermark_ms: delayed(self.merger.watermark()),
+                reported_ms: delayed(self.merger.reported_to()),
+                is_quiet,
+            };
+            self.task.links.derived_times.report(partition, time);
+            for later in self.task.later_partitions.clone() {
+                self.task.links.derived_times.report(
+                    later,
+                    DerivedTime {
+                        end_offset: 0,
+                        ..time
+                    },
+                );
+            }
+        }
+    }
+
+    pub(super) fn publish(&self) {
+        self.publish_time();
+        let counters = self.merger.counters();
+        let size = self.merger.state_size();
+        let mut status = MergeStatus {
+            broker: Some(self.task.broker_id),
+            watermark_ms: self.merger.watermark(),
+            reported_to_ms: self
+                .merger
+                .reported_to()
+                .saturating_sub(self.task.plan.result_delay_ms()),
+            lag: self.task.log.high_watermark().saturating_sub(self.position),
+            windows_open: size.windows,
+            groups: size.groups,
+            state_bytes: size.bytes,
+            limits: LimitStatus {
+                memory_bytes: self.merger.memory_bytes(),
+                memory_share_bytes: Some(self.task.cluster.memory_bytes_max())
+                    .filter(|budget| *budget < usize::MAX)
+                    .map(|budget| self.share.bytes_max(budget)),
+                ..LimitStatus::new(self.task.limits, self.task.cluster.state_bytes_max())
+            },
+            results: counters.results,
+            late: counters.late,
+            dead_letters: counters.dead_letters,
+            rows_for_closed_windows: counters.rows_for_closed_windows,
+            observed: self.merger.observed(),
+            progress: MergeProgress::new(&self.merger, self.outputs.batches()),
+        };
+        self.task.links.status.update(|job| {
+            if !self.merger.is_done() {
+                // The merger's times are ahead of its results.
+                let shown = job.merges.get(&self.task.internal_partition);
+                status.watermark_ms = shown.map_or(i64::MIN, |it| it.watermark_ms);
+                status.reported_to_ms = shown.map_or(i64::MIN, |it| it.reported_to_ms);
+            }
+            job.merges.insert(self.task.internal_partition, status);
+        });
+        self.task.links.published.notify_one();
+    }
+}
