@@ -70,6 +70,7 @@ pub(crate) struct JoinStage {
 
 /// The use of the joined records.
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "a job has only one")]
 pub(crate) enum Sink {
     Records(Selection),
     Pattern(Arc<Pattern>),

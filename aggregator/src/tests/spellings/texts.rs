@@ -128,9 +128,7 @@ pub fn tables_of(job: &Declaration, records: &[Sent]) -> Option<String> {
     for record in records {
         let source = job.sources().find(|it| it.topic == record.topic)?;
         let is_plain = source.format == Format::Json && source.unnest.is_empty();
-        let Some(value) = record.value.as_deref().filter(|_| is_plain) else {
-            return None;
-        };
+        let value = record.value.as_deref().filter(|_| is_plain)?;
         let columns = tables.entry(&record.topic).or_default();
         for (name, value) in serde_json::from_slice::<Value>(value).ok()?.as_object()? {
             let kind = match value {
