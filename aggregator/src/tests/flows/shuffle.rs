@@ -11,6 +11,7 @@ use crate::compiled::flow::source_id;
 use crate::compiled::plan::Plan;
 use crate::engine::combine::{Combiner, CombinerConfig};
 use crate::engine::merge::{Merger, MergerConfig};
+use crate::query::declaration::planner::marked;
 use crate::validation::check::compile;
 
 const KINDS: &[&str] = &["inner", "inner", "left", "right", "full"];
@@ -89,8 +90,10 @@ proptest! {
         left in select(&["a", "b"][..]),
         key in select(&["k: a.k", "k: b.k", "k: c.k", "j: a.j, k: b.k", "k: a.j"][..]),
         (sink, bad_values) in (select(SINKS), select(&["", ", bad_values: null"][..])),
+        is_legacy: bool,
         arrivals in prop::collection::vec((0..3usize, 0..24i64, select(KEYS), 0..2, 0..6), 0..150),
     ) {
+        let plan = |fields: &str| if is_legacy { plan(&marked(fields)) } else { plan(fields) };
         // Only a key that is a plain field is read without evaluating it.
         let [shuffled, evaluated] = ["c.k", "coalesce(c.k, c.k)"].map(|right| plan(&format!(
             "from: {{ topic: a{bad_values} }}\njoin:\n\
@@ -98,12 +101,19 @@ proptest! {
              - {{ topic: c, on: '{left}.k = {right} and c.j = a.j', type: {second}, within: 18ms }}\n{}",
             sink.replace("KEY", key)
         )));
+        prop_assert_eq!(shuffled.has_legacy_planner(), is_legacy);
         let records = (100..).zip(arrivals).map(|(id, (input, back, k, j, flush))| {
             (input, 2 * (id / 2 - back), format!(r#"{{"id":{id},"j":{j},"k":{k}}}"#), flush == 0)
         });
         let records = Vec::from_iter(records);
         let internals = if shuffled.is_copartitioned() { 3 } else { 1 };
-        prop_assert_eq!(run(&shuffled, internals, &records), run(&evaluated, 1, &records));
+        let mut both = [run(&shuffled, internals, &records), run(&evaluated, 1, &records)];
+        // A tree emits the unmatched rows of a report together, so their place among the pairs
+        // depends on the steps of the watermark.
+        if !is_legacy && [first, second] != ["inner"; 2] {
+            both.iter_mut().flat_map(|it| &mut it.0).for_each(|results| results.sort());
+        }
+        prop_assert_eq!(&both[0], &both[1]);
     }
 }
 
