@@ -107,7 +107,9 @@ proptest! {
         ),
     ) {
         // Texts that nothing declares or computes as times are keys like other texts.
-        let mixes_spellings = mixes_spellings && !declared.is_empty();
+        // A column of GROUP BY keeps its spelling too. The job warns of both.
+        let is_text_key = declared.is_empty() || query.contains("GROUP BY <");
+        let mixes_spellings = mixes_spellings && !is_text_key;
         let records = Vec::from_iter((1..).zip(times).map(|(time_ms, (n, times))| {
             let [(t, t_ms), (u, u_ms)] = times.map(|(offset_ms, spelling)| {
                 let spelling = if mixes_spellings { spelling } else { usual_spelling };

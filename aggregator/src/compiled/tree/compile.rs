@@ -247,6 +247,7 @@ impl<'c> Compiler<'c> {
         let mut naming = Naming::of_scope(relation.typed_scope(self.tree.has_legacy_planner));
         naming.has_legacy_planner = self.tree.has_legacy_planner;
         naming.time_fields = self.time_fields(relation, 0);
+        naming.has_union = (relation.all().iter()).any(|it| matches!(it.operator, Operator::Union));
         Slots(Projection::with_naming(naming))
     }
 

@@ -457,7 +457,7 @@ fn a_result_that_cannot_be_computed_is_shown_with_its_group() {
 }
 
 #[test]
-fn undeclared_times_in_several_spellings_are_named_as_keys() {
+fn times_in_several_spellings_are_named_as_keys() {
     let usual = [
         r#"{"t":"2026-01-05T10:00:00Z"}"#,
         r#"{"t":"2026-01-05T10:00:01.5Z"}"#,
@@ -471,6 +471,10 @@ fn undeclared_times_in_several_spellings_are_named_as_keys() {
         &mixed,
         &[],
     );
+    let declared = "topic: t\nsql: CREATE TABLE s (t TIMESTAMP(3)); \
+                    SELECT t, COUNT(*) AS n FROM s GROUP BY t\n";
+    check_text(declared, &[&usual], &[]);
+    check_text(declared, &[&mixed], &[warning]);
     let join = "topic: t\nsql: SELECT l.t FROM l JOIN r ON l.t = r.t\n";
     check_text(
         join,

@@ -98,7 +98,7 @@ fn times_as_keys(plan: &Plan, observed: &Observed) -> Vec<Warning> {
             warnings.extend(pairs.find(|(one, other)| differ(one, other)).map(|(one, other)| {
                 let advice = format!(
                     "{} and {} are spelled differently, and equal times may not match: write \
-                     cast(… as timestamp), or declare the column",
+                     cast(… as timestamp)",
                     one.to_json(),
                     other.to_json()
                 );

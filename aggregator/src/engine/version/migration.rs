@@ -141,7 +141,7 @@ mod tests {
             (grouped("n / 2"), in_place),
             (grouped("ARRAY_MAX(a) / 2"), cutover),
             (grouped("CAST(f AS STRING)"), cutover),
-            (grouped("t"), cutover),
+            (grouped("t"), in_place),
             (declared(WINDOW), in_place),
             (declared(&sessions), in_place),
             (

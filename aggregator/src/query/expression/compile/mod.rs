@@ -112,13 +112,15 @@ impl Scalar {
 
     /// Like [`Scalar::compile`], for a column of GROUP BY, which may be a declared array, map or row.
     pub fn compile_group(&self, projection: &mut Projection) -> Result<Expression, CompileError> {
+        let has_union = projection.naming.has_union;
         let mut compiler = Compiler::new(Scope::Record(projection));
         let expression = compiler.expression(self.tree()?)?;
-        let node = compiler.as_declared(expression.node);
-        Ok(Expression {
-            node: compiler.as_key(node),
-            ..expression
-        })
+        let node = match compiler.as_declared(expression.node) {
+            // Results show this key, and keep the spelling of its source.
+            field @ Node::Field { .. } if !has_union => field,
+            other => compiler.as_key(other),
+        };
+        Ok(Expression { node, ..expression })
     }
 
     /// See [`compile_over_results`].
