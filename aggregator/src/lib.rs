@@ -7,6 +7,7 @@ mod legacy;
 mod tools;
 
 mod engine;
+
 mod validation;
 
 mod parser;

@@ -74,7 +74,7 @@ impl Modules {
                 self.add_import(module, is_public(&import.vis), &import.tree, Vec::new());
             }
             Item::Mod(child) if !is_for_tests(&child.attrs) => {
-                let directory = directory.join(child.ident.to_string());
+                let directory = directory.join(directory_of(&child));
                 let items = child.content.map(|(_, items)| items);
                 let items = items.unwrap_or_else(|| read_module(&directory));
                 let target = Target::Module(self.add_module(Some(module), items, &directory));
@@ -235,6 +235,17 @@ pub fn is_for_tests(attributes: &[Attribute]) -> bool {
     let conditions = attributes.iter().filter(|it| it.path().is_ident("cfg"));
     let mut conditions = conditions.map(|it| it.to_token_stream().to_string());
     conditions.any(|condition| condition.contains("test") && !condition.contains("not"))
+}
+
+/// A module's place below its parent's directory. `#[path]` is used only in `mod.rs` files.
+fn directory_of(module: &syn::ItemMod) -> String {
+    let path = module.attrs.iter().find(|it| it.path().is_ident("path"));
+    let Some(path) = path.and_then(|it| it.meta.require_name_value().ok()) else {
+        return module.ident.to_string();
+    };
+    let file = path.value.to_token_stream().to_string();
+    let stem = file.trim_matches('"').trim_end_matches(".rs");
+    stem.trim_end_matches("/mod").to_owned()
 }
 
 fn read_module(directory: &Path) -> Vec<Item> {
