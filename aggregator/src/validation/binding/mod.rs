@@ -7,7 +7,7 @@ use super::changelog::{Changelog, is_table};
 use super::check::{CompileFailure, SourceTopic, compile, in_lines, parse, parts_for_new_version};
 use crate::compiled::plan::Plan;
 use crate::query::declaration::bindings::Bindings;
-use crate::query::declaration::{Declaration, INPUTS_MAX};
+use crate::query::declaration::{Declaration, INPUTS_MAX, planner};
 use patterns::matching;
 pub use patterns::{discover, has_patterns, pattern_warnings, unmatched_pattern, unread_topics};
 
@@ -75,7 +75,11 @@ fn bind_by<'t>(
 
 /// `new` with the bindings of `old`, if the job then continues with its state.
 pub fn with_bindings_of(topic: &str, old: &str, new: &str, partitions: i32) -> Option<String> {
-    let bound = Bindings::of(old).apply_to(new);
+    let mut bound = Bindings::of(old).apply_to(new);
+    // A job of the first release has the legacy planner without a binding that says so.
+    if planner::is_legacy(old) {
+        bound = planner::marked(&bound);
+    }
     let keeps_state =
         old == bound || parts_for_new_version(topic, old, &bound, partitions).is_empty();
     // A pattern that is written differently has no binding yet.

@@ -188,6 +188,13 @@ fn a_job_keeps_its_bindings_as_long_as_its_state() {
 }
 
 #[test]
+fn a_job_that_keeps_its_state_but_not_the_semantics_of_the_first_release_keeps_its_planner() {
+    let old = crate::query::declaration::legacy::marked(&format!("{MINUTES}key: window\n"));
+    let new = planner::marked(MINUTES);
+    assert_eq!(with_bindings_of("minutes", &old, &new, 1), Some(new));
+}
+
+#[test]
 fn a_job_that_adds_up_the_records_of_a_table_is_found() {
     let appended = |text: &str| appended_table(&compile("out", text).unwrap(), text, &find);
     let fields = "from: { topic: totals }\nwhere: n > 1";
