@@ -200,7 +200,9 @@ fn a_table_is_written_when_its_backlog_ends() {
         for end in ends {
             let mut job = Totals::new(text);
             assert_eq!([job.read(9, 20_000, 0), job.read(9, 5, 9_999)], [0, 0]);
+            assert!(job.mergers.iter().any(|it| it.holds_back_rows()), "{text}");
             assert_eq!(end(&mut job), 9, "{text}");
+            assert!(!job.mergers.iter().any(|it| it.holds_back_rows()), "{text}");
         }
     }
 }

@@ -549,6 +549,11 @@ impl<J: Job> Merger<J> {
         Some(late_at.saturating_add(self.job.allowed_lateness_ms()))
     }
 
+    /// True while rows wait for the end of a backlog. The watermark may have passed their times.
+    pub fn holds_back_rows(&self) -> bool {
+        self.operator.holds_back_rows()
+    }
+
     /// The number of results so far, by target.
     pub fn sequences(&self) -> &[u64] {
         &self.sequences

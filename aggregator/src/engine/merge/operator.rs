@@ -52,6 +52,11 @@ pub trait Operator: Debug + Send {
     /// may replace need not be reported then.
     fn set_backlog(&mut self, _is_backlog: bool) {}
 
+    /// True if changed rows wait for the end of a backlog.
+    fn holds_back_rows(&self) -> bool {
+        false
+    }
+
     /// True if [`Operator::report`] would report or drop something.
     fn has_due(&self, over_at: i64, late_at: i64) -> bool;
 

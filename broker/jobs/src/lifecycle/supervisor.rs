@@ -545,11 +545,14 @@ impl Supervisor {
     }
 
     /// The results of a reset follow those that they replace, however old these are. Early results
-    /// follow the fastest source partition, however far that is ahead of the watermark.
+    /// follow the fastest source partition, however far that is ahead of the watermark. The rows
+    /// that a backlog has held back have any of its times.
     fn is_unordered(&self, topic: &str) -> bool {
         let derived = self.cluster.derived_topic(topic);
         derived.is_some_and(|derived| derived.versions.has_recomputed)
-            || (self.plan(topic)).is_some_and(|plan| plan.emission != Emission::OnClose)
+            || (self.plan(topic)).is_some_and(|plan| {
+                plan.emission != Emission::OnClose || plan.holds_back_backlogs()
+            })
     }
 
     /// How far the results in a derived topic lie behind earlier ones, at most. `None` if no job

@@ -8,7 +8,7 @@ use super::changes::{Changes, Head};
 use super::{Clock, Context, STEP_ROWS, State, StateMut, TreeOperator, has_ended};
 use crate::compiled::flow::{Written, split_source};
 use crate::compiled::observed::{Observed, Place};
-use crate::compiled::tree::{Node, Upsert};
+use crate::compiled::tree::{Kind, Node, Upsert};
 use crate::engine::merge::groups::Fetched;
 use crate::engine::merge::operator::{Added, Due, Extent, Operator, Reporter, StateSize};
 use crate::engine::merge::store::{put_item, put_items};
@@ -75,6 +75,17 @@ impl Operator for TreeOperator {
 
     fn set_backlog(&mut self, is_backlog: bool) {
         self.is_backlog = is_backlog;
+    }
+
+    fn holds_back_rows(&self) -> bool {
+        let mut all = self.tree.nodes.iter().zip(&self.stages);
+        let has_changes = all.any(|(node, stage)| match (&node.kind, stage.state()) {
+            (Kind::Aggregate(it), State::Store(store)) => {
+                it.firing == Firing::Continuous && store.deadline().is_some()
+            }
+            _ => false,
+        });
+        has_changes && !self.is_paced && self.tree.holds_back_backlogs()
     }
 
     fn add_event(

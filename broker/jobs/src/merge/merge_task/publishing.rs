@@ -63,6 +63,10 @@ impl Running {
                 .next_final
                 .send_replace(self.merger.next_final());
         }
+        // Downstream jobs would take the rows that are still to come for late ones.
+        if self.merger.holds_back_rows() {
+            return;
+        }
         let time_max = self
             .fence
             .next_result_ms
