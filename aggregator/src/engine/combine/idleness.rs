@@ -154,10 +154,13 @@ impl Source {
         }
     }
 
-    /// Makes the job's watermark wait for that of a table.
+    /// Makes the job's watermark wait for that of a table, as long as that advances. A table whose
+    /// rows are written again and again with their old times would otherwise stop the job for ever.
     pub(super) fn expect_versions_after(&mut self, watermark: i64, now_ms: i64) {
-        self.versions_to = self.versions_to.max(watermark);
-        (self.expects_versions, self.active_at_ms) = (true, now_ms);
+        if watermark > self.versions_to {
+            self.versions_to = watermark;
+            (self.expects_versions, self.active_at_ms) = (true, now_ms);
+        }
     }
 
     /// The time up to which a table is taken to have all its versions.

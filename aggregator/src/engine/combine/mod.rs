@@ -49,7 +49,7 @@
 //!
 //! **Tables** that a join looks up never advance the watermark. Their partitions are read first,
 //! hold everything back while they have unread records, and are idle otherwise. If a table declares
-//! a watermark, the job's waits for it, until the table has had no version for the idle timeout.
+//! a watermark, the job's waits for it, until it has not advanced for the idle timeout.
 //!
 //! **Other brokers** fold the records of the partitions that they lead; see [`digest`].
 //!

@@ -175,6 +175,8 @@ fn a_join_waits_for_the_watermark_of_its_table_until_that_is_quiet() {
     rig.combiner.caught_up(source_id(1, 0), timeout_ms).unwrap();
     assert_eq!(rig.results(), ["60 {rate:3}"]);
     assert_eq!(rig.combiner.pick(&[0]), Some(0));
+    version(&mut rig, "{'rate':3,'t':50}");
+    assert_eq!(rig.combiner.pick(&[0]), Some(0), "the time is not new");
     version(&mut rig, "{'rate':4,'t':5000}");
     rig.combiner.caught_up(0, timeout_ms).unwrap();
     assert!(
