@@ -2,12 +2,13 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use streamgauge_aggregator::binding::{appended_table, rebind};
 use streamgauge_aggregator::changelog::Changelog;
 use streamgauge_aggregator::check::{
-    CompileFailure, SourceTopic, compile_over, compile_skipping_rules, parse, parts_for_new_version,
+    CompileFailure, SourceTopic, as_written, compile_over, compile_skipping_rules, parse,
+    parts_for_new_version,
 };
 use streamgauge_aggregator::declaration::Limits;
 use streamgauge_aggregator::plan::Plan;
@@ -42,7 +43,8 @@ pub struct Compiled {
     pub rebinding: Option<Result<(), String>>,
     /// See [`appended_table`].
     pub appended_table: Option<String>,
-    pub(super) migration: Option<Migration>,
+    /// Set on first use, since it takes two more plans.
+    pub(super) migration: OnceLock<Option<Migration>>,
     /// The topics that the job's rules or the fields above depend on, as they were then.
     judged: Vec<(String, [SourceTopic; 2])>,
 }
@@ -50,10 +52,6 @@ pub struct Compiled {
 impl Compiled {
     pub fn new(cluster: &dyn JobCluster, topic: &str, version: &Version) -> Compiled {
         let mut compiled = Compiled::of_text(cluster, topic, &version.declaration);
-        compiled.migration = Migration::of(topic, version, &|source| {
-            let [_, next] = present_and_next(cluster, source);
-            next
-        });
         let Some(plan) = compiled
             .plan
             .as_mut()
@@ -109,7 +107,7 @@ impl Compiled {
                 changelog: None,
                 rebinding: None,
                 appended_table: None,
-                migration: None,
+                migration: OnceLock::new(),
                 judged,
             }
         };
@@ -268,8 +266,8 @@ pub async fn prepare(
 
 /// The limits of each internal partition of a version.
 fn limits(topic: &DerivedTopic, version: &Version, plan: &Plan) -> Limits {
-    let limits = match (version.declaration != topic.declaration).then(|| parse(&topic.declaration))
-    {
+    let is_outdated = as_written(&version.declaration) != as_written(&topic.declaration);
+    let limits = match is_outdated.then(|| parse(&topic.declaration)) {
         Some(Ok(newest)) => plan.limits.max(newest.limits),
         _ => plan.limits,
     };

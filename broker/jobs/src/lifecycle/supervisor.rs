@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use super::discovery::report_new_topics;
 use super::job::run_job;
 use super::migration;
-use super::prepare::{Compiled, NotYet, prepare};
+use super::prepare::{Compiled, NotYet, prepare, present_and_next};
 use super::replan::replan;
 use crate::config::JobsConfig;
 use crate::error::JobError;
@@ -84,6 +84,9 @@ async fn supervise_own(
             changed = changes.changed() => if changed.is_err() { break },
             Some(ended) = supervisor.tasks.join_next_with_id(), if !supervisor.tasks.is_empty() => {
                 supervisor.ended(ended);
+                while let Some(ended) = supervisor.tasks.try_join_next_with_id() {
+                    supervisor.ended(ended);
+                }
             }
             () = sleep_until(retry_at), if retry_at.is_some() => {}
             () = places => {}
@@ -150,6 +153,8 @@ struct SupervisedJob {
     runs_here: bool,
     retry_at: Option<Instant>,
     retry_delay: Duration,
+    /// When the job last tried to leave the legacy planner.
+    migrated_at: Option<Instant>,
     started_at: Option<Instant>,
 }
 
@@ -181,8 +186,8 @@ impl Supervisor {
         for (key, topic, version) in versions(&declared) {
             self.reconcile_job(&key, topic, version).await;
             self.give_up_if_stuck(&key, topic, version).await;
-            self.migrate(&key, topic, version).await;
         }
+        self.migrate_next(&declared).await;
         self.drop_undeclared(&keys(&declared)).await;
     }
 
@@ -376,42 +381,60 @@ impl Supervisor {
         })
     }
 
-    /// Asks the controller to move a running job from the legacy planner, or says why it stays.
-    async fn migrate(&mut self, key: &JobKey, topic: &DerivedTopic, version: &Version) {
-        let status = self.statuses.cell(key);
-        let is_due = topic.versions.all().len() == 1 && self.cluster.may_migrate();
-        let job = self.jobs.get_mut(key).filter(|job| is_due && job.runs_here);
-        let Some(job) = job.filter(|job| job.compiled.migration.is_some()) else {
-            return status.update(|status| status.advice.clear());
-        };
-        let (Ok(plan), Some(planned)) = (job.compiled.plan.clone(), job.compiled.migration) else {
+    /// Asks the controller to move one job from the legacy planner, and says why others stay.
+    ///
+    /// A move restarts the job and the rules over it, which only the next round of the supervisor
+    /// completes. So all moves in one round would stop these jobs until the last was stored.
+    async fn migrate_next(&mut self, declared: &[DerivedTopic]) {
+        let cluster = Arc::clone(&self.cluster);
+        let is_stopping = |job: &SupervisedJob| job.running.is_some() && *job.stop.borrow();
+        if !cluster.may_migrate() || self.jobs.values().any(is_stopping) {
             return;
-        };
-        // A job that cannot name its cut would be left with two versions.
-        let is_started = job.running.is_some() && !*job.stop.borrow();
-        let is_running = is_started && status.update(|status| status.state) == JobState::Running;
-        let checked = match planned {
-            Migration::Impossible(_) => Some(planned),
-            _ if is_running => migration::checked(&*self.cluster, &plan, planned).await,
-            _ if is_started => None,
-            _ => return,
-        };
-        match checked {
-            Some(Migration::Impossible(reason)) => {
-                job.compiled.migration = checked;
-                let advice = migration::advice(&plan, reason);
-                return status.update(|status| status.advice = vec![advice]);
-            }
-            Some(how) => {
-                logging::info!(topic = topic.name, ?how, "a job gets the current planner");
-                let taking = self.cluster.step(topic.topic_id, version, Step::Rebind);
-                if let Err(reason) = taking.await {
-                    logging::warn!(topic = topic.name, reason, "the job keeps its planner");
-                }
-            }
-            None => {}
         }
-        self.sweep_at = Some(Instant::now() + SWEEP_INTERVAL);
+        for (key, topic, version) in versions(declared) {
+            let status = self.statuses.cell(&key);
+            let is_only = topic.versions.all().len() == 1;
+            let Some(job) = self.jobs.get_mut(&key).filter(|it| is_only && it.runs_here) else {
+                status.update(|status| status.advice.clear());
+                continue;
+            };
+            let planned = *job.compiled.migration.get_or_init(|| {
+                Migration::of(&topic.name, version, &|source| {
+                    let [_, next] = present_and_next(&*cluster, source);
+                    next
+                })
+            });
+            let (Ok(plan), Some(planned)) = (job.compiled.plan.clone(), planned) else {
+                status.update(|status| status.advice.clear());
+                continue;
+            };
+            if let Migration::Impossible(reason) = planned {
+                let advice = migration::advice(&plan, reason);
+                status.update(|status| status.advice = vec![advice]);
+                continue;
+            }
+            if job.running.is_none() {
+                continue;
+            }
+            self.sweep_at = Some(Instant::now() + SWEEP_INTERVAL);
+            // A job that cannot name its cut would be left with two versions.
+            let runs = status.update(|status| status.state) == JobState::Running;
+            if !runs || job.migrated_at.is_some_and(|at| at.elapsed() < RETRY_MAX) {
+                continue;
+            }
+            job.migrated_at = Some(Instant::now());
+            match migration::checked(&*cluster, &plan, planned).await {
+                checked @ Some(Migration::Impossible(_)) => job.compiled.migration = checked.into(),
+                Some(how) => {
+                    logging::info!(topic = topic.name, ?how, "a job gets the current planner");
+                    if let Err(reason) = cluster.step(topic.topic_id, version, Step::Rebind).await {
+                        logging::warn!(topic = topic.name, reason, "the job keeps its planner");
+                    }
+                    return;
+                }
+                None => {}
+            }
+        }
     }
 
     /// Later versions do not wait for one whose source is gone, or which cannot even end.
@@ -790,6 +813,7 @@ impl SupervisedJob {
             runs_here: false,
             retry_at: None,
             retry_delay: RETRY_MIN,
+            migrated_at: None,
             started_at: None,
         }
     }
