@@ -84,7 +84,15 @@ impl<'d> Translator<'d> {
         let views = (0..self.nodes.len()).map(|at| self.views(at));
         let views = views.collect::<Result<Vec<_>, _>>()?;
         let mut statements = Vec::from_iter(views.into_iter().rev().flatten());
-        statements.push(insertion(&self.job.topic, &columns, &self.view_name(0)));
+        let mut from = self.view_name(0);
+        // Flink cannot read back a view with sessions of several groups.
+        let head = format!("CREATE VIEW {from} AS ");
+        if matches!(plan.root.operator, Operator::Aggregate(_))
+            && let Some(view) = statements.pop()
+        {
+            from = format!("({})", view.trim_start_matches(&head));
+        }
+        statements.push(insertion(&self.job.topic, &columns, &from));
         let columns = columns.into_iter().map(|(name, (_, found))| (name, found));
         Ok(Query {
             statements,
