@@ -43,6 +43,11 @@ impl Migration {
         let Some(new) = new.filter(has_its_sources) else {
             return Some(Migration::Impossible("the query is now read otherwise"));
         };
+        if old.omitted_bounds != new.omitted_bounds {
+            return Some(Migration::Impossible(
+                "its results would lose the window bounds that the target does not declare",
+            ));
+        }
         if old.state_text() == new.state_text() {
             return Some(Migration::InPlace);
         }
@@ -137,7 +142,11 @@ mod tests {
                  GROUP BY {key}, TUMBLE(_timestamp, INTERVAL '1' MINUTE)"
             )
         };
+        let inserted = "topic: t\nsql: CREATE TABLE t (c BIGINT) \
+                        WITH ('connector' = 'kafka', 'format' = 'json'); INSERT INTO t \
+                        SELECT COUNT(*) FROM s GROUP BY TUMBLE(_timestamp, INTERVAL '1' MINUTE)";
         for (text, expected) in [
+            (inserted.to_owned(), None),
             (grouped("n / 2"), in_place),
             (grouped("ARRAY_MAX(a) / 2"), cutover),
             (grouped("CAST(f AS STRING)"), cutover),
