@@ -173,7 +173,10 @@ fn of_record(reason: &str) -> Option<&'static str> {
         _ if FORMATS.iter().any(|start| reason.starts_with(start)) => {
             "compare an example with from.format"
         }
-        "the record of a table has no key" => "give each record the key of the row that it changes",
+        "the record of a table has no key"
+        | "the record has no key, which a table of upserts needs" => {
+            "give each record the key of the row that it changes"
+        }
         "pattern: a key has more partial matches than max_partial_matches" => {
             "the youngest were given up: narrow the first step, shorten within, or raise \
              pattern.max_partial_matches"
@@ -200,14 +203,19 @@ mod tests {
             "topic: t\nfrom: {{ topic: s }}\ntime: {time}\nwindow: {{ tumbling: 1m }}\n\
              aggregate: {{ n: sum(n), m: sum(o.m) }}\n"
         );
-        let declaration = Declaration::parse_all(&text, "t.yaml").unwrap().remove(0);
+        reason_in(&text, timestamp, value)
+    }
+
+    /// The reason why this declaration cannot read the record, which has no key.
+    fn reason_in(text: &str, timestamp: i64, value: Option<&[u8]>) -> String {
+        let declaration = Declaration::parse_all(text, "t.yaml").unwrap().remove(0);
         let plan = Plan::compile(&declaration).unwrap();
         let mut combiner = Combiner::new(Arc::new(plan), CombinerConfig::new(1, 1));
         combiner.assign_source(0, 0, 0, 0);
         let batch = BatchBuilder::new().record(timestamp, None, value);
         combiner.add_batch(0, &batch.build().unwrap(), 0).unwrap();
         let bad = combiner.counters().bad.keys().next();
-        bad.unwrap_or_else(|| panic!("{time} {value:?} is read"))
+        bad.unwrap_or_else(|| panic!("{text} {value:?} is read"))
             .to_string()
     }
 
@@ -243,6 +251,13 @@ mod tests {
         let reason =
             "the result is larger than max.message.bytes of the derived topic; raise that config";
         assert!(remedy(reason).starts_with("raise max.message.bytes"));
+    }
+
+    #[test]
+    fn advice_about_an_upsert_without_a_key_asks_for_one() {
+        let text = "topic: t\nfrom: { topic: s, changelog: upsert }\naggregate: { n: sum(n) }\n";
+        let reason = reason_in(text, 0, Some(&b"{}"[..]));
+        assert!(remedy(&reason).contains("the key of the row"), "{reason}");
     }
 
     #[test]
