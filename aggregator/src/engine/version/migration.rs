@@ -7,8 +7,11 @@ use super::cut::has_spans;
 use super::{Begin, Version, Versions};
 use crate::compiled::plan::{EventTime, Plan};
 use crate::query::declaration::{ResultKey, Start, legacy, planner};
+use crate::query::expression::Typing;
 use crate::validation::binding::{appended_table, has_patterns};
 use crate::validation::check::{SourceTopic, compile_skipping_rules, parse};
+
+const RETYPED: &str = "the current planner types an expression otherwise, which can change results";
 
 /// How a version gets to the current planner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,9 +38,12 @@ impl Migration {
         if !planner::is_legacy(text) || legacy::is_marked(text) {
             return None;
         }
-        let old = compile_skipping_rules(topic, text, find).ok()?;
+        let compile =
+            |text: &str| Typing::collect(|| compile_skipping_rules(topic, text, find).ok());
+        let (old, old_typing) = compile(text);
+        let old = old?;
         let unmarked = planner::unmarked(text);
-        let new = compile_skipping_rules(topic, &unmarked, find).ok();
+        let (new, new_typing) = compile(&unmarked);
         let has_its_sources =
             |new: &Plan| new.rules.is_some() || appended_table(new, &unmarked, find).is_none();
         let Some(new) = new.filter(has_its_sources) else {
@@ -47,6 +53,10 @@ impl Migration {
             return Some(Migration::Impossible(
                 "its results would lose the window bounds that the target does not declare",
             ));
+        }
+        // Rules have the same types under both planners, and compile their source's job too.
+        if new.rules.is_none() && new_typing.differs_from(&old_typing) {
+            return Some(Migration::Impossible(RETYPED));
         }
         if old.state_text() == new.state_text() {
             return Some(Migration::InPlace);
@@ -65,6 +75,7 @@ fn obstacle(version: &Version, plan: &Plan) -> Option<&'static str> {
         || streams.any(|(source, _)| plan.reads_as_changelog(&source.topic));
     let has_matches = parse(text).is_ok_and(|job| job.pattern.is_some())
         || (plan.tree.as_ref()).is_some_and(|tree| !tree.pattern_lines().is_empty());
+    let has_tables = inputs.iter().any(|(_, time)| time.is_none());
     let is_revised = plan.allowed_lateness_ms > 0;
     Some(match () {
         () if plan.has_unbounded_state() => "its results depend on records of any age",
@@ -74,6 +85,9 @@ fn obstacle(version: &Version, plan: &Plan) -> Option<&'static str> {
         () if has_patterns(text) => "a topic that is created during a cutover would be missed",
         () if plan.is_stateless() => return None,
         () if has_matches => "a match would affect the matches after a cutover",
+        () if !has_spans(plan) && plan.writes_records() && has_tables => {
+            "a lookup without windows has no point at which a new version could take over"
+        }
         () if !has_spans(plan) => "open sessions or waiting records would end early at a cutover",
         () if matches!(plan.event_time, EventTime::Processing) => "it goes by processing time",
         () if plan.forget_after_ms.is_some() => "it remembers the groups that get zeros",
@@ -148,8 +162,8 @@ mod tests {
         for (text, expected) in [
             (inserted.to_owned(), None),
             (grouped("n / 2"), in_place),
-            (grouped("ARRAY_MAX(a) / 2"), cutover),
-            (grouped("CAST(f AS STRING)"), cutover),
+            (grouped("ARRAY_MAX(a) / 2"), None),
+            (grouped("CAST(f AS STRING)"), None),
             (grouped("t"), in_place),
             (declared(WINDOW), in_place),
             (declared(&sessions), in_place),
@@ -180,5 +194,31 @@ mod tests {
             assert_eq!(migration(&text), None);
         }
         assert_eq!(migration(&legacy::marked(&declared(WINDOW))), None);
+    }
+
+    #[test]
+    fn a_job_stays_if_any_expression_is_typed_otherwise() {
+        let of = |query: &str| {
+            migration(&planner::marked(&format!(
+                "topic: t\nsql: CREATE TABLE o (id INT, amt DECIMAL(10,2), d DOUBLE, \
+                 seen TIMESTAMP(3), t TIMESTAMP(3)); SELECT {query}"
+            )))
+        };
+        let windows = "FROM o GROUP BY TUMBLE(_timestamp, INTERVAL '1' MINUTE)";
+        for query in [
+            "id FROM o WHERE CAST(amt > 50 AS STRING) = 'true'",
+            "CAST(d AS STRING) AS x FROM o",
+            "CAST(t + INTERVAL '1' HOUR AS STRING) AS x FROM o",
+            "COALESCE(seen, t + INTERVAL '1' HOUR) AS x FROM o",
+            &format!("COUNT(*) AS n {windows} HAVING CAST(MAX(d) AS STRING) = '2'"),
+        ] {
+            assert_eq!(of(query), Some(Migration::Impossible(RETYPED)), "{query}");
+        }
+        for query in [
+            "id, t FROM o WHERE seen < t AND id / 2 > 1",
+            &format!("MAX(t) AS x {windows}"),
+        ] {
+            assert_eq!(of(query), Some(Migration::InPlace), "{query}");
+        }
     }
 }

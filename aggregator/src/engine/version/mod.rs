@@ -34,7 +34,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::compiled::plan::Plan;
 use crate::compiled::upserts::Upserts;
-use crate::query::declaration::planner::as_stored;
+use crate::query::declaration::planner::{self, as_stored};
 use crate::types::timestamp::timestamp_text;
 
 pub use cut::{Cut, Offsets, Standing, cut, flow_reach_ms, is_cut_by_time};
@@ -378,6 +378,15 @@ impl Versions {
     pub fn describe(&self, number: u32) -> Option<String> {
         let version = self.get(number)?;
         let until = timestamp_text(version.times().end);
+        let is_moved = |old: &Version| {
+            old.number + 1 == number
+                && planner::is_legacy(&old.declaration)
+                && planner::unmarked(&old.declaration) == version.declaration
+        };
+        let cause = match self.list.iter().any(is_moved) {
+            true => ", to move the job to the current planner",
+            false => "",
+        };
         Some(match (self.duty(number), &version.begin, self.gate(number)) {
             (Duty::NameCut(_), ..) => "finds the place at which the next version takes over".to_owned(),
             (Duty::Pass, ..) => format!("writes what begins before {until}"),
@@ -386,7 +395,7 @@ impl Versions {
             (_, _, Gate::Open) => return None,
             (_, Begin::Reset(from), _) if version.clears_topic => format!("deletes all rows once the version before has ended, and computes them anew from {from}"),
             (_, Begin::Reset(from), _) => format!("computes anew from {from}, and takes over once it has caught up"),
-            (_, _, Gate::Before(_)) => format!("takes over with what begins at {}", timestamp_text(version.times().start)),
+            (_, _, Gate::Before(_)) => format!("takes over with what begins at {}{cause}", timestamp_text(version.times().start)),
             _ => "waits until the version before hands over; if that one cannot, replace it with job reset".to_owned(),
         })
     }

@@ -32,6 +32,7 @@ pub(crate) use compile::conjuncts::Conjunct;
 pub(crate) use compile::matches::{MatchExpression, Register, RegisterKind};
 pub(crate) use compile::operands::time_literal;
 pub(crate) use compile::parse::is_bare_name;
+pub(crate) use compile::typing::Typing;
 pub use compile::{
     AggregateCall, CompileError, InnerAggregates, ResultName, aggregate_functions, check_condition,
     compile, compile_aggregate, compile_over_columns, compile_over_results, is_aggregate,

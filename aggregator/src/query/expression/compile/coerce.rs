@@ -7,6 +7,7 @@
 
 use sqlparser::ast::Expr;
 
+use super::typing::note_conversion;
 use super::{
     CompileError, Compiler, InnerAggregates, NULL, ResultName, Scope, over_results, refuse,
 };
@@ -134,7 +135,10 @@ impl Compiler<'_, '_> {
                 let results = branches.iter_mut().map(|(_, result)| result);
                 self.unite(results.chain([&mut **otherwise]).collect());
             }
-            Node::Cast(_, target @ CastTarget::Boolean, _) => *target = CastTarget::Truth,
+            Node::Cast(_, target @ CastTarget::Boolean, _) => {
+                *target = CastTarget::Truth;
+                note_conversion();
+            }
             Node::Cast(
                 inner,
                 CastTarget::String | CastTarget::Varchar(_) | CastTarget::Char(_),
@@ -152,6 +156,7 @@ impl Compiler<'_, '_> {
                 self.coerce_arguments(call);
                 call.declared = Some(type_of_result(call));
                 if keeps_date(call) {
+                    note_conversion();
                     return Node::Cast(Box::new(node), CastTarget::Time(TimeForm::Date), false);
                 }
             }
@@ -185,6 +190,7 @@ impl Compiler<'_, '_> {
         let Some(form) = form.filter(|_| compares) else {
             return;
         };
+        note_conversion();
         for (parameter, node) in operands {
             match parameter {
                 Array => {
@@ -219,6 +225,10 @@ impl Compiler<'_, '_> {
             || node.is_timestamp() && matches!(form, TimeForm::Utc | TimeForm::JoinKey)
         {
             return;
+        }
+        // Results show neither the key of a join nor the key of an order.
+        if !matches!(form, TimeForm::JoinKey | TimeForm::Sortable) {
+            note_conversion();
         }
         let time = match std::mem::replace(node, NULL) {
             Node::Nested(field) if !field.declared_type().is_nested() => {
@@ -264,6 +274,7 @@ impl Compiler<'_, '_> {
             || declared.is_nested();
         let differs = TimeForm::of(&declared).is_some() || is_typed && self.has_types();
         if differs && !self.has_legacy_planner() {
+            note_conversion();
             let value = self.as_declared(std::mem::replace(node, NULL));
             *node = Call::text_of(self.as_time(value), declared);
             if let Node::Call(call) = node {

@@ -11,6 +11,7 @@ pub(super) mod operands;
 pub(super) mod parse;
 mod respell;
 mod rows;
+pub(super) mod typing;
 
 use std::collections::BTreeSet;
 
@@ -607,6 +608,9 @@ impl<'p, 'i> Compiler<'p, 'i> {
                 && right.declared_type().is_integer()
             {
                 arithmetic = Arithmetic::DivideIntegers;
+                if self.naming().is_none_or(|naming| !naming.is_for_types) {
+                    typing::note_integer_division(expr);
+                }
             }
             return Ok((
                 Node::Arithmetic(arithmetic, Box::new(left), Box::new(right)),
