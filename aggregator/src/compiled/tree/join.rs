@@ -89,6 +89,7 @@ impl Compiler<'_> {
             residual,
             time_of: join.time_of,
             updates: relation.updates(),
+            is_interleaved,
             lookup,
             right_key_slot,
             has_substitute_times: right

@@ -262,6 +262,8 @@ pub(crate) struct Join {
     pub time_of: Option<usize>,
     /// True if the join may take back a row that it has emitted without a partner.
     pub updates: bool,
+    /// True if the rows of a report come in the order of their times.
+    pub is_interleaved: bool,
     /// Set for a temporal join, unless it has the legacy planner's state.
     pub lookup: Option<Lookup>,
     /// Of a temporal join: the slot of the right row's key in its table, if the join needs it.

@@ -108,9 +108,9 @@ proptest! {
         let records = Vec::from_iter(records);
         let internals = if shuffled.is_copartitioned() { 3 } else { 1 };
         let mut both = [run(&shuffled, internals, &records), run(&evaluated, 1, &records)];
-        // A tree emits the unmatched rows of a report together, so their place among the pairs
-        // depends on the steps of the watermark.
-        if !is_legacy && [first, second] != ["inner"; 2] {
+        // The second join sorts the unmatched rows of the first among those of the same report, so
+        // their place depends on the steps of the watermark.
+        if !is_legacy && first != "inner" {
             both.iter_mut().flat_map(|it| &mut it.0).for_each(|results| results.sort());
         }
         prop_assert_eq!(&both[0], &both[1]);

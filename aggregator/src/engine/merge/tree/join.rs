@@ -5,6 +5,7 @@
 //! once no partner is due any more, or after each batch if there is no bound.
 
 use std::collections::VecDeque;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use super::changes::{Changes, Head};
@@ -57,6 +58,24 @@ impl JoinStage {
             key: Vec::new(),
             progress: Progress::default(),
         }
+    }
+
+    /// Pads the rows with the first deadline. Returns false if that is after `time`.
+    ///
+    /// A job that reads the results takes its watermark from them, so they must come in the order
+    /// of their deadlines. The legacy planner pads all that are due of one key.
+    fn pad_first(&mut self, time: i64, context: &mut Context<'_>) -> bool {
+        let Some(first) = self.partners.deadline().filter(|first| *first <= time) else {
+            return false;
+        };
+        let last = if context.has_legacy_planner {
+            time
+        } else {
+            first
+        };
+        let join = &*self.join;
+        (self.partners).fire(|_, partners| partners.pad_due(join, first..=last, context));
+        true
     }
 }
 
@@ -120,6 +139,13 @@ impl Stage for JoinStage {
         row: &Loaded<'_>,
         context: &mut Context<'_>,
     ) -> Result<(), String> {
+        let before = head.time().saturating_sub(1).min(context.clock.over_at);
+        while self.join.is_interleaved && self.pad_first(before, context) {
+            if context.is_full() {
+                context.is_row_unfinished = true;
+                return Ok(());
+            }
+        }
         let (join, side) = (&*self.join, head.side);
         let grace = join
             .kept_ms
@@ -148,16 +174,10 @@ impl Stage for JoinStage {
     }
 
     fn fire(&mut self, context: &mut Context<'_>) -> bool {
-        let (join, clock) = (&*self.join, context.clock);
-        if self
-            .partners
-            .deadline()
-            .is_some_and(|deadline| deadline <= clock.over_at)
-        {
-            self.partners
-                .fire(|_, partners| partners.pad_due(join, context));
+        if self.pad_first(context.clock.over_at, context) {
             return true;
         }
+        let (join, clock) = (&*self.join, context.clock);
         self.partners.expire(clock.late_at, |_, partners| {
             for (side, entries) in partners.sides.iter_mut().enumerate() {
                 let has_expired = |entry: &mut Entry| {
@@ -307,7 +327,7 @@ impl Partners {
         outcome
     }
 
-    fn pad_due(&mut self, join: &Join, context: &mut Context<'_>) {
+    fn pad_due(&mut self, join: &Join, deadlines: RangeInclusive<i64>, context: &mut Context<'_>) {
         self.timers.deadline = None;
         for (side, entries) in self
             .sides
@@ -315,11 +335,13 @@ impl Partners {
             .enumerate()
             .filter(|it| join.is_outer(it.0))
         {
+            let deadline = |entry: &Entry| join.timers(side, entry.position.event_time).0;
+            let first = entries.partition_point(|entry| deadline(entry) < *deadlines.start());
             for entry in entries
-                .iter_mut()
+                .range_mut(first..)
                 .filter(|it| it.partners == 0 && !it.is_padded)
             {
-                if join.timers(side, entry.position.event_time).0 > context.clock.over_at {
+                if deadline(entry) > *deadlines.end() {
                     note_if_alone(&mut self.timers, join, side, entry);
                     break;
                 }
