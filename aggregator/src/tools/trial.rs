@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::compiled::plan::Plan;
+use crate::compiled::flow::split_source;
+use crate::compiled::plan::{EventTime, Plan};
 use crate::engine::combine::{Combiner, CombinerConfig, CombinerCounters};
 use crate::engine::health::{self, Fates, Warning};
 use crate::engine::merge::{MergeError, MergeObserved, Merger, MergerConfig, Outputs};
@@ -35,6 +36,12 @@ impl Trial {
         let mut combiner = Combiner::new(Arc::clone(&plan), config);
         for source in sources {
             combiner.assign_source(*source, 0, 0, now_ms);
+            let input = plan.inputs().get(split_source(*source).0).copied();
+            // Processing time is the time after the watermark, which a runtime keeps at its clock.
+            if let Some((_, Some(EventTime::Processing))) = input {
+                // It cannot fail, since the source is assigned.
+                _ = combiner.advance_watermark(*source, now_ms.saturating_sub(1));
+            }
             if may_be_revised(&plan) {
                 combiner.set_disorder(*source, UNORDERED);
             }
