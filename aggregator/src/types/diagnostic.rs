@@ -16,6 +16,17 @@ pub struct Diagnostic {
     pub suggestion: Option<String>,
 }
 
+impl Diagnostic {
+    /// Turns a position in generated YAML into one in the SQL that it wraps.
+    pub(crate) fn remove_margin(&mut self, (lines, indent): (usize, usize)) {
+        self.line = self.line.saturating_sub(lines).max(1);
+        self.column = self.column.saturating_sub(indent).max(1);
+        if self.field == "sql" {
+            self.field.clear();
+        }
+    }
+}
+
 impl fmt::Display for Diagnostic {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{}:{}:{}: ", self.file, self.line, self.column)?;

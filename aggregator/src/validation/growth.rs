@@ -37,7 +37,10 @@ pub fn state_warnings(job: &Declaration) -> Vec<Diagnostic> {
     };
     let mut warnings = Vec::new();
     for (growth, place) in growths(job, &plan) {
-        let warning = growth.warning(job, place.unwrap_or(&Text::at_top()));
+        let mut warning = growth.warning(job, place.unwrap_or(&Text::at_top()));
+        if let Some(margin) = job.margin {
+            warning.remove_margin(margin);
+        }
         if !growth.is_limited_by(job.limits) && !warnings.contains(&warning) {
             warnings.push(warning);
         }

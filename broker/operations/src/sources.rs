@@ -151,7 +151,13 @@ impl Sources {
     /// The warnings that need no records.
     pub fn warnings(&self, job: &Declaration) -> Vec<Warning> {
         let bound = self.bound(job).unwrap_or_else(|_| job.clone());
-        let of_state = state_warnings(&bound);
+        let (mut of_state, mut placed) = (state_warnings(&bound), state_warnings(job));
+        // Binding parses the text again, which loses the file and the position in it.
+        for warning in &mut of_state {
+            if let Some(at) = placed.iter().position(|it| it.reason == warning.reason) {
+                *warning = placed.remove(at);
+            }
+        }
         let own = job
             .warnings
             .iter()

@@ -42,9 +42,12 @@ impl StatementArgs {
             return Ok(None);
         };
         match Declaration::parse_all(&self.text(topic, statement), "-e") {
-            Ok(declarations) => {
+            Ok(mut declarations) => {
                 let checked = declarations.iter().try_for_each(Declaration::check_length);
                 checked.map_err(CommandError::Refused)?;
+                for declaration in &mut declarations {
+                    declaration.set_sql_margin(LINES_BEFORE, INDENT);
+                }
                 Ok(declarations.into_iter().next())
             }
             Err(mistakes) => {
@@ -97,6 +100,9 @@ fn in_arguments(mut mistake: Diagnostic) -> String {
 
 #[cfg(test)]
 mod tests {
+    use streamgauge_aggregator::check::state_warnings;
+    use streamgauge_aggregator::declaration::Documents;
+
     use super::*;
 
     fn arguments(statement: &str) -> StatementArgs {
@@ -116,6 +122,24 @@ mod tests {
         assert_eq!(declaration.time.max_out_of_orderness_ms, 5000);
         assert!(declaration.time.unit.is_some());
         assert_eq!(declaration.from.topic, "orders");
+    }
+
+    #[test]
+    fn state_warnings_have_their_place_in_a_statement_or_script() {
+        let sql = "SELECT a.x, b.y FROM a JOIN b ON a.k = b.k";
+        let arguments = StatementArgs {
+            time_unit: None,
+            max_out_of_orderness: None,
+            ..arguments(sql)
+        };
+        let mut jobs = Documents::parse_script(sql, "-e", "t")
+            .unwrap()
+            .declarations;
+        jobs.extend(arguments.declaration().unwrap());
+        for job in jobs {
+            let warning = state_warnings(&job)[0].to_string();
+            assert!(warning.starts_with("-e:1:24: the join"), "{warning}");
+        }
     }
 
     #[test]

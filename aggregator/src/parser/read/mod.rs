@@ -415,6 +415,7 @@ impl Reader<'_> {
             omitted_bounds: take(&mut query.settings.omitted_bounds),
             tree: None,
             ad_hoc: None,
+            margin: None,
         };
         let is_whole = query.is_complete;
         if !self.adopt_plan(&mapping, &mut declaration, query) {

@@ -156,6 +156,7 @@ impl Reader<'_> {
             omitted_bounds: Vec::new(),
             tree: None,
             ad_hoc: None,
+            margin: None,
         };
         if let Err(mistakes) = alert::check_alone(&declaration) {
             self.mistakes.extend(mistakes);

@@ -43,16 +43,11 @@ pub(in crate::parser) fn parse_script(
             }
         }
     }
-    let warnings = documents
-        .declarations
-        .iter_mut()
-        .flat_map(|job| &mut job.warnings);
-    for diagnostic in warnings.chain(&mut mistakes) {
-        diagnostic.line = diagnostic.line.saturating_sub(LINES_BEFORE).max(1);
-        diagnostic.column = diagnostic.column.saturating_sub(INDENT).max(1);
-        if diagnostic.field == "sql" {
-            diagnostic.field.clear();
-        }
+    for job in &mut documents.declarations {
+        job.set_sql_margin(LINES_BEFORE, INDENT);
+    }
+    for mistake in &mut mistakes {
+        mistake.remove_margin((LINES_BEFORE, INDENT));
     }
     if mistakes.is_empty() {
         Ok(documents)

@@ -204,6 +204,9 @@ pub struct Declaration {
     /// The ad hoc query that this runs. `text` is then its form as a job, and is never parsed.
     #[schemars(skip)]
     pub(crate) ad_hoc: Option<Arc<dyn Redeclare>>,
+    /// The lines and columns that `text` puts before SQL that was written without YAML.
+    #[schemars(skip)]
+    pub(crate) margin: Option<(usize, usize)>,
 }
 
 /// A query that has been lowered already.
@@ -417,6 +420,15 @@ impl Declaration {
             field: field.to_string(),
             reason: reason.into(),
             suggestion: None,
+        }
+    }
+
+    /// Makes the positions of warnings relative to the SQL, which follows `lines` of generated YAML
+    /// and is indented by `indent`. Call this at most once.
+    pub fn set_sql_margin(&mut self, lines: usize, indent: usize) {
+        self.margin = Some((lines, indent));
+        for warning in &mut self.warnings {
+            warning.remove_margin((lines, indent));
         }
     }
 }
