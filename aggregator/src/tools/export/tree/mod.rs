@@ -85,9 +85,11 @@ impl<'d> Translator<'d> {
         let views = views.collect::<Result<Vec<_>, _>>()?;
         let mut statements = Vec::from_iter(views.into_iter().rev().flatten());
         let mut from = self.view_name(0);
-        // Flink cannot read back a view with sessions of several groups.
+        // Flink stores a view as regenerated SQL, which breaks sessions of several groups. Patterns
+        // are kept from that round trip too.
         let head = format!("CREATE VIEW {from} AS ");
-        if matches!(plan.root.operator, Operator::Aggregate(_))
+        let root = &plan.root.operator;
+        if matches!(root, Operator::Aggregate(_) | Operator::Match(_))
             && let Some(view) = statements.pop()
         {
             from = format!("({})", view.trim_start_matches(&head));

@@ -26,6 +26,18 @@ fn first_of(order: &str, function: &str) -> String {
 }
 
 #[test]
+fn final_sessions_and_patterns_stand_in_the_insert() {
+    let sessions = "window: { session: 1m }\ngroup_by: [a, b]\naggregate: { n: count(*) }";
+    let pattern = "pattern: { by: [k], strict: true, sequence: [a: v > 1, b: v > 2] }\n\
+                   select: { n: b.v }";
+    for (fields, clause) in [(sessions, "SESSION("), (pattern, "MATCH_RECOGNIZE (")] {
+        let exported = export(&format!("from: {{ topic: s }}\ntime: record\n{fields}")).unwrap();
+        let (_, insert) = exported.split_once("INSERT INTO").unwrap();
+        assert!(insert.contains(clause), "{exported}");
+    }
+}
+
+#[test]
 fn a_declared_decimal_keeps_its_type() {
     let exported =
         export("sql: CREATE TABLE o (x DECIMAL(10,2)); SELECT SUM(x) AS s FROM o").unwrap();
