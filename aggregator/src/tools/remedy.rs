@@ -177,6 +177,12 @@ fn of_record(reason: &str) -> Option<&'static str> {
         | "the record has no key, which a table of upserts needs" => {
             "give each record the key of the row that it changes"
         }
+        _ if reason.starts_with("the Debezium event names no row") => {
+            "in PostgreSQL, ALTER TABLE … REPLICA IDENTITY FULL makes events carry the old row"
+        }
+        _ if reason.starts_with("the value is no Debezium event") => {
+            "compare an example with from.changelog: records that are plain rows need upsert"
+        }
         "pattern: a key has more partial matches than max_partial_matches" => {
             "the youngest were given up: narrow the first step, shorten within, or raise \
              pattern.max_partial_matches"
@@ -258,6 +264,15 @@ mod tests {
         let text = "topic: t\nfrom: { topic: s, changelog: upsert }\naggregate: { n: sum(n) }\n";
         let reason = reason_in(text, 0, Some(&b"{}"[..]));
         assert!(remedy(&reason).contains("the key of the row"), "{reason}");
+    }
+
+    #[test]
+    fn advice_about_debezium_events_is_not_about_casts() {
+        let text = "topic: t\nfrom: { topic: s, changelog: debezium }\naggregate: { n: sum(n) }\n";
+        for (event, wanted) in [(r#"{"op":"d"}"#, "old row"), (r#"{"op":"x"}"#, "upsert")] {
+            let reason = reason_in(text, 0, Some(event.as_bytes()));
+            assert!(remedy(&reason).contains(wanted), "{reason}");
+        }
     }
 
     #[test]
