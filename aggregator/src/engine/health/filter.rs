@@ -65,7 +65,14 @@ fn on_where(plan: &Plan, observed: &Observed, site: &Site<'_>, count: u64) -> Op
 fn never_true(conjuncts: &[&Expression]) -> Option<String> {
     let text = Vec::from_iter(conjuncts.iter().map(|part| part.text())).join(" AND ");
     // The planner writes such conditions itself, for NOT EXISTS and the like.
-    (!text.is_empty() && !text.contains("$subquery")).then(|| format!("`{text}` was never true"))
+    if text.is_empty() || text.contains("$subquery") {
+        return None;
+    }
+    // The planner's names for the results of calls, such as "$1", mean nothing to the user.
+    Some(match text.contains("\"$") {
+        true => "the condition on a window function or an aggregate was never true".to_owned(),
+        false => format!("`{text}` was never true"),
+    })
 }
 
 /// The rows that the condition at a place has left out; `None` if it has kept any.

@@ -331,6 +331,10 @@ fn expressions_are_examined_wherever_they_stand() {
             "SELECT MAX(v) OVER (ORDER BY _timestamp) m FROM s",
             "numbers with texts",
         ),
+        (
+            "SELECT v FROM s QUALIFY COUNT(*) OVER (ORDER BY _timestamp) > 5",
+            "the condition on a window function",
+        ),
         (&format!("SELECT * FROM ({counts}) WHERE n > 2"), having),
         (
             &format!("SELECT * FROM ({counts} HAVING COUNT(*) > 2)"),
