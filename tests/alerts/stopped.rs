@@ -251,7 +251,9 @@ fn dropped_results_blind_a_rule_through_a_restart_until_results_are_written() {
     assert_heard(&hook, &[("firing RuleBlind Big", "results were dropped")]);
     shop.until(&["alert", "list"], &["  ops  "]);
 
-    shop.broker.kill_and_restart();
+    // After a crash, the replay would drop the results again.
+    shop.broker.stop();
+    shop.broker.restart();
     let http = shop.broker.http_address();
     let reads = poll(TIME_MAX, || {
         // These records are readable, and have no result.

@@ -55,11 +55,19 @@ impl Lives {
         lives
     }
 
-    /// Lets time pass until the condition holds.
+    /// Lets time pass until the condition holds. Lost requests can fail any number of starts in a
+    /// row, so none is lost in the second half of the wait.
     pub(super) async fn wait_until(&self, what: &str, so: impl Fn(&Lives) -> bool) {
-        for _ in 0..12_000 {
+        let mut was_faulty = false;
+        for step in 0..12_000 {
             if so(self) {
+                if was_faulty {
+                    self.brokers.set_faulty(true);
+                }
                 return;
+            }
+            if step == 6_000 {
+                was_faulty = self.brokers.set_faulty(false);
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
         }

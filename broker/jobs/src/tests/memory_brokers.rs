@@ -107,6 +107,11 @@ impl MemoryBrokers {
         self.lock().is_faulty = false;
     }
 
+    /// Lets requests get lost again, or not. Returns the setting before.
+    pub fn set_faulty(&self, is_faulty: bool) -> bool {
+        std::mem::replace(&mut self.lock().is_faulty, is_faulty)
+    }
+
     /// From now on, or no longer, tasks that follow the positions of a leader panic.
     pub fn let_followers_panic(&self, panic: bool) {
         self.lock().followers_panic = panic;
