@@ -115,6 +115,9 @@ fn of_record(reason: &str) -> Option<&'static str> {
         "the record has no value" => {
             "nothing, if these are deletions of a compacted topic; an aggregation reads only values"
         }
+        _ if reason.starts_with("the value is no Debezium event") => {
+            "compare an example with from.changelog: records that are plain rows need upsert"
+        }
         "the value is not JSON" => {
             "compare an example with from.format: lines of text need access_log, logfmt, influx, \
              csv or text; apply --from earliest then reads the records again"
@@ -179,9 +182,6 @@ fn of_record(reason: &str) -> Option<&'static str> {
         }
         _ if reason.starts_with("the Debezium event names no row") => {
             "in PostgreSQL, ALTER TABLE … REPLICA IDENTITY FULL makes events carry the old row"
-        }
-        _ if reason.starts_with("the value is no Debezium event") => {
-            "compare an example with from.changelog: records that are plain rows need upsert"
         }
         "pattern: a key has more partial matches than max_partial_matches" => {
             "the youngest were given up: narrow the first step, shorten within, or raise \
