@@ -89,6 +89,7 @@ time
   CASE WHEN x > 4 THEN u ELSE TIMESTAMP '2026-01-01 12:00:20' END
 condition
   x > «digit»
+  1 = 1 AND x > «digit»
   k <> 'q'
   k = 'P'
   u IS NOT NULL AND x < 8
@@ -140,6 +141,7 @@ where_r
   where: r.rate > «digit»
 where_b
   -
+  where: 1 = 1
   where: a.x > 2
   where: b.x IS NULL
   where: a.x < b.x

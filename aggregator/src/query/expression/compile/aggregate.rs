@@ -402,7 +402,7 @@ pub(super) fn compile_call(
                 let prefix = if is_by { "" } else { separator };
                 let prefix = Node::Literal(Value::String(prefix.to_owned().into()));
                 let parts = vec![prefix, compiler.node(argument, 1)?.0];
-                (compiler.coerced(Node::Concat(parts)), StaticType::String)
+                (Node::Concat(parts), StaticType::String)
             }
             AggregateFunction::CountDistinct if !tuple.is_empty() => {
                 let parts = tuple.iter().map(|part| {

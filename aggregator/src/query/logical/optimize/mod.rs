@@ -85,6 +85,8 @@ impl Relation {
         } else {
             rewritten
         };
-        Some((side.unwrap_or(0), rewritten))
+        // A constant fits any input, but a scan has none.
+        let side = side.or(self.inputs.first().map(|_| 0))?;
+        Some((side, rewritten))
     }
 }
