@@ -56,6 +56,21 @@ fn functions_for_logs_and_json_get_flinks_names() {
     assert!(sql.contains("CASE WHEN `ok$1` THEN 1 END"), "{sql}");
 }
 
+#[test]
+fn each_side_of_a_join_has_its_own_time() {
+    for within in ["{ after: 1m }", "1m"] {
+        let sql = export(&format!(
+            "join: [{{ topic: p, on: id = p.id, within: {within} }}]\n\
+             where: p._time > 0\nselect: [wait: p._time - _time]"
+        ))
+        .unwrap();
+        for side in ["s", "p"] {
+            let part = format!("UNIX_TIMESTAMP(DATE_FORMAT(`{side}`.`$time`");
+            assert!(sql.contains(&part), "{part} in {sql}");
+        }
+    }
+}
+
 fn export_where(condition: &str) -> Result<String, String> {
     export(&format!("where: |\n  {condition}\nselect: [id]"))
 }

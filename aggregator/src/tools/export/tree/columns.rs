@@ -113,6 +113,11 @@ impl Translator<'_> {
             (Operator::Scan(_), Want::Column(_, origin)) => self.of_record(scan, origin, wanted),
             (Operator::Scan(_), Want::Time) => raw(&self.time_attribute(scan)?),
             (Operator::Scan(_), _) => Err(NO_WINDOW.to_owned()),
+            // A record keeps its own `_time`, which is not that of a joined row or of a window.
+            (
+                Operator::Join(_) | Operator::Filter(_) | Operator::Windows(_),
+                Want::Column(input, Origin::EventTime),
+            ) => self.operand(at, *input, Origin::EventTime, wanted),
             (_, Want::Column(_, Origin::EventTime)) => {
                 let (time, _) = self.compute(at, &Want::Time, Type::Unknown)?;
                 Ok(self.milliseconds(&time))
