@@ -48,9 +48,9 @@ pub struct Observed {
     /// The records without a row: header lines, blank lines and empty lists. They are among the
     /// filtered ones.
     pub skipped: u64,
-    /// Those of merge, in the outcome of a trial.
+    /// Merge's evaluation failures, in the outcome of a trial.
     pub(crate) failures: Failures,
-    /// Not in digests. Those of nodes are known only once a trial or a query has added them.
+    /// Not in digests. The counts of nodes are known only once a trial or a query has added them.
     pub(crate) passages: BTreeMap<Place, Passage>,
     /// By input: when a sample was last dropped for a newer one.
     replaced_at_ms: Vec<Option<i64>>,

@@ -57,7 +57,7 @@ pub fn explain(job: &Declaration, plan: &Plan) -> String {
     lines.0
 }
 
-/// What combine sends of an input. It has applied the filter right above the scan.
+/// Describes combine's output for an input, after the filter right above the scan.
 fn sent(plan: &Plan, input: usize) -> &'static str {
     let scan = plan.tree.as_ref().and_then(|tree| tree.scans.get(input));
     if !plan.sends_events()

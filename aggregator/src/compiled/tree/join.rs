@@ -159,7 +159,7 @@ impl Compiler<'_> {
         (keys, Conditions(residual))
     }
 
-    /// What a join needs of its two inputs, its [`Join::kept_ms`], and the delay that it adds.
+    /// The requirements on both inputs, the [`Join::kept_ms`], and the delay that it adds.
     fn join_timing(&self, join: &logical::Join, need: Need) -> ([Need; 2], Option<i64>, i64) {
         let both = |need: Need| [need.clone(), need];
         let table = Need {

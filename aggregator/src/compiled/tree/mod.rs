@@ -266,7 +266,7 @@ pub(crate) struct Join {
     pub is_interleaved: bool,
     /// Set for a temporal join, unless it has the legacy planner's state.
     pub lookup: Option<Lookup>,
-    /// Of a temporal join: the slot of the right row's key in its table, if the join needs it.
+    /// The slot of the right row's key in its table, if a temporal join needs it.
     pub right_key_slot: Option<usize>,
     /// True for a table whose versions may have only the timestamps of their records.
     pub has_substitute_times: bool,
@@ -278,7 +278,7 @@ pub(crate) struct Join {
 #[derive(Debug)]
 pub(crate) struct Match {
     pub pattern: Arc<Pattern>,
-    /// Its canonical text.
+    /// The pattern's canonical text.
     pub lines: Vec<String>,
     /// The parts of a match that become the columns of its row, after its key.
     pub paths: Vec<Vec<PathStep>>,

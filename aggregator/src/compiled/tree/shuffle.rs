@@ -12,7 +12,7 @@ use crate::query::logical::WINDOW_COLUMNS;
 #[derive(Debug)]
 pub(crate) enum Shuffle {
     Columns(ShuffleKey),
-    /// It evaluates `by` of the pattern that takes the events.
+    /// The key is `by` of the pattern that takes the events.
     Pattern,
 }
 

@@ -11,7 +11,7 @@ use crate::types::codec::{CodecError, Reader};
 use crate::windowing::accumulator::Position;
 use crate::windowing::partial::SourceRecord;
 
-/// What the cells around a pattern need to know of their job.
+/// The job's settings that the cells around a pattern need.
 #[derive(Debug, Default)]
 pub(super) struct Setting {
     pub pattern: Option<Arc<Pattern>>,

@@ -211,7 +211,7 @@ pub struct Declaration {
 
 /// A query that has been lowered already.
 pub(crate) trait Redeclare: Debug + Send + Sync + RefUnwindSafe {
-    /// Its declaration with this text, of which only the [`bindings`] are read.
+    /// The query's declaration with this text, of which only the [`bindings`] are read.
     fn declare(self: Arc<Self>, text: String) -> Result<Declaration, Vec<Diagnostic>>;
 }
 

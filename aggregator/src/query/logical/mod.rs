@@ -53,7 +53,7 @@ pub(crate) struct Relation {
     pub name: String,
     /// Where errors about the operator as a whole point.
     pub place: Text,
-    /// Its columns with their types, once the plan is complete. See [`Relation::derive_types`].
+    /// The typed columns, once the plan is complete. See [`Relation::derive_types`].
     pub types: Option<Vec<InputName>>,
 }
 

@@ -108,7 +108,7 @@ struct Case {
     /// The statement for the declaration's fields, if it is given.
     sql: Option<String>,
     records: Vec<Sent>,
-    /// Of each source topic.
+    /// The number of partitions of each source topic.
     partitions: i32,
     /// Alternative declarations of the topics.
     tables: Vec<String>,

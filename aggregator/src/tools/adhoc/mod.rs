@@ -132,7 +132,7 @@ fn check_records(plan: &Plan, counters: &CombinerCounters) -> Result<(), String>
     if let Some(warning) = missing_outer_name(plan, &counters.observed) {
         return Err(warning.text);
     }
-    // Those that WHERE leaves out have the plain reason, and do not count.
+    // Records that WHERE leaves out have the plain reason, and do not count.
     let left_out = unreadable_in(counters).filter(|it| it.0.starts_with("time:"));
     let left_out: u64 = left_out.map(|(_, records)| records.count).sum();
     let scans = plan.tree.iter().flat_map(|tree| &tree.scans);

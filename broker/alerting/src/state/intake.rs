@@ -43,7 +43,7 @@ impl State {
                 continue;
             }
             if !is_full {
-                // Those that were left out are written again within the hour.
+                // Alerts that were left out are written again within the hour.
                 self.left_out = 0;
             }
             let is_firing = change.state.is_firing();
