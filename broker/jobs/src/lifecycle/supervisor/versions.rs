@@ -1,0 +1,236 @@
+//! The steps that the supervisor asks of the controller: to bind a version again, to replace it, to
+//! move it from the legacy planner, and to give it up.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use streamgauge_aggregator::version::{Duty, Migration, Step, Version};
+use streamgauge_process::logging;
+use streamgauge_replica::space::is_refusal;
+use streamgauge_replica::topics::aggregation_topic;
+use tokio::time::Instant;
+
+use super::{RETRY_MAX, SWEEP_INTERVAL, SupervisedJob, Supervisor, versions};
+use crate::lifecycle::migration;
+use crate::lifecycle::prepare::{Compiled, NotYet, present_and_next};
+use crate::lifecycle::replan::replan;
+use crate::partitions::cluster::DerivedTopic;
+use crate::status::{JobKey, JobState};
+
+/// A version that is to end is given up once it has waited for something this long.
+const ENDING_PATIENCE: Duration = Duration::from_secs(10);
+
+impl Supervisor {
+    /// A job that has not begun is bound to the sources that it has now. One that has begun must
+    /// not add up the records of a source that has become a table.
+    pub(super) async fn check_bindings(
+        &mut self,
+        key: &JobKey,
+        topic: &DerivedTopic,
+        version: &Version,
+    ) -> Result<(), NotYet> {
+        let is_newest = topic.versions.all().last() == Some(version);
+        let Some(job) = self.jobs.get(key).filter(|_| is_newest) else {
+            return Ok(());
+        };
+        let name = &topic.name;
+        let may_rebind = topic.versions.is_only(version.number)
+            && self.cluster.may_write_upserts()
+            && self
+                .cluster
+                .topic(&aggregation_topic(name, version.number))
+                .is_none();
+        // Until such a job begins, it may be bound anew and become a table.
+        let is_unsettled = |source: &&str| {
+            self.plan(source)
+                .is_some_and(|plan| plan.writes_records() && plan.rules.is_none())
+                && self.internal_of(source).is_none()
+        };
+        let sources = job
+            .compiled
+            .plan
+            .iter()
+            .flat_map(|plan| plan.source_topics());
+        if let Some(source) = sources.filter(|_| may_rebind).find(is_unsettled) {
+            let reason = format!("the job that makes topic '{source}' has not begun");
+            return Err(NotYet::Waiting(reason));
+        }
+        match (job.compiled.rebinding.clone(), &job.compiled.appended_table) {
+            (Some(possible), _) if may_rebind => {
+                possible.map_err(NotYet::Waiting)?;
+                let taking = self.cluster.step(topic.topic_id, version, Step::Rebind);
+                taking.await.map_err(NotYet::Retry)?;
+                self.sweep_at = Some(Instant::now() + SWEEP_INTERVAL);
+                Err(NotYet::Waiting(
+                    "the job is planned anew for its sources".to_owned(),
+                ))
+            }
+            (_, Some(table)) => Err(NotYet::Waiting(format!(
+                "source topic '{table}' has become a table, whose records replace each other; to \
+                 read it as one: streamgauge job reset {name} --from earliest"
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns true if the controller has replaced the version; see [`replan`].
+    pub(super) async fn asks_for_replan(
+        &mut self,
+        key: &JobKey,
+        topic: &DerivedTopic,
+        version: &Version,
+    ) -> bool {
+        let compiled = self.jobs.get(key).map(|job| &job.compiled);
+        let compiled = compiled.filter(|_| topic.versions.all().last() == Some(version));
+        let Some(Compiled {
+            plan: Ok(plan),
+            changelog: Some(changelog),
+            ..
+        }) = compiled
+        else {
+            return false;
+        };
+        let asking = async {
+            let now_ms = (self.config.clock)();
+            let Some(step) = replan(&*self.cluster, topic, plan, changelog, now_ms).await? else {
+                return Ok(false);
+            };
+            logging::info!(
+                topic = topic.name,
+                ?step,
+                "a new version takes the source's revisions"
+            );
+            let taking = self.cluster.step(topic.topic_id, version, step);
+            taking.await.map(|()| true)
+        };
+        let asked: Result<bool, String> = asking.await;
+        if asked != Ok(false) {
+            self.sweep_at = Some(Instant::now() + SWEEP_INTERVAL);
+        }
+        asked.unwrap_or_else(|reason| {
+            logging::warn!(
+                topic = topic.name,
+                reason,
+                "no new version can take the source's revisions"
+            );
+            false
+        })
+    }
+
+    /// Asks the controller to move one job from the legacy planner, and says why others stay.
+    ///
+    /// A move restarts the job and the rules over it, which only the next round of the supervisor
+    /// completes. So all moves in one round would stop these jobs until the last was stored.
+    pub(super) async fn migrate_next(&mut self, declared: &[DerivedTopic]) {
+        let cluster = Arc::clone(&self.cluster);
+        let is_stopping = |job: &SupervisedJob| job.running.is_some() && *job.stop.borrow();
+        if !cluster.may_migrate() || self.jobs.values().any(is_stopping) {
+            return;
+        }
+        for (key, topic, version) in versions(declared) {
+            let status = self.statuses.cell(&key);
+            let is_only = topic.versions.all().len() == 1;
+            let Some(job) = self.jobs.get_mut(&key).filter(|it| is_only && it.runs_here) else {
+                status.update(|status| status.advice.clear());
+                continue;
+            };
+            let planned = *job.compiled.migration.get_or_init(|| {
+                Migration::of(&topic.name, version, &|source| {
+                    let [_, next] = present_and_next(&*cluster, source);
+                    next
+                })
+            });
+            let (Ok(plan), Some(planned)) = (job.compiled.plan.clone(), planned) else {
+                status.update(|status| status.advice.clear());
+                continue;
+            };
+            if let Migration::Impossible(reason) = planned {
+                let advice = migration::advice(&plan, reason);
+                status.update(|status| status.advice = vec![advice]);
+                continue;
+            }
+            if job.running.is_none() {
+                continue;
+            }
+            self.sweep_at = Some(Instant::now() + SWEEP_INTERVAL);
+            // A job that cannot name its cut would be left with two versions.
+            let runs = status.update(|status| status.state) == JobState::Running;
+            if !runs || job.migrated_at.is_some_and(|at| at.elapsed() < RETRY_MAX) {
+                continue;
+            }
+            job.migrated_at = Some(Instant::now());
+            match migration::checked(&*cluster, &plan, planned).await {
+                checked @ Some(Migration::Impossible(_)) => job.compiled.migration = checked.into(),
+                Some(how) => {
+                    logging::info!(topic = topic.name, ?how, "a job gets the current planner");
+                    if let Err(reason) = cluster.step(topic.topic_id, version, Step::Rebind).await {
+                        logging::warn!(topic = topic.name, reason, "the job keeps its planner");
+                    }
+                    return;
+                }
+                None => {}
+            }
+        }
+    }
+
+    /// Later versions do not wait for one whose source is gone, or which cannot even end.
+    pub(super) async fn give_up_if_stuck(
+        &mut self,
+        key: &JobKey,
+        topic: &DerivedTopic,
+        version: &Version,
+    ) {
+        let is_newest = topic.versions.all().last() == Some(version);
+        let Some(job) = self
+            .jobs
+            .get_mut(key)
+            .filter(|job| job.runs_here && !is_newest)
+        else {
+            return;
+        };
+        self.sweep_at = Some(Instant::now() + SWEEP_INTERVAL);
+        let (state, lacks_space) = self.statuses.cell(key).update(|status| {
+            let lacks_space = status.reason.as_deref().is_some_and(is_refusal);
+            (status.state, lacks_space)
+        });
+        let is_stuck = topic.versions.duty(version.number) == Duty::End
+            && !lacks_space
+            && !matches!(state, JobState::Running | JobState::Paused);
+        job.stuck_since = is_stuck.then(|| job.stuck_since.unwrap_or_else(Instant::now));
+        let cannot_run = match &job.compiled.plan {
+            Ok(plan) => plan
+                .source_topics()
+                .iter()
+                .any(|source| self.cluster.topic(source).is_none()),
+            Err(_) => true,
+        };
+        // Without its cut, the next version would write everything again. Only a reset may do that.
+        let owes_cut = matches!(topic.versions.duty(version.number), Duty::NameCut(_))
+            && self
+                .cluster
+                .topic(&aggregation_topic(&topic.name, version.number))
+                .is_some();
+        if cannot_run && !owes_cut
+            || job
+                .stuck_since
+                .is_some_and(|since| since.elapsed() >= ENDING_PATIENCE)
+        {
+            logging::warn!(
+                topic = topic.name,
+                version = version.number,
+                "a version that cannot run is given up"
+            );
+            if let Err(reason) = self
+                .cluster
+                .step(topic.topic_id, version, Step::GiveUp)
+                .await
+            {
+                logging::warn!(
+                    topic = topic.name,
+                    reason,
+                    "the controller does not take that"
+                );
+            }
+        }
+    }
+}
