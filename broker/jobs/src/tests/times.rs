@@ -359,3 +359,28 @@ fn a_job_waits_while_its_source_has_no_append_times_and_says_how_to_set_them() {
         wait_until_running(&statuses, &["counts"]).await;
     });
 }
+
+/// A table writes the rows that changed together in the order in which their keys first came.
+#[test]
+fn no_row_of_a_table_is_late_for_windows_over_its_updates() {
+    let mut world = World::new();
+    world.cluster.create("sales", 1, None);
+    let totals = "topic: totals\nfrom: { topic: sales }\ngroup_by: [k]\naggregate: { n: count(*) }";
+    world.cluster.create("totals", 1, Some(totals));
+    let source = "totals, changelog: append";
+    let text = declaration("updates", source, "record", "1m", "count(*)");
+    world.cluster.create("updates", 1, Some(&text));
+    world.live(|cluster, statuses| async move {
+        wait_until_running(&statuses, &["totals", "updates"]).await;
+        let mut batch = BatchBuilder::new();
+        for (minutes_ago, k) in [(60, 1), (50, 2), (10, 1)] {
+            let value = format!(r#"{{"k":{k}}}"#);
+            batch = batch.record(BASE_MS - minutes_ago * 60_000, None, Some(value.as_bytes()));
+        }
+        let sales = cluster.partition("sales", 0);
+        sales.append_committed(batch.build().unwrap());
+        let is_done = || results(&cluster, "updates").len() == 2 || has_late(&cluster, "updates");
+        wait_until(is_done, &statuses).await;
+        assert!(!has_late(&cluster, "updates"));
+    });
+}

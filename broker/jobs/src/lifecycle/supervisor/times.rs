@@ -72,6 +72,8 @@ impl Supervisor {
                     None if plan.reads_as_changelog(source) && self.is_unordered(source) => {
                         UNORDERED
                     }
+                    // The rows of a table that are written together are in no order of time.
+                    None if self.plan(source).is_some_and(Plan::holds_back_backlogs) => UNORDERED,
                     _ => disorder_ms.saturating_add(lag_ms.unwrap_or(0)),
                 },
             },
