@@ -96,7 +96,7 @@ impl Translator<'_> {
         Ok(match parameter {
             Alike | Ordered | Number | Divisor | Serialized => self.sql(expr, Type::Unknown)?,
             Condition => self.sql(expr, Type::Boolean)?,
-            Text | Zone => self.sql(expr, Type::Text)?,
+            Text | Zone | Subnet => self.sql(expr, Type::Text)?,
             Bytes => self.sql(expr, Type::Bytes)?,
             AsText | Element => match self.typed(expr, Type::Unknown)? {
                 (sql, Type::Text) => sql,

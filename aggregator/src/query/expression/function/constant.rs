@@ -8,6 +8,7 @@ use sqlparser::ast::{self, Expr};
 use super::calendar::{TimePart, TimeUnit, find_zone};
 use super::json_path::JsonPath;
 use super::printf::PrintfFormat;
+use super::table::read_subnet;
 use super::time_format::TimeFormat;
 use super::{Parameter, TimeForm};
 use crate::query::expression::compile::string_literal;
@@ -55,6 +56,14 @@ impl Constant {
                     Some(name) if find_zone(name).is_none() => Err(format!(
                         "'{name}' is no time zone; write a name such as 'Europe/Paris', or an \
                          offset such as 'GMT-08:00'"
+                    )),
+                    _ => Ok(None),
+                };
+            }
+            Parameter::Subnet => {
+                return match string_literal(argument) {
+                    Some(text) if read_subnet(text).is_none() => Err(format!(
+                        "'{text}' is no subnet; write one such as '10.0.0.0/8' or '2001:db8::/32'"
                     )),
                     _ => Ok(None),
                 };
@@ -167,11 +176,7 @@ impl PartialEq for Regexp {
 
 impl Regexp {
     fn new(pattern: &str) -> Result<Regexp, String> {
-        let shared = REGEX_BUDGET.get();
-        let mut budget = shared.unwrap_or(RegexBudget::for_declaration());
-        let regex = budget.compile(pattern);
-        REGEX_BUDGET.set(shared.and(Some(budget)));
-        regex.map(Regexp)
+        SharedRegexBudget::compile(pattern).map(Regexp)
     }
 }
 
@@ -189,6 +194,15 @@ impl SharedRegexBudget {
     pub(crate) fn begin() -> SharedRegexBudget {
         let outer = REGEX_BUDGET.replace(Some(RegexBudget::for_declaration()));
         SharedRegexBudget { outer }
+    }
+
+    /// Compiles a pattern, and charges it to the thread's budget if there is one.
+    pub(crate) fn compile(pattern: &str) -> Result<Regex, String> {
+        let shared = REGEX_BUDGET.get();
+        let mut budget = shared.unwrap_or(RegexBudget::for_declaration());
+        let regex = budget.compile(pattern);
+        REGEX_BUDGET.set(shared.and(Some(budget)));
+        regex
     }
 }
 

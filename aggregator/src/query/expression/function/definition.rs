@@ -63,6 +63,8 @@ pub(crate) enum Parameter {
     Time,
     /// The name of a time zone.
     Zone,
+    /// A text such as `10.0.0.0/8`.
+    Subnet,
     /// A text that holds JSON, an object or an array.
     Json,
     /// An array or an object, or a text that holds one.
@@ -219,6 +221,12 @@ impl Function {
         self
     }
 
+    /// Marks a function that brokers below metadata.version 32 do not know.
+    pub(super) const fn at_level_32(mut self) -> Function {
+        self.required = Required::Level32;
+        self
+    }
+
     pub(super) const fn flink(mut self, spelling: Flink) -> Function {
         self.flink = spelling;
         self
@@ -283,7 +291,7 @@ impl Parameter {
         use Parameter::*;
         match self {
             Condition => StaticType::Boolean,
-            Text | Zone => StaticType::String,
+            Text | Zone | Subnet => StaticType::String,
             Number | Divisor | Integer | Long => StaticType::Number,
             _ => StaticType::Unknown,
         }

@@ -4,7 +4,7 @@
 use sqlparser::ast::{
     self, AccessExpr, BinaryOperator, CastKind, CeilFloorKind, DataType, DateTimeField, Expr,
     FunctionArg, FunctionArgExpr, FunctionArgOperator, FunctionArgumentClause, FunctionArguments,
-    JsonNullClause, Spanned, Subscript, TrimWhereField,
+    JsonNullClause, Spanned, Subscript, TrimWhereField, UnaryOperator,
 };
 
 use super::calendar::{TimeUnit, UNITS};
@@ -118,7 +118,14 @@ impl Invocation {
                 format: None,
                 ..
             } => cast_to_time(expr, kind, inner, data_type),
-            Expr::BinaryOp { left, op, right } => interval_arithmetic(left, op, right),
+            Expr::BinaryOp { left, op, right } => match bit_function(expr, left, op, right)? {
+                Some(name) => named(name, &[Some(left), Some(right)]),
+                None => interval_arithmetic(left, op, right),
+            },
+            Expr::UnaryOp {
+                op: UnaryOperator::BitwiseNot,
+                expr: inner,
+            } => named("bitnot", &[Some(inner)]),
             Expr::CompoundFieldAccess { root, access_chain } => subscript(root, access_chain),
             _ => Ok(None),
         }
@@ -304,6 +311,45 @@ fn cast_to_time(expr: &Expr, kind: &CastKind, time: &Expr, target: &DataType) ->
             expr,
             "the precision of a timestamp must be 0, or 3 to 9",
         )),
+    }
+}
+
+/// The function for which a bit operator stands. SQL dialects disagree on the precedence of these
+/// operators, and on the meaning of `^`, so nothing is guessed.
+fn bit_function(
+    expr: &Expr,
+    left: &Expr,
+    operator: &BinaryOperator,
+    right: &Expr,
+) -> Result<Option<&'static str>, CompileError> {
+    use BinaryOperator::{BitwiseAnd, BitwiseOr, BitwiseXor};
+    use BinaryOperator::{PGBitwiseShiftLeft as Left, PGBitwiseShiftRight as Right};
+    let refusal = |reason: &str, advice: &str| CompileError {
+        suggestion: Some(advice.to_owned()),
+        ..refuse(expr, reason)
+    };
+    let name = match operator {
+        BitwiseAnd => "bitand",
+        BitwiseOr => "bitor",
+        Left if string_literal(right).is_some_and(|it| it.contains('/')) => "ip_in_subnet",
+        Left => "shiftleft",
+        Right => "shiftright",
+        BitwiseXor => {
+            let advice = "write power(a, b) or bitxor(a, b)";
+            return Err(refusal("the operator '^' is not supported", advice));
+        }
+        _ => return Ok(None),
+    };
+    let is_other = |operand: &Expr| {
+        matches!(operand, Expr::BinaryOp { op: op @ (BitwiseAnd | BitwiseOr | Left | Right), .. }
+            if op != operator)
+    };
+    match is_other(left) || is_other(right) {
+        true => Err(refusal(
+            "different bit operators need parentheses",
+            "write, for example, (flags >> 4) & 15",
+        )),
+        false => Ok(Some(name)),
     }
 }
 
