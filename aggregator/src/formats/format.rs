@@ -13,6 +13,7 @@ pub enum Format {
     Avro,
     Protobuf,
     JsonSchema,
+    /// Also the format `regex`: see [`Csv`].
     Csv(Csv),
     Plain(Plain),
     /// Kafka Connect's JSON, with a schema beside each payload.
@@ -22,10 +23,13 @@ pub enum Format {
 
 /// A format in which each line of text is a record with named parts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum LineFormat {
     Influx,
     Logfmt,
     AccessLog,
+    Syslog,
+    Cri,
 }
 
 /// A single value, as Kafka's serializer of that type writes it.
@@ -37,11 +41,55 @@ pub enum Plain {
     Double,
 }
 
+/// The typed columns of a line.
+///
+/// Programs match on [`Format`] and build this struct, so neither can grow. Later features use
+/// values that describe no CSV file: names that begin with NUL mark skipped columns, and hold the
+/// pattern of the format `regex`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Csv {
     pub columns: Vec<(String, CsvType)>,
     /// An ASCII character.
     pub delimiter: u8,
+}
+
+impl Csv {
+    /// The name of a column that is skipped.
+    pub(crate) const SKIPPED: &str = "\0skip";
+    /// The name of a last column that stands for any number of them.
+    pub(crate) const REST: &str = "\0rest";
+    const PATTERN: &str = "\0regex ";
+
+    /// The format `regex`, with a column for each named group.
+    pub(crate) fn of_pattern(pattern: &str, mut groups: Vec<(String, CsvType)>) -> Csv {
+        groups.push(([Csv::PATTERN, pattern].concat(), CsvType::Text));
+        Csv {
+            columns: groups,
+            delimiter: b'\n',
+        }
+    }
+
+    /// The regular expression, if this is the format `regex`.
+    pub(crate) fn pattern(&self) -> Option<&str> {
+        let (last, _) = self.columns.last().filter(|_| self.delimiter == b'\n')?;
+        last.strip_prefix(Csv::PATTERN)
+    }
+
+    pub(crate) fn skips_rest(&self) -> bool {
+        self.columns.last().is_some_and(|it| it.0 == Csv::REST)
+    }
+
+    pub(crate) fn skips_any(&self) -> bool {
+        self.skips_rest() || self.columns.iter().any(|it| it.0 == Csv::SKIPPED)
+    }
+
+    /// The columns that stand for one cell or group each.
+    pub(crate) fn cells(&self) -> &[(String, CsvType)] {
+        match self.columns.split_last() {
+            Some((_, cells)) if self.skips_rest() || self.pattern().is_some() => cells,
+            _ => &self.columns,
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,7 +108,7 @@ pub enum ResultFormat {
 }
 
 /// The formats that need no more than their name.
-pub(crate) const FORMATS: [(&str, &Format); 12] = [
+pub(crate) const FORMATS: [(&str, &Format); 14] = [
     ("json", &Format::Json),
     ("avro", &Format::Avro),
     ("protobuf", &Format::Protobuf),
@@ -69,6 +117,8 @@ pub(crate) const FORMATS: [(&str, &Format); 12] = [
     ("influx", &Format::Lines(LineFormat::Influx)),
     ("logfmt", &Format::Lines(LineFormat::Logfmt)),
     ("access_log", &Format::Lines(LineFormat::AccessLog)),
+    ("syslog", &Format::Lines(LineFormat::Syslog)),
+    ("cri", &Format::Lines(LineFormat::Cri)),
     ("text", &Format::Plain(Plain::Text)),
     ("long", &Format::Plain(Plain::Long)),
     ("integer", &Format::Plain(Plain::Integer)),
@@ -90,6 +140,7 @@ impl JsonSchema for Format {
         let types = CSV_TYPES.map(|(name, _)| name);
         let column = json_schema!({
             "type": ["string", "object"],
+            "properties": { "skip": { "type": ["integer", "string"] } },
             "additionalProperties": { "enum": types },
         });
         let csv = json_schema!({
@@ -99,8 +150,10 @@ impl JsonSchema for Format {
                     "type": "array",
                     "minItems": 1,
                     "items": column,
-                    "description": "All CSV columns in order, each as `name` or `name: type`. The \
-                                    types are `text` (default), `number` and `boolean`.",
+                    "description": "The CSV columns in order, each as `name` or `name: type`. The \
+                                    types are `text` (default), `number` and `boolean`. `skip: 5` \
+                                    stands for five columns, and `skip: rest` for all further \
+                                    ones.",
                 },
                 "delimiter": {
                     "type": "string",
@@ -112,6 +165,23 @@ impl JsonSchema for Format {
             "required": ["csv"],
             "additionalProperties": false,
         });
-        json_schema!({ "anyOf": [{ "enum": FORMATS.map(|(name, _)| name) }, csv] })
+        let regex = json_schema!({
+            "type": "object",
+            "properties": {
+                "regex": {
+                    "type": "string",
+                    "description": "A regular expression for a line of text. Its named groups, \
+                                    such as `(?<status>[0-9]+)`, are the fields.",
+                },
+                "types": {
+                    "type": "object",
+                    "additionalProperties": { "enum": types },
+                    "description": "The types of the groups of `regex`. Default: `text`.",
+                },
+            },
+            "required": ["regex"],
+            "additionalProperties": false,
+        });
+        json_schema!({ "anyOf": [{ "enum": FORMATS.map(|(name, _)| name) }, csv, regex] })
     }
 }

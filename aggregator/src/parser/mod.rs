@@ -1,6 +1,7 @@
 //! Reads declarations from YAML and SQL, and reports all their validation errors at once.
 
 mod read;
+mod regex_format;
 mod sql;
 pub mod yaml;
 

@@ -60,8 +60,10 @@ fn of_expression(reason: &str) -> &'static str {
 }
 
 /// The beginnings of the reasons for which the readers of formats refuse a value.
-const FORMATS: [&str; 5] = [
+const FORMATS: [&str; 7] = [
     "CSV: ",
+    "cri: ",
+    "syslog: ",
     "access_log: ",
     "influx: ",
     "logfmt: ",
@@ -120,7 +122,7 @@ fn of_record(reason: &str) -> Option<&'static str> {
         }
         "the value is not JSON" => {
             "compare an example with from.format: lines of text need access_log, logfmt, influx, \
-             csv or text; apply --from earliest then reads the records again"
+             syslog, cri, csv, regex or text; apply --from earliest then reads the records again"
         }
         "the value is not UTF-8" => {
             "the value is binary, or text in UTF-16: let the sender write UTF-8, or change \
@@ -152,7 +154,16 @@ fn of_record(reason: &str) -> Option<&'static str> {
         "CSV: the header line has the columns in another order"
         | "CSV: the line has too few columns"
         | "CSV: the line has too many columns" => {
-            "list all columns of the file in from.format.csv, in their order"
+            "list the columns of the file in from.format.csv, in their order; skip: 3 stands for \
+             three of them, and skip: rest for all further ones"
+        }
+        "regex: the line does not match the pattern" => {
+            "compare an example with the pattern, and shorten that until it matches; (?:…)? makes \
+             a part optional, and a leading (?s) reads all lines of a record as one"
+        }
+        _ if reason.starts_with("regex: a value ") => {
+            "leave that group out of the format's types, or let it match less; from.bad_values: \
+             null keeps the line without that value"
         }
         _ if reason.starts_with("CSV: a cell ") && reason.ends_with("UTF-8") => {
             "save the file as UTF-8, or set from.bad_values: null"

@@ -259,9 +259,8 @@ impl Input {
 
     /// The value of a decoded record as JSON.
     fn json<'a>(&self, row: &Row<'a>) -> Result<Cow<'a, str>, Unread> {
-        Ok(self
-            .decoder
-            .to_json(row.record().value.unwrap_or_default())?)
+        let (value, timestamp) = (row.record().value, row.record().timestamp);
+        Ok((self.decoder).to_json_at(value.unwrap_or_default(), timestamp)?)
     }
 }
 

@@ -1,4 +1,4 @@
-//! Reads a value that is one line of CSV, with quotes as in RFC 4180.
+//! Reads a value that is one row of CSV, with quotes as in RFC 4180.
 //!
 //! Texts borrow from the record, and a quote that never ends makes the record bad. The usual CSV
 //! libraries copy each field and accept any input. Only the cells that a job reads must be UTF-8
@@ -16,19 +16,36 @@ use crate::types::value::{Value, write_json_string};
 
 pub(crate) const CSV_HEADER_IN_ANOTHER_ORDER: &str =
     "CSV: the header line has the columns in another order";
+const OUT_OF_PLACE: &str = "CSV: a quote or a line break is out of place";
+
+/// The first words of the comments in Zeek's logs.
+const ZEEK_DIRECTIVES: [&[u8]; 9] = [
+    b"#separator",
+    b"#set_separator",
+    b"#empty_field",
+    b"#unset_field",
+    b"#path",
+    b"#open",
+    b"#fields",
+    b"#types",
+    b"#close",
+];
 
 #[derive(Clone, Debug)]
 pub(super) struct Reader {
     delimiter: u8,
     columns: Vec<Column>,
+    /// True if any number of cells may follow those of the columns.
+    skips_rest: bool,
 }
 
 #[derive(Clone, Debug)]
-struct Column {
-    name: String,
-    kind: CsvType,
+pub(super) struct Column {
+    pub name: String,
+    pub kind: CsvType,
+    is_skipped: bool,
     /// The slots of the paths that spell the name; none if no expression reads the column.
-    slots: Vec<usize>,
+    pub slots: Vec<usize>,
     /// Why a cell of this column is bad, once one was.
     reason: OnceLock<&'static str>,
 }
@@ -42,16 +59,10 @@ struct Cell<'a> {
 
 impl Reader {
     pub fn new(csv: &Csv, projection: &Projection) -> Reader {
-        let paths: Vec<String> = projection.paths.iter().map(|it| path_text(it)).collect();
-        let columns = csv.columns.iter().map(|(name, kind)| Column {
-            name: name.clone(),
-            kind: *kind,
-            slots: (0..paths.len()).filter(|at| paths[*at] == *name).collect(),
-            reason: OnceLock::new(),
-        });
         Reader {
             delimiter: csv.delimiter,
-            columns: columns.collect(),
+            columns: Column::all(csv, projection),
+            skips_rest: csv.skips_rest(),
         }
     }
 
@@ -69,11 +80,15 @@ impl Reader {
                 match cell.field(column.kind) {
                     Some(field) => slots.set(*slot, field),
                     None if bad_values_are_null => bad_values += 1,
-                    None => return Err(column.reason()),
+                    None => return Err(column.reason("CSV: a cell of the column")),
                 }
             }
             Ok(())
         });
+        // A comment may have as many cells as a row.
+        if (read.is_err() || bad_values > 0) && line.starts_with(b"# ") && !line.contains(&b'\n') {
+            return Err(DecodeError::NoData);
+        }
         read.map_err(|reason| DecodeError::Unfit(self.deeper_cause(line).unwrap_or(reason)))?;
         match (bad_values > 0).then(|| self.deeper_cause(line)).flatten() {
             Some(cause) => Err(DecodeError::Unfit(cause)),
@@ -82,13 +97,20 @@ impl Reader {
     }
 
     pub fn names(&self) -> Vec<&str> {
-        self.columns.iter().map(|column| &*column.name).collect()
+        self.named().map(|column| &*column.name).collect()
+    }
+
+    fn named(&self) -> impl Iterator<Item = &Column> {
+        self.columns.iter().filter(|column| !column.is_skipped)
     }
 
     /// A cell that is not of its column's type is a text here.
     pub fn to_json(&self, value: &[u8]) -> Result<String, DecodeError> {
         let mut json = String::new();
         self.cells(self.data_line(value)?, |column, cell| {
+            if column.is_skipped {
+                return Ok(());
+            }
             json.push(if json.is_empty() { '{' } else { ',' });
             write_json_string(&column.name, &mut json);
             json.push(':');
@@ -109,38 +131,71 @@ impl Reader {
         let line = line.strip_suffix(b"\n").unwrap_or(line);
         let line = line.strip_suffix(b"\r").unwrap_or(line);
         // With a single column, a blank line is an empty cell. `sep=;` is Excel's.
-        let is_blank = self.columns.len() > 1
+        let is_blank = (self.columns.len() > 1 || self.skips_rest)
             && (self.trim_start(line).is_empty() || matches!(line, [b's', b'e', b'p', b'=', _]));
-        // A single cell may well be a value that resembles the name.
-        let is_name = |column: &Column, cell: Cell<'_>| match self.columns.len() {
-            1 => (cell.text == column.name.as_bytes()).then_some(()),
-            _ => cell.spells(&column.name).then_some(()),
-        };
-        let is_header = || {
-            self.cells(line, |column, cell| is_name(column, cell).ok_or(""))
-                .is_ok()
-        };
-        match is_blank || is_header() {
+        match is_blank || self.is_header(line) || line.starts_with(b"#") && self.is_comment(line)? {
             true => Err(DecodeError::NoData),
             false => Ok(line),
         }
     }
 
+    #[inline]
+    fn is_header(&self, line: &[u8]) -> bool {
+        // A single cell may well be a value that resembles the name.
+        let is_name = |column: &Column, cell: Cell<'_>| match self.columns.len() {
+            1 if !self.skips_rest => cell.text == column.name.as_bytes(),
+            _ => column.is_skipped || cell.spells(&column.name),
+        };
+        let has_names = self.cells(line, |column, cell| {
+            is_name(column, cell).then_some(()).ok_or("")
+        });
+        // If one name is all there is to compare, a number among the skipped cells shows a row.
+        let has_number = || (self.texts(line)).any(|text| Field::number(&text_of(text)).is_some());
+        let is_one_of_many =
+            || self.named().count() == 1 && (self.skips_rest || self.columns.len() > 1);
+        has_names.is_ok() && !(is_one_of_many() && has_number())
+    }
+
+    /// Rows may begin with `#` too, as a color or a ticket does. So a comment must differ from a
+    /// row in its number of cells, or in its first word where that number says little. `Err` if it
+    /// is a header such as `#Fields: date time` that contradicts the declaration.
+    #[cold]
+    fn is_comment(&self, line: &[u8]) -> Result<bool, DecodeError> {
+        let words = line.split(u8::is_ascii_whitespace);
+        let mut words = words.filter(|word| !word.is_empty());
+        let first = words.next().unwrap_or_default();
+        let is_directive =
+            first == b"#" || first.ends_with(b":") || ZEEK_DIRECTIVES.contains(&first);
+        let is_comment = !line.contains(&b'\n')
+            && !matches!(first, [_, b'0'..=b'9', ..])
+            && (is_directive && (self.skips_rest || self.delimiter == b' ')
+                || self.cells(line, |_, _| Ok(())).is_err());
+        match is_comment && matches!(first, b"#Fields:" | b"#fields") && self.is_reordered(words) {
+            true => Err(DecodeError::Unfit(CSV_HEADER_IN_ANOTHER_ORDER)),
+            false => Ok(is_comment),
+        }
+    }
+
+    /// True if these are the names of all columns, but one is in another position.
+    fn is_reordered<'a>(&self, names: impl Iterator<Item = &'a [u8]> + Clone) -> bool {
+        let is_quoted = false;
+        let spells = |text, column: &Column| Cell { text, is_quoted }.spells(&column.name);
+        let mut in_order = names.clone().zip(&self.columns);
+        in_order.any(|(text, column)| !column.is_skipped && !spells(text, column))
+            && (self.named()).all(|column| names.clone().any(|text| spells(text, column)))
+    }
+
     /// The mistake in the declaration that explains a bad line, if there is one.
     #[cold]
     fn deeper_cause(&self, line: &[u8]) -> Option<&'static str> {
-        let is_name = |cell: Cell<'_>| self.columns.iter().any(|it| cell.spells(&it.name));
-        if self
-            .cells(line, |_, cell| is_name(cell).then_some(()).ok_or(""))
-            .is_ok()
-        {
+        if self.cells(line, |_, _| Ok(())).is_ok() && self.is_reordered(self.texts(line)) {
             return Some(CSV_HEADER_IN_ANOTHER_ORDER);
         }
         let misfit = self.cells(line, |_, _| Ok(())).err()?;
         let fits = |delimiter: u8| {
             let other = Reader {
                 delimiter,
-                columns: self.columns.clone(),
+                ..self.clone()
             };
             other.cells(line, |_, _| Ok(())).is_ok()
         };
@@ -161,15 +216,29 @@ impl Reader {
         for column in &self.columns {
             let text = rest.ok_or("CSV: the line has too few columns")?;
             let cell;
-            (cell, rest) = self
-                .split(text)
-                .ok_or("CSV: a quote or a line break is out of place")?;
+            (cell, rest) = self.split(text).ok_or(OUT_OF_PLACE)?;
             take(column, cell)?;
         }
         match rest {
             None => Ok(()),
+            Some(rest) if self.skips_rest => self.check_rest(rest).ok_or(OUT_OF_PLACE),
             Some(_) => Err("CSV: the line has too many columns"),
         }
+    }
+
+    /// The texts of all cells, whatever the columns are.
+    fn texts<'a>(&self, line: &'a [u8]) -> impl Iterator<Item = &'a [u8]> + Clone {
+        let cells = std::iter::successors(self.split(line), |(_, rest)| self.split((*rest)?));
+        cells.map(|(cell, _)| cell.text)
+    }
+
+    /// Fails if the cells that are skipped hide a further row.
+    fn check_rest(&self, cells: &[u8]) -> Option<()> {
+        let mut rest = cells.contains(&b'\n').then_some(cells);
+        while let Some(text) = rest {
+            rest = self.split(text)?.1;
+        }
+        Some(())
     }
 
     /// Returns the first cell, and the cells after it if there are any.
@@ -221,8 +290,21 @@ impl Reader {
 }
 
 impl Column {
+    pub fn all(csv: &Csv, projection: &Projection) -> Vec<Column> {
+        let paths: Vec<String> = projection.paths.iter().map(|it| path_text(it)).collect();
+        let columns = csv.cells().iter().map(|(name, kind)| Column {
+            name: name.clone(),
+            kind: *kind,
+            is_skipped: name == Csv::SKIPPED,
+            slots: (0..paths.len()).filter(|at| paths[*at] == *name).collect(),
+            reason: OnceLock::new(),
+        });
+        columns.collect()
+    }
+
+    /// Why a value is bad. The column's name follows `subject`.
     #[cold]
-    fn reason(&self) -> &'static str {
+    pub fn reason(&self, subject: &str) -> &'static str {
         const NAME_CHARS_MAX: usize = 100;
         self.reason.get_or_init(|| {
             let name: String = self.name.chars().take(NAME_CHARS_MAX).collect();
@@ -231,7 +313,7 @@ impl Column {
                 CsvType::Number => "number",
                 CsvType::Boolean => "boolean",
             };
-            intern(format!("CSV: a cell of the column '{name}' is no {wanted}"))
+            intern(format!("{subject} '{name}' is no {wanted}"))
                 .unwrap_or("CSV: a cell is not of its column's type")
         })
     }
@@ -259,36 +341,40 @@ impl<'a> Cell<'a> {
         // Spreadsheets pad with no-break spaces too.
         let trimmed = text.trim();
         let text = if self.is_quoted { text } else { trimmed };
-        Some(Field::Value(match (kind, trimmed) {
-            (CsvType::Text, _) if self.is_quoted && text.contains('"') => {
+        Some(Field::Value(match kind {
+            CsvType::Text if self.is_quoted && text.contains('"') => {
                 Value::String(text.replace("\"\"", "\"").into())
             }
-            (CsvType::Text, _) if self.is_quoted || !text.is_empty() => {
+            CsvType::Text if self.is_quoted || !text.is_empty() => {
                 Value::String(Cow::Borrowed(text))
             }
-            (CsvType::Text, _) | (_, "") => Value::Null,
-            (CsvType::Number, number) => {
-                return Field::number(number).or_else(|| with_minus_sign(number));
-            }
-            (CsvType::Boolean, word) => Value::Bool(boolean(word)?),
+            CsvType::Text => Value::Null,
+            _ => return number_or_boolean(trimmed, kind),
         }))
     }
 
-    /// True for the name in any letter case, and with blanks or hyphens for its underscores.
+    /// True if the cell has the letters and digits of the name, in any case.
     #[inline]
     fn spells(self, name: &str) -> bool {
-        let fold = |byte: &u8| match byte {
-            b' ' | b'-' => b'_',
-            _ => byte.to_ascii_lowercase(),
-        };
+        fn letters(text: &[u8]) -> impl Iterator<Item = u8> {
+            let is_letter = |byte: &&u8| byte.is_ascii_alphanumeric() || !byte.is_ascii();
+            text.iter().filter(is_letter).map(u8::to_ascii_lowercase)
+        }
+        let has_letter = || letters(self.text).any(|byte| !byte.is_ascii_digit());
         let in_lower_case = || text_of(self.text).to_lowercase() == name.to_lowercase();
-        self.text.len() == name.len()
-            && (self
-                .text
-                .iter()
-                .map(fold)
-                .eq(name.as_bytes().iter().map(fold))
-                || !name.is_ascii() && in_lower_case())
+        let is_as_long = self.text.len() == name.len();
+        letters(self.text).eq(letters(name.as_bytes())) && (is_as_long || has_letter())
+            || is_as_long && !name.is_ascii() && in_lower_case()
+    }
+}
+
+/// `None` if the text is not of this type. Logs write `-` for a missing value.
+#[inline]
+pub(super) fn number_or_boolean(text: &str, kind: CsvType) -> Option<Field<'_>> {
+    match (text, kind) {
+        ("" | "-", _) => Some(Field::Value(Value::Null)),
+        (_, CsvType::Boolean) => Some(Field::Value(Value::Bool(boolean(text)?))),
+        _ => Field::number(text).or_else(|| with_minus_sign(text)),
     }
 }
 

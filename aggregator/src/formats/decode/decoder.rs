@@ -10,7 +10,7 @@ use super::schemas::{SCHEMAS_MAX, Schemas, WriterSchema};
 use super::typed::TypedSlots;
 use super::{
     DecodeError, Field, PLAIN_FIELD, Projection, ROOT, RecordInput, Row, avro, connect, csv, lines,
-    protobuf, repaired,
+    pattern, protobuf, repaired,
 };
 use crate::formats::encode::AvroResults;
 use crate::formats::format::{Format, Plain};
@@ -33,6 +33,7 @@ enum Method {
     JsonAfterId,
     BySchema(SchemaType, Schemas),
     Csv(csv::Reader),
+    Pattern(pattern::Reader),
     Plain(Plain),
     Connect(connect::Reader),
     Lines(lines::Reader),
@@ -60,7 +61,10 @@ impl Decoder {
             Format::JsonSchema => Method::JsonAfterId,
             Format::Avro => Method::BySchema(SchemaType::Avro, schemas.clone()),
             Format::Protobuf => Method::BySchema(SchemaType::Protobuf, schemas.clone()),
-            Format::Csv(csv) => Method::Csv(csv::Reader::new(csv, &projection)),
+            Format::Csv(csv) => match csv.pattern() {
+                Some(regex) => Method::Pattern(pattern::Reader::new(regex, csv, &projection)),
+                None => Method::Csv(csv::Reader::new(csv, &projection)),
+            },
             Format::ConnectJson => Method::Connect(connect::Reader::new(&projection)),
             Format::Lines(format) => Method::Lines(lines::Reader::new(*format, &projection)),
             Format::Plain(plain) => Method::Plain(*plain),
@@ -103,6 +107,7 @@ impl Decoder {
     pub fn check_fields(&self) -> Result<(), String> {
         let known = match &self.method {
             Method::Csv(reader) => reader.names(),
+            Method::Pattern(reader) => reader.names(),
             Method::Plain(_) => vec![PLAIN_FIELD],
             Method::Lines(reader) => reader.known_names().unwrap_or_default(),
             _ => Vec::new(),
@@ -122,6 +127,15 @@ impl Decoder {
     /// The whole value of a record that was decoded, as JSON in which the projection's paths hold.
     /// This may fail with [`DecodeError::NeedsSchema`] too.
     pub fn to_json<'a>(&self, value: &'a [u8]) -> Result<Cow<'a, str>, DecodeError> {
+        self.to_json_at(value, -1)
+    }
+
+    /// Like [`Decoder::to_json`]. The record's timestamp supplies the year that syslog omits.
+    pub(crate) fn to_json_at<'a>(
+        &self,
+        value: &'a [u8],
+        timestamp: i64,
+    ) -> Result<Cow<'a, str>, DecodeError> {
         let json = match &self.method {
             Method::Json => return valid_json(value),
             Method::JsonAfterId => return valid_json(split_schema_id(value)?.1),
@@ -132,7 +146,8 @@ impl Decoder {
             }
             Method::Csv(reader) => reader.to_json(value)?,
             Method::Connect(reader) => valid_json(reader.to_json(value)?.as_bytes())?.into_owned(),
-            Method::Lines(reader) => reader.to_json(value)?,
+            Method::Pattern(reader) => reader.to_json(value)?,
+            Method::Lines(reader) => reader.to_json(value, timestamp)?,
             Method::Plain(plain) => read_plain(*plain, value)?.to_json(),
             Method::Results(avro) => avro.to_json(value).ok_or(DecodeError::NotOfSchema)?,
         };
@@ -201,8 +216,15 @@ impl Decoder {
                 row.bad_values.set(row.bad_values.get() + bad_values);
                 Ok(())
             }
+            Method::Pattern(reader) => {
+                let slots = Slots::cleared(projection, &mut row.fields);
+                let bad_values = reader.read(value, row.bad_values_are_null, slots)?;
+                row.bad_values.set(row.bad_values.get() + bad_values);
+                Ok(())
+            }
             Method::Lines(reader) if !reader.needs_json(projection) => {
-                reader.read(value, Slots::cleared(projection, &mut row.fields))
+                let slots = Slots::cleared(projection, &mut row.fields);
+                reader.read(value, row.record.timestamp, slots)
             }
             Method::Lines(_) | Method::Connect(_) => self.decode_as_json(value, row),
             Method::Plain(plain) => {
@@ -243,12 +265,13 @@ impl Decoder {
 
     /// Decodes the JSON of a value. The row cannot borrow from that, and gets copies.
     fn decode_as_json(&self, value: &[u8], row: &mut Row<'_>) -> Result<(), DecodeError> {
-        let json = self.to_json(value)?;
+        let json = self.to_json_at(value, row.record.timestamp)?;
         let mut of_json = Row::new();
         self.projection.scan(Some(json.as_bytes()), &mut of_json)?;
         of_json.approximate_numbers();
         row.fields.clear();
-        row.fields.extend(of_json.fields.into_iter().map(owned));
+        row.fields
+            .extend(of_json.fields.into_iter().map(Field::into_owned));
         Ok(())
     }
 
@@ -287,18 +310,6 @@ fn unless_blank(error: DecodeError, value: Option<&[u8]>) -> DecodeError {
     match value.is_some_and(|value| value.trim_ascii().is_empty()) {
         true => DecodeError::NoData,
         false => error,
-    }
-}
-
-fn owned<'a>(field: Field<'_>) -> Field<'a> {
-    match field {
-        Field::Value(value) => Field::Value(value.into_owned()),
-        Field::Object => Field::Object,
-        Field::Array => Field::Array,
-        Field::Nested(json) => Field::Nested(json.into_owned().into()),
-        Field::NoContainer(kind) => Field::NoContainer(kind),
-        Field::NumberOutOfRange(_) => Field::NumberOutOfRange(""),
-        Field::Instant(time) => Field::Instant(time),
     }
 }
 

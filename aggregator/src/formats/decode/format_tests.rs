@@ -86,7 +86,7 @@ impl Probe {
                 continue;
             }
             found.push(self.values(&row));
-            if let Ok(json) = self.decoder.to_json(value) {
+            if let Ok(json) = self.decoder.to_json_at(value, 0) {
                 let mut of_json = Row::new();
                 self.decoder
                     .projection()
@@ -433,6 +433,72 @@ fn csv_is_read_as_spreadsheets_and_people_save_it() {
         (probe.values(&row), row.bad_values.get()),
         ("'a' null null".into(), 2)
     );
+}
+
+#[test]
+fn csv_skips_comments_but_not_rows_that_begin_with_a_hash() {
+    let no_data = "the value is a header line, a comment or a blank line";
+    let reordered = CSV_HEADER_IN_ANOTHER_ORDER;
+    for (delimiter, line, expected) in [
+        (",", "# exported on Monday", no_data),
+        (",", "# one, two", no_data),
+        (",", "# cs(Host),Size", no_data),
+        (",", "#ff0000,3", "'#ff0000' 3"),
+        (",", "# 12,3", "'# 12' 3"),
+        (",", "#12", "CSV: the line has too few columns"),
+        (
+            ",",
+            "#a\nb,1",
+            "CSV: a quote or a line break is out of place",
+        ),
+        ("|", "\"a\r\n#b\"|-", r"'a\r\n#b' null"),
+        (" ", "#Version: 1.0", no_data),
+        (" ", "#Fields: cs(Host) size", no_data),
+        (" ", "#Fields: size cs(Host)", reordered),
+        (r"\t", "#Fields: cs-host size", no_data),
+        (r"\t", "#fields\tcs.host\tsize", no_data),
+        (r"\t", "#open\t5", "'#open' 5"),
+    ] {
+        let format = format!("{{ csv: [cs_host, size: number], delimiter: \"{delimiter}\" }}");
+        let probe = Probe::new(&format, &[], "cs_host, size");
+        assert_eq!(probe.read(line.as_bytes()), expected, "{line}");
+    }
+}
+
+#[test]
+fn csv_skips_columns_only_as_declared() {
+    let no_data = "the value is a header line, a comment or a blank line";
+    let reordered = CSV_HEADER_IN_ANOTHER_ORDER;
+    let (counted, open) = ("skip: 2, event, skip: 1", "skip: 1, n: number, skip: rest");
+    for (columns, line, expected) in [
+        (counted, "a,\"b,c\",view,1", "'view'"),
+        (counted, "app,id,Event,size", no_data),
+        (counted, "web,7,event,x", "'event'"),
+        (
+            counted,
+            "a,b,c,view,1",
+            "CSV: the line has too many columns",
+        ),
+        (open, "a,1", "1"),
+        (open, "a,1,\"b\nc\",d", "1"),
+        (
+            open,
+            "a,1,b\nc,2",
+            "CSV: a quote or a line break is out of place",
+        ),
+        (open, "a", "CSV: the line has too few columns"),
+        (open, "id,n,more", no_data),
+        (open, "id,more,n", reordered),
+        (open, "#Remark: a,1", no_data),
+        ("skip: number", "5", "5"),
+    ] {
+        let name = ["event", "n:", "skip"]
+            .into_iter()
+            .find(|it| columns.contains(it));
+        let name = name.unwrap().trim_end_matches(':');
+        let probe = Probe::new(&format!("{{ csv: [{columns}] }}"), &[], name);
+        assert_eq!(probe.read(line.as_bytes()), expected, "{line}");
+    }
 }
 
 fn envelope(fields: &str, payload: &str) -> String {

@@ -22,6 +22,7 @@ mod json_text;
 mod layouts;
 mod lines;
 pub(crate) mod naming;
+mod pattern;
 mod projection;
 mod protobuf;
 pub(crate) mod reading;
@@ -147,6 +148,18 @@ impl<'a> Field<'a> {
                 Some(Field::NumberOutOfRange(text))
             }
             Err(_) => None,
+        }
+    }
+
+    fn into_owned<'b>(self) -> Field<'b> {
+        match self {
+            Field::Value(value) => Field::Value(value.into_owned()),
+            Field::Object => Field::Object,
+            Field::Array => Field::Array,
+            Field::Nested(json) => Field::Nested(json.into_owned().into()),
+            Field::NoContainer(kind) => Field::NoContainer(kind),
+            Field::NumberOutOfRange(_) => Field::NumberOutOfRange(""),
+            Field::Instant(time) => Field::Instant(time),
         }
     }
 

@@ -1,19 +1,32 @@
 //! Reads the field `format`, of a source and of the results.
 
 use std::collections::HashSet;
+use std::iter::repeat_n;
 
 use super::{Kind, Mapping, Node, Reader};
 use crate::formats::format::{CSV_TYPES, FORMATS};
-use crate::formats::format::{Csv, CsvType, Format, ResultFormat};
+use crate::formats::format::{Csv, CsvType, Format, LineFormat, ResultFormat};
+use crate::parser::regex_format::regex_format;
+use crate::query::declaration::Text;
 
 const CSV_FORM: &str = "needs its columns in order, as in { csv: [shop, amount: number] }";
+const REGEX_FORM: &str = r"regex needs its pattern, as in { regex: 'took (?<ms>\d+) ms' }";
+/// The most columns that `skip` may stand for, together with those before them.
+const SKIPPED_MAX: usize = 4096;
 
 impl Reader<'_> {
     /// `source` is the mapping that names the topic.
     pub(super) fn source_format(&mut self, source: &Mapping<'_>, field: &str) -> Option<Format> {
         let node = self.find(source, field)?;
         let path = source.path(field);
-        match node.kind {
+        match &node.kind {
+            Kind::Map(entries) if entries.iter().any(|(key, _)| key.text == "regex") => {
+                self.regex(node, &path)
+            }
+            Kind::Scalar if node.place.text.eq_ignore_ascii_case("regex") => {
+                self.mistake(&node.place, &path, REGEX_FORM, None);
+                None
+            }
             Kind::Map(_) => self.csv(node, &path).map(Format::Csv),
             Kind::Scalar if node.place.text.eq_ignore_ascii_case("csv") => {
                 self.mistake(&node.place, &path, format!("csv {CSV_FORM}"), None);
@@ -22,6 +35,9 @@ impl Reader<'_> {
             _ => {
                 let format = self.choice(source, field, &FORMATS)?;
                 self.note_newer(matches!(format, Format::ConnectJson | Format::Lines(_)));
+                if matches!(format, Format::Lines(LineFormat::Syslog | LineFormat::Cri)) {
+                    self.require_level_32(&node.place, &path);
+                }
                 Some(format.clone())
             }
         }
@@ -30,6 +46,36 @@ impl Reader<'_> {
     pub(super) fn result_format(&mut self, root: &Mapping<'_>) -> Option<ResultFormat> {
         let formats = [("json", ResultFormat::Json), ("avro", ResultFormat::Avro)];
         self.choice(root, "format", &formats)
+    }
+
+    /// The legacy planner refuses what earlier releases do not know.
+    fn require_level_32(&mut self, place: &Text, path: &str) {
+        if self.has_legacy_planner {
+            self.mistake(place, path, "this format needs metadata.version 32", None);
+        }
+    }
+
+    fn regex(&mut self, node: &Node, path: &str) -> Option<Format> {
+        self.require_level_32(&node.place, path);
+        let mapping = self.mapping(node, path, &["regex", "types"])?;
+        let pattern = self.text(&mapping, "regex", true)?;
+        let types = self.find(&mapping, "types");
+        let types = types.and_then(|node| self.group_types(node, &mapping.path("types")));
+        regex_format(&pattern.text, &types.unwrap_or_default())
+            .map_err(|reason| self.mistake(&pattern, &mapping.path("regex"), reason, None))
+            .ok()
+    }
+
+    fn group_types(&mut self, node: &Node, path: &str) -> Option<Vec<(String, CsvType)>> {
+        let Kind::Map(entries) = &node.kind else {
+            let reason = "must be a mapping, as in { status: number }";
+            self.mistake(&node.place, path, reason, None);
+            return None;
+        };
+        let names = Vec::from_iter(entries.iter().map(|(name, _)| name.text.as_str()));
+        let mapping = self.mapping(node, path, &names)?;
+        let typed = |name: &str| Some((name.to_owned(), self.choice(&mapping, name, &CSV_TYPES)?));
+        Some(names.into_iter().filter_map(typed).collect())
     }
 
     fn csv(&mut self, node: &Node, path: &str) -> Option<Csv> {
@@ -43,16 +89,24 @@ impl Reader<'_> {
                 return None;
             }
         };
-        let columns = nodes.iter().filter_map(|node| self.csv_column(node, &path));
-        let columns: Vec<_> = columns.collect();
-        let mut seen = HashSet::new();
-        for (name, _) in columns.iter().filter(|(name, _)| !seen.insert(name)) {
-            self.mistake(
-                &list.place,
-                &path,
-                format!("the column '{name}' is named twice"),
-                None,
-            );
+        let (mut columns, mut seen) = (Vec::new(), HashSet::new());
+        for (at, node) in nodes.iter().enumerate() {
+            if let Some(count) = skip_count(node) {
+                self.require_level_32(count, &path);
+                match skipped(&count.text, columns.len(), at + 1 == nodes.len()) {
+                    Ok(names) => columns.extend(names.map(|it| (it.to_owned(), CsvType::Text))),
+                    Err(reason) => self.mistake(count, &path, reason, None),
+                }
+            } else if let Some(column) = self.csv_column(node, &path) {
+                if !seen.insert(column.0.clone()) {
+                    let reason = format!("the column '{}' is named twice", column.0);
+                    self.mistake(&list.place, &path, reason, None);
+                }
+                columns.push(column);
+            }
+        }
+        if nodes.iter().all(|node| skip_count(node).is_some()) {
+            self.mistake(&list.place, &path, "names no column", None);
         }
         Some(Csv { columns, delimiter })
     }
@@ -82,5 +136,37 @@ impl Reader<'_> {
         let reason = "must be one ASCII character other than a quote, such as \";\" or \"\\t\"";
         self.mistake(&text, &mapping.path("delimiter"), reason, None);
         None
+    }
+}
+
+/// The value of `skip: 5` or `skip: rest`. With a type, `skip` is the name of a column.
+fn skip_count(node: &Node) -> Option<&Text> {
+    let Kind::Map(entries) = &node.kind else {
+        return None;
+    };
+    let is_type = |text: &str| CSV_TYPES.iter().any(|it| it.0.eq_ignore_ascii_case(text));
+    match entries.as_slice() {
+        [(name, count)] if name.text == "skip" && matches!(count.kind, Kind::Scalar) => {
+            Some(&count.place).filter(|count| !is_type(&count.text))
+        }
+        _ => None,
+    }
+}
+
+/// The names of the columns for which `skip` stands at this position.
+fn skipped(
+    count: &str,
+    position: usize,
+    is_last: bool,
+) -> Result<impl Iterator<Item = &'static str>, String> {
+    match count.parse::<usize>() {
+        _ if is_last && count.eq_ignore_ascii_case("rest") => Ok(repeat_n(Csv::REST, 1)),
+        Ok(count) if count <= SKIPPED_MAX.saturating_sub(position) => {
+            Ok(repeat_n(Csv::SKIPPED, count))
+        }
+        _ => Err(format!(
+            "skip takes a number of columns, up to column {SKIPPED_MAX}, or 'rest' at the end of \
+             the list"
+        )),
     }
 }

@@ -6,8 +6,9 @@ use super::Refusal;
 use super::table::{Content, TableDefinition};
 use crate::formats::decode::PathStep;
 use crate::formats::decode::naming::{Origin, Schema};
-use crate::formats::format::{Csv, CsvType, Format, Plain, ResultFormat};
+use crate::formats::format::{Csv, CsvType, FORMATS, Format, Plain, ResultFormat};
 use crate::formats::source::{BadValues, Source, Start};
+use crate::parser::regex_format::regex_format;
 use crate::query::declaration::Text;
 use crate::query::logical::{ChangelogMode, ColumnRef, Scalar, Scan};
 use crate::types::declared::DeclaredType;
@@ -85,8 +86,11 @@ impl TableDefinition {
                 refusal.suggest("jobs read and write topics: use 'kafka' or 'upsert-kafka'")
             );
         }
-        let is_known =
-            |name: &str| OPTIONS.contains(&name) || TUNING.iter().any(|it| name.starts_with(it));
+        let is_known = |name: &str| {
+            OPTIONS.contains(&name)
+                || TUNING.iter().any(|it| name.starts_with(it))
+                || is_option_of_lines(name)
+        };
         if let Some((name, _)) = self.options.iter().find(|(name, _)| !is_known(&name.text)) {
             let advice = did_you_mean(&name.text, OPTIONS)
                 .unwrap_or(format!("known are {}", OPTIONS.join(", ")));
@@ -151,6 +155,20 @@ impl TableDefinition {
             Some(connector) => connector.text == "upsert-kafka",
             None => !self.primary_key.is_empty() && !self.option_is("changelog.mode", "append"),
         }
+    }
+
+    /// An option such as `regex.pattern`, which earlier releases refuse in any table.
+    pub(super) fn option_of_lines(&self) -> Option<&Text> {
+        let mut names = self.options.iter().map(|(name, _)| name);
+        names.find(|name| is_option_of_lines(&name.text))
+    }
+
+    /// The option that earlier releases refuse or ignore in a source.
+    pub(super) fn option_of_level_32(&self) -> Option<&Text> {
+        let format = self.value_option("format");
+        (format.filter(|it| is_line_format(&it.text)))
+            .or(self.value_option("csv.skip-rest"))
+            .or(self.option_of_lines())
     }
 
     /// The table as a source.
@@ -235,17 +253,24 @@ impl TableDefinition {
         };
         let in_key = self.only_in_key();
         let fields = Vec::from_iter(self.physical().filter(|(name, _)| !in_key.contains(name)));
+        let typed = |(name, kind): &(&String, &DeclaredType)| ((*name).clone(), csv_type(kind));
+        let mut columns = Vec::from_iter(fields.iter().map(typed));
         Ok(match (name, fields.as_slice()) {
             // This also reads events without the envelope of Kafka Connect.
             ("debezium-json", _) => Format::ConnectJson,
             ("debezium-avro-confluent" | "avro-debezium-registry", _) => Format::Avro,
-            ("csv", fields) => Format::Csv(Csv {
-                columns: fields
-                    .iter()
-                    .map(|(name, kind)| ((*name).clone(), csv_type(kind)))
-                    .collect(),
-                delimiter: self.delimiter()?,
-            }),
+            ("csv", _) => {
+                let skips_rest = self.value_option("csv.skip-rest");
+                let skips_rest = skips_rest.filter(|it| it.text.eq_ignore_ascii_case("true"));
+                columns.extend(skips_rest.map(|_| (Csv::REST.to_owned(), CsvType::Text)));
+                let delimiter = self.delimiter()?;
+                Format::Csv(Csv { columns, delimiter })
+            }
+            ("regex", _) => {
+                let missing = || Refusal::at(place, "the format 'regex' needs 'regex.pattern'");
+                let pattern = self.value_option("regex.pattern").ok_or_else(missing)?;
+                regex_format(&pattern.text, &columns).map_err(|it| Refusal::at(pattern, it))?
+            }
             ("raw", [(column, kind)]) => {
                 let value = Scalar::column(place, &["value"]).to_computed();
                 scan.schema.computed.push(((*column).clone(), value));
@@ -257,8 +282,8 @@ impl TableDefinition {
                     "the format 'raw' takes exactly one column",
                 ));
             }
-            _ => structured(name).ok_or_else(|| {
-                unknown_format(place, "csv, raw, debezium-json and debezium-avro-confluent")
+            _ => structured(name).or_else(|| lines(name)).ok_or_else(|| {
+                unknown_format(place, "csv, raw, regex, syslog, cri, access_log, logfmt, influx, debezium-json and debezium-avro-confluent")
             })?,
         })
     }
@@ -287,9 +312,9 @@ impl TableDefinition {
         let prefix = self
             .option("key.fields-prefix")
             .map_or("", |prefix| &prefix.text);
-        let has_fields = !self
-            .value_option("format")
-            .is_some_and(|it| ["csv", "raw"].contains(&&*it.text));
+        let has_fields = !self.value_option("format").is_some_and(|it| {
+            ["csv", "raw", "regex", "syslog", "cri", "access_log"].contains(&&*it.text)
+        });
         for name in &in_key {
             let of_key = match in_key.len() {
                 1 => Scalar::word(place, None, "_key"),
@@ -382,6 +407,24 @@ fn structured(name: &str) -> Option<Format> {
         "protobuf-confluent" | "proto-registry" => Format::Protobuf,
         _ => return None,
     })
+}
+
+/// The formats of lines of text, by their names in YAML.
+fn lines(name: &str) -> Option<Format> {
+    let (_, format) = FORMATS.iter().find(|(known, _)| *known == name)?;
+    matches!(format, Format::Lines(_)).then(|| (*format).clone())
+}
+
+fn is_line_format(name: &str) -> bool {
+    name == "regex" || lines(name).is_some()
+}
+
+fn is_option_of_lines(name: &str) -> bool {
+    (name.split_once('.')).is_some_and(|(format, _)| is_line_format(format))
+}
+
+pub(super) fn needs_level_32(option: &Text) -> Refusal {
+    Refusal::at(option, "this format needs metadata.version 32")
 }
 
 fn unknown_format(place: &Text, others: &str) -> Refusal {

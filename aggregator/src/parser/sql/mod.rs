@@ -127,6 +127,9 @@ fn lower(
 ) -> Result<Read, Refusal> {
     // Planning compiles some expressions, which must not use up the budget of the declaration.
     let _budget = SharedRegexBudget::begin();
+    if let Some(option) = script.option_of_lines().filter(|_| has_legacy_planner) {
+        return Err(connector::needs_level_32(option));
+    }
     let lowering = Lowering::new(has_legacy_planner);
     let clauses = script.only_select()?;
     if let Some(Plain {

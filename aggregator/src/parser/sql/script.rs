@@ -431,6 +431,14 @@ impl<'t> Script<'t> {
             false => Err(too_large(&place)),
         }
     }
+
+    /// See [`TableDefinition::option_of_lines`].
+    pub(super) fn option_of_lines(&self) -> Option<&Text> {
+        self.definitions.iter().find_map(|(_, named)| match named {
+            Named::Table(table) => table.option_of_lines(),
+            _ => None,
+        })
+    }
 }
 
 impl Query<'_> {

@@ -259,7 +259,15 @@ impl Lowering {
             (Some(_), Some(hint)) => return Err(hint.refuse("a view has no options")),
             _ => &undeclared,
         };
-        let scan = hint.map_or_else(|| table.scan(), |hint| table.with_hint(hint)?.scan())?;
+        let hinted = hint.map(|hint| table.with_hint(hint)).transpose()?;
+        let table = hinted.as_ref().unwrap_or(table);
+        if let Some(option) = table
+            .option_of_level_32()
+            .filter(|_| self.has_legacy_planner)
+        {
+            return Err(super::connector::needs_level_32(option));
+        }
+        let scan = table.scan()?;
         Ok(Relation::scan(scan, &name.text, &name))
     }
 }

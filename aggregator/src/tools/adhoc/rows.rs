@@ -139,7 +139,8 @@ impl Rows {
     pub fn add(&mut self, result: ResultRecord) {
         self.has_changed = true;
         let Some(upserts) = &mut self.upserts else {
-            return result.value.into_iter().for_each(|it| self.append(&it));
+            let value = result.value.into_iter();
+            return value.for_each(|it| self.append(&it, result.timestamp));
         };
         // A copy, since a result shares its memory with the others of its batch.
         let copy = |bytes: &Bytes| Bytes::copy_from_slice(bytes);
@@ -162,14 +163,14 @@ impl Rows {
         self.bytes -= before.as_ref().map_or(0, size);
     }
 
-    fn append(&mut self, value: &[u8]) {
+    fn append(&mut self, value: &[u8], timestamp: i64) {
         if self.is_complete() {
             return;
         }
         let size = |(keys, row): &Sorted| {
             ROW_BYTES + row.json.len() + keys.iter().map(Value::payload_bytes).sum::<usize>()
         };
-        let row = self.row(value);
+        let row = self.row(value, Some(timestamp));
         self.bytes += size(&row);
         let mut rows = std::mem::take(&mut self.appended);
         rows.push(row);
@@ -227,7 +228,7 @@ impl Rows {
         }
         let mut rows = self.appended.clone();
         for value in self.upserts.iter().flat_map(IndexMap::values).flatten() {
-            rows.push(self.row(value));
+            rows.push(self.row(value, None));
             self.keep_first(&mut rows);
         }
         self.sort(&mut rows);
@@ -249,7 +250,7 @@ impl Rows {
             .flat_map(IndexMap::into_values)
             .flatten()
         {
-            rows.push(self.row(&value));
+            rows.push(self.row(&value, None));
             self.keep_first(&mut rows);
         }
         self.sort(&mut rows);
@@ -266,7 +267,7 @@ impl Rows {
             .unwrap_or_default();
         let count = appended.len() + upserts.len();
         let changed = upserts.into_iter().map(|((key, _), value)| match value {
-            Some(value) => self.row(&value).1,
+            Some(value) => self.row(&value, None).1,
             None => deletion(&key),
         });
         let rows = appended.map(|(_, row)| row).chain(changed);
@@ -277,11 +278,11 @@ impl Rows {
         rows
     }
 
-    fn row(&self, value: &[u8]) -> Sorted {
+    fn row(&self, value: &[u8], timestamp: Option<i64>) -> Sorted {
         let decoded = self
             .undecoded
             .as_ref()
-            .and_then(|plan| plan.decoder.to_json(value).ok());
+            .and_then(|plan| plan.decoder.to_json_at(value, timestamp.unwrap_or(-1)).ok());
         let text = as_object(decoded.as_deref().map_or(value, str::as_bytes));
         let members = children(&text).unwrap_or_default();
         let find = |name: &str| {

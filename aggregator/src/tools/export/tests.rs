@@ -393,6 +393,14 @@ fn a_schema_that_does_not_fit_is_refused_with_the_cause() {
             "no message",
         ),
         ("logfmt", ("", ""), select("n"), "line-based formats"),
+        ("syslog", ("", ""), select("app"), "syslog is not"),
+        (
+            "{ regex: '(?<n>.)' }",
+            ("", ""),
+            select("n"),
+            "regex is not",
+        ),
+        ("{ csv: [n, skip: 1] }", ("", ""), select("n"), "with skip"),
     ] {
         let reason = export_from(format, file, &fields).unwrap_err();
         assert!(reason.contains(part), "{reason}");

@@ -1,13 +1,16 @@
-//! Formats in which a value is one line of text with named parts: Influx's line protocol, logfmt
-//! and access logs.
+//! Formats in which a value is one line of text with named parts: Influx's line protocol, logfmt,
+//! access logs, syslog and CRI.
 //!
 //! Each format only splits a line into [`Member`]s. This file puts them into the slots of a row, or
 //! writes them as JSON. A name with dots is found by the path that spells it. Bytes that are not
 //! UTF-8 become `\xE9`, as nginx writes them, so they neither lose a record nor merge two groups.
 
 mod access_log;
+mod cri;
+mod framing;
 mod influx;
 mod logfmt;
+mod syslog;
 #[cfg(test)]
 mod tests;
 
@@ -20,6 +23,8 @@ use super::binary::Slots;
 use super::{DecodeError, Field, PathStep, Projection, path_text};
 use crate::formats::format::LineFormat;
 use crate::types::value::{Value, write_json_string};
+
+pub(super) use framing::Framing;
 
 pub(super) const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
@@ -40,6 +45,8 @@ enum Token<'a> {
     Text(&'a [u8], fn(&[u8]) -> Vec<u8>),
     /// A number if it is one, otherwise a text.
     Number(&'a [u8]),
+    /// A time such as `Jan  1 12:00:01`, and the record's timestamp, which supplies the year.
+    BsdTime(&'a [u8], i64),
     Bool(bool),
     Null,
 }
@@ -63,7 +70,12 @@ impl Reader {
 
     /// The only names at the top of a record, if the format fixes them.
     pub fn known_names(&self) -> Option<Vec<&'static str>> {
-        (self.format == LineFormat::AccessLog).then(access_log::names)
+        match self.format {
+            LineFormat::AccessLog => Some(access_log::names()),
+            LineFormat::Syslog => Some(syslog::names()),
+            LineFormat::Cri => Some(cri::NAMES.to_vec()),
+            LineFormat::Influx | LineFormat::Logfmt => None,
+        }
     }
 
     /// True if the job reads `tags` or the like as a whole, which [`Reader::read`] cannot give.
@@ -71,7 +83,8 @@ impl Reader {
         let parents: &[&str] = match self.format {
             LineFormat::Influx => &influx::PARENTS,
             LineFormat::AccessLog => &access_log::PARENTS,
-            LineFormat::Logfmt => &[],
+            LineFormat::Syslog => &[syslog::DATA],
+            LineFormat::Logfmt | LineFormat::Cri => &[],
         };
         let is_parent = |path: &Vec<PathStep>| match path.as_slice() {
             [PathStep::Field(name)] => parents.contains(&name.as_str()),
@@ -81,8 +94,13 @@ impl Reader {
     }
 
     /// Of two members with one name, the last wins.
-    pub fn read<'a>(&self, value: &'a [u8], mut slots: Slots<'a, '_>) -> Result<(), DecodeError> {
-        self.split(value, &mut |member| {
+    pub fn read<'a>(
+        &self,
+        value: &'a [u8],
+        sent_ms: i64,
+        mut slots: Slots<'a, '_>,
+    ) -> Result<(), DecodeError> {
+        self.split(value, sent_ms, &mut |member| {
             for (slot, name) in self.names.iter().enumerate() {
                 if member.is_named(name) {
                     slots.set(slot, member.value.field());
@@ -91,10 +109,10 @@ impl Reader {
         })
     }
 
-    pub fn to_json(&self, value: &[u8]) -> Result<String, DecodeError> {
+    pub fn to_json(&self, value: &[u8], sent_ms: i64) -> Result<String, DecodeError> {
         let mut parents: IndexMap<&str, IndexMap<String, String>> = IndexMap::new();
         parents.insert("", IndexMap::new());
-        self.split(value, &mut |member| {
+        self.split(value, sent_ms, &mut |member| {
             let is_read = |name: &String| member.is_named(name) || name == member.parent;
             if !member.is_alias || self.names.iter().any(is_read) {
                 let name = text_of(&member.name).into_owned();
@@ -116,13 +134,14 @@ impl Reader {
     fn split<'a>(
         &self,
         value: &'a [u8],
+        sent_ms: i64,
         take: &mut impl FnMut(Member<'a>),
     ) -> Result<(), DecodeError> {
-        let line = value.strip_prefix(BYTE_ORDER_MARK).unwrap_or(value);
-        let line = line.trim_ascii();
-        if line.contains(&b'\n') {
+        let value = value.strip_prefix(BYTE_ORDER_MARK).unwrap_or(value);
+        if Framing::of_lines(self.format).has_several_rows(value) {
             return Err(DecodeError::Unfit("the value has several lines"));
         }
+        let line = value.trim_ascii();
         if line.is_empty() || line.starts_with(b"#") {
             return Err(DecodeError::NoData);
         }
@@ -133,6 +152,9 @@ impl Reader {
             LineFormat::Influx => influx::split(line, take),
             LineFormat::Logfmt => logfmt::split(line, take),
             LineFormat::AccessLog => access_log::split(line, take),
+            LineFormat::Syslog => syslog::split(line, sent_ms, take),
+            // A part of a long line may end with blanks.
+            LineFormat::Cri => cri::split(without_line_breaks(value.trim_ascii_start()), take),
         }
         .map_err(DecodeError::Unfit)
     }
@@ -184,6 +206,9 @@ impl<'a> Token<'a> {
                 let number = std::str::from_utf8(text).ok().and_then(Field::number);
                 return number.unwrap_or_else(|| Token::plain(text).field());
             }
+            Token::BsdTime(text, sent_ms) => Value::String(
+                syslog::iso_time(text, sent_ms).map_or_else(|| text_of(text), Cow::Owned),
+            ),
             Token::Bool(value) => Value::Bool(value),
             Token::Null => Value::Null,
         })
@@ -228,6 +253,20 @@ pub(super) fn text_of(bytes: &[u8]) -> Cow<'_, str> {
     Cow::Owned(text)
 }
 
+/// The text without the line breaks before and after it.
+pub(super) fn without_line_breaks(mut text: &[u8]) -> &[u8] {
+    while let [b'\r' | b'\n', rest @ ..] | [rest @ .., b'\r' | b'\n'] = text {
+        text = rest;
+    }
+    text
+}
+
+fn begins_with_iso_time(text: &[u8]) -> bool {
+    const SHAPE: &[u8] = b"0000-00-00T00:00";
+    let fits = |(shape, byte): (&u8, &u8)| shape == byte || *shape == b'0' && byte.is_ascii_digit();
+    text.len() >= SHAPE.len() && SHAPE.iter().zip(text).all(fits)
+}
+
 /// Splits before the first byte that `is_end` and that no backslash precedes.
 fn split_unescaped(text: &[u8], is_end: impl Fn(u8) -> bool) -> (&[u8], &[u8]) {
     let mut at = 0;
@@ -247,6 +286,23 @@ fn split_quoted(text: &[u8]) -> Option<(&[u8], &[u8])> {
 fn split_word(text: &[u8]) -> (&[u8], &[u8]) {
     let end = text.iter().position(u8::is_ascii_whitespace);
     text.split_at(end.unwrap_or(text.len()))
+}
+
+/// Drops the backslash before each of these signs. `n`, `r` and `t` become control characters.
+fn unescape_signs(text: &[u8], signs: &[u8]) -> Vec<u8> {
+    let mut bytes = text.iter().copied().peekable();
+    let mut unescaped = Vec::with_capacity(text.len());
+    while let Some(byte) = bytes.next() {
+        unescaped.push(
+            match bytes.next_if(|next| byte == b'\\' && signs.contains(next)) {
+                Some(b'n') => b'\n',
+                Some(b'r') => b'\r',
+                Some(b't') => b'\t',
+                sign => sign.unwrap_or(byte),
+            },
+        );
+    }
+    unescaped
 }
 
 /// Resolves the escapes that Go, nginx and Apache write in quotes. Other backslashes stay.

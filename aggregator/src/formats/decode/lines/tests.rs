@@ -1,5 +1,6 @@
 use proptest::prelude::*;
 
+use super::Framing;
 use crate::formats::decode::format_tests::{Probe, declaration};
 use crate::validation::check;
 
@@ -60,6 +61,146 @@ fn influx_gives_tags_fields_and_time_by_name() {
             ),
         ],
     );
+}
+
+#[test]
+fn influx_has_the_escapes_and_errors_of_the_reference_decoder() {
+    let no_value = "influx: a field is no number of 64 bits, boolean or quoted string";
+    let no_time = "influx: the fields are followed by something that is no timestamp";
+    check(
+        "influx",
+        "measurement, t, s",
+        &[
+            (br"m,t=\\nas\share s=1", r"'m' '\\\\nas\\share' 1"),
+            (br"m,t=a\\,b s=1", r"'m' 'a\\,b' 1"),
+            (br"a\=b\ c s=.5", r"'a\\=b c' null 0.5"),
+            (br#"m,t="q s="a\nb\t\x\\n""#, r"'m' '\'q' 'a\nb\t\\x\\n'"),
+            (b"m s=\"a\n# b\nc d=1\" 1\r\n", r"'m' null 'a\n# b\nc d=1'"),
+            (
+                b"m  s=18446744073709551615u  1",
+                "'m' null 18446744073709551615",
+            ),
+            (b"m,t= s=1", "influx: a tag has no value"),
+            (
+                b"m,t=a=b s=1",
+                "influx: the value of a tag has an = without a backslash",
+            ),
+            (b"m\ts=1", "influx: a name or a tag has a control character"),
+            (b"error s=timeout", no_value),
+            (b"m s=,t=1", no_value),
+            (b"m s=+1", no_value),
+            (b"m s=-1u", no_value),
+            (b"m s=1.5i", no_value),
+            (b"m s=9223372036854775808i", no_value),
+            (b"m s=\"a\"1", no_time),
+            (b"m s=1 9223372036854775808", no_time),
+        ],
+    );
+}
+
+#[test]
+fn syslog_reads_both_layouts_as_they_are_written() {
+    let refused =
+        "syslog: the line begins neither with a priority such as <14> nor with a time and a host";
+    // The record's timestamp is the start of 1970.
+    check(
+        "syslog",
+        "time, host, app, pid, message",
+        &[
+            (
+                b"Jan  1 12:00:01 web1 sshd[712]: a: b\r\n",
+                "'1970-01-01T12:00:01.000' 'web1' 'sshd' 712 'a: b'",
+            ),
+            (
+                b"<6>Dec 31 23:59:59.25 fe80:: kernel: [1.5] up",
+                "'1969-12-31T23:59:59.250' 'fe80::' 'kernel' null '[1.5] up'",
+            ),
+            (
+                b"<30>Jan 02 03:04:05 postfix/smtpd[9]: local",
+                "'1970-01-02T03:04:05.000' null 'postfix/smtpd' 9 'local'",
+            ),
+            (
+                b"<166>Mar 4 2026 05:06:07: %FW-6-1: built",
+                "'2026-03-04T05:06:07.000' null '%FW-6-1' null 'built'",
+            ),
+            (
+                b"Jan  1 12:00:01 web1 last message repeated",
+                "'1970-01-01T12:00:01.000' 'web1' null null 'last message repeated'",
+            ),
+            (
+                b"2026-01-01T12:00:01.5+01:00 web1 CRON[3]: x",
+                "'2026-01-01T12:00:01.5+01:00' 'web1' 'CRON' 3 'x'",
+            ),
+            (b"<14>disk is full\0", "null null null null 'disk is full'"),
+            (
+                b"<14>1 2026-01-01T12:00:01Z h a web.1 - - \xef\xbb\xbfhi",
+                "'2026-01-01T12:00:01Z' 'h' 'a' 'web.1' 'hi'",
+            ),
+            (b"17 <14>1 - - - - - -", "null null null null ''"),
+            (b"<14>1 - h a 7 - [200 OK] x", "null 'h' 'a' 7 '[200 OK] x'"),
+            (b"<14>a: b\n\tat c\n", r"null null 'a' null 'b\n\tat c'"),
+            (b"<14>a: b\n<14>c: d", "the value has several lines"),
+            (b"2026-01-01T12:00:01Z INFO started", refused),
+            (b"<192>a: b", refused),
+            (b"Mayday 1 12:00:01 h a: b", refused),
+        ],
+    );
+    let line = br#"<165>1 - - - - ID7 [a@1 x="\"]\]\n" y=""][b] text"#;
+    for (expressions, expected) in [
+        (
+            "facility, severity, severity_code, msgid, message",
+            "'local4' 'notice' 5 'ID7' 'text'",
+        ),
+        ("data['a@1'].x, data['a@1'].y, data.b", r"'\']]\\n' '' true"),
+        ("data is null, data['a@1'].y", "false ''"),
+    ] {
+        check("syslog", expressions, &[(line, expected)]);
+    }
+}
+
+#[test]
+fn cri_flags_the_parts_of_long_lines() {
+    let refused = "cri: the line does not begin with a time, stdout or stderr, and F or P";
+    check(
+        "cri",
+        "stream, partial, message",
+        &[
+            (
+                b"2026-01-01T12:00:01.1Z stdout P  a b \n",
+                "'stdout' true ' a b '",
+            ),
+            (
+                b"2026-01-01T12:00:01+01:00 stderr F:x {}",
+                "'stderr' false '{}'",
+            ),
+            (b"2026-01-01T12:00:01Z stdout F", "'stdout' false ''"),
+            (b"2026-01-01T12:00:01Z stdout Failed", refused),
+            (b"2026-01-01T12:00:01Z web1 F x", refused),
+        ],
+    );
+}
+
+#[test]
+fn the_named_groups_of_a_pattern_are_fields() {
+    let format = r"{ regex: '^(?<user.name>\S+) (?<ms>\S+)( (?<ok>\w+))?$',
+        types: { ms: number, ok: boolean } }";
+    check(
+        format,
+        "`user`.name, ms, ok",
+        &[
+            (b"\xef\xbb\xbf007 1.50 yes\r\n", "'007' 1.5 true"),
+            (b"- -", "'-' null null"),
+            (b"K\xf6ln 1", r"'K\\xF6ln' 1 null"),
+            (b"#7 1", "'#7' 1 null"),
+            (b"# name, ms and ok", NO_DATA),
+            (b" \r\n", NO_DATA),
+            (b"a", "regex: the line does not match the pattern"),
+            (b"a b", "regex: a value of the group 'ms' is no number"),
+            (b"a 1\nb 2", "the value has several lines"),
+        ],
+    );
+    let whole = "{ regex: '(?is)^error (?<rest>.*)' }";
+    check(whole, "rest", &[(b"ERROR a\n b\n", r"'a\n b'")]);
 }
 
 #[test]
@@ -168,6 +309,34 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
+    fn no_text_in_a_string_becomes_a_point(
+        points in prop::collection::vec(
+            (prop::sample::select(vec!["m", "m,t=\"", "m,t=", r"a\ b=\\,c"]), "[\n \"\\\\=,#m1]{0,12}"),
+            1..5,
+        ),
+    ) {
+        let points = Vec::from_iter(points.iter().map(|(head, text)| {
+            let text = text.replace('\\', r"\\").replace('"', "\\\"");
+            format!("{head} s=\"{text}\",n=1i 7")
+        }));
+        let value = points.join("\n");
+        let rows = Framing::Influx.rows(value.as_bytes());
+        prop_assert_eq!(Vec::from_iter(rows.map(String::from_utf8_lossy)), points);
+    }
+
+    #[test]
+    fn counted_syslog_messages_may_hold_anything(
+        texts in prop::collection::vec("(\n|<14>|5 | |a){0,8}", 1..5),
+        separator in "\n?",
+    ) {
+        let frames = texts.iter().map(|text| format!("{} <14>{text}", text.len() + 4));
+        let frames = Vec::from_iter(frames);
+        let value = frames.join(&separator);
+        let rows = Framing::Syslog.rows(value.as_bytes());
+        prop_assert_eq!(Vec::from_iter(rows.map(String::from_utf8_lossy)), frames);
+    }
+
+    #[test]
     fn damaged_lines_are_refused_or_read_like_their_json(
         changes in prop::collection::vec(
             (any::<prop::sample::Index>(), prop::sample::select(&b" \"\\=,[]-x0\xff"[..])),
@@ -176,6 +345,9 @@ proptest! {
     ) {
         for (format, paths, line) in [
             ("influx", "a, tags.a, fields.b, time", r#"m,a=x\ y b="c",d=1i,e=2.5 17"#),
+            ("syslog", "time, app, pid, message", "<14>Jan  1 12:00:01.5 h a[1]: b"),
+            ("syslog", "host, data.a.b, message", r#"29 <14>1 - h a 1 - [a b="\]"] c"#),
+            ("cri", "time, partial, message", "2026-01-01T12:00:01Z stdout F a"),
             ("logfmt", "a, b, c", r#"a=1.5 b="x \u00e9" c"#),
             (
                 "access_log",

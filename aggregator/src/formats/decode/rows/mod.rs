@@ -8,6 +8,7 @@ use std::borrow::Cow;
 
 use streamgauge_protocol::batch::RecordRef;
 
+use super::lines::Framing;
 use super::{DecodeError, Decoder, Projection, RecordInput, Row, Schemas};
 use crate::formats::decode::reading::{Reading, Split};
 use crate::formats::format::Format;
@@ -27,8 +28,8 @@ const TOO_MANY_ROWS: &str = "the record gives more than 131,072 rows, or more th
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Rows {
     unnest: Option<Unnest>,
-    /// True if each line of a value is a row.
-    has_lines: bool,
+    /// `Some` if the lines of a value are rows.
+    framing: Option<Framing>,
     pub key: Option<KeyReader>,
     nulls_bad_values: bool,
 }
@@ -40,7 +41,7 @@ impl Rows {
         let unnest = (!source.unnest.is_empty()).then(|| Unnest::new(source, &projection, schemas));
         let format = unnest.as_ref().map_or(&source.format, |_| &Format::Json);
         let rows = Rows {
-            has_lines: matches!(format, Format::Lines(_)),
+            framing: Framing::of(format),
             unnest,
             key: source
                 .key_format
@@ -57,7 +58,7 @@ impl Rows {
 
     /// False if each record is one row.
     pub fn may_split(&self) -> bool {
-        self.unnests() || self.has_lines
+        self.unnests() || self.framing.is_some()
     }
 
     /// See [`crate::compiled::job::Job::split`].
@@ -77,15 +78,14 @@ impl Rows {
     }
 
     fn split_value<'a>(&self, value: Option<&'a [u8]>) -> Split<'a> {
-        match (value, &self.unnest) {
-            (Some(value), Some(unnest)) => match unnest.rows(value) {
+        match (value, &self.unnest, self.framing) {
+            (Some(value), Some(unnest), _) => match unnest.rows(value) {
                 Ok(rows) => Split::Rows(rows.into_iter().map(Cow::Owned).collect()),
                 Err(unread) => Split::Unread(unread.0),
             },
-            (Some(value), None) if self.has_lines && value.trim_ascii().contains(&b'\n') => {
-                let lines = value.split(|byte| *byte == b'\n');
-                let lines = lines.filter(|line| !line.trim_ascii().is_empty());
-                Split::Rows(lines.take(ROWS_MAX + 1).map(Cow::Borrowed).collect())
+            (Some(value), None, Some(framing)) if framing.has_several_rows(value) => {
+                let rows = framing.rows(value).take(ROWS_MAX + 1);
+                Split::Rows(rows.map(Cow::Borrowed).collect())
             }
             _ => Split::Whole,
         }

@@ -12,7 +12,7 @@ use prost_reflect::MessageDescriptor;
 
 use super::expression::Type;
 use super::{ExportOptions, quoted};
-use crate::formats::format::{Csv, CsvType, Format, Plain};
+use crate::formats::format::{Csv, CsvType, FORMATS, Format, Plain};
 use crate::formats::schema::avro::Schema;
 use crate::formats::source::Source;
 use crate::query::logical::ChangelogMode;
@@ -58,12 +58,20 @@ impl<'d> Layout<'d> {
             Format::Json | Format::ConnectJson if is_debezium => Ok(Layout::Debezium),
             _ if is_debezium => Err("Debezium's events are exported only in JSON".to_owned()),
             Format::Json => Ok(Layout::Json),
+            Format::Csv(csv) if csv.pattern().is_some() => Err("regex is not exported".to_owned()),
+            Format::Csv(csv) if csv.skips_any() => {
+                Err("csv with skip is not exported; list all columns".to_owned())
+            }
             Format::Csv(csv) => Ok(Layout::Csv(csv)),
             Format::Plain(plain) => Ok(Layout::Plain(*plain)),
             Format::Avro => avro::parse(schema()?),
             Format::Protobuf => protobuf::parse(schema()?),
             Format::JsonSchema | Format::ConnectJson | Format::Lines(_) => {
-                Err("json_schema, connect_json and line-based formats are not exported".to_owned())
+                let named = FORMATS.iter().find(|(_, it)| **it == source.format);
+                Err(format!(
+                    "{} is not exported: Flink has no json_schema, connect_json or line-based formats",
+                    named.map_or("it", |it| it.0)
+                ))
             }
         };
         layout().map_err(|reason| format!("from.format: {reason}"))

@@ -1,0 +1,134 @@
+//! Reads a line of text by a regular expression. Its named groups are the fields.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+
+use regex::Regex;
+
+use super::binary::Slots;
+use super::csv::Column;
+use super::lines::{BYTE_ORDER_MARK, Framing, text_of, without_line_breaks};
+use super::{DecodeError, Field, Projection};
+use crate::formats::format::{Csv, CsvType};
+use crate::types::regexp::RegexBudget;
+use crate::types::value::{Value, write_json_string};
+
+const NO_MATCH: &str = "regex: the line does not match the pattern";
+
+#[derive(Clone, Debug)]
+pub(super) struct Reader {
+    /// `None` if the pattern is invalid. The parser refuses such a declaration.
+    regex: Option<Arc<Regex>>,
+    framing: Option<Framing>,
+    groups: Vec<Column>,
+}
+
+impl Reader {
+    pub fn new(pattern: &str, groups: &Csv, projection: &Projection) -> Reader {
+        Reader {
+            regex: shared(pattern),
+            framing: Framing::of_pattern(pattern),
+            groups: Column::all(groups, projection),
+        }
+    }
+
+    pub fn names(&self) -> Vec<&str> {
+        self.groups.iter().map(|group| &*group.name).collect()
+    }
+
+    /// Returns the number of bad values, which are errors unless `bad_values_are_null`.
+    pub fn read<'a>(
+        &self,
+        value: &'a [u8],
+        bad_values_are_null: bool,
+        mut slots: Slots<'a, '_>,
+    ) -> Result<u64, DecodeError> {
+        let mut bad_values = 0;
+        let mut set = |group: &Column, field: Option<Field<'a>>| {
+            for slot in &group.slots {
+                match field.clone() {
+                    Some(field) => slots.set(*slot, field),
+                    None if bad_values_are_null => bad_values += 1,
+                    None => return Err(group.reason("regex: a value of the group")),
+                }
+            }
+            Ok(())
+        };
+        let read = self.groups.iter().filter(|group| !group.slots.is_empty());
+        match self.line(value)? {
+            Cow::Borrowed(line) => {
+                self.visit(line, read, |group, text| set(group, field(group, text)))
+            }
+            Cow::Owned(line) => self.visit(&line, read, |group, text| {
+                set(group, field(group, text).map(Field::into_owned))
+            }),
+        }?;
+        Ok(bad_values)
+    }
+
+    /// A value that is not of its group's type is a text here.
+    pub fn to_json(&self, value: &[u8]) -> Result<String, DecodeError> {
+        let mut json = String::from("{");
+        self.visit(&self.line(value)?, self.groups.iter(), |group, text| {
+            json.push_str(if json.len() > 1 { "," } else { "" });
+            write_json_string(&group.name, &mut json);
+            json.push(':');
+            let written = field(group, text).and_then(|it| it.write_json(&mut json));
+            written.unwrap_or_else(|| write_json_string(text.unwrap_or_default(), &mut json));
+            Ok(())
+        })?;
+        Ok(json + "}")
+    }
+
+    fn line<'a>(&self, value: &'a [u8]) -> Result<Cow<'a, str>, DecodeError> {
+        let line = without_line_breaks(value.strip_prefix(BYTE_ORDER_MARK).unwrap_or(value));
+        match self.framing.is_some_and(|it| it.has_several_rows(line)) {
+            true => Err(DecodeError::Unfit("the value has several lines")),
+            false if line.trim_ascii().is_empty() => Err(DecodeError::NoData),
+            false => Ok(text_of(line)),
+        }
+    }
+
+    /// Passes on the text of each of these groups, if it takes part in the match.
+    fn visit<'g, 't>(
+        &self,
+        line: &'t str,
+        mut groups: impl Iterator<Item = &'g Column>,
+        mut take: impl FnMut(&Column, Option<&'t str>) -> Result<(), &'static str>,
+    ) -> Result<(), DecodeError> {
+        let Some(found) = self.regex.as_ref().and_then(|regex| regex.captures(line)) else {
+            return Err(match line.starts_with('#') && !line.contains('\n') {
+                true => DecodeError::NoData,
+                false => DecodeError::Unfit(NO_MATCH),
+            });
+        };
+        groups
+            .try_for_each(|group| take(group, found.name(&group.name).map(|it| it.as_str())))
+            .map_err(DecodeError::Unfit)
+    }
+}
+
+/// `None` if the text is not of the group's type.
+fn field<'t>(group: &Column, text: Option<&'t str>) -> Option<Field<'t>> {
+    match (text, group.kind) {
+        (None, _) => Some(Field::Value(Value::Null)),
+        (Some(text), CsvType::Text) => Some(Field::Value(Value::String(text.into()))),
+        (Some(text), kind) => super::csv::number_or_boolean(text.trim(), kind),
+    }
+}
+
+/// The budget of a declaration pays for a pattern once. So all decoders share it, however many
+/// topics and readers a job has. An entry lasts no longer than the next call after its last use.
+fn shared(pattern: &str) -> Option<Arc<Regex>> {
+    static IN_USE: Mutex<BTreeMap<String, Weak<Regex>>> = Mutex::new(BTreeMap::new());
+    let in_use = || IN_USE.lock().unwrap_or_else(PoisonError::into_inner);
+    if let Some(regex) = in_use().get(pattern).and_then(Weak::upgrade) {
+        return Some(regex);
+    }
+    let regex = Arc::new(RegexBudget::for_declaration().compile(pattern).ok()?);
+    let mut in_use = in_use();
+    in_use.retain(|_, regex| regex.strong_count() > 0);
+    in_use.insert(pattern.to_owned(), Arc::downgrade(&regex));
+    Some(regex)
+}
