@@ -93,6 +93,9 @@ pub struct Segment {
     next_offset: AtomicI64,
     max_timestamp: AtomicI64,
     max_timestamp_offset: AtomicI64,
+    /// See [`Segment::write_times`].
+    first_write_ms: AtomicI64,
+    last_write_ms: AtomicI64,
     index: RwLock<Option<SparseIndex>>,
     /// Whether the sparse index was made from the log, since its files are lost or damaged. Such an
     /// index stays in memory: to make it takes a read of the whole segment.
@@ -160,6 +163,8 @@ impl Segment {
             next_offset: AtomicI64::new(summary.next_offset),
             max_timestamp: AtomicI64::new(summary.max_timestamp),
             max_timestamp_offset: AtomicI64::new(summary.max_timestamp_offset),
+            first_write_ms: AtomicI64::new(NO_TIMESTAMP),
+            last_write_ms: AtomicI64::new(NO_TIMESTAMP),
             index: RwLock::new(None),
             is_index_rebuilt: AtomicBool::new(false),
             bookmarks: Bookmarks::default(),
@@ -215,6 +220,22 @@ impl Segment {
             self.max_timestamp.load(Ordering::Acquire),
             self.max_timestamp_offset.load(Ordering::Acquire),
         )
+    }
+
+    /// When this replica wrote the segment's first and last batch; [`NO_TIMESTAMP`] if it has none.
+    pub fn write_times(&self) -> (i64, i64) {
+        (
+            self.first_write_ms.load(Ordering::Relaxed),
+            self.last_write_ms.load(Ordering::Relaxed),
+        )
+    }
+
+    /// Adds the write times of batches that follow the segment's others.
+    pub fn note_writes(&self, (first_ms, last_ms): (i64, i64)) {
+        if self.first_write_ms.load(Ordering::Relaxed) == NO_TIMESTAMP {
+            self.first_write_ms.store(first_ms, Ordering::Relaxed);
+        }
+        self.last_write_ms.fetch_max(last_ms, Ordering::Relaxed);
     }
 
     pub fn summary(&self) -> SegmentSummary {

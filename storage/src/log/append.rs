@@ -84,6 +84,9 @@ impl Log {
         for (entry, frame) in entries.iter().zip(&frames) {
             self.note(entry, frame);
         }
+        if frames.iter().any(|frame| !frame.is_internal) {
+            self.active.note_writes((now_ms, now_ms));
+        }
         self.active.publish(
             &frames,
             self.config.index_interval_bytes,
@@ -303,6 +306,7 @@ impl Log {
         ));
         reopened.set_index(last.with_index(Clone::clone));
         reopened.keep_zeros_of(&last);
+        reopened.note_writes(last.write_times());
         reopened.share_aborted(last.aborted());
         self.remove_if_there(&reopened.path("ridx"))?;
         self.places.clear();

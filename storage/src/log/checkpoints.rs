@@ -90,7 +90,7 @@ impl Log {
 
 /// Writes over a text in place, which changes neither the directory nor, as a rule, the file's
 /// length. A loss of power can tear a text of several sectors; its checksum is wrong then.
-fn overwrite(disk: &dyn Disk, path: &Path, mut text: Vec<u8>) -> io::Result<()> {
+pub(super) fn overwrite(disk: &dyn Disk, path: &Path, mut text: Vec<u8>) -> io::Result<()> {
     let file = match disk.open(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => disk.create(path)?,
         file => file?,

@@ -69,6 +69,7 @@ impl Log {
             start,
             producers_offset: -1,
             kept_time_ms: None,
+            write_times_saved_to: 0,
             epochs: EpochTable::default(),
             dirty_files: vec![metadata_file, file],
             dirty_directories: directories,
@@ -149,6 +150,7 @@ impl Log {
         self.synced = SyncedPoint::default();
         self.recovery_point = SyncedPoint::default();
         self.truncations += 1;
+        self.write_times_saved_to = super::write_times::UNSAVED;
         self.shared
             .log_start_offset
             .store(log_start_offset, Ordering::Release);
@@ -209,6 +211,7 @@ pub(super) fn remove_log(
         let others = [
             super::checkpoints::RECOVERY_POINT_FILE,
             compaction::CHECKPOINT_FILE,
+            super::write_times::WRITE_TIMES_FILE,
         ];
         if is_of_log || others.contains(&name.as_str()) {
             disk.remove_file(&directory.join(&name))?;

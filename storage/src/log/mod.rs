@@ -18,7 +18,7 @@
 //!   00000000000000000000.txnindex   aborted transactions that end in the segment, if there are any
 //!   places.tmp                      where the active segment's older entries lie
 //!   journal-<key>.tmp               empty; see [`crate::journal`]
-//!   leader-epoch-checkpoint, log-start-checkpoint, partition.metadata
+//!   leader-epoch-checkpoint, log-start-checkpoint, write-times-checkpoint, partition.metadata
 //! ```
 
 mod aborted;
@@ -52,11 +52,14 @@ mod sync;
 mod tests;
 #[cfg(test)]
 mod transaction_tests;
+#[cfg(test)]
+mod write_time_tests;
+mod write_times;
 
 use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use arc_swap::ArcSwap;
@@ -164,6 +167,8 @@ struct Shared {
     log_start_offset: AtomicI64,
     /// The offset up to which the log has been compacted.
     compacted_to: AtomicI64,
+    /// See [`Log::age_by_write_time`].
+    ages_by_write_time: AtomicBool,
     /// The sealed segments that were read last, the latest at the end.
     loaded: Mutex<VecDeque<Weak<Segment>>>,
     damage: damage::Damage,
@@ -175,6 +180,7 @@ impl Shared {
             segments: ArcSwap::from_pointee(segments),
             log_start_offset: AtomicI64::new(log_start_offset),
             compacted_to: AtomicI64::new(0),
+            ages_by_write_time: AtomicBool::new(false),
             loaded: Mutex::default(),
             damage: damage::Damage::default(),
         }
@@ -223,6 +229,8 @@ pub struct Log {
     producers_offset: i64,
     /// See [`Self::keep_time`].
     kept_time_ms: Option<i64>,
+    /// The offset below which the write times are saved.
+    write_times_saved_to: i64,
     epochs: EpochTable,
     dirty_files: Vec<Arc<dyn DiskFile>>,
     dirty_directories: Vec<PathBuf>,

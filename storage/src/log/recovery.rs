@@ -187,6 +187,7 @@ impl Opening<'_> {
             start,
             producers_offset: checkpoint.producers_offset,
             kept_time_ms: checkpoint.kept_time_ms,
+            write_times_saved_to: super::write_times::UNSAVED,
             epochs,
             dirty_files: Vec::new(),
             dirty_directories: Vec::new(),
@@ -208,6 +209,7 @@ impl Opening<'_> {
             log.shared.log_start_offset.fetch_min(end, Ordering::AcqRel);
         }
         if self.report.corruption.is_none() {
+            log.load_write_times(now_ms)?;
             log.settle_tail(found.file_bytes, self.report.scanned_entries > 0)?;
             log.page_out();
         } else if let Err(error) = keep_recovery_point(&*log.disk, &log.directory) {

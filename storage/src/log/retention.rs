@@ -109,7 +109,7 @@ impl Log {
                 break;
             }
             if !expired {
-                if !self.config.delete || segment.max_timestamp().0 != NO_TIMESTAMP {
+                if !self.config.delete || self.shared.newest_time(segment) != NO_TIMESTAMP {
                     break;
                 }
                 timeless += 1;
@@ -124,11 +124,11 @@ impl Log {
     }
 
     fn is_too_old(&self, segment: &Segment, now_ms: i64) -> bool {
-        let (max_timestamp, _) = segment.max_timestamp();
+        let time_ms = self.shared.newest_time(segment);
         self.config.delete
             && self.config.retention_ms >= 0
-            && max_timestamp != NO_TIMESTAMP
-            && now_ms.saturating_sub(max_timestamp) > self.config.retention_ms
+            && time_ms != NO_TIMESTAMP
+            && now_ms.saturating_sub(time_ms) > self.config.retention_ms
     }
 
     fn excess_bytes(&self, segments: &[Arc<Segment>]) -> i64 {

@@ -49,8 +49,7 @@ impl Log {
     }
 
     /// Whether the active segment has records and is older than `segment.ms` by the clock. Appends
-    /// go by the records' times, which stand still in a quiet log and in the results of a long
-    /// window.
+    /// go by the records' times, which stand still in a quiet log.
     pub fn is_old(&self, now_ms: i64) -> bool {
         self.has_records() && self.is_old_for(NO_TIMESTAMP, now_ms)
     }
@@ -91,6 +90,9 @@ impl Log {
 
     fn is_old_for(&self, timestamp: i64, now_ms: i64) -> bool {
         let waited_ms = match self.first_timestamp {
+            _ if self.shared.ages_by_write_time() => {
+                now_ms.saturating_sub(self.first_write_ms().unwrap_or(now_ms))
+            }
             Some(first) if first != NO_TIMESTAMP && timestamp != NO_TIMESTAMP => {
                 timestamp.saturating_sub(first)
             }

@@ -394,9 +394,12 @@ impl Compaction {
             .iter()
             .take(GROUP_SEGMENTS_MAX)
             .take_while(|segment| {
-                let (time_ms, _) = segment.max_timestamp();
+                let time_ms = self.shared.newest_time(segment);
                 if time_ms >= 0 {
-                    oldest_ms = oldest_ms.min(time_ms);
+                    oldest_ms = oldest_ms.min(match self.shared.ages_by_write_time() {
+                        true => segment.write_times().0,
+                        false => time_ms,
+                    });
                 }
                 bytes += segment.end();
                 let end = segment.first_index().0 + segment.entry_count() as u64;

@@ -202,6 +202,9 @@ impl Rewrite {
             let at = aborted.binary_search_by_key(&header.base_offset, |ended| ended.last_offset);
             self.aborted.extend(at.ok().and_then(|at| aborted.get(at)));
         }
+        if left != Left::Nothing && !header.is_internal() {
+            self.segment.note_writes(segment.write_times());
+        }
         match left {
             Left::All => self.push(&bytes)?,
             Left::Part(part) => {

@@ -7,12 +7,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::super::checkpoints::{checked, with_checksum};
+use super::super::write_times::UNSAVED;
 use super::super::{Log, LogReader};
 use super::ENDING;
 use super::rewrite::Unfinished;
 use crate::disk::Disk;
 use crate::error::StorageError;
-use crate::segment::{Segment, read_whole};
+use crate::segment::{NO_TIMESTAMP, Segment, read_whole};
 
 pub const CHECKPOINT_FILE: &str = "compaction-checkpoint";
 
@@ -107,6 +108,9 @@ impl LogReader {
                 continue;
             }
             let first = match segment.known_first_time() {
+                _ if self.shared.ages_by_write_time() => {
+                    Some(segment.write_times().0).filter(|time_ms| *time_ms != NO_TIMESTAMP)
+                }
                 Some(known) => known,
                 None => {
                     self.shared.touch(&segment);
@@ -133,7 +137,7 @@ impl LogReader {
         let is_too_new = |segment: &Segment| {
             lag_ms_min > 0
                 && segment.next_offset() > compacted_to
-                && segment.max_timestamp().0 > now_ms.saturating_sub(lag_ms_min)
+                && self.shared.newest_time(segment) > now_ms.saturating_sub(lag_ms_min)
         };
         let compactable = segments.iter().take_while(|segment| {
             segment.is_sealed() && segment.next_offset() <= offset_limit && !is_too_new(segment)
@@ -214,6 +218,7 @@ impl Log {
         segments.splice(place, [Arc::clone(&cleaned.segment)]);
         self.publish_segments(segments);
         self.dirty_directories.push(self.directory.clone());
+        self.write_times_saved_to = UNSAVED;
         cleaned.stage = Stage::In;
         Ok(Swap::Sync)
     }
