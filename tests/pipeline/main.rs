@@ -16,6 +16,7 @@ mod limits;
 mod recipes;
 mod recompute;
 mod results;
+mod retention;
 mod rollups;
 mod seed_case;
 mod sql;

@@ -54,5 +54,5 @@ pub use topic::{
 };
 pub use topic_table::{
     AGGREGATION, AGGREGATION_PAUSED, AGGREGATION_PAUSED_REASON, AGGREGATION_RESET, JOB_SETTINGS,
-    Synonym, TOPIC_DEFINITIONS, TopicDefinition, topic_definition,
+    RETENTION_CLOCK, Synonym, TOPIC_DEFINITIONS, TopicDefinition, topic_definition,
 };

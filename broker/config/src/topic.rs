@@ -15,6 +15,9 @@ use super::topic_table::{AGGREGATION, TopicDefinition, topic_definition};
 pub struct TopicConfig {
     /// The aggregation declaration, YAML; `None` for an ordinary topic.
     pub aggregation: Option<String>,
+    /// Whether a record's age counts from its write instead of its timestamp. For the side topics
+    /// of jobs, this comes from the metadata.
+    pub ages_by_write_time: bool,
     pub cleanup_policy: CleanupPolicy,
     pub compression_type: CompressionType,
     pub compression_gzip_level: i32,
@@ -163,12 +166,16 @@ impl TopicConfig {
 
     fn read(read: &Reader<'_>) -> Result<Self, InvalidValue> {
         let overrides = read.overrides;
+        // Untrimmed: indentation means something in YAML.
+        let aggregation = overrides
+            .get(AGGREGATION)
+            .filter(|yaml| !yaml.trim().is_empty());
         Ok(Self {
-            // Untrimmed: indentation means something in YAML.
-            aggregation: overrides
-                .get(AGGREGATION)
-                .filter(|yaml| !yaml.trim().is_empty())
-                .cloned(),
+            aggregation: aggregation.cloned(),
+            ages_by_write_time: match read.text("retention.clock")?.as_str() {
+                "auto" => aggregation.is_some(),
+                clock => clock == "write",
+            },
             cleanup_policy: CleanupPolicy::parse(&read.text("cleanup.policy")?),
             compression_type: match read.text("compression.type")?.as_str() {
                 "uncompressed" => CompressionType::Uncompressed,

@@ -57,6 +57,9 @@ pub const JOB_SETTINGS: [&str; 4] = [
     AGGREGATION_RESET,
 ];
 
+/// The topic setting that says from which time the age of a record counts.
+pub const RETENTION_CLOCK: &str = "retention.clock";
+
 const NO_TIERED_STORAGE: &str = "Tiered storage is not supported";
 const LONG_MAX: &str = "9223372036854775807";
 
@@ -160,6 +163,10 @@ pub static TOPIC_DEFINITIONS: &[TopicDefinition] = &[
         "Whether tiered storage is enabled. It is not supported, so only false is accepted."), &[]),
     topic(Definition::new("retention.bytes", Long, Some("-1"), Any,
         "The size of a partition above which its oldest segments are deleted; -1 means no limit."), &[same("log.retention.bytes")]),
+    topic(Definition::new(RETENTION_CLOCK, String, Some("auto"), OneOf(&["auto", "record", "write"]),
+        "The time from which retention.ms, segment.ms and the compaction lags count: \"record\" \
+         is a record's timestamp, as in Kafka, and \"write\" the time at which it was written. \
+         \"auto\" means \"write\" for the topics that jobs write, and \"record\" for others."), &[]),
     topic(Definition::new("retention.ms", Long, Some("604800000"), AtLeast(-1),
         "The retention time: a segment is deleted once its newest record is older than this; -1 \
          means no limit."),

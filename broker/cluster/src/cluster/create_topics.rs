@@ -17,6 +17,7 @@ use tokio::time::Instant;
 
 use super::append_times::check_source_times;
 use super::job_level::check_job_level;
+use super::job_retention::default_retention;
 use super::job_start::with_latest;
 use super::job_versions::with_versions;
 use super::node::Node;
@@ -101,8 +102,10 @@ fn decide(
     let mut next_producer_id = image.next_producer_id();
     let mut records = Vec::new();
     let mut outcomes = Vec::with_capacity(wanted.len());
-    for new in wanted {
-        let outcome = check_configs(image, config, &new)
+    let layers = BrokerLayers::new(image, config.node_id, &config.settings);
+    for mut new in wanted {
+        default_retention(&mut new.configs, &layers);
+        let outcome = check_configs(&layers, &new)
             .and_then(|()| {
                 let topic_id = topic_id_for(&new.name, streamgauge_process::ids::new_id());
                 create_topic(&after, placement, &new, topic_id)
@@ -133,9 +136,8 @@ fn decide(
     (records, outcomes)
 }
 
-fn check_configs(image: &Image, config: &BrokerConfig, new: &NewTopic) -> Result<(), Refusal> {
-    let layers = BrokerLayers::new(image, config.node_id, &config.settings);
-    TopicConfig::resolve(&new.configs, &layers)
+fn check_configs(layers: &BrokerLayers<'_>, new: &NewTopic) -> Result<(), Refusal> {
+    TopicConfig::resolve(&new.configs, layers)
         .map_err(|error| Refusal::new(ErrorCode::InvalidConfig, error.to_string()))?;
     Ok(())
 }

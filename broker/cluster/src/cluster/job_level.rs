@@ -2,7 +2,9 @@
 
 use streamgauge_aggregator::check::compile_over;
 use streamgauge_aggregator::declaration::Declaration;
-use streamgauge_config::{AGGREGATION, AGGREGATION_PAUSED, AGGREGATION_PAUSED_REASON, ConfigMap};
+use streamgauge_config::{
+    AGGREGATION, AGGREGATION_PAUSED, AGGREGATION_PAUSED_REASON, ConfigMap, RETENTION_CLOCK,
+};
 
 use super::create_topics::declaration_of;
 use crate::controller::image::Image;
@@ -12,6 +14,13 @@ use crate::controller::levels::{FIRST, Format, KNOWN, METADATA_VERSION};
 pub fn check_job_level(image: &Image, configs: &ConfigMap) -> Result<(), String> {
     if image.level() >= KNOWN.max {
         return Ok(());
+    }
+    if configs.contains_key(RETENTION_CLOCK) && !image.may_write(Format::RetentionClock) {
+        return Err(format!(
+            "{METADATA_VERSION} is too low for {RETENTION_CLOCK}; raise it to {} with \
+             kafka-features",
+            Format::RetentionClock.level()
+        ));
     }
     let declared = configs
         .get(AGGREGATION)
@@ -69,6 +78,13 @@ mod tests {
             );
             assert_eq!(check(31, from, aggregate), Ok(()));
         }
+    }
+
+    #[test]
+    fn a_retention_clock_needs_level_32() {
+        let configs = [(RETENTION_CLOCK.to_owned(), "write".to_owned())].into();
+        let refusal = check_job_level(&Image::default(), &configs).unwrap_err();
+        assert!(refusal.contains("raise it to 32"), "{refusal}");
     }
 
     #[test]

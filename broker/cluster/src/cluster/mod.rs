@@ -9,6 +9,7 @@ pub mod create_topics;
 pub mod damage;
 mod evacuation;
 pub mod job_level;
+mod job_retention;
 pub mod job_start;
 pub mod job_versions;
 pub mod leaders;

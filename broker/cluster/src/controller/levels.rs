@@ -81,6 +81,8 @@ pub enum Format {
     RuleMarks,
     /// Versions of jobs that the current planner compiles.
     Planner,
+    /// The topic setting `retention.clock`.
+    RetentionClock,
 }
 
 impl Format {
@@ -105,6 +107,7 @@ impl Format {
             | Self::LinkGaps
             | Self::JobGaps
             | Self::RuleMarks
+            | Self::RetentionClock
             | Self::Planner => 32,
         }
     }

@@ -79,7 +79,7 @@ fn is_due(config: &TopicConfig, dirt: &Dirt, partition: &PartitionHandle, now_ms
     let view = partition.view();
     match view.reader().dirty_since(view.last_stable_offset()) {
         Ok(since) => {
-            // Early results have the time of their window's end, which does not tell their age.
+            // A timestamp in the future does not tell a record's age.
             let recent = now_ms.saturating_sub(config.max_compaction_lag_ms)..=now_ms;
             since.is_some_and(|since| !recent.contains(&since))
         }

@@ -29,3 +29,5 @@ pub mod runner;
 #[cfg(test)]
 mod transaction_tests;
 pub mod view;
+#[cfg(test)]
+mod write_time_tests;

@@ -1,13 +1,14 @@
 //! Follows the metadata log on every broker: keeps image, registry and shards in step with it.
 
 mod read;
+mod side_topics;
 mod snapshot;
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use streamgauge_config::{BrokerLayers, TopicConfig};
+use streamgauge_config::{BrokerLayers, RETENTION_CLOCK, TopicConfig};
 use streamgauge_process::logging;
 use streamgauge_replica::shard::event::{Event, WitnessEvent};
 use streamgauge_replica::shard::handle::PartitionHandle;
@@ -18,6 +19,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use self::read::MetadataReader;
+use self::side_topics::SideTopics;
 use super::METADATA_TOPIC;
 use super::image::{Image, Topic};
 use super::namesakes::namesakes;
@@ -64,6 +66,7 @@ pub struct Applier {
     image: SharedImage,
     /// The image of a snapshot, while its partitions are opened.
     incoming: Option<Image>,
+    side_topics: SideTopics,
     topics: Arc<TopicRegistry>,
     placed: Placed,
     version: watch::Sender<u64>,
@@ -87,6 +90,7 @@ impl Applier {
             log: MetadataReader::new(log),
             image,
             incoming: None,
+            side_topics: SideTopics::default(),
             topics,
             placed,
             version,
@@ -260,6 +264,16 @@ impl Applier {
             _ => None,
         };
         let all_reconfigured = matches!(record, MetadataRecord::BrokerConfigs { .. });
+        let side_topics = match &record {
+            MetadataRecord::Topic {
+                topic_id, configs, ..
+            }
+            | MetadataRecord::TopicConfigs { topic_id, configs } => {
+                self.side_topics.update(*topic_id, Some(configs))
+            }
+            MetadataRecord::TopicRemoved { topic_id } => self.side_topics.update(*topic_id, None),
+            _ => Vec::new(),
+        };
         self.image.change(|image| image.apply(record));
         if let Some(topic_id) = removed {
             self.remove_topic(topic_id).await;
@@ -267,7 +281,8 @@ impl Applier {
         if let Some((topic_id, partition)) = moved {
             self.give_up(topic_id, partition).await;
         }
-        if let Some(topic_id) = reconfigured {
+        let id_of = |name: &String| self.image.read(|image| Some(image.topic(name)?.topic_id));
+        for topic_id in side_topics.iter().filter_map(id_of).chain(reconfigured) {
             self.reconfigure(topic_id);
         }
         if all_reconfigured {
@@ -278,6 +293,7 @@ impl Applier {
     }
 
     async fn open_all(&mut self) {
+        self.side_topics = self.image.read(SideTopics::of);
         let topics: Vec<Arc<Topic>> = self.image.read(|image| image.topics().cloned().collect());
         for topic in &topics {
             self.remove_leftovers(topic);
@@ -558,6 +574,9 @@ impl Applier {
         for error in refused {
             logging::warn!(topic = %topic.name, %error, "a topic's setting is ignored");
         }
+        let clock = topic.configs.get(RETENTION_CLOCK);
+        resolved.ages_by_write_time |=
+            clock.is_none_or(|it| it.trim() == "auto") && self.side_topics.contains(&topic.name);
         self.image.read(|image| {
             let image = self.incoming.as_ref().unwrap_or(image);
             resolved.mirror_link = image.mirror_link(topic.topic_id).map(str::to_owned);

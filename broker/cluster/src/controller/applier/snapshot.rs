@@ -6,7 +6,7 @@ use streamgauge_process::logging;
 use streamgauge_replica::shard::view::PartitionKey;
 use streamgauge_replica::topics::Slot;
 
-use super::{Applier, Members, target_of};
+use super::{Applier, Members, SideTopics, target_of};
 use crate::controller::image::{Image, Topic};
 use crate::controller::record::MetadataRecord;
 
@@ -28,6 +28,7 @@ impl Applier {
         // The defaults of topics must hold before a topic is opened, or retention could take
         // records that are to stay.
         self.image.change(|known| known.take_broker_configs(&image));
+        self.side_topics = SideTopics::of(&image);
         let topics = image.topics().cloned();
         let (known, new): (Vec<Arc<Topic>>, Vec<_>) =
             topics.partition(|topic| self.topics.by_id(topic.topic_id).is_some());

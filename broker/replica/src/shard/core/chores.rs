@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::PathBuf;
 
 use streamgauge_storage::log::Roll;
+use tokio::sync::oneshot;
 
 use super::Shard;
 use crate::replication::group::{ELECTION_TICKS, Slow};
@@ -191,8 +192,21 @@ impl Shard {
             {
                 self.chores.is_maintaining = true;
                 self.lend(id, move |partition| {
+                    let start_before = partition.view.log_start_offset();
                     partition.maintain(now_ms);
-                    |shard: &mut Self, _| shard.chores.is_maintaining = false
+                    let start = partition.view.log_start_offset();
+                    let is_shared = start > start_before && partition.dictates_log_start();
+                    move |shard: &mut Self, now_ms| {
+                        shard.chores.is_maintaining = false;
+                        if is_shared {
+                            let delete = Event::DeleteRecords {
+                                partition: id,
+                                before_offset: start,
+                                reply: oneshot::channel().0,
+                            };
+                            shard.admit(delete, now_ms);
+                        }
+                    }
                 });
             }
         }

@@ -144,10 +144,11 @@ impl Partition {
         raft_id: u64,
         seed: u64,
         is_preferred: bool,
-        parts: Parts,
+        mut parts: Parts,
         producers: ProducerState,
         now_ms: i64,
     ) -> Result<Self, GroupError> {
+        parts.log.age_by_write_time(config.ages_by_write_time);
         let next_offset = parts.log.next_offset();
         let snapshot_offset = parts.log.producer_snapshot_offset()?;
         let group = RaftGroup::start(raft_id, parts, seed)?;
@@ -194,6 +195,7 @@ impl Partition {
         let log_config = self.disk_use.log_config(&config);
         if let Some(log) = self.log_mut() {
             log.configure(log_config);
+            log.age_by_write_time(config.ages_by_write_time);
         }
         self.config = config;
         self.throttle();

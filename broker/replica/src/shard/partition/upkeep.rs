@@ -80,6 +80,7 @@ impl Partition {
             || (self.config.cleanup_policy.compact && log.is_old(now_ms))
             || self.snapshot_offset.max(0) < limit.min(log.active_base_offset())
             || log.has_expired(now_ms, limit, group.committed())
+            || log.has_unsaved_write_times(limit)
             || self.urgent_log_start().is_some()
     }
 
@@ -87,9 +88,30 @@ impl Partition {
     pub fn maintain(&mut self, now_ms: i64) {
         self.move_log_start_if_urgent();
         self.roll_and_expire(now_ms);
+        self.save_write_times(self.view.high_watermark());
         if self.log().is_some_and(Log::has_failed) {
             // The kernel reports a failure once, so a sync that is under way may seem to succeed.
             self.fail("a segment could not be synced");
+        }
+    }
+
+    /// Whether followers must delete what retention has deleted here. One that has copied the log
+    /// has later write times, and would keep the records for longer.
+    pub(crate) fn dictates_log_start(&self) -> bool {
+        let Life::Running(group) = &self.life else {
+            return false;
+        };
+        self.leads
+            && self.config.ages_by_write_time
+            && !group.membership().is_sole_voter(self.raft_id)
+    }
+
+    fn save_write_times(&mut self, high_watermark: i64) {
+        let topic = Arc::clone(&self.topic);
+        if let Some(log) = self.log_mut()
+            && let Err(error) = log.save_write_times(high_watermark)
+        {
+            logging::warn!(%topic, %error, "write times could not be saved");
         }
     }
 
@@ -140,6 +162,7 @@ impl Partition {
 
     /// Writes the producers' snapshot and marks the log clean. Everything must have been synced.
     pub fn close(&mut self) -> Result<(), StorageError> {
+        self.save_write_times(self.view.high_watermark());
         let Life::Running(group) = &mut self.life else {
             return Ok(());
         };

@@ -1,0 +1,91 @@
+//! The default retention of new derived topics.
+
+use streamgauge_aggregator::check::parse;
+use streamgauge_aggregator::declaration::Declaration;
+use streamgauge_aggregator::plan::Plan;
+use streamgauge_config::{AGGREGATION, BrokerLayers, ConfigMap, topic_definition};
+
+const RETENTION_MS: &str = "retention.ms";
+
+/// Covers the web UI's longest range, 30 days, and any calendar month.
+const HISTORY_MS: i64 = 35 * 24 * 3_600_000;
+
+/// Lets a new topic of windowed results or alerts keep [`HISTORY_MS`], unless its configs or the
+/// broker's settings have a retention time.
+pub(super) fn default_retention(configs: &mut ConfigMap, layers: &BrokerLayers<'_>) {
+    let synonyms = topic_definition(RETENTION_MS).map_or(&[][..], |it| it.synonyms);
+    let of_broker = layers.said(synonyms.iter().map(|synonym| synonym.name));
+    if configs.contains_key(RETENTION_MS) || !of_broker.is_empty() {
+        return;
+    }
+    let job = configs.get(AGGREGATION).and_then(|text| parse(text).ok());
+    if job.is_some_and(|job| writes_history(&job)) {
+        configs.insert(RETENTION_MS.to_owned(), HISTORY_MS.to_string());
+    }
+}
+
+/// False for tables, which do not expire, and for single records, which may be as many as the
+/// source's.
+fn writes_history(job: &Declaration) -> bool {
+    let is_windowed = |plan: Plan| {
+        !plan.maintains_table()
+            && (job.window.is_some() || !plan.writes_records() || plan.writes_upserts())
+    };
+    !job.rules.is_empty() || Plan::compile(job).is_ok_and(is_windowed)
+}
+
+#[cfg(test)]
+mod tests {
+    use streamgauge_config::StaticSettings;
+
+    use super::*;
+
+    const WINDOWS: &str = "time: record\nwindow: { tumbling: 1m }\naggregate: { n: count(*) }";
+
+    fn retention(fields: &str, own: &[(&str, &str)], broker: &[(&str, &str)]) -> Option<String> {
+        let map = |pairs: &[(&str, &str)]| -> ConfigMap {
+            let pairs = pairs.iter();
+            pairs.map(|it| (it.0.into(), it.1.into())).collect()
+        };
+        let text = match fields.starts_with("sql") {
+            true => format!("topic: t\n{fields}"),
+            false => format!("topic: t\nfrom: {{ topic: s }}\n{fields}"),
+        };
+        assert!(parse(&text).is_ok(), "{:?}", parse(&text).err());
+        let (mut configs, fixed) = (map(own), StaticSettings::default());
+        configs.insert(AGGREGATION.to_owned(), text);
+        let layers = BrokerLayers {
+            dynamic_default: &map(broker),
+            ..BrokerLayers::of_static(&fixed)
+        };
+        default_retention(&mut configs, &layers);
+        configs.remove(RETENTION_MS)
+    }
+
+    #[test]
+    fn windows_and_alerts_are_kept_for_35_days() {
+        let counts = "SELECT k, window_start, window_end, count(*) AS n FROM TABLE(TUMBLE(TABLE s, \
+                      DESCRIPTOR(t), INTERVAL '1' MINUTE)) GROUP BY k, window_start, window_end";
+        let top = format!(
+            "sql: SELECT * FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY window_start, \
+             window_end ORDER BY n DESC) AS place FROM ({counts})) WHERE place <= 3"
+        );
+        let rules = "rules: [{ alert: Few, expr: n < 5 }]";
+        for fields in [WINDOWS, rules, &format!("sql: {counts}"), &top] {
+            let found = retention(fields, &[], &[]);
+            assert_eq!(found.as_deref(), Some("3024000000"), "{fields}");
+        }
+        for fields in ["select: [a]", "sql: SELECT k, count(*) FROM s GROUP BY k"] {
+            assert_eq!(retention(fields, &[], &[]), None, "{fields}");
+        }
+    }
+
+    #[test]
+    fn a_retention_of_the_topic_or_of_the_broker_comes_first() {
+        let own = retention(WINDOWS, &[(RETENTION_MS, "5")], &[]);
+        assert_eq!(own.as_deref(), Some("5"));
+        for name in ["log.retention.ms", "log.retention.hours"] {
+            assert_eq!(retention(WINDOWS, &[], &[(name, "168")]), None);
+        }
+    }
+}

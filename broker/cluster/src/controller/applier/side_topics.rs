@@ -1,0 +1,43 @@
+//! The topics that jobs write late records and dead letters to. Only the declarations name them.
+
+use std::collections::BTreeMap;
+
+use streamgauge_aggregator::check::parse;
+use streamgauge_config::{AGGREGATION, ConfigMap};
+use uuid::Uuid;
+
+use crate::controller::image::Image;
+
+/// By the id of the job's derived topic.
+#[derive(Default)]
+pub(super) struct SideTopics(BTreeMap<Uuid, Vec<String>>);
+
+impl SideTopics {
+    pub fn of(image: &Image) -> Self {
+        let mut all = Self::default();
+        for topic in image.topics() {
+            all.update(topic.topic_id, Some(&topic.configs));
+        }
+        all
+    }
+
+    pub fn contains(&self, topic: &str) -> bool {
+        self.0.values().flatten().any(|name| name == topic)
+    }
+
+    /// Takes a topic's configs, or `None` if it was deleted. Returns the side topics that it had
+    /// and has.
+    pub fn update(&mut self, topic_id: Uuid, configs: Option<&ConfigMap>) -> Vec<String> {
+        let text = configs.and_then(|configs| configs.get(AGGREGATION));
+        // Most declarations have no side topic, and need not be parsed.
+        let text = text.filter(|text| text.contains("late") || text.contains("dead"));
+        let job = text.and_then(|text| parse(text).ok());
+        let sides = job.into_iter().flat_map(|job| [job.late, job.dead_letter]);
+        let names = Vec::from_iter(sides.flatten().map(|side| side.topic));
+        let before = match names.is_empty() {
+            true => self.0.remove(&topic_id),
+            false => self.0.insert(topic_id, names.clone()),
+        };
+        before.into_iter().flatten().chain(names).collect()
+    }
+}
