@@ -19,6 +19,7 @@ mod migration;
 mod missed;
 mod oauth;
 mod old_fetches;
+mod old_results;
 mod outage;
 mod promotion;
 mod quota;
@@ -58,6 +59,7 @@ const CONCURRENT: &[Scenario] = scenarios![
     lag::lookups_wait_and_latest_is_the_end_of_the_source,
     login::a_corrected_password_is_reloaded_and_never_shown,
     migration::a_group_moves_without_a_gap_or_a_repeat,
+    old_results::an_export_warns_until_its_target_keeps_them,
     migration::a_promotion_waits_for_offsets_that_still_move,
     oauth::commands_take_the_settings_of_java_and_librdkafka,
     oauth::a_link_outlasts_its_tokens_and_an_outage_of_the_endpoint,

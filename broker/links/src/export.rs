@@ -15,6 +15,7 @@ use streamgauge_client::list_offsets::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP};
 use streamgauge_client::transaction::TransactionalProducer;
 use streamgauge_client::{ConsumedRecord, Consumer, ConsumerOptions, StartOffset, TopicPartition};
 use streamgauge_cluster::controller::gaps::GapKind;
+use streamgauge_config::TopicConfig;
 use streamgauge_process::{clock, ids, logging};
 use streamgauge_protocol::memory::Reservation;
 use tokio::task::spawn_blocking;
@@ -22,6 +23,7 @@ use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
 use crate::board::{Failure, Report, Reporter, Throttled};
+use crate::early_expiry::{EarlyExpiry, Oldest};
 use crate::gaps::{self, OpenGap};
 use crate::link::{Error, Link, RETRY_BACKOFF, count, offset_of};
 use crate::position::Position;
@@ -67,6 +69,7 @@ struct Session<'l> {
     position: Position,
     /// The partitions that may have missed tombstones, and are yet to be compared with the target.
     unchecked: BTreeSet<i32>,
+    early_expiry: EarlyExpiry,
 }
 
 impl<'l> Session<'l> {
@@ -112,6 +115,7 @@ impl<'l> Session<'l> {
             producer,
             position,
             unchecked: BTreeSet::new(),
+            early_expiry: EarlyExpiry::default(),
         };
         session.restore_gaps(&starts).await?;
         session.assign(&starts).await?;
@@ -164,7 +168,8 @@ impl<'l> Session<'l> {
             {
                 self.suspect(compacted).await?;
             }
-            if records.is_empty() && Instant::now() < commit_at {
+            let has_news = self.check_expiry(&config, &records).await;
+            if records.is_empty() && !has_news && Instant::now() < commit_at {
                 continue;
             }
             if !self.target.exists(self.producer.client()).await? {
@@ -183,6 +188,32 @@ impl<'l> Session<'l> {
             }
         }
         Ok(())
+    }
+
+    /// Takes the records that are about to be exported. Returns true if the warning has changed.
+    async fn check_expiry(&mut self, config: &TopicConfig, records: &Records) -> bool {
+        if !config.ages_by_write_time {
+            return self.early_expiry.warning.take().is_some();
+        }
+        let (oldest, now_ms) = (&mut self.position.oldest, clock::now_ms());
+        let timestamps = records.values().flatten().map(|record| record.timestamp);
+        let of_records = timestamps
+            .filter(|it| *it >= 0)
+            .min()
+            .map(|timestamp| Oldest {
+                age_ms: now_ms.saturating_sub(timestamp),
+                exported_ms: now_ms,
+            });
+        *oldest = of_records.max(*oldest);
+        let check = &mut self.early_expiry;
+        if oldest.is_some() {
+            check
+                .refresh(self.producer.client(), &self.target.name)
+                .await;
+        }
+        let before = check.warning.take();
+        check.update((self.topic, config), oldest, now_ms);
+        check.warning != before
     }
 
     async fn poll(&mut self) -> Result<(Records, Reservation), Error> {
@@ -225,6 +256,7 @@ impl<'l> Session<'l> {
             let lag = self.position.lag(&ends);
             has_caught_up |= self.position.compare_with(ends, now_ms);
             self.reporter.set(Report {
+                warnings: Vec::from_iter(self.early_expiry.warning.clone()),
                 export_lag: Some((self.topic.to_owned(), lag)),
                 ..Report::default()
             });

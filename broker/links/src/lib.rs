@@ -30,6 +30,7 @@ mod resume;
 mod stale_keys;
 mod tombstones;
 
+mod early_expiry;
 mod gaps;
 mod target;
 

@@ -2,13 +2,15 @@
 //! have missed tombstones.
 //!
 //! The source stores it as the offsets of a group. Their metadata is the target's topic id and the
-//! time at which the export was last complete, as in `q1Sh-9_ISia_zwGINzRvyQ 1767268800000`.
+//! time at which the export was last complete, as in `q1Sh-9_ISia_zwGINzRvyQ 1767268800000`. For
+//! the results of a job, the two numbers of [`Oldest`] follow.
 
 use std::collections::BTreeMap;
 
 use streamgauge_client::{CommittedOffset, TopicPartition};
 use streamgauge_process::ids;
 
+use crate::early_expiry::Oldest;
 use crate::link::offset_of;
 use crate::target::{Overlap, Target};
 
@@ -17,6 +19,8 @@ pub struct Position {
     pub offsets: Vec<i64>,
     /// True if the source has no position.
     pub is_new: bool,
+    /// Only for a topic that ages by write time.
+    pub oldest: Option<Oldest>,
     target_id: String,
     /// All records that were committed here at this time have been exported. 0 if unknown.
     complete_at_ms: i64,
@@ -56,6 +60,10 @@ impl Position {
         Some(Position {
             offsets: offsets.collect(),
             is_new,
+            oldest: committed
+                .values()
+                .filter_map(|it| parse_oldest(&it.metadata))
+                .max(),
             target_id,
             complete_at_ms: committed.values().map(time_of).min().unwrap_or(new_at_ms),
             goal: None,
@@ -63,7 +71,15 @@ impl Position {
     }
 
     pub fn metadata(&self) -> String {
-        format!("{} {}", self.target_id, self.complete_at_ms)
+        let oldest = self
+            .oldest
+            .map(|it| format!(" {} {}", it.age_ms, it.exported_ms));
+        format!(
+            "{} {}{}",
+            self.target_id,
+            self.complete_at_ms,
+            oldest.unwrap_or_default()
+        )
     }
 
     /// Takes the local end offsets as of `at_ms` or later. Returns true if the export has caught up
@@ -96,8 +112,16 @@ impl Position {
 
 /// `None` for offsets that an earlier release or an operator has committed.
 fn parse(metadata: &str) -> Option<(&str, i64)> {
-    let (id, time) = metadata.split_once(' ')?;
-    Some((id, time.parse().ok()?))
+    let mut fields = metadata.split(' ');
+    Some((fields.next()?, fields.next()?.parse().ok()?))
+}
+
+fn parse_oldest(metadata: &str) -> Option<Oldest> {
+    let mut fields = metadata.split(' ').skip(2);
+    Some(Oldest {
+        age_ms: fields.next()?.parse().ok()?,
+        exported_ms: fields.next()?.parse().ok()?,
+    })
 }
 
 #[cfg(test)]

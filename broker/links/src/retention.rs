@@ -68,7 +68,7 @@ async fn round(link: &Link) -> Result<(), Error> {
             let starts = starts.remove(name).transpose()?.unwrap_or_default();
             for handle in handles {
                 let start = offset_of(&starts, handle.view().key().index).unwrap_or(0);
-                expire(&mut local, mirrored, handle, start).await?;
+                expire(link, &mut local, mirrored, handle, start).await?;
             }
             Ok::<(), Error>(())
         };
@@ -86,6 +86,7 @@ fn deferred(Mirrored { topic, mirror }: &Mirrored, name: &str) -> Option<u64> {
 }
 
 async fn expire(
+    link: &Link,
     local: &mut Client,
     mirrored: &Mirrored,
     handle: &PartitionHandle,
@@ -103,10 +104,15 @@ async fn expire(
         let Some(oldest_ms) = oldest_ms.filter(|it| *it > 0) else {
             return Ok(());
         };
-        let (topic, index) = (&mirrored.topic.name, view.key().index);
-        let found = local.list_offsets(topic, index..index + 1, oldest_ms, false);
-        // The offset is -1 if all records are older.
-        let first_kept = offset_of(&found.await?, 0).filter(|offset| *offset >= 0);
+        let topic = link.node.topics.by_id(mirrored.topic.topic_id);
+        let first_kept = if topic.is_some_and(|it| it.config().ages_by_write_time) {
+            view.reader().first_written_since(oldest_ms)
+        } else {
+            let (topic, index) = (&mirrored.topic.name, view.key().index);
+            let found = local.list_offsets(topic, index..index + 1, oldest_ms, false);
+            // The offset is -1 if all records are older.
+            offset_of(&found.await?, 0).filter(|offset| *offset >= 0)
+        };
         before = first_kept.map_or(before, |offset| offset.min(before));
     }
     if before > view.log_start_offset() {

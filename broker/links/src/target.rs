@@ -7,6 +7,7 @@ use streamgauge_client::list_offsets::LATEST_TIMESTAMP;
 use streamgauge_client::retry::Retry;
 use streamgauge_client::{Client, ClientError, ClientOptions};
 use streamgauge_cluster::controller::mirrors::MirrorState;
+use streamgauge_config::RETENTION_CLOCK;
 use streamgauge_protocol::error::{ErrorCode, ParseResponseErrorCode};
 use uuid::Uuid;
 
@@ -63,7 +64,7 @@ impl Target {
         let name = origin.as_ref().and_then(|it| it.source_topic.as_deref());
         let name = name.unwrap_or(topic).to_owned();
         match find(source, &name).await? {
-            None => create(link, source, topic, &name, partitions).await?,
+            None => create(link, source, (topic, topic_id), &name, partitions).await?,
             Some((_, present)) if present >= partitions => {}
             // The clients of a promoted topic have moved here, and use its partitions already.
             Some(_) if origin.is_some() => {
@@ -141,7 +142,7 @@ async fn find(source: &mut Client, name: &str) -> Result<Option<(Uuid, i32)>, Er
 async fn create(
     link: &Link,
     source: &mut Client,
-    topic: &str,
+    (topic, topic_id): (&str, Uuid),
     name: &str,
     partitions: i32,
 ) -> Result<(), Error> {
@@ -161,12 +162,20 @@ async fn create(
             .filter_map(|it| Some((it.name, it.value?)))
             .collect(),
     };
+    let required = new.configs.len();
     // Early results have the timestamp of their window's end. Kafka 3.5 lacks this config.
     new.configs
         .push((TIMESTAMP_AFTER_MAX.to_owned(), i64::MAX.to_string()));
-    if source.create_topic(&new, false).await.is_err() {
-        new.configs.pop();
-        source.create_topic(&new, false).await?;
+    let handle = link.node.topics.by_id(topic_id);
+    if handle.is_some_and(|it| it.config().ages_by_write_time) {
+        // Only Streamgauge has this config.
+        new.configs
+            .push((RETENTION_CLOCK.to_owned(), "write".to_owned()));
     }
-    Ok(())
+    loop {
+        match source.create_topic(&new, false).await {
+            Err(_) if new.configs.len() > required => drop(new.configs.pop()),
+            created => return Ok(created?),
+        }
+    }
 }

@@ -5,10 +5,11 @@
 
 use streamgauge_client::admin::ConfigEntry;
 use streamgauge_cluster::cluster::node::Node;
+use streamgauge_cluster::controller::levels::Format;
 use streamgauge_cluster::controller::mirrors::ManagedConfigs;
 use streamgauge_config::{
-    BrokerLayers, ConfigMap, ConfigValue, JOB_SETTINGS, TOPIC_DEFINITIONS, inherited_value,
-    topic_definition,
+    AGGREGATION, BrokerLayers, ConfigMap, ConfigValue, JOB_SETTINGS, RETENTION_CLOCK,
+    TOPIC_DEFINITIONS, inherited_value, topic_definition,
 };
 
 /// These decide which records a mirror has. They are set even if both clusters have the same
@@ -56,7 +57,8 @@ pub struct Plan {
     pub different: Vec<String>,
 }
 
-/// The values that a topic of this cluster has unless it sets others.
+/// The values that a topic of this cluster has unless it sets others. A config that needs a higher
+/// `metadata.version` is left out.
 pub fn defaults(node: &Node) -> ConfigMap {
     node.controller.read(|image| {
         let layers = BrokerLayers::new(image, node.id(), &node.config.settings);
@@ -64,6 +66,8 @@ pub fn defaults(node: &Node) -> ConfigMap {
             let value = inherited_value(it, &layers).ok()?;
             Some((it.definition.name.to_owned(), value.to_string()))
         });
+        let has_clock = image.may_write(Format::RetentionClock);
+        let values = values.filter(|(name, _)| has_clock || name != RETENTION_CLOCK);
         values.collect()
     })
 }
@@ -146,6 +150,11 @@ fn take(entries: &[ConfigEntry], defaults: &ConfigMap, phase: Phase) -> (ConfigM
                     "the source's {name} is not taken: jobs do not move"
                 ));
             }
+            (RETENTION_CLOCK, _) if default.is_none() => {
+                if entry.is_own {
+                    leave("metadata.version is too low");
+                }
+            }
             (_, Err(invalid)) => leave(&invalid.reason),
             ("flush.messages" | "flush.ms", _) if !is_default => {
                 leave("here it could defer syncs, which by default precede each acknowledgement");
@@ -158,6 +167,14 @@ fn take(entries: &[ConfigEntry], defaults: &ConfigMap, phase: Phase) -> (ConfigM
                 leave("this cluster's default is higher");
             }
             _ => drop(taken.insert(name.to_owned(), text.clone())),
+        }
+    }
+    // The source keeps a job's results by their write time, and the mirror gets no job.
+    let is_job = |it: &ConfigEntry| it.name == AGGREGATION && it.is_own;
+    if entries.iter().any(is_job) && defaults.contains_key(RETENTION_CLOCK) {
+        let clock = taken.entry(RETENTION_CLOCK.to_owned()).or_default();
+        if clock != "record" {
+            "write".clone_into(clock);
         }
     }
     (taken, left)
