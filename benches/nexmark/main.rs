@@ -20,7 +20,8 @@ async fn main() {
     });
     let settings = ["log.retention.ms=-1".to_owned()];
     let server = Server::start_with(Peer::Streamgauge, &settings).expect("a broker");
-    let mut flink = Flink::start();
+    let wants_flink = std::env::var("BENCH_ONLY").as_deref() != Ok("streamgauge");
+    let mut flink = wants_flink.then(Flink::start).flatten();
     events::write(&server, events::generate(PER_SECOND).take(count)).await;
     let millions = count as f64 / 1e6;
     let span_ms = (count * 1000 / PER_SECOND) as i64;
