@@ -34,7 +34,7 @@ BEGIN {
   MONTHS = "JanFebMarAprMayJunJulAugSepOctNovDec"
   NN = "[0-9][0-9]"
   ISO = NN NN "-" NN "-" NN "T" NN ":" NN
-  ACCESS_LOG = NN "/[A-Z][a-z][a-z]/" NN NN ":" NN ":" NN ":" NN " [+]" NN NN
+  ACCESS_LOG = NN "/[A-Z][a-z][a-z]/" NN NN ":" NN ":" NN ":" NN "( [+]" NN NN ")?"
   SPREADSHEET = NN "/" NN "/" NN NN " " NN ":" NN
   KOLKATA_OFFSET = 19800
   TOKEN = ISO "|" ACCESS_LOG "|" SPREADSHEET "|[0-9A-Za-z]+"

@@ -97,6 +97,11 @@ pub fn records() -> Vec<Vec<u8>> {
         json.to_vec(),
         avro.concat(),
         protobuf.concat(),
+        br#"55 <14>1 2027-01-15T07:59:52Z h app 7 - [a b="c\]"][d] one8 <14>a: b"#.to_vec(),
+        b"2027-01-15T07:59:52.123456789Z stdout P 12.5\n2027-01-15T07:59:53Z stderr F".to_vec(),
+        b"2027-01-15T07:59:52Z a b 12.5 t\n# comment".to_vec(),
+        b"2027-01-15T07:59:52Z \"a\nb\" - 12.50 true \"c\nd\" e".to_vec(),
+        b"<38>Jan 15 07:59:52.5 web1 sshd[712]: one\n two\nJan 15 2027 07:59:53 h a: b".to_vec(),
     ];
     let with_format = |(format, record): (u8, Vec<u8>)| [vec![format], record].concat();
     Vec::from_iter((0..).zip(records).map(with_format))

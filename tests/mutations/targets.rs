@@ -23,7 +23,7 @@ const RECORDS: [&[u8]; 4] = [
 ];
 
 /// The first byte of an input of [`records`] selects one of these.
-pub const FORMATS: [&str; 12] = [
+pub const FORMATS: [&str; 17] = [
     "json",
     "json, unnest: items",
     "connect_json",
@@ -36,6 +36,11 @@ pub const FORMATS: [&str; 12] = [
     "json_schema",
     "avro",
     "protobuf",
+    "syslog",
+    "cri",
+    r"{ regex: '^(?<t>\S+) (?<k>.*) (?<amount>\S+)( (?<ok>t|f))?$', types: { amount: number } }",
+    "{ csv: [t, k, skip: 1, amount: number, ok: boolean, skip: rest], delimiter: ' ' }",
+    "syslog, bad_values: null",
 ];
 
 /// Validates, explains, exports and runs the jobs of a YAML file.
@@ -119,7 +124,9 @@ fn plans(format: &str) -> [Plan; 3] {
         "influx" => ["measurement", "tags.host", "fields.usage", "time"],
         "access_log" => ["path", "extra[1]", "bytes", "time"],
         "connect_json" => ["op", "after.shop", "after.price", "ts_ms"],
-        _ if format.contains("csv") => ["k", "ok", "amount", "t"],
+        "cri" => ["stream", "partial", "message", "time"],
+        _ if format.contains("syslog") => ["app", "data.a.b", "pid", "time"],
+        _ if format.starts_with('{') => ["k", "ok", "amount", "t"],
         _ => ["k", "customer.country", "amount", "t"],
     };
     let [key, nested, number, time] = fields;

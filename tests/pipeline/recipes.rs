@@ -72,6 +72,72 @@ fn nginx_counts_server_errors_beside_requests_that_are_not_http() {
 }
 
 #[test]
+fn syslog_counts_failed_logins_by_subnet() {
+    check(
+        "syslog",
+        &["subnet", "failures", "hosts"],
+        json!([
+            ["12:00", "2001:db8:4:1::/64", 1, 1],
+            ["12:01", "203.0.113.0/24", 3, 2],
+        ]),
+        [
+            "PasswordGuessing",
+            "203.0.113.0/24",
+            "3 failed logins from 203.0.113.0/24",
+        ],
+    );
+}
+
+#[test]
+fn envoy_counts_requests_without_an_upstream_time() {
+    check(
+        "envoy",
+        &["authority", "requests", "failed", "slowest_upstream_ms"],
+        json!([
+            ["12:00", "shop.example", 2, 0, 12],
+            ["12:00", "pay.example", 1, 0, 101],
+            ["12:01", "pay.example", 3, 2, 96],
+        ]),
+        [
+            "UpstreamFailing",
+            "pay.example",
+            "2 of 3 requests to pay.example failed",
+        ],
+    );
+}
+
+#[test]
+fn haproxy_counts_requests_behind_a_syslog_header() {
+    check(
+        "haproxy",
+        &["backend", "requests", "failed", "mean_response_ms"],
+        json!([
+            ["12:00", "shop", 2, 0, 15],
+            ["12:00", "pay", 1, 0, 104],
+            ["12:01", "pay", 3, 2, 96],
+        ]),
+        ["BackendFailing", "pay", "2 of 3 requests to pay failed"],
+    );
+}
+
+#[test]
+fn alb_counts_the_requests_of_outside_clients() {
+    check(
+        "alb",
+        &["host", "requests", "failed", "slowest_seconds"],
+        json!([
+            ["12:00", "shop.example", 2, 0, 0.25],
+            ["12:05", "pay.example", 2, 1, 0.096],
+        ]),
+        [
+            "TargetsFailing",
+            "pay.example",
+            "1 of 2 requests to pay.example failed",
+        ],
+    );
+}
+
+#[test]
 fn ecs_counts_errors_under_dotted_and_nested_keys() {
     check(
         "ecs",

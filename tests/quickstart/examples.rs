@@ -14,21 +14,25 @@ use crate::web_ui::{DEFAULT_RANGE, expect_chart};
 const TIME_MAX: Duration = Duration::from_secs(120);
 
 /// An example, a column of its first job, and the sum of that column's chart.
-const CHARTS: [(&str, &str, f64); 9] = [
+const CHARTS: [(&str, &str, f64); 12] = [
     ("orders-per-minute", "orders", 24.0),
     ("page-views", "views", 10.0),
     ("visitor-sessions", "pages", 9.0),
     ("sensors", "measurements", 13.0),
     ("recipes/debezium", "created", 4.0),
     ("recipes/ecs", "lines", 6.0),
+    ("recipes/envoy", "requests", 6.0),
+    ("recipes/haproxy", "requests", 6.0),
     ("recipes/nginx", "requests", 7.0),
     ("recipes/opentelemetry", "logs", 6.0),
+    ("recipes/syslog", "failures", 4.0),
     ("recipes/telegraf", "samples", 7.0),
 ];
 /// The same for jobs with hourly windows or a long wait. These need more than the default range.
-const OLDER_CHARTS: [(&str, &str, f64); 4] = [
+const OLDER_CHARTS: [(&str, &str, f64); 5] = [
     ("energy-per-hour", "readings", 5.0),
     ("purchases-by-campaign", "revenue", 115.0),
+    ("recipes/alb", "requests", 4.0),
     ("recipes/cloudtrail", "calls", 6.0),
     ("recipes/csv", "trips", 5.0),
 ];
@@ -116,6 +120,7 @@ fn samples_move_by_whole_windows_across_days_months_and_years() {
             MARCH,
             "[01/Mar/2028:00:59:50 +0100]",
         ),
+        ("haproxy.log", "60", MARCH, "[29/Feb/2028:23:59:50.640]"),
         ("trips.csv", "3600", MARCH, "01/03/2028 05:05,Harbour"),
         ("views.jsonl", "60", MARCH, ":1835481579000}"),
         ("telegraf.txt", "60", MARCH, " 1835481570000000000\n"),
