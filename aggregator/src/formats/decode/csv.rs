@@ -37,6 +37,7 @@ pub(super) struct Reader {
     columns: Vec<Column>,
     /// True if any number of cells may follow those of the columns.
     skips_rest: bool,
+    skips_any: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -63,6 +64,7 @@ impl Reader {
             delimiter: csv.delimiter,
             columns: Column::all(csv, projection),
             skips_rest: csv.skips_rest(),
+            skips_any: csv.skips_any(),
         }
     }
 
@@ -135,6 +137,14 @@ impl Reader {
             && (self.trim_start(line).is_empty() || matches!(line, [b's', b'e', b'p', b'=', _]));
         match is_blank || self.is_header(line) || line.starts_with(b"#") && self.is_comment(line)? {
             true => Err(DecodeError::NoData),
+            // A wrong count of skipped columns may cause no other error.
+            false
+                if self.skips_any
+                    && self.has_only_words(line)
+                    && self.is_reordered(self.texts(line)) =>
+            {
+                Err(DecodeError::Unfit(CSV_HEADER_IN_ANOTHER_ORDER))
+            }
             false => Ok(line),
         }
     }
@@ -149,11 +159,18 @@ impl Reader {
         let has_names = self.cells(line, |column, cell| {
             is_name(column, cell).then_some(()).ok_or("")
         });
-        // If one name is all there is to compare, a number among the skipped cells shows a row.
-        let has_number = || (self.texts(line)).any(|text| Field::number(&text_of(text)).is_some());
-        let is_one_of_many =
-            || self.named().count() == 1 && (self.skips_rest || self.columns.len() > 1);
-        has_names.is_ok() && !(is_one_of_many() && has_number())
+        // If one name is all there is to compare, the skipped cells must look like names too.
+        has_names.is_ok()
+            && (!self.skips_any || self.named().count() > 1 || self.has_only_words(line))
+    }
+
+    /// True if the cells could be names: none but the first is empty, and none is a number or a time.
+    fn has_only_words(&self, line: &[u8]) -> bool {
+        let is_word = |(at, text): (usize, &[u8])| match text {
+            [] => at == 0,
+            [first, ..] => !first.is_ascii_digit() && *first != b'-',
+        };
+        self.texts(line).enumerate().all(is_word)
     }
 
     /// Rows may begin with `#` too, as a color or a ticket does. So a comment must differ from a

@@ -474,6 +474,8 @@ fn csv_skips_columns_only_as_declared() {
         (counted, "a,\"b,c\",view,1", "'view'"),
         (counted, "app,id,Event,size", no_data),
         (counted, "web,7,event,x", "'event'"),
+        (counted, "app,event,id,size", reordered),
+        (counted, "web,event,view,1", "'view'"),
         (
             counted,
             "a,b,c,view,1",

@@ -97,7 +97,10 @@ impl Reader {
         mut groups: impl Iterator<Item = &'g Column>,
         mut take: impl FnMut(&Column, Option<&'t str>) -> Result<(), &'static str>,
     ) -> Result<(), DecodeError> {
-        let Some(found) = self.regex.as_ref().and_then(|regex| regex.captures(line)) else {
+        let search = |line| self.regex.as_ref()?.captures(line);
+        // Blanks at the end are invisible, and would defeat `$`.
+        let trimmed = Some(line.trim_ascii_end()).filter(|it| it.len() < line.len());
+        let Some(found) = search(line).or_else(|| search(trimmed?)) else {
             return Err(match line.starts_with('#') && !line.contains('\n') {
                 true => DecodeError::NoData,
                 false => DecodeError::Unfit(NO_MATCH),

@@ -79,7 +79,7 @@ impl Reader<'_> {
     }
 
     fn csv(&mut self, node: &Node, path: &str) -> Option<Csv> {
-        let mapping = self.mapping(node, path, &["csv", "delimiter"])?;
+        let mapping = self.mapping(node, path, &["csv", "delimiter", "regex"])?;
         let delimiter = self.delimiter(&mapping).unwrap_or(b',');
         let (list, path) = (self.required(&mapping, "csv")?, mapping.path("csv"));
         let nodes = match &list.kind {

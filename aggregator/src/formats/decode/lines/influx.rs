@@ -12,6 +12,7 @@
 //! accepts NaN, the infinities and bytes that are not UTF-8.
 
 use std::borrow::Cow;
+use std::str::FromStr;
 
 use super::framing::line_length;
 use super::{Member, Token, split_quoted, unescape_signs};
@@ -143,14 +144,33 @@ fn field_value(text: &[u8]) -> Result<(Token<'_>, &[u8]), &'static str> {
         b"f" | b"F" | b"false" | b"False" | b"FALSE" => Token::Bool(false),
         [digits @ .., b'i'] if is_number::<i64>(digits) => Token::Number(digits),
         [digits @ .., b'u'] if is_number::<u64>(digits) => Token::Number(digits),
-        _ if word == b"+Inf" || is_number::<f64>(word) => Token::Number(word),
+        _ if is_float(word) => Token::Number(word),
         _ => return Err("influx: a field is no number of 64 bits, boolean or quoted string"),
     };
     Ok((value, rest))
 }
 
-fn is_number<N: std::str::FromStr>(text: &[u8]) -> bool {
-    std::str::from_utf8(text).is_ok_and(|text| !text.starts_with('+') && text.parse::<N>().is_ok())
+fn is_number<N: FromStr>(text: &[u8]) -> bool {
+    is_short_number(text) || parsed::<N>(text).is_some()
+}
+
+fn is_float(word: &[u8]) -> bool {
+    let mut parts = word.splitn(2, |byte| *byte == b'.');
+    let is_spelled_out = || word.last().is_some_and(u8::is_ascii_alphabetic);
+    parts.all(is_short_number)
+        || parsed::<f64>(word).is_some_and(|number| number.is_finite() || is_spelled_out())
+        || word == b"+Inf"
+}
+
+/// True for digits that fit every type. Most values are such, and need not be parsed.
+#[inline]
+fn is_short_number(text: &[u8]) -> bool {
+    (1..=18).contains(&text.len()) && text.iter().all(u8::is_ascii_digit)
+}
+
+fn parsed<N: FromStr>(text: &[u8]) -> Option<N> {
+    let text = std::str::from_utf8(text).ok();
+    text.filter(|text| !text.starts_with('+'))?.parse().ok()
 }
 
 fn after_blanks(text: &[u8]) -> &[u8] {

@@ -90,6 +90,7 @@ fn influx_has_the_escapes_and_errors_of_the_reference_decoder() {
             (b"m s=,t=1", no_value),
             (b"m s=+1", no_value),
             (b"m s=-1u", no_value),
+            (b"m s=1e999", no_value),
             (b"m s=1.5i", no_value),
             (b"m s=9223372036854775808i", no_value),
             (b"m s=\"a\"1", no_time),
@@ -189,6 +190,7 @@ fn the_named_groups_of_a_pattern_are_fields() {
         "`user`.name, ms, ok",
         &[
             (b"\xef\xbb\xbf007 1.50 yes\r\n", "'007' 1.5 true"),
+            (b"a 1 \t", "'a' 1 null"),
             (b"- -", "'-' null null"),
             (b"K\xf6ln 1", r"'K\\xF6ln' 1 null"),
             (b"#7 1", "'#7' 1 null"),
