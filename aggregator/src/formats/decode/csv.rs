@@ -164,7 +164,7 @@ impl Reader {
             && (!self.skips_any || self.named().count() > 1 || self.has_only_words(line))
     }
 
-    /// True if the cells could be names: none but the first is empty, and none is a number or a time.
+    /// True if the cells could be names: only the first may be empty, and none is a number.
     fn has_only_words(&self, line: &[u8]) -> bool {
         let is_word = |(at, text): (usize, &[u8])| match text {
             [] => at == 0,

@@ -283,7 +283,11 @@ impl TableDefinition {
                 ));
             }
             _ => structured(name).or_else(|| lines(name)).ok_or_else(|| {
-                unknown_format(place, "csv, raw, regex, syslog, cri, access_log, logfmt, influx, debezium-json and debezium-avro-confluent")
+                unknown_format(
+                    place,
+                    "csv, raw, regex, syslog, cri, access_log, logfmt, influx, \
+                     debezium-json and debezium-avro-confluent",
+                )
             })?,
         })
     }

@@ -313,7 +313,8 @@ proptest! {
     #[test]
     fn no_text_in_a_string_becomes_a_point(
         points in prop::collection::vec(
-            (prop::sample::select(vec!["m", "m,t=\"", "m,t=", r"a\ b=\\,c"]), "[\n \"\\\\=,#m1]{0,12}"),
+            (prop::sample::select(vec!["m", "m,t=\"", "m,t=", r"a\ b=\\,c"]),
+                "[\n \"\\\\=,#m1]{0,12}"),
             1..5,
         ),
     ) {

@@ -69,7 +69,8 @@ impl<'d> Layout<'d> {
             Format::JsonSchema | Format::ConnectJson | Format::Lines(_) => {
                 let named = FORMATS.iter().find(|(_, it)| **it == source.format);
                 Err(format!(
-                    "{} is not exported: Flink has no json_schema, connect_json or line-based formats",
+                    "{} is not exported: Flink has no json_schema, connect_json or \
+                     line-based formats",
                     named.map_or("it", |it| it.0)
                 ))
             }
