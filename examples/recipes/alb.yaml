@@ -3,11 +3,12 @@
 # AWS adds fields at the end, so the pattern has no $. YAML joins its lines with spaces. Each node
 # of the load balancer delivers a file every five minutes, so the job waits for the others.
 #
-# To try it:
+# To try it, with a sample that ends 10 minutes ago, so that the wait is over:
 #
 #   streamgauge topic create alb-log --partitions 1
 #   streamgauge apply -f examples/recipes/alb.yaml
-#   examples/recent.sh -w 300 examples/data/alb.log | streamgauge produce alb-log
+#   t=$(($(date +%s) - 600))
+#   examples/recent.sh -w 300 -n $t examples/data/alb.log | streamgauge produce alb-log
 #   streamgauge consume alb-requests --from-beginning
 #   streamgauge consume alb-alerts --from-beginning
 topic: alb-requests
