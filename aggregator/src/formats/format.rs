@@ -140,7 +140,13 @@ impl JsonSchema for Format {
         let types = CSV_TYPES.map(|(name, _)| name);
         let column = json_schema!({
             "type": ["string", "object"],
-            "properties": { "skip": { "type": ["integer", "string"] } },
+            "properties": {
+                "skip": {
+                    "type": ["integer", "string"],
+                    "description": "A number of columns that the job does not read, or `rest` at \
+                                    the end of the list for all further ones.",
+                },
+            },
             "additionalProperties": { "enum": types },
         });
         let csv = json_schema!({
@@ -151,9 +157,7 @@ impl JsonSchema for Format {
                     "minItems": 1,
                     "items": column,
                     "description": "The CSV columns in order, each as `name` or `name: type`. The \
-                                    types are `text` (default), `number` and `boolean`. `skip: 5` \
-                                    stands for five columns, and `skip: rest` for all further \
-                                    ones.",
+                                    types are `text` (default), `number` and `boolean`.",
                 },
                 "delimiter": {
                     "type": "string",
