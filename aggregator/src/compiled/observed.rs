@@ -25,7 +25,7 @@ use crate::types::codec::{
 use crate::types::value::Value;
 
 /// The most samples of one input.
-const SAMPLES_MAX: usize = 32;
+pub(crate) const SAMPLES_MAX: usize = 32;
 /// The most bytes in the samples of one input. The newest sample may be larger.
 const SAMPLE_BYTES_MAX: usize = 256 << 10;
 /// Larger records, which only compressed batches usually hold, are not sampled.

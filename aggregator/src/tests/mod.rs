@@ -6,6 +6,7 @@ pub mod cases;
 mod columns;
 mod digests;
 mod emission;
+pub mod epochs;
 mod exactly_once;
 mod flows;
 mod partials;

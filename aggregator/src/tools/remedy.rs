@@ -2,6 +2,11 @@
 
 use crate::formats::decode::JSON_TEXT;
 
+/// The advice for an ORDER BY that takes only a time, and has found none.
+pub(crate) const ORDER_BY_TIME: &str = "OVER and a subquery without LIMIT sort only by time: order \
+    by a field that holds times, or by _timestamp for the order in which the records were sent; \
+    other values can be sorted with LIMIT, or ranked with a limit such as ROW_NUMBER() … <= 10";
+
 /// What an operator can do about records that cannot be read for this reason. The reasons come from
 /// [`crate::compiled::plan`], [`crate::formats::decode`] and [`crate::engine::combine`].
 pub fn remedy(reason: &str) -> &'static str {
@@ -12,6 +17,7 @@ pub fn remedy(reason: &str) -> &'static str {
 fn of_expression(reason: &str) -> &'static str {
     let ends = |end: &str| reason.ends_with(end);
     match () {
+        () if reason.contains("takes only a time here") => ORDER_BY_TIME,
         () if ends(JSON_TEXT) => "read JSON inside a text with json_value(field, '$.member')",
         () if ends("the path leads through an array") => {
             "make a row of each element with from.unnest, or name one element, as in items[1].price"
@@ -40,7 +46,7 @@ fn of_expression(reason: &str) -> &'static str {
              time.field, and from.bad_values: null makes the value NULL"
         }
         () if reason.contains("with a timestamp") || reason.contains("a timestamp with") => {
-            "only a text that spells a time, or milliseconds since 1970, compares with a \
+            "only a text that spells a time, or an epoch number, compares with a \
              timestamp; from.bad_values: null makes other values NULL"
         }
         () if reason.starts_with("time: ") => "compare time.field with an example",

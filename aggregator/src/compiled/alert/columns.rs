@@ -5,8 +5,9 @@ use std::borrow::Cow;
 use crate::compiled::plan::{Plan, ResultSource};
 use crate::formats::decode::{Field, PathStep, Projection, RecordInput, Row};
 use crate::query::expression::{
-    CompileError, Expression, ResultName, StaticType, compile_over_columns, result_type,
+    CompileError, Expression, ResultName, StaticType, compile_rule, result_type,
 };
+use crate::query::logical::WINDOW_COLUMNS;
 use crate::types::declared::DeclaredType;
 use crate::types::timestamp::{read_timestamp, timestamp_text};
 use crate::types::value::Value;
@@ -20,6 +21,8 @@ pub(super) struct Columns {
     /// The first column that is neither of the window nor of the group.
     first_value: usize,
     projection: Projection,
+    /// That of the rules, not that of their source.
+    has_legacy_planner: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -28,6 +31,8 @@ struct Column {
     name: String,
     /// `None` for a list.
     static_type: Option<StaticType>,
+    /// Known only for the window, and for texts that the source declares or casts as STRING.
+    declared: DeclaredType,
 }
 
 const WINDOW_END: usize = 1;
@@ -36,17 +41,19 @@ const WINDOW_TIME: usize = 2;
 
 impl Columns {
     /// The columns of the results that a plan makes.
-    pub fn of(source: &Plan) -> Columns {
+    pub fn of(source: &Plan, has_legacy_planner: bool) -> Columns {
         let column = |name: &str, static_type| Column {
             name: name.to_string(),
             static_type,
+            declared: match source.has_string_column(name) {
+                true => DeclaredType::String,
+                false => DeclaredType::Unknown,
+            },
         };
-        let text = Some(StaticType::String);
-        let mut columns = vec![
-            column("window_start", text),
-            column("window_end", text),
-            column("window_time", text),
-        ];
+        let mut columns = Vec::from(WINDOW_COLUMNS.map(|name| Column {
+            declared: DeclaredType::INSTANT,
+            ..column(name, Some(StaticType::String))
+        }));
         let groups = source.group_by.iter();
         columns.extend(groups.map(|group| {
             let static_type = group.expression.static_type();
@@ -80,6 +87,7 @@ impl Columns {
             columns,
             first_value,
             projection,
+            has_legacy_planner,
         }
     }
 
@@ -92,11 +100,11 @@ impl Columns {
             .map(|column| ResultName {
                 name: &column.name,
                 static_type: column.static_type,
-                declared: &DeclaredType::Unknown,
+                declared: &column.declared,
                 aggregate: None,
             })
             .collect();
-        let (expression, used) = compile_over_columns(text, &names)?;
+        let (expression, used) = compile_rule(text, &names, self.has_legacy_planner)?;
         let reads_window = used.iter().any(|slot| *slot <= WINDOW_TIME);
         Ok((expression, reads_window))
     }

@@ -35,7 +35,7 @@ use super::job::Job;
 use super::plan::Plan;
 use crate::query::declaration::{Declaration, FORGET_AFTER_MS, Text};
 use crate::query::expression::SharedRegexBudget;
-use crate::query::expression::check_condition;
+use crate::query::expression::{Expression, check_condition};
 use crate::types::diagnostic::Diagnostic;
 use crate::types::required::Required;
 use crate::types::value::Value;
@@ -95,7 +95,7 @@ impl Rules {
             let place = place.unwrap_or_default();
             return Err(vec![declaration.diagnostic(&place, "from.topic", reason)]);
         }
-        let columns = Columns::of(source);
+        let columns = Columns::of(source, declaration.has_legacy_planner());
         let silence = match (&source.window, &source.results.having) {
             _ if source.writes_table() => Silence::Unchanged,
             (WindowAssigner::Session(_), _) => Silence::NoWindow,
@@ -186,6 +186,12 @@ impl Rules {
         rules
             .filter_map(|rule| Some((rule.alert.as_str(), rule.failure(&mut row)?)))
             .collect()
+    }
+
+    /// The value of an expression over the rules' columns for a result in JSON.
+    pub(crate) fn evaluate(&self, expression: &Expression, result: &str) -> Option<Value<'static>> {
+        let row = self.columns.decode(result)?;
+        expression.evaluate(&row).ok().map(Value::into_owned)
     }
 
     /// The `$value` of a rule for a result in JSON. `None` if there is no such rule.

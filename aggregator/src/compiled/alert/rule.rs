@@ -152,14 +152,17 @@ const SENSITIVITY: f64 = 3.0;
 
 impl Rule {
     pub(super) fn required(&self) -> Required {
+        let levels = self.expressions().map(|it| it.required);
+        levels.max().unwrap_or_default()
+    }
+
+    /// The conditions, and the value that the rule is about.
+    pub(crate) fn expressions(&self) -> impl Iterator<Item = &Expression> {
         let conditions = match &self.condition {
             Condition::Threshold { holds, recovery } => [Some(holds), recovery.as_ref()],
             Condition::Anomaly { .. } => [None, None],
         };
-        conditions
-            .into_iter()
-            .flatten()
-            .fold(self.value.required, |level, it| level.max(it.required))
+        conditions.into_iter().flatten().chain([&self.value])
     }
 
     /// Compiles a rule over these columns. `window_ms` is the time from one window to the next.

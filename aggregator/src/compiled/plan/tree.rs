@@ -10,6 +10,7 @@ use crate::query::declaration::Declaration;
 use crate::query::declaration::legacy::NEVER_MS;
 use crate::query::expression::SharedRegexBudget;
 use crate::query::logical::{LogicalPlan, Operator, Scalar};
+use crate::types::declared::DeclaredType;
 use crate::types::diagnostic::Diagnostic;
 use crate::windowing::emission::Emission;
 
@@ -116,6 +117,13 @@ impl Plan {
         self.tree
             .as_ref()
             .is_some_and(|tree| tree.has_unbounded_state())
+    }
+
+    /// True if a column of the results is declared or cast as STRING.
+    pub(crate) fn has_string_column(&self, name: &str) -> bool {
+        let logical = self.tree.iter().flat_map(|tree| &tree.logical);
+        let mut scope = logical.flat_map(|it| it.root.typed_scope(self.has_legacy_planner));
+        scope.any(|input| input.schema.type_of(name) == DeclaredType::String)
     }
 
     /// True if the results are made of the results of windows.

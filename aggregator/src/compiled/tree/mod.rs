@@ -201,8 +201,15 @@ pub(crate) struct Rank {
 #[derive(Debug)]
 pub(crate) struct SortKey {
     pub value: Output,
+    /// The same value with its type, for warnings. `None` after a mistake.
+    pub expression: Option<Expression>,
     pub is_descending: bool,
     pub nulls_first: bool,
+    /// True if a time is ordered by all its digits, and `infinity` is one. Not so with the legacy
+    /// planner.
+    pub is_exact: bool,
+    /// True if an epoch number is taken for a time, so that the later row wins a tie.
+    pub may_be_epoch: bool,
 }
 
 #[derive(Debug)]

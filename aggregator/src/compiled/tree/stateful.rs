@@ -7,14 +7,15 @@ use super::{Aggregate, FirstSeen, Kind, Lateness, Match, Output, Over, OverCall,
 use crate::compiled::flow::FlowCompiler;
 use crate::compiled::flow::pattern::Pattern;
 use crate::compiled::plan::Aggregation;
-use crate::formats::decode::PathStep;
 use crate::formats::decode::naming::{Metadata, Origin};
+use crate::formats::decode::{PathStep, Projection};
 use crate::formats::source::{BadValues, Source};
 use crate::query::declaration::{Declaration, Time};
 use crate::query::expression::{Expression, NamedScalar};
 use crate::query::logical::{
     self, ColumnRef, Distinct, Firing, RankFunction, Relation, Role, WINDOW_COLUMNS,
 };
+use crate::types::declared::DeclaredType;
 use crate::types::value::Value;
 use crate::windowing::accumulator::AggregateFunction;
 
@@ -193,7 +194,7 @@ impl Compiler<'_> {
                 );
             key.is_descending && is_arrival
         });
-        let compiled = Rank {
+        let mut compiled = Rank {
             partition_by: self.key(&mut slots, &rank.partition_by),
             order_by: self.sort_keys(&mut slots, &rank.order_by),
             function: rank.function,
@@ -209,6 +210,13 @@ impl Compiler<'_> {
             emits_each_change: need.is_table,
             time_to_live_ms: self.time_to_live_ms(),
         };
+        // Deduplication. In any other ranking, a large number is more likely an amount.
+        if let (1, Firing::Continuous, [key, ..]) = (limit, rank.firing, &mut compiled.order_by[..])
+        {
+            let declared = key.expression.as_ref().map(Expression::declared_type);
+            key.may_be_epoch = key.is_exact
+                && declared.is_some_and(|it| it == DeclaredType::Unknown || it.is_time());
+        }
         let rows = self.relation(input, &slots.wanted(), need.unless_per_window(rank.firing));
         let rows = self.add(Kind::Rank(Arc::new(compiled)), slots.names(), rows);
         self.calc(rows, &slots, 1, outputs)
@@ -422,16 +430,19 @@ impl Compiler<'_> {
     }
 
     fn sort_keys(&mut self, slots: &mut Slots, keys: &[logical::SortKey]) -> Vec<SortKey> {
-        let compiled = keys.iter().map(|key| SortKey {
-            value: self.converted(
-                slots,
-                "top.by",
-                "ORDER BY",
-                &key.expression,
-                Expression::into_sort_key,
-            ),
-            is_descending: key.is_descending,
-            nulls_first: key.nulls_first,
+        let compiled = keys.iter().map(|key| {
+            let mut expression = None;
+            let convert = |it: Expression, projection: &mut Projection| {
+                expression.insert(it.into_sort_key(projection)).clone()
+            };
+            SortKey {
+                value: self.converted(slots, "top.by", "ORDER BY", &key.expression, convert),
+                expression,
+                is_descending: key.is_descending,
+                nulls_first: key.nulls_first,
+                is_exact: !self.tree.has_legacy_planner,
+                may_be_epoch: false,
+            }
         });
         compiled.collect()
     }

@@ -11,6 +11,7 @@ mod recent;
 mod shape;
 mod sites;
 mod texts;
+mod units;
 mod vanished;
 
 use std::collections::BTreeMap;
@@ -19,14 +20,17 @@ use serde::{Deserialize, Serialize};
 
 use super::combine::CombinerCounters;
 use super::merge::MergeObserved;
-use crate::compiled::observed::{Observed, Sample};
+use crate::compiled::observed::{Observed, SAMPLES_MAX, Sample};
 use crate::compiled::plan::Plan;
 use crate::formats::decode::{CSV_HEADER_IN_ANOTHER_ORDER, Decoder, repaired};
+use crate::query::expression::{Expression, Node};
+use sites::{Sampler, sample_values, sites};
 
 pub use counts::{Counts, count_text, of_counts, of_failures, on_no_results};
 pub(crate) use fields::missing_outer_name;
 pub use recent::{Fates, Progress, Recent, Sight};
 pub(crate) use shape::{SampleField, fields_of};
+pub(crate) use texts::SortedValues;
 pub use vanished::{SampledFields, VanishedFields};
 
 /// Something that probably makes the results of a job differ from what its author wants.
@@ -126,7 +130,7 @@ pub fn of_records(plan: &Plan, counters: &CombinerCounters) -> Vec<Warning> {
     }
     let mut warnings = fields::missing(plan, observed);
     warnings.extend(shape_of_source(plan, counters));
-    warnings.extend(texts::compared(plan, observed));
+    warnings.extend(misread(plan, observed));
     warnings.extend(filter::all_left_out(plan, counters));
     warnings
 }
@@ -179,8 +183,10 @@ pub fn of_results(plan: &Plan, results: impl IntoIterator<Item = impl AsRef<str>
         return Vec::new();
     };
     let mut failures = BTreeMap::new();
+    let mut samples = Vec::new();
     for result in results {
         failures.extend(rules.failures(result.as_ref()));
+        samples.extend((samples.len() < SAMPLES_MAX).then_some(result));
     }
     let warnings = failures.into_iter().map(|(alert, cause)| {
         let advice = format!(
@@ -190,7 +196,60 @@ pub fn of_results(plan: &Plan, results: impl IntoIterator<Item = impl AsRef<str>
         );
         Warning::new(WarningKind::RuleError, rule_error_summary(alert), &advice)
     });
-    warnings.collect()
+    let mut warnings = Vec::from_iter(warnings);
+    let sample = |node: &Node| {
+        let expression = Expression::of_node(node.clone());
+        let values = samples
+            .iter()
+            .filter_map(|it| rules.evaluate(&expression, it.as_ref()));
+        Vec::from_iter(values.filter(|value| !value.is_null()))
+    };
+    for rule in rules.iter() {
+        for expression in rule.expressions() {
+            let found = in_expression(plan, &rule.alert, expression, &sample);
+            add_new(&mut warnings, found);
+        }
+    }
+    warnings
+}
+
+/// A warning for each place that orders or reads the values of the samples otherwise than its
+/// author probably expects.
+fn misread(plan: &Plan, observed: &Observed) -> Vec<Warning> {
+    let mut warnings = Vec::new();
+    for site in sites(plan) {
+        let of_rows = |node: &Node| sample_values(plan, observed, site.place, node);
+        let of_derived = |node: &Node| site.source_of(node).map(of_rows).unwrap_or_default();
+        for (name, ordered) in &site.ordered {
+            let operands = [ordered.node.as_written()];
+            add_new(&mut warnings, texts::ordered(name, &operands, &of_rows));
+        }
+        for (name, it) in &site.expressions {
+            add_new(&mut warnings, in_expression(plan, name, it, &of_rows));
+        }
+        for (name, it) in &site.derived {
+            add_new(&mut warnings, in_expression(plan, name, it, &of_derived));
+        }
+    }
+    add_new(&mut warnings, texts::times_as_keys(plan, observed));
+    warnings
+}
+
+fn in_expression(plan: &Plan, name: &str, whole: &Expression, sample: Sampler<'_>) -> Vec<Warning> {
+    let mut warnings = Vec::new();
+    whole.node.visit(&mut |node| {
+        warnings.extend(texts::in_node(name, node, sample));
+        warnings.extend(units::in_node(plan, name, node, sample));
+    });
+    warnings
+}
+
+fn add_new(warnings: &mut Vec<Warning>, found: impl IntoIterator<Item = Warning>) {
+    for warning in found {
+        if !warnings.contains(&warning) {
+            warnings.push(warning);
+        }
+    }
 }
 
 /// A warning for each rule of an alert topic's plan that does not fit its source.

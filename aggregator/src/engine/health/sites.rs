@@ -2,19 +2,24 @@
 //!
 //! A sample record reaches a node of a tree alone: it passes every condition, and the other side of
 //! a join is NULL. So an expression has sample values wherever it stands, unless it needs the
-//! columns of two records or the result of an aggregate.
+//! columns of two records, or an aggregate that is not the value of one record.
 
 use crate::compiled::observed::{Observed, Place};
-use crate::compiled::plan::{Aggregate, Aggregation, GroupColumn, Plan};
+use crate::compiled::plan::{
+    Aggregate, Aggregation, GroupColumn, Plan, ResultColumns, ResultSource,
+};
 use crate::compiled::tree::{
-    self, Calc, Kind, Loaded, Output, OverCall, Partials, TableOrigin, Tree,
+    self, Calc, Kind, Loaded, Output, OverCall, Partials, SortKey, TableOrigin, Tree,
 };
 use crate::formats::decode::Row;
 use crate::query::declaration::JoinKind;
-use crate::query::expression::{Expression, Node};
+use crate::query::expression::{Expression, Node, RegisterKind};
 use crate::query::logical::WINDOW_COLUMNS;
 use crate::types::value::Value;
 use crate::windowing::accumulator::{AggregateFunction, Position};
+
+/// Gives the values that a part of an expression has in the samples, without NULL.
+pub(super) type Sampler<'s> = &'s dyn Fn(&Node) -> Vec<Value<'static>>;
 
 /// The expressions over the rows of one place. The names are those of columns or clauses.
 pub(super) struct Site<'p> {
@@ -23,12 +28,16 @@ pub(super) struct Site<'p> {
     pub conditions: Vec<&'p Expression>,
     /// This one is over the results of the place.
     pub having: Option<&'p Expression>,
-    /// The arguments whose least or greatest value an aggregate takes.
+    /// The sort keys, and the arguments whose least or greatest value an aggregate takes.
     pub ordered: Vec<(&'p str, &'p Expression)>,
     /// The values that are matched by their bytes: each that of a key, or both sides of a join.
     pub keys: Vec<(&'p str, Vec<&'p Expression>)>,
     /// All expressions over the rows, including the conditions.
     pub expressions: Vec<(&'p str, &'p Expression)>,
+    /// The expressions over the results of an aggregation, or over the events of a match.
+    pub derived: Vec<(&'p str, &'p Expression)>,
+    /// By slot of those: the expression over the rows of which it has one value.
+    sources: Vec<Option<&'p Expression>>,
 }
 
 pub(super) fn sites(plan: &Plan) -> Vec<Site<'_>> {
@@ -40,8 +49,11 @@ pub(super) fn sites(plan: &Plan) -> Vec<Site<'_>> {
                 false => Place::Input(at),
             };
             let mut site = Site::new(place, scan.filter.iter().chain(&input.filter.0));
-            if let Some(Partials { aggregation, .. }) = &scan.partials {
-                site.add_aggregation(&aggregation.group_by, &aggregation.aggregates);
+            if let Some(Partials {
+                aggregation: it, ..
+            }) = &scan.partials
+            {
+                site.add_aggregation(&it.group_by, &it.aggregates, &it.results);
             }
             site
         });
@@ -63,7 +75,7 @@ pub(super) fn sites(plan: &Plan) -> Vec<Site<'_>> {
         Site::new(Place::Node(0), &flow.filter.0),
     );
     last.add("on", flow.joins.iter().flat_map(|join| &join.residual.0));
-    last.add_aggregation(&plan.group_by, &plan.aggregates);
+    last.add_aggregation(&plan.group_by, &plan.aggregates, &plan.results);
     last.having = plan.results.having.as_ref();
     sites.push(last);
     sites
@@ -89,6 +101,16 @@ impl<'p> Site<'p> {
             having: None,
             ordered: Vec::new(),
             keys: Vec::new(),
+            derived: Vec::new(),
+            sources: Vec::new(),
+        }
+    }
+
+    /// The node over the rows whose values a field of a derived expression has.
+    pub fn source_of(&self, node: &Node) -> Option<&'p Node> {
+        match node {
+            Node::Field { slot, .. } => Some(&self.sources.get(*slot).copied()??.node),
+            _ => None,
         }
     }
 
@@ -100,11 +122,26 @@ impl<'p> Site<'p> {
                 calc.outputs.iter().for_each(|it| site.add_output(it));
             }
             Kind::Aggregate(aggregate) => {
-                let aggregation = &aggregate.aggregation;
+                let it = &aggregate.aggregation;
                 if !aggregate.takes_partials {
-                    site.add_aggregation(&aggregation.group_by, &aggregation.aggregates);
+                    site.add_aggregation(&it.group_by, &it.aggregates, &it.results);
                 }
-                site.having = aggregation.results.having.as_ref();
+                site.having = it.results.having.as_ref();
+            }
+            Kind::Rank(rank) => site.add_order(&rank.order_by),
+            Kind::Sort(keys) => site.add_order(keys),
+            Kind::Match(found) => {
+                site.derived.extend(found.pattern.expressions());
+                for it in found.pattern.registers() {
+                    let (argument, by) = (it.argument.as_ref(), it.by.as_ref());
+                    let RegisterKind::Aggregate(function) = it.kind else {
+                        site.sources.push(argument);
+                        continue;
+                    };
+                    site.sources.push(argument.filter(|_| function.picks()));
+                    let ordered = ordered_by(function, argument, by);
+                    site.ordered.extend(ordered.map(|it| ("pattern", it)));
+                }
             }
             Kind::Over(over) => {
                 for call in &over.calls {
@@ -152,7 +189,27 @@ impl<'p> Site<'p> {
         }
     }
 
-    fn add_aggregation(&mut self, group_by: &'p [GroupColumn], aggregates: &'p [Aggregate]) {
+    fn add_order(&mut self, keys: &'p [SortKey]) {
+        for key in keys.iter().flat_map(|key| &key.expression) {
+            self.add("ORDER BY", [key]);
+            self.ordered.push(("ORDER BY", key));
+        }
+    }
+
+    fn add_aggregation(
+        &mut self,
+        group_by: &'p [GroupColumn],
+        aggregates: &'p [Aggregate],
+        results: &'p ResultColumns,
+    ) {
+        self.sources = sources_of(group_by, aggregates, results);
+        self.derived
+            .extend(results.having.iter().map(|it| ("having", it)));
+        for column in &results.columns {
+            if let ResultSource::Expression(expression) = &column.source {
+                self.derived.push((&column.name, expression));
+            }
+        }
         for column in group_by {
             self.add(&column.name, [&column.expression]);
             self.keys.push((&column.name, vec![&column.expression]));
@@ -169,17 +226,48 @@ impl<'p> Site<'p> {
         argument: Option<&'p Expression>,
         by: Option<&'p Expression>,
     ) {
-        use AggregateFunction::{Max, MaxBy, Min, MinBy};
-        let ordered = match function {
-            Min | Max => argument,
-            MinBy | MaxBy => by,
-            _ => None,
-        };
+        let ordered = ordered_by(function, argument, by);
         let counted = argument.filter(|_| function == AggregateFunction::CountDistinct);
         self.keys.extend(counted.map(|it| (name, vec![it])));
         self.ordered.extend(ordered.map(|it| (name, it)));
         self.add(name, argument.into_iter().chain(by));
     }
+}
+
+/// The argument by which an aggregate orders its rows.
+fn ordered_by<'p>(
+    function: AggregateFunction,
+    argument: Option<&'p Expression>,
+    by: Option<&'p Expression>,
+) -> Option<&'p Expression> {
+    use AggregateFunction::{ListBy, Max, MaxBy, Min, MinBy};
+    match function {
+        Min | Max => argument,
+        MinBy | MaxBy | ListBy { .. } => by,
+        _ => None,
+    }
+}
+
+/// [`Site::sources`] for the window, the groups, the columns and the inner aggregates of a result.
+fn sources_of<'p>(
+    group_by: &'p [GroupColumn],
+    aggregates: &'p [Aggregate],
+    results: &ResultColumns,
+) -> Vec<Option<&'p Expression>> {
+    let picked = |it: &'p Aggregate| it.argument.as_ref().filter(|_| it.function.picks());
+    let (mut sources, mut shown) = (vec![None; WINDOW_COLUMNS.len()], 0);
+    sources.extend(group_by.iter().map(|column| Some(&column.expression)));
+    for column in &results.columns {
+        sources.push(match column.source {
+            ResultSource::Aggregate(at) => {
+                shown += 1;
+                aggregates.get(at).and_then(picked)
+            }
+            ResultSource::Expression(_) => None,
+        });
+    }
+    sources.extend(aggregates.iter().skip(shown).map(picked));
+    sources
 }
 
 /// The values that a part of an expression at this place has in the samples, without NULL.
@@ -242,7 +330,7 @@ fn visit_in_tree(
             .as_ref()
             .filter(|_| edge.node == scan.parent.node)
         {
-            (bytes, edge) = (groups_of(&partials.aggregation, record), node.parent?);
+            (bytes, edge) = (result_of(&partials.aggregation, record), node.parent?);
             continue;
         }
         let mut row = Loaded::new(node.names.len(), tree.nulls_bad_values);
@@ -263,7 +351,7 @@ fn passed_on(node: &tree::Node, row: &Loaded<'_>) -> Option<Vec<u8>> {
     let mut out = Vec::new();
     match &node.kind {
         Kind::Calc(calc) => return Some(projected(calc, row)),
-        Kind::Aggregate(aggregate) => return Some(groups_of(&aggregate.aggregation, &row.row)),
+        Kind::Aggregate(aggregate) => return Some(result_of(&aggregate.aggregation, &row.row)),
         Kind::Join(_) => {
             let slots = node.slots.iter().flatten();
             out.extend(slots.flat_map(|slot| row.encoded(*slot)));
@@ -284,12 +372,13 @@ fn projected(calc: &Calc, row: &Loaded<'_>) -> Vec<u8> {
     out
 }
 
-/// The columns of an aggregation's result that precede its aggregates.
-fn groups_of(aggregation: &Aggregation, row: &Row<'_>) -> Vec<u8> {
+/// The result of an aggregation for one row, with NULL for all that it computes.
+fn result_of(of: &Aggregation, row: &Row<'_>) -> Vec<u8> {
+    let width = WINDOW_COLUMNS.len() + of.group_by.len() + of.results.columns.len();
+    let sources = sources_of(&of.group_by, &of.aggregates, &of.results);
     let mut out = Vec::new();
-    (0..WINDOW_COLUMNS.len()).for_each(|_| Value::Null.encode(&mut out));
-    for column in &aggregation.group_by {
-        let value = column.expression.evaluate(row);
+    for source in sources.into_iter().take(width) {
+        let value = source.and_then(|it| it.evaluate(row).ok());
         value.unwrap_or(Value::Null).encode(&mut out);
     }
     out

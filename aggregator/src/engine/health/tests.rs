@@ -4,6 +4,7 @@ use streamgauge_protocol::batch::BatchBuilder;
 
 use super::*;
 use crate::compiled::flow::source_id;
+use crate::query::declaration::planner;
 use crate::tools::trial::{Outcome, Trial};
 use crate::validation::check::{SourceTopic, compile, compile_over};
 
@@ -255,7 +256,7 @@ fn numbers_that_are_ordered_as_texts_are_named() {
         ("max(cast(b as double))", false),
         ("max(cast(n as string))", false),
         ("count(*) filter (where a = b)", false),
-        ("count(*) filter (where a > '5')", false),
+        ("count(*) filter (where a > '5')", true),
     ] {
         let expected = ["`m` compared numbers as texts"];
         let expected = &expected[..usize::from(is_warned)];
@@ -484,5 +485,62 @@ fn times_in_several_spellings_are_named_as_keys() {
         join,
         &[&mixed[..1], &mixed[1..]],
         &["`on` compared times as texts"],
+    );
+}
+
+#[test]
+fn an_epoch_that_is_taken_for_milliseconds_is_named() {
+    let (seconds, milliseconds) = ([r#"{"t":1767268801}"#], [r#"{"t":1767268801000}"#]);
+    let reset = "they fall into 1970: write to_timestamp_ltz(t, 0). From metadata.version 32 on, a \
+                 new job infers the unit: streamgauge job reset t --from earliest";
+    let per_minute = "FROM s GROUP BY TUMBLE(_timestamp, INTERVAL '1' MINUTE)";
+    for (query, expected) in [
+        ("hour(t) AS h FROM s", reset),
+        ("t FROM s WHERE year(t) > 1", reset),
+        (&format!("max(hour(t)) AS h {per_minute}"), reset),
+        (&format!("hour(max(t)) AS h {per_minute}"), "ltz(max(t), 0)"),
+        ("hour(m) AS h FROM (SELECT max(t) AS m FROM s)", "ltz(m, 0)"),
+    ] {
+        let text = format!("topic: t\nsql: SELECT {query}\n");
+        let legacy = planner::marked(&text);
+        check_text(&text, &[&seconds], &[]);
+        check_text(&legacy, &[&seconds], &[expected]);
+        check_text(&legacy, &[&milliseconds], &[]);
+        let declared = text.replace("sql:", "sql: CREATE TABLE s (t BIGINT);");
+        check_text(
+            &declared,
+            &[&seconds],
+            &["read epoch seconds as milliseconds"],
+        );
+        check_text(&declared, &[&milliseconds], &[]);
+    }
+}
+
+#[test]
+fn rules_are_examined_like_jobs() {
+    let warnings = |column: &str, expr: &str, is_legacy: bool| {
+        let source = format!("{HEAD}from: {{ topic: r }}\naggregate:\n  x: {column}\n");
+        let source = source.replace("topic: t", "topic: s");
+        let rules = format!("topic: t\nfrom: {{ topic: s }}\nrules:\n- alert: A\n  expr: {expr}\n");
+        let rules = if is_legacy {
+            planner::marked(&rules)
+        } else {
+            rules
+        };
+        let plan = compile_over("t", &rules, |_| SourceTopic::of(Some(&source))).unwrap();
+        let warnings = of_results(&plan, [r#"{"x":"1767268801"}"#, r#"{"x":"9"}"#]);
+        Vec::from_iter(warnings.into_iter().map(|it| it.summary)).join(", ")
+    };
+    let (text, string) = ("last_value(v)", "last_value(cast(v as string))");
+    assert_eq!(
+        warnings(text, "x > '20'", false),
+        "`A` compared numbers as texts"
+    );
+    assert_eq!(warnings(text, "x > 20", false), "");
+    assert_eq!(warnings(string, "x > '20'", false), "");
+    assert_eq!(warnings(text, "year(x) > 2000", false), "");
+    assert_eq!(
+        warnings(text, "year(x) > 2000", true),
+        "`A` read epoch seconds as milliseconds"
     );
 }

@@ -1,81 +1,295 @@
-//! Finds numbers that arrive as texts and are compared as texts, so that `"9.5"` exceeds `"30.0"`.
+//! Finds texts that are ordered by the alphabet although they spell numbers or times, so that
+//! `"9.5"` exceeds `"30.0"`.
 //!
-//! A text that spells a number counts as that number wherever only a number makes sense. `min`,
-//! `max` and `a > b` also make sense for texts, so they leave texts as they are. Keys do so too, even if
-//! the texts spell the same time.
+//! A text that spells a number counts as that number wherever only a number makes sense. Orders
+//! also make sense for texts, so they leave texts as they are. [`Order::warning`] is the rule for
+//! all of them. Keys stay texts too, even if they spell the same time.
 
-use super::sites::{sample_values, sites};
+use super::sites::{Sampler, sample_values, sites};
 use super::{Warning, WarningKind};
-use crate::compiled::observed::{Observed, Place};
+use crate::compiled::observed::{Observed, SAMPLES_MAX};
 use crate::compiled::plan::Plan;
-use crate::query::expression::{Comparison, GREATEST, LEAST, Node};
+use crate::formats::decode::children;
+use crate::query::expression::{
+    CastTarget, Comparison, GREATEST, LEAST, Node, Returns, TimeForm, value_of,
+};
+use crate::types::declared::DeclaredType;
 use crate::types::diagnostic::shortened;
+use crate::types::timestamp::{Epoch, needs_format};
 use crate::types::value::{Value, read_number};
 
 /// The most times of one field that are compared with each other.
 const TIMES_MAX: usize = 32;
+/// The most different texts, such as `-`, that a column of numbers has in place of a number.
+const PLACEHOLDERS_MAX: usize = 2;
 
-/// A place where a job orders values.
-struct Ordering<'p> {
-    /// The aggregate's column, or the part of the declaration.
-    name: &'p str,
-    place: Place,
-    operands: Vec<Node>,
+/// A place where values are ordered.
+struct Order<'o> {
+    /// The column, or the part of the declaration.
+    place: &'o str,
+    /// The names of the operands that are no literals.
+    fields: Vec<&'o str>,
+    /// The values of each operand.
+    values: Vec<Vec<Value<'static>>>,
+    /// True if no value that is missing here has another form.
+    is_complete: bool,
 }
 
-/// A warning for each place that orders numbers as texts or among texts, going by the samples.
-pub(super) fn compared(plan: &Plan, observed: &Observed) -> Vec<Warning> {
-    let mut warnings = Vec::new();
-    for ordering in orderings(plan) {
-        let (name, operands) = (ordering.name, ordering.operands);
-        let values = operands
-            .iter()
-            .map(|operand| sample_values(plan, observed, ordering.place, operand));
-        let values: Vec<Vec<Value<'static>>> = values.collect();
-        if let ([operand], [values]) = (&operands[..], &values[..])
-            && let Some(warning) = text_among_numbers(name, operand, values)
+/// The warning for a node that orders its operands, or the elements of an array.
+pub(super) fn in_node(place: &str, node: &Node, sample: Sampler<'_>) -> Option<Warning> {
+    use Comparison::{Greater, GreaterOrEqual, Less, LessOrEqual};
+    let operands: Vec<&Node> = match node {
+        Node::Compare(Less | LessOrEqual | Greater | GreaterOrEqual, left, right, _) => {
+            vec![left, right]
+        }
+        Node::Between {
+            value, low, high, ..
+        } => vec![value, low, high],
+        Node::Call(call) if [&GREATEST, &LEAST].contains(&call.function) => {
+            call.arguments.iter().collect()
+        }
+        Node::Call(call)
+            if matches!(
+                call.function.name(),
+                "array_min" | "array_max" | "array_sort"
+            ) =>
         {
-            if !warnings.contains(&warning) {
-                warnings.push(warning);
-            }
-            continue;
+            let elements = |array: &Node| Vec::from_iter(sample(array).iter().flat_map(elements));
+            return ordered(place, &[call.arguments.first()?], &elements);
         }
-        let examples = values
-            .iter()
-            .map(|values| number_in_text(values).map(shortened));
-        let examples: Option<Vec<String>> = examples.collect();
-        let Some(example) = examples.as_ref().and_then(|examples| examples.first()) else {
-            continue;
+        _ => return None,
+    };
+    ordered(place, &operands, sample)
+}
+
+/// The warning for operands that are compared with each other, or for one whose values are.
+pub(super) fn ordered(place: &str, operands: &[&Node], sample: Sampler<'_>) -> Option<Warning> {
+    let fields = operands.iter().filter(|it| !matches!(it, Node::Literal(_)));
+    let fields = Vec::from_iter(fields.map(|field| name_of(field).unwrap_or("…")));
+    if fields.is_empty() || operands.iter().any(|it| has_chosen_order(it)) {
+        return None;
+    }
+    let values = operands.iter().map(|operand| match operand {
+        Node::Literal(value) => vec![value.clone()],
+        other => sample(other),
+    });
+    let order = Order {
+        place,
+        fields,
+        values: values.collect(),
+        is_complete: false,
+    };
+    order.warning()
+}
+
+/// True if the operand has a type, or is a text that its author wants to be one.
+fn has_chosen_order(operand: &Node) -> bool {
+    let declared = operand.declared_type();
+    match operand {
+        Node::Literal(text @ Value::String(spelled)) => {
+            !text.is_text_of_number() && text.instant().is_none() && !needs_format(spelled)
+        }
+        Node::Cast(written, CastTarget::Time(TimeForm::Epoch), _) => has_chosen_order(written),
+        Node::Literal(_) | Node::Cast(..) | Node::EventTime(..) => true,
+        Node::Call(call) if call.function.returns == Returns::TimeText => true,
+        _ => [&declared, declared.element()].contains(&&DeclaredType::String),
+    }
+}
+
+fn elements(array: &Value<'_>) -> Vec<Value<'static>> {
+    let json = array.to_text();
+    let all = children(&json).into_iter().flatten().take(SAMPLES_MAX);
+    let all = all.map(|(_, element)| value_of(element).into_owned());
+    all.filter(|element| !element.is_null()).collect()
+}
+
+/// One example of each form that the values of a sort key have.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct SortedValues {
+    examples: Vec<(Form, Value<'static>)>,
+    /// The first few different texts that spell neither a number nor a time.
+    words: Vec<Value<'static>>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Form {
+    Number,
+    Time,
+    /// A text that spells a number, with its [`width`].
+    Digits(Option<usize>),
+}
+
+impl SortedValues {
+    /// `is_time` says that the value is a text that spells a time.
+    pub fn add(&mut self, value: &Value<'_>, is_time: bool) {
+        if self.words.len() > PLACEHOLDERS_MAX || self.examples.len() >= SAMPLES_MAX {
+            return;
+        }
+        let own = || match value {
+            Value::String(text) => Value::String(shortened(text).into()),
+            other => other.clone().into_owned(),
         };
-        let names = operands
-            .iter()
-            .map(|operand| name_of(operand).unwrap_or("…"));
-        let casts: Vec<String> = names
-            .map(|name| format!("cast({name} as double)"))
-            .collect();
-        let warning = Warning::new(
-            WarningKind::NumbersAsTexts,
-            format!("`{name}` compared numbers as texts"),
-            &format!(
-                "values such as \"{example}\" are ordered by the alphabet, which puts \"9\" above \
-                 \"30\": write {}",
-                casts.join(" and ")
-            ),
+        let form = match value {
+            _ if is_time => Form::Time,
+            Value::String(text) if value.is_text_of_number() => Form::Digits(width(text)),
+            Value::String(_) => {
+                let word = Some(own()).filter(|word| !self.words.contains(word));
+                return self.words.extend(word);
+            }
+            number if number.is_number() => Form::Number,
+            _ => return,
+        };
+        if self.examples.iter().all(|(known, _)| *known != form) {
+            self.examples.push((form, value.clone().into_owned()));
+        }
+    }
+
+    /// `field` is the name of the key, if it has one.
+    pub fn warning(&self, field: Option<&str>) -> Option<Warning> {
+        let examples = self.examples.iter().map(|(_, example)| example);
+        let examples = examples.filter(|_| self.words.len() <= PLACEHOLDERS_MAX);
+        let order = Order {
+            place: "ORDER BY",
+            fields: vec![field.unwrap_or("…")],
+            values: vec![self.words.iter().chain(examples).cloned().collect()],
+            is_complete: true,
+        };
+        order.warning()
+    }
+}
+
+impl Order<'_> {
+    fn warning(&self) -> Option<Warning> {
+        let found = self.epochs_among_times();
+        let found = found.or_else(|| self.times_without_format());
+        let found = found.or_else(|| self.text_among_numbers());
+        let (what, advice) = found.or_else(|| self.numbers_as_texts())?;
+        let summary = format!("`{}` compared {what}", self.place);
+        Some(Warning::new(WarningKind::NumbersAsTexts, summary, &advice))
+    }
+
+    fn all(&self) -> impl Iterator<Item = &Value<'static>> {
+        self.values.iter().flatten()
+    }
+
+    fn texts(&self) -> impl Iterator<Item = &str> {
+        self.values.iter().flat_map(|values| texts_in(values))
+    }
+
+    /// Such as `cast(a as double) and cast(b as double)`.
+    fn rewritten(&self, before: &str, after: &str) -> String {
+        let all = self.fields.iter().map(|it| format!("{before}{it}{after}"));
+        Vec::from_iter(all).join(" and ")
+    }
+
+    fn epochs_among_times(&self) -> Option<(&'static str, String)> {
+        let is_text = |value: &&Value<'_>| matches!(value, Value::String(_));
+        let time = self
+            .all()
+            .filter(is_text)
+            .find(|it| it.instant().is_some())?;
+        // A comparison of two operands reads a number as a time.
+        let mut epochs = self
+            .all()
+            .filter(|it| is_text(it) || self.values.len() == 1);
+        let epoch = epochs.find(|it| Epoch::of(it).is_some())?;
+        let advice = format!(
+            "{} and {} are not ordered as times: write {}",
+            shortened(&epoch.to_json()),
+            shortened(&time.to_json()),
+            self.rewritten("cast(", " as timestamp)")
         );
-        if !warnings.contains(&warning) {
-            warnings.push(warning);
-        }
+        Some(("times as texts", advice))
     }
-    for warning in times_as_keys(plan, observed) {
-        if !warnings.contains(&warning) {
-            warnings.push(warning);
-        }
+
+    fn times_without_format(&self) -> Option<(&'static str, String)> {
+        let mut times = self.values.iter().map(|values| {
+            let mut times = texts_in(values)
+                .filter(|text| needs_format(text))
+                .peekable();
+            let example = times.peek().copied();
+            example.filter(|_| times.count() * 2 >= values.len())
+        });
+        let example = times.find_map(|example| example)?;
+        let advice = format!(
+            "values such as \"{}\" are ordered by the alphabet, since their year or the order of \
+             their parts is unknown: write {}",
+            shortened(example),
+            self.rewritten("to_timestamp(", ", 'format')")
+        );
+        Some(("times as texts", advice))
     }
-    warnings
+
+    /// Any text is greater than any number, so one placeholder is the maximum of a whole window.
+    fn text_among_numbers(&self) -> Option<(&'static str, String)> {
+        let has_numbers = self.values.len() == 1 && self.all().any(Value::is_number);
+        let text = self.texts().next().filter(|_| has_numbers)?;
+        let advice = format!(
+            "a text such as \"{}\" is greater than every number: write {}",
+            shortened(text),
+            self.rewritten("try_cast(", " as double)")
+        );
+        Some(("numbers with texts", advice))
+    }
+
+    fn numbers_as_texts(&self) -> Option<(&'static str, String)> {
+        let examples = self.values.iter().map(|values| number_in_text(values));
+        let examples: Vec<&str> = examples.collect::<Option<_>>()?;
+        let example = examples.first().filter(|_| !self.has_fixed_width())?;
+        let advice = format!(
+            "values such as \"{}\" are ordered by the alphabet, which puts \"9\" above \"30\": \
+             write {}",
+            shortened(example),
+            self.rewritten("cast(", " as double)")
+        );
+        Some(("numbers as texts", advice))
+    }
+
+    /// True if the numbers have one width, at which the alphabet orders them rightly. Samples show
+    /// that only for epoch times and for numbers that are padded with zeros.
+    fn has_fixed_width(&self) -> bool {
+        let numbers = Vec::from_iter(self.all().filter(|it| it.is_text_of_number()));
+        let mut widths = numbers.iter().map(|it| width(&it.to_text()));
+        let first = widths.next().flatten();
+        let is_padded = first > Some(1) && numbers.iter().any(|it| it.to_text().starts_with('0'));
+        let are_epochs = numbers.iter().all(|it| Epoch::of(it).is_some());
+        first.is_some()
+            && widths.all(|width| width == first)
+            && (self.is_complete || is_padded || are_epochs)
+    }
+}
+
+/// The number of digits before the point. `None` for a number with a sign, a space or an exponent.
+fn width(number: &str) -> Option<usize> {
+    let is_plain = number.bytes().all(|it| it.is_ascii_digit() || it == b'.');
+    is_plain.then(|| number.find('.').unwrap_or(number.len()))
+}
+
+fn texts_in<'v>(values: &'v [Value<'static>]) -> impl Iterator<Item = &'v str> {
+    values.iter().filter_map(|value| match value {
+        Value::String(text) => Some(&**text),
+        _ => None,
+    })
+}
+
+/// An example, if two of the values, or half of them, are texts that spell numbers.
+fn number_in_text<'v>(values: &'v [Value<'static>]) -> Option<&'v str> {
+    let numbers = Vec::from_iter(texts_in(values).filter(|text| read_number(text).is_some()));
+    let last = numbers.last().copied();
+    last.filter(|_| numbers.len() >= 2 || numbers.len() * 2 >= values.len())
+}
+
+/// The field that an operand is, perhaps under an aggregate's FILTER.
+pub(super) fn name_of(node: &Node) -> Option<&str> {
+    match node.as_written() {
+        Node::Field { name, .. } => Some(name),
+        Node::Case { branches, .. } => name_of(&branches.first()?.1),
+        _ => None,
+    }
 }
 
 /// A warning for each key that has times in several spellings.
-fn times_as_keys(plan: &Plan, observed: &Observed) -> Vec<Warning> {
+pub(super) fn times_as_keys(plan: &Plan, observed: &Observed) -> Vec<Warning> {
     // The signs between the digits of an ISO time, without those of its fraction.
     let signs = |text: &str| text.replace(|it: char| it.is_ascii_digit() || it == '.', "");
     let mut warnings = Vec::new();
@@ -108,90 +322,4 @@ fn times_as_keys(plan: &Plan, observed: &Observed) -> Vec<Warning> {
         }
     }
     warnings
-}
-
-/// Any text is greater than any number, so one placeholder is the maximum of a whole window.
-fn text_among_numbers(place: &str, operand: &Node, values: &[Value<'static>]) -> Option<Warning> {
-    let text = values.iter().find_map(|value| match value {
-        Value::String(text) => Some(shortened(text)),
-        _ => None,
-    })?;
-    values.iter().any(Value::is_number).then(|| {
-        let advice = format!(
-            "a text such as \"{text}\" is greater than every number: write try_cast({} as double)",
-            name_of(operand).unwrap_or("…")
-        );
-        let summary = format!("`{place}` compared numbers with texts");
-        Warning::new(WarningKind::NumbersAsTexts, summary, &advice)
-    })
-}
-
-fn orderings(plan: &Plan) -> Vec<Ordering<'_>> {
-    let mut orderings = Vec::new();
-    for site in sites(plan) {
-        let mut add = |name, operands: Vec<&Node>| {
-            orderings.push(Ordering {
-                name,
-                place: site.place,
-                operands: operands.into_iter().cloned().collect(),
-            });
-        };
-        for (name, argument) in &site.ordered {
-            add(*name, vec![argument.node.as_written()]);
-        }
-        for (name, expression) in &site.expressions {
-            let node = &expression.node;
-            node.visit(&mut |part| add(*name, ordered_operands(part)));
-        }
-    }
-    // Whoever casts to a text, or compares with a constant, has chosen the order.
-    let is_chosen = |operand: &Node| {
-        matches!(
-            operand,
-            Node::Literal(_) | Node::Cast(..) | Node::EventTime(..)
-        )
-    };
-    orderings.retain(|Ordering { operands, .. }| {
-        !operands.is_empty() && !operands.iter().any(is_chosen)
-    });
-    orderings
-}
-
-fn ordered_operands(node: &Node) -> Vec<&Node> {
-    use Comparison::{Greater, GreaterOrEqual, Less, LessOrEqual};
-    match node {
-        Node::Compare(Less | LessOrEqual | Greater | GreaterOrEqual, left, right) => {
-            vec![left, right]
-        }
-        Node::Between {
-            value, low, high, ..
-        } => vec![value, low, high],
-        Node::Call(call) if [&GREATEST, &LEAST].contains(&call.function) => {
-            call.arguments.iter().collect()
-        }
-        _ => Vec::new(),
-    }
-}
-
-/// The field that an operand is, perhaps under an aggregate's FILTER.
-fn name_of(node: &Node) -> Option<&str> {
-    match node {
-        Node::Field { name, .. } => Some(name),
-        Node::Case { branches, .. } => name_of(branches.first()?.1.as_written()),
-        _ => None,
-    }
-}
-
-/// An example, if two of the values, or half of them, are texts that spell numbers.
-fn number_in_text<'v>(values: &'v [Value<'static>]) -> Option<&'v str> {
-    let numbers: Vec<&str> = values
-        .iter()
-        .filter_map(|value| match value {
-            Value::String(text) => Some(&**text),
-            _ => None,
-        })
-        .filter(|text| read_number(text).is_some())
-        .collect();
-    let last = numbers.last().copied();
-    last.filter(|_| numbers.len() >= 2 || numbers.len() * 2 >= values.len())
 }

@@ -12,6 +12,8 @@ use crate::validation::binding::{appended_table, has_patterns};
 use crate::validation::check::{SourceTopic, compile_skipping_rules, parse};
 
 const RETYPED: &str = "the current planner types an expression otherwise, which can change results";
+const INFERS_UNITS: &str = "it takes every number that is used as a time for milliseconds, and the \
+                            current planner infers the unit";
 
 /// How a version gets to the current planner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,6 +55,9 @@ impl Migration {
             return Some(Migration::Impossible(
                 "its results would lose the window bounds that the target does not declare",
             ));
+        }
+        if new_typing.infers_more_units(&old_typing) {
+            return Some(Migration::Impossible(INFERS_UNITS));
         }
         // Rules have the same types under both planners, and compile their source's job too.
         if new.rules.is_none() && new_typing.differs_from(&old_typing) {
@@ -194,6 +199,33 @@ mod tests {
             assert_eq!(migration(&text), None);
         }
         assert_eq!(migration(&legacy::marked(&declared(WINDOW))), None);
+    }
+
+    #[test]
+    fn a_job_stays_if_it_may_read_an_epoch_in_another_unit() {
+        let rule = |expr: &str| {
+            format!("topic: t\nfrom: {{ topic: results }}\nrules:\n- alert: A\n  expr: {expr}")
+        };
+        let filter = |condition: &str| declared(&format!("where: {condition}"));
+        let of = |text: &str| migration(&planner::marked(text));
+        for text in [
+            filter("hour(created) = 3"),
+            filter("created > '2026-01-01'"),
+            declared(&format!("{WINDOW}having: year(max(created)) > 2000")),
+            rule("timestampdiff(MINUTE, n, window_end) > 5"),
+        ] {
+            let expected = Migration::Impossible(INFERS_UNITS);
+            assert_eq!(of(&text), Some(expected), "{text}");
+        }
+        for text in [
+            filter("hour(_timestamp) = 3"),
+            filter("hour(to_timestamp_ltz(created, 0)) = 3"),
+            filter("hour(t) = 3").replace("time: record", "time: { field: t }"),
+            declared(&format!("{WINDOW}having: year(max(_timestamp)) > 2000")),
+            rule("hour(window_end) > 5"),
+        ] {
+            assert_eq!(of(&text), Some(Migration::InPlace), "{text}");
+        }
     }
 
     #[test]

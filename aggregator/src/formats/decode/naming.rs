@@ -80,7 +80,8 @@ pub(crate) struct Schema {
     pub computed: Vec<(String, Computed)>,
     /// The types of the columns, as far as they are known.
     pub types: Vec<(String, DeclaredType)>,
-    /// True if the rows come from no declared table. `types` then has only the computed times.
+    /// True if the rows come from no declared table. `types` then has only the computed times,
+    /// and the texts that the query has cast to STRING.
     pub has_only_times: bool,
 }
 

@@ -6,7 +6,7 @@
 
 use std::borrow::Cow;
 
-use super::evaluate::compare;
+use super::evaluate::{Comparing, EQUAL, compare};
 use super::{CastTarget, Comparison, Expression, Node, TimeForm};
 use crate::formats::decode::cell::{Cell, Heaps};
 use crate::formats::decode::columns::{Block, Outcome};
@@ -171,8 +171,9 @@ fn truths(node: &Node, block: &mut Block<'_>) -> Option<Vec<Truth>> {
         Node::Not(inner) => negated_if(true, truths(inner, block)?),
         Node::And(parts) => junction(FALSE, parts.iter().map(|part| truths(part, block)))?,
         Node::Or(parts) => junction(TRUE, parts.iter().map(|part| truths(part, block)))?,
-        Node::Compare(comparison, left, right) => {
-            compared(*comparison, &values(left, block)?, right, block)?
+        Node::Compare(comparison, left, right, infers_units) => {
+            let how = (*comparison, *infers_units);
+            compared(how, &values(left, block)?, right, block)?
         }
         Node::IsNull(inner, negated) => {
             let truth = |cell: &Cell| cell.is_null().map_or(UNDECIDED, of_bool);
@@ -186,7 +187,7 @@ fn truths(node: &Node, block: &mut Block<'_>) -> Option<Vec<Truth>> {
             let needles = values(needle, block)?;
             let parts = list
                 .iter()
-                .map(|item| compared(Comparison::Equal, &needles, item, block));
+                .map(|item| compared(EQUAL, &needles, item, block));
             negated_if(*negated, junction(TRUE, parts)?)
         }
         Node::Between {
@@ -194,10 +195,14 @@ fn truths(node: &Node, block: &mut Block<'_>) -> Option<Vec<Truth>> {
             low,
             high,
             negated,
+            infers_units,
         } => {
             let cells = values(value, block)?;
-            let above = compared(Comparison::GreaterOrEqual, &cells, low, block);
-            let below = compared(Comparison::LessOrEqual, &cells, high, block);
+            let mut with = |comparison, bound: &Node| {
+                compared((comparison, *infers_units), &cells, bound, block)
+            };
+            let above = with(Comparison::GreaterOrEqual, low);
+            let below = with(Comparison::LessOrEqual, high);
             negated_if(*negated, junction(FALSE, [above, below].into_iter())?)
         }
         _ => return None,
@@ -251,7 +256,7 @@ fn junction(
 }
 
 fn compared(
-    comparison: Comparison,
+    how: Comparing,
     left: &[Cell],
     right: &Node,
     block: &mut Block<'_>,
@@ -261,13 +266,13 @@ fn compared(
         let pairs = left.iter().zip(&*right);
         return Some(
             pairs
-                .map(|(left, right)| compare_any(comparison, left, right, &block.heaps))
+                .map(|(left, right)| compare_any(how, left, right, &block.heaps))
                 .collect(),
         );
     };
     let right = block.heaps.computed.put_value(literal);
-    let any = |left| compare_any(comparison, left, &right, &block.heaps);
-    let by_order = [-1, 0, 1].map(|order| of_bool(comparison.holds(order.cmp(&0))));
+    let any = |left| compare_any(how, left, &right, &block.heaps);
+    let by_order = [-1, 0, 1].map(|order| of_bool(how.0.holds(order.cmp(&0))));
     let [less, equal, greater] = by_order;
     // Times of different spellings can be equal.
     let is_time = matches!(literal, Value::String(text) if read_instant(text).is_some());
@@ -300,11 +305,11 @@ fn compared(
     )
 }
 
-fn compare_any(comparison: Comparison, left: &Cell, right: &Cell, heaps: &Heaps<'_>) -> Truth {
+fn compare_any(how: Comparing, left: &Cell, right: &Cell, heaps: &Heaps<'_>) -> Truth {
     let (Some(left), Some(right)) = (heaps.value(left), heaps.value(right)) else {
         return UNDECIDED;
     };
-    compare(comparison, &left, &right).map_or(UNDECIDED, |truth| truth.map_or(UNKNOWN, of_bool))
+    compare(how, &left, &right).map_or(UNDECIDED, |truth| truth.map_or(UNKNOWN, of_bool))
 }
 
 impl Node {
@@ -333,7 +338,7 @@ impl Node {
             Node::And(parts) | Node::Or(parts) | Node::Concat(parts) => {
                 parts.iter().for_each(visit)
             }
-            Node::Compare(_, left, right) | Node::Arithmetic(_, left, right) => {
+            Node::Compare(_, left, right, _) | Node::Arithmetic(_, left, right) => {
                 [&**left, right].into_iter().for_each(visit)
             }
             Node::InList { needle, list, .. } => list.iter().chain([&**needle]).for_each(visit),

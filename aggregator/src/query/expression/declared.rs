@@ -24,7 +24,7 @@ impl Expression {
 }
 
 impl Node {
-    pub(super) fn declared_type(&self) -> DeclaredType {
+    pub(crate) fn declared_type(&self) -> DeclaredType {
         match self {
             Node::Field { declared, .. } => declared.clone(),
             Node::Nested(inner) | Node::Negate(inner) => inner.declared_type(),
@@ -37,7 +37,13 @@ impl Node {
                 DeclaredType::BIGINT
             }
             Node::Literal(Value::Timestamp(_)) => DeclaredType::INSTANT,
+            Node::Cast(inner, CastTarget::Time(TimeForm::Epoch), _) => Some(inner.declared_type())
+                .filter(DeclaredType::is_time)
+                .unwrap_or_default(),
             Node::Cast(inner, CastTarget::Time(form), _) => form.type_of([inner.declared_type()]),
+            Node::Cast(_, CastTarget::String | CastTarget::Varchar(_) | CastTarget::Char(_), _) => {
+                DeclaredType::String
+            }
             Node::Cast(_, CastTarget::Double, _) => DeclaredType::Double,
             Node::Cast(_, CastTarget::Decimal(Some(scale)), _) => DeclaredType::Decimal {
                 precision: DECIMAL_DIGITS_MAX,
@@ -174,7 +180,7 @@ impl TimeForm {
             TimeForm::Date => DeclaredType::Date,
             TimeForm::Local => DeclaredType::Timestamp { has_zone, digits },
             TimeForm::Utc | TimeForm::JoinKey => DeclaredType::Instant { digits },
-            TimeForm::Sortable => DeclaredType::Unknown,
+            TimeForm::Sortable | TimeForm::Epoch => DeclaredType::Unknown,
         }
     }
 }

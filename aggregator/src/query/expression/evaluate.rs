@@ -339,7 +339,7 @@ fn chosen<'n>(
     for (condition, result) in branches {
         let is_chosen = match &operand {
             None => truth(condition, row)?,
-            Some(operand) => compare_with(Comparison::Equal, operand, condition, row)?,
+            Some(operand) => compare_with(EQUAL, operand, condition, row)?,
         };
         if is_chosen == Some(true) {
             return Ok(result);
@@ -361,10 +361,11 @@ fn try_truth(node: &Node, row: &Row<'_>) -> Result<Option<bool>, EvaluationError
         Node::Not(inner) => truth(inner, row)?.map(|value| !value),
         Node::And(parts) => junction(parts, row, false)?,
         Node::Or(parts) => junction(parts, row, true)?,
-        Node::Compare(comparison, left, right) => {
+        Node::Compare(comparison, left, right, infers_units) => {
+            let how = (*comparison, *infers_units);
             match (in_place(left, row), in_place(right, row)) {
-                (Some(left), Some(right)) => compare(*comparison, left, right)?,
-                _ => compare(*comparison, &evaluate(left, row)?, &evaluate(right, row)?)?,
+                (Some(left), Some(right)) => compare(how, left, right)?,
+                _ => compare(how, &evaluate(left, row)?, &evaluate(right, row)?)?,
             }
         }
         Node::IsNull(inner, negated) => Some(is_null(inner, row)? != *negated),
@@ -379,7 +380,7 @@ fn try_truth(node: &Node, row: &Row<'_>) -> Result<Option<bool>, EvaluationError
             let needle = operand(needle, row)?;
             let mut found = Some(false);
             for item in list {
-                match compare_with(Comparison::Equal, &needle, item, row)? {
+                match compare_with(EQUAL, &needle, item, row)? {
                     Some(true) => {
                         found = Some(true);
                         break;
@@ -395,13 +396,15 @@ fn try_truth(node: &Node, row: &Row<'_>) -> Result<Option<bool>, EvaluationError
             low,
             high,
             negated,
+            infers_units,
         } => {
             let value = evaluate(value, row)?;
-            let above = compare_with(Comparison::GreaterOrEqual, &value, low, row)?;
+            let at_least = (Comparison::GreaterOrEqual, *infers_units);
+            let above = compare_with(at_least, &value, low, row)?;
             let within = if above == Some(false) {
                 above
             } else {
-                match compare_with(Comparison::LessOrEqual, &value, high, row)? {
+                match compare_with((Comparison::LessOrEqual, *infers_units), &value, high, row)? {
                     Some(true) => above,
                     below => below,
                 }
@@ -479,19 +482,25 @@ fn is_null(node: &Node, row: &Row<'_>) -> Result<bool, EvaluationError> {
     Ok(operand(node, row)?.is_null())
 }
 
+/// A comparison with the flag of [`Node::Compare`].
+pub(super) type Comparing = (Comparison, bool);
+
+/// The comparison of IN and of CASE.
+pub(super) const EQUAL: Comparing = (Comparison::Equal, false);
+
 /// Compares a value that is already computed with a part of the expression.
 fn compare_with(
-    comparison: Comparison,
+    how: Comparing,
     left: &Value<'_>,
     right: &Node,
     row: &Row<'_>,
 ) -> Result<Option<bool>, EvaluationError> {
-    let compared = compare(comparison, left, &*operand(right, row)?);
+    let compared = compare(how, left, &*operand(right, row)?);
     or_null(compared, None, row)
 }
 
 pub(super) fn compare(
-    comparison: Comparison,
+    (comparison, infers_units): Comparing,
     left: &Value<'_>,
     right: &Value<'_>,
 ) -> Result<Option<bool>, EvaluationError> {
@@ -503,7 +512,8 @@ pub(super) fn compare(
             _ => None,
         });
     }
-    let order = left.compare_as_written(right);
+    let as_times = || infers_units.then(|| left.compare_with_epoch(right))?;
+    let order = left.compare_as_written(right).or_else(as_times);
     let order = order.ok_or_else(|| error("comparison", incomparable(left, right)))?;
     Ok(Some(comparison.holds(order)))
 }

@@ -38,7 +38,9 @@ pub use compile::{
     compile, compile_aggregate, compile_over_columns, compile_over_results, is_aggregate,
     is_aggregate_call, result_type,
 };
-pub(crate) use compile::{CLOCKS, TIME_AS_NUMBER, required_over_results};
+pub(crate) use compile::{
+    CLOCKS, TIME_AS_NUMBER, compile_rule, names_clock, required_over_results,
+};
 pub(crate) use declared::is_integer_average;
 pub(crate) use naming::without_own_names;
 pub(crate) use scalar::{NamedScalar, Scalar, Syntax, quoted, span_at};
@@ -168,7 +170,7 @@ impl Expression {
     /// If a condition does nothing but compare a field with a number by size: the field, whether
     /// the condition holds above the number, and the number.
     pub(crate) fn limit(&self) -> Option<(&str, bool, f64)> {
-        let Node::Compare(comparison, left, right) = &self.node else {
+        let Node::Compare(comparison, left, right, _) = &self.node else {
             return None;
         };
         let is_greater = match comparison {
@@ -286,7 +288,8 @@ pub(crate) enum Node {
     Not(Box<Node>),
     And(Vec<Node>),
     Or(Vec<Node>),
-    Compare(Comparison, Box<Node>, Box<Node>),
+    /// The flag is true if a time can be compared with an epoch number in any unit.
+    Compare(Comparison, Box<Node>, Box<Node>, bool),
     /// `IS NULL`, or `IS NOT NULL` if the flag is true.
     IsNull(Box<Node>, bool),
     /// `IS [NOT] TRUE/FALSE`: the truth value asked for, and whether it is negated.
@@ -301,6 +304,8 @@ pub(crate) enum Node {
         low: Box<Node>,
         high: Box<Node>,
         negated: bool,
+        /// Like the flag of `Compare`.
+        infers_units: bool,
     },
     Like {
         text: Box<Node>,
@@ -347,7 +352,7 @@ impl Node {
     /// See [`Expression::compared`].
     fn compared(&self, is_wanted: &dyn Fn(&Node) -> bool) -> Option<&Node> {
         let found: &Node = match self {
-            Node::Compare(_, left, right) => match **left {
+            Node::Compare(_, left, right, _) => match **left {
                 Node::Literal(_) => right,
                 _ => left,
             },
@@ -360,7 +365,7 @@ impl Node {
             }
             _ => return None,
         };
-        is_wanted(found).then_some(found)
+        Some(found.as_written()).filter(|found| is_wanted(found))
     }
 }
 

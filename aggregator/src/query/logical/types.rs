@@ -49,7 +49,8 @@ impl Relation {
         }
         let mut own = self.own_types(&below, &mut projection);
         own.retain(|(_, it)| {
-            !has_only_times || it.is_time() || it.element().is_time() || *it == DeclaredType::Null
+            let is_kept = |it: &DeclaredType| it.is_time() || *it == DeclaredType::String;
+            !has_only_times || is_kept(it) || is_kept(it.element()) || *it == DeclaredType::Null
         });
         let owner = match self.operator {
             Operator::Unnest(_) => scope.last_mut(),

@@ -100,7 +100,11 @@ const MEANT: &[Rule] = &[
     (
         "the legacy planner keeps the wrong times, types and failures that these cases are about",
         |it| {
-            let files = ["queries/times.txt", "queries/failures.txt"];
+            let files = [
+                "queries/times.txt",
+                "queries/failures.txt",
+                "queries/epochs.txt",
+            ];
             let types = [
                 "ARRAY_MAX(a) / 2",
                 "ARRAY_AGG(n)) / 2",
@@ -126,6 +130,26 @@ const MEANT: &[Rule] = &[
             it.spelling == LegacyPlanner
                 && it.aspect == Warnings
                 && it.only[0].concat().contains("in merge")
+        },
+    ),
+    (
+        "a declared BIGINT is in milliseconds, and a TIMESTAMP(3) has no further digits",
+        |it| it.spelling == DeclaredTables && it.case.name.contains("queries/epochs.txt"),
+    ),
+    (
+        "whoever declares a STRING has chosen its order, and gets no warning",
+        |it| {
+            it.spelling == DeclaredTables
+                && it.only[1].is_empty()
+                && it.has_only("compared numbers as texts")
+        },
+    ),
+    (
+        "the legacy planner orders a time field without its time.format, and warns of that",
+        |it| {
+            it.spelling == LegacyPlanner
+                && it.text.contains("format: dd.MM.yyyy")
+                && it.has_only("compared times as texts")
         },
     ),
     ("the legacy planner refuses what its release did", |it| {

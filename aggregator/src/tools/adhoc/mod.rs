@@ -20,6 +20,7 @@ use crate::engine::health::missing_outer_name;
 pub use crate::parser::ScanBounds;
 use crate::parser::{AdHocJob, AdHocStatement};
 use crate::query::declaration::{Declaration, Redeclare};
+use crate::tools::remedy::ORDER_BY_TIME;
 use crate::tools::trial::unreadable_in;
 use crate::types::diagnostic::Diagnostic;
 pub use fields::{Field, Fields, TimeField};
@@ -146,10 +147,7 @@ fn check_records(plan: &Plan, counters: &CombinerCounters) -> Result<(), String>
             .first()
             .filter(|_| count > decoded.saturating_sub(left_out) / 2)
         {
-            return Err(format!(
-                "{reason}; OVER and a subquery without LIMIT sort by time alone, so sort by other \
-                 values in the outermost SELECT, or rank with a limit"
-            ));
+            return Err(format!("{reason}; {ORDER_BY_TIME}"));
         }
     }
     Ok(())
@@ -167,3 +165,5 @@ fn scalar(text: &str) -> String {
 
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod value_tests;

@@ -2,7 +2,7 @@
 //! and cuts.
 
 use std::borrow::Cow;
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::cmp::Ordering;
 use std::sync::Arc;
 
@@ -12,12 +12,13 @@ use indexmap::IndexMap;
 
 use crate::compiled::plan::Plan;
 use crate::compiled::upserts::UpsertKey;
+use crate::engine::health::{SortedValues, Warning};
 use crate::engine::merge::ResultRecord;
 use crate::formats::decode::{children, compact};
 use crate::parser::{AdHocStatement, OrderKey};
 use crate::query::expression::{unescaped, value_of};
 use crate::types::timestamp::read_timestamp;
-use crate::types::value::{Value, read_instant, write_json_string};
+use crate::types::value::{Value, write_json_string};
 
 /// While a query follows its topics, this column marks a row that is no longer in the result.
 pub const DELETED: &str = "_deleted";
@@ -42,8 +43,9 @@ impl Row {
     }
 }
 
-/// A row, and the values by which it is sorted.
-type Sorted = (Vec<Value<'static>>, Row);
+/// A row, and the values by which it is sorted. A time comes with the nanoseconds after its
+/// millisecond.
+type Sorted = (Vec<(Value<'static>, u32)>, Row);
 
 #[derive(Debug)]
 pub(super) struct Rows {
@@ -54,6 +56,8 @@ pub(super) struct Rows {
     order: Vec<OrderKey>,
     /// For each key of `order`, whether a row has its column. `None` before the first row.
     found_keys: Vec<Cell<Option<bool>>>,
+    /// For each key of `order`, examples of its values.
+    key_values: Vec<RefCell<SortedValues>>,
     has_windows: bool,
     /// The rows that are still to be skipped, and to be returned after those.
     offset: usize,
@@ -85,6 +89,7 @@ impl Rows {
             hidden: statement.hidden.clone(),
             order: statement.order.clone(),
             found_keys: vec![Cell::default(); statement.order.len()],
+            key_values: vec![RefCell::default(); statement.order.len()],
             has_windows,
             offset: statement.offset,
             limit: statement.limit.unwrap_or(usize::MAX).min(rows_max),
@@ -111,6 +116,17 @@ impl Rows {
         let keys = self.order.iter().zip(&self.found_keys);
         keys.filter(|(_, found)| found.get() == Some(false))
             .map(|(key, _)| key.column.as_str())
+    }
+
+    /// The warnings about keys of ORDER BY whose texts spell numbers or times.
+    pub fn order_warnings(&self, plan: &Plan) -> Vec<Warning> {
+        let keys = self.order.iter().zip(&self.key_values);
+        let warnings = keys.filter_map(|(key, values)| {
+            let field = Some(&*key.column).filter(|_| !self.hidden.contains(&key.column));
+            let warning = values.borrow().warning(field);
+            warning.filter(|_| !plan.has_string_column(&key.column))
+        });
+        warnings.collect()
     }
 
     /// True if LIMIT or OFFSET would count the changes of rows.
@@ -168,7 +184,7 @@ impl Rows {
             return;
         }
         let size = |(keys, row): &Sorted| {
-            ROW_BYTES + row.json.len() + keys.iter().map(Value::payload_bytes).sum::<usize>()
+            ROW_BYTES + row.json.len() + keys.iter().map(|it| it.0.payload_bytes()).sum::<usize>()
         };
         let row = self.row(value, Some(timestamp));
         self.bytes += size(&row);
@@ -193,17 +209,14 @@ impl Rows {
         rows.sort_by(|(one, _), (other, _)| {
             let keys = self.order.iter().zip(one.iter().zip(other));
             let mut orders = keys.map(|(key, (one, other))| {
-                let has_null = one.is_null() || other.is_null();
+                let has_null = one.0.is_null() || other.0.is_null();
                 let is_reversed = if has_null {
                     !key.nulls_first
                 } else {
                     key.is_descending
                 };
-                if is_reversed {
-                    other.total_cmp(one)
-                } else {
-                    one.total_cmp(other)
-                }
+                let order = one.0.total_cmp(&other.0).then(one.1.cmp(&other.1));
+                if is_reversed { order.reverse() } else { order }
             });
             orders
                 .find(|order| order.is_ne())
@@ -317,12 +330,15 @@ impl Rows {
         let keys = self
             .order
             .iter()
-            .map(|key| match value_of(find(&key.column)) {
-                Value::String(text) => match read_instant(&text) {
-                    Some(time) => Value::Timestamp(time),
-                    None => Value::String(text).into_owned(),
-                },
-                other => other.into_owned(),
+            .zip(&self.key_values)
+            .map(|(key, values)| {
+                let value = value_of(find(&key.column));
+                let time = value.sorted_instant();
+                values.borrow_mut().add(&value, time.is_some());
+                match time {
+                    Some((time, nanos)) => (Value::Timestamp(time), nanos),
+                    None => (value.into_owned(), 0),
+                }
             });
         let start = self
             .has_windows

@@ -444,6 +444,7 @@ impl Run {
             self.merger.observed(),
         );
         let mut warnings = health::of_run(&self.plan, &counters, &merge, self.results);
+        warnings.extend(self.rows.order_warnings(&self.plan));
         warnings.extend(self.rows.missing_keys().map(|column| {
             Warning::of_declaration(format!(
                 "ORDER BY has no effect for `{column}`, which no row has; add it to SELECT"

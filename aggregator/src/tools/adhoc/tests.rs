@@ -86,6 +86,16 @@ fn orders() -> Vec<(i64, Value)> {
     ]
 }
 
+/// The rows and the summaries of the warnings of a query over these records.
+pub(super) fn answer(sql: &str, records: &[Value]) -> (Vec<String>, Vec<String>) {
+    let log = records.iter().map(|record| (0, record.clone()));
+    let mut rig = Rig::new(sql, log.collect(), EVER, OPTIONS);
+    let (_, rows) = rig.read();
+    assert_eq!(rig.run.tally().unreadable.keys().next(), None, "{sql}");
+    let warnings = rig.run.warnings().into_iter();
+    (rows, warnings.map(|it| it.summary).collect())
+}
+
 fn check(sql: &str, expected: &str) {
     let (step, rows) = Rig::new(sql, orders(), EVER, OPTIONS).read();
     assert_eq!(
@@ -251,7 +261,11 @@ fn an_order_that_takes_only_times_refuses_other_values() {
             .try_read()
             .unwrap_err();
         assert!(
-            error.starts_with("ORDER BY amount takes only a time"),
+            error.starts_with("ORDER BY amount takes only a time")
+                && error.ends_with(crate::tools::remedy::remedy(
+                    error.split(';').next().unwrap()
+                ))
+                && error.contains("or by _timestamp"),
             "{error}"
         );
     }

@@ -9,7 +9,7 @@ use super::expression::{Scope, Translator, Type, Typed, cast_target, text_of};
 use super::input::{EventTime, time_of_number};
 use super::{literal, regex};
 use crate::query::expression::{Flink, Invocation, Parameter, Returns, time_literal};
-use crate::types::timestamp::{Unit, timestamp_text};
+use crate::types::timestamp::{PLAUSIBLE_MS, Unit, timestamp_text};
 
 impl Translator<'_> {
     pub fn scalar(&mut self, call: &Invocation, wanted: Type) -> Result<Typed, String> {
@@ -136,7 +136,7 @@ impl Translator<'_> {
             Pattern => literal(&regex::for_java(text_of(expr)?)?),
             InputFormat if !reads_alike(text_of(expr)?) => {
                 return Err(format!(
-                    "the format {expr} is not exported: it has a % or a zone"
+                    "the format {expr} is not exported: it has a % or a zone, or no year"
                 ));
             }
             JsonPath | OutputFormat | InputFormat | PrintfFormat => literal(text_of(expr)?),
@@ -182,6 +182,9 @@ impl Translator<'_> {
             ));
         }
         Ok(match found {
+            Type::Whole | Type::Decimal | Type::Double if self.infers_unit(expr) => {
+                cast(&format!("TO_TIMESTAMP_LTZ({}, 3)", in_milliseconds(&sql)))
+            }
             Type::Whole | Type::Decimal | Type::Double => {
                 cast(&format!("TO_TIMESTAMP_LTZ(CAST({sql} AS BIGINT), 3)"))
             }
@@ -201,6 +204,26 @@ impl Translator<'_> {
     }
 }
 
+/// An epoch number in the unit that its size implies, as a BIGINT of milliseconds.
+fn in_milliseconds(number: &str) -> String {
+    let (from, to) = (PLAUSIBLE_MS.start / 1000, PLAUSIBLE_MS.end / 1000);
+    let units = [
+        (1, "* 1000"),
+        (1_000_000, "/ 1000"),
+        (1_000_000_000, "/ 1000000"),
+    ];
+    let branches = units.map(|(per_second, scaling)| {
+        let (from, to) = (from * per_second, to * per_second);
+        format!(
+            "WHEN {number} >= {from} AND {number} < {to} THEN CAST({number} {scaling} AS BIGINT)"
+        )
+    });
+    format!(
+        "CASE {} ELSE CAST({number} AS BIGINT) END",
+        branches.join(" ")
+    )
+}
+
 /// True if the operands of a comparison must be compared as timestamps, because their texts would
 /// differ in form.
 pub(super) fn are_computed_times(operands: &[&Expr]) -> bool {
@@ -211,10 +234,14 @@ pub(super) fn are_computed_times(operands: &[&Expr]) -> bool {
     results.any(|returns| returns.is_time() || (has_literal && returns == Returns::TimeText))
 }
 
-/// False for a pattern of strftime, and for one with a zone, which Flink reads and then ignores.
+/// False for a pattern of strftime, for one with a zone, which Flink reads and then ignores, and
+/// for one without a year, where Flink takes 1970.
 fn reads_alike(format: &str) -> bool {
     let mut unquoted = format.split('\'').step_by(2);
-    !format.contains('%') && !unquoted.any(|part| part.contains(['X', 'x', 'Z', 'z', 'O', 'V']))
+    let has_year = unquoted.clone().any(|part| part.contains(['y', 'u', 'Y']));
+    has_year
+        && !format.contains('%')
+        && !unquoted.any(|part| part.contains(['X', 'x', 'Z', 'z', 'O', 'V']))
 }
 
 fn call_of(expr: &Expr) -> Option<Invocation> {

@@ -104,7 +104,12 @@ fn calls_are_spelled_as_their_entries_say() {
         ),
         (
             "id - INTERVAL '120' MINUTE > '2026-03-02'",
-            "(TIMESTAMPADD(HOUR, -2, CAST(TO_TIMESTAMP_LTZ(CAST(`id$2` AS BIGINT), 3) AS \
+            "(TIMESTAMPADD(HOUR, -2, CAST(TO_TIMESTAMP_LTZ(CASE \
+             WHEN `id$2` >= 315532800 AND `id$2` < 7258118400 THEN CAST(`id$2` * 1000 AS BIGINT) \
+             WHEN `id$2` >= 315532800000000 AND `id$2` < 7258118400000000 \
+             THEN CAST(`id$2` / 1000 AS BIGINT) \
+             WHEN `id$2` >= 315532800000000000 AND `id$2` < 7258118400000000000 \
+             THEN CAST(`id$2` / 1000000 AS BIGINT) ELSE CAST(`id$2` AS BIGINT) END, 3) AS \
              TIMESTAMP(3))) > TIMESTAMP '2026-03-02 00:00:00.000')",
         ),
     ] {

@@ -4,6 +4,7 @@
 //! every record. Its rare forms are left to jiff, which takes many times as long. `spellings` reads
 //! the other unambiguous forms, and `pattern` those that a declaration describes.
 
+mod epoch;
 pub(crate) mod interval;
 mod parts;
 mod pattern;
@@ -17,6 +18,7 @@ use std::ops::{Range, RangeInclusive};
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 
+pub(crate) use epoch::Epoch;
 use parts::{Context, Unread};
 pub(crate) use reading::PLAUSIBLE_MS;
 pub use reading::TimeReading;
@@ -64,6 +66,17 @@ pub fn timestamp_text(milliseconds: i64) -> String {
 /// The milliseconds since the epoch that an unambiguous text names. Without a zone it is UTC.
 pub fn read_timestamp(text: &str) -> Option<i64> {
     read_usual(text.as_bytes()).or_else(|| read_any(text))
+}
+
+/// True for a text that spells a time, but lacks its year or leaves the order of its parts open.
+pub(crate) fn needs_format(text: &str) -> bool {
+    // Versions and IP addresses begin like `1.2.26` too.
+    let third = text.split(['/', '-', '.', ' ']).nth(2).unwrap_or_default();
+    let has_year = matches!(third.parse(), Ok(1900..2200));
+    match spellings::read(text) {
+        Err(Unread::AmbiguousOrder) => has_year || text.contains(' ') && text.contains(':'),
+        other => matches!(other, Err(Unread::NoYear)),
+    }
 }
 
 /// Like [`read_timestamp`], and faster for texts of the same minute as the one before.

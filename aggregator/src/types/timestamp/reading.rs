@@ -16,7 +16,7 @@ use crate::types::value::Value;
 /// year 50000.
 pub(crate) const PLAUSIBLE_MS: std::ops::Range<i64> = 315_532_800_000..7_258_118_400_000;
 
-const UNITS: [Unit; 4] = [Unit::S, Unit::Ms, Unit::Us, Unit::Ns];
+pub(super) const UNITS: [Unit; 4] = [Unit::S, Unit::Ms, Unit::Us, Unit::Ns];
 
 /// How the values of a time field are read. The default has no settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -82,9 +82,13 @@ impl TimeReading {
         format.is_some_and(|(_, pattern)| !pattern.has_year())
     }
 
-    /// Reads a text that belongs to no record. `zone` applies if the text names none.
-    pub(crate) fn read_text_in(&self, text: &str, zone: Option<&TimeZone>) -> Option<i64> {
-        let sent_ms = None;
+    /// Reads the argument of a function. `zone` applies if the text names none.
+    pub(crate) fn read_text_in(
+        &self,
+        text: &str,
+        zone: Option<&TimeZone>,
+        sent_ms: Option<i64>,
+    ) -> Option<i64> {
         self.read_in_context(text, Context { zone, sent_ms }).ok()
     }
 
@@ -188,7 +192,7 @@ fn has_offset(zone: Zone<'_>) -> bool {
 }
 
 #[inline]
-fn whole_ms(number: i64, unit: Unit) -> i64 {
+pub(super) fn whole_ms(number: i64, unit: Unit) -> i64 {
     match unit {
         Unit::S => number.saturating_mul(1000),
         Unit::Ms => number,
@@ -198,6 +202,6 @@ fn whole_ms(number: i64, unit: Unit) -> i64 {
 }
 
 #[inline]
-fn plausible(milliseconds: i64) -> Option<i64> {
+pub(super) fn plausible(milliseconds: i64) -> Option<i64> {
     PLAUSIBLE_MS.contains(&milliseconds).then_some(milliseconds)
 }

@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use super::Value;
 use crate::types::decimal::{Decimal, DecimalError};
-use crate::types::timestamp::{read_timestamp, timestamp_text};
+use crate::types::timestamp::{Epoch, read_timestamp, timestamp_text};
 
 /// The number in a text such as ` 12 `, `+5`, `.5` or `1E3`: exact if 38 digits hold it, otherwise
 /// the nearest double. `NaN` and the infinities are no numbers here.
@@ -38,11 +38,54 @@ pub(crate) fn read_instant(text: &str) -> Option<i64> {
 }
 
 impl Value<'_> {
+    pub(crate) fn is_text_of_number(&self) -> bool {
+        matches!(self, Value::String(text) if read_number(text).is_some())
+    }
+
     /// The milliseconds of a timestamp or of a text that spells one, and the digits below them.
     pub(crate) fn instant(&self) -> Option<(i64, &str)> {
         match self {
             Value::Timestamp(time) => Some((*time, "")),
             Value::String(text) => Some((read_instant(text)?, below_millisecond(text))),
+            _ => None,
+        }
+    }
+
+    /// Like [`Value::instant`], with the nanoseconds after the millisecond.
+    pub(crate) fn exact_instant(&self) -> Option<(i64, u32)> {
+        let (time, below) = self.instant()?;
+        let digits = below.bytes().chain(std::iter::repeat(b'0')).take(6);
+        Some((
+            time,
+            digits.fold(0, |all, it| all * 10 + u32::from(it - b'0')),
+        ))
+    }
+
+    /// The last or the first millisecond of SQL's years, for PostgreSQL's open ends of periods.
+    pub(crate) fn open_end(&self) -> Option<i64> {
+        match self {
+            Value::String(text) if text == "infinity" => Some(253_402_300_799_999),
+            Value::String(text) if text == "-infinity" => Some(-62_135_596_800_000),
+            _ => None,
+        }
+    }
+
+    /// Like [`Value::exact_instant`] for a key of ORDER BY, where times follow all texts.
+    pub(crate) fn sorted_instant(&self) -> Option<(i64, u32)> {
+        let last = || self.open_end().filter(|end| *end > 0).map(|end| (end, 0));
+        self.exact_instant().or_else(last)
+    }
+
+    /// Compares a time with an epoch number in any unit, or with an open end, in either order.
+    #[inline(never)]
+    pub(crate) fn compare_with_epoch(&self, other: &Value<'_>) -> Option<Ordering> {
+        let read = |value: &Value<'_>| {
+            let epoch = Epoch::of(value).map(|it| (it.milliseconds, it.nanos));
+            epoch.or_else(|| Some((value.open_end()?, 0)))
+        };
+        match (read(self), read(other)) {
+            (Some(left), None) => Some(left.cmp(&other.exact_instant()?)),
+            (None, Some(right)) => Some(self.exact_instant()?.cmp(&right)),
             _ => None,
         }
     }

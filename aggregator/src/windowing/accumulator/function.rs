@@ -97,6 +97,12 @@ impl AggregateFunction {
         )
     }
 
+    /// True if the result is one of the values.
+    pub(crate) fn picks(self) -> bool {
+        use AggregateFunction::*;
+        matches!(self, Min | Max | FirstValue | LastValue | MinBy | MaxBy)
+    }
+
     /// True if the state can grow with every record, however small the records are.
     pub fn grows(self) -> bool {
         use AggregateFunction::*;

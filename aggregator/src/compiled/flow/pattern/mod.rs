@@ -46,6 +46,17 @@ struct Step {
 }
 
 impl Pattern {
+    pub fn registers(&self) -> &[Register] {
+        &self.registers
+    }
+
+    /// The conditions and the columns, by name. Their fields are the registers.
+    pub fn expressions(&self) -> impl Iterator<Item = (&str, &Expression)> {
+        let conditions = self.steps.iter().map(|it| (&it.name, &it.condition));
+        let all = conditions.chain(self.value.iter().map(|(name, it)| (name, it)));
+        all.map(|(name, it)| (name.as_str(), &it.expression))
+    }
+
     pub fn compile(declared: &declaration::Pattern, compiler: &mut FlowCompiler<'_>) -> Pattern {
         let declaration::Pattern {
             place,

@@ -6,7 +6,8 @@ use smallvec::SmallVec;
 
 use crate::compiled::tree::{Loaded, SortKey};
 use crate::types::codec::{CodecError, Reader, put_bool, put_bytes, put_unsigned};
-use crate::types::value::{Value, read_instant};
+use crate::types::timestamp::Epoch;
+use crate::types::value::Value;
 use crate::windowing::accumulator::Position;
 use crate::windowing::accumulator::retractable::read_value;
 
@@ -23,9 +24,15 @@ pub(super) struct Ordered {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Key {
     value: Value<'static>,
+    /// The nanoseconds after the millisecond of a timestamp.
+    nanos: u32,
     is_descending: bool,
     nulls_first: bool,
 }
+
+/// The bits of the byte after an encoded key. The legacy planner's keys have no nanoseconds.
+const IS_DESCENDING: u8 = 1;
+const HAS_NANOS: u8 = 2;
 
 impl Ordered {
     /// The overhead of a row in [`Ordered::bytes`], without its keys.
@@ -43,6 +50,7 @@ impl Ordered {
     /// Takes the row's event time as the first key, which it was read from.
     pub fn go_by_time(&mut self) {
         if let Some(first) = self.keys.first_mut() {
+            first.nanos = Epoch::of(&first.value).map_or(first.nanos, |it| it.nanos);
             first.value = Value::Timestamp(self.position.event_time);
             self.prefers_later = first.is_descending;
         }
@@ -63,20 +71,24 @@ impl Ordered {
     ) -> Result<Ordered, String> {
         let key = |key: &SortKey| {
             let value = key.value.value(row, position)?;
-            let time = if let Value::String(text) = &value {
-                read_instant(text)
-            } else {
-                None
+            let time = match key.is_exact {
+                true => value.sorted_instant(),
+                false => value.instant().map(|(time, _)| (time, 0)),
             };
             Ok(Key {
-                value: time.map_or_else(|| value.into_owned(), Value::Timestamp),
+                value: time.map_or_else(|| value.into_owned(), |it| Value::Timestamp(it.0)),
+                nanos: time.map_or(0, |it| it.1),
                 is_descending: key.is_descending,
                 nulls_first: key.nulls_first,
             })
         };
+        let may_be_epoch = keys.first().is_some_and(|key| key.may_be_epoch);
         let keys: SmallVec<_> = keys.iter().map(key).collect::<Result<_, String>>()?;
-        let is_latest_first =
-            |key: &Key| key.is_descending && matches!(key.value, Value::Timestamp(_));
+        let is_latest_first = |key: &Key| {
+            key.is_descending
+                && (matches!(key.value, Value::Timestamp(_))
+                    || may_be_epoch && Epoch::of(&key.value).is_some())
+        };
         Ok(Ordered {
             prefers_later: prefers_later || keys.first().is_some_and(is_latest_first),
             keys,
@@ -109,7 +121,13 @@ impl Ordered {
         put_unsigned(out, self.keys.len() as u64);
         for key in &self.keys {
             key.value.encode_typed(out);
-            put_bool(out, key.is_descending);
+            let has_nanos = key.nanos > 0;
+            out.push(
+                (u8::from(key.is_descending) * IS_DESCENDING) | (u8::from(has_nanos) * HAS_NANOS),
+            );
+            if has_nanos {
+                put_unsigned(out, key.nanos.into());
+            }
             put_bool(out, key.nulls_first);
         }
         put_bool(out, self.prefers_later);
@@ -120,9 +138,16 @@ impl Ordered {
     pub fn decode(reader: &mut Reader<'_>) -> Result<Ordered, CodecError> {
         let mut keys = SmallVec::new();
         for _ in 0..reader.count()? {
+            let (value, flags) = (read_value(reader)?, reader.byte()?);
+            let nanos = match flags & !IS_DESCENDING {
+                0 => Some(0),
+                HAS_NANOS => u32::try_from(reader.unsigned()?).ok(),
+                _ => None,
+            };
             keys.push(Key {
-                value: read_value(reader)?,
-                is_descending: reader.bool()?,
+                value,
+                nanos: nanos.ok_or_else(|| reader.invalid("a sort key".to_owned()))?,
+                is_descending: flags & IS_DESCENDING != 0,
                 nulls_first: reader.bool()?,
             });
         }
@@ -164,6 +189,7 @@ impl Ord for Key {
             self.is_descending
         };
         let order = self.value.total_cmp(&other.value);
+        let order = order.then(self.nanos.cmp(&other.nanos));
         if is_reversed { order.reverse() } else { order }
     }
 }

@@ -64,8 +64,31 @@ impl Compiler<'_, '_> {
         let on_null = invocation.on_null.as_ref();
         constants
             .extend(on_null.map(|it| Constant::AbsentOnNull(*it == JsonNullClause::AbsentOnNull)));
-        let call = Call::node(function, with_times_read_alike(operands), constants);
-        returned(expr, call, invocation)
+        let mut arguments = Vec::new();
+        for (parameter, mut node) in with_times_read_alike(operands) {
+            if parameter == Parameter::Time {
+                self.infer_unit(&mut node);
+            }
+            arguments.push(node);
+        }
+        if matches!(&constants[..], [Constant::InputFormat(format)] if format.lacks_year()) {
+            arguments.push(self.timestamp_for_year(expr, depth)?);
+        }
+        returned(expr, Call::node(function, arguments, constants), invocation)
+    }
+
+    /// The record's timestamp, which supplies the year that a format lacks.
+    fn timestamp_for_year(&mut self, call: &Expr, depth: usize) -> Result<Node, CompileError> {
+        let mut error = refuse(call, "the format needs a year (yyyy or %Y)");
+        if self.has_legacy_planner() {
+            return Err(error);
+        }
+        self.require(Required::Level32);
+        let remedy = "the year can come from the record's timestamp only in an expression over the \
+                      records of one topic, so call the function in a subquery or an aggregate";
+        error.suggestion = Some(remedy.to_owned());
+        let timestamp = self.node(&Expr::Identifier("_timestamp".into()), depth);
+        timestamp.map(|(node, _)| node).map_err(|_| error)
     }
 
     pub(super) fn operand(
@@ -139,16 +162,16 @@ fn check_literal(
 }
 
 /// A sender writes all its times alike, so other fields are read like the job's time field.
-fn with_times_read_alike(operands: Vec<(Parameter, Node)>) -> Vec<Node> {
+fn with_times_read_alike(operands: Vec<(Parameter, Node)>) -> Vec<(Parameter, Node)> {
     let of_time_field = operands.iter().find_map(|(_, node)| match node {
         Node::EventTime(_, field) => Some(field.clone()),
         _ => None,
     });
     let read_alike = |(parameter, node)| match (parameter, node, &of_time_field) {
         (Parameter::Time, node @ Node::Field { .. }, Some(field)) => {
-            Node::EventTime(Box::new(node), field.clone())
+            (parameter, Node::EventTime(Box::new(node), field.clone()))
         }
-        (_, node, _) => node,
+        (_, node, _) => (parameter, node),
     };
     operands.into_iter().map(read_alike).collect()
 }

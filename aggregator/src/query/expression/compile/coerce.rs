@@ -73,10 +73,8 @@ impl Projection {
         function: Option<AggregateFunction>,
         value: Option<&Expression>,
     ) {
-        use AggregateFunction::{FirstValue, LastValue, Max, MaxBy, Min, MinBy};
-        let picks = |it| matches!(it, Min | Max | FirstValue | LastValue | MinBy | MaxBy);
         let node = match value
-            .filter(|_| function.is_none_or(picks))
+            .filter(|_| function.is_none_or(AggregateFunction::picks))
             .map(|it| &it.node)
         {
             // An aggregate with a FILTER.

@@ -5,6 +5,7 @@ mod aggregate;
 mod call;
 mod coerce;
 pub(super) mod conjuncts;
+mod epochs;
 pub(super) mod matches;
 mod names;
 pub(super) mod operands;
@@ -34,6 +35,7 @@ use crate::types::value::{Value, nearest_double};
 
 pub(super) use call::check_clauses;
 pub(crate) use coerce::TIME_AS_NUMBER;
+pub(crate) use epochs::names_clock;
 pub(crate) use names::CLOCKS;
 pub(super) use names::bare_name;
 pub(super) use parse::parse;
@@ -155,6 +157,23 @@ pub fn compile_over_columns(
     over_results(&parse(text)?, columns, None)
 }
 
+/// Like [`compile_over_columns`], for an alert rule of either planner.
+pub(crate) fn compile_rule(
+    text: &str,
+    columns: &[ResultName<'_>],
+    has_legacy_planner: bool,
+) -> Result<(Expression, BTreeSet<usize>), CompileError> {
+    let mut used = BTreeSet::new();
+    let mut compiler = Compiler::new(Scope::Result {
+        columns,
+        used: &mut used,
+        inner: None,
+    });
+    compiler.is_of_current_rule = !has_legacy_planner;
+    let expression = compiler.expression(&parse(text)?)?;
+    Ok((expression, used))
+}
+
 fn over_results(
     parsed: &Expr,
     columns: &[ResultName<'_>],
@@ -215,6 +234,8 @@ struct Compiler<'p, 'i> {
     /// The nodes so far, and how many of them stand for computed columns.
     nodes: usize,
     expanded_nodes: usize,
+    /// True in an alert rule of the current planner, which differs only in `epochs.rs`.
+    is_of_current_rule: bool,
 }
 
 /// The meaning of names.
@@ -249,6 +270,7 @@ impl<'p, 'i> Compiler<'p, 'i> {
             depth: 0,
             nodes: 0,
             expanded_nodes: 0,
+            is_of_current_rule: false,
         }
     }
 
@@ -424,6 +446,7 @@ impl<'p, 'i> Compiler<'p, 'i> {
                     value: Box::new(value),
                     low: bound(),
                     high: bound(),
+                    infers_units: self.infers_units(),
                     negated: *negated,
                 })
             }
@@ -562,7 +585,12 @@ impl<'p, 'i> Compiler<'p, 'i> {
         let (left, mut right) = self.compared(left, &[right], depth)?;
         let right = right.pop().unwrap_or(NULL);
         Ok((
-            Node::Compare(comparison, Box::new(left), Box::new(right)),
+            Node::Compare(
+                comparison,
+                Box::new(left),
+                Box::new(right),
+                self.infers_units(),
+            ),
             StaticType::Boolean,
         ))
     }

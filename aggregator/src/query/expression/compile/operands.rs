@@ -96,6 +96,7 @@ impl Compiler<'_, '_> {
         }
         let all: Vec<&Expr> = [first].into_iter().chain(others.iter().copied()).collect();
         self.compare_in_event_time(&all, &types, &mut nodes);
+        self.infer_compared_unit(&all, &mut nodes);
         let left = nodes.remove(0);
         Ok((left, nodes))
     }

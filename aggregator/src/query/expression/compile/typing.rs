@@ -17,6 +17,8 @@ pub(crate) struct Typing {
     has_conversions: bool,
     /// Their texts. Both planners have such divisions, but the current one knows more types.
     integer_divisions: BTreeSet<String>,
+    /// The operands whose unit is inferred. The legacy planner has those of a source's job.
+    inferred_units: usize,
 }
 
 impl Typing {
@@ -31,10 +33,19 @@ impl Typing {
     pub(crate) fn differs_from(&self, legacy: &Typing) -> bool {
         self.has_conversions || self.integer_divisions != legacy.integer_divisions
     }
+
+    /// True if a number that the legacy planner takes for milliseconds may be in another unit.
+    pub(crate) fn infers_more_units(&self, legacy: &Typing) -> bool {
+        self.inferred_units > legacy.inferred_units
+    }
 }
 
 pub(super) fn note_conversion() {
     note(|typing| typing.has_conversions = true);
+}
+
+pub(super) fn note_inferred_unit() {
+    note(|typing| typing.inferred_units += 1);
 }
 
 pub(super) fn note_integer_division(division: &impl ToString) {

@@ -97,8 +97,12 @@ impl<'c, 'r> Arguments<'c, 'r> {
 
     /// The date and time in UTC.
     pub(super) fn time(&self, at: usize) -> Fallible<DateTime> {
-        time_of(self.value(at))
-            .ok_or_else(|| self.error("needs a time: ISO-8601 text, or milliseconds since 1970"))
+        // The reason of a dead letter is in the log, where the legacy planner's must stay the same.
+        let reason = match self.call.declared {
+            Some(_) => "needs a time: ISO-8601 text, or an epoch number",
+            None => "needs a time: ISO-8601 text, or milliseconds since 1970",
+        };
+        time_of(self.value(at)).ok_or_else(|| self.error(reason))
     }
 
     /// The constant at this position among the constants, if `pick` takes it.
@@ -112,7 +116,13 @@ impl<'c, 'r> Arguments<'c, 'r> {
     }
 
     pub(super) fn compare(&self, left: &Value<'_>, right: &Value<'_>) -> Fallible<Ordering> {
-        let order = left.compare_as_written(right);
+        let as_times = || {
+            self.call
+                .declared
+                .as_ref()
+                .and(left.compare_with_epoch(right))
+        };
+        let order = left.compare_as_written(right).or_else(as_times);
         order.ok_or_else(|| self.error(incomparable(left, right)))
     }
 

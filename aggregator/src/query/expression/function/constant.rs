@@ -140,11 +140,7 @@ impl Constant {
 
 fn read_input_format(format: &str) -> Result<TimeReading, String> {
     let reading = TimeReading::new(None, Some(format), None);
-    let reading = reading.map_err(|reason| format!("the format {reason}"))?;
-    match reading.lacks_year() {
-        true => Err("the format needs a year (yyyy or %Y)".to_owned()),
-        false => Ok(reading),
-    }
+    reading.map_err(|reason| format!("the format {reason}"))
 }
 
 fn choose(choices: &[&'static str], argument: &Expr) -> Result<&'static str, String> {

@@ -8,7 +8,7 @@ use super::{Call, Constant, Function, Parameter, Returns};
 use crate::formats::decode::children;
 use crate::query::expression::Node;
 use crate::types::declared::DeclaredType;
-use crate::types::timestamp::TimeReading;
+use crate::types::timestamp::{Epoch, TimeReading};
 use crate::types::value::{Value, sortable_text};
 
 /// A spelling of times in which equal times have equal bytes. Where the first three meet, the last
@@ -25,6 +25,8 @@ pub(crate) enum TimeForm {
     JoinKey,
     /// See [`Value::sortable_time`]. Numbers stay numbers.
     Sortable,
+    /// Like `Utc` for an epoch time and for [`Value::open_end`]. Any other text stays as it is.
+    Epoch,
 }
 
 impl TimeForm {
@@ -33,14 +35,25 @@ impl TimeForm {
         if self == TimeForm::Sortable {
             return value.sortable_time();
         }
-        let (time, below) = value.instant().or_else(|| {
-            let any = || time_of(value).map(to_milliseconds);
-            let Some(number) = value.to_number() else {
-                return Some((any()?, ""));
-            };
-            let epoch = TimeReading::default().read(&number, -1).ok();
-            Some((epoch.or(any().filter(|_| self == TimeForm::JoinKey))?, ""))
-        })?;
+        let digits;
+        let (time, below) = match (Epoch::of(value), self) {
+            // The other side of a join may be the time field, which has only milliseconds.
+            (Some(epoch), TimeForm::JoinKey) => (epoch.milliseconds, ""),
+            (Some(epoch), _) => {
+                digits = epoch.below_millisecond();
+                (epoch.milliseconds, &*digits)
+            }
+            (None, TimeForm::Epoch) if !value.is_number() => (value.open_end()?, ""),
+            (None, _) => value.instant().or_else(|| {
+                let any = || time_of(value).map(to_milliseconds);
+                let Some(number) = value.to_number() else {
+                    return Some((any()?, ""));
+                };
+                // Such as 20260302100100.
+                let date = TimeReading::default().read(&number, -1).ok();
+                Some((date.or(any().filter(|_| self == TimeForm::JoinKey))?, ""))
+            })?,
+        };
         let text = || sortable_text(time, below);
         Some(match (self, below) {
             (TimeForm::Local, _) => string(local_text(&text(), 0)),

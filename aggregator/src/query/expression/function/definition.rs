@@ -59,7 +59,7 @@ pub(crate) enum Parameter {
     LongOrText,
     /// The position in an array, or the key in a map.
     Subscript,
-    /// A timestamp, a text that spells one, or milliseconds since the epoch.
+    /// A timestamp, a text that spells one, or an epoch number: see `compile/epochs.rs`.
     Time,
     /// The name of a time zone.
     Zone,

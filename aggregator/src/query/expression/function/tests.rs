@@ -6,6 +6,7 @@ use super::*;
 use crate::formats::decode::Projection;
 use crate::query::expression::compile;
 use crate::tests::cases::evaluate;
+use crate::tests::epochs::spellings;
 
 #[test]
 fn every_example_calls_its_function_and_has_its_result() {
@@ -90,5 +91,31 @@ fn no_arguments_cause_a_panic_or_an_unbounded_result() {
                 }
             }
         });
+    }
+}
+
+proptest::proptest! {
+    #![proptest_config(proptest::prelude::ProptestConfig::with_cases(20))]
+
+    /// Puts fields in the place of the times of each example.
+    #[test]
+    fn every_function_reads_a_time_alike_in_all_units(
+        times in [315_532_801..7_258_118_400_i64, 315_532_801..7_258_118_400_i64],
+        fraction in proptest::sample::select(&[0, 250_000_000, 999_999_999][..]),
+    ) {
+        let literal = regex::Regex::new(r"(DATE )?'(20\d\d-[^']*|soon)'|\d{13}").unwrap();
+        let [t, u] = times.map(|seconds| spellings(seconds * 1_000_000_000 + fraction));
+        let takes_time = |it: &&Function| it.parameters().take(9).any(|it| it == Parameter::Time);
+        for function in Function::all().filter(takes_time) {
+            let call = literal.replace(function.example.0, "t");
+            let call = literal.replace(&call, "u");
+            assert_ne!(call, function.example.0);
+            let result = |t: &str, u: &str| evaluate(&call, &format!(r#"{{"t":{t},"u":{u}}}"#));
+            let expected = result(&t[0], &u[0]).unwrap();
+            assert_ne!(expected, "null", "{call}");
+            for (t, u) in t.iter().zip(u.iter().rev()) {
+                assert_eq!(result(t, u).as_ref(), Ok(&expected), "{call} of {t} and {u}");
+            }
+        }
     }
 }

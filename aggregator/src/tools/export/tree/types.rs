@@ -3,7 +3,7 @@
 use sqlparser::ast::{BinaryOperator, DataType, Expr};
 
 use crate::formats::decode::naming::Naming;
-use crate::query::expression::{Invocation, Returns, TimeForm, time_literal};
+use crate::query::expression::{Invocation, Returns, TimeForm, names_clock, time_literal};
 use crate::tools::export::expression::{Scope, Translator, Type, Typed};
 use crate::types::declared::DeclaredType;
 
@@ -70,6 +70,14 @@ impl Translator<'_> {
             });
         }
         Ok(Some(translated))
+    }
+
+    /// True if the job infers the unit of this number where it is used as a time.
+    pub fn infers_unit(&self, number: &Expr) -> bool {
+        let declared = self.type_of(number);
+        let is_declared = self.has_types() && declared != DeclaredType::Unknown;
+        let is_clock = declared.is_integer() && names_clock(&number.to_string());
+        !self.job.has_legacy_planner() && !is_declared && !is_clock
     }
 
     fn type_of(&self, expr: &Expr) -> DeclaredType {

@@ -363,10 +363,15 @@ fn format(call: &Arguments<'_, '_>, time: DateTime) -> Outcome<'static> {
     ))
 }
 
-/// Reads the first argument by the call's format. `zone` applies if the text names none.
+/// Reads the first argument by the call's format. `zone` applies if the text names none. If the
+/// format lacks the year, the compiler has added the record's timestamp as the last argument.
 fn read(call: &Arguments<'_, '_>, zone: Option<&TimeZone>) -> Fallible<Option<DateTime>> {
     let format = call.constant(0, Constant::input_format)?;
-    let time = format.read_text_in(&call.value(0).to_text(), zone);
+    let sent_ms = match call.values.last() {
+        Some(Value::Int(sent_ms @ 0..)) if format.lacks_year() => Some(*sent_ms),
+        _ => None,
+    };
+    let time = format.read_text_in(&call.value(0).to_text(), zone, sent_ms);
     Ok(time.and_then(from_milliseconds))
 }
 

@@ -1,0 +1,52 @@
+//! Finds epoch times that are taken for milliseconds although they have another unit: those of
+//! declared columns, and any under the legacy planner.
+
+use super::sites::Sampler;
+use super::texts::name_of;
+use super::{Warning, WarningKind};
+use crate::compiled::plan::Plan;
+use crate::query::expression::{Node, Parameter};
+use crate::types::declared::DeclaredType;
+use crate::types::timestamp::{Epoch, Unit};
+
+/// The warning for a call whose time is such a number in the samples.
+pub(super) fn in_node(
+    plan: &Plan,
+    place: &str,
+    node: &Node,
+    sample: Sampler<'_>,
+) -> Option<Warning> {
+    let Node::Call(call) = node else {
+        return None;
+    };
+    let parameters = call.function.parameters().filter(|it| !it.is_constant());
+    let mut times = parameters
+        .zip(&call.arguments)
+        .filter(|(parameter, node)| *parameter == Parameter::Time && node.as_written() == *node);
+    let (time, unit) = times.find_map(|(_, time)| {
+        let values = sample(time);
+        let mut units = values.iter().filter_map(Epoch::of).map(|it| it.unit);
+        Some((time, units.find(|unit| *unit != Unit::Ms)?))
+    })?;
+    let name = name_of(time).unwrap_or("…");
+    let (units, outcome, converted) = match unit {
+        Unit::S => ("seconds", "fall into 1970", format!("{name}, 0")),
+        Unit::Us => ("microseconds", "are no times", format!("{name} / 1000, 3")),
+        _ => (
+            "nanoseconds",
+            "are no times",
+            format!("{name} / 1000000, 3"),
+        ),
+    };
+    let mut advice = format!("they {outcome}: write to_timestamp_ltz({converted})");
+    if plan.has_legacy_planner() && time.declared_type() == DeclaredType::Unknown {
+        let topic = &plan.topic;
+        advice.push_str(". From metadata.version 32 on, a new job infers the unit: ");
+        advice.push_str(&match plan.rules {
+            Some(_) => format!("delete topic '{topic}' and apply it again"),
+            None => format!("streamgauge job reset {topic} --from earliest"),
+        });
+    }
+    let summary = format!("`{place}` read epoch {units} as milliseconds");
+    Some(Warning::new(WarningKind::BadValues, summary, &advice))
+}
