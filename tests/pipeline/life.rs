@@ -62,7 +62,10 @@ fn a_declaration_is_tried_on_the_newest_records_and_nothing_changes() {
             (0, "9"),
         ],
     );
-    let tried = on(&broker, "job test -f - --last 6", COUNTS);
+    let unbounded = on(&broker, "job test -f - --last 6", COUNTS);
+    assert!(unbounded.stdout.contains(":12}\n"), "{}", unbounded.stdout);
+    let bounded = COUNTS.replace("field: t", "field: t, max_out_of_orderness: 0s");
+    let tried = on(&broker, "job test -f - --last 6", &bounded);
     let totals: Vec<&str> = tried
         .stdout
         .lines()

@@ -10,6 +10,7 @@ mod examples;
 mod flows;
 mod full_state;
 mod health;
+mod history;
 mod jobs;
 mod life;
 mod limits;

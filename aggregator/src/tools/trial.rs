@@ -24,8 +24,18 @@ pub struct Trial {
 }
 
 impl Trial {
-    /// `sources` has the [`crate::compiled::flow::source_id`] of each partition with records.
-    pub fn new(mut plan: Plan, sources: &[i32], now_ms: i64) -> Trial {
+    /// `sources` has the [`crate::compiled::flow::source_id`] of each partition with records. These
+    /// count as stored when the job begins; see [`Plan::holds_history`].
+    pub fn new(plan: Plan, sources: &[i32], now_ms: i64) -> Trial {
+        let mut trial = Trial::live(plan, sources, now_ms);
+        for source in sources {
+            trial.combiner.set_history(*source, i64::MAX);
+        }
+        trial
+    }
+
+    /// Like [`Trial::new`], for records that arrive after the job has begun.
+    pub fn live(mut plan: Plan, sources: &[i32], now_ms: i64) -> Trial {
         // The end of the records would otherwise give a day of empty windows.
         plan.forget_after_ms = None;
         let (plan, count) = (Arc::new(plan), sources.len() as i32);
@@ -77,6 +87,7 @@ impl Trial {
 
     /// Call this after the last record of each source partition.
     pub fn end(&mut self, source: i32) -> Result<(), String> {
+        self.combiner.end_history(source);
         self.combiner
             .advance_watermark(source, END_OF_TIME)
             .map_err(|error| error.to_string())
@@ -95,6 +106,9 @@ impl Trial {
 
     /// Ends the trial.
     pub fn conclude(mut self) -> Result<Outcome, String> {
+        for source in self.combiner.unsurveyed() {
+            self.combiner.end_history(source);
+        }
         self.flush()?;
         Ok(Outcome {
             outputs: self.outputs,

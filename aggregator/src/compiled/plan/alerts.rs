@@ -61,6 +61,7 @@ impl Plan {
             flow: None,
             latest: None,
             has_periodic_watermarks: false,
+            declares_disorder: false,
             tree: None,
             is_table: false,
             omitted_bounds: Vec::new(),

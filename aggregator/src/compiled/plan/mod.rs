@@ -17,6 +17,7 @@ mod chain;
 mod columns;
 mod folding;
 mod formats;
+mod history;
 mod job;
 mod joins;
 mod large_records;
@@ -47,6 +48,7 @@ use crate::windowing::window::WindowAssigner;
 pub(crate) use aggregation::Aggregation;
 pub(crate) use arguments::Arguments;
 pub(crate) use folding::{Folding, Readings};
+pub(crate) use history::PlainTime;
 
 pub use crate::query::event_time::EventTime;
 pub use crate::types::timestamp::{TimeReading, read_timestamp, timestamp_text};
@@ -98,6 +100,7 @@ pub struct Plan {
     /// The bounds of their windows that results have only in their keys.
     pub(crate) omitted_bounds: Vec<&'static str>,
     has_periodic_watermarks: bool,
+    declares_disorder: bool,
     rows: Rows,
     functions: Vec<AggregateFunction>,
     arguments: Arguments,
@@ -171,6 +174,7 @@ impl Plan {
             is_table,
             omitted_bounds: Vec::new(),
             has_periodic_watermarks: declaration.has_periodic_watermarks,
+            declares_disorder: declaration.declares_disorder,
             window,
             event_time: EventTime::Record,
             max_out_of_orderness_ms: declaration.time.max_out_of_orderness_ms,

@@ -60,7 +60,7 @@ pub(crate) struct Scan {
     /// If an ORDER BY has chosen the time field: the cause of each error in reading that field.
     pub order_error: Option<String>,
     /// True if a record whose time field holds no time goes by its timestamp.
-    pub(super) has_optional_time: bool,
+    pub has_optional_time: bool,
     pub outer_names: Option<OuterNames>,
     pub parent: Edge,
     /// The position of the topic among those that patterns have discovered.

@@ -20,6 +20,7 @@ impl<J: Job> Combiner<J> {
         let sole = self.is_sole();
         let over_by_clock = self.over_by_clock(now_ms);
         let wanted = self.wanted_report;
+        let reports_early = self.reports_early && !self.defers_reports();
         let unheld = self.unheld_watermark(self.internals.get(index)?);
         let internal = self.internals.get_mut(index)?;
         let report_to = over_by_clock.filter(|time| {
@@ -36,7 +37,7 @@ impl<J: Job> Combiner<J> {
         // Events change windows when they are released.
         internal.open_panes.have_changed |=
             reaches_awaited || report_to.is_some() && internal.awaited.is_some();
-        let is_early_due = self.reports_early
+        let is_early_due = reports_early
             && internal.open_panes.have_changed
             && match self.job.emission() {
                 Emission::OnClose => false,

@@ -228,6 +228,9 @@ impl<J: Job> Combiner<J> {
             .sources
             .get_mut(&source_partition)
             .ok_or(CombineError::NotAssigned(source_partition))?;
+        if source.hold.is_some() {
+            return Ok(());
+        }
         let quiet_ms = now_ms
             .min(source.complete_at_ms)
             .saturating_sub(source.active_at_ms);

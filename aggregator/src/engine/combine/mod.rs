@@ -32,6 +32,9 @@
 //! idle. All records of such a partition go to merge whole, until [`Combiner::confirm_active`] says
 //! that merge waits for it again.
 //!
+//! **History.** Unless the job declares a bound on out-of-orderness, a partition's watermark stays
+//! below the unread records that were stored when the job began (`history.rs`).
+//!
 //! **Idleness.** A partition without records for the job's idle timeout holds back the watermark
 //! only for a short grace period (`idleness.rs`). When all partitions are idle, the greatest
 //! watermark counts (see watermark.rs).
@@ -65,10 +68,12 @@ pub mod digest;
 pub mod due;
 mod flush;
 mod fold;
+mod history;
 mod idleness;
 mod lanes;
 mod open_panes;
 pub mod pending;
+pub mod survey;
 pub mod tally;
 
 use std::cmp::Reverse;
@@ -95,6 +100,7 @@ use backlog::Backlog;
 pub use counters::{BAD_REASONS_MAX, BAD_VALUE_BYTES_MAX, BadRecord, BadRecords, CombinerCounters};
 use counting::Counting;
 use fold::known_rows::KnownRows;
+use history::{History, Hold};
 use idleness::Grace;
 use lanes::Lanes;
 use open_panes::OpenPanes;
@@ -201,6 +207,7 @@ pub struct Combiner<J: Job> {
     lanes: Lanes,
     encoded_bytes: usize,
     backlog: Backlog,
+    history: History,
     /// The watermark of the sources: the highest it has been since the last one was assigned.
     watermark: i64,
     grace: Grace,
@@ -223,6 +230,8 @@ struct Source {
     leader_epoch: i32,
     next_offset: i64,
     state: SourceWatermark,
+    /// Set while the partition has unread history.
+    hold: Option<Hold>,
     /// When the last record with a usable event time was read, or when the partition was assigned.
     active_at_ms: i64,
     /// While the partition is idle, the watermark may pass its own up to here.
@@ -302,6 +311,7 @@ impl<J: Job> Combiner<J> {
             bypass_left: 0,
             lanes: Lanes::default(),
             backlog: Backlog::default(),
+            history: History::default(),
             scratch: Default::default(),
             config,
             sources: BTreeMap::new(),
@@ -409,6 +419,7 @@ impl<J: Job> Combiner<J> {
             leader_epoch,
             next_offset,
             state,
+            hold: None,
             active_at_ms: now_ms,
             idle_to: self.first_idle_to(source_partition),
             versions_to: WATERMARK_MIN,
@@ -465,11 +476,12 @@ impl<J: Job> Combiner<J> {
         let waiting = tables.filter(|source| source.expects_versions && source.state.idle);
         let complete_to = waiting.map(Source::versions_max).min().unwrap_or(i64::MAX);
         let known = available.iter().filter_map(|partition| {
-            let watermark = self.sources.get(partition)?.state.watermark;
-            let depth = self.job.lookup_depth(*partition);
+            let source = self.sources.get(partition)?;
+            let (watermark, depth) = (source.state.watermark, self.job.lookup_depth(*partition));
             (depth > 0 || watermark <= complete_to).then_some((
                 Reverse(depth),
                 watermark,
+                source.own_watermark(),
                 *partition,
             ))
         });
@@ -527,25 +539,23 @@ impl<J: Job> Combiner<J> {
             });
         }
         if header.is_control() {
-            source.next_offset = end_offset;
+            self.skip_to(source_partition, end_offset)?;
             return Ok(Added {
                 next_offset: end_offset,
                 complete: true,
             });
         }
+        self.pass_history(source_partition, header.base_offset);
         let records = open().map_err(|error| failed(header.base_offset, error))?;
         let result = self.add_records(source_partition, &records, now_ms);
         let complete =
             result.map_err(|error| failed(header.base_offset, BatchError::Records(error)))?;
-        let source = self
-            .sources
-            .get_mut(&source_partition)
-            .ok_or(CombineError::NotAssigned(source_partition))?;
         if complete {
-            source.next_offset = end_offset;
+            self.skip_to(source_partition, end_offset)?;
         }
+        let next_offset = self.next_offset(source_partition);
         Ok(Added {
-            next_offset: source.next_offset,
+            next_offset: next_offset.ok_or(CombineError::NotAssigned(source_partition))?,
             complete,
         })
     }
@@ -568,6 +578,7 @@ impl<J: Job> Combiner<J> {
             .get_mut(&source_partition)
             .ok_or(CombineError::NotAssigned(source_partition))?;
         source.next_offset = source.next_offset.max(offset);
+        self.pass_history(source_partition, offset);
         Ok(())
     }
 
@@ -582,7 +593,7 @@ impl<J: Job> Combiner<J> {
             .sources
             .get_mut(&source_partition)
             .ok_or(CombineError::NotAssigned(source_partition))?;
-        source.state.raise(at_least);
+        source.raise(at_least);
         self.grace.raise(at_least);
         self.advance_watermark_of_job();
         Ok(())
@@ -633,6 +644,8 @@ impl<J: Job> Combiner<J> {
     /// Takes out everything pending: at most one batch for each internal partition. Each is to be
     /// appended as one record batch, in the order of the flushes.
     pub fn flush(&mut self, now_ms: i64) -> Vec<PartialBatch> {
+        let flushed_bytes = self.history.flushed_bytes;
+        self.history.flushed_bytes = flushed_bytes.saturating_add(self.pending_bytes());
         self.encode_rows();
         self.distribute_tallies();
         if self.job.has_periodic_watermarks() {

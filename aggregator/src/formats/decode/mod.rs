@@ -21,6 +21,7 @@ mod json;
 mod json_text;
 mod layouts;
 mod lines;
+pub(crate) mod member_times;
 pub(crate) mod naming;
 mod pattern;
 mod projection;

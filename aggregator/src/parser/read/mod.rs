@@ -412,6 +412,7 @@ impl Reader<'_> {
             required: Required::default(),
             schema: Default::default(),
             has_periodic_watermarks: false,
+            declares_disorder: self.find(&mapping, "time").is_some_and(time::has_bound),
             omitted_bounds: take(&mut query.settings.omitted_bounds),
             tree: None,
             ad_hoc: None,

@@ -153,6 +153,7 @@ impl Reader<'_> {
             required: Default::default(),
             schema: Default::default(),
             has_periodic_watermarks: false,
+            declares_disorder: false,
             omitted_bounds: Vec::new(),
             tree: None,
             ad_hoc: None,

@@ -118,6 +118,14 @@ impl Reader<'_> {
     }
 }
 
+/// True if the field `time` has a bound on out-of-orderness, even one of zero.
+pub(super) fn has_bound(time: &Node) -> bool {
+    let is_bound = |(key, value): &(Text, Node)| {
+        key.text == "max_out_of_orderness" && !matches!(value.kind, Kind::Null)
+    };
+    matches!(&time.kind, Kind::Map(entries) if entries.iter().any(is_bound))
+}
+
 /// Gives the time field of each join those settings of the job that it leaves out.
 pub(super) fn inherit_time(joins: &mut [Join], of_job: &Time) {
     let times = joins.iter_mut().filter_map(|join| join.time.as_mut());

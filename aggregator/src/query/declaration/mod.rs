@@ -194,6 +194,9 @@ pub struct Declaration {
     /// See [`crate::compiled::job::Job::has_periodic_watermarks`].
     #[schemars(skip)]
     pub(crate) has_periodic_watermarks: bool,
+    /// True if `time.max_out_of_orderness` or a WATERMARK is written.
+    #[schemars(skip)]
+    pub(crate) declares_disorder: bool,
     /// The bounds of their windows that results have only in their keys.
     #[schemars(skip)]
     pub(crate) omitted_bounds: Vec<&'static str>,
@@ -242,7 +245,7 @@ pub struct Time {
     /// The time zone of timestamps that have none, such as Asia/Kolkata. Default: UTC.
     pub time_zone: Option<String>,
     /// How far a record's event time can be behind the latest event time without being late, such
-    /// as 5s. Default: 0s, as in Flink.
+    /// as 5s. Default: 0s, except that the records stored when the job begins count in any order.
     #[schemars(rename = "max_out_of_orderness", with = "Option<String>")]
     pub max_out_of_orderness_ms: i64,
     /// The time without records after which a source partition is idle and no longer holds back the

@@ -173,6 +173,7 @@ impl Declaration {
         self.having = root.having.as_ref().map(Scalar::to_text);
         self.from = plan.root.sources().next().cloned().unwrap_or_default();
         self.has_periodic_watermarks = plan.root.scans().any(|scan| scan.has_periodic_watermarks);
+        self.declares_disorder |= (plan.root.scans()).any(|scan| scan.watermark_column.is_some());
         // The legacy planner makes a plan only of what level 30 lacks.
         let has_legacy_planner = self.has_legacy_planner();
         self.required

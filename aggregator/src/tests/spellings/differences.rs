@@ -3,7 +3,7 @@
 //! Three more are part of the comparison in `mod.rs`: a job adds the columns of its key to its
 //! outermost aggregation, ad hoc queries name unnamed columns, and declared types spell times.
 
-use super::Aspect::{Refusal, Rows, Warnings};
+use super::Aspect::{Refusal, Rows, Unreadable, Warnings};
 use super::Difference;
 use super::Spelling::{AdHoc, Backlog, BehindWith, DeclaredTables, LegacyPlanner, Sql, Subquery};
 use super::runs::writes_table_late;
@@ -16,11 +16,28 @@ type Rule = (&'static str, fn(&Difference<'_>) -> bool);
 
 const MEANT: &[Rule] = &[
     (
-        "the order of reading decides which records are behind the watermark; ad hoc, none is",
+        "the order of reading decides which live records are late, and which stored ones if the \
+         job declares a bound; ad hoc, none is",
         |it| {
             let has_stragglers = it.outcomes.iter().any(|outcome| outcome.has_stragglers);
             let may_differ = it.case.has_stragglers || has_stragglers && !it.case.is_random;
-            matches!(it.spelling, Backlog | AdHoc) && it.aspect != Refusal && may_differ
+            let has_late =
+                it.spelling == Backlog || it.spelling == AdHoc && !it.plan.holds_history();
+            has_late && it.aspect != Refusal && may_differ
+        },
+    ),
+    (
+        "with the legacy planner, stored records can be late although the job declares no bound",
+        |it| {
+            let [current, legacy] = it.outcomes.map(|outcome| outcome.has_stragglers);
+            it.spelling == LegacyPlanner && it.plan.holds_history() && legacy && !current
+        },
+    ),
+    (
+        "a join's condition that fails on a pair counts the record that is read second",
+        |it| {
+            let is_regular = it.text.contains("a.x < b.x") && it.plan.has_unbounded_state();
+            matches!(it.spelling, Backlog | AdHoc) && it.aspect == Unreadable && is_regular
         },
     ),
     (

@@ -59,6 +59,18 @@ fn random_jobs_agree_in_all_spellings() {
     report.conclude((seeds.count() >= 99).then_some(shares));
 }
 
+#[test]
+fn a_job_without_a_bound_agrees_with_its_query_on_stored_records_in_any_order() {
+    let number = |name| env::var(name).ok().map(|it| it.parse::<u64>().unwrap());
+    let seeds = match number("SPELLINGS_SEED") {
+        Some(seed) => seed..seed + 1,
+        None => 0..number("SPELLINGS_SEEDS").unwrap_or(240),
+    };
+    let mut report = Report::default();
+    (seeds.clone()).for_each(|it| report.check_stored(&random::unordered_case(it)));
+    report.conclude((seeds.count() >= 99).then_some([0, 90, 0, 0, 0, 0, 65]));
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Spelling {
     /// With the mark of a job that an earlier release has planned.
@@ -102,6 +114,7 @@ enum Aspect {
     Growth,
 }
 
+#[derive(Clone)]
 struct Case {
     name: String,
     declaration: String,
@@ -196,6 +209,31 @@ impl Report {
             {
                 self.check_ad_hoc(case, &job, &other.sql);
             }
+        }
+    }
+
+    /// Compares the job on its backlog with and without a survey, and then with the ad hoc query.
+    fn check_stored(&mut self, case: &Case) {
+        self.cases += 1;
+        let written = Job::run(&case.declaration, case).unwrap();
+        let surveyed = runs::as_job(&written.plan, case, Arrival::Surveyed);
+        let (text, outcomes) = (&written.text, [&written.backlog, &surveyed]);
+        assert!(written.plan.holds_history(), "{text}");
+        assert!(
+            !outcomes.iter().any(|it| it.has_stragglers),
+            "{}",
+            case.name
+        );
+        let case = &Case {
+            has_stragglers: false,
+            ..case.clone()
+        };
+        self.compare(case, Spelling::Backlog, &written.plan, text, outcomes);
+        let job = Declaration::parse_all(text, "t.yaml").unwrap();
+        if let Some(statement) = Statement::of(&job[0], case.sql.as_deref())
+            && let Ok(job) = Job::run(&statement.declaration(), case)
+        {
+            self.check_ad_hoc(case, &job, &statement.sql);
         }
     }
 

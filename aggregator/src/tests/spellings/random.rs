@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use super::Case;
 use crate::tests::trees::Sent;
-use crate::types::timestamp::timestamp_text;
+use crate::types::timestamp::{read_timestamp, timestamp_text};
 
 /// 2026-01-01T12:00:00Z.
 const NOON_MS: i64 = 1_767_268_800_000;
@@ -325,6 +325,30 @@ pub fn case(seed: u64) -> Case {
         has_stragglers: disorder > bound,
         is_random: true,
     }
+}
+
+/// The same job without a bound on disorder. Its records are sorted, reversed, cut into two sorted
+/// halves, or shuffled.
+pub fn unordered_case(seed: u64) -> Case {
+    let (mut case, mut random) = (case(seed), Random(!seed));
+    for bound in [0, 2, 12] {
+        let bound = format!("max_out_of_orderness: {bound}s");
+        let text = case.declaration.replace(&format!(", {bound}"), "");
+        case.declaration = text.replace(&format!("time: {{ {bound} }}\n"), "");
+    }
+    let records = &mut case.records;
+    let time = |record: &Sent| {
+        let value: Value = serde_json::from_slice(record.value.as_deref()?).ok()?;
+        read_timestamp(value["t"].as_str()?)
+    };
+    records.sort_by_key(time);
+    match random.below(6) {
+        0 => {}
+        1 => records.reverse(),
+        2 => records.sort_by_cached_key(|_| random.below(2)),
+        _ => records.sort_by_cached_key(|_| random.below(1_000)),
+    }
+    case
 }
 
 fn expand(text: &str, random: &mut Random, drawn: &mut BTreeMap<String, String>) -> String {

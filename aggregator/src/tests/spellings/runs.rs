@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use streamgauge_protocol::batch::{BatchBuilder, BatchHeader};
+use streamgauge_protocol::batch::{BatchBuilder, BatchHeader, BatchRecords};
 use streamgauge_protocol::partitioner::partition_for_key;
 
 use super::Case;
@@ -15,6 +15,7 @@ use crate::engine::combine::{Combiner, CombinerConfig};
 use crate::engine::health::{Warning, WarningKind};
 use crate::engine::merge::{MergeObserved, Merger, MergerConfig, Outputs, ResultRecord};
 use crate::formats::decode::{children, compact};
+use crate::query::declaration::Limits;
 use crate::tests::trees::Sent;
 use crate::tools::adhoc::{AdHoc, PartitionScan, Run, RunOptions, Step, Watermarks};
 use crate::tools::trial;
@@ -59,6 +60,8 @@ pub enum Arrival {
     Live,
     /// All records are there when the job starts, and combine chooses the order of reading.
     Backlog,
+    /// The same, for a job whose limits leave no room to hold back its watermark blindly.
+    Surveyed,
 }
 
 /// A job's combiner and mergers, arranged as in a broker.
@@ -85,7 +88,11 @@ pub fn as_job(plan: &Plan, case: &Case, arrival: Arrival) -> Outcome {
                 runtime.read(logs, 0);
             }
         }
-        Arrival::Backlog => runtime.read(logs(plan, case), 1_000_000),
+        Arrival::Backlog | Arrival::Surveyed => {
+            let logs = logs(plan, case);
+            runtime.set_history(&logs, arrival == Arrival::Surveyed);
+            runtime.read(logs, 1_000_000);
+        }
     }
     for source in sources {
         let combiner = &mut runtime.combiner;
@@ -126,6 +133,30 @@ impl Runtime {
             plan,
             combiner,
             outputs: Outputs::default(),
+        }
+    }
+
+    /// Each batch is a stretch of the survey, and is begun before the one before it is taken.
+    fn set_history(&mut self, logs: &Logs, is_surveyed: bool) {
+        for (source, log) in logs {
+            let open = |batch| BatchRecords::open(batch, usize::MAX).unwrap();
+            let batches = Vec::from_iter(log.iter().map(open));
+            let end = batches.last().map_or(0, |it| it.header().next_offset());
+            self.combiner.set_history(*source, end);
+            if !is_surveyed && !self.combiner.needs_survey(Limits::default(), false) {
+                continue;
+            }
+            let mut survey = self.combiner.begin_survey(*source);
+            for batches in batches.chunks(2) {
+                let stretches = Vec::from_iter(batches.iter().map(|batch| {
+                    let offsets = batch.header().base_offset..batch.header().next_offset();
+                    let mut stretch = survey.stretch(&self.plan, *source, offsets, NOW_MS);
+                    stretch.add(&self.plan, batch);
+                    stretch
+                }));
+                stretches.iter().for_each(|stretch| survey.add(stretch));
+            }
+            self.combiner.end_survey(*source, survey);
         }
     }
 

@@ -131,6 +131,7 @@ impl Run {
             let source = partition.source;
             combiner.assign_source(source, 0, partition.offsets.start, now_ms);
             combiner.set_disorder(source, if is_held { UNORDERED } else { 0 });
+            combiner.set_history(source, partition.offsets.end);
             scan.add(partition, plan.lookup_depth(source));
         }
         let mut merger = Merger::new(Arc::clone(&plan), 0, count, MergerConfig::default());
@@ -337,6 +338,7 @@ impl Run {
     }
 
     fn end(&mut self, source: i32) {
+        self.combiner.end_history(source);
         // It fails only for a source that was never assigned.
         drop(self.combiner.advance_watermark(source, END_OF_TIME));
     }

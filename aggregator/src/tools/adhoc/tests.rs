@@ -223,9 +223,19 @@ fn stored_records_are_late_only_by_the_rules_of_a_job() {
         &sql,
         "{window_start:2027-01-15T07:58:00.000Z,window_end:2027-01-15T07:59:00.000Z,count:1}",
     );
-    for (watermarks, late) in [(Watermarks::Held, 0), (Watermarks::OfJob, 1)] {
+    let bounded = format!(
+        "CREATE TABLE orders (t TIMESTAMP_LTZ(3) METADATA FROM 'timestamp', WATERMARK FOR t AS t) \
+         WITH ('scan.watermark.emit.strategy' = 'on-event'); {}",
+        MINUTES.replace("_timestamp", "t")
+    );
+    for (sql, watermarks, late) in [
+        (&*bounded, Watermarks::Held, 0),
+        (&*bounded, Watermarks::OfJob, 1),
+        (MINUTES, Watermarks::Held, 0),
+        (MINUTES, Watermarks::OfJob, 0),
+    ] {
         let mut rig = Rig::new(
-            MINUTES,
+            sql,
             orders(),
             EVER,
             RunOptions {

@@ -1,6 +1,7 @@
 //! The combine task of a job: reads what commits in the source partitions, and appends partials to
 //! the internal partitions.
 
+mod history;
 mod progress;
 mod reading;
 mod sending;
@@ -120,6 +121,9 @@ struct Running<'a> {
     dirty: bool,
     /// See [`Running::take_batches`].
     is_outgrown: bool,
+    /// True if an earlier combiner has sent records.
+    is_resumed: bool,
+    is_surveying: bool,
     /// When the clock ends the next window, or when somebody is to be asked again whether it has.
     time_due_ms: Option<i64>,
 }
@@ -252,6 +256,8 @@ impl<'a> Running<'a> {
         let now_ms = (task.clock)();
         let losses = task.losses(&states, now_ms);
         let reached_ms = states.iter().map(|state| state.watermark).max();
+        let mut covers = states.iter().flat_map(|state| &state.covers);
+        let is_resumed = covers.any(|(at, cover)| cover.to_offset > task.start.start_offset(*at));
         for (index, state) in (0..).zip(states) {
             combiner
                 .set_internal_state(index, state.covers, state.watermark, state.open_panes)
@@ -265,6 +271,7 @@ impl<'a> Running<'a> {
             task.times
                 .begin(&mut combiner, partition, reached_ms)
                 .map_err(combine_error)?;
+            combiner.set_history(partition, task.start.stored_to(partition));
             epochs.push(leader_epoch);
         }
         let mut settings = task.job.cluster.changes();
@@ -294,6 +301,8 @@ impl<'a> Running<'a> {
             flushed_watermark: i64::MIN,
             dirty: false,
             is_outgrown: false,
+            is_resumed,
+            is_surveying: false,
             time_due_ms: None,
         })
     }
@@ -303,6 +312,9 @@ impl<'a> Running<'a> {
         let mut stop = self.task.stop.clone();
         let derived_times = Arc::clone(&self.task.derived_times);
         let mut read_at_ms = i64::MIN;
+        if self.is_resumed && !self.survey_if_needed().await? {
+            return Ok(End::Stopped);
+        }
         loop {
             if *stop.borrow_and_update() {
                 // Send what was read, so that the next start has little to read again.

@@ -19,6 +19,7 @@ impl Running<'_> {
         self.published_at_ms = now_ms;
         self.task.readers.expire(now_ms);
         self.publish_bad_records();
+        self.forget_disorder();
         let running_ms = self.started_at.elapsed().as_millis() as i64;
         if running_ms - REFUSED_WITHIN_MS > self.task.job.config.flush_interval_ms {
             self.task.pauses.set_of_disk(None);
@@ -105,6 +106,7 @@ impl Running<'_> {
             mirror_age_ms: self.mirrors.age().map(|age| age.as_millis() as i64),
             mirror_stable_age_ms: self.mirrors.stable_age().map(|age| age.as_millis() as i64),
             table_wait_ms,
+            is_surveying: self.is_surveying,
             transaction_ms_max: task.job.cluster.transaction_timeout_ms_max(),
             appends: Cursor::new(answered, self.appended),
             merges: merges.collect(),

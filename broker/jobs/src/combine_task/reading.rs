@@ -28,7 +28,7 @@ impl Running<'_> {
         let now_ms = (self.task.clock)();
         let lagging = self.mirrors.update(&mut self.combiner, now_ms);
         self.task.pauses.set_of_link(lagging);
-        let mut available = Vec::new();
+        let (mut available, mut short) = (Vec::new(), None);
         for (&partition, source) in &self.task.sources {
             let next_offset = self.combiner.next_offset(partition).unwrap_or(0);
             if self.delegation.turn(partition) != Turn::Read
@@ -45,11 +45,16 @@ impl Running<'_> {
                 if !self.is_table(partition) {
                     self.combiner.has_unread(partition).map_err(combine_error)?;
                 }
+            } else if self.combiner.unread_history(partition).is_some() {
+                short = Some((partition, Arc::clone(source)));
             } else if self.task.times.may_be_idle(partition) {
                 self.combiner
                     .caught_up(partition, now_ms)
                     .map_err(combine_error)?;
             }
+        }
+        if let Some((partition, source)) = short {
+            self.confirm_end_of_history(partition, &*source).await;
         }
         self.task
             .times
@@ -250,8 +255,10 @@ impl Running<'_> {
     /// Does what the combiner has stopped for. Returns false if the job is stopped first.
     async fn unblock(&mut self, partition: i32, now_ms: &mut i64) -> Result<bool, JobError> {
         match self.combiner.missing_schema() {
-            None if self.is_at_gate() => return Ok(false),
             None => {
+                if !self.may_flush().await? {
+                    return Ok(false);
+                }
                 self.note_lag();
                 self.flush_in_order(partition).await?;
             }

@@ -18,7 +18,7 @@ impl Running<'_> {
     /// Flushes, and lets doubtful dead letters commit before the other internal partitions cover
     /// their offsets. After a crash, such a record could otherwise be neither counted nor kept.
     pub(super) async fn flush_in_order(&mut self, source_partition: i32) -> Result<(), JobError> {
-        if self.has_doubtful_dead_letters() && !self.is_at_gate() {
+        if self.has_doubtful_dead_letters() && self.may_flush().await? {
             let now_ms = (self.task.clock)();
             let first = self.combiner.dead_letter_partition(source_partition);
             let mut batches = self.take_batches(now_ms).await;
@@ -41,10 +41,16 @@ impl Running<'_> {
         Ok(())
     }
 
+    /// Prepares a flush. Returns false at the gate, and if the job is stopped before it is ready.
+    pub(super) async fn may_flush(&mut self) -> Result<bool, JobError> {
+        Ok(self.survey_if_needed().await? && !self.is_at_gate())
+    }
+
     /// Sends everything pending, one batch to each internal partition.
     pub(super) async fn flush(&mut self) -> Result<(), JobError> {
+        let may_flush = self.may_flush().await?;
         let now_ms = (self.task.clock)();
-        if self.is_at_gate() {
+        if !may_flush {
             self.publish(now_ms);
             return Ok(());
         }

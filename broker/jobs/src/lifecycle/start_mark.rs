@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use futures_util::future::join_all;
 use streamgauge_aggregator::change::{Change, check_change};
 use streamgauge_aggregator::check::{SourceTopic, compile_over, compile_skipping_rules};
 use streamgauge_aggregator::declaration::Start;
@@ -17,6 +18,9 @@ use crate::partitions::log::JobLog;
 use crate::spec::{JobSpec, begin_anew};
 use crate::state::internal::{JoinedStart, StartMark};
 use crate::state::scan::{Found, scan};
+
+/// How many source partitions are asked for their ends at a time.
+const ENDS_IN_FLIGHT_MAX: usize = 32;
 
 /// Returns the start mark in the log, with the declaration that the job has now. Writes a mark if
 /// the job begins now.
@@ -83,6 +87,10 @@ pub async fn start_mark(
         start_offsets: from.start_offsets,
         joined,
         history_to,
+        stored_to: match plan.holds_history() {
+            true => Some(ends(&topic_ids, sources).await),
+            false => None,
+        },
         levels: Levels::KNOWN,
     };
     log.append(mark.to_batch((clock)())?).await?;
@@ -93,6 +101,23 @@ pub async fn start_mark(
         .start_mark()
         .ok_or_else(|| JobError::Retry("the job's beginning is not in its log yet".to_owned()))?;
     continued(spec, plan, mark)
+}
+
+/// The ends of the sources. A replica here may lack records that its leader has acknowledged.
+async fn ends(topic_ids: &[String], sources: &BTreeMap<i32, Arc<dyn JobLog>>) -> Offsets {
+    let logs = Vec::from_iter(sources.values().cloned());
+    for logs in logs.chunks(ENDS_IN_FLIGHT_MAX) {
+        let asking = Vec::from_iter(logs.iter().map(|log| log.catch_up()));
+        // A job also starts while a partition has no leader, as in a topic that was just created.
+        drop(join_all(asking).await);
+    }
+    let mut ends = Offsets::default();
+    for (source, log) in sources {
+        let (input, partition) = split_source(*source);
+        let partition = partition.unsigned_abs() as usize;
+        ends.raise(&topic_ids[input], partition, log.stable_offset());
+    }
+    ends
 }
 
 /// The offset at which to begin a partition that no earlier version hands over.

@@ -246,7 +246,10 @@ impl Steward {
             let of_results = (state.newest_result_ms)
                 .map(|newest_ms| newest_ms.saturating_add(1))
                 .or(of_results);
-            after(plan.max_out_of_orderness_ms).max(of_results)
+            // The watermark may be far behind the history that was read, and events have no panes.
+            let is_held = plan.sends_events() && cover.to_offset < self.start.stored_to(*source);
+            let of_history = is_held.then_some(now_ms);
+            after(plan.max_out_of_orderness_ms).max(of_results.max(of_history))
         });
         // The bound on out-of-orderness may have been greater when these records were read.
         let of_panes = state.open_panes.iter().map(|pane| match plan.window {

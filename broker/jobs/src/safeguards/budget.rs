@@ -53,6 +53,12 @@ impl StateBudget {
         }
     }
 
+    /// The memory that each job could take in addition, if all took the same.
+    pub(crate) fn spare_bytes(&self, budget_bytes: usize) -> usize {
+        let usage = self.lock();
+        budget_bytes.saturating_sub(usage.bytes) / usage.jobs.len().max(1)
+    }
+
     /// Hold the result until the task's share has the size of its state.
     pub(crate) fn begin_restore(&self) -> Arc<()> {
         Arc::clone(&self.restores)

@@ -89,6 +89,10 @@ pub struct StartMark {
     /// See [`Scope::history_to`].
     #[serde(default)]
     pub history_to: Offsets,
+    /// The ends of the sources when the job began, if it counts the records before them in any
+    /// order.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stored_to: Option<Offsets>,
     /// The levels with which the job writes.
     #[serde(default)]
     pub levels: Levels,
@@ -122,6 +126,15 @@ impl StartMark {
         let offset = self
             .input(input)
             .and_then(|(_, offsets)| offsets.get(usize::try_from(partition).ok()?));
+        offset.copied().unwrap_or(0)
+    }
+
+    /// A source partition's entry in [`StartMark::stored_to`], or 0.
+    pub fn stored_to(&self, source: i32) -> i64 {
+        let (input, partition) = split_source(source);
+        let stored = self.stored_to.as_ref().zip(self.input(input));
+        let offsets = stored.and_then(|(stored, (topic_id, _))| stored.0.get(topic_id));
+        let offset = offsets.and_then(|offsets| offsets.get(usize::try_from(partition).ok()?));
         offset.copied().unwrap_or(0)
     }
 

@@ -246,6 +246,7 @@ mod tests {
     fn mark(declaration: &str) -> StartMark {
         StartMark {
             history_to: Default::default(),
+            stored_to: None,
             derived_topic_id: "d".to_owned(),
             source_topic_id: "s".to_owned(),
             declaration: declaration.to_owned(),

@@ -3,17 +3,22 @@
 //! and nothing restarts. Combine itself pauses while it cannot get a schema.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use streamgauge_process::logging;
 
 use super::{JobState, StatusCell};
+
+/// Stands for a partition, after those of the merge tasks.
+const DISK: i32 = i32::MAX - 1;
 
 /// Why merge tasks of a job pause, by internal partition.
 pub struct Pauses {
     topic: String,
     status: Arc<StatusCell>,
     reasons: Mutex<BTreeMap<i32, String>>,
+    /// See [`Pauses::set_cause_of_state`].
+    cause_of_state: Mutex<Option<String>>,
 }
 
 impl Pauses {
@@ -22,6 +27,7 @@ impl Pauses {
             topic,
             status,
             reasons: Mutex::default(),
+            cause_of_state: Mutex::default(),
         }
     }
 
@@ -57,7 +63,24 @@ impl Pauses {
     /// Notes that a full disk has refused the job's last attempt, or with `None` that this one has
     /// not been refused.
     pub(crate) fn set_of_disk(&self, reason: Option<String>) {
-        self.set(i32::MAX - 1, reason);
+        self.set(DISK, reason);
+    }
+
+    /// Notes why the state may be larger than usual. It is shown while a merge task pauses.
+    pub(crate) fn set_cause_of_state(&self, cause: Option<String>) {
+        let earlier = std::mem::replace(&mut *self.cause_of_state(), cause.clone());
+        if earlier != cause {
+            self.show(|_| {});
+        }
+    }
+
+    pub(crate) fn has_cause_of_state(&self) -> bool {
+        self.cause_of_state().is_some()
+    }
+
+    fn cause_of_state(&self) -> MutexGuard<'_, Option<String>> {
+        let cause = self.cause_of_state.lock();
+        cause.unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Shows that the job runs, unless a merge task pauses already.
@@ -69,9 +92,13 @@ impl Pauses {
         // The lock is held until the status is set, so that the last change is the one that stays.
         let mut reasons = self.reasons.lock().unwrap_or_else(PoisonError::into_inner);
         change(&mut reasons);
-        match reasons.values().next() {
-            Some(reason) => {
-                if self.status.set(JobState::Waiting, Some(reason)) {
+        match reasons.iter().next() {
+            Some((partition, reason)) => {
+                let reason = match &*self.cause_of_state() {
+                    Some(cause) if (0..DISK).contains(partition) => format!("{reason}. {cause}"),
+                    _ => reason.clone(),
+                };
+                if self.status.set(JobState::Waiting, Some(&reason)) {
                     logging::warn!(topic = %self.topic, reason, "aggregation pauses");
                 }
             }

@@ -28,6 +28,7 @@ use crate::partitions::reader::PartitionReader;
 use crate::safeguards::budget::StateBudget;
 
 const COMMIT_AFTER: Duration = Duration::from_millis(2);
+const SLOW_READ: Duration = Duration::from_millis(25);
 
 /// A log whose appends commit in order, [`COMMIT_AFTER`] later.
 #[derive(Clone, Default)]
@@ -51,6 +52,7 @@ struct Inner {
     waiters: Vec<Weak<Notify>>,
     deleted: bool,
     is_leaderless: bool,
+    is_slow: bool,
     /// The error with which all appends fail.
     refusal: Option<String>,
     /// Gives the records their append times, if the topic has any, and the least that the next one
@@ -159,6 +161,12 @@ impl MemoryLog {
 
     pub fn set_leaderless(&self, is_leaderless: bool) {
         self.lock().is_leaderless = is_leaderless;
+    }
+
+    /// Makes each read return one batch, after [`SLOW_READ`].
+    #[cfg(test)]
+    pub(crate) fn slow_down(&self) {
+        self.lock().is_slow = true;
     }
 
     pub fn forget_producers(&self) {
@@ -297,14 +305,20 @@ impl JobLog for MemoryLog {
             if header.last_offset() < offset {
                 continue;
             }
-            if bytes > 0 && bytes + batch.len() > bytes_max {
+            if bytes > 0 && (inner.is_slow || bytes + batch.len() > bytes_max) {
                 break;
             }
             bytes += batch.len();
             chunk.slices.push(batch.clone());
             chunk.next_offset = header.last_offset() + 1;
         }
-        Box::pin(std::future::ready(Ok(chunk)))
+        let is_slow = inner.is_slow;
+        Box::pin(async move {
+            if is_slow {
+                tokio::time::sleep(SLOW_READ).await;
+            }
+            Ok(chunk)
+        })
     }
 
     fn offset_at(&self, time_ms: i64) -> BoxFuture<'static, Result<i64, LogError>> {

@@ -5,6 +5,7 @@ mod accounts;
 mod alerts;
 mod brokers;
 mod flows;
+mod history;
 mod limits;
 mod memory_brokers;
 mod schemas;

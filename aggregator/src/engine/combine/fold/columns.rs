@@ -44,9 +44,31 @@ impl Combiner<Plan> {
         places: &[usize],
         now_ms: i64,
     ) -> Result<Added, CombineError> {
+        // The records after the history have the usual watermark.
+        if let Some(history) = self.unread_history(source_partition)
+            && history.end < columns.end_offset
+        {
+            let added =
+                self.add_columns_to(history.end, source_partition, columns, places, now_ms)?;
+            if !added.complete {
+                return Ok(added);
+            }
+        }
+        self.add_columns_to(i64::MAX, source_partition, columns, places, now_ms)
+    }
+
+    fn add_columns_to(
+        &mut self,
+        end_offset: i64,
+        source_partition: i32,
+        columns: &Columns,
+        places: &[usize],
+        now_ms: i64,
+    ) -> Result<Added, CombineError> {
         let mut fold = self
             .begin_fold(source_partition, now_ms)
             .ok_or(CombineError::NotAssigned(source_partition))?;
+        fold.end_offset = fold.end_offset.min(end_offset);
         if let Some((_, records)) = columns.batches.last() {
             self.sample(&fold, records, now_ms);
         }

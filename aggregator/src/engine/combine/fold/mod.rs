@@ -47,7 +47,7 @@ struct Fold<J> {
     /// See [`Job::may_split`].
     may_split: bool,
     covered_max: i64,
-    /// How far the other sources let the watermark go.
+    /// How far the other sources, and the unread history of this one, let the watermark go.
     others: i64,
     state: SourceWatermark,
     /// The watermark of the versions that were read, if the source is a table that has one.
@@ -136,8 +136,11 @@ impl<J: Job> Combiner<J> {
             takes_upserts: self.job.latest().is_some(),
             may_split: self.job.may_split(source_partition),
             covered_max: source.covered_max,
-            others,
-            state: source.state,
+            others: others.min(source.ceiling()),
+            state: SourceWatermark {
+                watermark: source.own_watermark(),
+                ..source.state
+            },
             versions: None,
             is_active: false,
             next_offset: source.next_offset,
@@ -246,16 +249,14 @@ impl<J: Job> Combiner<J> {
                 source.expect_versions_after(versions.watermark, now_ms);
             }
             if fold.is_active {
-                source.state = SourceWatermark {
-                    idle: false,
-                    ..fold.state
-                };
-                source.is_quiet = false;
+                source.raise(fold.state.watermark);
+                (source.state.idle, source.is_quiet) = (false, false);
                 source.active_at_ms = now_ms;
                 self.grace.raise(fold.state.watermark);
                 self.grace.update(self.counters.records_in, now_ms);
             }
         }
+        self.pass_history(fold.source_partition, fold.next_offset);
     }
 
     #[inline]

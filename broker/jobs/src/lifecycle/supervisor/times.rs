@@ -55,9 +55,10 @@ impl Supervisor {
         // Until the other job has begun, the records alone tell. Its internal topic is a change of
         // the metadata, after which this is looked at again.
         let internal = self.internal_of(source);
+        let is_unsorted = |plan: &Plan| plan.is_stateless() || plan.passes_history_unsorted();
         Ok(match disorder_ms.zip(internal) {
             // Such a job also passes on the records that are behind its watermark.
-            Some((_, internal)) if self.plan(source).is_some_and(Plan::is_stateless) => {
+            Some((_, internal)) if self.plan(source).is_some_and(is_unsorted) => {
                 TimeSpec::Results {
                     internal,
                     disorder_ms: UNORDERED,

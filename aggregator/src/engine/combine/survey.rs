@@ -1,0 +1,217 @@
+//! A survey reads the event times of unread [history](super::history), to find the records that
+//! are out of order.
+//!
+//! The log is cut into [`Stretch`]es, which can be read in parallel. The [`Survey`] takes them in
+//! order. It keeps at most one entry for each, and none for ordered history.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+
+use streamgauge_protocol::batch::{BatchRecords, RecordRef};
+
+use crate::compiled::job::Job;
+use crate::compiled::plan::{PlainTime, Plan};
+use crate::formats::decode::member_times::visit_member_times;
+use crate::formats::decode::reading::{Reading, Split};
+
+/// The records that are out of order in a part of a source partition.
+#[derive(Debug)]
+pub struct Survey {
+    /// Their offsets rise, and so do their watermarks.
+    pub(super) stragglers: VecDeque<Straggler>,
+    latest_ms: i64,
+    /// The same without the times that are too far ahead to move the watermark.
+    pub(super) latest_usable_ms: i64,
+    disorder_ms: i64,
+    /// 1 if a record must not have the time of an earlier one. That may close a session which ends
+    /// at this time, and which the record would continue.
+    margin_ms: i64,
+}
+
+/// The watermark must stay at or below `watermark_max` until `to_offset` is reached.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Straggler {
+    pub to_offset: i64,
+    pub watermark_max: i64,
+}
+
+/// The event times of some neighbouring records of a source partition.
+#[derive(Debug, Clone)]
+pub struct Stretch {
+    source: i32,
+    offsets: Range<i64>,
+    usable_to_ms: i64,
+    margin_ms: i64,
+    /// The least time of a record that counts, and that of one which is behind an earlier record.
+    least_ms: i64,
+    least_behind_ms: i64,
+    latest_ms: i64,
+    latest_usable_ms: i64,
+    disorder_ms: i64,
+    missing_schema: Option<i32>,
+}
+
+impl Survey {
+    /// No record before the survey is later than `latest_ms`.
+    pub fn new(plan: &Plan, latest_ms: i64) -> Survey {
+        Survey {
+            stragglers: VecDeque::new(),
+            latest_ms,
+            latest_usable_ms: latest_ms,
+            disorder_ms: 0,
+            margin_ms: plan.has_sessions().into(),
+        }
+    }
+
+    /// Begins a stretch, without waiting for those before it.
+    pub fn stretch(&self, plan: &Plan, source: i32, offsets: Range<i64>, now_ms: i64) -> Stretch {
+        Stretch {
+            source,
+            offsets,
+            usable_to_ms: now_ms.saturating_add(plan.max_ahead_ms),
+            margin_ms: self.margin_ms,
+            least_ms: i64::MAX,
+            least_behind_ms: i64::MAX,
+            latest_ms: self.latest_ms,
+            latest_usable_ms: i64::MIN,
+            disorder_ms: 0,
+            missing_schema: None,
+        }
+    }
+
+    /// Takes the next stretch.
+    pub fn add(&mut self, stretch: &Stretch) {
+        let behind_ms = match stretch.least_ms.saturating_sub(self.margin_ms) < self.latest_ms {
+            true => stretch.least_ms,
+            false => stretch.least_behind_ms,
+        };
+        let disorder_ms = self.latest_usable_ms.saturating_sub(stretch.least_ms);
+        self.disorder_ms = self.disorder_ms.max(disorder_ms).max(stretch.disorder_ms);
+        self.latest_ms = self.latest_ms.max(stretch.latest_ms);
+        self.latest_usable_ms = self.latest_usable_ms.max(stretch.latest_usable_ms);
+        if behind_ms == i64::MAX {
+            return;
+        }
+        let watermark_max = behind_ms.saturating_sub(1 + self.margin_ms);
+        let is_implied = |it: &mut Straggler| it.watermark_max >= watermark_max;
+        while self.stragglers.pop_back_if(is_implied).is_some() {}
+        self.stragglers.push_back(Straggler {
+            to_offset: stretch.offsets.end,
+            watermark_max,
+        });
+    }
+
+    /// How far a record of the survey lies behind an earlier one, at most.
+    pub fn disorder_ms(&self) -> i64 {
+        self.disorder_ms
+    }
+}
+
+impl Stretch {
+    /// Takes a batch of records, or a piece of one. Those at other offsets are skipped.
+    pub fn add(&mut self, plan: &Plan, records: &BatchRecords) {
+        let header = records.header();
+        let is_within =
+            header.base_offset < self.offsets.end && header.next_offset() > self.offsets.start;
+        if !is_within || self.add_if_ordered(plan, records) {
+            return;
+        }
+        let (mut scratch, mut group) = (Default::default(), Vec::new());
+        Plan::begin_batch(&mut scratch, records.as_bytes());
+        let (source, may_split) = (self.source, plan.may_split(self.source));
+        for record in records.iter().map_while(Result::ok) {
+            if !self.offsets.contains(&record.offset) {
+                continue;
+            }
+            match may_split.then(|| plan.split(source, &record)) {
+                None | Some(Split::Whole) => {
+                    group.clear();
+                    let reading = plan.read(source, &record, i64::MIN, &mut scratch, &mut group);
+                    self.add_reading(record.offset, &reading);
+                }
+                Some(Split::Unread(reading)) => self.add_reading(record.offset, &reading),
+                Some(Split::Rows(values)) => {
+                    let mut own = Plan::next_scratch(std::mem::take(&mut scratch));
+                    for value in &values {
+                        let row = RecordRef {
+                            value: Some(value),
+                            ..record
+                        };
+                        group.clear();
+                        let reading = plan.read(source, &row, i64::MIN, &mut own, &mut group);
+                        self.add_reading(record.offset, &reading);
+                    }
+                    scratch = Plan::next_scratch(own);
+                }
+            }
+        }
+    }
+
+    /// The offset after the stretch.
+    pub fn end_offset(&self) -> i64 {
+        self.offsets.end
+    }
+
+    /// If set, the stretch has ended early, at a record that needs this schema.
+    pub fn missing_schema(&self) -> Option<i32> {
+        self.missing_schema
+    }
+
+    /// The fast path, which decodes no record. It sees all event times, and maybe other times too.
+    /// Returns false, and changes nothing, unless these are in order.
+    fn add_if_ordered(&mut self, plan: &Plan, records: &BatchRecords) -> bool {
+        let (mut first_ms, mut latest_ms) = (i64::MAX, self.latest_ms);
+        let mut has_ties = false;
+        let mut take = |time_ms: i64| {
+            first_ms = first_ms.min(time_ms);
+            has_ties |= time_ms == latest_ms;
+            time_ms >= std::mem::replace(&mut latest_ms, time_ms)
+        };
+        let is_ordered = match plan.plain_time(self.source) {
+            None => false,
+            Some(PlainTime::Timestamp) => {
+                (records.iter()).all(|it| it.is_ok_and(|it| take(it.timestamp)))
+            }
+            Some(PlainTime::Member(name, reading)) => {
+                visit_member_times(records.as_bytes(), name, reading, take)
+            }
+        };
+        if !is_ordered || latest_ms > self.usable_to_ms {
+            return false;
+        }
+        if first_ms < i64::MAX {
+            self.least_ms = self.least_ms.min(first_ms);
+            (self.latest_ms, self.latest_usable_ms) = (latest_ms, latest_ms);
+        }
+        if has_ties && self.margin_ms > 0 {
+            self.least_behind_ms = self.least_behind_ms.min(first_ms);
+        }
+        true
+    }
+
+    fn add_reading(&mut self, offset: i64, reading: &Reading) {
+        let time_ms = match *reading {
+            Reading::Row { event_time } | Reading::Event { event_time, .. } => {
+                self.least_ms = self.least_ms.min(event_time);
+                if event_time.saturating_sub(self.margin_ms) < self.latest_ms {
+                    self.least_behind_ms = self.least_behind_ms.min(event_time);
+                }
+                let disorder_ms = self.latest_usable_ms.saturating_sub(event_time);
+                self.disorder_ms = self.disorder_ms.max(disorder_ms);
+                event_time
+            }
+            // It cannot be late, but it moves the watermark.
+            Reading::Filtered { event_time } => event_time,
+            Reading::NeedsSchema { id } => {
+                (self.offsets.end, self.missing_schema) = (offset, Some(id));
+                return;
+            }
+            Reading::Skipped | Reading::Bad { .. } => return,
+        };
+        // A time that is too far ahead now may be usable by the time that the job reads it.
+        self.latest_ms = self.latest_ms.max(time_ms);
+        if time_ms <= self.usable_to_ms {
+            self.latest_usable_ms = self.latest_usable_ms.max(time_ms);
+        }
+    }
+}

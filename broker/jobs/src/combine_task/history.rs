@@ -1,0 +1,234 @@
+//! Surveys the records that were stored when the job began. The aggregator's `combine/history.rs`
+//! says when and why.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::stream::{FuturesOrdered, StreamExt};
+use streamgauge_aggregator::combine::survey::{Stretch, Survey};
+use streamgauge_aggregator::declaration::Limits;
+use streamgauge_aggregator::plan::Plan;
+use streamgauge_protocol::batch::BatchIter;
+use streamgauge_protocol::batch::pieces::Pieces;
+use streamgauge_protocol::memory::{BUDGET, Shortage};
+
+use super::{QUIET_TICK_MS, Running};
+use crate::error::JobError;
+use crate::partitions::log::{JobLog, LogError};
+use crate::source::schemas;
+
+/// The size of a stretch. A survey keeps up to 16 bytes for each.
+const STRETCH_BYTES: usize = 1 << 20;
+/// So many stretches are read in parallel.
+const STRETCHES_IN_FLIGHT_MAX: usize = 8;
+
+impl Running<'_> {
+    /// Call this before a flush. Returns false if the job is stopped before a survey is complete.
+    pub(super) async fn survey_if_needed(&mut self) -> Result<bool, JobError> {
+        let sources = self.combiner.unsurveyed();
+        if sources.is_empty() || !self.needs_survey() {
+            return Ok(true);
+        }
+        self.await_commits().await?;
+        self.is_surveying = true;
+        let mut disorder_ms = 0;
+        for source in sources {
+            let Some(unread) = self.combiner.unread_history(source) else {
+                continue;
+            };
+            if self.is_resumed {
+                let read = self.task.start.start_offset(source)..unread.start;
+                let mut survey = Survey::new(&self.task.plan, i64::MIN);
+                if !self.survey(source, read, &mut survey).await? {
+                    return Ok(false);
+                }
+                self.combiner.recall(source, &survey);
+            }
+            let mut survey = self.combiner.begin_survey(source);
+            if !self.survey(source, unread, &mut survey).await? {
+                return Ok(false);
+            }
+            disorder_ms = disorder_ms.max(survey.disorder_ms());
+            self.combiner.end_survey(source, survey);
+        }
+        self.is_surveying = false;
+        let cause = (disorder_ms > 0).then(|| unordered_history(disorder_ms));
+        self.task.pauses.set_cause_of_state(cause);
+        Ok(true)
+    }
+
+    fn needs_survey(&self) -> bool {
+        let (cluster, declared) = (&self.task.job.cluster, self.task.spec.limits);
+        let spare_bytes = (cluster.state_budget()).spare_bytes(cluster.memory_bytes_max());
+        let of_broker = cluster.state_bytes_max().min(spare_bytes);
+        let limits = Limits {
+            state_bytes: Some(declared.state_bytes.unwrap_or(usize::MAX).min(of_broker)),
+            ..declared
+        };
+        // A job downstream has results already, and keeps their windows open for this watermark.
+        let is_awaited = self.task.derived_times.wanted_ms().is_some();
+        self.combiner.needs_survey(limits, self.is_resumed)
+            || is_awaited && self.task.plan.writes_before_watermark()
+    }
+
+    /// Adds the records at these offsets to a survey. Returns false if the job is stopped first.
+    async fn survey(
+        &mut self,
+        source: i32,
+        mut offsets: Range<i64>,
+        survey: &mut Survey,
+    ) -> Result<bool, JobError> {
+        let Some(log) = self.task.sources.get(&source).cloned() else {
+            return Ok(true);
+        };
+        let mut stretches = FuturesOrdered::new();
+        while !*self.task.stop.borrow() {
+            let now_ms = (self.task.clock)();
+            if !offsets.is_empty() && stretches.len() < STRETCHES_IN_FLIGHT_MAX {
+                let chunk = match log.read(offsets.start, STRETCH_BYTES).await {
+                    Ok(chunk) => chunk,
+                    // These records are missed, which is reported when their turn comes.
+                    Err(LogError::OutOfRange { start_offset, .. })
+                        if start_offset > offsets.start =>
+                    {
+                        offsets.start = start_offset;
+                        continue;
+                    }
+                    Err(error) => return Err(JobError::retry("the source cannot be read", error)),
+                };
+                let end = match chunk.read_to(offsets.start) {
+                    end if end > offsets.start => end.min(offsets.end),
+                    // The log has lost its end.
+                    _ => offsets.end,
+                };
+                let plan = Arc::clone(&self.task.plan);
+                let stretch = survey.stretch(&plan, source, offsets.start..end, now_ms);
+                stretches.push_back(tokio::spawn(read(plan, source, stretch, chunk.slices)));
+                offsets.start = end;
+                continue;
+            }
+            let Some(stretch) = stretches.next().await else {
+                return Ok(true);
+            };
+            let stretch =
+                stretch.map_err(|error| JobError::retry("a task has failed", error))??;
+            survey.add(&stretch);
+            if let Some(id) = stretch.missing_schema() {
+                (stretches, offsets.start) = (FuturesOrdered::new(), stretch.end_offset());
+                self.try_to_fetch(id).await;
+            } else if now_ms.saturating_sub(self.published_at_ms) >= QUIET_TICK_MS {
+                self.publish(now_ms);
+            }
+        }
+        Ok(false)
+    }
+
+    async fn try_to_fetch(&mut self, id: i32) {
+        let (task, mut stop) = (&*self.task, self.task.stop.clone());
+        let (registry, plan) = (
+            Arc::clone(&task.job.config.registry),
+            Arc::clone(&task.plan),
+        );
+        let pauses = Arc::clone(&task.pauses);
+        let fetching = async {
+            let failure = schemas::fetch(&*registry, id, &plan.schemas).await.err();
+            pauses.set_of_combine(failure.clone());
+            if failure.is_some() {
+                tokio::time::sleep(schemas::RETRY_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            _ = stop.wait_for(|stop| *stop) => {}
+            () = fetching => {}
+        }
+    }
+
+    /// Call this if a log ends before its history does. Either the replica here lags, or the
+    /// partition has lost records that the job has not read.
+    pub(super) async fn confirm_end_of_history(&mut self, source: i32, log: &dyn JobLog) {
+        let is_current = log.catch_up().await.is_ok();
+        if is_current && self.combiner.next_offset(source) >= Some(log.high_watermark()) {
+            self.combiner.end_history(source);
+        }
+    }
+
+    /// Once merge has applied all of the history, its order no longer explains a full state.
+    pub(super) fn forget_disorder(&self) {
+        let task = &*self.task;
+        let mut merges = task.internals.iter().zip(&task.merges);
+        if task.pauses.has_cause_of_state()
+            && !self.dirty
+            && self.in_flight.is_empty()
+            && (task.sources.keys()).all(|it| self.combiner.unread_history(*it).is_none())
+            && merges.all(|(log, it)| it.applied.load(Ordering::Acquire) >= log.high_watermark())
+        {
+            task.pauses.set_cause_of_state(None);
+        }
+    }
+}
+
+async fn read(
+    plan: Arc<Plan>,
+    source: i32,
+    mut stretch: Stretch,
+    slices: Vec<Bytes>,
+) -> Result<Stretch, JobError> {
+    let unreadable = |error: &dyn std::fmt::Display| {
+        JobError::Retry(format!("source partition {source}: {error}"))
+    };
+    for batch in slices.into_iter().flat_map(BatchIter::new) {
+        let (header, batch) = batch.map_err(|error| unreadable(&error))?;
+        if header.is_internal() || header.is_control() {
+            continue;
+        }
+        let before = stretch.clone();
+        while let Some(bytes) = add(&plan, source, &mut stretch, &batch)
+            .await
+            .map_err(|error| unreadable(&error))?
+        {
+            // The task holds no memory now, so it may wait.
+            let reserved = BUDGET.reserve(bytes).await;
+            drop(reserved.map_err(|error| unreadable(&error))?);
+            stretch = before.clone();
+        }
+    }
+    Ok(stretch)
+}
+
+/// Adds a batch to a stretch. Returns the working memory that it needs, if that is not free now.
+async fn add(
+    plan: &Plan,
+    source: i32,
+    stretch: &mut Stretch,
+    batch: &Bytes,
+) -> Result<Option<usize>, String> {
+    let pieces = Pieces::open_waiting(batch).await;
+    let pieces = pieces.map_err(|error| error.to_string())?;
+    let held_bytes = pieces.reserved_bytes();
+    for piece in pieces {
+        let piece = piece.map_err(|error| error.to_string())?;
+        match plan.reserve_for_copies(source, &piece, held_bytes) {
+            Ok(_copies) => stretch.add(plan, &piece),
+            Err(Shortage::Busy { bytes, .. }) => return Ok(Some(held_bytes + bytes)),
+            // Its records are unreadable.
+            Err(Shortage::TooLarge { .. }) => {}
+            Err(error) => return Err(error.to_string()),
+        }
+    }
+    Ok(None)
+}
+
+fn unordered_history(disorder_ms: i64) -> String {
+    let seconds = Duration::from_secs(disorder_ms.unsigned_abs().div_ceil(1_000));
+    format!(
+        "The records that were stored when the job began are up to {} out of order, and their \
+         windows stay open until all are read. To do with less memory, load the records in the \
+         order of their times; or declare time.max_out_of_orderness, beyond which they are late, \
+         and apply with --from earliest",
+        humantime::format_duration(seconds)
+    )
+}
