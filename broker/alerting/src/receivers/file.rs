@@ -582,8 +582,8 @@ struct Flag(bool);
 impl<'de> Deserialize<'de> for Flag {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Flag, D::Error> {
         match String::deserialize(deserializer)?.as_str() {
-            "true" => Ok(Flag(true)),
-            "false" => Ok(Flag(false)),
+            word if word.eq_ignore_ascii_case("true") => Ok(Flag(true)),
+            word if word.eq_ignore_ascii_case("false") => Ok(Flag(false)),
             other => Err(D::Error::custom(format!(
                 "{other:?} is neither true nor false"
             ))),
@@ -661,6 +661,15 @@ mod tests {
             panic!("not an Alertmanager");
         };
         assert_eq!(endpoint.url, "http://am:9093/base/api/v2/alerts");
+    }
+
+    #[test]
+    fn a_flag_has_any_letter_case() {
+        for (word, is_set) in [("TRUE", true), ("True", true), ("FALSE", false)] {
+            let text = format!("receivers:\n  a: {{ webhook: http://a, send_resolved: {word} }}\n");
+            let receivers = parsed(&text).unwrap();
+            assert_eq!(receivers.by_name["a"].policy.send_resolved, is_set);
+        }
     }
 
     #[test]
