@@ -1,5 +1,7 @@
 //! A job in words: what combine reads and sends, the plan that runs, and where its results go.
 
+mod names;
+
 use crate::compiled::job::Job;
 use crate::compiled::plan::Plan;
 use crate::formats::decode::{Decoder, path_text};
@@ -29,7 +31,7 @@ pub fn explain(job: &Declaration, plan: &Plan) -> String {
     // The chains of the legacy planner run the plan as it is declared.
     let compiled = plan.tree.as_ref().and_then(|tree| tree.logical.clone());
     let logical = compiled.unwrap_or_else(|| job.logical_plan());
-    for line in logical.root.lines() {
+    for line in names::lines(&logical.root) {
         lines.stage(&format!("  {line}"));
     }
     for relation in logical.root.all() {

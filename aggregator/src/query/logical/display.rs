@@ -15,7 +15,7 @@ impl Relation {
         std::iter::once(own).chain(indented).collect()
     }
 
-    fn line(&self) -> String {
+    pub fn line(&self) -> String {
         match &self.operator {
             Operator::Scan(scan) => {
                 let mode = match scan.changelog {
