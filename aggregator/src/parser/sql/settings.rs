@@ -44,7 +44,7 @@ impl Settings {
             "table.local-time-zone" | "sql.local-time-zone" if value.text == "UTC" => {}
             "table.local-time-zone" | "sql.local-time-zone" => {
                 let refusal = Refusal::at(&value, "times in SQL are in UTC");
-                return Err(refusal.suggest("use CONVERT_TZ, or time.time_zone in the declaration"));
+                return Err(refusal.suggest("write CONVERT_TZ(t, 'Europe/Berlin', 'UTC')"));
             }
             other => self
                 .warnings

@@ -128,6 +128,11 @@ impl Relation {
                     ),
                 }
             }
+            (Operator::Unnest(_), Source::Here) => refuse(
+                "it is a field of an unnested element",
+                "go by a time of the record itself, or group without a window by \
+                 FLOOR(that field TO MINUTE)",
+            ),
             (_, Source::Here) => refuse(
                 "the query computes it, or does not select it",
                 "select the time column of the topic as it is",

@@ -248,7 +248,7 @@ pub(super) fn compile_call(
                 names().collect::<Vec<_>>().join(", ")
             ))
         });
-        return Err(error);
+        return Err(error.pointing_from(&name));
     };
     let mut compiler = Compiler::new(Scope::Record(projection));
     let arguments = plain_arguments(call, parsed)?;

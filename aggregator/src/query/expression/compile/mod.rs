@@ -512,10 +512,11 @@ impl<'p, 'i> Compiler<'p, 'i> {
                 return Err(refuse(expr, reason));
             }
             other => {
-                return Err(refuse(
-                    other,
-                    format!("'{other}' is not supported in expressions"),
-                ));
+                let error = refuse(other, format!("'{other}' is not supported in expressions"));
+                return Err(match other {
+                    Expr::AtTimeZone { .. } => error.pointing_from("AT TIME ZONE"),
+                    _ => error,
+                });
             }
         })
     }
@@ -671,10 +672,10 @@ impl<'p, 'i> Compiler<'p, 'i> {
                 let parts = vec![self.node(left, depth)?.0, self.node(right, depth)?.0];
                 Ok((Node::Concat(parts), StaticType::String))
             }
-            other => Err(refuse(
-                expr,
-                format!("the operator '{other}' is not supported"),
-            )),
+            other => {
+                let error = refuse(expr, format!("the operator '{other}' is not supported"));
+                Err(error.pointing_from(&other.to_string()))
+            }
         }
     }
 }

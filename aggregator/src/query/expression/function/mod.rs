@@ -13,6 +13,7 @@ mod conversion;
 mod definition;
 mod json_path;
 pub(super) mod nested;
+pub(super) mod pointers;
 mod printf;
 mod similar;
 mod syntax;

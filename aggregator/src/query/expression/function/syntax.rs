@@ -263,12 +263,12 @@ fn unknown_function(expr: &Expr, name: &str) -> CompileError {
     }
     let mut error = refuse(expr, format!("unknown function '{name}'"));
     error.suggestion = did_you_mean(name, scalar_functions().map(|known| known.name));
-    error
+    error.pointing_from(name)
 }
 
 fn not_deterministic(expr: &Expr, name: &str) -> CompileError {
     let reason = "results must be the same whenever they are computed";
-    refuse(expr, format!("{name}() is not supported: {reason}"))
+    refuse(expr, format!("{name}() is not supported: {reason}")).pointing_from(name)
 }
 
 fn similar_to(text: &Expr, is_negated: bool, pattern: &Expr, escape: Option<&Expr>) -> Found {
