@@ -240,3 +240,127 @@ fn a_sum_over_a_compacted_topic_gets_a_warning() {
     }
     user.until_said(&["job", "describe", "stock"], "compacted");
 }
+
+/// The arguments of the command that ends a line of advice.
+fn advised_command(said: &str) -> Vec<&str> {
+    let line = said.lines().find(|line| line.contains("job reset"));
+    let (_, command) = line
+        .and_then(|it| it.rsplit_once(": streamgauge "))
+        .expect(said);
+    command.split(' ').collect()
+}
+
+#[test]
+fn late_records_come_with_their_bound_and_the_command_that_counts_them() {
+    let Some(mut user) = User::of_new_broker("health-late") else {
+        return;
+    };
+    // The newest 200 records are in order.
+    let records =
+        [(6, 1), (1, 2), (7, 300)].map(|(minute, count)| record(minute, "\"a\":1").repeat(count));
+    user.create("hits-in", &records.concat());
+    let bounded = |bound: &str| {
+        let time = format!("field: t, max_out_of_orderness: {bound}");
+        job("hits", "aggregate: { n: count(*) }").replace("field: t", &time)
+    };
+    let parts = [
+        "2 records came too late",
+        "set time.max_out_of_orderness: 5m",
+    ];
+    let describe = ["job", "describe", "hits"];
+    let has_parts = |said: &str| parts.iter().all(|part| said.contains(part));
+    for arguments in [&TEST[..], &APPLY] {
+        let said = user.run(arguments, &bounded("1s")).stderr;
+        assert!(has_parts(&said), "{arguments:?}: {said}");
+    }
+    user.broker.stop();
+    user.broker.restart();
+    user.until(&describe, "", has_parts);
+
+    let said = user.run(&APPLY, &bounded("5m")).stderr;
+    assert!(
+        said.contains("Only a recomputation brings them back"),
+        "{said}"
+    );
+    user.run(&advised_command(&said), "");
+    let said = user.until_said(&describe, "processed: 303");
+    assert!(!said.contains("too late"), "{said}");
+}
+
+#[test]
+fn a_record_whose_clock_runs_ahead_is_named_and_can_be_rejected() {
+    let Some(user) = User::of_new_broker("health-ahead") else {
+        return;
+    };
+    let now = std::time::UNIX_EPOCH.elapsed().expect("a clock").as_secs();
+    let records = [now - 600, now + 1_800, now - 300].map(|at| format!("{{\"t\":{at}}}\n"));
+    user.create("hits-in", "");
+    let declaration = job("hits", "aggregate: { n: count(*) }");
+    let declaration = declaration.replace("field: t", "field: t, max_out_of_orderness: 0s");
+    user.run(&APPLY, &declaration);
+    user.run(&["produce", "hits-in"], &records.concat());
+    let describe = ["job", "describe", "hits"];
+    let parts = [
+        "1 record came too late",
+        "offset 1 of partition 0 in topic 'hits-in'",
+        "s ahead)",
+        "set time.max_ahead: 1m",
+    ];
+    let said = user.until(&describe, "", |said| {
+        parts.iter().all(|part| said.contains(part))
+    });
+    user.run(
+        &APPLY,
+        &declaration.replace("field: t", "field: t, max_ahead: 1m"),
+    );
+    user.run(&advised_command(&said), "");
+    let said = user.until_said(&describe, "processed: 2\n  unreadable: 1");
+    assert!(!said.contains("too late"), "{said}");
+}
+
+#[test]
+fn a_running_job_names_the_conditions_of_merge_that_are_never_true() {
+    let Some(user) = User::of_new_broker("health-conditions") else {
+        return;
+    };
+    user.create("orders", &record(0, r#""items":[{"price":4}]"#));
+    for (topic, sql, expected) in [
+        (
+            "items",
+            "SELECT i.price FROM orders CROSS JOIN UNNEST(items) AS i WHERE i.price > 9",
+            "`i.price > 9` was never true",
+        ),
+        (
+            "outer",
+            "SELECT * FROM (SELECT t, count(*) AS n FROM orders GROUP BY t) WHERE n > 9",
+            "results left out by where: 1",
+        ),
+    ] {
+        user.run(&["apply", "--topic", topic, "-e", sql], "");
+        let said = user.until_said(&["job", "describe", topic], expected);
+        assert!(!said.contains("having"), "{said}");
+    }
+}
+
+#[test]
+fn apply_refuses_a_window_bound_in_an_aggregate_unless_records_have_that_field() {
+    let Some(user) = User::of_new_broker("health-bounds") else {
+        return;
+    };
+    let body = "aggregate: { n: count_if(t >= window_end - interval '5' second) }";
+    user.create(
+        "own-in",
+        &record(0, r#""window_end":"2026-01-01T12:00:02Z""#),
+    );
+    user.run(&APPLY, &job("own", body));
+    user.create("plain-in", &record(0, "\"a\":1"));
+    let mut command = streamgauge();
+    command.args(APPLY).args(["-b", &user.broker.bootstrap()]);
+    let refused = run_with_input(command, job("plain", body).as_bytes(), TIME_MAX);
+    assert!(
+        refused.stderr.contains("cannot use window bounds"),
+        "{}",
+        refused.stderr
+    );
+    assert!(!refused.status.success() && !user.run(&LIST, "").stdout.contains("plain"));
+}

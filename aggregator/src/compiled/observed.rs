@@ -23,6 +23,7 @@ use crate::types::codec::{
     CodecError, Reader, put_bool, put_optional_bytes, put_signed, put_unsigned,
 };
 use crate::types::value::Value;
+use crate::windowing::disorder::Disorder;
 
 /// The most samples of one input.
 pub(crate) const SAMPLES_MAX: usize = 32;
@@ -50,6 +51,8 @@ pub struct Observed {
     pub skipped: u64,
     /// Merge's evaluation failures, in the outcome of a trial.
     pub(crate) failures: Failures,
+    /// The disorder of the records, in the outcome of a trial.
+    pub(crate) disorder: Disorder,
     /// Not in digests. The counts of nodes are known only once a trial or a query has added them.
     pub(crate) passages: BTreeMap<Place, Passage>,
     /// By input: when a sample was last dropped for a newer one.

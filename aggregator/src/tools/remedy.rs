@@ -1,11 +1,24 @@
 //! Advice for the reasons why records cannot be read.
 
+mod sql;
+
+use crate::compiled::plan::Plan;
 use crate::formats::decode::JSON_TEXT;
 
 /// The advice for an ORDER BY that takes only a time, and has found none.
 pub(crate) const ORDER_BY_TIME: &str = "OVER and a subquery without LIMIT sort only by time: order \
     by a field that holds times, or by _timestamp for the order in which the records were sent; \
     other values can be sorted with LIMIT, or ranked with a limit such as ROW_NUMBER() … <= 10";
+
+/// Like [`remedy`], in the terms of the YAML, SQL or command that the plan was made of.
+pub fn remedy_for(plan: &Plan, reason: &str) -> String {
+    sql::remedy_in(plan.wording.form, reason)
+}
+
+/// The reason without its own advice, if that names a field and the remedy does not.
+pub fn cause<'r>(reason: &'r str, remedy: &str) -> &'r str {
+    sql::cause(reason, remedy)
+}
 
 /// What an operator can do about records that cannot be read for this reason. The reasons come from
 /// [`crate::compiled::plan`], [`crate::formats::decode`] and [`crate::engine::combine`].

@@ -11,6 +11,7 @@ use crate::engine::combine::{Combiner, CombinerConfig, CombinerCounters};
 use crate::engine::health::{self, Fates, Warning};
 use crate::engine::merge::{MergeError, MergeObserved, Merger, MergerConfig, Outputs};
 use crate::formats::decode::DecodeError;
+use crate::windowing::disorder::Disorder;
 use crate::windowing::watermark::END_OF_TIME;
 use crate::windowing::watermark::UNORDERED;
 
@@ -21,6 +22,7 @@ pub struct Trial {
     merger: Merger<Plan>,
     now_ms: i64,
     outputs: Outputs,
+    disorder: Disorder,
 }
 
 impl Trial {
@@ -61,6 +63,7 @@ impl Trial {
             merger: Merger::new(plan, 0, count, MergerConfig::default()),
             now_ms,
             outputs: Outputs::default(),
+            disorder: Disorder::default(),
         }
     }
 
@@ -110,9 +113,14 @@ impl Trial {
             self.combiner.end_history(source);
         }
         self.flush()?;
+        for late in &self.outputs.late {
+            self.disorder.note_late(late.event_time, late.watermark);
+        }
+        let mut counters = counters_of(&self.combiner, &self.merger);
+        counters.observed.disorder = self.disorder;
         Ok(Outcome {
             outputs: self.outputs,
-            counters: counters_of(&self.combiner, &self.merger),
+            counters,
             merge: self.merger.observed(),
         })
     }
@@ -125,7 +133,12 @@ impl Trial {
             true
         };
         flush_into(&mut self.combiner, &mut self.merger, self.now_ms, take)
-            .map_err(|error| error.to_string())
+            .map_err(|error| error.to_string())?;
+        let tallies = self.combiner.flushed_tallies(0).into_iter();
+        for tally in tallies.flat_map(|it| it.by_source.values()) {
+            self.disorder.add(&tally.disorder);
+        }
+        Ok(())
     }
 }
 
@@ -220,6 +233,21 @@ impl Outcome {
             unreadable: reasons.values().map(|records| records.count).sum(),
             late: self.outputs.late.len() as u64,
         }
+    }
+
+    /// The advice of [`health::on_late_records`] for a job that reads the same records.
+    pub fn on_late_records(&self, plan: &Plan, now_ms: i64) -> Option<String> {
+        let disorder = &self.counters.observed.disorder;
+        let ahead_ms = disorder.ahead.map_or(0, |record| {
+            let watermark = (record.event_time_ms).saturating_sub(plan.max_out_of_orderness_ms);
+            watermark.saturating_sub(now_ms)
+        });
+        health::on_late_records(plan, self.outputs.late.len() as u64, disorder, ahead_ms)
+    }
+
+    /// Fails if the records show that an aggregate takes a field for a bound of its window.
+    pub fn check_window_bounds(&self, plan: &Plan) -> Result<(), String> {
+        health::misused_bound(plan, &self.counters.observed).map_or(Ok(()), Err)
     }
 
     /// The most serious first. `plan` is that of the trial.

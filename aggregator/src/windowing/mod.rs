@@ -1,6 +1,7 @@
 //! Windows, watermarks, accumulators, and the partial aggregates that combine sends to merge.
 
 pub mod accumulator;
+pub mod disorder;
 pub mod emission;
 pub mod partial;
 pub mod watermark;

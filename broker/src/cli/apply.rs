@@ -20,7 +20,7 @@ use super::receivers::Receivers;
 use super::recompute::{Advice, Spared, spared_jobs};
 use super::statement::StatementArgs;
 use super::terminal::print;
-use super::{ConnectArgs, ask, diagnosis, life, notes};
+use super::{ConnectArgs, ask, diagnosis, late, life, notes};
 
 #[derive(Debug, Args)]
 pub(super) struct ApplyArgs {
@@ -84,6 +84,7 @@ pub(super) async fn run(args: &ApplyArgs) -> Result<(), CommandError> {
     let receivers = Receivers::look_up(&args.connect, &declarations).await;
     let mut refused = false;
     let mut taken = Vec::new();
+    let mut jobs = late::Jobs::new(args.dry_run);
     for declaration in &declarations {
         let topic = &declaration.topic;
         let from = match spared.remove(topic) {
@@ -100,6 +101,14 @@ pub(super) async fn run(args: &ApplyArgs) -> Result<(), CommandError> {
         };
         let (force, dry_run) = (args.force, args.dry_run);
         let all = &declarations;
+        if let Err(error) =
+            diagnosis::before_apply(&args.connect, &mut client, all, declaration).await
+        {
+            eprintln!("{topic}: {error}");
+            refused = true;
+            continue;
+        }
+        jobs.look_up(&mut client, declaration, from.is_some()).await;
         match apply(&mut client, declaration, all, from, force, dry_run, &advice).await {
             Ok(applied) => {
                 taken.push(declaration);
@@ -142,7 +151,15 @@ pub(super) async fn run(args: &ApplyArgs) -> Result<(), CommandError> {
         }
     }
     notes::tell_of_planner(&mut client, &taken).await;
-    diagnosis::after_apply(&args.connect, &mut client, &declarations, &taken, &advice).await;
+    diagnosis::after_apply(
+        &args.connect,
+        &mut client,
+        &declarations,
+        &taken,
+        &advice,
+        &jobs,
+    )
+    .await;
     if refused {
         return Err(CommandError::Told);
     }

@@ -1,21 +1,23 @@
 //! The warnings of `apply` and `job test` about declarations that are valid, and probably wrong for
-//! their records. They go to stderr, and never make a command fail.
+//! their records. They go to stderr. Only a misused window bound makes a command fail.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use streamgauge_aggregator::check::compile_over;
+use streamgauge_aggregator::check::{SourceTopic, compile, compile_over};
 use streamgauge_aggregator::declaration::Declaration;
-use streamgauge_aggregator::health::{self, Warning, WarningKind};
+use streamgauge_aggregator::health::{self, Fates, Warning, WarningKind};
 use streamgauge_aggregator::plan::Plan;
-use streamgauge_aggregator::remedy::remedy;
+use streamgauge_aggregator::remedy::{cause, remedy_for};
 use streamgauge_aggregator::trial::Outcome;
 use streamgauge_client::Client;
+use streamgauge_operations::jobs::declaration_of;
 use streamgauge_operations::sources::Sources;
 use tokio::time::{Instant, timeout_at};
 
 use super::ConnectArgs;
 use super::error::CommandError;
+use super::late::{self, Jobs, Tried};
 use super::recompute::Advice;
 use super::sample::{self, Bounds};
 use super::terminal::printable;
@@ -68,18 +70,18 @@ impl Trials {
         Ok(health::of_results(&plan, results))
     }
 
-    /// The warnings of a trial on the few newest records.
+    /// The warnings of a trial on the few newest records, and what it tells of late ones.
     async fn try_quickly(
         &mut self,
         connect: &ConnectArgs,
         sources: &Sources,
         job: &Declaration,
-    ) -> Result<Vec<Warning>, CommandError> {
+    ) -> Result<(Vec<Warning>, Option<Tried>), CommandError> {
         if !job.rules.is_empty() {
-            return self.try_rules(connect, sources, job).await;
+            return Ok((self.try_rules(connect, sources, job).await?, None));
         }
         if !sources.exist_for(job) {
-            return Ok(Vec::new());
+            return Ok((Vec::new(), None));
         }
         let plan = sources.plan(job)?;
         let sample = sample::read(connect, &plan, QUICK).await?;
@@ -99,34 +101,79 @@ impl Trials {
                 .text
                 .push_str(&format!(" (in a trial on the newest {count} records)"));
         }
-        Ok(warnings)
+        Ok((warnings, Some(Tried::new(plan, &outcome, is_cut))))
     }
 }
 
 /// The warnings of a trial, the most serious first.
 pub(super) fn of_trial(plan: &Plan, outcome: &Outcome) -> Vec<Warning> {
-    let lost = on_lost_records(outcome).into_iter();
-    lost.chain(outcome.warnings(plan)).collect()
+    let unreadable = on_unreadable_records(plan, outcome).into_iter();
+    unreadable.chain(outcome.warnings(plan)).collect()
 }
 
-/// A warning with the most frequent reason, if half of the records or more are in no result.
-fn on_lost_records(outcome: &Outcome) -> Option<Warning> {
-    let fates = outcome.fates();
-    if fates.lost() == 0 || fates.lost() < fates.records.div_ceil(2) {
-        return None;
-    }
-    let reasons = outcome.unreadable().into_iter();
-    let cause = match reasons.max_by_key(|(_, records)| records.count) {
-        Some((reason, _)) if fates.unreadable >= fates.late => {
-            format!("{reason}; what to do: {}", remedy(reason))
-        }
-        _ => "raise time.max_out_of_orderness to wait for them".to_owned(),
+/// A warning with the most frequent reason.
+fn on_unreadable_records(plan: &Plan, outcome: &Outcome) -> Option<Warning> {
+    let fates = Fates {
+        late: 0,
+        ..outcome.fates()
     };
-    Some(Warning {
+    let reasons = outcome.unreadable().into_iter();
+    let (reason, _) = reasons.max_by_key(|(_, records)| records.count)?;
+    let (summary, remedy) = (fates.text(), remedy_for(plan, reason));
+    (fates.unreadable > 0).then(|| Warning {
         kind: WarningKind::Other,
-        summary: fates.text(),
-        text: format!("{}: {cause}", fates.text()),
+        text: format!(
+            "{summary}: {}; what to do: {remedy}",
+            cause(reason, &remedy)
+        ),
+        summary,
     })
+}
+
+/// Fails if an aggregate takes a field for a bound of its window. Results do have such fields.
+pub(super) fn check_window_bounds(
+    sources: &Sources,
+    plan: &Plan,
+    outcome: &Outcome,
+) -> Result<(), CommandError> {
+    let mut topics = plan.source_topics().into_iter();
+    if topics.any(|topic| matches!(sources.find(topic), SourceTopic::Derived(_))) {
+        return Ok(());
+    }
+    outcome
+        .check_window_bounds(plan)
+        .map_err(CommandError::Refused)
+}
+
+/// [`check_window_bounds`] on the newest records, unless the job has such an aggregate already.
+pub(super) async fn before_apply(
+    connect: &ConnectArgs,
+    client: &mut Client,
+    declared: &[Declaration],
+    job: &Declaration,
+) -> Result<(), CommandError> {
+    let has_bounds = |text: &str| {
+        let plan = text.contains("window_").then(|| compile(&job.topic, text));
+        plan.is_some_and(|plan| plan.is_ok_and(|it| health::aggregates_window_bounds(&it)))
+    };
+    if !has_bounds(&job.text)
+        || (declaration_of(client, &job.topic).await).is_ok_and(|old| has_bounds(&old))
+    {
+        return Ok(());
+    }
+    let sources = Sources::look_up(client, declared).await;
+    let Ok(plan) = sources.plan(job) else {
+        return Ok(());
+    };
+    let sample = match sources.exist_for(job) {
+        true => sample::read(connect, &plan, QUICK).await.ok(),
+        false => Some(sample::Sample::default()),
+    };
+    // The user may not be allowed to read the source. The job itself warns in any case.
+    match sample.and_then(|sample| sample::run(&plan, sample.records).ok()) {
+        Some(outcome) => check_window_bounds(&sources, &plan, &outcome),
+        None => Ok(()),
+    }
 }
 
 pub(super) fn warn(topic: &str, warnings: &[Warning]) {
@@ -151,6 +198,7 @@ pub(super) async fn after_apply(
     declared: &[Declaration],
     taken: &[&Declaration],
     advice: &Advice,
+    jobs: &Jobs,
 ) {
     let sources = Sources::look_up(client, declared).await;
     let mut trials = Trials::default();
@@ -163,11 +211,14 @@ pub(super) async fn after_apply(
         }
         let trial = trials.try_quickly(connect, &sources, job);
         // The user may not be allowed to read the source. The job itself warns in any case.
-        if let Ok(Ok(mut warnings)) = timeout_at(end.min(now + TRIAL_TIME_MAX), trial).await {
-            for warning in &mut warnings {
-                warning.text = advice.complete(&job.topic, &warning.text, None);
-            }
-            warn(&job.topic, &warnings);
+        let tried = timeout_at(end.min(now + TRIAL_TIME_MAX), trial).await;
+        let (mut warnings, tried) = tried.ok().and_then(Result::ok).unwrap_or_default();
+        for warning in &mut warnings {
+            warning.text = advice.complete(&job.topic, &warning.text, None);
+        }
+        warn(&job.topic, &warnings);
+        if let Some(tried) = tried {
+            late::warn(&job.topic, jobs.advice(client, tried, end).await);
         }
     }
 }

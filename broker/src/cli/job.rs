@@ -5,6 +5,7 @@ use std::fmt::Write;
 
 use clap::{Args, Subcommand};
 use serde_json::Value;
+use streamgauge_aggregator::remedy::cause;
 use streamgauge_jobs::limits::{Usage, usages};
 use streamgauge_jobs::status::{Account, JobState, JobStatus, JobSummary, SourceStatus};
 use streamgauge_web::monitoring::Listed;
@@ -234,7 +235,10 @@ fn description(job: &JobStatus) -> String {
             ),
             ("headers, blank lines and empty lists", job.combine.skipped),
             (
-                "results left out by having",
+                match job.has_outer_where {
+                    true => "results left out by where",
+                    false => "results left out by having",
+                },
                 job.counts().left_out_by_having,
             ),
         ];
@@ -312,7 +316,7 @@ fn records(job: &JobStatus) -> String {
         let _ = write!(
             text,
             "  {} ({})\n    what to do: {}\n    latest: {place}, {}\n",
-            printable(reason),
+            printable(cause(reason, &records.remedy)),
             records.count,
             records.remedy,
             time_text(latest.timestamp_ms),

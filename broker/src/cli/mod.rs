@@ -21,6 +21,7 @@ mod error;
 mod export;
 mod group;
 mod job;
+mod late;
 mod life;
 mod link;
 mod manual;

@@ -8,14 +8,17 @@ use streamgauge_aggregator::declaration::Declaration;
 use streamgauge_aggregator::flow::split_source;
 use streamgauge_aggregator::health::count_text;
 use streamgauge_aggregator::plan::Plan;
+use streamgauge_aggregator::remedy::{cause, remedy_for};
 use streamgauge_aggregator::trial::Outcome;
 use streamgauge_operations::jobs::declaration_of;
 use streamgauge_operations::sources::Sources;
+use streamgauge_process::clock::now_ms;
 
 use super::ConnectArgs;
 use super::apply::read_documents;
-use super::diagnosis::{Trials, in_trial_order, of_trial, warn};
+use super::diagnosis::{Trials, check_window_bounds, in_trial_order, of_trial, warn};
 use super::error::CommandError;
+use super::late;
 use super::sample::{self, Bounds};
 use super::terminal::{print, printable, printable_lines};
 
@@ -111,11 +114,13 @@ pub(super) async fn test(args: &TestArgs) -> Result<(), CommandError> {
         let plan = sources.plan(job)?;
         let records = sample::read(&args.connect, &plan, bounds).await?.records;
         let outcome = sample::run(&plan, records).map_err(CommandError::Refused)?;
+        check_window_bounds(&sources, &plan, &outcome)?;
         for value in printed_results(&plan, &outcome) {
             print(&format!("{}\n", String::from_utf8_lossy(value)))?;
         }
         sum_up(&plan, &outcome);
         warn(&job.topic, &of_trial(&plan, &outcome));
+        late::warn(&job.topic, outcome.on_late_records(&plan, now_ms()));
         trials.note_results(&job.topic, &outcome);
     }
     Ok(())
@@ -142,7 +147,10 @@ fn sum_up(plan: &Plan, outcome: &Outcome) {
     };
     let having = match outcome.merge.left_out_by_having {
         0 => String::new(),
-        count => format!("; {} left out by having", count_text(count, "result")),
+        count => {
+            let results = count_text(count, "result");
+            format!("; {results} left out by {}", plan.result_filter())
+        }
     };
     let results = match plan.writes_rows() {
         true => count_text(printed_results(plan, outcome).len() as u64, "row"),
@@ -164,6 +172,7 @@ fn sum_up(plan: &Plan, outcome: &Outcome) {
             ..0 => "in results".to_owned(),
             offset => format!("such as offset {offset} of {topic}-{partition}"),
         };
+        let reason = cause(reason, &remedy_for(plan, reason));
         eprintln!("  {} ({}), {place}", printable(reason), records.count);
     }
 }

@@ -25,6 +25,7 @@ mod latest;
 mod reader;
 mod result;
 mod tree;
+mod wording;
 mod write;
 
 use std::sync::Arc;
@@ -49,6 +50,7 @@ pub(crate) use aggregation::Aggregation;
 pub(crate) use arguments::Arguments;
 pub(crate) use folding::{Folding, Readings};
 pub(crate) use history::PlainTime;
+pub(crate) use wording::{Form, Wording};
 
 pub use crate::query::event_time::EventTime;
 pub use crate::types::timestamp::{TimeReading, read_timestamp, timestamp_text};
@@ -96,6 +98,7 @@ pub struct Plan {
     pub latest: Option<Arc<Latest>>,
     /// See [`super::job::Job::tree`].
     pub(crate) tree: Option<Arc<Tree>>,
+    pub(crate) wording: Wording,
     is_table: bool,
     /// The bounds of their windows that results have only in their keys.
     pub(crate) omitted_bounds: Vec<&'static str>,
@@ -171,6 +174,7 @@ impl Plan {
             arguments: aggregation.arguments,
             flow: None,
             tree: None,
+            wording: Wording::of(declaration),
             is_table,
             omitted_bounds: Vec::new(),
             has_periodic_watermarks: declaration.has_periodic_watermarks,

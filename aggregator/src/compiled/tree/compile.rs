@@ -123,6 +123,7 @@ impl<'c> Compiler<'c> {
                 selection: None,
                 join_windows: declaration.join_window().and_then(Window::assigner),
                 selection_lines: Vec::new(),
+                unnested: Vec::new(),
                 required: Default::default(),
             },
         }

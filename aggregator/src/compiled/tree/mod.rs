@@ -36,7 +36,7 @@ use crate::formats::decode::PathStep;
 use crate::formats::encode::ColumnType;
 use crate::query::declaration::{JoinKind, Text};
 use crate::query::expression::Expression;
-use crate::query::logical::{Firing, Frame, JoinBound, LogicalPlan, RankFunction};
+use crate::query::logical::{Firing, Frame, JoinBound, LogicalPlan, RankFunction, RecordField};
 use crate::types::required::Required;
 use crate::windowing::accumulator::AggregateFunction;
 use crate::windowing::window::WindowAssigner;
@@ -85,6 +85,19 @@ pub struct Tree {
     pub(crate) selection_lines: Vec<String>,
     /// The level that a flat query's expressions require. Nested queries came with level 31.
     pub(crate) required: Required,
+    /// For the warnings about fields that no element has.
+    pub(crate) unnested: Vec<Unnested>,
+}
+
+/// An UNNEST of a list in the records.
+#[derive(Debug)]
+pub(crate) struct Unnested {
+    pub list: RecordField,
+    pub alias: String,
+    /// The names after the alias.
+    pub columns: Vec<String>,
+    /// The paths that are read in each element.
+    pub read: Vec<String>,
 }
 
 #[derive(Debug)]

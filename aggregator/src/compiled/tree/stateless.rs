@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use super::compile::{Compiler, Need, Slots, Stream, Wanted, position_among};
-use super::{Calc, Kind, Lateness, OVERLAP_MAX, Output, Unnest, Windows};
+use super::{Calc, Kind, Lateness, OVERLAP_MAX, Output, Unnest, Unnested, Windows};
 use crate::formats::decode::naming::{FlowColumn, Origin};
 use crate::formats::decode::{PathStep, path_text};
 use crate::query::declaration::{Text, Window};
-use crate::query::logical::{self, ColumnRef, Project, Relation, Scalar, WINDOW_COLUMNS};
+use crate::query::logical::{self, ColumnRef, Project, Relation, Scalar, WINDOW_COLUMNS, names_in};
 use crate::types::diagnostic::Diagnostic;
 use crate::types::value::Value;
 use crate::windowing::window::WindowAssigner;
@@ -136,6 +136,7 @@ impl Compiler<'_> {
     ) -> Stream {
         let input = &relation.inputs[0];
         let (mut slots, element) = (self.slots_over(input), input.scope().len());
+        self.note_unnested(relation, unnest, wanted, element);
         let ordinal = || Output::Added(unnest.columns.len().max(1));
         let outputs = wanted.iter().map(|column| match column {
             (_, Origin::RowKey) => Output::object([
@@ -163,6 +164,30 @@ impl Compiler<'_> {
         let rows = self.relation(input, &slots.wanted(), need);
         let rows = self.add(Kind::Unnest(Arc::new(compiled)), slots.names(), rows);
         self.calc(rows, &kept, unnest.columns.len().max(1) + 1, outputs)
+    }
+
+    /// `element` is the number of the input that the UNNEST adds.
+    fn note_unnested(
+        &mut self,
+        relation: &Relation,
+        unnest: &logical::Unnest,
+        wanted: &[Wanted],
+        element: usize,
+    ) {
+        let read = wanted.iter().filter_map(|column| match column {
+            (number, Origin::Path(path)) if *number == element => {
+                Some(Vec::from_iter(names_in(unnest.path_in_element(path))).join("."))
+            }
+            _ => None,
+        });
+        let read = read.filter(|it| !it.is_empty() && Some(it) != unnest.ordinality.as_ref());
+        let unnested = relation.unnested_list().map(|list| Unnested {
+            list,
+            alias: relation.name.clone(),
+            columns: unnest.columns.clone(),
+            read: read.collect(),
+        });
+        self.tree.unnested.extend(unnested);
     }
 
     pub fn windows(

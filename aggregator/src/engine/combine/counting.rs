@@ -99,8 +99,13 @@ impl<J: Job> Combiner<J> {
     pub(super) fn distribute_tallies(&mut self) {
         for (partition, source) in &mut self.sources {
             count_missed(*partition, source, &mut self.internals);
-            let tally = std::mem::take(&mut source.tally);
-            if tally != Tally::default() {
+            // The disorder alone is no reason for a batch, so it waits for the next counts.
+            let uncounted = Tally {
+                disorder: source.tally.disorder,
+                ..Tally::default()
+            };
+            if source.tally != uncounted {
+                let tally = std::mem::take(&mut source.tally);
                 let place = Place::Input(split_source(*partition).0);
                 let passage = self.counters.observed.passages.entry(place).or_default();
                 passage.kept += tally.sent;

@@ -30,6 +30,7 @@ use crate::compiled::observed::Observed;
 use crate::engine::version::Scope;
 use crate::formats::decode::reading::Reading;
 use crate::types::codec::{CodecError, Reader, put_bool, put_bytes, put_signed, put_unsigned};
+use crate::windowing::disorder::Disorder;
 
 /// Says where a digest begins.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -408,6 +409,7 @@ impl Digest {
         for tally in &self.tallies {
             put_unsigned(out, tally.sent);
             put_unsigned(out, tally.filtered);
+            tally.disorder.encode(out);
         }
     }
 
@@ -447,6 +449,7 @@ impl Digest {
             digest.tallies.push(Tally {
                 sent: reader.unsigned()?,
                 filtered: reader.unsigned()?,
+                disorder: Disorder::decode(&mut reader)?,
                 ..Tally::default()
             });
         }

@@ -254,6 +254,8 @@ struct Source {
     reported_to: i64,
     /// See [`Combiner::set_disorder`].
     disorder_ms: i64,
+    /// The latest event time that this combiner has read.
+    newest_ms: i64,
     /// The records since the last flush that no internal partition has.
     tally: Tally,
     /// See [`Combiner::expect_missed`].
@@ -431,6 +433,7 @@ impl<J: Job> Combiner<J> {
             is_quiet: false,
             reported_to: WATERMARK_MIN,
             disorder_ms: 0,
+            newest_ms: WATERMARK_MIN,
             tally: Tally::default(),
             missed_ahead: Vec::new(),
         };

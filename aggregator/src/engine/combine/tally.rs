@@ -8,6 +8,7 @@
 //! tallies   count, each: source signed32 | sent, filtered, unreadable, uncounted unsigned
 //!             | missed, by cause: 4 times unsigned | missed to signed | current at signed
 //!           | counted records: count, each: source signed32 | offset signed
+//!           | for each tally: its disorder
 //! ```
 
 use std::collections::BTreeMap;
@@ -15,6 +16,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::types::codec::{CodecError, Reader, put_signed, put_unsigned};
+pub use crate::windowing::disorder::{Disorder, RecordAhead};
 
 /// The tallies of one batch.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -42,6 +44,7 @@ pub struct Tally {
     pub missed_to: i64,
     /// The latest time at which the partition had no record past these offsets; 0 if unknown.
     pub current_at_ms: i64,
+    pub disorder: Disorder,
 }
 
 /// The offsets whose records were gone before the job read them, by [`Cause`].
@@ -138,6 +141,7 @@ impl Tally {
         self.missed = self.missed.plus(other.missed);
         self.missed_to = self.missed_to.max(other.missed_to);
         self.current_at_ms = self.current_at_ms.max(other.current_at_ms);
+        self.disorder.add(&other.disorder);
     }
 }
 
@@ -168,6 +172,9 @@ impl Tallies {
             put_signed(&mut out, (*source).into());
             put_signed(&mut out, *offset);
         }
+        for tally in self.by_source.values() {
+            tally.disorder.encode(&mut out);
+        }
         out
     }
 
@@ -191,6 +198,11 @@ impl Tallies {
         }
         for _ in 0..reader.count()? {
             tallies.counted.push((reader.signed32()?, reader.signed()?));
+        }
+        for tally in tallies.by_source.values_mut() {
+            if !reader.is_empty() {
+                tally.disorder = Disorder::decode(&mut reader)?;
+            }
         }
         Ok(tallies)
     }

@@ -3,7 +3,7 @@
 use super::sites::{Site, sites};
 use super::{Warning, WarningKind, filter};
 use crate::compiled::observed::Place;
-use crate::compiled::plan::Plan;
+use crate::compiled::plan::{Form, Plan};
 use crate::compiled::tree::Kind;
 use crate::engine::merge::{Failures, MergeObserved};
 use crate::query::expression::TIME_AS_NUMBER;
@@ -38,7 +38,7 @@ pub fn of_counts(plan: &Plan, counts: &Counts) -> Vec<Warning> {
     let warnings = [
         on_having(plan, counts),
         on_lookups(plan, counts),
-        on_bad_values(counts),
+        on_bad_values(plan, counts),
         on_rules(counts),
     ];
     warnings.into_iter().flatten().collect()
@@ -83,7 +83,10 @@ pub fn on_no_results(plan: &Plan) -> Option<Warning> {
     Some(Warning::new(
         WarningKind::NothingJoined,
         format!("no record found a partner{filter}"),
-        "compare the join's `on` and `within` with the records",
+        match plan.wording.form {
+            Form::Yaml => "compare the join's `on` and `within` with the records",
+            _ => "compare the join's `ON` with the records",
+        },
     ))
 }
 
@@ -107,7 +110,7 @@ fn on_having(plan: &Plan, counts: &Counts) -> Option<Warning> {
             _ => {}
         }
     }
-    filter::on_having(counts.left_out_by_having, &conditions)
+    filter::on_results(counts.left_out_by_having, plan.result_filter(), &conditions)
 }
 
 fn on_lookups(plan: &Plan, counts: &Counts) -> Option<Warning> {
@@ -122,9 +125,13 @@ fn on_lookups(plan: &Plan, counts: &Counts) -> Option<Warning> {
     let inputs = plan.event_inputs().into_iter().flatten();
     let tables = inputs.filter(|input| input.is_table);
     let tables: Vec<&str> = tables.map(|input| &*input.source.topic).collect();
+    let setting = match plan.is_declared_in_yaml() {
+        true => "the join's key_format",
+        false => "'key.format' in CREATE TABLE",
+    };
     let advice = format!(
         "compare the join's `on` with the keys in '{}'. If these are not plain text, declare \
-         their encoding as the join's key_format. A row is found only from its own time on",
+         their encoding as {setting}. A row is found only from its own time on",
         tables.join("', '")
     );
     Some(Warning::new(
@@ -134,10 +141,14 @@ fn on_lookups(plan: &Plan, counts: &Counts) -> Option<Warning> {
     ))
 }
 
-fn on_bad_values(counts: &Counts) -> Option<Warning> {
+fn on_bad_values(plan: &Plan, counts: &Counts) -> Option<Warning> {
+    let setting = match plan.is_declared_in_yaml() {
+        true => "bad_values",
+        false => "ignore-parse-errors",
+    };
     (counts.bad_values > 0).then(|| {
         let values = count_text(counts.bad_values, "value");
-        let summary = format!("{values} of the wrong type made NULL by bad_values");
+        let summary = format!("{values} of the wrong type made NULL by {setting}");
         Warning::new(WarningKind::BadValues, summary, "")
     })
 }

@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 
 use super::shape::{SampleField, fields_of};
-use super::{Warning, WarningKind, samples_as_json};
+use super::{Warning, WarningKind, bounds, elements, samples_as_json};
 use crate::compiled::observed::Observed;
-use crate::compiled::plan::Plan;
+use crate::compiled::plan::{Form, Plan};
 use crate::formats::decode::{Decoder, PathStep, path_text};
 use crate::query::event_time::EventTime;
+use crate::query::logical::{WINDOW_COLUMNS, names_in};
 
 /// The most fields of one input that get a warning.
 const WARNINGS_MAX: usize = 20;
@@ -40,7 +41,7 @@ pub(super) fn missing(plan: &Plan, observed: &Observed) -> Vec<Warning> {
             1 => "no record".to_owned(),
             _ => format!("no record of '{}'", source.topic),
         };
-        let found = explain(&missing, &fields, &super::sites::sql_of(plan));
+        let found = explain(plan, &source.topic, &missing, &fields);
         warnings.extend(found.into_iter().map(|(field, advice)| {
             let summary = format!("{subject} has `{}`", field.text);
             let outer = on_outer_name(plan, observed, input, field, &fields);
@@ -57,6 +58,13 @@ pub(super) fn missing(plan: &Plan, observed: &Observed) -> Vec<Warning> {
 pub(crate) fn missing_outer_name(plan: &Plan, observed: &Observed) -> Option<Warning> {
     let mut warnings = missing(plan, observed).into_iter();
     warnings.find(|warning| warning.text.contains(OUTER_NAME))
+}
+
+/// True if the job reads this field, and no record has it.
+pub(super) fn is_missing(plan: &Plan, observed: &Observed, name: &str) -> bool {
+    let inputs = 0..plan.inputs().len();
+    let mut missing = inputs.flat_map(|input| missing_in(plan, observed, input));
+    missing.any(|field| field.text == name)
 }
 
 /// The remedy, if the field is an unqualified name of a subquery, and none of its topics has it.
@@ -113,11 +121,7 @@ fn missing_in(plan: &Plan, observed: &Observed, input: usize) -> Vec<Missing> {
     };
     let paths = paths(decoder).filter(|(slot, _)| is_missing(*slot));
     let missing = paths.map(|(_, path)| {
-        let names = path.iter().filter_map(|step| match step {
-            PathStep::Field(name) => Some(name.clone()),
-            PathStep::Element(_) => None,
-        });
-        let names: Vec<String> = names.collect();
+        let names = Vec::from_iter(names_in(path));
         Missing {
             text: path_text(path),
             has_elements: names.len() < path.len(),
@@ -155,12 +159,14 @@ fn optional_slots(plan: &Plan, input: usize, seen: &[bool]) -> Vec<usize> {
     }
 }
 
-/// The advice for each missing field. `sql` has the job's expressions.
+/// The advice for each missing field of a topic.
 fn explain<'m>(
+    plan: &Plan,
+    topic: &str,
     missing: &'m [Missing],
     fields: &[SampleField],
-    sql: &str,
 ) -> Vec<(&'m Missing, String)> {
+    let sql = &super::sites::sql_of(plan);
     // The other operands of a subtraction that was meant as a name.
     let mut operands = BTreeSet::new();
     let mut explained = Vec::new();
@@ -168,9 +174,9 @@ fn explain<'m>(
         let advice = match hyphenated(field, fields, sql) {
             Some((meant, rest)) => {
                 operands.extend(rest.split('-'));
-                on_hyphen(meant)
+                on_hyphen(plan, meant)
             }
-            None => advice(field, fields, sql),
+            None => advice(plan, topic, field, fields, sql),
         };
         explained.push((field, advice));
     }
@@ -197,17 +203,19 @@ fn hyphenated<'f>(
     })
 }
 
-fn on_hyphen(meant: &SampleField) -> String {
+fn on_hyphen(plan: &Plan, meant: &SampleField) -> String {
     let spelling = meant.spelling();
     format!(
         "a hyphen in a name is a subtraction: write `{spelling}`{}",
-        in_yaml(&spelling)
+        in_yaml(plan, &spelling)
     )
 }
 
 /// Says how to quote an expression that YAML would otherwise take apart.
-fn in_yaml(spelling: &str) -> String {
-    if spelling.starts_with('"') {
+fn in_yaml(plan: &Plan, spelling: &str) -> String {
+    if plan.wording.form != Form::Yaml {
+        String::new()
+    } else if spelling.starts_with('"') {
         let quoted = spelling.replace('\'', "''");
         format!(", and in YAML quote an expression that begins with it: '{quoted}'")
     } else if spelling.contains("['") {
@@ -217,8 +225,17 @@ fn in_yaml(spelling: &str) -> String {
     }
 }
 
-fn advice(missing: &Missing, fields: &[SampleField], sql: &str) -> String {
+fn advice(
+    plan: &Plan,
+    topic: &str,
+    missing: &Missing,
+    fields: &[SampleField],
+    sql: &str,
+) -> String {
     let wanted = missing.names.join(".");
+    if WINDOW_COLUMNS.contains(&&*wanted) && bounds::reads_in_aggregate(plan, &wanted) {
+        return bounds::NO_BOUNDS.to_owned();
+    }
     if is_compared_in_double_quotes(&wanted, sql) {
         return format!(
             "double quotes name a field, and texts stand in single quotes: write '{wanted}'"
@@ -231,21 +248,32 @@ fn advice(missing: &Missing, fields: &[SampleField], sql: &str) -> String {
             return format!("`{text}` is a text with JSON: write json_value({text}, '$.{rest}')");
         }
     }
-    let ranked = fields.iter().filter_map(|field| {
-        let distance = distance(&wanted, &field.names().join("."))?;
-        Some(((distance, field.names().len()), field))
-    });
-    let Some((_, nearest)) = ranked.min_by_key(|(rank, _)| *rank) else {
+    let named = fields.iter().map(|field| (field.names().join("."), field));
+    let Some(nearest) = nearest(&wanted, named) else {
         return listing(fields);
     };
     let spelling = nearest.spelling();
+    let table = match nearest.names() {
+        [first, _, ..] if plan.wording.tables.contains(first) => Some(first),
+        _ => None,
+    };
     match nearest.within_list() {
+        Some((list, name)) if !missing.has_elements && plan.wording.form != Form::Yaml => {
+            let remedy = elements::on_field_in_list(plan, topic, nearest);
+            format!("`{name}` is inside the list `{list}`: {remedy}")
+        }
         Some((list, name)) if !missing.has_elements => format!(
             "`{name}` is inside the list `{list}`: declare from.unnest: {list} to get a row for \
              each element, and write `{name}`"
         ),
         _ if nearest.names().join(".") != wanted => {
-            let quoting = in_yaml(&spelling);
+            if let Some(table) = table {
+                return format!(
+                    "`{table}` names the table at the beginning of a path: did you mean \
+                     `{table}.{spelling}`?"
+                );
+            }
+            let quoting = in_yaml(plan, &spelling);
             match quoting.strip_prefix(", and i") {
                 Some(rest) => format!("did you mean `{spelling}`? I{rest}"),
                 None => format!("did you mean `{spelling}`?"),
@@ -255,6 +283,16 @@ fn advice(missing: &Missing, fields: &[SampleField], sql: &str) -> String {
         _ if spelling != missing.text => format!("did you mean `{spelling}`?"),
         _ => String::new(),
     }
+}
+
+/// The field that was most likely meant, among fields with their paths.
+pub(super) fn nearest<'f>(
+    wanted: &str,
+    fields: impl Iterator<Item = (String, &'f SampleField)>,
+) -> Option<&'f SampleField> {
+    let ranked = fields
+        .filter_map(|(path, field)| Some(((distance(wanted, &path)?, field.names().len()), field)));
+    ranked.min_by_key(|(rank, _)| *rank).map(|(_, field)| field)
 }
 
 /// True if the name stands in double quotes where a text usually does.
@@ -317,13 +355,17 @@ fn distance(wanted: &str, present: &str) -> Option<usize> {
 /// Names the top-level fields.
 pub(super) fn listing(fields: &[SampleField]) -> String {
     let top = fields.iter().filter(|field| field.names().len() == 1);
-    let mut names: Vec<String> = top.map(SampleField::spelling).collect();
+    let names: Vec<String> = top.map(SampleField::spelling).collect();
     if names.is_empty() {
         return String::new();
     }
+    format!("recent records have {}", listed(names))
+}
+
+pub(super) fn listed(mut names: Vec<String>) -> String {
     if names.len() > LISTED_MAX {
         names.truncate(LISTED_MAX);
         names.push("…".to_owned());
     }
-    format!("recent records have {}", names.join(", "))
+    names.join(", ")
 }

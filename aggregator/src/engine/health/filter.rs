@@ -19,16 +19,19 @@ pub(super) fn all_left_out(plan: &Plan, counters: &CombinerCounters) -> Vec<Warn
     let mut warnings = Vec::new();
     for site in sites(plan) {
         let count = count_if_none_kept(plan, counters, site.place).filter(|count| *count > 0);
-        let is_over_results = match (site.place, &plan.tree) {
-            (Place::Node(at), Some(tree)) => !tree.down_to_aggregation(Some(at)).is_empty(),
-            _ => false,
-        };
-        let warning = count.and_then(|count| match is_over_results {
-            true => {
-                let conditions = site.having.iter().chain(&site.conditions).copied();
-                on_having(count, &Vec::from_iter(conditions))
+        let clause_over_results = match (site.place, &plan.tree) {
+            (Place::Node(at), Some(tree)) => {
+                let nodes = tree.down_to_aggregation(Some(at));
+                (!nodes.is_empty()).then(|| plan.wording.clause_above(tree, &nodes))
             }
-            false => on_where(plan, &counters.observed, &site, count),
+            _ => None,
+        };
+        let warning = count.and_then(|count| match clause_over_results {
+            Some(clause) => {
+                let conditions = site.having.iter().chain(&site.conditions).copied();
+                on_results(count, clause, &Vec::from_iter(conditions))
+            }
+            None => on_where(plan, &counters.observed, &site, count),
         });
         // A view that is used twice has its condition twice.
         let warning = warning.filter(|warning| !warnings.contains(warning));
@@ -37,9 +40,10 @@ pub(super) fn all_left_out(plan: &Plan, counters: &CombinerCounters) -> Vec<Warn
     warnings
 }
 
-pub(super) fn on_having(count: u64, conditions: &[&Expression]) -> Option<Warning> {
+/// `clause` is `having`, or the `where` of an outer query.
+pub(super) fn on_results(count: u64, clause: &str, conditions: &[&Expression]) -> Option<Warning> {
     let results = count_text(count, "result");
-    let summary = format!("{results} left out by having, and none kept");
+    let summary = format!("{results} left out by {clause}, and none kept");
     let (kind, advice) = (WarningKind::AllLeftOutByHaving, never_true(conditions)?);
     Some(Warning::new(kind, summary, &advice))
 }

@@ -4,9 +4,13 @@
 //! [`Warning`]s, for the broker and for `job test` alike. [`Recent`] decides whether a job is
 //! *blind*: most of its recent records are unreadable or late.
 
+mod bounds;
+mod conditions;
 mod counts;
+mod elements;
 mod fields;
 mod filter;
+mod late;
 mod recent;
 mod shape;
 mod sites;
@@ -21,13 +25,17 @@ use serde::{Deserialize, Serialize};
 use super::combine::CombinerCounters;
 use super::merge::MergeObserved;
 use crate::compiled::observed::{Observed, SAMPLES_MAX, Sample};
-use crate::compiled::plan::Plan;
+use crate::compiled::plan::{Form, Plan};
 use crate::formats::decode::{CSV_HEADER_IN_ANOTHER_ORDER, Decoder, repaired};
 use crate::query::expression::{Expression, Node};
 use sites::{Sampler, sample_values, sites};
 
+pub use bounds::aggregates_window_bounds;
+pub(crate) use bounds::misused as misused_bound;
+pub use conditions::Conditions;
 pub use counts::{Counts, count_text, of_counts, of_failures, on_no_results};
 pub(crate) use fields::missing_outer_name;
+pub use late::on_late_records;
 pub use recent::{Fates, Progress, Recent, Sight};
 pub(crate) use shape::{SampleField, fields_of};
 pub(crate) use texts::SortedValues;
@@ -129,6 +137,7 @@ pub fn of_records(plan: &Plan, counters: &CombinerCounters) -> Vec<Warning> {
         return of_results(plan, results);
     }
     let mut warnings = fields::missing(plan, observed);
+    warnings.extend(elements::missing(plan, observed));
     warnings.extend(shape_of_source(plan, counters));
     warnings.extend(misread(plan, observed));
     warnings.extend(filter::all_left_out(plan, counters));
@@ -158,9 +167,14 @@ fn shape_of_source(plan: &Plan, counters: &CombinerCounters) -> Option<Warning> 
     let observed = &counters.observed;
     if counters.bad.contains_key(CSV_HEADER_IN_ANOTHER_ORDER) {
         let summary = "a header line has the columns in another order".to_owned();
+        let place = match plan.wording.form {
+            Form::Yaml | Form::SqlInYaml => "from.format.csv",
+            Form::Query => "--format",
+            Form::Script | Form::Statement | Form::ScriptQuery => "CREATE TABLE",
+        };
         let advice =
-            "cells are read by position: list the columns in from.format.csv as the file has them";
-        return Some(Warning::new(WarningKind::MissingField, summary, advice));
+            format!("cells are read by position: list the columns in {place} as the file has them");
+        return Some(Warning::new(WarningKind::MissingField, summary, &advice));
     }
     let mut sources = plan.inputs().into_iter().enumerate();
     let (_, (source, _)) = sources.find(|(input, (source, _))| {

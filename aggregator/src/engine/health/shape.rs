@@ -155,11 +155,49 @@ impl SampleField {
         Some((spelling(list), spelling(rest)))
     }
 
+    /// How many of its names lead to the list with this path, if it is inside that list.
+    pub(super) fn list_depth(&self, list: &str) -> Option<usize> {
+        let mut depths = self
+            .lists
+            .iter()
+            .filter_map(|it| it.checked_sub(self.unnested));
+        depths.find(|depth| self.names()[..*depth].join(".") == list)
+    }
+
+    /// The field as a member of `alias`, which stands for an element of that list.
+    pub(super) fn spelling_in(&self, alias: &str, list: &str) -> String {
+        let depth = self.list_depth(list).unwrap_or(0);
+        self.spelling_from(self.unnested + depth, alias.to_owned())
+    }
+
+    /// The joins that unnest its lists after the first `depth` names, for which `alias` stands, and
+    /// the field's name then.
+    pub(super) fn unnest_clauses(&self, depth: usize, alias: &str) -> (String, String) {
+        let (mut clauses, mut path) = (String::new(), alias.to_owned());
+        for (at, name) in self.names.iter().enumerate().skip(self.unnested + depth) {
+            push_name(&mut path, name);
+            if let Some(number) = self.lists.iter().position(|length| *length == at + 1) {
+                let alias = format!("e{}", number + 1);
+                clauses.push_str(&format!(" CROSS JOIN UNNEST({path}) AS {alias}"));
+                path = alias;
+            }
+        }
+        (clauses, path)
+    }
+
     /// The field as an expression. It takes the first element of each list on its way.
     pub fn spelling(&self) -> String {
-        let mut text = String::new();
-        for (at, name) in self.names.iter().enumerate().skip(self.unnested) {
-            for _ in self.lists.iter().filter(|length| **length == at) {
+        self.spelling_from(self.unnested, String::new())
+    }
+
+    /// Appends the names from the one at `first` on.
+    fn spelling_from(&self, first: usize, mut text: String) -> String {
+        for (at, name) in self.names.iter().enumerate().skip(first) {
+            for _ in self
+                .lists
+                .iter()
+                .filter(|length| **length == at && at > first)
+            {
                 text.push_str("[1]");
             }
             push_name(&mut text, name);

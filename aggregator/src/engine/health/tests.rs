@@ -1,5 +1,7 @@
 //! Runs jobs over a few records, and checks the warnings that they get.
 
+mod advice;
+
 use streamgauge_protocol::batch::BatchBuilder;
 
 use super::*;
@@ -336,7 +338,14 @@ fn expressions_are_examined_wherever_they_stand() {
             "SELECT v FROM s QUALIFY COUNT(*) OVER (ORDER BY _timestamp) > 5",
             "the condition on a window function",
         ),
-        (&format!("SELECT * FROM ({counts}) WHERE n > 2"), having),
+        (
+            &format!("SELECT * FROM ({counts}) WHERE n > 2"),
+            "1 result left out by where",
+        ),
+        (
+            &format!("SELECT COUNT(*) FROM ({counts}) WHERE n > 2"),
+            "1 result left out by where",
+        ),
         (
             &format!("SELECT * FROM ({counts} HAVING COUNT(*) > 2)"),
             having,

@@ -20,6 +20,10 @@ pub(crate) struct AdHocJob {
 }
 
 impl Redeclare for AdHocJob {
+    fn is_script(&self) -> bool {
+        self.statement.is_script
+    }
+
     fn declare(self: Arc<Self>, text: String) -> Result<Declaration, Vec<Diagnostic>> {
         let mut reader = Reader::new(self.file);
         reader.lowered = self.statement.lowered.clone();

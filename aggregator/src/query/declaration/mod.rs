@@ -216,6 +216,9 @@ pub struct Declaration {
 pub(crate) trait Redeclare: Debug + Send + Sync + RefUnwindSafe {
     /// The query's declaration with this text, of which only the [`bindings`] are read.
     fn declare(self: Arc<Self>, text: String) -> Result<Declaration, Vec<Diagnostic>>;
+
+    /// True if the query declares its tables.
+    fn is_script(&self) -> bool;
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, JsonSchema)]

@@ -8,6 +8,7 @@ mod binding;
 mod changelog;
 mod columns;
 mod display;
+mod elements;
 mod fields;
 pub(crate) mod flat;
 mod optimize;
@@ -15,6 +16,7 @@ mod time;
 mod types;
 
 pub(crate) use columns::{ColumnRef, Role, Source as ColumnSource};
+pub(crate) use elements::{RecordField, names_in};
 pub(crate) use fields::{Additions, Distinct, Top};
 pub(crate) use time::TimeUse;
 

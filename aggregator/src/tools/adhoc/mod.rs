@@ -16,7 +16,7 @@ use serde_json::json;
 
 use crate::compiled::plan::Plan;
 use crate::engine::combine::CombinerCounters;
-use crate::engine::health::missing_outer_name;
+use crate::engine::health::{missing_outer_name, misused_bound};
 pub use crate::parser::ScanBounds;
 use crate::parser::{AdHocJob, AdHocStatement};
 use crate::query::declaration::{Declaration, Redeclare};
@@ -127,11 +127,16 @@ impl AdHoc {
     }
 }
 
-/// Fails if the records contradict the plan: a subquery's topics lack an unqualified name, or an
-/// ORDER BY that takes only a time has found none in most records of its topic.
+/// Fails if the records contradict the plan: a subquery's topics lack an unqualified name, an
+/// aggregate reads a window bound that is no field, or an ORDER BY that takes only a time has found
+/// none in most records of its topic.
 fn check_records(plan: &Plan, counters: &CombinerCounters) -> Result<(), String> {
     if let Some(warning) = missing_outer_name(plan, &counters.observed) {
         return Err(warning.text);
+    }
+    let has_records = counters.observed.decoded.iter().any(|rows| *rows > 0);
+    if let Some(error) = misused_bound(plan, &counters.observed).filter(|_| has_records) {
+        return Err(error);
     }
     // Records that WHERE leaves out have the plain reason, and do not count.
     let left_out = unreadable_in(counters).filter(|it| it.0.starts_with("time:"));

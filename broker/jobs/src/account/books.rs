@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use streamgauge_aggregator::combine::tally::{Cause, Missed};
+use streamgauge_aggregator::combine::tally::{Cause, Disorder, Missed};
 use streamgauge_aggregator::flow::split_source;
 use streamgauge_aggregator::health::{Warning, WarningKind};
 use streamgauge_cluster::controller::job_gaps::{JobGapChange, JobGaps, MissedInput};
@@ -59,6 +59,15 @@ impl Books {
         let missed = ledger.missed();
         let before = self.ledgers.insert(internal_partition, ledger);
         missed > before.map_or(0, |before| before.missed())
+    }
+
+    /// The disorder of all records that the version has read.
+    pub fn disorder(&self) -> Disorder {
+        let mut disorder = Disorder::default();
+        for entry in self.ledgers.values().flat_map(|ledger| ledger.0.values()) {
+            disorder.add(&entry.tally.disorder);
+        }
+        disorder
     }
 
     /// The account of a source partition that ends at this offset; `None` without a ledger.

@@ -102,6 +102,10 @@ impl Bookkeeper {
         };
         for late in &outputs.late {
             note(&late.record, Trouble::Late);
+            if let Some(tallies) = &mut batch.tallies {
+                let tally = tallies.by_source.entry(late.record.source_partition);
+                (tally.or_default().disorder).note_late(late.event_time, late.watermark);
+            }
         }
         for dead in outputs.dead_letters.iter().filter(|it| it.is_from_merge) {
             note(&dead.letter.record, Trouble::Failed);

@@ -1,6 +1,6 @@
 //! What an operator should know or do about a job, from its status.
 
-use std::time::Duration;
+use streamgauge_aggregator::plan::Plan;
 
 use super::limits::on_limits;
 use super::{JobState, JobStatus, SourceStatus};
@@ -12,36 +12,32 @@ pub fn advice(job: &JobStatus) -> Vec<String> {
         advice.extend(on_sources(job));
         advice.extend(on_limits(job));
     }
-    if !job.unreadable.is_empty() && job.dead_letter_topic.is_none() {
-        advice.push(
-            "Unreadable records are only counted; to keep them, declare \
-             dead_letter: { topic: NAME }."
-                .to_owned(),
-        );
-    }
-    if job.latest_late.is_some() {
-        let mut text = on_future_watermark(job).unwrap_or_else(|| {
-            "Records come too late: raise time.max_out_of_orderness to wait for them.".to_owned()
-        });
-        if job.late_topic.is_none() {
-            text.push_str(" They are only counted; to keep them, declare late: { topic: NAME }.");
-        }
-        advice.push(text);
-    }
     advice
 }
 
-/// Waiting longer is no remedy for records that are late because an earlier one was ahead.
-fn on_future_watermark(job: &JobStatus) -> Option<String> {
-    let ahead_ms = job.delay_ms(job.combine.watermark_ms)?.saturating_neg();
-    let seconds = u64::try_from(ahead_ms / 1_000).ok().filter(|it| *it > 0)?;
-    let ahead = humantime::format_duration(Duration::from_secs(seconds));
-    Some(format!(
-        "Records come too late, because an earlier one has moved the watermark {ahead} into the \
-         future. Wait until the clock reaches it, or run: streamgauge job reset {} --from latest. \
-         A lower time.max_ahead rejects records that are so far ahead.",
-        job.name
-    ))
+/// The advice on records that are in no result, in the terms of the job's declaration.
+pub fn on_lost_records(job: &JobStatus, plan: &Plan) -> Vec<String> {
+    let mut advice = Vec::from_iter(job.on_late_records(plan));
+    let has_late = job.merges.values().any(|merge| merge.late > 0) && plan.rules.is_none();
+    let has_unreadable = !job.unreadable.is_empty();
+    for (has_any, records, field, topic) in [
+        (has_late, "Late", "late", &job.late_topic),
+        (
+            has_unreadable,
+            "Unreadable",
+            "dead_letter",
+            &job.dead_letter_topic,
+        ),
+    ] {
+        // SQL has no clause for these topics.
+        if has_any && topic.is_none() && plan.is_declared_in_yaml() {
+            advice.push(format!(
+                "{records} records are only counted; to keep them, declare \
+                 {field}: {{ topic: NAME }}."
+            ));
+        }
+    }
+    advice
 }
 
 fn on_sources(job: &JobStatus) -> impl Iterator<Item = String> {
@@ -83,8 +79,10 @@ fn on_sources(job: &JobStatus) -> impl Iterator<Item = String> {
 
 #[cfg(test)]
 mod tests {
+    use streamgauge_aggregator::check::compile;
+
     use super::*;
-    use crate::status::{LateExample, UnreadableRecords};
+    use crate::status::UnreadableRecords;
 
     fn running() -> JobStatus {
         let source = SourceStatus {
@@ -97,6 +95,13 @@ mod tests {
             sources: [(0, source), (1, source), (2, source)].into(),
             ..JobStatus::default()
         }
+    }
+
+    fn advice_on_late(job: &mut JobStatus) -> String {
+        let text = "topic: t\nfrom: { topic: orders }\ntime: record\nwindow: { tumbling: 1m }\n\
+                    aggregate: { n: count(*) }\n";
+        job.merges.entry(0).or_default().late = 1;
+        on_lost_records(job, &compile("t", text).unwrap()).concat()
     }
 
     #[test]
@@ -122,13 +127,12 @@ mod tests {
     #[test]
     fn records_that_are_late_behind_a_watermark_in_the_future_need_a_reset() {
         let mut job = running();
-        job.latest_late = Some(LateExample::default());
         job.combine.watermark_ms = 1_800_000;
-        let said = advice(&job).concat();
+        let said = advice_on_late(&mut job);
         assert!(said.contains("30m into the future") && said.contains("--from latest"));
         assert!(!said.contains("max_out_of_orderness"), "{said}");
         job.reported_at_ms = 1_800_000;
-        assert!(advice(&job).concat().contains("max_out_of_orderness"));
+        assert!(advice_on_late(&mut job).contains("max_out_of_orderness"));
     }
 
     #[test]
@@ -136,15 +140,14 @@ mod tests {
         let mut job = running();
         let records = UnreadableRecords::default();
         job.unreadable.insert("no value".to_owned(), records);
-        job.latest_late = Some(LateExample::default());
-        let said = advice(&job).concat();
+        let said = advice_on_late(&mut job);
         assert!(
             said.contains("dead_letter: {") && said.contains("late: {"),
             "{said}"
         );
         job.late_topic = Some("late".to_owned());
         job.dead_letter_topic = Some("dead".to_owned());
-        let said = advice(&job).concat();
+        let said = advice_on_late(&mut job);
         assert!(!said.contains("declare"), "{said}");
     }
 }

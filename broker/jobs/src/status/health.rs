@@ -1,13 +1,16 @@
 //! Keeps a job's warnings, and the verdict on whether it is blind, in step with its counters.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use streamgauge_aggregator::combine::CombinerCounters;
 use streamgauge_aggregator::decode::DecodeError;
 use streamgauge_aggregator::health::{
-    self, Fates, Progress, Recent, Sight, VanishedFields, Warning, WarningKind,
+    self, Conditions, Fates, Progress, Recent, Sight, VanishedFields, Warning, WarningKind,
 };
 use streamgauge_aggregator::merge::RESULT_TOO_LARGE;
 use streamgauge_aggregator::plan::Plan;
+use streamgauge_aggregator::remedy::{cause, remedy_for};
 use streamgauge_process::clock;
 
 use super::ahead::{self, Reading, WatermarkAhead};
@@ -25,13 +28,19 @@ const RULE_ERROR_RESULTS: u64 = 1_000;
 pub struct Blindness {
     #[serde(flatten)]
     pub fates: Fates,
-    /// The same in words, with the reason of the latest unreadable record.
+    /// The same in words, with the causes, the largest first.
     pub text: String,
 }
 
 impl Blindness {
     pub fn new(fates: Fates, reason: Option<&str>) -> Blindness {
         let text = match reason.filter(|_| fates.unreadable > 0) {
+            Some(reason) if fates.late > fates.unreadable => format!(
+                "{} ({} late; {} unreadable: {reason})",
+                fates.text(),
+                fates.late,
+                fates.unreadable
+            ),
             Some(reason) => format!("{} ({reason})", fates.text()),
             None => fates.text(),
         };
@@ -62,12 +71,15 @@ pub(super) struct Health {
     /// wrong with them.
     unreadable: u64,
     tombstones: u64,
-    latest_reason: Option<String>,
+    /// The unreadable records by reason, since no recent record was one. Callers bound the reasons.
+    reasons: BTreeMap<String, u64>,
     /// The number of rows at the latest rule error. Those that merge replays at its start do not
     /// count, since the rules may have been mended since.
     rule_error_at: Option<u64>,
     /// When the samples were last examined, and at how many rows.
     examined: Option<(i64, u64)>,
+    /// Merge's conditions at that time. They may change after the last record.
+    conditions: Conditions,
     of_records: Vec<Warning>,
     /// See [`super::recall`]. Stands in until the job has read enough itself.
     recalled: Option<Blindness>,
@@ -85,22 +97,32 @@ impl Health {
             return;
         }
         self.unreadable += count;
-        if self.latest_reason.as_deref() != Some(reason) {
-            self.latest_reason = Some(reason.to_owned());
-        }
+        *self.reasons.entry(reason.to_owned()).or_default() += count;
     }
 
     /// True if the samples are to be examined now. A young job is examined whenever its records
     /// have doubled, so that its first warnings come with its first records.
-    pub fn is_examination_due(&self, counters: &CombinerCounters, now_ms: i64) -> bool {
+    pub fn is_examination_due(
+        &self,
+        counters: &CombinerCounters,
+        conditions: Conditions,
+        now_ms: i64,
+    ) -> bool {
         let (at_ms, examined) = self.examined.unwrap_or((now_ms, 0));
         let rows = health::rows_in(counters);
         let is_time = now_ms - at_ms >= EXAMINE_INTERVAL_MS;
-        rows > 0 && rows != examined && (is_time || rows / 2 >= examined)
+        let has_news = rows != examined || conditions != self.conditions;
+        rows > 0 && has_news && (is_time || rows / 2 >= examined)
     }
 
-    pub fn note_examination(&mut self, warnings: Vec<Warning>, rows: u64, now_ms: i64) {
-        self.of_records = warnings;
+    pub fn note_examination(
+        &mut self,
+        warnings: Vec<Warning>,
+        rows: u64,
+        conditions: Conditions,
+        now_ms: i64,
+    ) {
+        (self.of_records, self.conditions) = (warnings, conditions);
         self.examined = Some((now_ms, rows));
     }
 
@@ -138,8 +160,11 @@ impl Health {
             }
         }
         self.recent.note(progress, now_ms);
+        if !self.reasons.is_empty() && self.recent.fates(now_ms).unreadable == 0 {
+            self.reasons.clear();
+        }
         status.sight = self.recent.sight();
-        status.blindness = self.blindness(status, now_ms);
+        status.blindness = self.blindness(status, plan, now_ms);
         let late = status.latest_late.filter(|_| reads_results);
         let late_results = late.and_then(|late| {
             self.ahead.note(Reading {
@@ -239,7 +264,7 @@ impl Health {
         }
     }
 
-    fn blindness(&self, status: &JobStatus, now_ms: i64) -> Option<Blindness> {
+    fn blindness(&self, status: &JobStatus, plan: &Plan, now_ms: i64) -> Option<Blindness> {
         let fates = self.recent.fates(now_ms);
         // A record or two are enough for the mark, though not for an alert, if they are all.
         let has_read_none = status.combine.watermark_ms == i64::MIN
@@ -249,8 +274,37 @@ impl Health {
             Sight::Sees => None,
             Sight::Unknown if !has_read_none => self.recalled.clone(),
             Sight::Blind | Sight::Unknown => {
-                Some(Blindness::new(fates, self.latest_reason.as_deref()))
+                let reason = self.reasons.iter().max_by_key(|(_, count)| **count);
+                let reason = reason.map(|(reason, _)| cause(reason, &remedy_for(plan, reason)));
+                Some(Blindness::new(fates, reason))
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use streamgauge_aggregator::check::compile;
+
+    use super::*;
+
+    #[test]
+    fn a_blind_job_names_its_largest_cause_first() {
+        let plan = compile("t", "topic: t\nfrom: { topic: s }\n").unwrap();
+        let text = |late: u64| {
+            let (mut health, mut status) = (Health::default(), JobStatus::default());
+            health.note_unreadable("frequent", 5);
+            health.note_unreadable("rare", 1);
+            status.merges.entry(0).or_default().late = late;
+            let counters = CombinerCounters {
+                records_in: 6 + late,
+                late_candidates: late,
+                ..CombinerCounters::default()
+            };
+            health.update(&mut status, &plan, &counters, 0);
+            status.blindness.unwrap().text
+        };
+        assert!(text(0).ends_with("unreadable (frequent)"));
+        assert!(text(48).ends_with("(48 late; 6 unreadable: frequent)"));
     }
 }

@@ -24,20 +24,21 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use serde::{Deserialize, Serialize};
 use streamgauge_aggregator::alert::Usual;
 use streamgauge_aggregator::combine::partitioner::partition_for_key;
+use streamgauge_aggregator::combine::tally::Disorder;
 use streamgauge_aggregator::combine::{BAD_REASONS_MAX, BadRecord, CombinerCounters};
 use streamgauge_aggregator::flow::split_source;
 use streamgauge_aggregator::health::{
-    Counts, SampledFields, Sight, Warning, failing_rules, of_records, rows_in,
+    Conditions, Counts, SampledFields, Sight, Warning, failing_rules, of_records, rows_in,
 };
 use streamgauge_aggregator::job::Job;
 use streamgauge_aggregator::merge::{LateRecord, MergeObserved};
 use streamgauge_aggregator::plan::Plan;
-use streamgauge_aggregator::remedy::remedy;
+use streamgauge_aggregator::remedy::{remedy, remedy_for};
 use streamgauge_cluster::controller::job_gaps::JobGaps;
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
 
 use crate::account::{Books, Ledger, missed_warning};
-use crate::status::advice::advice;
+use crate::status::advice::{advice, on_lost_records};
 use crate::status::limits::LimitStatus;
 use crate::status::progress::{MergeProgress, Progress, Sample, Tracker};
 use crate::status::reminder::{Reminder, Reminding};
@@ -116,6 +117,12 @@ pub struct JobStatus {
     pub unreadable: BTreeMap<String, UnreadableRecords>,
     /// The latest record that came too late since this broker began to run the job.
     pub latest_late: Option<LateExample>,
+    /// How far the records of this version were out of order.
+    pub disorder: Disorder,
+    /// True if the results that [`MergeObserved::left_out_by_having`] counts were left out by the
+    /// WHERE of an outer query.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_outer_where: bool,
     /// True while the job counts every revision of its source's results, because the cluster's
     /// metadata.version is below 31.
     pub appends_revisions: bool,
@@ -353,6 +360,20 @@ impl JobStatus {
         }
     }
 
+    /// The advice on late records, or on a watermark in the future, for a job with this plan.
+    pub fn on_late_records(&self, plan: &Plan) -> Option<String> {
+        let late: u64 = self.merges.values().map(|merge| merge.late).sum();
+        // A merge task reports its ledger and its counters apart.
+        let late = late.max(self.account.map_or(0, |account| account.late));
+        let delay_ms = self.delay_ms(self.combine.watermark_ms).unwrap_or(0);
+        // The results of windows have times in the future, and no sender's clock is to blame.
+        let ahead_ms = match late > 0 || self.disorder.ahead.is_some() {
+            true => delay_ms.saturating_neg(),
+            false => 0,
+        };
+        streamgauge_aggregator::health::on_late_records(plan, late, &self.disorder, ahead_ms)
+    }
+
     /// The counters behind the warnings, over all partitions.
     pub fn counts(&self) -> Counts {
         let counts = Counts {
@@ -455,6 +476,16 @@ impl StatusCell {
             let may_reset = (kept.askable.as_ref()).is_none_or(|it| it.plan.rules.is_none());
             status.show_gaps(&kept.books.gaps(status.version), may_reset);
             let plan = kept.askable.as_ref().map(|askable| &*askable.plan);
+            status.disorder = kept.books.disorder();
+            if let Some(plan) = plan {
+                status.has_outer_where = plan.result_filter() == "where";
+                for (reason, records) in &mut status.unreadable {
+                    records.remedy = remedy_for(plan, reason);
+                }
+                status.reported_at_ms = clock::now_ms();
+                let lost = on_lost_records(&status, plan);
+                status.advice.splice(..0, lost);
+            }
             let mut progress = kept.tracker.progress(plan, clock::steady_ms());
             kept.health.report_causes(&mut progress);
             status.progress = Some(progress);
@@ -546,16 +577,24 @@ impl StatusCell {
     /// Takes the counters of the job's combiner, which begin at 0 with each new combiner.
     pub(super) fn note_observed(&self, plan: &Plan, counters: &CombinerCounters) {
         let now_ms = streamgauge_process::clock::steady_ms();
-        let is_due = self.change(|kept| kept.health.is_examination_due(counters, now_ms));
+        let (is_due, conditions) = self.change(|kept| {
+            let merges = kept.status.merges.values();
+            let conditions = Conditions::total(merges.map(|merge| merge.progress.conditions));
+            let is_due = kept.health.is_examination_due(counters, conditions, now_ms);
+            (is_due, conditions)
+        });
         // This decodes records, so it is done outside the lock.
-        let examined = is_due.then(|| of_records(plan, counters));
+        let examined = is_due.then(|| {
+            let with_merge = conditions.added_to(counters);
+            of_records(plan, with_merge.as_ref().unwrap_or(counters))
+        });
         let sampled = is_due.then(|| SampledFields::new(plan, counters));
         if is_due && let Some(failing) = failing_rules(plan, counters) {
             self.change(|kept| kept.tracker.failing_rules = Some(failing));
         }
         self.change(|Kept { status, health, .. }| {
             if let Some(warnings) = examined {
-                health.note_examination(warnings, rows_in(counters), now_ms);
+                health.note_examination(warnings, rows_in(counters), conditions, now_ms);
             }
             if let Some(sampled) = sampled {
                 health.vanished.note(sampled, now_ms);

@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use streamgauge_aggregator::health::Conditions;
 use streamgauge_aggregator::job::Job;
 use streamgauge_aggregator::merge::{Failures, Merger};
 use streamgauge_aggregator::plan::Plan;
@@ -76,6 +77,7 @@ pub struct MergeProgress {
     pub batches_committed: i64,
     /// The values in those outputs that could not be computed.
     pub failures: Failures,
+    pub conditions: Conditions,
 }
 
 impl MergeProgress {
@@ -86,6 +88,7 @@ impl MergeProgress {
             batches_sent: committed + unanswered as i64,
             batches_committed: committed,
             failures: merger.failures(),
+            conditions: Conditions::of(merger),
         }
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::Serialize;
 use streamgauge_aggregator::adhoc::{PAST_PERIOD_RECORDS_MAX, Run, Step, Tally};
 use streamgauge_aggregator::health::Warning;
-use streamgauge_aggregator::remedy::remedy;
+use streamgauge_aggregator::remedy::{cause, remedy_for};
 use streamgauge_client::TopicPartition;
 use streamgauge_protocol::memory::Shortage;
 
@@ -52,6 +52,9 @@ pub struct Summary {
     pub(super) shortage: Option<Shortage>,
     #[serde(skip)]
     tally: Tally,
+    /// For each reason in the tally.
+    #[serde(skip)]
+    remedies: Vec<String>,
 }
 
 impl Summary {
@@ -59,6 +62,8 @@ impl Summary {
         (self.tally, self.warnings) = (run.tally(), run.warnings());
         (self.records, self.late) = (self.tally.records, self.tally.late);
         self.unreadable = self.tally.unreadable.values().map(|it| it.count).sum();
+        let reasons = self.tally.unreadable.keys();
+        self.remedies = reasons.map(|it| remedy_for(run.plan(), it)).collect();
     }
 
     /// Writes the text and the warnings. `partitions` are those of the sources.
@@ -79,12 +84,8 @@ impl Summary {
             ));
         }
         self.text.push('.');
-        let unreadable = self.tally.unreadable.iter().map(|(reason, records)| {
-            // The rest is about jobs.
-            let advice = remedy(reason)
-                .split("; apply --from")
-                .next()
-                .unwrap_or_default();
+        let unreadable = self.tally.unreadable.iter().zip(&self.remedies);
+        let unreadable = unreadable.map(|((reason, records), advice)| {
             let partition = partitions
                 .get(&records.source)
                 .map(|it| format!(" of {it}"));
@@ -96,8 +97,7 @@ impl Summary {
                     partition.unwrap_or_default(),
                 ),
             };
-            let advice = advice.replace("from.format", "the format");
-            format!("{left_out}: {reason}; {advice}")
+            format!("{left_out}: {}; {advice}", cause(reason, advice))
         });
         let mut texts = Vec::from_iter(unreadable);
         if let Some(shortage) = self.shortage {

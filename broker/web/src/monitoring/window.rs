@@ -12,6 +12,7 @@ use serde_json::Value;
 use streamgauge_aggregator::job::{Job, Reading, Split};
 use streamgauge_aggregator::plan::{EventTime, Plan};
 use streamgauge_jobs::log::LogError;
+use streamgauge_jobs::overview;
 use streamgauge_jobs::schemas::{SchemaRegistry, fetch};
 use streamgauge_node::services::Broker;
 use streamgauge_node::services::plans::Derived;
@@ -75,7 +76,12 @@ pub(super) async fn find(
         ));
     }
     derived.plan.schemas.forget_unknown();
-    let wanted = Arc::new(wanted(question, derived)?);
+    let mut wanted = wanted(question, derived)?;
+    if wanted.derived.plan.holds_history() {
+        let job = overview::describe(&broker.node, &broker.jobs, topic).await;
+        wanted.disorder_ms = job.map_or(0, |job| job.disorder.behind_ms);
+    }
+    let wanted = Arc::new(wanted);
     let source = topics::find(broker, &wanted.derived.plan.source.topic)?;
     let mut partitions = source.handles();
     partitions.retain(|partition| partition.view().is_serving());
@@ -126,9 +132,17 @@ struct Wanted {
     derived: Arc<Derived>,
     times: Range<i64>,
     group: Value,
+    /// How far out of order the records may be that the job has counted.
+    disorder_ms: i64,
 }
 
 fn wanted(question: &Question, derived: Arc<Derived>) -> Result<Wanted, Problem> {
+    if !derived.plan.groups_source_records() {
+        return Err(Problem::bad_request(
+            "this query aggregates the rows of a subquery, an UNNEST or a changelog, so no source \
+             record belongs to one result; query the source topic for the window's times",
+        ));
+    }
     let start_ms = question.number("start")?;
     let start_ms = start_ms.ok_or_else(|| {
         Problem::bad_request("start is missing: the window's first millisecond since the epoch")
@@ -153,6 +167,7 @@ fn wanted(question: &Question, derived: Arc<Derived>) -> Result<Wanted, Problem>
     Ok(Wanted {
         times: start_ms
             ..end_ms.ok_or_else(|| Problem::bad_request("end must be later than start"))?,
+        disorder_ms: derived.plan.max_out_of_orderness_ms,
         derived,
         group,
     })
@@ -218,8 +233,7 @@ async fn begin(
 ) -> Result<i64, LogError> {
     let view = partition.view();
     let (mut from, mut to) = (view.log_start_offset(), view.last_stable_offset());
-    let plan = &wanted.derived.plan;
-    let bound_ms = plan.max_out_of_orderness_ms.max(1_000);
+    let bound_ms = wanted.disorder_ms.max(1_000);
     while to - from > HALVED_MIN {
         let middle = from + (to - from) / 2;
         let (batches, read_to) = records::read(partition, middle..to, PROBE_BYTES).await?;
@@ -262,9 +276,7 @@ impl Searched {
     /// records still count.
     fn is_past_window(&self) -> bool {
         let plan = &self.wanted.derived.plan;
-        let patience_ms = plan
-            .max_out_of_orderness_ms
-            .saturating_add(plan.allowed_lateness_ms);
+        let patience_ms = (self.wanted.disorder_ms).saturating_add(plan.allowed_lateness_ms);
         let newest_ms = self.newest_ms.unwrap_or(i64::MIN);
         newest_ms.saturating_sub(patience_ms) >= self.wanted.times.end
     }
@@ -435,6 +447,24 @@ mod tests {
             .look_at(&[batch.build().unwrap()], &(0..1))
             .unwrap();
         assert_eq!(searched.found.count, 2);
+    }
+
+    #[test]
+    fn a_nested_query_has_its_records_or_says_why_not() {
+        let count = |rows: &str| {
+            let text = format!(
+                "topic: t\nsql: WITH w AS ({rows}) SELECT count(*) AS n FROM w \
+                 GROUP BY TUMBLE(ts, INTERVAL '1' MINUTE)\n"
+            );
+            let mut searched = searched_in(&text, "/w?start=1767268800000")?;
+            let batch = BatchBuilder::new().record(7, None, Some(br#"{"ts":1767268801,"k":1}"#));
+            let batches = [batch.build().unwrap()];
+            searched.look_at(&batches, &(0..1)).unwrap();
+            Ok::<_, Problem>(searched.found.count)
+        };
+        assert_eq!(count("SELECT ts FROM s WHERE k = 1").ok(), Some(1));
+        let first = "SELECT * FROM s QUALIFY ROW_NUMBER() OVER (PARTITION BY k ORDER BY ts) = 1";
+        assert!(count(first).unwrap_err().reason.contains("subquery"));
     }
 
     #[test]

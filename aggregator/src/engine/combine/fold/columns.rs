@@ -34,6 +34,22 @@ struct Run {
     group: Vec<u8>,
 }
 
+impl Fold<Plan> {
+    /// Notes the disorder of a run in one pane. Only a pane that is over can make records late.
+    #[inline]
+    fn measure(&mut self, readings: &Readings<'_>, run: Range<usize>, pane: &Pane, latest: i64) {
+        let (times, block) = (&readings.times, &readings.block);
+        if pane.span.end() <= self.meter.newest_ms {
+            let counting = run.filter(|at| block.outcomes[*at] == Outcome::Counts);
+            return counting.for_each(|at| self.meter.count(times[at]));
+        }
+        self.meter.advance(latest, || {
+            let at = run.clone().find(|at| times[*at] == latest);
+            block.heads[at.unwrap_or(run.start)].offset
+        });
+    }
+}
+
 impl Combiner<Plan> {
     /// Like [`Combiner::add_batch`], for all batches before [`Columns::rest`]. `places` is what
     /// [`crate::formats::decode::columns::Wanted::columns_of`] gives for this input of the job.
@@ -218,6 +234,12 @@ impl Combiner<Plan> {
                 count += 1;
             }
             self.observe(fold, latest);
+            fold.measure(
+                readings,
+                records.start..records.start + count,
+                &pane,
+                latest,
+            );
             run.add(records.start as u32, &outcomes[..count], node);
             records.start += count;
         }
@@ -304,9 +326,11 @@ impl Combiner<Plan> {
                     )?,
                 };
                 self.pending.extend_session(row, pane.span);
+                fold.meter.count(time);
                 run.records.push((at as u32, row.0));
             }
             self.observe(fold, time);
+            fold.meter.advance(time, || readings.block.heads[at].offset);
             Some(())
         };
         records

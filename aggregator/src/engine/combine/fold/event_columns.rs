@@ -90,10 +90,14 @@ impl Combiner<Plan> {
         }
         self.counters.records_in += 1;
         self.observe(fold, event_time);
+        fold.meter.advance(event_time, || offset);
         let Reading::Event { key_bytes, .. } = *reading else {
             self.counters.filtered += 1;
             return true;
         };
+        if waits {
+            fold.meter.count(event_time);
+        }
         let (key, payload) = bytes.split_at(key_bytes);
         let position = Position {
             event_time,

@@ -69,6 +69,10 @@ impl<J: Job> Combiner<J> {
         let watermark = self.watermark;
         if !is_table && !is_ahead {
             self.observe(fold, event_time);
+            fold.meter.advance(event_time, || record.offset);
+            if waits {
+                fold.meter.count(event_time);
+            }
         } else if !is_ahead
             && let Some(tree) = fold.job.tree()
             && tree.moves_table_watermark(fold.source_partition, payload)

@@ -24,6 +24,7 @@ use crate::formats::decode::reading::Reading;
 use crate::types::bounds::{HEADER_BYTES, ROW_BYTES_MAX};
 use crate::windowing::accumulator::row::RowLayout;
 use crate::windowing::accumulator::{Accumulator, encode_all};
+use crate::windowing::disorder::{Disorder, DisorderMeter};
 use crate::windowing::partial::{RowTime, SourceRecord, encode_dead_letter, encode_late_candidate};
 use crate::windowing::watermark::{SourceWatermark, WATERMARK_MIN};
 use crate::windowing::window::{Pane, SessionWindows, WindowAssigner};
@@ -61,6 +62,7 @@ struct Fold<J> {
     times: Range<i64>,
     /// Memory for the key of an event.
     key: String,
+    meter: DisorderMeter,
 }
 
 /// Windows of other event times could lie outside of what 64 bits hold.
@@ -121,7 +123,17 @@ impl<J: Job> Combiner<J> {
         };
         let source = self.sources.get(&source_partition)?;
         self.missing_schema = None;
+        // A watermark stands for the records that were read elsewhere, or before a restart.
+        let reached_ms = (source.state.watermark.max(self.watermark))
+            .saturating_add(self.job.max_out_of_orderness_ms())
+            .saturating_add(1);
         Some(Fold {
+            meter: DisorderMeter {
+                source: source_partition,
+                now_ms,
+                newest_ms: source.newest_ms.max(reached_ms),
+                disorder: Disorder::default(),
+            },
             job,
             pane: None,
             sessions: match assigner {
@@ -241,6 +253,8 @@ impl<J: Job> Combiner<J> {
         let tally = self.settle();
         if let Some(source) = self.sources.get_mut(&fold.source_partition) {
             source.tally.add(&tally);
+            source.tally.disorder.add(&fold.meter.disorder);
+            source.newest_ms = fold.meter.newest_ms;
             source.next_offset = fold.next_offset;
             if let Some(versions) = fold
                 .versions
@@ -346,6 +360,7 @@ impl<J: Job> Combiner<J> {
         let watermark = self.watermark;
         if !is_ahead {
             self.observe(fold, event_time);
+            fold.meter.advance(event_time, || record.offset);
         }
         let pane = match fold.pane {
             _ if !wanted => None,
@@ -360,6 +375,9 @@ impl<J: Job> Combiner<J> {
             self.counters.filtered += 1;
             return;
         };
+        if fold.sessions.is_some() || pane.span.end() <= fold.meter.newest_ms {
+            fold.meter.count(event_time);
+        }
         let late_at = fold.job.late_at(watermark.max(self.internal_watermark_max));
         let is_late = match fold.sessions {
             None => {

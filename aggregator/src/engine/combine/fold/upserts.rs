@@ -96,6 +96,12 @@ impl<J: Job> Combiner<J> {
         let latest_ms = fold.latest_ms.max(fold.state.watermark.saturating_add(1));
         if is_chained || event_time <= latest_ms {
             self.observe(fold, event_time);
+            // The end of a window may well lie in the future.
+            match is_chained {
+                true => fold.meter.newest_ms = fold.meter.newest_ms.max(event_time),
+                false => fold.meter.advance(event_time, || record.offset),
+            }
+            fold.meter.count(event_time);
         } else if row.is_some() && !fold.job.is_filter() {
             return Err(Cow::Borrowed(FROM_THE_FUTURE));
         }

@@ -236,7 +236,7 @@ impl Operator for TreeOperator {
     fn add_observed(&self, observed: &mut Observed) {
         let passages = self.passages.iter().enumerate();
         let passages = passages.filter_map(|(at, passage)| Some((Place::Node(at), (*passage)?)));
-        for (place, own) in passages {
+        for (place, own) in passages.filter(|(_, own)| own.kept + own.left_out > 0) {
             observed.passages.entry(place).or_default().add(own);
         }
     }

@@ -133,7 +133,9 @@ impl<'o> Outcome<'o> {
         rows: &'o [Row],
         summary: &'o Summary,
     ) -> Outcome<'o> {
-        let mut warnings = Vec::from_iter(summary.warnings.iter().map(|it| it.text.clone()));
+        // The page has a menu in place of the option.
+        let texts = summary.warnings.iter().map(|it| &it.text);
+        let mut warnings = Vec::from_iter(texts.map(|it| it.replace("--format", "the format")));
         let columns = selected.unwrap_or_else(|| {
             let mut found = IndexSet::new();
             for (name, _) in rows.iter().flat_map(Row::cells) {

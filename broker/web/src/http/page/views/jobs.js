@@ -101,7 +101,8 @@ function job(node, what, warnings) {
     const rest = data.advice.filter((line) => !/watermark waits|no leader/i.test(line));
     for (const { version, handover, reason } of [data, ...(data.other_versions ?? [])])
       if (handover) rest.push(`Version ${version} ${handover}.${sentence(reason)}`);
-    if (job.leftOut && job.results) rest.push(`${plural(job.leftOut, 'result')} left out by having.`);
+    const clause = data.has_outer_where ? 'where' : 'having';
+    if (job.leftOut && job.results) rest.push(`${plural(job.leftOut, 'result')} left out by ${clause}.`);
     keyed(advice, rest, (line) => line, (line) => h('li', {}, line));
   };
 }

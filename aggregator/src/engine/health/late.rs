@@ -1,0 +1,180 @@
+//! The advice on late records: the bound that would have waited for them, as the declaration spells
+//! it, and the command that counts them.
+
+use super::count_text;
+use crate::compiled::flow::split_source;
+use crate::compiled::plan::{EventTime, Form, Plan, timestamp_text};
+use crate::query::declaration::window::duration_text;
+use crate::query::expression::is_bare_name;
+use crate::windowing::disorder::{Disorder, RecordAhead};
+
+/// The length of each unit in milliseconds, with its names in YAML and SQL.
+const UNITS: [(i64, &str, &str); 4] = [
+    (86_400_000, "d", "DAY"),
+    (3_600_000, "h", "HOUR"),
+    (60_000, "m", "MINUTE"),
+    (1_000, "s", "SECOND"),
+];
+/// A watermark that is less far ahead of the clock gets no advice.
+const AHEAD_MS_MIN: i64 = 1_000;
+
+/// Advice in sentences for a job that has lost `late` records, or whose watermark is in the future
+/// by `ahead_ms`. It ends with the command, if there is one.
+pub fn on_late_records(
+    plan: &Plan,
+    late: u64,
+    disorder: &Disorder,
+    ahead_ms: i64,
+) -> Option<String> {
+    let is_ahead = ahead_ms >= AHEAD_MS_MIN && plan.can_be_late();
+    // Rules can neither have a bound nor be reset.
+    if plan.rules.is_some() || late == 0 && !is_ahead {
+        return None;
+    }
+    let mut sentences = Vec::new();
+    if late > 0 {
+        let records = count_text(late, "record");
+        sentences.push(format!("{records} came too late to be counted."));
+    }
+    let explains = |it: &RecordAhead| {
+        let by_ms = it.by_ms.saturating_sub(plan.max_out_of_orderness_ms);
+        is_ahead || by_ms >= AHEAD_MS_MIN.max(disorder.late_by_ms / 2)
+    };
+    let record = disorder.ahead.filter(explains);
+    sentences.extend(record.map(|record| on_record(plan, &record)));
+    let reset = format!("streamgauge job reset {} --from", plan.topic);
+    if is_ahead {
+        let (ahead, limit) = (seconds_text(ahead_ms), max_ahead(plan, ahead_ms));
+        sentences.push(format!(
+            "The watermark is {ahead} into the future, so records are late until the clock reaches \
+             it, or the job is reset with --from latest. To reject records that are so far ahead, \
+             {limit}; to count the others, apply that and run: {reset} earliest"
+        ));
+        return Some(sentences.join(" "));
+    }
+    if let Some(record) = record {
+        let limit = max_ahead(plan, record.by_ms);
+        sentences.push(format!("To reject records that are so far ahead, {limit}."));
+    }
+    sentences.push(format!("{}: {reset} earliest", on_bound(plan, disorder)));
+    Some(sentences.join(" "))
+}
+
+/// The sentences on the bound, up to the command.
+fn on_bound(plan: &Plan, disorder: &Disorder) -> String {
+    let bound_ms = plan.max_out_of_orderness_ms;
+    // Brokers of earlier releases do not measure the disorder.
+    let needed_ms = match disorder.behind_ms {
+        0 => bound_ms.saturating_add(disorder.late_by_ms.max(1)),
+        behind_ms => behind_ms,
+    };
+    let (set, only) = (set_bound(plan, needed_ms), "Only a recomputation");
+    if plan.holds_history() {
+        let live = set_bound(plan, disorder.late_by_ms.clamp(1, needed_ms.max(1)));
+        // A declared bound holds for stored records too.
+        let when = match live == set {
+            true => "",
+            false => " once the recomputation has caught up",
+        };
+        return format!(
+            "To wait for such records, {live}{when}. {only} brings them back, and without a bound \
+             it takes all stored records in any order"
+        );
+    }
+    if needed_ms <= bound_ms {
+        return format!("The bound now suffices for them. {only} brings them back");
+    }
+    let history = match (plan.wording.form, watermark_column(plan)) {
+        _ if plan.has_legacy_planner() || plan.latest.is_some() => "",
+        (_, Some(_)) => " For history, remove the WATERMARK clause instead",
+        _ if !plan.wording.has_bound_field => "",
+        (Form::Statement, None) => " For history, leave out that option instead",
+        (_, None) => " For history, remove that field instead",
+    };
+    let why = match history {
+        "" => "",
+        _ => ": a job without a bound takes all stored records in any order.",
+    };
+    format!(
+        "To wait for such records, {set}, which delays results by as much.{history}{why} {only} \
+         brings them back, so apply the change and run"
+    )
+}
+
+impl Plan {
+    /// True if an operator goes by the watermark.
+    pub fn can_be_late(&self) -> bool {
+        let mut scans = self.tree.iter().flat_map(|tree| &tree.scans);
+        scans.any(|scan| scan.waits) || self.flow.is_some() || super::bounds::has_windows(self)
+    }
+}
+
+fn on_record(plan: &Plan, record: &RecordAhead) -> String {
+    let (input, partition) = split_source(record.source);
+    let topic = plan.source_topics().get(input).copied().unwrap_or_default();
+    format!(
+        "The record at offset {} of partition {partition} in topic '{topic}' has the time {}, \
+         which was {} ahead of the broker's clock; check the clock of its sender.",
+        record.offset,
+        timestamp_text(record.event_time_ms),
+        seconds_text(record.by_ms),
+    )
+}
+
+/// Says how to declare a bound of at least so many milliseconds.
+fn set_bound(plan: &Plan, bound_ms: i64) -> String {
+    let fits = |unit_ms: i64| bound_ms % unit_ms == 0 || bound_ms / unit_ms >= 3;
+    let mut units = UNITS.into_iter();
+    let (unit_ms, short, long) = units.find(|unit| fits(unit.0)).unwrap_or(UNITS[3]);
+    let count = bound_ms.unsigned_abs().div_ceil(unit_ms.unsigned_abs());
+    let clause = |column| format!("WATERMARK FOR {column} AS {column} - INTERVAL '{count}' {long}");
+    match (watermark_column(plan), plan.wording.form, time_column(plan)) {
+        (Some(column), ..) => format!("write {}", clause(column)),
+        (_, Form::Statement, _) => format!("apply with --max-out-of-orderness {count}{short}"),
+        (_, Form::Script, Some(column)) => {
+            let topic = &plan.source.topic;
+            let table = match is_bare_name(topic) {
+                true => topic.clone(),
+                false => format!("`{topic}`"),
+            };
+            format!("declare CREATE TABLE {table} ({})", clause(column))
+        }
+        _ => set_time_field(plan, "max_out_of_orderness", &format!("{count}{short}")),
+    }
+}
+
+/// Says how to reject a record that is so far ahead.
+fn max_ahead(plan: &Plan, ahead_ms: i64) -> String {
+    let limit = if ahead_ms > 180_000 { "1m" } else { "1s" };
+    set_time_field(plan, "max_ahead", limit)
+}
+
+fn set_time_field(plan: &Plan, field: &str, value: &str) -> String {
+    match plan.wording.form.has_fields() {
+        true => format!("set time.{field}: {value}"),
+        false => {
+            format!("put the SQL under `sql:` in a YAML file with `time: {{ {field}: {value} }}`")
+        }
+    }
+}
+
+/// The column of the WATERMARK clause that gives the job its bound.
+fn watermark_column(plan: &Plan) -> Option<&str> {
+    let columns = &plan.wording.watermark_columns;
+    let own = columns.iter().find(|it| Some(&***it) == time_column(plan));
+    let column = own.or(columns.first()).map(String::as_str);
+    column.filter(|_| !plan.holds_history())
+}
+
+fn time_column(plan: &Plan) -> Option<&str> {
+    match &plan.event_time {
+        EventTime::Field { expression, .. } => {
+            Some(expression.text()).filter(|it| is_bare_name(it))
+        }
+        _ => None,
+    }
+}
+
+fn seconds_text(milliseconds: i64) -> String {
+    duration_text(milliseconds / 1_000 * 1_000)
+}
