@@ -1,17 +1,32 @@
 //! OTLP over HTTP, from OpenTelemetry's own SDKs.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
 use serde_json::json;
 use streamgauge_tests::broker::{Broker, only_streamgauge};
 use streamgauge_tests::fetch::{node_packages, python_with};
-use streamgauge_tests::process::poll;
+use streamgauge_tests::process::{poll, run_with_input};
 
 use crate::*;
 
 const HERE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/ingest");
 const NOON: &str = "2026-01-01T12:00:00.000000000Z";
+const COUNTER_JOBS: &str = "
+topic: orders
+from: { topic: metrics }
+time: { field: time, idle_timeout: 500ms }
+where: name = 'orders'
+group_by: [service]
+window: { tumbling: 10ms }
+aggregate:
+  orders: increase(value, _key, start => start_time)
+---
+topic: mixed
+from: { topic: metrics }
+aggregate: { orders: increase(value) }
+";
 
 fn start(name: &str) -> Option<Broker> {
     let settings = [
@@ -108,6 +123,59 @@ fn pythons_sdk_exports_all_signals() {
     if let Some(python) = python("sdk.py") {
         check_sdk("otlp-python", python, &[]);
     }
+}
+
+/// Each process of the sender starts its counters at zero, and reports after each amount.
+#[test]
+fn cumulative_counters_add_up_through_restarts_of_the_sender_and_the_broker() {
+    let Some(mut broker) = python("counters.py").and_then(|_| start("otlp-counters")) else {
+        return;
+    };
+    let bootstrap = broker.bootstrap();
+    cli(&bootstrap, "topic create metrics");
+    let apply = command(&bootstrap, "apply -f -");
+    run_with_input(apply, COUNTER_JOBS.as_bytes(), TIME_MAX).expect_success("apply");
+    let send = |broker: &Broker, amounts: &[&str]| {
+        export(broker, python("counters.py").unwrap(), amounts);
+    };
+    let total = |topic: &str, expected: i64| {
+        let mut found = 0;
+        let has_all = poll(TIME_MAX, || {
+            let options = "--from-beginning --format json --timeout 1s";
+            let read = run(
+                command(&bootstrap, &format!("consume {topic} {options}")),
+                TIME_MAX,
+            );
+            let records = read.stdout.lines().map(|line| {
+                let record: Value = serde_json::from_str(line).unwrap();
+                let result: Value =
+                    serde_json::from_str(record["value"].as_str().unwrap()).unwrap();
+                (record["key"].to_string(), result["orders"].as_i64())
+            });
+            found = BTreeMap::from_iter(records).into_values().flatten().sum();
+            (found == expected).then_some(())
+        });
+        assert!(has_all.is_some(), "{topic}: {found}, not {expected}");
+    };
+    // Each amount counts three times. The first report of all has no predecessor.
+    send(&broker, &["50", "120", "7"]);
+    total("orders", 3 * 127);
+    broker.kill_and_restart();
+    // The first report is above the last one of the old process, and then below it.
+    send(&broker, &["500", "0", "30"]);
+    send(&broker, &["4", "9"]);
+    total("orders", 3 * (127 + 530 + 13));
+
+    let warning = poll(TIME_MAX, || {
+        let described = cli(&bootstrap, "job describe mixed");
+        described.contains("name the series").then_some(())
+    });
+    assert!(
+        warning.is_some(),
+        "{}",
+        cli(&bootstrap, "job describe mixed")
+    );
+    assert!(!cli(&bootstrap, "job describe orders").contains("name the series"));
 }
 
 #[test]

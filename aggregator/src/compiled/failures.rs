@@ -1,4 +1,4 @@
-//! The values in a job's results that could not be computed, and are NULL.
+//! The values in a job's results that could not be computed, and are NULL, or that are in doubt.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,6 +12,7 @@ pub struct Failures {
     count: u64,
     example: [u8; EXAMPLE_BYTES_MAX],
     example_bytes: usize,
+    mixed_series: u64,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -19,6 +20,7 @@ pub struct Failures {
 struct Written {
     count: u64,
     example: String,
+    mixed_series: u64,
 }
 
 impl Failures {
@@ -37,6 +39,16 @@ impl Failures {
         if other.count > 0 {
             self.note(other.count, other.example());
         }
+        self.mixed_series = self.mixed_series.saturating_add(other.mixed_series);
+    }
+
+    /// The number of results with a counter that seems to be several series.
+    pub(crate) fn mixed_series(&self) -> u64 {
+        self.mixed_series
+    }
+
+    pub(crate) fn note_mixed_series(&mut self) {
+        self.mixed_series += 1;
     }
 
     pub(crate) fn note(&mut self, count: u64, example: &str) {
@@ -55,13 +67,17 @@ impl Default for Failures {
             count: 0,
             example: [0; EXAMPLE_BYTES_MAX],
             example_bytes: 0,
+            mixed_series: 0,
         }
     }
 }
 
 impl From<Written> for Failures {
     fn from(written: Written) -> Failures {
-        let mut failures = Failures::default();
+        let mut failures = Failures {
+            mixed_series: written.mixed_series,
+            ..Failures::default()
+        };
         failures.note(written.count, &written.example);
         failures
     }
@@ -72,6 +88,7 @@ impl From<Failures> for Written {
         Written {
             count: failures.count,
             example: failures.example().to_owned(),
+            mixed_series: failures.mixed_series,
         }
     }
 }

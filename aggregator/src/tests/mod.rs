@@ -4,6 +4,7 @@ mod aggregates;
 mod alerts;
 pub mod cases;
 mod columns;
+mod counters;
 mod digests;
 mod emission;
 pub mod epochs;

@@ -24,7 +24,14 @@ const INNER_JOINS: [&str; 4] = [
     "partitioned-window-join",
     "tree-interval-inner",
 ];
-const STAYING: [&str; 4] = ["lookup", "two-joins", "pattern", "regular-full"];
+const STAYING: [&str; 6] = [
+    "lookup",
+    "two-joins",
+    "pattern",
+    "regular-full",
+    "all-aggregates",
+    "table-aggregates",
+];
 
 #[test]
 fn every_operator_continues_while_the_level_is_raised() {

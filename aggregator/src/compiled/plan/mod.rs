@@ -15,6 +15,7 @@ mod arguments;
 #[path = "../../legacy/chain/plan.rs"]
 mod chain;
 mod columns;
+mod counters;
 mod folding;
 mod formats;
 mod history;

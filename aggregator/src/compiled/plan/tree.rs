@@ -101,8 +101,8 @@ impl Plan {
         };
         let omitted = plan.omitted_bounds.iter();
         lines.extend(omitted.map(|name| format!("sql without {name}")));
-        // The planners agree on the state of a plain window, table or filter.
-        let is_plain = is_flat && (is_lone || tree.selection.is_some());
+        // The planners agree on the state of a plain window, table or filter without counters.
+        let is_plain = is_flat && (is_lone || tree.selection.is_some()) && !tree.has_counters();
         if !tree.has_legacy_planner && !is_plain {
             lines.push("planner 2".to_owned());
         }

@@ -6,6 +6,7 @@
 
 mod bounds;
 mod conditions;
+mod counters;
 mod counts;
 mod elements;
 mod fields;
@@ -33,6 +34,7 @@ use sites::{Sampler, sample_values, sites};
 pub use bounds::aggregates_window_bounds;
 pub(crate) use bounds::misused as misused_bound;
 pub use conditions::Conditions;
+pub use counters::of_mixed_series;
 pub use counts::{Counts, count_text, of_counts, of_failures, on_no_results};
 pub(crate) use fields::missing_outer_name;
 pub use late::on_late_records;
@@ -141,6 +143,7 @@ pub fn of_records(plan: &Plan, counters: &CombinerCounters) -> Vec<Warning> {
     warnings.extend(shape_of_source(plan, counters));
     warnings.extend(misread(plan, observed));
     warnings.extend(filter::all_left_out(plan, counters));
+    warnings.extend(counters::missing_steps(plan));
     warnings
 }
 
@@ -159,6 +162,7 @@ pub(crate) fn of_run(
     let mut warnings = of_records(plan, counters);
     warnings.extend(of_counts(plan, &counts.with(merge)));
     warnings.extend(of_failures(&counters.observed.failures));
+    warnings.extend(of_mixed_series(&counters.observed.failures));
     warnings
 }
 

@@ -66,7 +66,8 @@ pub(super) trait GroupWindows: Debug + Send {
     /// Drops what only windows closed at `late_at` need.
     fn forget(&mut self, assigner: &Self::Assigner, late_at: i64);
 
-    /// The time at which the last window closes that holds anything. `None` if there is none.
+    /// The time at which the last window closes that holds anything, or else the time at which the
+    /// last readings of counters expire. `None` if the group holds nothing.
     fn last_close(&self, assigner: &Self::Assigner) -> Option<i64>;
 
     /// Adds the panes that hold rows and have windows left to report.

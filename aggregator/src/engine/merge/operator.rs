@@ -202,6 +202,9 @@ pub trait Reporter {
     /// Tells of so many values that could not be computed, and are NULL.
     fn failed(&mut self, _count: u64, _example: &str) {}
 
+    /// Tells of a result with a counter that seems to be several series.
+    fn mixed_series(&mut self) {}
+
     /// The counters to raise; `None` if nobody reads them.
     fn observed(&mut self) -> Option<&mut MergeObserved> {
         None

@@ -13,7 +13,7 @@ use crate::compiled::failures::Failures;
 use crate::compiled::flow::Written;
 use crate::compiled::job::{Job, ResultText};
 use crate::engine::version::Scope;
-use crate::windowing::accumulator::Position;
+use crate::windowing::accumulator::{Accumulator, Position};
 use crate::windowing::partial::{DeadLetter, SourceRecord};
 use crate::windowing::window::Window;
 
@@ -189,6 +189,9 @@ impl<J: Job> Reporter for Results<'_, J> {
         if self.text.failures.count() > 0 {
             self.failures.add(&std::mem::take(&mut self.text.failures));
         }
+        if accumulators.iter().any(Accumulator::mixes_series) {
+            self.mixed_series();
+        }
         self.observed.left_out_by_having += u64::from(value.is_none());
         if value.is_none() && !before.is_shown {
             return before;
@@ -302,6 +305,10 @@ impl<J: Job> Reporter for Results<'_, J> {
 
     fn failed(&mut self, count: u64, example: &str) {
         self.failures.note(count, example);
+    }
+
+    fn mixed_series(&mut self) {
+        self.failures.note_mixed_series();
     }
 
     fn observed(&mut self) -> Option<&mut MergeObserved> {

@@ -14,9 +14,10 @@ use super::group::{GroupReporter, GroupWindows, Shared};
 use super::operator::Reported;
 use super::state::{StateReader, StateWriter};
 use crate::types::codec::CodecError;
+use crate::windowing::accumulator::Accumulator;
 use crate::windowing::accumulator::aggregates::Aggregates;
-use crate::windowing::accumulator::row::RowLayout;
-use crate::windowing::window::{SessionWindows, Window};
+use crate::windowing::accumulator::counter::{LastReadings, successors};
+use crate::windowing::window::{SessionWindows, Window, WindowAssigner};
 
 /// See the top of this file.
 #[derive(Debug)]
@@ -26,6 +27,7 @@ pub(super) struct SessionsOfGroup {
     /// Results of windows that may still get records, or grow.
     reported: BTreeMap<Window, Reported>,
     next: Option<Window>,
+    last_readings: LastReadings,
     /// The memory of the parts.
     bytes: usize,
 }
@@ -49,6 +51,10 @@ struct Bounds {
 }
 
 impl Part {
+    fn accumulators(&self) -> Option<&[Accumulator]> {
+        self.aggregates.as_ref().map(Aggregates::own)
+    }
+
     fn bytes(&self) -> usize {
         let aggregates = self.aggregates.as_ref();
         size_of::<Part>() + aggregates.map_or(0, Aggregates::heap_bytes)
@@ -206,26 +212,52 @@ impl SessionsOfGroup {
     /// Reports the sum of a window's parts.
     fn report_total(
         &mut self,
-        layout: &RowLayout,
+        rules: &Shared<SessionWindows>,
         window: Window,
         range: Range<usize>,
         before: Reported,
         reporter: &mut GroupReporter<'_>,
     ) -> Reported {
-        let mut parts = self.parts.range_mut(range);
-        let mut aggregates = parts.by_ref().filter_map(|part| part.aggregates.as_mut());
-        let Some(first) = aggregates.next() else {
+        // A single part gets its aggregates back below.
+        let only = Some(range.start).filter(|_| range.len() == 1);
+        let sum = match only {
+            Some(at) => (self.parts.get_mut(at)).and_then(|part| part.aggregates.take()),
+            None => {
+                let parts = self.parts.range(range.clone());
+                let mut all = parts.filter_map(|part| part.aggregates.as_ref());
+                all.next().cloned().map(|mut sum| {
+                    all.for_each(|more| sum.merge_copy(&rules.layout, more));
+                    sum
+                })
+            }
+        };
+        let Some(mut sum) = sum else {
             return before;
         };
-        let Some(second) = aggregates.next() else {
-            return reporter.report(window, first, before);
-        };
-        let mut sum = first.clone();
-        sum.merge_copy(layout, second);
-        for more in aggregates {
-            sum.merge_copy(layout, more);
+        let earlier = (0..range.start).rev();
+        let earlier = earlier.filter_map(|at| self.parts.get(at)?.accumulators());
+        let windows = WindowAssigner::Session(rules.assigner);
+        self.last_readings.link(sum.own_mut(), earlier, &windows);
+        let reported = reporter.report(window, &mut sum, before);
+        if let Some(part) = only.and_then(|at| self.parts.get_mut(at)) {
+            part.aggregates = Some(sum);
         }
-        reporter.report(window, &mut sum, before)
+        reported
+    }
+
+    /// Notes that a row changes the steps of counters in reported parts, from this one on.
+    fn note_successors(&mut self, first: usize, row: &Aggregates) {
+        let Some((last, _)) = self.reported.last_key_value() else {
+            return;
+        };
+        let later = (first..).map_while(|at| Some((at, self.parts.get(at)?)));
+        let later = later.take_while(|(_, part)| part.bounds.span.start() < last.end());
+        let later = later.filter_map(|(at, part)| Some((at, part.accumulators()?)));
+        for at in successors(row.own(), later) {
+            if let Some(part) = self.parts.get_mut(at) {
+                part.has_changed = true;
+            }
+        }
     }
 }
 
@@ -237,6 +269,7 @@ impl GroupWindows for SessionsOfGroup {
             parts: Chunked::new(),
             reported: BTreeMap::new(),
             next: None,
+            last_readings: LastReadings::default(),
             bytes: 0,
         }
     }
@@ -245,6 +278,7 @@ impl GroupWindows for SessionsOfGroup {
         self.parts.clear();
         self.reported.clear();
         self.next = None;
+        self.last_readings = LastReadings::default();
         self.bytes = 0;
     }
 
@@ -282,6 +316,9 @@ impl GroupWindows for SessionsOfGroup {
         let sessions = &rules.assigner;
         let (range, bounds) = self.place(sessions, pane);
         let at = range.start;
+        if !row.own().is_empty() {
+            self.note_successors(at, &row);
+        }
         // The row is mostly smaller than what it is added to.
         let mut sum: Option<Aggregates> = None;
         for part in range.filter_map(|_| self.parts.remove(at)) {
@@ -358,7 +395,7 @@ impl GroupWindows for SessionsOfGroup {
             }
             let reported = match reporter.is_outdated(next, &self.reported) {
                 true => before,
-                false => self.report_total(&rules.layout, next, range, before, reporter),
+                false => self.report_total(rules, next, range, before, reporter),
             };
             self.reported.insert(next, reported);
         }
@@ -375,6 +412,11 @@ impl GroupWindows for SessionsOfGroup {
             let (length, count) = (session.len(), self.parts.len());
             let over = self.windows(sessions, session);
             let over: Vec<_> = over.filter(|(window, _)| is_over(window)).collect();
+            for at in over.iter().flat_map(|(_, parts)| parts.clone()) {
+                let part = self.parts.get(at).and_then(Part::accumulators);
+                let windows = WindowAssigner::Session(*sessions);
+                self.last_readings.keep(part.unwrap_or_default(), &windows);
+            }
             for (window, parts) in over.into_iter().rev() {
                 self.reported.remove(&window);
                 for at in parts.rev() {
@@ -388,10 +430,11 @@ impl GroupWindows for SessionsOfGroup {
         }
     }
 
-    fn last_close(&self, _sessions: &SessionWindows) -> Option<i64> {
+    fn last_close(&self, sessions: &SessionWindows) -> Option<i64> {
         let part = self.parts.back().map(|part| part.bounds.span);
         let reported = self.reported.last_key_value().map(|(window, _)| *window);
-        part.max(reported).map(|span| span.max_timestamp())
+        let close = part.max(reported).map(|span| span.max_timestamp());
+        close.or_else(|| (self.last_readings).expiry(&WindowAssigner::Session(*sessions)))
     }
 
     fn open_panes(&self, sessions: &SessionWindows, panes: &mut BTreeSet<Window>) {
@@ -406,7 +449,8 @@ impl GroupWindows for SessionsOfGroup {
     }
 
     fn bytes(&self) -> usize {
-        self.bytes + self.reported.len() * size_of::<(Window, Reported)>()
+        let reported = self.reported.len() * size_of::<(Window, Reported)>();
+        self.bytes + reported + self.last_readings.bytes()
     }
 
     /// ```text
@@ -414,6 +458,7 @@ impl GroupWindows for SessionsOfGroup {
     ///   start signed, length unsigned, accumulators bytes, flags u8 (1 long, 2 changed)
     /// | reported windows: count, each:
     ///     start signed, length unsigned, results unsigned, is shown u8
+    /// | the last readings of counters, if there are any
     /// ```
     fn save(&self, writer: &mut StateWriter<'_>) {
         writer.count(self.parts.len());
@@ -426,6 +471,7 @@ impl GroupWindows for SessionsOfGroup {
         for (window, reported) in &self.reported {
             writer.reported(*window, *reported);
         }
+        self.last_readings.encode(writer.out());
     }
 
     fn restore(
@@ -452,6 +498,7 @@ impl GroupWindows for SessionsOfGroup {
             let (window, reported) = reader.reported()?;
             self.reported.insert(window, reported);
         }
+        self.last_readings = reader.last_readings()?;
         self.next = reader.next(|| self.find_next(sessions, 0));
         Ok(())
     }

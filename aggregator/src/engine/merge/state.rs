@@ -9,6 +9,7 @@
 use crate::engine::merge::operator::Reported;
 use crate::types::codec::{CodecError, Reader, put_bytes, put_signed, put_unsigned, put_written};
 use crate::windowing::accumulator::aggregates::Aggregates;
+use crate::windowing::accumulator::counter::LastReadings;
 use crate::windowing::accumulator::row::RowLayout;
 use crate::windowing::window::Window;
 
@@ -147,6 +148,14 @@ impl<'r, 'b> StateReader<'r, 'b> {
 
     pub fn layout(&self) -> &'r RowLayout {
         self.layout
+    }
+
+    /// Reads the end of a state. A group with counters is never packed.
+    pub fn last_readings(&mut self) -> Result<LastReadings, CodecError> {
+        match self.form {
+            Form::Packed { .. } => Ok(LastReadings::default()),
+            Form::Saved => LastReadings::decode(self.reader),
+        }
     }
 
     /// The group's next window. If the state does not say it, `find` does.

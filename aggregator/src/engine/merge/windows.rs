@@ -370,7 +370,11 @@ impl<G: GroupWindows> Windows<G> {
         while let Some(entry) = self.idle.first_entry()
             && *entry.key() <= late_at
         {
+            let has_counters = self.shared.layout.own.iter().any(|it| it.is_counter());
             for id in entry.remove() {
+                if has_counters {
+                    self.forget_closed(id, late_at);
+                }
                 let group = self.groups.load(id, &self.shared);
                 let task = group.map(|(_, group)| Task::of(group, &self.shared.assigner, late_at));
                 // A group with a window to report is listed by that already.
@@ -378,6 +382,20 @@ impl<G: GroupWindows> Windows<G> {
                     self.schedule(id, task);
                 }
             }
+        }
+    }
+
+    /// Reduces a group whose windows are all closed to the last readings of its counters.
+    fn forget_closed(&mut self, id: GroupId, late_at: i64) {
+        let group = self.groups.load(id, &self.shared);
+        let task = group.map(|(_, group)| Task::of(group, &self.shared.assigner, late_at));
+        if !matches!(task, Some(Task::Drop)) {
+            return;
+        }
+        self.note_change(id);
+        if let Some((_, group)) = self.groups.load(id, &self.shared) {
+            group.forget(&self.shared.assigner, late_at);
+            self.groups.store(id, &self.shared);
         }
     }
 }

@@ -56,6 +56,11 @@ impl Migration {
                 "its results would lose the window bounds that the target does not declare",
             ));
         }
+        if new.has_counters() {
+            return Some(Migration::Impossible(
+                "increase and rate now count the steps between windows, and need two readings",
+            ));
+        }
         if new_typing.infers_more_units(&old_typing) {
             return Some(Migration::Impossible(INFERS_UNITS));
         }
@@ -185,6 +190,8 @@ mod tests {
             (declared(&format!("{LOOKUP}{sessions}")), None),
             (declared(&format!("{LOOKUP}{WINDOW}empty: zero")), None),
             (declared(pattern), None),
+            (declared(&WINDOW.replace("count(*)", "rate(x)")), None),
+            (declared("aggregate: { n: increase(x) }"), None),
             (declared("distinct: { by: [k] }\nselect: [k]"), None),
         ] {
             let marked = planner::marked(&text);

@@ -261,6 +261,12 @@ impl Version {
             let reads_to = earlier.reads_to.as_ref().map(ends);
             (earlier.times.clone(), reads_to.unwrap_or_default())
         });
+        let read_again = match &self.begin {
+            Begin::Cut(cut) if cut.time_ms.is_some() && plan.look_back_ms() > 0 => {
+                Some((0..0, cut.offsets.of_inputs(topic_ids, None)))
+            }
+            _ => None,
+        };
         Scope {
             last_end_ms: match times.end {
                 i64::MAX => i64::MAX,
@@ -280,7 +286,7 @@ impl Version {
                 .map(|cut| cut.offsets.of_inputs(topic_ids, None))
                 .unwrap_or_default(),
             history_to,
-            earlier: earlier.collect(),
+            earlier: earlier.chain(read_again).collect(),
         }
     }
 }

@@ -41,7 +41,8 @@ pub struct Scope {
     pub answers_to: Bounds,
     /// Earlier records before the version's times are history, and not late.
     pub history_to: Bounds,
-    /// The times of earlier versions. Each answers for its own up to where it reads.
+    /// The times of earlier versions. Each answers for its own up to where it reads. An entry
+    /// without times has the offsets up to which this version only looks for last readings.
     pub earlier: Vec<(Range<i64>, Bounds)>,
 }
 
@@ -73,6 +74,9 @@ impl Scope {
 
     /// True if this version is the one to say so if the record cannot be read.
     pub fn answers_for_unreadable(&self, source: i32, offset: i64) -> bool {
-        self.answers_to.is_before(source, offset).unwrap_or(true)
+        let is_read_again = self.earlier.iter().any(|(times, reads_to)| {
+            times.is_empty() && reads_to.is_before(source, offset).unwrap_or(false)
+        });
+        self.answers_to.is_before(source, offset).unwrap_or(true) && !is_read_again
     }
 }

@@ -9,6 +9,7 @@ use streamgauge_protocol::batch::BatchBuilder;
 
 use crate::compiled::flow::source_id;
 use crate::compiled::plan::Plan;
+use crate::engine::health::{of_failures, of_mixed_series};
 use crate::engine::merge::{Outputs, ResultRecord};
 use crate::formats::decode::{Projection, RecordInput, Row};
 use crate::query::declaration::Declaration;
@@ -42,7 +43,7 @@ pub const NOON_MS: i64 = 1_767_268_800_000;
 /// | `table` | Prints what all records so far amount to in the end. See [`final_rows`]. |
 /// | `explain` | Prints the plan. |
 /// | `warnings` | Prints the warnings about the declaration. |
-/// | `failures` | Prints the warning about the results that `flush` could not compute. |
+/// | `failures` | Prints the warnings about the results that `flush` has computed. |
 /// | `flush` | Prints the new output. |
 /// | `show key bounds letter` | Also prints result keys, window bounds or dead letter values. |
 ///
@@ -119,8 +120,9 @@ impl Session {
                 output = Ok(in_lines(job.warnings.iter().chain(&of_state)));
             }
             "failures" => {
-                let warning = crate::health::of_failures(&self.rig().merger.failures());
-                output = Ok(in_lines(warning.map(|it| it.text)));
+                let failures = self.rig().merger.failures();
+                let warnings = [of_failures(&failures), of_mixed_series(&failures)];
+                output = Ok(in_lines(warnings.into_iter().flatten().map(|it| it.text)));
             }
             "show" => self.shown = argument,
             _ => panic!("unknown command '{word}'"),

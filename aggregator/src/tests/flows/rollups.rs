@@ -92,6 +92,24 @@ impl Chain {
     }
 }
 
+#[test]
+fn a_rollup_counts_the_steps_between_revised_results() {
+    let minutes = format!("{MINUTES}window: {{ tumbling: 1m }}\nallowed_lateness: 2h");
+    let hours = HOURS.replace("sum(total)", "increase(total)");
+    let mut chain = Chain::new(&[&minutes, &hours]);
+    chain.rigs.iter_mut().for_each(|rig| rig.now_ms = END);
+    for (minute, x) in [(0, 10), (59, 20), (60, 50), (130, 55), (59, 5), (400, 60)] {
+        chain.sell(minute * MINUTE, "a", x);
+    }
+    chain.rigs[0].combiner.advance_watermark(0, END).unwrap();
+    chain.pass_on();
+    let results = table(&chain.logs[1]).into_iter();
+    let totals = results.map(|it| plain(&it.value).rsplit("total:").next().unwrap().to_owned());
+    assert_eq!(Vec::from_iter(totals), ["15}", "25}", "5}", "5}"]);
+    chain.rigs[1].advance(5 * END);
+    assert_eq!(chain.rigs[1].merger.state_size().bytes, 0);
+}
+
 fn put(rig: &mut Rig, result: &ResultRecord) {
     let (key, value) = (result.key.as_deref(), result.value.as_deref());
     rig.add(0, BatchBuilder::new().record(result.timestamp, key, value));

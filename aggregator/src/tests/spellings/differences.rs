@@ -169,6 +169,10 @@ const MEANT: &[Rule] = &[
                 && it.has_only("compared times as texts")
         },
     ),
+    (
+        "with the legacy planner, counters miss the steps between windows, and the job warns",
+        |it| it.spelling == LegacyPlanner && it.plan.has_counters(),
+    ),
     ("the legacy planner refuses what its release did", |it| {
         it.spelling == LegacyPlanner && it.aspect == Refusal && !it.case.is_random
     }),

@@ -223,7 +223,7 @@ impl Runtime {
             merge.lookup_misses += own.lookup_misses;
             merge.bad_values += own.bad_values;
             merger.operator.add_observed(&mut counters.observed);
-            if merger.failures().count() > 0 {
+            if merger.failures() != Default::default() {
                 counters.observed.failures = merger.failures();
             }
         }

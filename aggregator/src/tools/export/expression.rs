@@ -425,6 +425,13 @@ impl<'d> Translator<'d> {
                     name.to_lowercase()
                 ));
             }
+            ("INCREASE" | "RATE", _) if list.args.len() > 1 => {
+                let name = name.to_lowercase();
+                return Err(format!(
+                    "the aggregate {name} is not exported with a series or a start; group by the \
+                     series instead"
+                ));
+            }
             _ if !is_aggregate(&name) => return Ok(None),
             _ => {}
         }

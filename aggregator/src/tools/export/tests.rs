@@ -203,7 +203,11 @@ fn aggregates_that_go_by_order_get_the_position_or_the_steps() {
             "increase(x)",
             &["ROWS BETWEEN 1 PRECEDING", "-- increase, rate: "],
         ),
-        ("rate(x)", &["SUM(`$step0`) - ", "`n` DOUBLE"]),
+        ("rate(x)", &["NULLIF(SUM(`$ms0`), 0)", "`n` DOUBLE"]),
+        (
+            "increase(x)",
+            &["SUM(`$step0`)", "OVER w <= 172800000 THEN"],
+        ),
         (
             "listagg(x, '-')",
             &["ARRAY_SORT(ARRAY_AGG(", "IGNORE NULLS)), '-')"],
@@ -228,6 +232,16 @@ fn aggregates_that_go_by_order_are_refused_where_flink_has_none() {
             "increase(s.x)",
             join,
             "increase is not exported after a window join",
+        ),
+        (
+            "increase(x, k)",
+            "",
+            "increase is not exported with a series",
+        ),
+        (
+            "rate(x, start => t)",
+            "",
+            "rate is not exported with a series or a start",
         ),
         ("last_value(s.x)", join, "after a join of streams"),
         (

@@ -157,6 +157,20 @@ impl Aggregates {
         merge(&mut known.beside, others.beside);
     }
 
+    /// The accumulators of the functions that no summary serves.
+    #[inline]
+    pub(crate) fn own(&self) -> &[Accumulator] {
+        self.others.as_deref().map_or(&[], |others| &others.own)
+    }
+
+    #[inline]
+    pub(crate) fn own_mut(&mut self) -> &mut [Accumulator] {
+        match self.others.as_deref_mut() {
+            Some(others) => &mut others.own,
+            None => &mut [],
+        }
+    }
+
     fn others_mut(&mut self) -> &mut Others {
         self.others.get_or_insert_default()
     }

@@ -125,6 +125,11 @@ impl AggregateFunction {
         )
     }
 
+    /// True for `increase` and `rate`.
+    pub(crate) fn is_counter(self) -> bool {
+        matches!(self, AggregateFunction::Increase | AggregateFunction::Rate)
+    }
+
     /// True if the result is a list and not a single value.
     pub fn is_list(self) -> bool {
         use AggregateFunction::*;

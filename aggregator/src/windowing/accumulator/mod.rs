@@ -139,7 +139,8 @@ impl Accumulator {
     }
 
     /// Adds one record's value with the record's position. `by` is the second argument of `min_by`
-    /// and `max_by`, the key of `json_objectagg`, and NULL for all others; but see [`extreme`].
+    /// and `max_by`, the key of `json_objectagg`, and NULL for all others; but see [`extreme`] and
+    /// [`counter`].
     pub fn add_at(&mut self, value: &Value<'_>, by: &Value<'_>, position: Position) {
         match self {
             Accumulator::Min(minimum) => minimum.add_by(value, by),
@@ -147,7 +148,7 @@ impl Accumulator {
             Accumulator::Pick(pick) => pick.add(value, by, position),
             Accumulator::List(list) => list.add(value, by, position),
             Accumulator::Combined(combined) => combined.add(value, by, position),
-            Accumulator::Counter(counter) => counter.add(value, position),
+            Accumulator::Counter(counter) => counter.add_by(value, by, position),
             other => other.add(value),
         }
     }
@@ -223,17 +224,24 @@ impl Accumulator {
         }
     }
 
-    /// True if the result is NULL because the values exceed the bounds of a list.
+    /// True if the result is NULL because the values exceed the bounds of a list or a counter.
     #[inline]
     pub(crate) fn has_overflowed(&self) -> bool {
         match self {
             Accumulator::Combined(combined) => combined.has_overflowed(),
+            Accumulator::Counter(counter) => counter.has_overflowed(),
             Accumulator::Tally(tally) if tally.function() == AggregateFunction::Collect => {
                 // No escape is longer than six times its character.
                 tally.heap_bytes() > LIST_BYTES_MAX / 8 && tally.result().is_null()
             }
             _ => false,
         }
+    }
+
+    /// True for a counter that is reset so often that its group probably has several.
+    #[inline]
+    pub(crate) fn mixes_series(&self) -> bool {
+        matches!(self, Accumulator::Counter(counter) if counter.mixes_series())
     }
 
     /// Approximate number of bytes on the heap. Takes the same short time however much there is.

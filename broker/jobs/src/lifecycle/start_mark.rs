@@ -65,14 +65,14 @@ pub async fn start_mark(
             _ => None,
         };
         joined[input].start_offsets.push(match of_cut {
-            Some(offset) => offset,
+            Some(offset) => look_back(spec, plan, input, &**log, offset).await?,
             None => first_offset(spec, plan, *source, &**log).await?,
         });
-        if of_cut.is_none() {
+        if of_cut.is_none() || plan.look_back_ms() > 0 {
             history_to.raise(
                 &topic_ids[input],
                 partition.unsigned_abs() as usize,
-                log.stable_offset(),
+                of_cut.unwrap_or_else(|| log.stable_offset()),
             );
         }
     }
@@ -120,6 +120,27 @@ async fn ends(topic_ids: &[String], sources: &BTreeMap<i32, Arc<dyn JobLog>>) ->
     ends
 }
 
+/// The offset at which to begin a partition that an earlier version hands over at `offset`. It is
+/// an earlier one if counters need their last readings; see [`Plan::look_back_ms`].
+async fn look_back(
+    spec: &JobSpec,
+    plan: &Plan,
+    input: usize,
+    log: &dyn JobLog,
+    offset: i64,
+) -> Result<i64, JobError> {
+    let from_ms = spec.version.times().start;
+    // By processing time, the earlier records would count again in the present window.
+    let has_own_times = !matches!(plan.inputs()[input].1, Some(EventTime::Processing));
+    if from_ms == i64::MIN || plan.look_back_ms() == 0 || !has_own_times {
+        return Ok(offset);
+    }
+    log.catch_up().await?;
+    let from_ms = from_ms.saturating_sub(plan.look_back_ms()).max(0);
+    let earlier = log.offset_at(from_ms).await?.max(log.start_offset());
+    Ok(earlier.min(offset))
+}
+
 /// The offset at which to begin a partition that no earlier version hands over.
 async fn first_offset(
     spec: &JobSpec,
@@ -161,11 +182,12 @@ async fn first_offset(
         Position::Time(time_ms) => {
             let from_ms = match (spec.version.times().start, time) {
                 (i64::MIN, _) => *time_ms,
+                (from_ms, Some(EventTime::Processing)) => from_ms,
                 // The log is indexed by timestamps, which may lie before the event times.
                 (from_ms, Some(EventTime::Field { .. })) => {
-                    from_ms.saturating_sub(plan.max_ahead_ms)
+                    from_ms.saturating_sub(plan.max_ahead_ms.saturating_add(plan.look_back_ms()))
                 }
-                (from_ms, _) => from_ms,
+                (from_ms, _) => from_ms.saturating_sub(plan.look_back_ms()),
             };
             log.offset_at(from_ms.saturating_sub(flow_reach_ms(plan)).max(0))
                 .await?

@@ -201,8 +201,15 @@ impl Steward {
         let old = &*self.job.plan;
         // Alert rules do not compile alone. Their cut does not depend on them.
         let new = compile(&self.spec.name, next).unwrap_or_else(|_| old.clone());
+        let mut offsets = self.offsets(states);
+        if let (Begin::Cut(own), 1..) = (&self.spec.version.begin, old.look_back_ms()) {
+            // The version may still be reading the records before its own cut.
+            let mut handed_over = own.offsets.clone();
+            handed_over.0.retain(|id, _| offsets.0.contains_key(id));
+            offsets = offsets.max(&handed_over);
+        }
         let standing = Standing {
-            offsets: self.offsets(states),
+            offsets,
             watermark: states
                 .iter()
                 .map(|state| state.watermark)

@@ -216,6 +216,7 @@ impl Health {
                 failures.add(&merge.progress.failures);
             }
             warnings.extend(health::of_failures(&failures));
+            warnings.extend(health::of_mixed_series(&failures));
         }
         warnings.extend(health::of_skipped_rules(plan));
         warnings.extend(status.appends_revisions.then(Warning::of_counted_revisions));

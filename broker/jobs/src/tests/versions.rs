@@ -213,6 +213,40 @@ fn through_changes_each_record_is_in_one_window_or_late_once() {
 }
 
 #[test]
+fn the_steps_of_counters_add_up_through_changes_and_resets() {
+    let versions = seeds_of(1).map(|seed| {
+        let declare = |version: u64| {
+            counts(version, "tumbling: 1s")
+                .replace("300ms, idle_timeout: 400ms", "5s, idle_timeout: 1h")
+                .replace("n: count(*)", "n: count(*), grown: increase(t)")
+        };
+        // A reset writes the dead letters again.
+        let has_resets = seed % 8 == 5;
+        let begin = |world: &mut World| match has_resets {
+            // Later records are at most 4 s behind, so none is late for the reset.
+            true => Begin::Reset(Position::Time(world.time_ms - 4_000)),
+            false => Begin::Pending,
+        };
+        let world = match has_resets {
+            true => history(seed, |version| patient(&declare(version)), begin),
+            false => history(seed, declare, begin),
+        };
+        let (records, results) = (counted(&world), results(&world));
+        for last in results.iter().flat_map(|results| results.last()) {
+            let own = records.iter().filter(|it| it.1 == last["k"].to_string());
+            let times = own.map(|record| record.0);
+            let latest = |bound| times.clone().filter(|it| *it < number(last, bound)).max();
+            let before = latest("window_start").or(times.clone().min());
+            let grown = latest("window_end").unwrap() - before.unwrap();
+            assert_eq!(number(last, "grown"), grown, "seed {seed}: {last}");
+        }
+        let versions = results.iter().flatten().map(|it| number(it, "version"));
+        versions.max()
+    });
+    assert!(versions.max().is_none_or(|most| most > Some(1)));
+}
+
+#[test]
 fn overlapping_windows_are_whole_on_both_sides_of_a_change() {
     for seed in seeds_of(1) {
         let world = history(

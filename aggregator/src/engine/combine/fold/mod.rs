@@ -365,7 +365,9 @@ impl<J: Job> Combiner<J> {
         let pane = match fold.pane {
             _ if !wanted => None,
             Some(pane) if pane.span.contains(event_time) => Some(pane),
-            _ if !fold.times.contains(&event_time) => {
+            _ if !fold.times.contains(&event_time)
+                && !self.is_earlier_reading(fold, record, event_time) =>
+            {
                 return self.add_of_another_version(fold, record, scratch, event_time, group);
             }
             _ => fold.assigner.pane_at(event_time),
@@ -381,7 +383,10 @@ impl<J: Job> Combiner<J> {
         let late_at = fold.job.late_at(watermark.max(self.internal_watermark_max));
         let is_late = match fold.sessions {
             None => {
-                fold.pane = Some(pane);
+                // Each record before the version's times needs the check above.
+                if event_time >= fold.times.start {
+                    fold.pane = Some(pane);
+                }
                 pane.first.is_closed_at(late_at)
             }
             Some(_) => may_meet_closed_session(&pane, late_at),
@@ -419,6 +424,15 @@ impl<J: Job> Combiner<J> {
         self.pending.update(row, is_large, |row| {
             fold.job.add_to_row(scratch, row);
         });
+    }
+
+    /// True if the record is in an earlier version's windows, and may be the last reading before
+    /// those of this one. Merge writes no result of it.
+    #[cold]
+    fn is_earlier_reading(&self, fold: &Fold<J>, record: &RecordRef<'_>, event_time: i64) -> bool {
+        event_time < fold.times.start
+            && fold.job.tree().is_some_and(|tree| tree.look_back_ms() > 0)
+            && !(self.scope).answers_for_late(event_time, fold.source_partition, record.offset)
     }
 
     /// A record for the windows of a version that has ended is late.

@@ -11,6 +11,7 @@ use super::operator::Reported;
 use super::state::{StateReader, StateWriter};
 use crate::types::codec::CodecError;
 use crate::windowing::accumulator::aggregates::Aggregates;
+use crate::windowing::accumulator::counter::{LastReadings, successors};
 use crate::windowing::accumulator::row::RowLayout;
 use crate::windowing::accumulator::summary::Summary;
 use crate::windowing::accumulator::{Accumulator, AggregateFunction, empty_row};
@@ -73,6 +74,7 @@ pub(super) struct PanesOfGroup {
     /// The windows among them that got records since.
     changed: BTreeSet<Window>,
     totals: Option<Box<Totals>>,
+    last_readings: LastReadings,
     /// The memory of the panes.
     bytes: usize,
 }
@@ -149,6 +151,19 @@ impl PanesOfGroup {
         };
     }
 
+    /// Notes that a row changes the steps of counters in later windows that were reported.
+    fn note_successors(&mut self, rules: &PaneRules, pane: &Pane, row: &Aggregates, late_at: i64) {
+        let first = self.panes.partition_point(|row| row.span < pane.span);
+        let later = self.panes.range(first..);
+        let later = later.take_while(|row| row.span.end() <= self.reported_to);
+        let later = later.map(|row| (row.span.start(), row.aggregates.own()));
+        for start in successors(row.own(), later) {
+            if let Some(pane) = rules.pane_at(start) {
+                self.note_change(rules, &pane, late_at);
+            }
+        }
+    }
+
     fn note_known(&mut self, mut known: Known) {
         self.known.retain(|other| {
             let is_apart = other.until < known.from || known.until < other.from;
@@ -191,13 +206,14 @@ impl PanesOfGroup {
     ) -> Reported {
         let layout = &rules.layout;
         let range = panes_within(&self.panes, window);
-        let mut sum = Aggregates::default();
-        match range.len() {
+        let (first, count, mut sum) = (range.start, range.len(), Aggregates::default());
+        match count {
             0 => return reporter.report_accumulators(window, &rules.assigner.empty, before),
-            1 => {
-                let row = &mut self.panes[range.start];
-                return reporter.report(window, &mut row.aggregates, before);
+            1 if layout.own.is_empty() => {
+                return reporter.report(window, &mut self.panes[first].aggregates, before);
             }
+            // The pane gets its aggregates back below.
+            1 => std::mem::swap(&mut sum, &mut self.panes[first].aggregates),
             2..=DIRECT_MAX => {
                 for row in self.panes.range(range) {
                     sum.merge_copy(layout, &row.aggregates);
@@ -212,7 +228,14 @@ impl PanesOfGroup {
                 self.totals = totals;
             }
         }
-        reporter.report(window, &mut sum, before)
+        let earlier = self.panes.range(..first).rev();
+        let earlier = earlier.map(|row| row.aggregates.own());
+        (self.last_readings).link(sum.own_mut(), earlier, &rules.assigner.windows);
+        let reported = reporter.report(window, &mut sum, before);
+        if count == 1 {
+            self.panes[first].aggregates = sum;
+        }
+        reported
     }
 }
 
@@ -228,6 +251,7 @@ impl GroupWindows for PanesOfGroup {
             reported: BTreeMap::new(),
             changed: BTreeSet::new(),
             totals: None,
+            last_readings: LastReadings::default(),
             bytes: 0,
         }
     }
@@ -243,6 +267,7 @@ impl GroupWindows for PanesOfGroup {
             self.changed.clear();
         }
         self.totals = None;
+        self.last_readings = LastReadings::default();
         self.bytes = 0;
     }
 
@@ -260,6 +285,9 @@ impl GroupWindows for PanesOfGroup {
 
     fn add(&mut self, rules: &Shared<PaneRules>, pane: Window, row: Aggregates, late_at: i64) {
         if let Ok(pane) = pane_of(&rules.assigner, pane) {
+            if pane.span.end() < self.reported_to && !row.own().is_empty() {
+                self.note_successors(&rules.assigner, &pane, &row, late_at);
+            }
             self.add_row(&rules.layout, pane.span, row);
             self.note_change(&rules.assigner, &pane, late_at);
         }
@@ -322,6 +350,7 @@ impl GroupWindows for PanesOfGroup {
         };
         while let Some(row) = self.panes.pop_front_if(is_closed) {
             self.bytes = self.bytes.saturating_sub(row.bytes());
+            (self.last_readings).keep(row.aggregates.own(), &rules.windows);
         }
         let reported_to = self.reported_to;
         self.known.retain(|known| {
@@ -340,8 +369,9 @@ impl GroupWindows for PanesOfGroup {
         let row = self.panes.back();
         let pane = row.and_then(|row| rules.pane_at(row.span.start()));
         let reported = self.reported.last_key_value().map(|(window, _)| *window);
-        let last = pane.map(|pane| pane.last).max(reported)?;
-        Some(last.max_timestamp())
+        let last = pane.map(|pane| pane.last).max(reported);
+        let close = last.map(|window| window.max_timestamp());
+        close.or_else(|| self.last_readings.expiry(&rules.windows))
     }
 
     fn open_panes(&self, rules: &PaneRules, panes: &mut BTreeSet<Window>) {
@@ -362,7 +392,7 @@ impl GroupWindows for PanesOfGroup {
         const WINDOW_BYTES: usize = size_of::<(Window, Reported)>() * 3 / 2;
         let windows = self.reported.len() + self.changed.len();
         let totals = self.totals.as_ref().map_or(0, |totals| totals.bytes());
-        self.bytes + windows * WINDOW_BYTES + totals
+        self.bytes + windows * WINDOW_BYTES + totals + self.last_readings.bytes()
     }
 
     /// ```text
@@ -372,6 +402,7 @@ impl GroupWindows for PanesOfGroup {
     /// | reported windows: count, each:
     ///     start signed, length unsigned, results unsigned, is shown u8
     /// | changed windows: count, each: start signed, length unsigned
+    /// | the last readings of counters, if there are any
     /// ```
     fn save(&self, writer: &mut StateWriter<'_>) {
         // A group of tumbling windows mostly has one pane, which is its next window.
@@ -406,6 +437,7 @@ impl GroupWindows for PanesOfGroup {
         for window in &self.changed {
             writer.window(*window);
         }
+        self.last_readings.encode(writer.out());
     }
 
     fn restore(
@@ -444,6 +476,7 @@ impl GroupWindows for PanesOfGroup {
         for _ in 0..reader.count()? {
             self.changed.insert(reader.window()?);
         }
+        self.last_readings = reader.last_readings()?;
         self.next = reader.next(|| self.find_next(rules));
         Ok(())
     }

@@ -30,8 +30,16 @@ pub(super) struct OverStage {
     key: Vec<u8>,
     /// Memory for the arguments of a row.
     arguments: Vec<Kept>,
-    /// The results that are NULL because their frames have too many values, and are not reported.
+    doubts: Doubts,
+}
+
+/// The results that have not been reported to the job's warnings yet.
+#[derive(Debug, Default)]
+struct Doubts {
+    /// Those that are NULL because their frames have too many values.
     overflows: u64,
+    /// Those with a counter that seems to be several series.
+    mixed_series: u64,
 }
 
 #[derive(Debug, Default)]
@@ -72,7 +80,7 @@ impl OverStage {
             peers: Changes::default(),
             key: Vec::new(),
             arguments: Vec::new(),
-            overflows: 0,
+            doubts: Doubts::default(),
         }
     }
 
@@ -91,7 +99,7 @@ impl OverStage {
                             function,
                             frame: Frame::Range(_),
                             ..
-                        } => state.put_result(*function, &mut self.overflows, out),
+                        } => state.put_result(*function, &mut self.doubts, out),
                         _ => out.extend_from_slice(next()),
                     }
                 }
@@ -150,7 +158,7 @@ impl Stage for OverStage {
                     .zip(&mut partition.calls)
                     .zip(self.arguments.drain(..))
                 {
-                    state.add(call, kept, is_peer, &mut self.overflows, out);
+                    state.add(call, kept, is_peer, &mut self.doubts, out);
                 }
             });
         });
@@ -159,7 +167,9 @@ impl Stage for OverStage {
 
     fn fire(&mut self, context: &mut Context<'_>) -> bool {
         self.emit_peers(context.out);
-        if let count @ 1.. = std::mem::take(&mut self.overflows) {
+        let doubts = std::mem::take(&mut self.doubts);
+        (0..doubts.mixed_series).for_each(|_| context.reporter.mixed_series());
+        if let count @ 1.. = doubts.overflows {
             (context.reporter).failed(count, "OVER: the frame has too many values");
         }
         self.partitions
@@ -249,7 +259,7 @@ impl CallState {
         call: &OverCall,
         mut row: Kept,
         is_peer: bool,
-        overflows: &mut u64,
+        doubts: &mut Doubts,
         out: &mut Vec<u8>,
     ) {
         match call {
@@ -258,7 +268,7 @@ impl CallState {
             } => {
                 self.slide(*function, *frame, row);
                 if let Frame::Rows(_) = frame {
-                    put_written(out, |out| self.put_result(*function, overflows, out));
+                    put_written(out, |out| self.put_result(*function, doubts, out));
                 }
             }
             OverCall::Lag { offset, .. } => {
@@ -305,9 +315,10 @@ impl CallState {
         }
     }
 
-    fn put_result(&self, function: AggregateFunction, overflows: &mut u64, out: &mut Vec<u8>) {
+    fn put_result(&self, function: AggregateFunction, doubts: &mut Doubts, out: &mut Vec<u8>) {
         let mut put = |accumulator: &Accumulator| {
-            *overflows += u64::from(accumulator.has_overflowed());
+            doubts.overflows += u64::from(accumulator.has_overflowed());
+            doubts.mixed_series += u64::from(accumulator.mixes_series());
             accumulator.value().encode_typed(out);
         };
         match &self.running {

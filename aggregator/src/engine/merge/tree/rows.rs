@@ -12,7 +12,7 @@ use crate::query::logical::Firing;
 use crate::types::codec::put_bytes;
 use crate::types::timestamp::timestamp_text;
 use crate::types::value::Value;
-use crate::windowing::accumulator::Position;
+use crate::windowing::accumulator::{Accumulator, Position};
 use crate::windowing::partial::SourceRecord;
 use crate::windowing::window::Window;
 
@@ -79,6 +79,9 @@ impl Reporter for Context<'_> {
         };
         let key = self.key(group_key, window);
         let reporter = &mut *self.reporter;
+        if accumulators.iter().any(Accumulator::mixes_series) {
+            reporter.mixed_series();
+        }
         let written = self
             .out
             .try_write(Head::insert(position_of(window)), |out| {

@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 use sqlparser::ast::{self, Expr, FunctionArgExpr, FunctionArguments};
 
 use super::call::plain_arguments;
+use super::counter::without_start;
 use super::names::bare_name;
 use super::{CompileError, Compiler, Scope, parse, refuse, string_literal, want};
 use crate::formats::decode::Projection;
@@ -72,8 +73,8 @@ const AGGREGATES: &[(&str, Arguments)] = &[
     ("listagg", Arguments::Separated),
     ("json_arrayagg", Arguments::Element),
     ("json_objectagg", Arguments::Member),
-    ("increase", Arguments::One(AggregateFunction::Increase)),
-    ("rate", Arguments::One(AggregateFunction::Rate)),
+    ("increase", Arguments::Counter(AggregateFunction::Increase)),
+    ("rate", Arguments::Counter(AggregateFunction::Rate)),
 ];
 
 /// The aggregates that brokers below metadata.version 31 refuse.
@@ -110,6 +111,8 @@ enum Arguments {
     Element,
     /// `json_objectagg(key VALUE x)`, whose arguments `respell` has separated by a comma.
     Member,
+    /// `f(x, series, …, start => time)`, in which only `x` is needed.
+    Counter(AggregateFunction),
 }
 
 impl Arguments {
@@ -118,6 +121,7 @@ impl Arguments {
             Arguments::One(_) | Arguments::Condition | Arguments::Element => 1..=1,
             Arguments::Separated | Arguments::Array => 1..=2,
             Arguments::Two(..) => 2..=3,
+            Arguments::Counter(_) => 1..=ARGUMENTS_MAX,
             Arguments::Limited(..) | Arguments::Share(_) | Arguments::Member => 2..=2,
         }
     }
@@ -131,6 +135,9 @@ impl Arguments {
             Arguments::Separated => format!("{name}(x) or {name}(x, 'separator')"),
             Arguments::Array => format!("{name}(x) or {name}(x, limit)"),
             Arguments::Member => format!("{name}(key VALUE x)"),
+            Arguments::Counter(_) => {
+                format!("{name}(x), {name}(x, series, …) or {name}(x, series, …, start => time)")
+            }
             Arguments::Condition => format!("{name}(condition)"),
             Arguments::Two(..) => format!("{name}(x, y) or {name}(x, y, limit)"),
             Arguments::Limited(parameter, ..) => format!("{name}(x, {parameter})"),
@@ -147,7 +154,8 @@ pub struct AggregateCall {
     /// `None` only for `count(*)`.
     pub argument: Option<Expression>,
     /// The second argument of `min_by` and `max_by`, or the key of `json_objectagg`. That of `min`
-    /// and `max` is explained in [`crate::accumulator::extreme`].
+    /// and `max` is explained in [`crate::accumulator::extreme`], and that of `increase` and
+    /// `rate` in [`crate::accumulator::counter`].
     pub by: Option<Expression>,
     /// The canonical SQL text.
     pub text: String,
@@ -251,7 +259,10 @@ pub(super) fn compile_call(
         return Err(error.pointing_from(&name));
     };
     let mut compiler = Compiler::new(Scope::Record(projection));
-    let arguments = plain_arguments(call, parsed)?;
+    let (arguments, start) = match signature {
+        Arguments::Counter(_) => without_start(call, parsed)?,
+        _ => (plain_arguments(call, parsed)?, None),
+    };
     if NEWER.contains(canonical_name) {
         compiler.require(Required::Level31);
     }
@@ -263,6 +274,12 @@ pub(super) fn compile_call(
         }
         (Arguments::One(function), [FunctionArgExpr::Expr(argument)]) => {
             (*function, Some(argument), None)
+        }
+        (Arguments::Counter(function), [FunctionArgExpr::Expr(reading), names @ ..])
+            if expressions(names).count() == names.len() =>
+        {
+            tuple.extend(expressions(names));
+            (*function, Some(reading), None)
         }
         (Arguments::One(AggregateFunction::Count), [FunctionArgExpr::Wildcard]) => {
             (AggregateFunction::Count, None, None)
@@ -464,6 +481,10 @@ pub(super) fn compile_call(
         && !compiler.has_legacy_planner()
         && (argument.as_ref()).is_some_and(|it| it.static_type != StaticType::Number);
     let by = by.or(orders_times.then(|| Expression::of_node(Node::Literal(Value::Int(1)))));
+    let by = match function.is_counter() {
+        true => compiler.series(parsed, &tuple, start)?,
+        false => by,
+    };
     // Function names are case-insensitive, so their case must not make another aggregate.
     let text = parsed.to_string().replacen(&name, canonical_name, 1);
     Ok(AggregateCall {

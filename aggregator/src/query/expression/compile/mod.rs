@@ -5,6 +5,7 @@ mod aggregate;
 mod call;
 mod coerce;
 pub(super) mod conjuncts;
+mod counter;
 mod epochs;
 pub(super) mod matches;
 mod names;

@@ -27,6 +27,7 @@ use std::ops::RangeInclusive;
 use super::Node;
 use crate::types::declared::DeclaredType;
 use crate::types::value::Value;
+use crate::windowing::accumulator::counter::series_value;
 pub(super) use arguments::{Arguments, append_text};
 pub(super) use calendar::TimeUnit;
 pub(super) use constant::Constant;
@@ -79,6 +80,26 @@ impl Call {
             },
         );
         Call::node(&TUPLE, arguments, Vec::new())
+    }
+
+    /// The [`series_value`] of a counter. The first argument is its start.
+    pub(super) fn series(arguments: Vec<Node>) -> Node {
+        static SERIES: Function = Function::new(
+            "increase(start, series, …)",
+            &[Parameter::Time, Parameter::Element],
+            Returns::Bytes,
+            |call| {
+                let start = (!call.value(0).is_null()).then(|| call.time(0));
+                let start_ms = start.transpose()?.map(calendar::to_milliseconds);
+                let bytes = series_value(start_ms, call.values_from(1));
+                call.check_growth(bytes.len())?;
+                Ok(Value::Bytes(bytes.into()))
+            },
+        )
+        .optional(1)
+        .repeated(1)
+        .accepts_null_from(0);
+        Call::node(&SERIES, arguments, Vec::new())
     }
 }
 

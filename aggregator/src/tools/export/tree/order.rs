@@ -4,6 +4,7 @@ use super::{Node, Want, changes};
 use crate::query::logical::{Firing, Operator};
 use crate::tools::export::expression::{Translator, Type};
 use crate::tools::export::position::{POSITION_CHARS, TIME_CHARS, sortable_ms, time_prefix};
+use crate::windowing::accumulator::counter::horizon_ms;
 
 impl Translator<'_> {
     /// The column of an operator's input that has the [position](crate::tools::export::position).
@@ -44,17 +45,21 @@ impl Translator<'_> {
         Ok(time_prefix(&sortable_ms(&time)))
     }
 
-    /// Whether an aggregation with counters has windows. Counters need OVER before the aggregation;
-    /// the error says where Flink cannot run that.
-    pub fn counters_have_windows(&self, at: usize) -> Result<bool, &'static str> {
+    /// The longest step of a counter in an aggregation; `None` without windows. Counters need OVER
+    /// before the aggregation, and the error says where that would not work.
+    pub fn counters_horizon_ms(&self, at: usize) -> Result<Option<i64>, &'static str> {
         let relation = self.nodes[at].relation;
         match &relation.operator {
             _ if relation.inputs.iter().any(changes) => {
                 Err("for revised rows, which Flink's OVER does not take")
             }
             _ if self.job.join_window().is_some() => Err("after a window join"),
-            Operator::Aggregate(it) if it.window.is_some() => Ok(true),
-            Operator::Aggregate(it) if it.firing == Firing::Continuous => Ok(false),
+            Operator::Aggregate(it) if it.window.is_some() => {
+                let windows = it.window.as_ref().and_then(|window| window.assigner());
+                let horizon_ms = windows.as_ref().and_then(horizon_ms);
+                horizon_ms.map(Some).ok_or("for windows with gaps")
+            }
+            Operator::Aggregate(it) if it.firing == Firing::Continuous => Ok(None),
             _ => Err("for rows that have their windows already"),
         }
     }

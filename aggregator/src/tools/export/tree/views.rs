@@ -121,7 +121,8 @@ impl Translator<'_> {
         let numbered = viewed.columns.iter().enumerate();
         columns.extend(numbered.map(|(number, sql)| format!("{sql} AS `${number}`")));
         let query = select(columns, &self.view_name(self.nodes[at].inputs[0]), at);
-        let query = viewed.with_steps(query, &groups);
+        let horizon_ms = self.counters_horizon_ms(at).unwrap_or_default();
+        let query = viewed.with_steps(query, &groups, horizon_ms);
         Ok(format!("CREATE VIEW {} AS {query}", self.operands_name(at)))
     }
 

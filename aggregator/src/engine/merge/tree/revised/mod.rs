@@ -1,6 +1,6 @@
 //! Windows over rows that are revised. A group keeps its rows, so it can split a session, report
-//! an empty window, and tell which of its windows is the latest. `aggregate.rs` can do none of
-//! these, but needs less memory.
+//! an empty window, tell which of its windows is the latest, and find the last reading before a
+//! window. `aggregate.rs` can do none of these, but needs less memory.
 
 mod keys;
 mod rollup;
@@ -20,7 +20,7 @@ use crate::compiled::job::Job;
 use crate::compiled::tree::{Aggregate, Loaded};
 use crate::query::logical::Firing;
 use crate::types::bounds::check_row;
-use crate::windowing::accumulator::{empty_row, encode_all};
+use crate::windowing::accumulator::{Accumulator, encode_all};
 pub(in crate::engine::merge) use rollup::LatestOperator;
 use rows::{RowId, Rules};
 use windows::RetractingWindows;
@@ -40,6 +40,7 @@ impl RevisedStage {
             forget_after_ms: job.forget_after_ms().filter(|_| aggregate.is_root),
         };
         let needs_rows = rules.windows.is_session()
+            || rules.has_counters()
             || rules.forget_after_ms.is_some()
             || aggregate.is_root && job.keeps_latest_only();
         needs_rows.then(|| RevisedStage {
@@ -64,7 +65,8 @@ impl Stage for RevisedStage {
             check_row(group.len())?;
         }
         check_row(group.len() + aggregation.arguments.read(&row.row, &mut computed)?)?;
-        let mut accumulators = empty_row(&aggregation.functions);
+        let functions = aggregation.functions.iter().copied();
+        let mut accumulators = Vec::from_iter(functions.map(Accumulator::new));
         (aggregation.arguments).add(&row.row, &computed, head.position, &mut accumulators);
         encode_all(&accumulators, &mut encoded);
         // The results of one window share a position. A hash lets a retraction find its row.

@@ -5,6 +5,7 @@
 //!        | changed, expected: count, each: first signed, last signed
 //!        | rows: count, each: position | index unsigned | accumulators bytes
 //!        | reported: count, each: window | results unsigned | is shown u8
+//!        | the last readings of counters, if there are any
 //! ```
 
 use std::collections::BTreeMap;
@@ -15,6 +16,7 @@ use crate::engine::merge::operator::{Report, Reported, Reporter};
 use crate::engine::merge::store::{Cell, Timers};
 use crate::engine::merge::tree::Functions;
 use crate::types::codec::{CodecError, Reader, put_bool, put_bytes, put_signed, put_unsigned};
+use crate::windowing::accumulator::counter::{LastReadings, successors};
 use crate::windowing::accumulator::{
     Accumulator, AggregateFunction, Position, decode_all, encode_all,
 };
@@ -53,6 +55,18 @@ pub(super) struct Rules {
     pub forget_after_ms: Option<i64>,
 }
 
+impl Rules {
+    pub fn has_counters(&self) -> bool {
+        self.functions.iter().any(|it| it.is_counter())
+    }
+
+    /// The accumulators of a row, if there are counters among them.
+    fn counters_of(&self, row: &[u8]) -> Option<Vec<Accumulator>> {
+        self.has_counters()
+            .then(|| total_of(self, std::iter::once(row)))?
+    }
+}
+
 /// See the top of this file.
 #[derive(Debug, Default)]
 pub(super) struct GroupRows {
@@ -73,6 +87,7 @@ pub(super) struct GroupRows {
     /// For sessions: one that begins up to this time continues a session that was cut.
     pub long_until: Option<i64>,
     pub timers: Timers,
+    last_readings: LastReadings,
 }
 
 /// Takes the results of one group.
@@ -128,16 +143,53 @@ impl GroupRows {
     }
 
     /// Drops the first rows, for as long as their times are no longer needed.
-    pub fn remove_first(&mut self, is_needless: impl Fn(i64) -> bool) {
-        while let Some((&id, _)) = self.rows.first_key_value()
+    pub fn remove_first(&mut self, rules: &Rules, is_needless: impl Fn(i64) -> bool) {
+        while let Some((&id, row)) = self.rows.first_key_value()
             && is_needless(id.position.event_time)
         {
+            if let Some(row) = rules.counters_of(row) {
+                self.last_readings.keep(&row, &rules.windows);
+            }
             self.remove(id);
+        }
+    }
+
+    /// Call this after the expiry was set without regard to the last readings of counters. If that
+    /// leaves the group without one, it keeps them until they expire after `late_at`.
+    pub fn keep_last_readings(&mut self, rules: &Rules, late_at: i64) {
+        if self.timers.expiry.is_some() || self.last_readings.is_empty() {
+            return;
+        }
+        let expiry = self.last_readings.expiry(&rules.windows);
+        (self.timers.expiry, self.long_until) = (expiry.filter(|time| *time > late_at), None);
+        if self.timers.expiry.is_none() {
+            self.last_readings = LastReadings::default();
+        }
+    }
+
+    /// The times of the rows in reported windows whose steps depend on this row.
+    pub fn successors(&self, rules: &Rules, id: RowId) -> Vec<i64> {
+        let end = self.reported.last_key_value().map(|(last, _)| last.end());
+        let later = self.rows.range(id..);
+        let later = later.take_while(|(id, _)| Some(id.position.event_time) < end);
+        let mut later =
+            later.map_while(|(id, row)| Some((id.position.event_time, rules.counters_of(row)?)));
+        match later.next().filter(|_| self.contains(id)) {
+            Some((_, row)) => successors(&row, later),
+            None => Vec::new(),
         }
     }
 
     /// The aggregates of the rows in a window; `None` if it has none.
     pub fn aggregates(&mut self, rules: &Rules, window: Window) -> Option<Vec<Accumulator>> {
+        let mut total = self.total(rules, window)?;
+        let earlier = self.rows.range(..RowId::first_at(window.start())).rev();
+        let earlier = earlier.map_while(|(_, row)| rules.counters_of(row));
+        self.last_readings.link(&mut total, earlier, &rules.windows);
+        Some(total)
+    }
+
+    fn total(&mut self, rules: &Rules, window: Window) -> Option<Vec<Accumulator>> {
         if matches!(rules.windows, WindowAssigner::Session(_)) || !rules.windows.has_overlaps() {
             return total_of(rules, self.rows_in(window));
         }
@@ -228,7 +280,7 @@ impl Cell for GroupRows {
     fn bytes(&self) -> usize {
         let spans = self.changed.len() + self.expected.len();
         let entries = self.rows.len() + self.panes.len() + self.reported.len() + spans;
-        self.row_bytes + entries * ENTRY_BYTES
+        self.row_bytes + entries * ENTRY_BYTES + self.last_readings.bytes()
     }
 
     fn encode(&self, out: &mut Vec<u8>) {
@@ -249,6 +301,7 @@ impl Cell for GroupRows {
             put_unsigned(out, reported.results.into());
             put_bool(out, reported.is_shown);
         }
+        self.last_readings.encode(out);
     }
 
     fn decode(_: &Functions, reader: &mut Reader<'_>) -> Result<GroupRows, CodecError> {
@@ -278,6 +331,7 @@ impl Cell for GroupRows {
             };
             group.reported.insert(window, reported);
         }
+        group.last_readings = LastReadings::decode(reader)?;
         Ok(group)
     }
 }

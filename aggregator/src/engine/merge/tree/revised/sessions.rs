@@ -101,11 +101,11 @@ pub(super) fn report(
 }
 
 /// Drops the sessions that are closed at `late_at`.
-pub(super) fn forget(windows: &SessionWindows, rows: &mut GroupRows, late_at: i64) {
+pub(super) fn forget(rules: &Rules, windows: &SessionWindows, rows: &mut GroupRows, late_at: i64) {
     let sessions = sessions_of(windows, rows);
     let closed = sessions.partition_point(|session| session.window.is_closed_at(late_at));
     if let Some(last) = sessions[..closed].last() {
-        rows.remove_first(|time| time < last.window.end());
+        rows.remove_first(rules, |time| time < last.window.end());
         // Later results stay even if their windows are closed: a longer session takes them back.
         rows.reported.retain(|window, _| *window > last.window);
         rows.long_until = last.long_until;
@@ -115,6 +115,7 @@ pub(super) fn forget(windows: &SessionWindows, rows: &mut GroupRows, late_at: i6
         .map(|session| session.window.max_timestamp());
     // A row may still continue a long session whose parts are all closed.
     rows.timers.expiry = first_open.or(rows.long_until.filter(|until| *until > late_at));
+    rows.keep_last_readings(rules, late_at);
 }
 
 /// The sessions of a group, in their order.

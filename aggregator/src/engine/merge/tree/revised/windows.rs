@@ -62,6 +62,9 @@ impl RetractingWindows {
     pub fn insert(&mut self, group: &[u8], id: RowId, accumulators: &[u8], late_at: i64) {
         self.groups.update(group, |rows| {
             rows.insert(id, accumulators);
+            for time in rows.successors(&self.rules, id) {
+                self.rules.note_change(rows, time, false, late_at);
+            }
             self.rules
                 .note_change(rows, id.position.event_time, true, late_at);
         });
@@ -69,6 +72,9 @@ impl RetractingWindows {
 
     pub fn retract(&mut self, group: &[u8], id: RowId, late_at: i64) {
         self.groups.update(group, |rows| {
+            for time in rows.successors(&self.rules, id) {
+                self.rules.note_change(rows, time, false, late_at);
+            }
             if rows.remove(id) {
                 self.rules
                     .note_change(rows, id.position.event_time, false, late_at);
@@ -149,7 +155,7 @@ impl Rules {
         if let Some(last) = self.last_expected(pane).filter(|_| is_insert) {
             rows.expected.add(first, last);
         }
-        self.set_timers(rows);
+        self.set_timers(rows, i64::MIN);
     }
 
     /// With `empty: zero`: the last instant of the last window that a row in this pane asks for.
@@ -195,7 +201,7 @@ impl Rules {
                 rows.expected.remove_to(window.max_timestamp());
             }
         }
-        self.set_timers(rows);
+        self.set_timers(rows, i64::MIN);
     }
 
     /// The first window whose last instant is in the set. Drops the spans before it.
@@ -212,12 +218,13 @@ impl Rules {
 
     fn forget(&self, rows: &mut GroupRows, late_at: i64) {
         if let WindowAssigner::Session(windows) = &self.windows {
-            return sessions::forget(windows, rows, late_at);
+            return sessions::forget(self, windows, rows, late_at);
         }
         rows.reported
             .retain(|window, _| !window.is_closed_at(late_at));
-        rows.remove_first(|time| self.last_instant(time).is_none_or(|last| last <= late_at));
-        self.set_timers(rows);
+        let is_closed = |time| self.last_instant(time).is_none_or(|last| last <= late_at);
+        rows.remove_first(self, is_closed);
+        self.set_timers(rows, late_at);
     }
 
     /// The last instant of the last window that holds a time.
@@ -225,12 +232,14 @@ impl Rules {
         Some(self.windows.pane_at(time)?.last.max_timestamp())
     }
 
-    fn set_timers(&self, rows: &mut GroupRows) {
+    /// For `late_at`, see [`GroupRows::keep_last_readings`].
+    fn set_timers(&self, rows: &mut GroupRows, late_at: i64) {
         let due = [&mut rows.changed, &mut rows.expected].map(|spans| self.first_window(spans));
         rows.timers.deadline = due.iter().flatten().map(Window::max_timestamp).min();
         let first = rows.times_from(i64::MIN).next();
         let of_row = first.map(|time| self.last_instant(time).unwrap_or(time));
         let of_result = rows.reported.keys().next().map(Window::max_timestamp);
         rows.timers.expiry = of_row.into_iter().chain(of_result).min();
+        rows.keep_last_readings(self, late_at);
     }
 }

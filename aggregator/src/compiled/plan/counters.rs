@@ -1,0 +1,69 @@
+//! What `increase` and `rate` mean for a plan as a whole.
+
+use super::{GroupColumn, Plan};
+use crate::compiled::tree::{Aggregate, Kind, Tree};
+use crate::query::logical::Firing;
+use crate::windowing::accumulator::counter::{HORIZON_MS_MIN, horizon_ms};
+
+/// A little more than the distance of hourly readings.
+const LOOK_BACK_MS_MIN: i64 = 65 * 60_000;
+
+impl Plan {
+    /// How long before its first window a new version of the job begins to read, to find the last
+    /// readings of its counters. 0 if it needs none.
+    pub fn look_back_ms(&self) -> i64 {
+        self.tree.as_ref().map_or(0, |tree| tree.look_back_ms())
+    }
+
+    pub(crate) fn has_counters(&self) -> bool {
+        self.functions.iter().any(|it| it.is_counter())
+            || self.tree.as_ref().is_some_and(|tree| tree.has_counters())
+    }
+
+    /// True if the job has counters in windows, and the legacy planner.
+    pub(crate) fn has_legacy_counter_windows(&self) -> bool {
+        let mut inner = self.tree.iter().flat_map(|tree| tree.counters());
+        let is_root = !self.is_table && self.functions.iter().any(|it| it.is_counter());
+        self.has_legacy_planner && (is_root || inner.any(|it| it.windows.is_some()))
+    }
+
+    /// True if the results of a counter are divided by time in a way that no step crosses.
+    pub(crate) fn divides_counters(&self) -> bool {
+        let is_period = |column: &GroupColumn| {
+            let expression = &column.expression;
+            expression.field_slot().is_none() && expression.declared_type().is_time()
+        };
+        let mut all = self.tree.iter().flat_map(|tree| tree.counters());
+        all.any(|aggregate| match &aggregate.windows {
+            Some(windows) => horizon_ms(windows).is_none(),
+            None if aggregate.firing != Firing::Continuous => true,
+            None => aggregate.aggregation.group_by.iter().any(is_period),
+        })
+    }
+}
+
+impl Tree {
+    /// See [`Plan::look_back_ms`]. It is shorter than the longest step, because the version's
+    /// results wait until it has read that much.
+    pub(crate) fn look_back_ms(&self) -> i64 {
+        let windows = self.counters().filter_map(|it| it.windows.as_ref());
+        let reach_ms = windows.map(|windows| windows.reach_ms()).max();
+        let reach_ms = reach_ms.filter(|_| !self.has_legacy_planner);
+        reach_ms.map_or(0, |reach_ms| {
+            (reach_ms.saturating_mul(2)).clamp(LOOK_BACK_MS_MIN, HORIZON_MS_MIN)
+        })
+    }
+
+    pub(super) fn has_counters(&self) -> bool {
+        let mut functions = self.nodes.iter().flat_map(|node| &node.functions);
+        functions.any(|it| it.is_counter())
+    }
+
+    /// The aggregations that have counters.
+    fn counters(&self) -> impl Iterator<Item = &Aggregate> {
+        self.nodes.iter().filter_map(|node| match &node.kind {
+            Kind::Aggregate(it) if node.functions.iter().any(|it| it.is_counter()) => Some(&**it),
+            _ => None,
+        })
+    }
+}

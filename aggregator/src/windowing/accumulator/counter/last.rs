@@ -1,0 +1,322 @@
+//! The step from a series' last reading before a window to its first one in it.
+//!
+//! A group keeps its records in *pieces*: panes, parts of sessions, or single rows. Before a window
+//! is reported, each of its series looks for its predecessor in the earlier pieces, and then in the
+//! [`LastReadings`] of the pieces that the group has dropped.
+//!
+//! A step counts only if it spans no more than the [horizon](horizon_ms). That is decided by event
+//! times, so a result does not depend on when a series is forgotten.
+//!
+//! ```text
+//! count, each: 0, or 1 | first signed | last signed
+//!              | count, each series: name bytes | reading | steps unsigned | falls unsigned
+//! ```
+
+use std::collections::BTreeMap;
+
+use super::series::{NO_START, Reading, Series, Steps};
+use super::{Counter, Times};
+use crate::types::codec::{CodecError, Reader, put_bool, put_bytes, put_signed, put_unsigned};
+use crate::windowing::accumulator::Accumulator;
+use crate::windowing::window::WindowAssigner;
+
+const HOUR_MS: i64 = 3_600_000;
+/// Long enough for daily readings.
+pub(crate) const HORIZON_MS_MIN: i64 = 48 * HOUR_MS;
+
+/// The memory of a series in a B-tree that is two thirds full, beside its name.
+const SERIES_BYTES: usize = size_of::<(Box<[u8]>, (Reading, Steps))>() * 3 / 2 + 16;
+
+/// The longest step into a window. `None` if no step can be counted: the readings in the gaps
+/// between windows do not reach merge, and a join repeats a reading in overlapping windows.
+pub(crate) fn horizon_ms(windows: &WindowAssigner) -> Option<i64> {
+    let has_gaps =
+        (windows.next_ending_after(0)).is_some_and(|it| windows.pane_at(it.start() - 1).is_none());
+    let has_steps = !has_gaps && !matches!(windows, WindowAssigner::Steps(_));
+    has_steps.then(|| windows.reach_ms().saturating_mul(2).max(HORIZON_MS_MIN))
+}
+
+/// For each counter among a group's aggregates: the last reading of each series. It stays empty for
+/// jobs without counters, and with the legacy planner.
+#[derive(Debug, Default)]
+pub(crate) struct LastReadings(Vec<Last>);
+
+#[derive(Debug, Default)]
+struct Last {
+    /// The records from the first time to the last are no further apart than the horizon.
+    times: Option<Times>,
+    series: BTreeMap<Box<[u8]>, (Reading, Steps)>,
+    bytes: usize,
+}
+
+impl LastReadings {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Takes a piece that the group drops. Pieces must come in the order of time.
+    #[inline]
+    pub fn keep(&mut self, piece: &[Accumulator], windows: &WindowAssigner) {
+        let Some(horizon_ms) = horizon_for(piece, windows) else {
+            return;
+        };
+        self.0.resize_with(counters(piece).count(), Last::default);
+        for (last, counter) in self.0.iter_mut().zip(counters(piece)) {
+            last.keep(counter, horizon_ms);
+        }
+    }
+
+    /// Gives the series of a window their predecessors. `earlier` are the pieces before the window
+    /// that the group still has, the latest first.
+    #[inline]
+    pub fn link<P: AsRef<[Accumulator]>>(
+        &self,
+        window: &mut [Accumulator],
+        earlier: impl Iterator<Item = P>,
+        windows: &WindowAssigner,
+    ) {
+        let Some(horizon_ms) = horizon_for(window, windows) else {
+            return;
+        };
+        let searches = window.iter_mut().filter_map(|it| match it {
+            Accumulator::Counter(counter) => Some(counter),
+            _ => None,
+        });
+        let searches = searches
+            .enumerate()
+            .map(|(at, counter)| Search::new(counter, self.0.get(at), horizon_ms));
+        let mut searches = Vec::from_iter(searches);
+        for piece in earlier {
+            for (search, counter) in searches.iter_mut().zip(counters(piece.as_ref())) {
+                // Nothing is known of the readings in a piece that had too many.
+                let times = counter.times.filter(|_| !counter.has_overflowed);
+                search.look(times, |name| counter.series.get(name)?.readings.last());
+            }
+            if searches.iter().all(|search| search.is_over) {
+                break;
+            }
+        }
+        for (search, last) in searches.iter_mut().zip(&self.0) {
+            search.look(last.times, |name| Some(&last.series.get(name)?.0));
+        }
+        searches.into_iter().for_each(Search::finish);
+    }
+
+    /// The watermark from which no new window can need these readings. It is at the end of an
+    /// hour, so that an active group seldom gets another one.
+    #[inline]
+    pub fn expiry(&self, windows: &WindowAssigner) -> Option<i64> {
+        let times = self.0.iter().filter_map(|last| last.times);
+        let last = times.map(|times| times.last).max()?;
+        let kept_ms = horizon_ms(windows)?.saturating_add(windows.reach_ms());
+        let time = last.saturating_add(kept_ms);
+        Some(time.saturating_add(HOUR_MS - time.rem_euclid(HOUR_MS)))
+    }
+
+    #[inline]
+    pub fn bytes(&self) -> usize {
+        let bytes = self.0.iter().map(|last| size_of::<Last>() + last.bytes);
+        bytes.sum()
+    }
+
+    /// Writes nothing if there are none. So they must be the last part of a state.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        if self.is_empty() {
+            return;
+        }
+        put_unsigned(out, self.0.len() as u64);
+        for last in &self.0 {
+            put_bool(out, last.times.is_some());
+            let Some(times) = last.times else { continue };
+            put_signed(out, times.first);
+            put_signed(out, times.last);
+            put_unsigned(out, last.series.len() as u64);
+            for (name, (reading, steps)) in &last.series {
+                put_bytes(out, name);
+                reading.encode(out);
+                put_unsigned(out, steps.count.into());
+                put_unsigned(out, steps.falls.into());
+            }
+        }
+    }
+
+    pub fn decode(reader: &mut Reader<'_>) -> Result<LastReadings, CodecError> {
+        let count = if reader.is_empty() {
+            0
+        } else {
+            reader.count()?
+        };
+        let all = (0..count).map(|_| Last::decode(reader));
+        all.collect::<Result<_, _>>().map(LastReadings)
+    }
+}
+
+/// The places of the pieces whose steps may change when `row` is added or removed. `later` are the
+/// pieces from that of the row on, in the order of time.
+pub(crate) fn successors<T, P: AsRef<[Accumulator]>>(
+    row: &[Accumulator],
+    later: impl Iterator<Item = (T, P)>,
+) -> Vec<T> {
+    let open = counters(row).filter_map(|it| Some((it, it.times?, Vec::from_iter(&it.series))));
+    let (mut open, mut found) = (Vec::from_iter(open), Vec::new());
+    if open.is_empty() {
+        return found;
+    }
+    for (place, piece) in later {
+        let (mut follows, mut is_over) = (false, true);
+        for ((own, times, series), later) in open.iter_mut().zip(counters(piece.as_ref())) {
+            let count = series.len();
+            series.retain(|(name, series)| {
+                let next = later.series.get(*name).and_then(|it| it.readings.last());
+                next <= series.readings.last()
+            });
+            // The row may also show that the group was known when a series started.
+            follows |= series.len() < count || later.latest_start >= times.first;
+            is_over &= series.is_empty() && own.latest_start.max(later.latest_start) == NO_START;
+        }
+        found.extend(follows.then_some(place));
+        if is_over {
+            break;
+        }
+    }
+    found
+}
+
+fn counters(accumulators: &[Accumulator]) -> impl Iterator<Item = &Counter> {
+    accumulators.iter().filter_map(|it| match it {
+        Accumulator::Counter(counter) => Some(&**counter),
+        _ => None,
+    })
+}
+
+/// `None` unless there are counters whose steps lead into windows.
+#[inline]
+fn horizon_for(accumulators: &[Accumulator], windows: &WindowAssigner) -> Option<i64> {
+    counters(accumulators).next()?.times?;
+    horizon_ms(windows)
+}
+
+impl Last {
+    fn keep(&mut self, piece: &Counter, horizon_ms: i64) {
+        let Some(times) = piece.times.filter(|_| !piece.has_overflowed) else {
+            *self = Last::default();
+            return;
+        };
+        let known = self.times.unwrap_or(times);
+        self.times = Some(Times {
+            first: match times.first.saturating_sub(known.last) > horizon_ms {
+                true => times.first,
+                false => known.first.min(times.first),
+            },
+            last: known.last.max(times.last),
+        });
+        for (name, series) in &piece.series {
+            let Some(last) = series.readings.last() else {
+                continue;
+            };
+            match self.series.get_mut(name) {
+                Some((known, steps)) if *known < *last => {
+                    *steps = series.steps(Some(known)).after(*steps);
+                    known.clone_from(last);
+                }
+                Some(_) => {}
+                None => self.insert(name, last.clone(), series.steps(None)),
+            }
+        }
+        // A pass over all series for each piece would cost too much if the panes are short.
+        if times.last.div_euclid(HOUR_MS) > known.last.div_euclid(HOUR_MS) {
+            self.series.retain(|name, (reading, _)| {
+                let is_kept = times.last.saturating_sub(reading.position.event_time) <= horizon_ms;
+                self.bytes -= if is_kept {
+                    0
+                } else {
+                    name.len() + SERIES_BYTES
+                };
+                is_kept
+            });
+        }
+    }
+
+    fn insert(&mut self, name: &[u8], reading: Reading, steps: Steps) {
+        self.bytes += name.len() + SERIES_BYTES;
+        self.series.insert(name.into(), (reading, steps));
+    }
+
+    fn decode(reader: &mut Reader<'_>) -> Result<Last, CodecError> {
+        let mut decoded = Last::default();
+        if !reader.bool()? {
+            return Ok(decoded);
+        }
+        let (first, last) = (reader.signed()?, reader.signed()?);
+        decoded.times = Some(Times { first, last });
+        for _ in 0..reader.count()? {
+            let (name, reading) = (reader.bytes()?, Reading::decode(reader)?);
+            let (count, falls) = (reader.unsigned32()?, reader.unsigned32()?);
+            decoded.insert(name, reading, Steps { count, falls });
+        }
+        Ok(decoded)
+    }
+}
+
+/// Goes back in time from a window, to find the predecessors of one counter's series.
+struct Search<'c> {
+    /// The series that have none yet.
+    open: Vec<(&'c [u8], &'c mut Series)>,
+    /// The first time of the window's records, and that of the pieces seen so far.
+    first: i64,
+    since: i64,
+    horizon_ms: i64,
+    is_over: bool,
+}
+
+impl<'c> Search<'c> {
+    fn new(counter: &'c mut Counter, last: Option<&Last>, horizon_ms: i64) -> Search<'c> {
+        let first = counter.times.map_or(i64::MAX, |times| times.first);
+        let open = counter.series.iter_mut().map(|(name, series)| {
+            let known = last.and_then(|last| last.series.get(name));
+            series.origin = None;
+            series.earlier = known.map_or_else(Steps::default, |(_, steps)| *steps);
+            (&**name, &mut **series)
+        });
+        Search {
+            open: open.collect(),
+            first,
+            since: first,
+            horizon_ms,
+            is_over: false,
+        }
+    }
+
+    fn look<'p>(&mut self, times: Option<Times>, last_of: impl Fn(&[u8]) -> Option<&'p Reading>) {
+        let horizon_ms = self.horizon_ms;
+        let is_near = |times: &Times| self.since.saturating_sub(times.last) <= horizon_ms;
+        let Some(times) = times.filter(|times| !self.is_over && is_near(times)) else {
+            self.is_over = true;
+            return;
+        };
+        self.since = self.since.min(times.first);
+        self.open
+            .retain_mut(|(name, series)| !series.follow(last_of(name).cloned(), horizon_ms));
+        self.is_over = self.open.is_empty() || self.first.saturating_sub(self.since) > horizon_ms;
+    }
+
+    fn finish(self) {
+        for (_, series) in self.open {
+            series.follow(series.zero(self.since), self.horizon_ms);
+        }
+    }
+}
+
+impl Series {
+    /// Makes a reading the origin, unless its step is too long. Returns true if it has.
+    fn follow(&mut self, origin: Option<Reading>, horizon_ms: i64) -> bool {
+        let first = self.readings.first();
+        self.origin = origin.filter(|origin| {
+            let step_ms = |first: &Reading| {
+                (first.position.event_time).saturating_sub(origin.position.event_time)
+            };
+            first.is_some_and(|first| (1..=horizon_ms).contains(&step_ms(first)))
+        });
+        self.origin.is_some()
+    }
+}
