@@ -5,7 +5,7 @@ use std::io::Write;
 use std::process::Stdio;
 
 use streamgauge_protocol::compression::{Compression, compress};
-use streamgauge_tests::broker::Broker;
+use streamgauge_tests::broker::{Broker, only_streamgauge};
 use streamgauge_tests::process::{run_with_input, spawn};
 
 use crate::*;
@@ -78,4 +78,65 @@ fn an_interrupted_load_fails_and_says_how_far_it_came() {
     let said = String::from_utf8(ended.stderr).unwrap();
     assert_eq!(said, "streamgauge: /dev/stdin: stopped after line 2\n");
     assert_eq!(ended.status.code(), Some(1));
+}
+
+#[test]
+fn records_of_several_lines_are_those_of_the_http_route() {
+    if only_streamgauge("HTTP") {
+        return;
+    }
+    let broker = Broker::start("produce-several-lines");
+    let bootstrap = broker.bootstrap();
+    let produce = |arguments: &str, input: &[u8]| {
+        let produce = command(&bootstrap, &format!("produce {arguments} --partition 0"));
+        run_with_input(produce, input, TIME_MAX)
+    };
+    let objects = ["{\"a\":1.50}", "{\"b\":[]}"];
+    for (topic, text, expected) in [
+        (
+            "indented",
+            "[\n {\n  \"a\": 1.50\n },\n {\"b\":[]}\n]\n",
+            objects,
+        ),
+        ("array", "[{\"a\":1.50},{\"b\":[]}]\n", objects),
+        ("csv", "a,b\n1,\"x\n\ny\"\n", ["a,b", "1,\"x\n\ny\""]),
+        ("stray", "a,\"b\nc\n", ["a,\"b", "c"]),
+    ] {
+        let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
+        let utf16 = Vec::from_iter(windows.encode_utf16().flat_map(u16::to_le_bytes));
+        let saved = compress(Compression::Gzip, &utf16).unwrap();
+        produce(topic, text.as_bytes()).expect_success(topic);
+        produce(topic, &saved).expect_success(topic);
+        let (path, headers) = (
+            format!("/topics/{topic}/partitions/0"),
+            ["Content-Type: text/csv"],
+        );
+        assert_eq!(post(broker.http_address(), &path, &headers, saved).0, 200);
+        assert_eq!(values(&bootstrap, topic, 6), expected.repeat(3));
+    }
+    let failed = produce("kept", b"{\n\"a\": 1,\n}\n");
+    let reason = "line 3 is not valid JSON: trailing comma; none of this input is written";
+    assert!(
+        !failed.status.success() && failed.stderr.contains(reason),
+        "{}",
+        failed.stderr
+    );
+    produce("kept --lines", b"[{},{}]").expect_success("--lines");
+    assert_eq!(values(&bootstrap, "kept", 1), ["[{},{}]"]);
+}
+
+#[test]
+fn a_stray_quote_does_not_hold_up_a_stream() {
+    let broker = Broker::start("produce-stream");
+    let bootstrap = broker.bootstrap();
+    cli(&bootstrap, "topic create t --partitions 1");
+    let mut produce = command(&bootstrap, "produce t");
+    produce.stdin(Stdio::piped()).stderr(Stdio::piped());
+    let mut produce = spawn(produce);
+    let mut input = produce.stdin.take().unwrap();
+    input.write_all(b"a,\"b\nc\n").unwrap();
+    assert_eq!(values(&bootstrap, "t", 2), ["a,\"b", "c"]);
+    drop(input);
+    let said = String::from_utf8(produce.wait_with_output().unwrap().stderr).unwrap();
+    assert!(said.contains("line 1 is a record by itself"), "{said}");
 }

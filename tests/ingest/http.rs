@@ -249,3 +249,37 @@ fn slow_uploads_of_large_bodies_do_not_hold_up_small_ones() {
         assert_eq!(waiting.map(|thread| thread.join().unwrap()), [200; 3]);
     });
 }
+
+#[test]
+fn chosen_request_headers_are_kept_but_no_credentials() {
+    if only_streamgauge("HTTP") {
+        return;
+    }
+    let broker = Broker::start("ingest-headers");
+    let (address, bootstrap) = (broker.http_address(), broker.bootstrap());
+    let long = format!("X-Long: {}", "x".repeat(8200));
+    let sent = [
+        "x-github-event: push",
+        "X-Other: 1",
+        "X-Gitlab-Token: t",
+        &long,
+    ];
+    let status = |names: &str| post(address, &format!("/topics/t?headers={names}"), &sent, "{}").0;
+    let many = ["a"; 17].join(",");
+    for names in [
+        "Authorization",
+        "cookie",
+        "X-Gitlab-Token",
+        "X-API-Key",
+        "X-Long",
+        "*/",
+        &many,
+    ] {
+        assert_eq!(status(names), 400, "{names}");
+    }
+    assert_eq!(status("X-GitHub-Event,X-Absent"), 200);
+    let mut query = command(&bootstrap, "sql");
+    query.arg("SELECT header('X-GitHub-Event') AS event, header('X-Other') AS other FROM t");
+    let rows = run(query, TIME_MAX).expect_success("sql");
+    assert_eq!(rows, "{\"event\":\"push\",\"other\":null}\n");
+}

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use streamgauge_protocol::batch::validate::{ValidationError, ValidationRules, validate};
-use streamgauge_protocol::batch::{BatchBuilder, TimestampType};
+use streamgauge_protocol::batch::{BatchBuilder, Header, TimestampType};
 use streamgauge_protocol::partitioner::partition_for_key;
 
 use crate::Error;
@@ -13,6 +13,8 @@ use crate::Error;
 const BATCH_BYTES: usize = 256 << 10;
 /// The most bytes that a record takes besides its key and value.
 const RECORD_OVERHEAD_BYTES: usize = 32;
+/// The most bytes that the two lengths of a header take.
+const HEADER_OVERHEAD_BYTES: usize = 10;
 
 /// The topic that a body is for.
 #[derive(Debug, Clone)]
@@ -62,6 +64,9 @@ impl Record<'_> {
 
 pub(crate) struct Batcher<'a> {
     destination: &'a Destination,
+    /// The headers of each record, and an upper bound on their size.
+    headers: &'a [Header<'a>],
+    header_bytes: usize,
     open: BTreeMap<i32, BatchBuilder>,
     closed: Batches,
     keeps_order: bool,
@@ -71,9 +76,17 @@ pub(crate) struct Batcher<'a> {
 }
 
 impl<'a> Batcher<'a> {
-    pub fn new(destination: &'a Destination, bytes_max: usize) -> Batcher<'a> {
+    pub fn new(
+        destination: &'a Destination,
+        headers: &'a [Header<'a>],
+        bytes_max: usize,
+    ) -> Batcher<'a> {
+        let size = |it: &Header<'_>| it.key.len() + it.value.map_or(0, <[u8]>::len);
+        let sizes = headers.iter().map(|it| size(it) + HEADER_OVERHEAD_BYTES);
         Batcher {
             destination,
+            headers,
+            header_bytes: sizes.sum(),
             open: BTreeMap::new(),
             closed: Batches::default(),
             keeps_order: false,
@@ -140,7 +153,8 @@ impl<'a> Batcher<'a> {
         let batch = self.open.entry(partition).or_default();
         let batch_bytes = BATCH_BYTES.min(rules.batch_bytes_max);
         let mut before = batch.size_in_bytes();
-        if batch.records_count() > 0 && before + bytes + RECORD_OVERHEAD_BYTES > batch_bytes {
+        let growth = bytes + self.header_bytes + RECORD_OVERHEAD_BYTES;
+        if batch.records_count() > 0 && before + growth > batch_bytes {
             let full = std::mem::take(batch);
             self.closed.add(partition, full, self.destination)?;
             batch.reserve(before.min(batch_bytes));
@@ -148,7 +162,12 @@ impl<'a> Batcher<'a> {
         if batch.records_count() == 0 {
             before = 0;
         }
-        batch.push(timestamp.unwrap_or(*now_ms), record.key, record.value, &[]);
+        batch.push(
+            timestamp.unwrap_or(*now_ms),
+            record.key,
+            record.value,
+            self.headers,
+        );
         let size = batch.size_in_bytes();
         if size > rules.batch_bytes_max {
             // A record that does not fit was given a batch of its own above.

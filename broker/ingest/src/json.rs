@@ -55,6 +55,24 @@ pub(crate) fn compact(value: &str) -> String {
     kept.collect()
 }
 
+/// The value with only the escapes that JSON requires in its strings. All else stays as it is.
+pub(crate) fn with_least_escapes(value: &str) -> String {
+    let (mut rewritten, mut rest) = (String::with_capacity(value.len()), value);
+    while let Some((before, text)) = rest.find('"').map(|at| rest.split_at(at))
+        && let Some(Ok(string)) = Deserializer::from_str(text).into_iter::<&RawValue>().next()
+    {
+        let string = string.get();
+        rewritten.push_str(before);
+        match serde_json::from_str::<String>(string) {
+            Ok(content) => rewritten.push_str(&serde_json::Value::String(content).to_string()),
+            // A lone surrogate has no UTF-8.
+            Err(_) => rewritten.push_str(string),
+        }
+        rest = text.get(string.len()..).unwrap_or_default();
+    }
+    rewritten + rest
+}
+
 /// The byte offset at which `part`, a slice of `whole`, begins.
 pub(crate) fn offset_of(part: &str, whole: &str) -> usize {
     part.as_ptr().addr() - whole.as_ptr().addr()

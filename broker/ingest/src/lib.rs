@@ -9,6 +9,7 @@
 mod json_lines;
 pub mod otlp;
 mod rest_proxy;
+pub mod split;
 
 mod batches;
 mod json;
@@ -21,8 +22,10 @@ mod error;
 mod tests;
 
 use std::borrow::Cow;
+use std::ops::RangeInclusive;
 
 use serde_json::value::RawValue;
+use streamgauge_protocol::batch::Header;
 use streamgauge_protocol::compression::{Compression, CompressionError, decompress};
 
 use batches::{Batcher, Record};
@@ -45,7 +48,8 @@ pub enum Format {
         /// array in it is one record.
         is_declared: bool,
     },
-    /// Lines that are stored as they are, unless the whole body is one JSON object or array.
+    /// Lines that are stored as they are, unless the whole body is one JSON object or array. The
+    /// quotes of CSV and of line protocol may hold line breaks.
     Text,
     RestProxy(Embedded),
     Otlp(otlp::Signal, otlp::Encoding),
@@ -75,11 +79,30 @@ pub fn decode_partially(
     destination: &Destination,
     decompressed_bytes_max: usize,
 ) -> Result<(Batches, Option<otlp::Rejected>), Error> {
+    decode_with_headers(
+        body,
+        codec,
+        format,
+        destination,
+        decompressed_bytes_max,
+        &[],
+    )
+}
+
+/// Like [`decode_partially`], and gives each record these headers.
+pub fn decode_with_headers(
+    body: &[u8],
+    codec: Option<Compression>,
+    format: &Format,
+    destination: &Destination,
+    decompressed_bytes_max: usize,
+    headers: &[Header<'_>],
+) -> Result<(Batches, Option<otlp::Rejected>), Error> {
     let body = decompressed(body, codec, decompressed_bytes_max)?;
     if let Some(archive) = detect_archive(&body) {
         return Err(Error::Invalid(format!("the body {archive}")));
     }
-    let mut batcher = Batcher::new(destination, decompressed_bytes_max * EXPANSION_MAX);
+    let mut batcher = Batcher::new(destination, headers, decompressed_bytes_max * EXPANSION_MAX);
     let mut rejected = None;
     match format {
         Format::JsonLines { key, is_declared } => {
@@ -161,13 +184,18 @@ fn read_text(body: &[u8], batcher: &mut Batcher<'_>) -> Result<(), Error> {
         return json_lines::read(json.get(), None, true, batcher);
     }
     let end = if body.contains(&b'\n') { b'\n' } else { b'\r' };
-    for (index, line) in body.split(|byte| *byte == end).enumerate() {
-        let line = line.strip_suffix(b"\r").unwrap_or(line);
-        if !line.is_empty() {
-            let pushed = batcher.push(&Record::of(line));
-            pushed.map_err(|error| error.at(format_args!("line {}", index + 1)))?;
+    let (mut joiner, mut outcome) = (split::Quoted::default(), Ok(()));
+    let mut emit = |record: &[u8], lines: RangeInclusive<u64>| {
+        if outcome.is_ok() && !record.is_empty() {
+            let pushed = batcher.push(&Record::of(record));
+            outcome = pushed.map_err(|error| error.at(format_args!("line {}", lines.start())));
         }
+    };
+    for (line, number) in body.split(|byte| *byte == end).zip(1..) {
+        joiner.push(line.strip_suffix(b"\r").unwrap_or(line), number, &mut emit);
     }
+    joiner.release(&mut emit);
+    outcome?;
     match batcher.is_empty() {
         true => Err(Error::Empty),
         false => Ok(()),

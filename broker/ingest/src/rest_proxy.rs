@@ -10,13 +10,11 @@ use base64::Engine;
 use serde_json::value::RawValue;
 
 use crate::batches::{Batcher, Record};
-use crate::json::{BASE64, compact, content, members, offset_of, parts};
+use crate::json::{BASE64, compact, content, members, offset_of, parts, with_least_escapes};
 use crate::{Error, text};
 
 /// The response has an entry for each record.
 const RECORDS_MAX: usize = 100_000;
-/// A longer key keeps its escapes, because its tree would take too much memory.
-const PARSED_KEY_BYTES_MAX: usize = 16 << 10;
 
 /// REST Proxy's embedded format: how keys and values are written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,16 +73,9 @@ fn push(record: &str, embedded: Embedded, batcher: &mut Batcher<'_>) -> Result<(
     let (mut key, mut value, mut partition) = (None, None, None);
     for (name, member) in members(record).filter(|(_, member)| *member != "null") {
         let bytes = || match embedded {
-            Embedded::Json
-                if name == "key"
-                    && member.contains('\\')
-                    && member.len() <= PARSED_KEY_BYTES_MAX =>
-            {
-                // Equal keys must have equal bytes, however a client escapes them.
-                let key = serde_json::from_str::<serde_json::Value>(member);
-                Ok(key
-                    .map_or_else(|_| compact(member), |key| key.to_string())
-                    .into_bytes())
+            // Equal keys must have equal bytes, however a client escapes them.
+            Embedded::Json if name == "key" => {
+                Ok(with_least_escapes(&compact(member)).into_bytes())
             }
             Embedded::Json => Ok(compact(member).into_bytes()),
             Embedded::Binary => Some(member)

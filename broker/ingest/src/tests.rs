@@ -238,6 +238,41 @@ fn rest_proxy_requests_have_keys_partitions_and_tombstones() {
     assert_eq!(store(&LINES, r#"{"records":[{"time":1}]}"#).len(), 1);
 }
 
+#[test]
+fn keys_and_values_of_rest_proxy_keep_their_digits() {
+    let sent =
+        r#"{"n": "\u00e9\ud83d\ude42", "id": 12345678901234567890123, "\/": [1.50, "\ud800"]}"#;
+    let body = format!(r#"{{"records":[{{"key":{sent},"value":{sent}}}]}}"#);
+    let stored = store(&Format::RestProxy(Embedded::Json), body).remove(0);
+    let key = r#"{"n":"é🙂","id":12345678901234567890123,"/":[1.50,"\ud800"]}"#;
+    assert_eq!(stored.key.as_deref(), Some(key));
+    assert_eq!(stored.value, Some(sent.replace(' ', "")));
+}
+
+#[test]
+fn a_text_body_may_have_line_breaks_in_quotes() {
+    let records = ["id,note", "1,\"a\n\nb\"", "2,\"stray", "3,c"];
+    for end in ["\n", "\r\n", "\r"] {
+        let body = records.join("\n").replace('\n', end) + end;
+        assert_eq!(values(&Format::Text, body), records);
+    }
+}
+
+#[test]
+fn headers_count_towards_the_size_of_batches() {
+    let value = Some(&[b'x'; 600][..]);
+    let headers = [Header { key: "h", value }];
+    let body = "{}\n".repeat(10);
+    let decoded = decode_with_headers(body.as_bytes(), None, &LINES, &topic(), LIMIT, &headers);
+    let batches = &decoded.unwrap().0.by_partition[&2];
+    assert_eq!(batches.iter().map(|it| it.records).sum::<i32>(), 10);
+    assert!(
+        batches
+            .iter()
+            .all(|it| (600..=2000).contains(&it.bytes.len()))
+    );
+}
+
 fn logs(records: Value) -> String {
     json!({ "resourceLogs": [{ "scopeLogs": [{ "logRecords": records }] }] }).to_string()
 }

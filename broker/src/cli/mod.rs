@@ -81,7 +81,7 @@ enum Command {
     /// List, create, describe, alter and delete topics.
     #[command(subcommand)]
     Topic(topic::TopicCommand),
-    /// Produce each line of files or stdin as a record to a topic.
+    /// Produce the lines or JSON objects of files or stdin as records to a topic.
     Produce(produce::ProduceArgs),
     /// Print a topic's records to stdout.
     Consume(consume::ConsumeArgs),

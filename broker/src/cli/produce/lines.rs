@@ -82,21 +82,10 @@ impl<R: BufRead> Iterator for Lines<R> {
 
 /// Why the lines of an input with this first one are probably not its records.
 pub(super) fn doubt_about(first_line: &[u8]) -> Option<&'static str> {
-    match std::str::from_utf8(first_line).ok()?.trim() {
-        "{" | "[" => Some(
-            "each line becomes a record, but this JSON has several; pass it through jq -c . or, \
-             for a record of each element, jq -c '.[]'",
-        ),
-        line if line.starts_with("[{") && line.ends_with("}]") => Some(
-            "each line becomes a record, also an array; for a record of each element, pass it \
-             through jq -c '.[]'",
-        ),
-        line if line.contains('\r') => Some(
-            "the lines end with CR alone, so they become one record; pass them through \
-             tr '\\r' '\\n'",
-        ),
-        _ => None,
-    }
+    let line = std::str::from_utf8(first_line).ok()?;
+    line.trim().contains('\r').then_some(
+        "the lines end with CR alone, so they become one record; pass them through tr '\\r' '\\n'",
+    )
 }
 
 #[cfg(test)]
@@ -127,8 +116,6 @@ mod tests {
 
     #[test]
     fn lines_that_are_no_records_get_a_warning() {
-        assert!(doubt_about(b"[").is_some_and(|doubt| doubt.contains("jq -c")));
-        assert!(doubt_about(b"[{},{}]").is_some_and(|doubt| doubt.contains("each element")));
         assert!(doubt_about(b"a,1\rb,2\r").is_some_and(|doubt| doubt.contains("CR alone")));
         assert_eq!(doubt_about(b"{\"a\":1}"), None);
     }

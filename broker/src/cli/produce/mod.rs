@@ -1,7 +1,7 @@
-//! `produce TOPIC [FILE…]`: writes a record for each line of the files, or of stdin.
+//! `produce TOPIC [FILE…]`: writes the records of the files, or of stdin: usually one for each line.
 //!
-//! Lines that are available are sent together. Nothing waits for more lines, so one can also type
-//! them.
+//! Lines that are available are sent together. Only a record of several lines waits for more, so
+//! one can also type them.
 
 mod input;
 mod lines;
@@ -21,6 +21,9 @@ use super::terminal::stop_signal;
 use input::Event;
 use output::Output;
 
+/// How long a pipe or a terminal may pause within lines that may be one record.
+const PAUSE_MAX: Duration = Duration::from_secs(2);
+
 #[derive(Debug, Args)]
 pub(super) struct ProduceArgs {
     /// The topic to produce to.
@@ -34,6 +37,10 @@ pub(super) struct ProduceArgs {
     /// The separator between key and value in the plain format. Default: records have no key.
     #[arg(long, value_name = "TEXT", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     key_separator: Option<String>,
+    /// Make a record of every line, as --key-separator does too. Default: indented JSON, CSV and
+    /// line protocol may span lines, and a JSON array gives a record for each of its objects.
+    #[arg(long)]
+    lines: bool,
     /// Send every record to this partition.
     #[arg(long, value_parser = clap::value_parser!(i32).range(0..))]
     partition: Option<i32>,
@@ -88,28 +95,36 @@ async fn produce(args: &ProduceArgs, progress: &ProgressBar) -> Result<(), Comma
                 continue;
             }
             event = events.recv() => event,
+            () = async { tokio::time::sleep(PAUSE_MAX).await }, if output.is_waiting() && !has_only_files => {
+                let (file, line) = (&output.file, output.lines + 1);
+                eprintln!("{file}warning: the input has paused, so line {line} is a record by itself");
+                match output.release().await {
+                    Ok(()) => continue,
+                    Err(error) => break Err(error),
+                }
+            }
         };
-        match event {
+        let sent = match event {
             Some(Event::Line(line)) => {
-                if let Some(doubt) = (output.lines == 0)
-                    .then(|| lines::doubt_about(&line))
-                    .flatten()
+                if output.lines == 0
+                    && let Some(doubt) = lines::doubt_about(&line)
                 {
                     progress.suspend(|| eprintln!("{}warning: {doubt}", output.file));
                 }
-                if let Err(error) = output.send(&line).await {
-                    break Err(error);
-                }
+                output.push(&line).await
             }
-            Some(Event::Opened(name)) => output.begin(name).await?,
-            Some(Event::Failed(error)) => break Err(error),
+            Some(Event::Opened(name)) => output.begin(name).await,
+            Some(Event::Failed(error)) => output.release().await.and(Err(error)),
             None if is_stopped && !args.files.is_empty() => {
                 let (file, lines) = (&output.file, output.lines);
-                break Err(CommandError::Refused(format!(
+                Err(CommandError::Refused(format!(
                     "{file}stopped after line {lines}"
-                )));
+                )))
             }
-            None => break Ok(()),
+            None => break output.finish().await,
+        };
+        if sent.is_err() {
+            break sent;
         }
     };
     // After an error too, the records of the earlier lines are written.

@@ -1,7 +1,11 @@
 //! Sends the lines of `produce`, and knows which are written, so that an error says where to
 //! resume.
 
+use std::ops::RangeInclusive;
+
 use streamgauge_client::{ClientError, Producer, ProducerOptions, ProducerRecord};
+use streamgauge_ingest::Error;
+use streamgauge_ingest::split::Splitter;
 use streamgauge_protocol::batch::Header;
 
 use super::super::error::CommandError;
@@ -12,13 +16,17 @@ use super::{Format, ProduceArgs, now_ms};
 /// The batches of files are larger than the default, which saves waits for the broker's disk.
 const FILE_BATCH_BYTES_MAX: usize = 512 << 10;
 
+/// Records with the numbers of their lines.
+type Records = Vec<(Vec<u8>, RangeInclusive<u64>)>;
+
 pub(super) struct Output<'a> {
     args: &'a ProduceArgs,
+    splitter: Splitter,
     producer: Producer,
     batch_bytes_max: usize,
     /// The beginning of messages about the current input, which is empty for stdin.
     pub file: String,
-    /// The lines of the current input so far, and those of them that are written.
+    /// The lines of the current input that were sent, and those of them that are written.
     pub lines: u64,
     written: u64,
 }
@@ -49,6 +57,7 @@ impl<'a> Output<'a> {
         }
         Ok(Output {
             args,
+            splitter: splitter(args),
             batch_bytes_max: options.batch_bytes_max,
             producer: Producer::new(client, options),
             file: String::new(),
@@ -59,24 +68,74 @@ impl<'a> Output<'a> {
 
     /// Ends an input, and begins the file of this name, or stdin.
     pub async fn begin(&mut self, name: Option<String>) -> Result<(), CommandError> {
+        self.finish().await?;
         self.flush().await?;
         self.file = name.map_or(String::new(), |name| format!("{}: ", printable(&name)));
         (self.lines, self.written) = (0, 0);
         Ok(())
     }
 
-    pub async fn send(&mut self, line: &[u8]) -> Result<(), CommandError> {
-        // A line that the broker may reject for its size must not take others with it.
+    pub async fn push(&mut self, line: &[u8]) -> Result<(), CommandError> {
+        let mut records = Records::new();
+        let split = self.splitter.push(line, &mut collector(&mut records));
+        self.send_all(records, split).await
+    }
+
+    /// True if lines are held back that may be a part of one record.
+    pub fn is_waiting(&self) -> bool {
+        self.splitter.is_waiting()
+    }
+
+    /// Sends each of those lines as a record.
+    pub async fn release(&mut self) -> Result<(), CommandError> {
+        let mut records = Records::new();
+        self.splitter.release(&mut collector(&mut records));
+        self.send_all(records, Ok(())).await
+    }
+
+    /// Sends the rest of the current input.
+    pub async fn finish(&mut self) -> Result<(), CommandError> {
+        let mut records = Records::new();
+        let ended = std::mem::replace(&mut self.splitter, splitter(self.args));
+        let split = ended.finish(&mut collector(&mut records));
+        self.send_all(records, split).await
+    }
+
+    /// `split` has the error that follows the records.
+    async fn send_all(
+        &mut self,
+        records: Records,
+        split: Result<(), Error>,
+    ) -> Result<(), CommandError> {
+        for (record, lines) in records {
+            self.send(&record, lines).await?;
+        }
+        split.map_err(|error| {
+            let written = match self.lines {
+                0 => "none of this input is written".to_owned(),
+                last => format!("the records up to line {last} are written"),
+            };
+            let file = &self.file;
+            CommandError::Refused(format!(
+                "{file}{error}; {written}; if it is text, use --lines"
+            ))
+        })
+    }
+
+    async fn send(&mut self, line: &[u8], lines: RangeInclusive<u64>) -> Result<(), CommandError> {
+        // A record that the broker may reject for its size must not take others with it.
         if line.len() >= self.batch_bytes_max {
             self.flush().await?;
         }
-        self.lines += 1;
+        // The elements of an array may share a line.
+        self.written = self.written.min(lines.start() - 1);
+        self.lines = *lines.end();
         match send(&mut self.producer, self.args, line).await {
             Ok(()) if self.producer.is_flushed() => self.written = self.lines,
             Ok(()) => {}
             Err(CommandError::Client(error)) => return Err(self.failed(&error)),
             Err(reason) => {
-                let (file, number) = (&self.file, self.lines);
+                let (file, number) = (&self.file, lines.start());
                 return Err(CommandError::Refused(format!(
                     "{file}line {number} {reason}"
                 )));
@@ -105,6 +164,17 @@ impl<'a> Output<'a> {
         };
         CommandError::Refused(format!("{file}{lines}: {error}{before}"))
     }
+}
+
+fn splitter(args: &ProduceArgs) -> Splitter {
+    match args.lines || args.key_separator.is_some() {
+        true => Splitter::by_line(),
+        false => Splitter::default(),
+    }
+}
+
+fn collector(records: &mut Records) -> impl FnMut(&[u8], RangeInclusive<u64>) {
+    |record, lines| records.push((record.to_vec(), lines))
 }
 
 async fn send(

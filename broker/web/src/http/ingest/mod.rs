@@ -5,6 +5,7 @@
 //! therefore means that nothing was written. After a 503, any part may have been. Only OTLP can
 //! succeed in part: its response then counts the items that were rejected.
 
+mod headers;
 mod losses;
 mod memory;
 mod response;

@@ -8,6 +8,7 @@ use streamgauge_ingest::otlp::{Encoding, Signal};
 use streamgauge_ingest::{Embedded, Format};
 use streamgauge_protocol::compression::Compression;
 
+use super::headers::{self, Kept};
 use super::response::Rejection;
 use crate::monitoring::{JSON, Question};
 
@@ -31,6 +32,7 @@ pub(super) struct Wanted {
     pub partition: Option<i32>,
     pub format: Format,
     pub codec: Option<Compression>,
+    pub headers: Kept,
 }
 
 impl Route {
@@ -100,6 +102,7 @@ impl Route {
             partition: None,
             format: Format::Otlp(signal, encoding),
             codec,
+            headers: Kept::new(),
         })
     }
 }
@@ -150,17 +153,24 @@ fn for_topic(
             is_declared: media_type.contains("ndjson") || media_type.contains("jsonl"),
         },
     };
-    let is_known = |name: &str| name == "key" && matches!(format, Format::JsonLines { .. });
+    let is_known = |name: &str| {
+        name == "headers" || name == "key" && matches!(format, Format::JsonLines { .. })
+    };
     if let Some((name, _)) = question.parameters.iter().find(|(name, _)| !is_known(name)) {
         return Err(Rejection::invalid(format!(
-            "the parameter {name:?} does not apply; the only parameter is key, for JSON lines"
+            "the parameter {name:?} does not apply; there are only headers, and key for JSON lines"
         )));
     }
+    let lists = question
+        .parameters
+        .iter()
+        .filter(|(name, _)| name == "headers");
     Ok(Wanted {
         topic: topic.clone(),
         partition,
         format,
         codec,
+        headers: headers::kept(lists.map(|(_, list)| list.as_str()), &head.headers)?,
     })
 }
 

@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use streamgauge_config::{BrokerLayers, TopicConfig};
-use streamgauge_ingest::{Batches, Destination, Error, decode_partially};
+use streamgauge_ingest::{Batches, Destination, Error, decode_with_headers};
 use streamgauge_node::services::Broker;
 use streamgauge_node::services::account::Account;
 use streamgauge_node::services::produce::{Producer, validation_rules};
 use streamgauge_process::clock;
+use streamgauge_protocol::batch::Header;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_replica::shard::event::Held;
 use streamgauge_replica::topics::TopicHandle;
@@ -134,7 +135,13 @@ impl Writer<'_> {
         };
         let convert = move |body: &[u8], bytes_max| {
             let Wanted { codec, format, .. } = &wanted;
-            account.timed(|| decode_partially(body, *codec, format, &destination, bytes_max))
+            let headers = Vec::from_iter(wanted.headers.iter().map(|(key, value)| Header {
+                key,
+                value: Some(value),
+            }));
+            account.timed(|| {
+                decode_with_headers(body, *codec, format, &destination, bytes_max, &headers)
+            })
         };
         self.ingest.memory.convert(body, convert).await
     }

@@ -1,0 +1,244 @@
+//! Joins the lines of a CSV row, or of a line protocol point, whose quotes hold a line break.
+//!
+//! ```text
+//! 7,"first line            log,host=a text="first line
+//! second line",4           second line",n=1i
+//! ```
+//!
+//! The format is not declared, so the lines must be strictly valid together, and must have the
+//! shape of the input's previous or first record, if there is one.
+
+use std::cell::OnceCell;
+
+use super::{Emit, Held};
+
+/// A quote that is still open after so many lines or bytes is a stray one.
+pub(super) const LINES_MAX: u64 = 10_000;
+const BYTES_MAX: usize = 1 << 20;
+
+const DIALECTS: [Dialect; 5] = [
+    Dialect::Csv(b','),
+    Dialect::Csv(b';'),
+    Dialect::Csv(b'\t'),
+    Dialect::Csv(b'|'),
+    Dialect::LineProtocol,
+];
+
+#[derive(Debug, Default)]
+pub(crate) struct Quoted {
+    /// The first and the latest record that is neither blank nor a comment.
+    first: Option<Example>,
+    previous: Example,
+    /// With the readings in which a quote is open at the end of the held lines.
+    held: Option<(Held, Vec<Reading>)>,
+}
+
+/// An earlier record.
+#[derive(Debug, Default)]
+struct Example {
+    text: Vec<u8>,
+    /// Those in which it is valid.
+    readings: OnceCell<Vec<Reading>>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Dialect {
+    Csv(u8),
+    LineProtocol,
+}
+
+/// A record so far, in one dialect.
+#[derive(Clone, Copy, Debug)]
+struct Reading {
+    dialect: Dialect,
+    /// The delimiters between CSV cells.
+    delimiters: usize,
+    is_open: bool,
+}
+
+impl Quoted {
+    pub fn push(&mut self, line: &[u8], number: u64, emit: &mut Emit<'_>) {
+        if let Some((mut held, readings)) = self.held.take() {
+            let mut readings = Vec::from_iter(readings.iter().filter_map(|it| it.after(line)));
+            let has_room = held.text.len() + line.len() < BYTES_MAX;
+            if has_room && readings.iter().any(|it| self.is_like_others(it)) {
+                held.add(line);
+                return self.emit(&held.text, held.first, number, emit);
+            }
+            readings.retain(|it| it.is_open);
+            if has_room && number - held.first < LINES_MAX && !readings.is_empty() {
+                held.add(line);
+                self.held = Some((held, readings));
+                return;
+            }
+            held.emit_each_line(emit);
+        }
+        if line.contains(&b'"') && !line.starts_with(b"#") {
+            let readings = DIALECTS.iter().filter_map(|it| Reading::of(*it, line));
+            let open = Vec::from_iter(readings.filter(|it| it.is_open && self.may_be_used(it)));
+            if !open.is_empty() {
+                self.held = Some((Held::new(line, number), open));
+                return;
+            }
+        }
+        self.emit(line, number, number, emit);
+    }
+
+    pub fn is_waiting(&self) -> bool {
+        self.held.is_some()
+    }
+
+    pub fn release(&mut self, emit: &mut Emit<'_>) {
+        if let Some((held, _)) = self.held.take() {
+            held.emit_each_line(emit);
+        }
+    }
+
+    fn emit(&mut self, record: &[u8], first: u64, last: u64, emit: &mut Emit<'_>) {
+        emit(record, first..=last);
+        let is_data = !matches!(
+            record.trim_ascii(),
+            [] | [b'#', ..] | [b's', b'e', b'p', b'=', _]
+        );
+        if is_data && record.len() <= BYTES_MAX {
+            record.clone_into(&mut self.previous.text);
+            self.previous.readings.take();
+            if self.first.is_none() {
+                self.first = Some(std::mem::take(&mut self.previous));
+            }
+        }
+    }
+
+    /// The earlier records that are valid in a dialect.
+    fn others(&self, dialect: Dialect) -> impl Iterator<Item = &Reading> {
+        let readings = self
+            .first
+            .iter()
+            .chain([&self.previous])
+            .flat_map(|example| {
+                example.readings.get_or_init(|| {
+                    let readings = DIALECTS
+                        .iter()
+                        .filter_map(|it| Reading::of(*it, &example.text));
+                    readings.filter(Reading::is_record).collect()
+                })
+            });
+        readings.filter(move |it| it.dialect == dialect)
+    }
+
+    fn may_be_used(&self, reading: &Reading) -> bool {
+        self.first.is_none() || self.others(reading.dialect).next().is_some()
+    }
+
+    fn is_like_others(&self, reading: &Reading) -> bool {
+        let is_alike = |other: &Reading| other.delimiters == reading.delimiters;
+        reading.is_record() && (self.first.is_none() || self.others(reading.dialect).any(is_alike))
+    }
+}
+
+impl Reading {
+    /// `None` if the text does not begin a record of the dialect.
+    fn of(dialect: Dialect, text: &[u8]) -> Option<Reading> {
+        let start = Reading {
+            dialect,
+            delimiters: 0,
+            is_open: false,
+        };
+        start.after(text)
+    }
+
+    /// `None` if the line does not continue the record.
+    fn after(mut self, line: &[u8]) -> Option<Reading> {
+        self.is_open = match self.dialect {
+            Dialect::Csv(delimiter) => self.read_cells(line, delimiter)?,
+            Dialect::LineProtocol if self.is_open => read_fields(line, true)?,
+            Dialect::LineProtocol => read_fields(after_tags(line)?, false)?,
+        };
+        Some(self)
+    }
+
+    /// A single CSV cell is none, since prose has quotations of several lines too.
+    fn is_record(&self) -> bool {
+        !self.is_open && (self.delimiters > 0 || matches!(self.dialect, Dialect::LineProtocol))
+    }
+
+    /// Returns whether a quote is open at the end.
+    fn read_cells(&mut self, mut rest: &[u8], delimiter: u8) -> Option<bool> {
+        let mut is_open = self.is_open;
+        loop {
+            if !is_open && let Some(inside) = rest.strip_prefix(b"\"") {
+                (rest, is_open) = (inside, true);
+            }
+            if is_open {
+                let [_, after @ ..] = from(rest, |byte| byte == b'"') else {
+                    return Some(true);
+                };
+                // A doubled quote looks like the end of one quoted text and the start of the next.
+                (rest, is_open) = (after, false);
+                if rest.starts_with(b"\"") {
+                    continue;
+                }
+            } else {
+                rest = from(rest, |byte| byte == delimiter);
+            }
+            if rest.is_empty() {
+                return Some(false);
+            }
+            rest = rest.strip_prefix(&[delimiter])?;
+            self.delimiters += 1;
+        }
+    }
+}
+
+/// The fields of a point. The `=` in `level=info text="…` shows that the line is logfmt instead.
+fn after_tags(line: &[u8]) -> Option<&[u8]> {
+    let rest = from_unescaped(line, b", =");
+    if rest.len() == line.len() || rest.starts_with(b"=") {
+        return None;
+    }
+    from_unescaped(rest, b" ").strip_prefix(b" ")
+}
+
+/// Returns whether a string is open at the end.
+fn read_fields(mut rest: &[u8], mut is_open: bool) -> Option<bool> {
+    loop {
+        if !is_open {
+            rest = from_unescaped(rest, b", =").strip_prefix(b"=")?;
+            match rest.strip_prefix(b"\"") {
+                Some(inside) => (rest, is_open) = (inside, true),
+                None => rest = from(rest, |byte| b", ".contains(&byte)),
+            }
+        }
+        if is_open {
+            let [_, after @ ..] = from_unescaped(rest, b"\"") else {
+                return Some(true);
+            };
+            (rest, is_open) = (after, false);
+        }
+        let is_of_time = |byte: &u8| byte.is_ascii_digit() || b" -".contains(byte);
+        match rest {
+            [b',', more @ ..] => rest = more,
+            [] => return Some(false),
+            [b' ', time @ ..] if time.iter().all(is_of_time) => return Some(false),
+            _ => return None,
+        }
+    }
+}
+
+/// The text from the first byte that `is_wanted`. Empty if there is none.
+fn from(text: &[u8], is_wanted: impl Fn(u8) -> bool) -> &[u8] {
+    let at = text.iter().position(|byte| is_wanted(*byte));
+    at.and_then(|at| text.get(at..)).unwrap_or_default()
+}
+
+/// The text from the first of these bytes that no backslash escapes. Only in a string, which ends
+/// with a quote, does a backslash escape another.
+fn from_unescaped<'t>(mut text: &'t [u8], wanted: &[u8]) -> &'t [u8] {
+    loop {
+        text = match text {
+            [b'\\', next, rest @ ..] if *next != b'\\' || wanted == b"\"" => rest,
+            [byte, rest @ ..] if !wanted.contains(byte) => rest,
+            _ => return text,
+        };
+    }
+}
