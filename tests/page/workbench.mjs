@@ -28,13 +28,14 @@ export async function workbench(helpers) {
   await resetOffsets(page);
   await cutAndCancelled(page);
   await resultsOutsideTheRange(page);
+  await detectedCsv(page);
   // The browser logs the refusals that the test provokes.
   const others = kit.complaints.filter((words) => !/status of 4\d\d/.test(words));
   kit.complaints.splice(0, Infinity, ...others);
 }
 
-async function produce(topic, lines) {
-  const headers = { 'content-type': 'application/x-ndjson' };
+async function produce(topic, lines, type = 'application/x-ndjson') {
+  const headers = { 'content-type': type };
   const sent = await fetch(`${kit.address}topics/${topic}`, {
     method: 'POST',
     headers,
@@ -281,4 +282,34 @@ async function resultsOutsideTheRange(page) {
     await panel.locator('.outside').waitFor({ state: 'hidden' });
     await look(page, `outside-${name}-found`);
   }
+}
+
+/** CSV needs no typing, its columns can be changed, and the job gets them. */
+async function detectedCsv(page) {
+  const at = new Date().toISOString();
+  await produce('sales', ['id;amount;at', `007;1.5;${at}`, `008;2;${at}`], 'text/csv');
+  await page.goto(`${kit.address}#/query?sql=SELECT+sum(amount)+AS+total+FROM+sales`);
+  // A test before this one holds the requests for queries.
+  await page.unrouteAll();
+  await page.reload();
+  await sees(page, '.field-list', /amountnumber.*A job needs from: \{ topic: sales, format: \{ csv/s);
+  await sees(page, '.toolbar option:checked', /^Detected: CSV$/);
+  await button(page, 'Run').click();
+  await sees(page, '.outcome td', /^3\.5$/);
+  await look(page, 'detected');
+  await button(page, 'Save as job').click();
+  await sees(page, '.form .notes', /none would be late/);
+  const declaration = await page.getByLabel('Declaration in YAML').inputValue();
+  const format = '{ csv: [id, amount: number, at], delimiter: ";" }';
+  kit.check(declaration.includes(format), `the job lacks its format: ${declaration}`);
+  await page.keyboard.press('Escape');
+  await closed(page);
+
+  await page.getByLabel('Record format').selectOption('csv');
+  const columns = page.getByLabel('Columns or pattern');
+  await columns.fill((await columns.inputValue()).replace('id,', 'id: number,'));
+  await columns.press('Enter');
+  await sees(page, '.field-list', /idnumber/);
+  await sees(page, '.command', /--format '\{ csv: \[id: number, /);
+  await look(page, 'columns');
 }

@@ -150,7 +150,7 @@ fn formats_are_detected_or_named() {
     on(&bootstrap, &["topic", "create", "logs", "-p", "1"], "");
     on(&bootstrap, &["produce", "logs"], "level=warn\nlevel=info\n");
     assert_eq!(
-        sql(&["SELECT * FROM logs LIMIT 1"]),
+        sql(&["SELECT * FROM logs LIMIT 1", "--format", "text"]),
         "{\"value\":\"level=warn\"}\n"
     );
     for all in [

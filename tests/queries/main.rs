@@ -1,6 +1,7 @@
 //! Ad hoc queries: `streamgauge sql`, and the routes of the web UI's workbench.
 
 mod command;
+mod detection;
 mod memory;
 mod routes;
 

@@ -88,6 +88,9 @@ impl Trials {
         let outcome = sample::run(&plan, sample.records).map_err(CommandError::Refused)?;
         self.note_results(&job.topic, &outcome);
         let mut warnings = of_trial(&plan, &outcome);
+        if !warnings.is_empty() {
+            super::formats::warn(connect, job, &plan).await;
+        }
         // A few records cannot be expected to have partners, or to fill a window.
         let is_cut = outcome.counters.records_in >= u64::from(QUICK.records);
         warnings.retain(|warning| match warning.kind {

@@ -19,6 +19,7 @@ mod demo;
 mod diagnosis;
 mod error;
 mod export;
+mod formats;
 mod group;
 mod job;
 mod late;

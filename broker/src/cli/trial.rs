@@ -118,6 +118,7 @@ pub(super) async fn test(args: &TestArgs) -> Result<(), CommandError> {
         for value in printed_results(&plan, &outcome) {
             print(&format!("{}\n", String::from_utf8_lossy(value)))?;
         }
+        super::formats::warn(&args.connect, job, &plan).await;
         sum_up(&plan, &outcome);
         warn(&job.topic, &of_trial(&plan, &outcome));
         late::warn(&job.topic, outcome.on_late_records(&plan, now_ms()));

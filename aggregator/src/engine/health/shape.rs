@@ -16,6 +16,15 @@ const ELEMENTS_MAX: usize = 16;
 const VISITS_MAX: usize = 50_000;
 /// The name of a record that is a list.
 const WHOLE_VALUE: &str = "value";
+/// Without quotes, these names mean a record's metadata, in any letter case.
+const METADATA: [&str; 6] = [
+    "_key",
+    "_offset",
+    "_partition",
+    "_time",
+    "_timestamp",
+    "_topic",
+];
 
 /// A field of the samples.
 #[derive(Debug, Default)]
@@ -38,6 +47,9 @@ pub(crate) struct SampleField {
     last_record: usize,
     /// Its first value that is no object, list or null.
     pub example: Option<Value>,
+    /// The number of such values, and whether any differs from the first.
+    pub scalars: usize,
+    pub varies: bool,
 }
 
 /// The fields of these records. `unnest` is the path in `from.unnest`, or empty.
@@ -128,8 +140,9 @@ impl Walk {
             Value::Object(_) => ("object", false),
         };
         field.types.insert(kind);
-        if is_scalar && field.example.is_none() {
-            field.example = Some(value.clone());
+        if is_scalar {
+            field.scalars += 1;
+            field.varies |= field.example.get_or_insert_with(|| value.clone()) != value;
         }
         self.descend(value);
         self.names.pop();
@@ -220,7 +233,9 @@ fn push_name(path: &mut String, name: &str) {
         let is_word = |letter: char| letter.is_alphanumeric() || letter == '_';
         part.chars().all(is_word) && part.starts_with(|first: char| !first.is_ascii_digit())
     };
-    let is_keyword = path.is_empty() && !name.contains('.') && !is_bare_name(name);
+    let is_metadata = || METADATA.iter().any(|it| it.eq_ignore_ascii_case(name));
+    let is_keyword =
+        path.is_empty() && !name.contains('.') && (is_metadata() || !is_bare_name(name));
     let is_bare = name.split('.').all(is_plain) && !is_keyword;
     let step = match (is_bare, path.is_empty()) {
         (true, true) => name.to_owned(),

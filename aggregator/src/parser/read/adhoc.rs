@@ -16,6 +16,8 @@ pub(crate) struct AdHocJob {
     pub topic: String,
     /// The first source and then others, each with its `format` as the user wrote it.
     pub formats: Vec<(String, String)>,
+    /// The sources whose records are lists of rows.
+    pub lists: Vec<String>,
     pub max_out_of_orderness: Option<&'static str>,
 }
 
@@ -66,7 +68,13 @@ impl AdHocJob {
                     node(Kind::Null)
                 }
             };
-            mapping(vec![("topic", scalar(topic)), ("format", format)])
+            let mut fields = vec![("topic", scalar(topic)), ("format", format)];
+            fields.extend(
+                self.lists
+                    .contains(topic)
+                    .then(|| ("unnest", scalar("value"))),
+            );
+            mapping(fields)
         });
         fields.extend(sources.next().map(|first| ("from", first)));
         let joined = Vec::from_iter(sources);

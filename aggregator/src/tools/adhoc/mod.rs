@@ -4,6 +4,8 @@
 //! [`Run`] feeds that job's combine and merge in memory. `scan` orders the batches that the caller
 //! fetches, and `rows` turns the job's results into the rows of the query.
 
+mod detect;
+mod event_time;
 mod fields;
 mod memory;
 mod rows;
@@ -23,6 +25,7 @@ use crate::query::declaration::{Declaration, Redeclare};
 use crate::tools::remedy::ORDER_BY_TIME;
 use crate::tools::trial::unreadable_in;
 use crate::types::diagnostic::Diagnostic;
+pub use detect::{DECISIVE_VALUES, Detection};
 pub use fields::{Field, Fields, TimeField};
 pub use rows::{DELETED, Row};
 pub use run::{Run, RunOptions, Step, Tally, Watermarks};
@@ -34,9 +37,9 @@ pub const FILE: &str = "sql";
 const TOPIC: &str = "streamgauge-query";
 const INDENT: usize = 2;
 
-/// A statement that has been read.
+/// A statement that has been read, and the topics whose records are lists of rows.
 #[derive(Clone, Debug)]
-pub struct AdHoc(Arc<AdHocStatement>);
+pub struct AdHoc(Arc<AdHocStatement>, Vec<String>);
 
 /// The fields of a declaration beside its statement.
 #[derive(Clone, Debug, Default)]
@@ -51,7 +54,13 @@ pub struct Settings {
 impl AdHoc {
     pub fn parse(sql: &str) -> Result<AdHoc, Diagnostic> {
         let sql = sql.trim_start_matches('\u{feff}').replace("\r\n", "\n");
-        AdHocStatement::read(&sql.replace('\r', "\n"), FILE).map(|read| AdHoc(Arc::new(read)))
+        AdHocStatement::read(&sql.replace('\r', "\n"), FILE)
+            .map(|read| AdHoc(Arc::new(read), Vec::new()))
+    }
+
+    /// Makes a row of each element of a topic's records. [`Settings::formats`] must have the topic.
+    pub fn unnest(&mut self, topic: &str) {
+        self.1.push(topic.to_owned());
     }
 
     /// Errors have their places in the statement as it was written.
@@ -67,6 +76,7 @@ impl AdHoc {
                 file: FILE,
                 topic: self.topic(settings).to_owned(),
                 formats: settings.formats.clone(),
+                lists: self.1.clone(),
                 max_out_of_orderness: settings.max_out_of_orderness,
             };
             return Arc::new(job).declare(text);
@@ -97,7 +107,7 @@ impl AdHoc {
         let mut lines = vec![format!("topic: {}", scalar(self.topic(settings)))];
         let sources = settings.formats.iter();
         let mut sources = sources
-            .map(|(topic, format)| format!("{{ topic: {}, format: {format} }}", scalar(topic)));
+            .map(|(topic, format)| detect::source_text(topic, format, self.1.contains(topic)));
         lines.extend(sources.next().map(|first| format!("from: {first}")));
         let joined = Vec::from_iter(sources).join(", ");
         lines.extend((!joined.is_empty()).then(|| format!("join: [{joined}]")));

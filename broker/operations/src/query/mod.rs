@@ -7,6 +7,8 @@ pub mod preview;
 
 mod prepare;
 
+mod detect;
+
 mod session;
 mod summary;
 
@@ -116,11 +118,22 @@ impl<'s> Query<'s> {
         sql: &str,
         options: QueryOptions,
     ) -> Result<Query<'s>, OperationError> {
+        let may_wait = options.watermarks != Watermarks::Held;
+        Query::start_as(session, sql, options, may_wait).await
+    }
+
+    /// See [`Prepared::new`] for `may_wait`.
+    async fn start_as(
+        session: &'s mut Session,
+        sql: &str,
+        options: QueryOptions,
+        may_wait: bool,
+    ) -> Result<Query<'s>, OperationError> {
         let started = Instant::now();
         options
             .check()
             .map_err(|reason| OperationError::Refused(reason.to_owned()))?;
-        let (prepared, plan, scans) = Prepared::new(session, sql, &options).await?;
+        let (prepared, plan, scans) = Prepared::new(session, sql, &options, may_wait).await?;
         let run_options = RunOptions {
             watermarks: options.watermarks,
             // One more row shows that there are too many.
@@ -155,6 +168,12 @@ impl<'s> Query<'s> {
 
     pub fn statement(&self) -> &AdHoc {
         &self.prepared.statement
+    }
+
+    /// Sentences on the detected formats, and on what a job needs to read them.
+    pub fn notes(&self) -> Vec<String> {
+        let detected = self.prepared.detected.iter();
+        detected.flat_map(|it| it.notes()).collect()
     }
 
     /// `None` if the columns depend on the records.

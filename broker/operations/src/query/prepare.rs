@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use streamgauge_aggregator::adhoc::{AdHoc, FILE, PartitionScan, Settings, Watermarks};
+use streamgauge_aggregator::adhoc::{AdHoc, FILE, PartitionScan, Settings};
 use streamgauge_aggregator::check::SourceTopic;
 use streamgauge_aggregator::declaration::Declaration;
 use streamgauge_aggregator::diagnostic::{Diagnostic, did_you_mean};
@@ -14,7 +14,8 @@ use streamgauge_client::{StartOffset, TopicPartition};
 use streamgauge_protocol::error::ErrorCode;
 
 use super::QueryOptions;
-use super::session::{Detected, Logs, Session};
+use super::detect::Detected;
+use super::session::{Logs, Session};
 use crate::error::{OperationError, blocking};
 use crate::sources::Sources;
 
@@ -36,14 +37,16 @@ pub(super) struct Prepared {
 }
 
 impl Prepared {
+    /// A query that `may_wait` gets [`MAX_OUT_OF_ORDERNESS`] if it can have late records.
     pub async fn new(
         session: &mut Session,
         sql: &str,
         options: &QueryOptions,
+        may_wait: bool,
     ) -> Result<(Prepared, Plan, Vec<PartitionScan>), OperationError> {
         let text = sql.to_owned();
         let parse = move || AdHoc::parse(&text).map_err(|it| OperationError::Invalid(vec![it]));
-        let statement = blocking(parse).await?;
+        let mut statement = blocking(parse).await?;
         let mut settings = Settings {
             job: options.job.clone(),
             ..Settings::default()
@@ -63,30 +66,41 @@ impl Prepared {
                 found => found?,
             };
             session.check_configs(&topic).await?;
-            let format = match &options.format {
+            match &options.format {
                 Some(_) if statement.is_script() => {
                     let reason = "a script declares its formats itself, in CREATE TABLE";
                     return Err(OperationError::Refused(reason.to_owned()));
                 }
-                None if statement.is_script() => None,
-                Some(format) => Some(format.clone()),
-                None => {
-                    detected.push(session.detect(&found).await?);
-                    detected.last().map(|it| it.format.to_owned())
-                }
-            };
-            settings
-                .formats
-                .extend(format.map(|format| (topic.clone(), format)));
+                None if statement.is_script() => {}
+                Some(format) => settings.formats.push((topic.clone(), format.clone())),
+                None => detected.push(session.detect(&topic, &found).await?),
+            }
             logs.insert(topic, found);
         }
-        if settings.formats.iter().all(|(_, format)| format == "json") {
+        // Over JSON, a query can name any field, so this plan shows which ones it reads.
+        if detected.iter().any(|it| it.detection.format != "json")
+            && let Ok(plan) = sources.plan(&declaration)
+        {
+            for it in &mut detected {
+                it.simpler = it.detection.simpler_format(&it.topic, &plan, &statement);
+            }
+        }
+        for it in &detected {
+            settings
+                .formats
+                .push((it.topic.clone(), it.format().to_owned()));
+            if it.detection.is_list {
+                statement.unnest(&it.topic);
+            }
+        }
+        let has_lists = detected.iter().any(|it| it.detection.is_list);
+        if !has_lists && settings.formats.iter().all(|(_, format)| format == "json") {
             settings.formats.clear();
         }
         let mut declaration = declare(&statement, &settings).await?;
         let mut plan = sources.plan(&declaration)?;
         let has_windows = !plan.writes_records() && !plan.writes_table();
-        let waits = options.watermarks != Watermarks::Held
+        let waits = may_wait
             && !statement.is_script()
             && (has_windows || plan.sends_events() && !plan.is_stateless());
         if waits {

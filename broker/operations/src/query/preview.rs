@@ -1,12 +1,14 @@
 //! Looks ahead: the fields of a topic, the likely mistakes of a statement, and the job that it would
 //! become.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde::Serialize;
 use streamgauge_aggregator::adhoc::{Fields, Row, Watermarks};
-use streamgauge_aggregator::declaration::Start;
+use streamgauge_aggregator::declaration::{Format, Start};
 use streamgauge_aggregator::health::{Warning, WarningKind};
+use streamgauge_aggregator::plan::Plan;
 use streamgauge_client::ClientError;
 
 use super::prepare::MAX_OUT_OF_ORDERNESS;
@@ -31,6 +33,16 @@ pub struct TopicFields {
     #[serde(flatten)]
     pub fields: Fields,
     pub warnings: Vec<String>,
+}
+
+/// The fields of a topic, and what a job needs to read them.
+#[derive(Debug, Serialize)]
+#[non_exhaustive]
+pub struct Description {
+    #[serde(flatten)]
+    pub sample: TopicFields,
+    /// Sentences on the event time, the format and change events.
+    pub notes: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -70,6 +82,15 @@ pub async fn fields(
     topic: &str,
     format: Option<String>,
 ) -> Result<TopicFields, OperationError> {
+    Ok(describe(session, topic, format).await?.sample)
+}
+
+/// Like [`fields`], with notes.
+pub async fn describe(
+    session: &mut Session,
+    topic: &str,
+    format: Option<String>,
+) -> Result<Description, OperationError> {
     // This also makes sure that the name is that of a topic, before it is put into a statement.
     session.client().describe_topic(topic).await?;
     let sql = format!("SELECT * FROM `{topic}`");
@@ -86,16 +107,18 @@ pub async fn fields(
     let (mut memory, parsed_bytes) = (query.take_memory(), keep_parsable(&mut rows));
     let reserved = memory.try_resize(memory.bytes() + parsed_bytes);
     reserved.map_err(lacking)?;
-    let detected = query.prepared.detected.pop();
+    let (notes, detected) = (query.notes(), query.prepared.detected.pop());
+    let records = rows.len();
+    let ((fields, on_time), _) = blocking(move || Ok((Fields::with_note(&rows), memory))).await?;
     let warnings = summary
         .warnings
         .into_iter()
         .filter(|_| summary.unreadable > 0);
-    Ok(TopicFields {
-        records: rows.len(),
+    let sample = TopicFields {
+        records,
         unreadable: summary.unreadable,
         format: format
-            .or(detected.as_ref().map(|it| it.format.to_owned()))
+            .or(detected.as_ref().map(|it| it.format().to_owned()))
             .unwrap_or_default(),
         schema: detected
             .and_then(|it| it.schema)
@@ -105,8 +128,30 @@ pub async fn fields(
                 text: schema.text,
             }),
         warnings: warnings.map(|it| it.text).collect(),
-        fields: blocking(move || Ok((Fields::of(&rows), memory))).await?.0,
-    })
+        fields,
+    };
+    let notes = on_time.into_iter().chain(notes).collect();
+    Ok(Description { sample, notes })
+}
+
+/// The YAML of each source that a job reads as JSON, although its records need more.
+pub async fn missing_formats(
+    session: &mut Session,
+    plan: &Plan,
+) -> Result<Vec<String>, OperationError> {
+    let sources = plan.inputs().into_iter().map(|(source, _)| source);
+    let sources = sources.filter(|it| it.format == Format::Json && it.unnest.is_empty());
+    let mut missing = Vec::new();
+    for topic in BTreeSet::from_iter(sources.map(|source| &source.topic)) {
+        let logs = session.logs(topic).await?;
+        let detection = session.detect(topic, &logs).await?.detection;
+        missing.extend(
+            detection
+                .is_needed_by(topic, plan)
+                .then(|| detection.source(topic)),
+        );
+    }
+    Ok(missing)
 }
 
 /// Keeps the first rows, whose parsed form is small enough. Returns its estimated size.
@@ -157,9 +202,19 @@ pub async fn propose(
         watermarks: Watermarks::OfJob,
         ..options
     };
-    let mut query = Query::start(session, sql, options).await?;
+    let mut query = Query::start(session, sql, options.clone()).await?;
     query.collect().await?;
     let mut notes = Vec::new();
+    if query.prepared.waits && query.summary().late > 0 {
+        drop(query);
+        query = Query::start_as(session, sql, options, false).await?;
+        query.collect().await?;
+        notes.push(format!(
+            "The stored records are more than {MAX_OUT_OF_ORDERNESS} out of order, so the job \
+             declares no bound, and counts them all. A new record is late if a later one has \
+             closed its window."
+        ));
+    }
     if let Some(clauses) = query.statement().dropped_clauses() {
         notes.push(format!("A job does not end, so it has no {clauses}."));
     }

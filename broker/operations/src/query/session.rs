@@ -1,14 +1,12 @@
-//! The connections of queries: offsets, the newest records of a topic, and schemas.
+//! The connections of queries: offsets and schemas.
 
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
-use serde::de::IgnoredAny;
 use serde_json::Value;
 use streamgauge_aggregator::decode::{Schemas, WriterSchema, split_schema_id};
-use streamgauge_aggregator::schema::{SchemaText, SchemaType};
+use streamgauge_aggregator::schema::SchemaText;
 use streamgauge_client::{
     Client, ClientError, Consumer, ConsumerOptions, Fetched, StartOffset, TopicPartition,
 };
@@ -20,9 +18,6 @@ use crate::ask;
 use crate::error::{OperationError, blocking};
 
 pub(super) const FETCH_BYTES_MAX: usize = 4 << 20;
-/// The format of a topic is detected from its last so many offsets, in so many partitions.
-const DETECTION_OFFSETS: i64 = 20;
-const DETECTION_PARTITIONS: usize = 3;
 
 /// The offsets of the committed records in each partition of a topic.
 pub(super) type Logs = Vec<(TopicPartition, Range<i64>)>;
@@ -31,13 +26,6 @@ pub(super) type Logs = Vec<(TopicPartition, Range<i64>)>;
 pub struct Session {
     pub(super) consumer: Consumer,
     registry: Option<Arc<dyn SchemaRegistry>>,
-}
-
-/// The format of a topic's newest values.
-#[derive(Clone, Debug)]
-pub(super) struct Detected {
-    pub format: &'static str,
-    pub schema: Option<(i32, SchemaText)>,
 }
 
 impl Session {
@@ -106,76 +94,6 @@ impl Session {
         .into())
     }
 
-    /// The kinds of a few values of some partitions, each with its place.
-    async fn sample<'l>(
-        &mut self,
-        logs: &'l Logs,
-        start_of: fn(&Range<i64>) -> i64,
-    ) -> Result<Vec<(&'l TopicPartition, i64, Kind)>, OperationError> {
-        let mut values = Vec::new();
-        let filled = Vec::from_iter(logs.iter().filter(|(_, offsets)| !offsets.is_empty()));
-        for (partition, offsets) in filled.into_iter().take(DETECTION_PARTITIONS) {
-            let start = start_of(offsets);
-            self.consumer.unassign_all();
-            self.consumer.set_partition_bytes_max(64 << 10);
-            self.consumer
-                .assign(partition.clone(), StartOffset::At(start))
-                .await?;
-            for fetched in self.consumer.poll_batches(Duration::ZERO).await? {
-                let kinds = blocking(move || {
-                    let (mut kinds, mut count) = (Vec::new(), 0);
-                    let _ = fetched.visit(|_, record| {
-                        kinds.extend(record.value.map(|it| (record.offset, Kind::of(it))));
-                        count += 1;
-                        Ok(break_if(count == DETECTION_OFFSETS))
-                    })?;
-                    Ok(kinds)
-                });
-                values.extend(
-                    kinds
-                        .await?
-                        .into_iter()
-                        .map(|(offset, kind)| (partition, offset, kind)),
-                );
-            }
-        }
-        Ok(values)
-    }
-
-    /// A topic is JSON unless most of its newest values have a schema id, or none of its newest and
-    /// oldest values is JSON.
-    pub(super) async fn detect(&mut self, logs: &Logs) -> Result<Detected, OperationError> {
-        let newest = |offsets: &Range<i64>| offsets.start.max(offsets.end - DETECTION_OFFSETS);
-        let values = self.sample(logs, newest).await?;
-        let ids = Vec::from_iter(values.iter().filter_map(
-            |(partition, offset, kind)| match kind {
-                Kind::Framed(id) => Some((*partition, *offset, *id)),
-                _ => None,
-            },
-        ));
-        if let Some(&(partition, offset, id)) = ids.last().filter(|_| ids.len() * 2 > values.len())
-            && let Some(schema) = self.schema(id, partition, offset, "value").await?
-        {
-            let format = match schema.schema_type {
-                SchemaType::Avro => "avro",
-                SchemaType::Protobuf => "protobuf",
-                SchemaType::Json => "json_schema",
-            };
-            return Ok(Detected {
-                format,
-                schema: Some((id, schema)),
-            });
-        }
-        let are_text = |values: &[(_, _, Kind)]| values.iter().all(|(.., it)| *it == Kind::Text);
-        let is_text = !values.is_empty()
-            && are_text(&values)
-            && are_text(&self.sample(logs, |offsets| offsets.start).await?);
-        Ok(Detected {
-            format: if is_text { "text" } else { "json" },
-            schema: None,
-        })
-    }
-
     /// Adds the schema with this id, which a record of the batch has, to `schemas`.
     pub(super) async fn fetch_schema(
         &mut self,
@@ -219,7 +137,7 @@ impl Session {
     }
 
     /// The schema of a record's `part`, which is `key` or `value`.
-    async fn schema(
+    pub(super) async fn schema(
         &mut self,
         id: i32,
         TopicPartition { topic, partition }: &TopicPartition,
@@ -249,33 +167,9 @@ impl Session {
     }
 }
 
-fn break_if(is_done: bool) -> ControlFlow<()> {
+pub(super) fn break_if(is_done: bool) -> ControlFlow<()> {
     match is_done {
         true => ControlFlow::Break(()),
         false => ControlFlow::Continue(()),
-    }
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
-    /// With a schema id in Confluent's wire format.
-    Framed(i32),
-    /// Also JSON with an error.
-    Json,
-    Text,
-    Binary,
-}
-
-impl Kind {
-    fn of(value: &[u8]) -> Kind {
-        if let Ok((id, _)) = split_schema_id(value) {
-            return Kind::Framed(id);
-        }
-        match std::str::from_utf8(value).map(|it| it.trim_start_matches('\u{feff}').trim_start()) {
-            Ok(text) if text.starts_with('{') => Kind::Json,
-            Ok(text) if serde_json::from_str::<IgnoredAny>(text).is_ok() => Kind::Json,
-            Ok(_) => Kind::Text,
-            Err(_) => Kind::Binary,
-        }
     }
 }

@@ -26,6 +26,7 @@ pub(super) async fn describe(
     topic: &str,
     source: &SourceArgs,
 ) -> Result<(), CommandError> {
+    let description = preview::describe(session, topic, source.format.clone()).await?;
     let TopicFields {
         records,
         unreadable,
@@ -33,7 +34,7 @@ pub(super) async fn describe(
         fields,
         warnings,
         ..
-    } = preview::fields(session, topic, source.format.clone()).await?;
+    } = description.sample;
     let mut rows = vec![row(["FIELD", "TYPES", "PRESENT", "EXAMPLE"])];
     rows.extend(fields.fields.into_iter().map(|field| {
         // Only a field of all records has 100%, and none has 0%.
@@ -53,9 +54,15 @@ pub(super) async fn describe(
         eprintln!("Topic '{topic}' has no records.");
         return Ok(());
     }
+    // The notes have the columns.
+    let name = if format.starts_with("{ csv:") {
+        "csv"
+    } else {
+        &format
+    };
     eprintln!(
         "From the newest {records} records, read as {}; {unreadable} unreadable.",
-        printable(&format)
+        printable(name)
     );
     match fields.time {
         Some(time) => {
@@ -71,6 +78,9 @@ pub(super) async fn describe(
         None => {
             eprintln!("No field looks like an event time; use _timestamp, the record's timestamp.")
         }
+    }
+    for note in description.notes {
+        eprintln!("{}", printable(&note));
     }
     Ok(())
 }

@@ -18,7 +18,7 @@ use streamgauge_aggregator::adhoc::Watermarks;
 use streamgauge_aggregator::declaration::DECLARATION_BYTES_MAX;
 use streamgauge_aggregator::plan::read_timestamp;
 use streamgauge_operations::OperationError;
-use streamgauge_operations::query::{Limit, Query, QueryOptions, Session};
+use streamgauge_operations::query::{Limit, Query, QueryOptions, Session, preview};
 use streamgauge_process::clock;
 
 use super::error::CommandError;
@@ -41,6 +41,10 @@ pub(super) struct SqlArgs {
     /// Continue with new records, and print the rows that they add or change.
     #[arg(short, long)]
     follow: bool,
+    /// Print the declaration of a job that writes the rows to this topic, with the formats of its
+    /// sources, instead of the rows. Pass it to apply -f -.
+    #[arg(long, value_name = "TOPIC", conflicts_with_all = ["follow", "output"])]
+    job: Option<String>,
     /// The output format. Default: table on a terminal, otherwise json.
     #[arg(short, long, value_enum)]
     output: Option<Output>,
@@ -123,11 +127,46 @@ async fn query(session: &mut Session, sql: &str, args: &SqlArgs) -> Result<(), C
         cancel.store(true, Ordering::Relaxed);
         tokio::signal::ctrl_c().await
     };
+    let printing = async {
+        match &args.job {
+            Some(topic) => print_job(session, sql, options, topic).await,
+            None => print_rows(session, sql, options, args).await,
+        }
+    };
     tokio::select! {
         biased;
         Ok(()) = interrupts => Ok(()),
-        done = print_rows(session, sql, options, args) => done,
+        done = printing => done,
     }
+}
+
+/// Prints the errors of a statement with their places.
+fn reported(sql: &str, error: OperationError) -> CommandError {
+    match error {
+        OperationError::Invalid(errors) => {
+            eprint!("{}", output::errors(sql, &errors));
+            CommandError::Told
+        }
+        other => other.into(),
+    }
+}
+
+async fn print_job(
+    session: &mut Session,
+    sql: &str,
+    options: QueryOptions,
+    topic: &str,
+) -> Result<(), CommandError> {
+    let proposal = preview::propose(session, sql, topic, options).await;
+    let proposal = proposal.map_err(|error| reported(sql, error))?;
+    print(&proposal.declaration)?;
+    for warning in &proposal.summary.warnings {
+        eprintln!("warning: {}", printable(&warning.text));
+    }
+    for note in proposal.notes.iter().chain([&proposal.summary.text]) {
+        eprintln!("{}", printable(note));
+    }
+    Ok(())
 }
 
 async fn print_rows(
@@ -136,13 +175,8 @@ async fn print_rows(
     options: QueryOptions,
     args: &SqlArgs,
 ) -> Result<(), CommandError> {
-    let mut query = match Query::start(session, sql, options).await {
-        Err(OperationError::Invalid(errors)) => {
-            eprint!("{}", output::errors(sql, &errors));
-            return Err(CommandError::Told);
-        }
-        query => query?,
-    };
+    let query = Query::start(session, sql, options).await;
+    let mut query = query.map_err(|error| reported(sql, error))?;
     let is_terminal = io::stdout().is_terminal();
     let default = if is_terminal {
         Output::Table
@@ -174,6 +208,13 @@ async fn print_rows(
     let summary = query.summary();
     for warning in &summary.warnings {
         eprintln!("warning: {}", printable(&warning.text));
+    }
+    let notes = query.notes();
+    for note in &notes {
+        eprintln!("{}", printable(note));
+    }
+    if !notes.is_empty() {
+        eprintln!("--job TOPIC prints this query as a job.");
     }
     let rows = if summary.rows == 1 { "row" } else { "rows" };
     eprintln!("{} {rows}. {}", summary.rows, summary.text);

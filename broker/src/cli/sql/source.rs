@@ -14,7 +14,7 @@ use super::super::error::CommandError;
 #[derive(Clone, Debug, Args)]
 pub(super) struct SourceArgs {
     /// The format of the records, as in a declaration, such as logfmt or "{csv: [id, shop]}".
-    /// Default: JSON, Avro, Protobuf or text, detected from the newest records.
+    /// Default: detected from the records.
     #[arg(long)]
     pub format: Option<String>,
     /// The schema registry for Avro and Protobuf. Default: that of the broker, if it is Streamgauge.

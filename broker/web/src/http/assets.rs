@@ -56,6 +56,7 @@ static ASSETS: &[Asset] = assets![
     "views/dashboard.js",
     "views/declaration.js",
     "views/fields.js",
+    "views/formats.js",
     "views/groups.js",
     "views/jobs.js",
     "views/links.js",

@@ -208,6 +208,6 @@ pub(super) async fn fields(call: &Call) -> Result<Answer, Failure> {
     let _permit = call.permit(&call.broker.samples).await?;
     let mut session = session(call).await?;
     Ok(json(
-        &preview::fields(&mut session, call.name(), format.map(str::to_owned)).await?,
+        &preview::describe(&mut session, call.name(), format.map(str::to_owned)).await?,
     )?)
 }

@@ -6,6 +6,7 @@ import { number, percent, plural } from '../format.js';
 import { api, get } from '../live.js';
 import { command, quoted } from '../part.js';
 import { fetched } from '../request.js';
+import { kindOf } from './formats.js';
 
 /**
  * @typedef {object} Sample
@@ -15,6 +16,7 @@ import { fetched } from '../request.js';
  * @property {?{ id: number, type: string, text: string }} schema
  * @property {Field[]} fields
  * @property {?{ field: string, unit: ?string }} time The proposed event-time field.
+ * @property {string[]} [notes] What a job needs. Brokers of earlier releases send none.
  */
 
 /** @typedef {{ path: string, types: string[], count: number, example: string }} Field */
@@ -31,10 +33,13 @@ import { fetched } from '../request.js';
 
 /**
  * The topic picker of the query view, with the fields of the chosen topic.
- * @param {{ onPick: (topic: string) => void, onField: (path: string) => void }} handlers
+ * @param {object} handlers
+ * @param {(topic: string) => void} handlers.onPick
+ * @param {(path: string) => void} handlers.onField
+ * @param {(format: string) => void} handlers.onDetected The format is empty while it is unknown.
  * @returns {Catalog}
  */
-export function catalog({ onPick, onField }) {
+export function catalog({ onPick, onField, onDetected }) {
   /** @type {string[]} */
   let names = [];
   /** @type {string[]} */
@@ -67,11 +72,17 @@ export function catalog({ onPick, onField }) {
     picker.value = topic;
     list.replaceChildren();
     const asked = format;
+    let detected = '';
     const nodes = await sample(topic).then(
-      (found) => [h('ul', {}, found.fields.map(row)), h('p', { class: 'quiet' }, describe(found))],
+      (found) => {
+        if (!asked && found.records) detected = found.format;
+        return [h('ul', {}, found.fields.map(row)), ...paragraphs(found)];
+      },
       (error) => [problem(error)],
     );
-    if (picker.value === topic && format === asked) list.replaceChildren(...nodes);
+    if (picker.value !== topic || format !== asked) return;
+    list.replaceChildren(...nodes);
+    onDetected(detected);
   }
 
   /** @param {Field} field */
@@ -135,12 +146,19 @@ const problem = (/** @type {unknown} */ error) =>
 
 /**
  * @param {Sample} sample
+ * @returns {HTMLElement[]}
+ */
+const paragraphs = (sample) =>
+  [describe(sample), ...(sample.notes ?? [])].map((words) => h('p', { class: 'quiet' }, words));
+
+/**
+ * @param {Sample} sample
  * @returns {string}
  */
 function describe({ records, unreadable, format, time }) {
-  if (!records) return 'The topic has no records yet.';
+  if (!records && !unreadable) return 'The topic has no records yet.';
   const sentences = [
-    `From the newest ${plural(records, 'record')}, read as ${format}.`,
+    `From the newest ${plural(records, 'record')}, read as ${kindOf(format)}.`,
     unreadable && `${number(unreadable)} unreadable.`,
     time && `The event time seems to be ${time.field}${time.unit ? `, in ${time.unit}` : ''}.`,
   ];
@@ -175,7 +193,7 @@ export function fieldTable(topic) {
     );
     const table = h('table', { class: 'facts' }, h('thead', {}, head), h('tbody', {}, rows));
     return [
-      h('p', { class: 'quiet' }, describe(sample)),
+      ...paragraphs(sample),
       h('div', { class: 'scroll', hidden: !rows.length }, table),
       ...(schema
         ? [

@@ -1,6 +1,6 @@
 // Ad hoc SQL over topics. The address holds the statement, but only the user starts a query.
 
-import { reasonOf, select } from '../dialog.js';
+import { reasonOf } from '../dialog.js';
 import { content, h, text } from '../dom.js';
 import { codeEditor, diagnosticOf } from '../editor.js';
 import { duration, period } from '../format.js';
@@ -10,6 +10,7 @@ import { debounced } from '../request.js';
 import { complete, firstQuery, sourcesOf, usesOf, withWindow } from '../sql.js';
 import { place, range, set } from '../state.js';
 import { catalog } from './fields.js';
+import { formatPicker } from './formats.js';
 import { outcome, parseResult } from './outcome.js';
 import { saveAsJob, windowOffer } from './save.js';
 
@@ -23,14 +24,6 @@ import { saveAsJob, windowOffer } from './save.js';
  * @property {import('../editor.js').SourceError[]} errors
  * @property {{ text: string, field: ?string }[]} warnings
  */
-
-/** @type {[string, string][]} */
-const FORMATS = [
-  ['', 'Detect format'],
-  ['json', 'JSON'],
-  ['logfmt', 'logfmt'],
-  ['text', 'Text'],
-];
 
 /** The statement survives a visit to another section. */
 let draft = '';
@@ -48,7 +41,12 @@ export function query(main, { onLeave }) {
    */
   let shown = null;
 
-  const topics = catalog({ onPick: pick, onField: (path) => editor.type(path) });
+  const format = formatPicker(reformat);
+  const topics = catalog({
+    onPick: pick,
+    onField: (path) => editor.type(path),
+    onDetected: format.showDetected,
+  });
   const editor = codeEditor({
     label: 'SQL statement',
     onInput: edited,
@@ -71,7 +69,6 @@ export function query(main, { onLeave }) {
   });
   const all = h('button', { onclick: () => set({ read: null }) }, 'All records');
   const recent = h('button', { onclick: () => set({ read: 'range' }) });
-  const format = select(FORMATS, { 'aria-label': 'Record format', onchange: reformat });
   const save = h('button', { onclick: openSave }, 'Save as job');
   const offer = h('div', {});
   const inTerminal = h('div', {});
@@ -81,12 +78,13 @@ export function query(main, { onLeave }) {
     all,
     recent,
   );
-  const toolbar = h('div', { class: 'toolbar' }, start, periods, format, save);
+  const toolbar = h('div', { class: 'toolbar' }, start, periods, format.choice, save);
   const detail = h(
     'div',
     { class: 'detail' },
     editor.node,
     toolbar,
+    format.details,
     results.node,
     offer,
     inTerminal,
@@ -95,7 +93,7 @@ export function query(main, { onLeave }) {
 
   /** @returns {Query} */
   function request() {
-    return { sql: area.value, format: format.value || undefined, ...bounds() };
+    return { sql: area.value, format: format.value() || undefined, ...bounds() };
   }
 
   function update() {
@@ -130,8 +128,8 @@ export function query(main, { onLeave }) {
   function followAddress() {
     const { view, params } = place();
     if (view !== 'query') return;
-    format.value = params.get('format') ?? '';
-    topics.decodeAs(format.value);
+    format.set(params.get('format') ?? '');
+    topics.decodeAs(format.value());
     const sql = params.get('sql') ?? draft;
     if (sql !== area.value) editor.set(sql);
     topics.follow(sourcesOf(sql));
@@ -139,8 +137,8 @@ export function query(main, { onLeave }) {
   }
 
   function reformat() {
-    set({ format: format.value || null });
-    topics.decodeAs(format.value);
+    set({ format: format.value() || null });
+    topics.decodeAs(format.value());
     validation.start();
   }
 
@@ -268,7 +266,7 @@ function commandLine({ sql, format, from, to }) {
     'streamgauge sql',
     from != null && `--since ${timeArgument(from)}`,
     to != null && `--until ${timeArgument(to)}`,
-    format && `--format ${format}`,
+    format && `--format ${quoted(format)}`,
     // A leading comment would be taken for an option.
     statement.startsWith('-') && '--',
     /["$`\\!]/.test(statement) ? quoted(statement) : `"${statement}"`,

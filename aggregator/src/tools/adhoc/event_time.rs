@@ -1,0 +1,260 @@
+//! Proposes the field with the time of the event itself.
+//!
+//! Each field whose example is a time gets a penalty, and the lowest wins. The name decides most of
+//! it. A constant, a rare field, a nested one and a date without a time add to it.
+
+use serde_json::Value;
+
+use super::TimeField;
+use crate::engine::health::SampleField;
+use crate::types::timestamp::{PLAUSIBLE_MS, TimeReading};
+use crate::types::value::read_number;
+
+/// Each unit with its milliseconds.
+const UNITS: [(&str, f64); 4] = [("s", 1e3), ("ms", 1.0), ("us", 1e-3), ("ns", 1e-6)];
+
+/// Words that only describe the spelling of a time.
+const SPELLINGS: &str = "s ms us ns sec secs seconds milli millis micro micros nano nanos usec \
+                         unix epoch utc iso iso8601 local";
+/// The names, without those words and without separators, that mean nothing but the event's time.
+const EXACT: &str = "time timestamp ts t date datetime eventtime eventtimestamp eventts";
+/// Words that make a number a time. Many ids lie in the range of epoch numbers too.
+const TIME_WORDS: &str = "ts t at date when created updated occurred start end epoch";
+/// Words for numbers that are no points in time.
+const DURATIONS: &str = "uptime duration elapsed monotonic timeout lifetime";
+
+const EXACT_NAME: u32 = 0;
+const TIME_NAME: u32 = 20;
+const OTHER_NAME: u32 = 30;
+/// The beginnings of words that say which time a field has. The first match counts.
+const MEANINGS: [(u32, &str); 4] = [
+    (
+        60,
+        "expir birth born dob due deadline valid until next previous schedul delet boot",
+    ),
+    (
+        50,
+        "receiv receipt recv observ ingest collect process insert index arriv load import export",
+    ),
+    (40, "start begin first since"),
+    (10, "event creat occur"),
+];
+
+/// The points of one export share their `time`, which must still beat `start_time`.
+const CONSTANT_WITH_EXACT_NAME: u32 = 35;
+const CONSTANT: u32 = 100;
+const IN_A_LIST: u32 = 37;
+const EACH_LEVEL: u32 = 6;
+const ONLY_A_DATE: u32 = 25;
+/// For a field that no record has, and in proportion for one that some lack.
+const ABSENT: usize = 200;
+
+/// Also returns what a job needs besides the field's name. `records` is the size of the sample.
+pub(super) fn propose(
+    fields: &[SampleField],
+    records: usize,
+) -> Option<(TimeField, Option<String>)> {
+    let ranked = fields.iter().filter_map(|field| {
+        let unit = time_unit(field)?;
+        Some((penalty(field, unit.is_some(), records)?, field, unit))
+    });
+    let (_, best, unit) = ranked.min_by_key(|(penalty, ..)| *penalty)?;
+    let mut field = best.spelling();
+    if let Some(clock) = fields.iter().find(|it| is_date(best) && is_time_of_day(it)) {
+        field = format!("concat({field}, ' ', {})", clock.spelling());
+    }
+    let in_yaml = |text: &str| match text.contains(['"', '\'', '[']) {
+        true => format!("'{}'", text.replace('\'', "''")),
+        false => text.to_owned(),
+    };
+    let note = match best.within_list() {
+        Some((list, name)) => Some(format!(
+            "That is the time of the first element of a list. For a row of each element, a job \
+             needs unnest: {} in from, and time: {{ field: {} }}.",
+            in_yaml(&list),
+            in_yaml(&name)
+        )),
+        None if in_yaml(&field) == field => None,
+        None => Some(format!(
+            "In YAML, write time: {{ field: {} }}.",
+            in_yaml(&field)
+        )),
+    };
+    Some((TimeField { field, unit }, note))
+}
+
+/// `None` if the field is no time after all.
+fn penalty(field: &SampleField, is_number: bool, records: usize) -> Option<u32> {
+    let path = field.names().join(".");
+    let (parents, name) = path.rsplit_once('.').unwrap_or(("", &path));
+    let mut words = words_of(name);
+    let has_any = |list: &str| words.iter().any(|word| is_among(word, list));
+    let names_time = has_any(TIME_WORDS) || name.to_lowercase().contains("time");
+    if is_number && (!names_time || has_any(DURATIONS)) {
+        return None;
+    }
+    words.retain(|word| !is_among(word, SPELLINGS));
+    let meaning = MEANINGS.iter().find(|(_, beginnings)| {
+        let mut beginnings = beginnings.split(' ');
+        beginnings.any(|beginning| words.iter().any(|word| word.starts_with(beginning)))
+    });
+    let of_name = match meaning {
+        _ if is_among(&words.concat(), EXACT) => EXACT_NAME,
+        Some((penalty, _)) => *penalty,
+        None if names_time => TIME_NAME,
+        None => OTHER_NAME,
+    };
+    let of_constant = match (field.count > 1 && !field.varies, of_name) {
+        (false, _) => 0,
+        (true, EXACT_NAME) => CONSTANT_WITH_EXACT_NAME,
+        (true, _) => CONSTANT,
+    };
+    // Debezium has the time of the change in `source`, and that of its own reading above it.
+    let levels = match (parents, name) {
+        ("source" | "payload.source", "ts_ms") => 0,
+        _ => field.names().len() as u32,
+    };
+    let lacking = records.saturating_sub(field.count.min(field.scalars));
+    Some(
+        of_name
+            + of_constant
+            + levels * EACH_LEVEL
+            + field.within_list().map_or(0, |_| IN_A_LIST)
+            + if is_date(field) { ONLY_A_DATE } else { 0 }
+            + (ABSENT * lacking / records.max(1)) as u32,
+    )
+}
+
+fn is_among(word: &str, list: &str) -> bool {
+    list.split(' ').any(|it| it == word)
+}
+
+/// The words of a name in snake case or camel case, in lower case.
+fn words_of(name: &str) -> Vec<String> {
+    let (mut spaced, mut previous) = (String::new(), ' ');
+    for letter in name.chars() {
+        spaced.extend((letter.is_uppercase() && previous.is_lowercase()).then_some(' '));
+        spaced.extend(letter.to_lowercase());
+        previous = letter;
+    }
+    let words = spaced.split(|letter: char| !letter.is_alphanumeric());
+    words
+        .filter(|it| !it.is_empty())
+        .map(str::to_owned)
+        .collect()
+}
+
+/// `Some` if the field's example is a time, with its unit if it is a number.
+fn time_unit(field: &SampleField) -> Option<Option<&'static str>> {
+    let number = match field.example.as_ref()? {
+        Value::String(text) => match read_number(text) {
+            Some(number) => number.to_f64()?,
+            None => {
+                let text = crate::types::value::Value::String(text.as_str().into());
+                let time = TimeReading::default().read(&text, PLAUSIBLE_MS.start);
+                return time.ok().map(|_| None);
+            }
+        },
+        other => other.as_f64()?,
+    };
+    let mut units = UNITS.iter();
+    let unit = units.find(|(_, ms)| PLAUSIBLE_MS.contains(&((number * ms) as i64)))?;
+    Some(Some(unit.0))
+}
+
+fn text_of(field: &SampleField) -> &[u8] {
+    let text = field.example.as_ref().and_then(Value::as_str);
+    text.unwrap_or_default().as_bytes()
+}
+
+fn is_date(field: &SampleField) -> bool {
+    matches!(
+        text_of(field),
+        [_, _, _, _, b'-' | b'/', _, _, b'-' | b'/', _, _]
+    )
+}
+
+/// W3C logs and many exports have the time of day beside the date.
+fn is_time_of_day(field: &SampleField) -> bool {
+    matches!(field.names(), [name] if name.eq_ignore_ascii_case("time"))
+        && matches!(text_of(field), [_, _, b':', _, _, ..])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::health::fields_of;
+
+    /// Records in short: `T` is a text with a time, `N` seconds and `D` a date, each different in
+    /// each record. `C` is a constant time, and `R` a time that only one record has.
+    fn proposed(shape: &str) -> Option<(TimeField, Option<String>)> {
+        let records = (1..=4).map(|n| {
+            let time = format!("\"2026-01-01T12:00:0{n}Z\"");
+            let json = shape
+                .replace('\'', "\"")
+                .replace(":R", if n == 1 { ":T" } else { ":null" })
+                .replace(":T", &format!(":{time}"))
+                .replace(":N", &format!(":176726880{n}"))
+                .replace(":D", &format!(":\"2026-01-0{n}\""))
+                .replace(":C", ":\"2026-01-01T11:00:00Z\"");
+            serde_json::from_str(&format!("{{{json}}}")).unwrap()
+        });
+        propose(&fields_of(&Vec::from_iter(records), ""), 4)
+    }
+
+    #[test]
+    fn the_time_of_the_event_is_proposed() {
+        for (shape, expected) in [
+            // Our own points, in one export or in several, and our spans.
+            ("'start_time':C,'time':T", "time"),
+            ("'start_time':T,'time':C", "time"),
+            ("'start_time':T,'time':C,'events':[{'time':T}]", "time"),
+            ("'receiveTimestamp':T,'timestamp':T", "timestamp"),
+            ("'observed_time':T,'ts':N", "ts"),
+            (
+                "'@timestamp':T,'event':{'created':T,'ingested':T}",
+                "\"@timestamp\"",
+            ),
+            ("'creationDate':T,'eventTime':T", "eventTime"),
+            ("'ingested_at':T,'placed_at':T", "placed_at"),
+            ("'ingested_at':T,'placed':T", "placed"),
+            ("'ingested_at':T,'started_at':T", "started_at"),
+            ("'ingested_at':T,'id':N", "ingested_at"),
+            ("'observedTimeUnixNano':N,'timeUnixNano':N", "timeUnixNano"),
+            ("'created':N,'data':{'object':{'created':N}}", "created"),
+            ("'closed_at':T,'created_at':T,'updated_at':T", "created_at"),
+            ("'created_at':T,'items':[{'time':T}]", "created_at"),
+            ("'created_at':C,'seen':T", "seen"),
+            ("'created_at':T,'timestamp':C", "created_at"),
+            ("'created_at':T,'date':D", "created_at"),
+            ("'birth_date':T,'expires_at':N,'signup':T", "signup"),
+            ("'at':T,'time':R", "at"),
+            ("'end':N,'start':N,'bytes':N", "end"),
+            (
+                "'__MONOTONIC_TIMESTAMP':N,'__REALTIME_TIMESTAMP':N",
+                "__REALTIME_TIMESTAMP",
+            ),
+            (
+                "'ts_ms':N,'after':{'created_at':T},'source':{'ts_ms':N}",
+                "source.ts_ms",
+            ),
+            ("'received':T,'records':[{'time':T}]", "records[1].time"),
+            ("'_timestamp':N", "\"_timestamp\""),
+            ("'date':D,'time':'12:00:01'", "concat(date, ' ', time)"),
+            ("'id':N,'uptime':N,'response_time':12", ""),
+        ] {
+            let field = proposed(shape).map(|(time, _)| time.field);
+            let field = field.unwrap_or_default().replace("\"end\"", "end");
+            assert_eq!(field, expected, "{shape}");
+        }
+    }
+
+    #[test]
+    fn a_note_has_the_spelling_for_a_job() {
+        let note = |shape| proposed(shape).unwrap().1.unwrap_or_default();
+        assert_eq!(note("'time':T"), "");
+        assert!(note("'_timestamp':N").ends_with("time: { field: '\"_timestamp\"' }."));
+        let in_list = note("'a':{'b':[{'ts':N}]}");
+        assert!(in_list.ends_with("unnest: a.b in from, and time: { field: ts }."));
+    }
+}

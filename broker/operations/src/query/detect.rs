@@ -1,0 +1,202 @@
+//! Samples a topic for the aggregator's [`Detection`], whatever period a query reads.
+//!
+//! JSON and values with a schema take a few of the newest records. Text takes the oldest too, since
+//! a header is the first record of some partition.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use streamgauge_aggregator::adhoc::{DECISIVE_VALUES, Detection};
+use streamgauge_aggregator::decode::split_schema_id;
+use streamgauge_aggregator::schema::{SchemaText, SchemaType};
+use streamgauge_client::{StartOffset, TopicPartition};
+
+use super::session::{Logs, Session, break_if};
+use crate::error::{OperationError, blocking};
+
+/// So many partitions are sampled at both ends.
+const PARTITIONS: usize = 3;
+/// So many are searched for a header.
+const HEADER_PARTITIONS_MAX: usize = 256;
+
+const NEWEST: Extent = Extent {
+    records: DECISIVE_VALUES,
+    bytes: 1 << 20,
+};
+const TEXT: Extent = Extent {
+    records: 2_000,
+    bytes: 256 << 10,
+};
+const HEADER: Extent = Extent {
+    records: DECISIVE_VALUES,
+    bytes: 16 << 10,
+};
+
+/// The most that is kept of one fetch. The last value may be cut off.
+#[derive(Clone, Copy)]
+struct Extent {
+    records: usize,
+    bytes: usize,
+}
+
+/// Values by partition and offset.
+type Sample = BTreeMap<TopicPartition, BTreeMap<i64, Arc<[u8]>>>;
+
+/// The format of a topic's values.
+#[derive(Clone, Debug)]
+pub(super) struct Detected {
+    pub topic: String,
+    pub detection: Detection,
+    pub schema: Option<(i32, SchemaText)>,
+    /// The format that the query is written for, in place of the detected one.
+    pub simpler: Option<&'static str>,
+}
+
+impl Detected {
+    pub fn format(&self) -> &str {
+        self.simpler.unwrap_or(&self.detection.format)
+    }
+
+    /// How the query has read the topic, and what a job needs. Empty for plain JSON.
+    pub fn notes(&self) -> Vec<String> {
+        let (topic, format) = (&self.topic, &self.detection.format);
+        match self.simpler {
+            Some(simpler) => vec![format!(
+                "This query reads '{topic}' as {simpler}. One that names other fields reads it in \
+                 the format {format}"
+            )],
+            None => self.detection.notes(topic),
+        }
+    }
+}
+
+impl Session {
+    pub(super) async fn detect(
+        &mut self,
+        topic: &str,
+        logs: &Logs,
+    ) -> Result<Detected, OperationError> {
+        let filled = Vec::from_iter(logs.iter().filter(|(_, offsets)| !offsets.is_empty()));
+        let (first, others) = filled.split_at(filled.len().min(PARTITIONS));
+        let last = |offsets: &Range<i64>, extent: Extent| {
+            offsets.start.max(offsets.end - extent.records as i64)
+        };
+        let mut sample = Sample::new();
+        for (partition, offsets) in first {
+            self.sample(partition, last(offsets, NEWEST), NEWEST, &mut sample)
+                .await?;
+        }
+        let schema = self.usual_schema(&sample).await?;
+        let mut detection = match &schema {
+            Some((_, schema)) => of_schema(schema),
+            None => of_sample(&sample).await?,
+        };
+        if schema.is_none() && (detection.is_list || !detection.format.ends_with("json")) {
+            for (partition, offsets) in first {
+                self.sample(partition, offsets.start, TEXT, &mut sample)
+                    .await?;
+                if last(offsets, TEXT) > offsets.start {
+                    self.sample(partition, last(offsets, TEXT), TEXT, &mut sample)
+                        .await?;
+                }
+            }
+            detection = of_sample(&sample).await?;
+        }
+        if detection.lacks_header && !others.is_empty() {
+            for (partition, offsets) in others.iter().take(HEADER_PARTITIONS_MAX - PARTITIONS) {
+                self.sample(partition, offsets.start, HEADER, &mut sample)
+                    .await?;
+            }
+            detection = of_sample(&sample).await?;
+        }
+        Ok(Detected {
+            topic: topic.to_owned(),
+            detection,
+            schema,
+            simpler: None,
+        })
+    }
+
+    /// Adds the values of one fetch to the sample.
+    async fn sample(
+        &mut self,
+        partition: &TopicPartition,
+        start: i64,
+        extent: Extent,
+        sample: &mut Sample,
+    ) -> Result<(), OperationError> {
+        self.consumer.unassign_all();
+        self.consumer
+            .set_partition_bytes_max(extent.bytes.min(TEXT.bytes) as i32);
+        self.consumer
+            .assign(partition.clone(), StartOffset::At(start))
+            .await?;
+        for fetched in self.consumer.poll_batches(Duration::ZERO).await? {
+            let values = blocking(move || {
+                let (mut values, mut room) = (Vec::new(), extent.bytes);
+                let _ = fetched.visit(|_, record| {
+                    if let Some(value) = record.value {
+                        let kept = value.get(..extent.bytes).unwrap_or(value);
+                        room = room.saturating_sub(kept.len());
+                        values.push((record.offset, Arc::from(kept)));
+                    }
+                    Ok(break_if(room == 0 || values.len() == extent.records))
+                })?;
+                Ok(values)
+            });
+            let values = values.await?;
+            sample.entry(partition.clone()).or_default().extend(values);
+        }
+        Ok(())
+    }
+
+    /// The schema of the last value, if most values have a schema id.
+    async fn usual_schema(
+        &mut self,
+        sample: &Sample,
+    ) -> Result<Option<(i32, SchemaText)>, OperationError> {
+        let (mut ids, mut count) = (Vec::new(), 0);
+        for (partition, values) in sample {
+            count += values.len();
+            for (offset, value) in values {
+                ids.extend(
+                    split_schema_id(value)
+                        .ok()
+                        .map(|(id, _)| (id, partition, *offset)),
+                );
+            }
+        }
+        let Some(&(id, partition, offset)) = ids.last().filter(|_| ids.len() * 2 > count) else {
+            return Ok(None);
+        };
+        let schema = self.schema(id, partition, offset, "value").await?;
+        Ok(schema.map(|schema| (id, schema)))
+    }
+}
+
+fn of_schema(schema: &SchemaText) -> Detection {
+    let mut detection = Detection::named(match schema.schema_type {
+        SchemaType::Avro => "avro",
+        SchemaType::Protobuf => "protobuf",
+        SchemaType::Json => "json_schema",
+    });
+    let parts = ["io.debezium.connector", "after"];
+    detection.changelog = parts
+        .iter()
+        .all(|it| schema.text.contains(it))
+        .then_some("debezium");
+    detection
+}
+
+async fn of_sample(sample: &Sample) -> Result<Detection, OperationError> {
+    let sample = sample.clone();
+    blocking(move || {
+        let partitions = sample
+            .values()
+            .map(|it| it.values().map(|value| &**value).collect());
+        Ok(Detection::of(&Vec::from_iter(partitions)))
+    })
+    .await
+}
