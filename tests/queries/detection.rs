@@ -46,6 +46,10 @@ fn a_csv_file_is_queried_and_kept_as_a_job_by_what_is_printed() {
         "totals: created\n"
     );
 
+    let statement = "SELECT sum(amount) AS n FROM sales";
+    let named = ["apply", "--topic", "e", "-e", statement, "--format", FORMAT];
+    assert_eq!(run(&named, ""), "e: created\n");
+    assert!(!said(&named, "").contains("unreadable"));
     let lacking = "topic: n\nsql: SELECT sum(amount) AS n FROM sales\n";
     for arguments in [&["job", "test", "-f", "-"][..], &["apply", "-f", "-"]] {
         let warnings = said(arguments, lacking);

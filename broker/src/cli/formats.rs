@@ -16,8 +16,8 @@ pub(super) async fn warn(connect: &ConnectArgs, job: &Declaration, plan: &Plan) 
     let sources = preview::missing_formats(&mut Session::new(client, None), plan).await;
     let topic = &job.topic;
     let of_statement = match job.sql {
-        Some(_) => format!(" (streamgauge sql --job {topic} prints the statement with it)"),
-        None => String::new(),
+        Some(_) => " (with -e, pass the format to --format, or use sql --job)",
+        None => "",
     };
     for source in sources.unwrap_or_default() {
         let source = printable(&source);

@@ -1,6 +1,7 @@
 //! `apply --topic NAME -e "SELECT …"`: a declaration that is given as an SQL statement.
 
 use clap::Args;
+use indexmap::IndexSet;
 use streamgauge_aggregator::declaration::Declaration;
 use streamgauge_aggregator::diagnostic::Diagnostic;
 
@@ -20,6 +21,10 @@ pub(super) struct StatementArgs {
     /// The derived topic that receives the statement's results.
     #[arg(long, value_name = "NAME", requires = "statement")]
     topic: Option<String>,
+    /// The format of the topics that the statement reads, as in a declaration, such as logfmt or
+    /// "{csv: [id, shop]}". Default: json.
+    #[arg(long, requires = "statement")]
+    format: Option<String>,
     /// The unit of numeric event times.
     #[arg(long, value_parser = ["s", "ms", "us", "ns"], requires = "statement")]
     time_unit: Option<String>,
@@ -41,7 +46,12 @@ impl StatementArgs {
         let (Some(statement), Some(topic)) = (&self.statement, &self.topic) else {
             return Ok(None);
         };
-        match Declaration::parse_all(&self.text(topic, statement), "-e") {
+        let text = self.text(topic, statement);
+        let mut parsed = Declaration::parse_all(&text, "-e");
+        if let (Ok([job]), Some(format)) = (parsed.as_deref(), &self.format) {
+            parsed = Declaration::parse_all(&(text + &sources(job, format)), "-e");
+        }
+        match parsed {
             Ok(mut declarations) => {
                 let checked = declarations.iter().try_for_each(Declaration::check_length);
                 checked.map_err(CommandError::Refused)?;
@@ -78,9 +88,23 @@ impl StatementArgs {
     }
 }
 
+/// The fields that give each topic of a job a format.
+fn sources(job: &Declaration, format: &str) -> String {
+    let topics = IndexSet::<&String>::from_iter(job.sources().map(|source| &source.topic));
+    let mut sources = topics
+        .iter()
+        .map(|it| format!("{{ topic: '{it}', format: {format} }}"));
+    let from = format!("from: {}\n", sources.next().unwrap_or_default());
+    match Vec::from_iter(sources).join(", ") {
+        joined if joined.is_empty() => from,
+        joined => format!("{from}join: [{joined}]\n"),
+    }
+}
+
 /// The mistake with its place in the statement, or else with the option that has it.
 fn in_arguments(mut mistake: Diagnostic) -> String {
-    if mistake.line > LINES_BEFORE {
+    let is_of_format = mistake.field.contains(".format");
+    if mistake.line > LINES_BEFORE && !is_of_format {
         mistake.line -= LINES_BEFORE;
         mistake.column = mistake.column.saturating_sub(INDENT).max(1);
         mistake.field.clear();
@@ -90,6 +114,7 @@ fn in_arguments(mut mistake: Diagnostic) -> String {
         "topic" => "--topic",
         "time.unit" => "--time-unit",
         "time.max_out_of_orderness" => "--max-out-of-orderness",
+        _ if is_of_format => "--format",
         _ => "-e",
     };
     match mistake.suggestion {
@@ -109,6 +134,7 @@ mod tests {
         StatementArgs {
             statement: Some(statement.to_string()),
             topic: Some("per-minute".to_string()),
+            format: None,
             time_unit: Some("ms".to_string()),
             max_out_of_orderness: Some("5s".to_string()),
         }

@@ -154,7 +154,7 @@ impl Reader {
         // A single cell may well be a value that resembles the name.
         let is_name = |column: &Column, cell: Cell<'_>| match self.columns.len() {
             1 if !self.skips_rest => cell.text == column.name.as_bytes(),
-            _ => column.is_skipped || cell.spells(&column.name),
+            _ => column.is_skipped || cell.spells(&column.name) || cell.repeats(&column.name),
         };
         let has_names = self.cells(line, |column, cell| {
             is_name(column, cell).then_some(()).ok_or("")
@@ -368,6 +368,13 @@ impl<'a> Cell<'a> {
             CsvType::Text => Value::Null,
             _ => return number_or_boolean(trimmed, kind),
         }))
+    }
+
+    /// True for the cell `a` and the name `a_2`, which a repeated or an empty name of a header gets.
+    #[inline]
+    fn repeats(self, name: &str) -> bool {
+        let base = name.trim_end_matches(|letter: char| letter.is_ascii_digit());
+        base.len() < name.len() && base.strip_suffix('_').is_some_and(|it| self.spells(it))
     }
 
     /// True if the cell has the letters and digits of the name, in any case.

@@ -5,7 +5,7 @@
 
 use serde_json::Value;
 
-use super::TimeField;
+use super::{TimeField, time_pattern};
 use crate::engine::health::SampleField;
 use crate::types::timestamp::{PLAUSIBLE_MS, TimeReading};
 use crate::types::value::read_number;
@@ -49,16 +49,22 @@ const ONLY_A_DATE: u32 = 25;
 /// For a field that no record has, and in proportion for one that some lack.
 const ABSENT: usize = 200;
 
-/// Also returns what a job needs besides the field's name. `records` is the size of the sample.
+/// Also returns what a job needs besides the field's name. `fields` are those of the `records`.
 pub(super) fn propose(
     fields: &[SampleField],
-    records: usize,
+    records: &[Value],
 ) -> Option<(TimeField, Option<String>)> {
     let ranked = fields.iter().filter_map(|field| {
-        let unit = time_unit(field)?;
-        Some((penalty(field, unit.is_some(), records)?, field, unit))
+        let patterns = patterns(field, records);
+        let unit = time_unit(field).or((!patterns.is_empty()).then_some(None))?;
+        Some((
+            penalty(field, unit.is_some(), records.len())?,
+            field,
+            unit,
+            patterns,
+        ))
     });
-    let (_, best, unit) = ranked.min_by_key(|(penalty, ..)| *penalty)?;
+    let (_, best, unit, patterns) = ranked.min_by_key(|(penalty, ..)| *penalty)?;
     let mut field = best.spelling();
     if let Some(clock) = fields.iter().find(|it| is_date(best) && is_time_of_day(it)) {
         field = format!("concat({field}, ' ', {})", clock.spelling());
@@ -67,6 +73,17 @@ pub(super) fn propose(
         true => format!("'{}'", text.replace('\'', "''")),
         false => text.to_owned(),
     };
+    if let [pattern, others @ ..] = patterns.as_slice() {
+        let mut note = format!(
+            "In YAML, write time: {{ field: {}, format: '{pattern}' }}.",
+            in_yaml(&field)
+        );
+        note.extend(others.iter().map(|other| {
+            format!(" The order of day and month is a guess: '{other}' fits the sample too.")
+        }));
+        let field = format!("to_timestamp({field}, '{pattern}')");
+        return Some((TimeField { field, unit }, Some(note)));
+    }
     let note = match best.within_list() {
         Some((list, name)) => Some(format!(
             "That is the time of the first element of a list. For a row of each element, a job \
@@ -81,6 +98,28 @@ pub(super) fn propose(
         )),
     };
     Some((TimeField { field, unit }, note))
+}
+
+/// The patterns of a field whose texts are no times without one.
+fn patterns(field: &SampleField, records: &[Value]) -> Vec<String> {
+    if !text_of(field).first().is_some_and(u8::is_ascii_digit) {
+        return Vec::new();
+    }
+    let texts = records.iter().filter_map(|record| {
+        let mut names = field.names().iter();
+        names
+            .try_fold(record, |value, name| value.get(name))?
+            .as_str()
+    });
+    let texts = Vec::from_iter(texts.filter(|text| !text.is_empty()));
+    let usual = TimeReading::default();
+    match texts
+        .iter()
+        .all(|it| time_pattern::read(&usual, it).is_some())
+    {
+        true => Vec::new(),
+        false => time_pattern::fitting(&texts),
+    }
 }
 
 /// `None` if the field is no time after all.
@@ -149,11 +188,7 @@ fn time_unit(field: &SampleField) -> Option<Option<&'static str>> {
     let number = match field.example.as_ref()? {
         Value::String(text) => match read_number(text) {
             Some(number) => number.to_f64()?,
-            None => {
-                let text = crate::types::value::Value::String(text.as_str().into());
-                let time = TimeReading::default().read(&text, PLAUSIBLE_MS.start);
-                return time.ok().map(|_| None);
-            }
+            None => return time_pattern::read(&TimeReading::default(), text).map(|_| None),
         },
         other => other.as_f64()?,
     };
@@ -196,10 +231,12 @@ mod tests {
                 .replace(":T", &format!(":{time}"))
                 .replace(":N", &format!(":176726880{n}"))
                 .replace(":D", &format!(":\"2026-01-0{n}\""))
+                .replace('#', &n.to_string())
                 .replace(":C", ":\"2026-01-01T11:00:00Z\"");
             serde_json::from_str(&format!("{{{json}}}")).unwrap()
         });
-        propose(&fields_of(&Vec::from_iter(records), ""), 4)
+        let records = Vec::from_iter(records);
+        propose(&fields_of(&records, ""), &records)
     }
 
     #[test]
@@ -241,6 +278,16 @@ mod tests {
             ("'received':T,'records':[{'time':T}]", "records[1].time"),
             ("'_timestamp':N", "\"_timestamp\""),
             ("'date':D,'time':'12:00:01'", "concat(date, ' ', time)"),
+            ("'day':'1#.12.2025'", "to_timestamp(day, 'dd.MM.yyyy')"),
+            (
+                "'at':'12/1#/2025 9:05'",
+                "to_timestamp(at, 'MM/dd/yyyy HH:mm')",
+            ),
+            (
+                "'at':'0#/Mar/23 4:49 PM'",
+                "to_timestamp(at, 'dd/MMM/yy h:mm a')",
+            ),
+            ("'version':'1.#.23','ip':'10.1.20.#'", ""),
             ("'id':N,'uptime':N,'response_time':12", ""),
         ] {
             let field = proposed(shape).map(|(time, _)| time.field);
@@ -254,6 +301,8 @@ mod tests {
         let note = |shape| proposed(shape).unwrap().1.unwrap_or_default();
         assert_eq!(note("'time':T"), "");
         assert!(note("'_timestamp':N").ends_with("time: { field: '\"_timestamp\"' }."));
+        let guess = note("'at':'06-0#-2023'");
+        assert!(guess.contains("format: 'MM-dd-yyyy' }") && guess.contains("'dd-MM-yyyy' fits"));
         let in_list = note("'a':{'b':[{'ts':N}]}");
         assert!(in_list.ends_with("unnest: a.b in from, and time: { field: ts }."));
     }

@@ -42,8 +42,9 @@ impl Fields {
         let parsed = rows
             .iter()
             .filter_map(|it| serde_json::from_str(&it.json).ok());
-        let sampled = fields_of(&Vec::from_iter(parsed), "");
-        let (time, note) = event_time::propose(&sampled, rows.len()).unzip();
+        let records = Vec::from_iter(parsed);
+        let sampled = fields_of(&records, "");
+        let (time, note) = event_time::propose(&sampled, &records).unzip();
         let fields = sampled.iter().map(Field::of).collect();
         (Fields { fields, time }, note.flatten())
     }

@@ -11,6 +11,7 @@ mod memory;
 mod rows;
 mod run;
 mod scan;
+mod time_pattern;
 
 use std::sync::Arc;
 

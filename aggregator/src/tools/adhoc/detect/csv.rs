@@ -139,20 +139,35 @@ impl<'l> Table<'l> {
     }
 
     fn with_header(&self, header: &Cells<'_>) -> Detection {
-        let (mut seen, mut remarks) = (BTreeSet::new(), Vec::new());
+        let (mut taken, mut remarks) = (BTreeSet::new(), Vec::new());
         let mut columns = Vec::new();
         for (at, name) in header.iter().enumerate() {
-            if !name.is_empty() && seen.insert(name) {
-                columns.push(self.column(at, name));
-                continue;
-            }
-            columns.push("skip: 1".to_owned());
-            if values(&self.rows, at).next().is_some() {
+            // The decoder finds the header under such numbered names too.
+            let first = if name.is_empty() { at + 1 } else { 2 };
+            let numbered = (first..).map(|number| format!("{name}_{number}"));
+            let numbered = numbered.filter(|it| !header.iter().any(|name| name == it));
+            let mut names = (!name.is_empty())
+                .then(|| name.to_string())
+                .into_iter()
+                .chain(numbered);
+            let name = names
+                .find(|it| taken.insert(it.clone()))
+                .unwrap_or_default();
+            columns.push(self.column(at, &name));
+            let is_decimal = |cell: &str| is_number(&cell.replacen(',', ".", 1));
+            if remarks.is_empty()
+                && self.delimiter != ','
+                && values(&self.rows, at).all(is_decimal)
+                && values(&self.rows, at).any(|cell| cell.contains(','))
+            {
                 remarks.push(format!(
-                    "Column {} has no name of its own, and is skipped.",
-                    at + 1
+                    "Numbers with a comma are texts. If it is a decimal comma, write \
+                     replace(\"{name}\", ',', '.')"
                 ));
             }
+        }
+        if (self.rows.iter()).any(|row| row.iter().all(|cell| cell.is_empty())) {
+            remarks.push("Lines with nothing but delimiters count as rows of NULL.".to_owned());
         }
         if self.titles > 0 {
             remarks.push("The lines above the header count as rows, or are unreadable.".to_owned());
@@ -218,7 +233,8 @@ fn is_name(cell: &str) -> bool {
     matches!(cell, "" | "#") || is_word && !is_sentence && cell.len() <= NAME_BYTES_MAX
 }
 
-/// True if some column shows that its name is none of its values, and none shows the opposite.
+/// True if a name stands above numbers or times. Among texts, some column must show that its name is
+/// none of its values, and none the opposite.
 fn is_header(names: &Cells<'_>, rows: &[Cells<'_>]) -> bool {
     let traits: [fn(&str) -> bool; 3] = [
         |cell| cell.contains(|it: char| it.is_ascii_digit()),
@@ -227,14 +243,12 @@ fn is_header(names: &Cells<'_>, rows: &[Cells<'_>]) -> bool {
     ];
     // The parts of a sentence are longer than the names of a table that has only texts.
     let are_short = names.iter().all(|it| it.split(' ').count() <= 2);
-    let mut has_proof = false;
+    let (mut has_proof, mut has_doubt) = (false, false);
     for (at, name) in names.iter().enumerate().filter(|(_, it)| !it.is_empty()) {
         let values = Vec::from_iter(values(rows, at));
         let distinct = BTreeSet::from_iter(values.iter().copied());
         let repeats = values.iter().filter(|it| **it == &**name).count();
-        if repeats * 20 > values.len() {
-            return false;
-        }
+        has_doubt |= repeats * 20 > values.len();
         let is_null = ["na", "n/a", "nan", "null", "none"].contains(&&*name.to_lowercase());
         let differs = |has: &fn(&str) -> bool| !has(name) && values.iter().all(|it| has(it));
         let is_typed = is_most(
@@ -244,9 +258,12 @@ fn is_header(names: &Cells<'_>, rows: &[Cells<'_>]) -> bool {
         let is_unlike = values.len() > 2 && traits.iter().any(differs)
             || values.len() >= 10 * distinct.len().max(1)
             || is_usual_name(name) && !values.is_empty();
-        has_proof |= !is_null && (is_typed || are_short && is_unlike);
+        if is_typed && !is_null {
+            return true;
+        }
+        has_proof |= !is_null && are_short && is_unlike;
     }
-    has_proof
+    has_proof && !has_doubt
 }
 
 fn is_usual_name(name: &str) -> bool {

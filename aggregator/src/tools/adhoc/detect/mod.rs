@@ -139,6 +139,7 @@ impl Detection {
             let (_, format) = FORMATS.iter().find(|(known, _)| known == name)?;
             let decoder = Decoder::new(format, Projection::default(), &Schemas::default());
             let (mut tried, mut typical, mut has_number_value) = (0, 0, false);
+            let mut remark = None;
             for line in lines.iter().step_by(step) {
                 let json = decoder.to_json(line);
                 tried += usize::from(!matches!(json, Err(DecodeError::NoData)));
@@ -147,6 +148,7 @@ impl Detection {
                     fields.filter(|it| is_typical(&String::from_utf8_lossy(line), it))
                 {
                     typical += 1;
+                    remark = remark.or_else(|| on_message(fields.get("message")?.as_str()?));
                     has_number_value |= fields.get("value").is_some_and(Value::is_number);
                 }
             }
@@ -158,6 +160,7 @@ impl Detection {
                         .iter()
                         .any(|it| is_no_row(it) || std::str::from_utf8(it).is_err()),
                 has_number_value,
+                remarks: Vec::from_iter(remark),
                 ..Detection::named(name)
             })
         })
@@ -262,6 +265,28 @@ fn changelog(objects: &[Members<'_>]) -> Option<&'static str> {
         is_most(objects.iter().filter(is_event).count(), objects.len())
     });
     found.map(|(changelog, _)| changelog)
+}
+
+/// How to read the fields inside the message of a log line, if it has any.
+fn on_message(message: &str) -> Option<String> {
+    let is_word = |name: &&str| {
+        !name.is_empty()
+            && name
+                .chars()
+                .all(|it| it.is_ascii_alphanumeric() || it == '_')
+    };
+    if let Some(members) = members(message.as_bytes()) {
+        let name = members.into_keys().find(is_word)?;
+        return Some(format!(
+            "Messages hold JSON; read it as in json_value(message, '$.{name}')"
+        ));
+    }
+    let (name, rest) = message.split_once('=').filter(|(name, _)| is_word(name))?;
+    rest.contains('=').then(|| {
+        format!(
+            r"Messages hold pairs; read them as in regexp_extract(message, '\b{name}=(\S+)', 1)"
+        )
+    })
 }
 
 /// `WARN retries=3` is valid line protocol too, but has neither tags nor a time.

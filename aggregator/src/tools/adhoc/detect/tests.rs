@@ -119,7 +119,8 @@ fn a_header_gives_the_names_and_the_rows_the_types() {
             "[\"a,b\", \"null\": number, n: number]",
         ),
         ("a,b\n1,2\n\u{feff}a,b\n3,4", "[a: number, b: number]"),
-        (",a,b,a\n0,x,1,y", "[skip: 1, a, b: number, skip: 1]"),
+        (",a,b,a\n0,x,1,y", r#"["_1": number, a, b: number, a_2]"#),
+        ("use,n\nuse,1\nx,2", "[use, n: number]"),
         ("# made today\n# a,b\nx,1", "[a, b: number]"),
         ("name,town\nada,london", "[name, town]"),
         ("who,town\nAda,London\nBob,Paris\nCy,Rome", "[who, town]"),
@@ -134,7 +135,7 @@ fn a_header_gives_the_names_and_the_rows_the_types() {
             format!("{{ csv: {format} }}"),
             "{text}"
         );
-        let is_name = |row: &Value| row.as_object().unwrap().iter().any(|(name, it)| it == name);
+        let is_name = |row: &Value| row.as_object().unwrap().iter().all(|(name, it)| it == name);
         assert!(
             !rows(text).is_empty() && !rows(text).iter().any(is_name),
             "{text}"
@@ -152,6 +153,24 @@ fn the_header_may_be_in_any_partition_and_below_a_title() {
     );
     let titled = detect(&["Sales\nOf today,,\nshop,amount,note\na,1,x"]);
     assert_eq!((&*titled.format, titled.remarks.len()), (format, 1));
+}
+
+#[test]
+fn a_remark_says_how_to_read_what_stays_text() {
+    for (text, part) in [
+        ("a,b\nx,1\n,", "rows of NULL."),
+        ("a;b c\nx;1,5\ny;2", "replace(\"b c\", ',', '.')"),
+        (
+            "2026-01-01T12:00:00Z stdout F {\"level\":1}",
+            "json_value(message, '$.level')",
+        ),
+        (
+            "Jan  1 12:00:00 web app: at=info n=5",
+            r"regexp_extract(message, '\bat=(\S+)', 1)",
+        ),
+    ] {
+        assert!(detect(&[text]).remarks.concat().ends_with(part), "{text}");
+    }
 }
 
 #[test]
