@@ -115,7 +115,7 @@ fn records_of_several_lines_are_those_of_the_http_route() {
         assert_eq!(values(&bootstrap, topic, 6), expected.repeat(3));
     }
     let failed = produce("kept", b"{\n\"a\": 1,\n}\n");
-    let reason = "line 3 is not valid JSON: trailing comma; none of this input is written";
+    let reason = "line 3 is not valid JSON: key must be a string; none of this input is written";
     assert!(
         !failed.status.success() && failed.stderr.contains(reason),
         "{}",

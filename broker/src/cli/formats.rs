@@ -22,7 +22,8 @@ pub(super) async fn warn(connect: &ConnectArgs, job: &Declaration, plan: &Plan) 
     for source in sources.unwrap_or_default() {
         let source = printable(&source);
         eprintln!(
-            "{topic}: warning: the records are no plain JSON objects; declare from: {source}{of_statement}"
+            "{topic}: warning: the records are no plain JSON objects; declare from: \
+             {source}{of_statement}"
         );
     }
 }

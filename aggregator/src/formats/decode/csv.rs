@@ -370,7 +370,7 @@ impl<'a> Cell<'a> {
         }))
     }
 
-    /// True for the cell `a` and the name `a_2`, which a repeated or an empty name of a header gets.
+    /// True for the cell `a` and the name `a_2`, as detection numbers repeated and empty names.
     #[inline]
     fn repeats(self, name: &str) -> bool {
         let base = name.trim_end_matches(|letter: char| letter.is_ascii_digit());

@@ -151,7 +151,9 @@ proptest! {
     }
 
     #[test]
-    fn a_printed_array_gives_its_elements(texts in prop::collection::vec("[a\\]}{\"\\\\\n]{0,5}", 0..4)) {
+    fn a_printed_array_gives_its_elements(
+        texts in prop::collection::vec("[a\\]}{\"\\\\\n]{0,5}", 0..4),
+    ) {
         let objects = Vec::from_iter(texts.iter().map(|it| json!({ it: [it, { "n": -1.5e30 }] })));
         let expected = Vec::from_iter(objects.iter().map(Value::to_string));
         let each = String::from_iter(objects.iter().map(|it| format!("{it:#}\n")));

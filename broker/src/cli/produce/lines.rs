@@ -1,9 +1,9 @@
 //! Splits the input of `produce` into lines, however an editor or a shell has saved it.
 //!
-//! A line ends with LF or CR LF. A byte order mark is dropped, and UTF-16, which Windows PowerShell
-//! writes, becomes UTF-8. All other bytes stay as they are.
+//! A line ends with LF or CR LF, or with CR in a text without any LF. A byte order mark is dropped,
+//! and UTF-16, which Windows PowerShell writes, becomes UTF-8. All other bytes stay as they are.
 
-use std::io::{self, BufRead, Read};
+use std::io::{self, BufRead, Cursor, Read, Split};
 
 use streamgauge_ingest::text::{Encoding, byte_order_mark};
 
@@ -13,6 +13,8 @@ pub(super) struct Lines<R> {
     input: R,
     /// `None` before the first line.
     encoding: Option<Encoding>,
+    /// The lines of an input that ends them with CR alone.
+    by_return: Option<Split<Cursor<Vec<u8>>>>,
 }
 
 impl<R: BufRead> Lines<R> {
@@ -20,10 +22,15 @@ impl<R: BufRead> Lines<R> {
         Lines {
             input,
             encoding: None,
+            by_return: None,
         }
     }
 
     fn read(&mut self) -> io::Result<Option<Vec<u8>>> {
+        if let Some(lines) = &mut self.by_return {
+            return lines.next().transpose();
+        }
+        let is_first = self.encoding.is_none();
         let encoding = match self.encoding {
             Some(encoding) => encoding,
             None => self.take_byte_order_mark()?,
@@ -42,6 +49,12 @@ impl<R: BufRead> Lines<R> {
         }
         if line.pop_if(|last| *last == b'\n').is_some() {
             line.pop_if(|last| *last == b'\r');
+        } else if is_first
+            && line.len() <= LINE_BYTES_MAX
+            && std::str::from_utf8(&line).is_ok_and(|text| text.contains('\r'))
+        {
+            self.by_return = Some(Cursor::new(line).split(b'\r'));
+            return self.read();
         }
         match line.len() > LINE_BYTES_MAX {
             true => Err(io::Error::other(
@@ -118,6 +131,11 @@ mod tests {
     fn lines_that_are_no_records_get_a_warning() {
         assert!(doubt_about(b"a,1\rb,2\r").is_some_and(|doubt| doubt.contains("CR alone")));
         assert_eq!(doubt_about(b"{\"a\":1}"), None);
+    }
+
+    #[test]
+    fn lines_may_end_with_cr_alone() {
+        assert_eq!(lines(b"a,1\r\rb,2\r").unwrap(), [&b"a,1"[..], b"", b"b,2"]);
     }
 
     #[test]

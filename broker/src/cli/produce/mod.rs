@@ -1,4 +1,4 @@
-//! `produce TOPIC [FILE…]`: writes the records of the files, or of stdin: usually one for each line.
+//! `produce TOPIC [FILE…]`: writes the records of the files, or of stdin: usually one a line.
 //!
 //! Lines that are available are sent together. Only a record of several lines waits for more, so
 //! one can also type them.
@@ -86,6 +86,8 @@ async fn produce(args: &ProduceArgs, progress: &ProgressBar) -> Result<(), Comma
         if events.is_empty() && !has_only_files {
             output.flush().await?;
         }
+        // The block sets no timer unless it is polled.
+        let paused = async { tokio::time::sleep(PAUSE_MAX).await };
         let event = tokio::select! {
             biased;
             _ = &mut stopped, if !is_stopped => {
@@ -95,9 +97,9 @@ async fn produce(args: &ProduceArgs, progress: &ProgressBar) -> Result<(), Comma
                 continue;
             }
             event = events.recv() => event,
-            () = async { tokio::time::sleep(PAUSE_MAX).await }, if output.is_waiting() && !has_only_files => {
+            () = paused, if output.is_waiting() && !has_only_files => {
                 let (file, line) = (&output.file, output.lines + 1);
-                eprintln!("{file}warning: the input has paused, so line {line} is a record by itself");
+                eprintln!("{file}warning: the input paused, so line {line} is a record by itself");
                 match output.release().await {
                     Ok(()) => continue,
                     Err(error) => break Err(error),

@@ -188,7 +188,10 @@ impl<'l> Table<'l> {
             self.rows.len() > 1 && columns.len() > 2 && columns.iter().any(|it| it.contains(':'));
         let remark = is_likely.then(|| {
             let format = self.format(&columns);
-            format!("The lines may be CSV without a header. If so, name their columns in the format {format}")
+            format!(
+                "The lines may be CSV without a header. If so, name their columns in the \
+                 format {format}"
+            )
         });
         Detection {
             lacks_header: true,
@@ -233,8 +236,8 @@ fn is_name(cell: &str) -> bool {
     matches!(cell, "" | "#") || is_word && !is_sentence && cell.len() <= NAME_BYTES_MAX
 }
 
-/// True if a name stands above numbers or times. Among texts, some column must show that its name is
-/// none of its values, and none the opposite.
+/// True if a name stands above numbers or times. Among texts, some column must show that its name
+/// is none of its values, and none the opposite.
 fn is_header(names: &Cells<'_>, rows: &[Cells<'_>]) -> bool {
     let traits: [fn(&str) -> bool; 3] = [
         |cell| cell.contains(|it: char| it.is_ascii_digit()),

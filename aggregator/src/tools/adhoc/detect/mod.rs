@@ -132,12 +132,18 @@ impl Detection {
 
     fn of_lines(partitions: &[Vec<&[u8]>]) -> Option<Detection> {
         let values = || partitions.iter().flatten();
-        let lines =
-            Vec::from_iter(values().flat_map(|it| trimmed(it).split(|byte| *byte == b'\n')));
-        let step = lines.len().div_ceil(LINES_MAX).max(1);
         LINE_FORMATS.iter().find_map(|(name, is_typical)| {
             let (_, format) = FORMATS.iter().find(|(known, _)| known == name)?;
             let decoder = Decoder::new(format, Projection::default(), &Schemas::default());
+            let mut lines = Vec::new();
+            for value in values().map(|it| trimmed(it)) {
+                // A string of line protocol may hold line breaks.
+                match value.contains(&b'\n') && decoder.to_json(value).is_err() {
+                    true => lines.extend(value.split(|byte| *byte == b'\n')),
+                    false => lines.push(value),
+                }
+            }
+            let step = lines.len().div_ceil(LINES_MAX).max(1);
             let (mut tried, mut typical, mut has_number_value) = (0, 0, false);
             let mut remark = None;
             for line in lines.iter().step_by(step) {
@@ -167,7 +173,7 @@ impl Detection {
     }
 
     /// The simpler format that a query is written for, if any: it reads only `value` as a text, or
-    /// only the `payload` of an envelope. `plan` is that of the query over JSON, which has any field.
+    /// only the `payload` of an envelope. `plan` is that of the query over JSON.
     pub fn simpler_format(&self, topic: &str, plan: &Plan, query: &AdHoc) -> Option<&'static str> {
         let (format, fields) = self.whole?;
         let names = names_read(plan, topic);

@@ -57,6 +57,7 @@ fn formats_of_lines_are_recognized() {
             "# DML\ncpu,host=a busy=1,n=2i\nmem used=5 1767268801",
             "influx",
         ),
+        ("log,host=a text=\"x⏎y\",n=1i", "influx"),
         ("cpu,host=a busy=1⏎cpu,host=b busy=2", "influx"),
         ("<34>1 2026-01-01T12:00:00Z web su 7 - - a=1 b=2", "syslog"),
         (
@@ -242,7 +243,8 @@ proptest! {
         delimiter in "[,;|\t]",
     ) {
         let names = Vec::from_iter(names);
-        prop_assume!(!names.iter().any(|it| ["na", "nan", "zip"].iter().any(|word| it.contains(word))));
+        let is_special = |name: &String| ["na", "zip"].iter().any(|it| name.contains(it));
+        prop_assume!(!names.iter().any(is_special));
         let quoted = |cell: &String| format!("\"{}\"", cell.replace('"', "\"\""));
         prop_assume!(table.iter().all(|row| row.0 != names[0]));
         let mut text = Vec::from_iter(names.iter().map(quoted)).join(&delimiter);
