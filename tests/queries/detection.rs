@@ -119,3 +119,18 @@ fn lines_envelopes_and_lists_have_fields_and_earlier_queries_still_work() {
         "{fields}"
     );
 }
+
+#[test]
+fn a_job_of_a_query_over_unordered_history_declares_no_bound() {
+    let (_broker, bootstrap) = start("queries-unordered");
+    for (topic, minutes, has_bound) in [("up", [1, 3, 5], true), ("down", [5, 3, 1], false)] {
+        let rows = minutes.map(|minute| format!("1,2026-01-01T12:0{minute}:00Z\n"));
+        let file = format!("n,at\n{}", rows.concat());
+        on(&bootstrap, &["produce", topic, "--partition", "0"], &file);
+        let sql = format!("SELECT sum(n) FROM {topic} GROUP BY TUMBLE(at, INTERVAL '1' MINUTE)");
+        let declaration = on(&bootstrap, &["sql", &sql, "--job", "kept"], "");
+        assert_eq!(declaration.contains("max_out_of_orderness"), has_bound);
+        let tested = on(&bootstrap, &["job", "test", "-f", "-"], &declaration);
+        assert_eq!(tested.lines().count(), 3, "{declaration}");
+    }
+}
