@@ -60,17 +60,21 @@ impl Running<'_> {
         Ok(true)
     }
 
-    fn needs_survey(&self) -> bool {
+    /// The job's limits, lowered to what the broker has for it now.
+    pub(super) fn limits(&self) -> Limits {
         let (cluster, declared) = (&self.task.job.cluster, self.task.spec.limits);
         let spare_bytes = (cluster.state_budget()).spare_bytes(cluster.memory_bytes_max());
         let of_broker = cluster.state_bytes_max().min(spare_bytes);
-        let limits = Limits {
+        Limits {
             state_bytes: Some(declared.state_bytes.unwrap_or(usize::MAX).min(of_broker)),
             ..declared
-        };
+        }
+    }
+
+    fn needs_survey(&self) -> bool {
         // A job downstream has results already, and keeps their windows open for this watermark.
         let is_awaited = self.task.derived_times.wanted_ms().is_some();
-        self.combiner.needs_survey(limits, self.is_resumed)
+        self.combiner.needs_survey(self.limits(), self.is_resumed)
             || is_awaited && self.task.plan.writes_before_watermark()
     }
 

@@ -47,6 +47,9 @@ use crate::status::pauses::Pauses;
 const IN_FLIGHT_BYTES_MAX: usize = 16 << 20;
 /// Reading pauses while a merge task is this many internal records behind.
 const MERGE_LAG_MAX: i64 = 8192;
+/// A table holds back its rows only while its state could double, and grow by this much.
+const HEADROOM_BYTES: usize = 64 << 20;
+const HEADROOM_GROUPS: usize = 1_000_000;
 /// How often a job without new records flushes, to mark idle sources and to send covers without
 /// rows.
 const QUIET_TICK_MS: i64 = 250;
@@ -405,6 +408,9 @@ impl<'a> Running<'a> {
 
     /// Call this before a flush after which reading goes on.
     fn note_lag(&mut self) {
+        if !self.task.plan.holds_back_backlogs() || self.may_reach_limit() {
+            return;
+        }
         let lags = self.task.sources.iter().map(|(partition, source)| {
             let end = self.combiner.end_offset(*partition);
             let end = source.stable_offset().min(end);
@@ -413,6 +419,21 @@ impl<'a> Running<'a> {
         });
         let lag = lags.fold(0, u64::saturating_add);
         self.combiner.note_lag(lag);
+    }
+
+    /// True if merge could stop at a limit before it gets the batch that releases held rows.
+    fn may_reach_limit(&self) -> bool {
+        let (groups, bytes) = self.task.status.update(|status| {
+            status.merges.values().fold((0, 0), |(groups, bytes), it| {
+                (it.groups.max(groups), it.state_bytes.max(bytes))
+            })
+        });
+        let is_near = |used: usize, limit: Option<usize>, headroom: usize| {
+            limit.is_some_and(|limit| used.saturating_add(used.max(headroom)) > limit)
+        };
+        let limits = self.limits();
+        is_near(groups, limits.groups, HEADROOM_GROUPS)
+            || is_near(bytes, limits.state_bytes, HEADROOM_BYTES)
     }
 
     fn is_at_gate(&self) -> bool {

@@ -227,3 +227,25 @@ fn the_status_shows_a_window_as_reported_only_after_its_last_result() {
         }
     });
 }
+
+#[test]
+fn a_table_that_reaches_a_limit_in_its_backlog_has_written_its_rows() {
+    for limit in ["groups_per_partition: 50", "state_per_partition: 5KB"] {
+        let mut world = world(&format!(
+            "from: {{ topic: in }}\ngroup_by: [k]\naggregate: {{ n: count(*) }}\n\
+             limits: {{ {limit} }}"
+        ));
+        for batch in 0..30 {
+            let values = (0..500).map(|at| json!({ "k": batch * 10 + at % 10 }));
+            send(&world.cluster, 0, values);
+        }
+        world.cluster.partition("in", 0).slow_down();
+        world.live(|cluster, statuses| async move {
+            let job = || statuses.job("out").unwrap_or_default();
+            wait_until(|| job().state == JobState::Waiting, &statuses).await;
+            settle().await;
+            assert!(job().reason.unwrap().starts_with("limit reached"));
+            assert_eq!(numbers(&cluster, "out").len(), job().merges[&0].groups);
+        });
+    }
+}
