@@ -35,6 +35,8 @@ const INPUTS: [Input; 2] = [
 
 const WINDOW: &str =
     "SELECT shop, count(*) AS n FROM events GROUP BY TUMBLE(ts, INTERVAL '1' MINUTE), shop";
+const WINDOW_BY_USER: &str =
+    "SELECT usr, count(*) AS n FROM events GROUP BY TUMBLE(ts, INTERVAL '1' MINUTE), usr";
 const FILTER: &str = "SELECT id, shop, amount FROM events WHERE amount < 250";
 const NESTED_FILTER: &str =
     "SELECT id, shop, amount FROM (SELECT id, shop, amount FROM events) WHERE amount < 250";
@@ -53,7 +55,7 @@ struct Cost {
     state_bytes: i64,
 }
 
-pub async fn against_a_window(bench: &mut Bench) {
+async fn filled_server(bench: &Bench) -> Server {
     let server = bench.server();
     for input in &INPUTS {
         create(server.address(), input.topic, PARTITIONS, &[]).await;
@@ -64,9 +66,34 @@ pub async fn against_a_window(bench: &mut Bench) {
         );
     }
     settle();
+    server
+}
+
+/// The CPU of jobs that declare no bound on disorder, and so hold the watermark over the backlog.
+pub async fn of_history(bench: &mut Bench) {
+    let server = filled_server(bench).await;
     for round in 0..bench.repeats {
-        let run =
-            async |name: &str, sql: &str| cost(&server, &format!("{name}_{round}"), sql).await;
+        for (name, sql) in [
+            ("shops", WINDOW),
+            ("users", WINDOW_BY_USER),
+            ("lookup", LOOKUP),
+        ] {
+            let with = cost(&server, &format!("{name}_{round}"), (sql, topics::BOUND)).await;
+            let without = cost(&server, &format!("{name}_held_{round}"), (sql, "")).await;
+            assert_eq!(with.results, without.results, "{name} without a bound");
+            bench.add(&format!("{name} with a bound, CPU s"), with.seconds);
+            let row = format!("{name} without a bound, against with");
+            bench.add(&row, without.seconds / with.seconds);
+        }
+    }
+}
+
+pub async fn against_a_window(bench: &mut Bench) {
+    let server = filled_server(bench).await;
+    for round in 0..bench.repeats {
+        let run = async |name: &str, sql: &str| {
+            cost(&server, &format!("{name}_{round}"), (sql, topics::BOUND)).await
+        };
         let window = run("window", WINDOW).await.seconds;
         bench.add("count by shop and minute (W), CPU s", window);
         let top = run("top", named("top").sql).await;
@@ -91,10 +118,10 @@ pub async fn against_a_window(bench: &mut Bench) {
 }
 
 /// Runs a job until it has read the backlog, and its topic has stopped growing.
-async fn cost(server: &Server, topic: &str, sql: &str) -> Cost {
+async fn cost(server: &Server, topic: &str, job: (&str, &str)) -> Cost {
     let mut consumer = Consumer::new(connect(server.address()).await, ConsumerOptions::default());
     let before = server.cpu_seconds();
-    topics::start(server.address(), sql, topic, PARTITIONS).await;
+    topics::start(server.address(), job, topic, PARTITIONS).await;
     let merges = merges_at(server, topic, CLOSING_MS - 1_001).await;
     let mut results = -1;
     loop {

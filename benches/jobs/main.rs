@@ -19,7 +19,7 @@ use streamgauge_benches::table::{cell, spread};
 
 const PARTS: &str = "tumbling,iso,groups,twelve,live,latency,brokers,\
                      sums,logs,filter,lookup,interval,top,deduplication,running,pattern,\
-                     lookup-brokers,interval-brokers,pattern-brokers,state,costs";
+                     lookup-brokers,interval-brokers,pattern-brokers,state,costs,history";
 
 /// A column of the results.
 #[derive(Clone, Copy, PartialEq)]
@@ -83,6 +83,7 @@ impl Bench {
             "live" => live::cpu(self).await,
             "latency" => live::latency(self).await,
             "costs" => costs::against_a_window(self).await,
+            "history" => costs::of_history(self).await,
             "state" => scaling::state(self).await,
             _ => match part.strip_suffix("-brokers") {
                 Some(load) => scaling::three_brokers(self, loads::named(load)).await,

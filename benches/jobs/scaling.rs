@@ -84,7 +84,7 @@ async fn keep(bench: &Bench, load: &Load, sql: &str, count: usize) -> [f64; 3] {
     }
     settle();
     let (seconds, mib) = (server.cpu_seconds(), server.anonymous_mib());
-    topics::start(server.address(), sql, load.name, 1).await;
+    topics::start(server.address(), (sql, topics::BOUND), load.name, 1).await;
     let merges = merges_at(&server, load.name, CLOSING_MS - 1_001).await;
     [
         server.cpu_seconds() - seconds,

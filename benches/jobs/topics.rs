@@ -12,6 +12,8 @@ use crate::events::{self, CLOSING_MS, EVENTS_PER_BATCH, IN_FLIGHT};
 use crate::jobs::{POLL_INTERVAL, TIME_MAX, connect, create};
 use crate::loads::{Input, Size};
 
+pub const BOUND: &str = "max_out_of_orderness: 1s,";
+
 /// Writes an input to partitions with these leaders, which take turns. Each partition of a stream
 /// gets a last record that ends all windows.
 pub fn fill(leaders: &[SocketAddr], input: &Input, events: usize) {
@@ -42,10 +44,11 @@ pub fn fill(leaders: &[SocketAddr], input: &Input, events: usize) {
     }
 }
 
-pub async fn start(broker: SocketAddr, sql: &str, topic: &str, partitions: i32) {
+/// `bound` is [`BOUND`] or empty.
+pub async fn start(broker: SocketAddr, (sql, bound): (&str, &str), topic: &str, partitions: i32) {
     let declaration = format!(
         "topic: {topic}\npartitions: {partitions}\nsql: {}\n\
-         time: {{ field: ts, unit: ms, max_out_of_orderness: 1s, idle_timeout: 1h }}\n",
+         time: {{ field: ts, unit: ms, {bound} idle_timeout: 1h }}\n",
         json!(sql)
     );
     create(broker, topic, partitions, &[("aggregation", &declaration)]).await;
@@ -55,7 +58,7 @@ pub async fn start(broker: SocketAddr, sql: &str, topic: &str, partitions: i32) 
 pub async fn run(broker: SocketAddr, sql: &str, topic: &str, partitions: i32, count: i64) {
     let mut consumer = Consumer::new(connect(broker).await, ConsumerOptions::default());
     let begun = Instant::now();
-    start(broker, sql, topic, partitions).await;
+    start(broker, (sql, BOUND), topic, partitions).await;
     loop {
         let mut written = 0;
         for partition in 0..partitions {
