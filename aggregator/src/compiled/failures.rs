@@ -1,11 +1,12 @@
-//! The values in a job's results that could not be computed, and are NULL, or that are in doubt.
+//! The values in a job's results that could not be computed, and are NULL, or that are in doubt,
+//! and the change events that did not fit their table.
 
 use serde::{Deserialize, Serialize};
 
 /// The example is cut to this length, so that a status can be copied without an allocation.
 const EXAMPLE_BYTES_MAX: usize = 240;
 
-/// See the top of this file.
+/// The values that could not be computed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Written", into = "Written")]
 pub struct Failures {
@@ -13,6 +14,25 @@ pub struct Failures {
     example: [u8; EXAMPLE_BYTES_MAX],
     example_bytes: usize,
     mixed_series: u64,
+}
+
+/// The change events that refer to rows which the job has not read. These counts are part of the
+/// state, and go down when the rows are read after all.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ChangeFaults {
+    /// The deletes and patches that match no row.
+    pub unmatched: u64,
+    /// The rows with an unchanged value that no event has had.
+    pub incomplete: u64,
+}
+
+impl ChangeFaults {
+    pub fn add(&mut self, other: ChangeFaults) {
+        self.unmatched += other.unmatched;
+        self.incomplete += other.incomplete;
+    }
 }
 
 #[derive(Default, Serialize, Deserialize)]

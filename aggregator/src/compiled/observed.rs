@@ -14,7 +14,7 @@ use std::ops::Range;
 
 use streamgauge_protocol::batch::RecordRef;
 
-use super::failures::Failures;
+use super::failures::{ChangeFaults, Failures};
 use super::flow::split_source;
 use crate::formats::decode::cell::Cell;
 use crate::formats::decode::columns::{Block, Outcome};
@@ -53,6 +53,7 @@ pub struct Observed {
     pub(crate) failures: Failures,
     /// The disorder of the records, in the outcome of a trial.
     pub(crate) disorder: Disorder,
+    pub(crate) change_faults: ChangeFaults,
     /// Not in digests. The counts of nodes are known only once a trial or a query has added them.
     pub(crate) passages: BTreeMap<Place, Passage>,
     /// By input: when a sample was last dropped for a newer one.

@@ -70,9 +70,10 @@ fn add_fields_of_plan(schema: &mut Schema) {
     schema.insert("required".to_owned(), serde_json::json!([]));
     schema.insert("oneOf".to_owned(), serde_json::json!(either));
     let changelog = serde_json::json!({
-        "enum": ["append", "upsert", "debezium"],
+        "enum": ["append", "upsert", "debezium", "maxwell", "canal"],
         "description": "What a record means: a new row (`append`, default), the new row of its key, \
-                        which a tombstone deletes (`upsert`), or a change event (`debezium`).",
+                        which a tombstone deletes (`upsert`), or a change event (`debezium`, \
+                        `maxwell`, `canal`).",
     });
     if let Some(properties) = schema
         .get_mut("properties")

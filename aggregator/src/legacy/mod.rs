@@ -5,6 +5,7 @@
 //! | `chain` | flat joins and patterns of the [legacy planner](crate::declaration::planner) |
 //! | `timeline` | the same jobs, for their state |
 //! | `temporal.rs` | the lookups in that planner's trees |
+//! | `debezium.rs` | the scans of Debezium's events in those trees |
 //! | `first_release` | the batches and snapshots that the first release has left in internal topics |
 //!
 //! **Why it stays.** A replay must number its outputs as the release that wrote the log did, and

@@ -136,7 +136,10 @@ fn of_record(reason: &str) -> Option<&'static str> {
         "the record has no value" => {
             "nothing, if these are deletions of a compacted topic; an aggregation reads only values"
         }
-        _ if reason.starts_with("the value is no Debezium event") => {
+        _ if ["Debezium", "Maxwell", "Canal"]
+            .iter()
+            .any(|sender| reason.starts_with(&format!("the value is no {sender} event"))) =>
+        {
             "compare an example with from.changelog: records that are plain rows need upsert"
         }
         "the value is not JSON" => {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use streamgauge_protocol::batch::BatchHeader;
 
 use crate::compiled::flow::split_source;
 use crate::compiled::plan::{EventTime, Plan};
@@ -23,6 +24,8 @@ pub struct Trial {
     now_ms: i64,
     outputs: Outputs,
     disorder: Disorder,
+    /// By source: true if its first batch is not the start of its partition.
+    lacks_start: BTreeMap<i32, bool>,
 }
 
 impl Trial {
@@ -64,6 +67,7 @@ impl Trial {
             now_ms,
             outputs: Outputs::default(),
             disorder: Disorder::default(),
+            lacks_start: BTreeMap::new(),
         }
     }
 
@@ -74,6 +78,8 @@ impl Trial {
 
     /// Takes a batch. The plan must have the schemas of its records.
     pub fn add(&mut self, source: i32, batch: &Bytes) -> Result<(), String> {
+        let is_later = || BatchHeader::parse(batch).is_ok_and(|header| header.base_offset > 0);
+        self.lacks_start.entry(source).or_insert_with(is_later);
         while !self
             .combiner
             .add_batch(source, batch, self.now_ms)
@@ -118,6 +124,10 @@ impl Trial {
         }
         let mut counters = counters_of(&self.combiner, &self.merger);
         counters.observed.disorder = self.disorder;
+        // The newest change events refer to rows that older ones have inserted.
+        if self.lacks_start.values().any(|lacks| *lacks) {
+            counters.observed.change_faults = Default::default();
+        }
         Ok(Outcome {
             outputs: self.outputs,
             counters,

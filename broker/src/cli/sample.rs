@@ -56,12 +56,15 @@ pub(super) async fn read(
             true => sample.has_partial_table |= !is_whole,
             false => keep_newest(&mut records, last as usize),
         }
+        // The keys of a changelog may have the format of its values.
+        let of_values = Some(&source.format).filter(|_| plan.reads_as_changelog(&source.topic));
+        let key_format = source.key_format.as_ref().or(of_values);
         for (partition, records) in records {
             for record in &records {
                 if needs_schemas(&source.format) {
                     decoding::fetch_schema(record, &plan.schemas, connect).await?;
                 }
-                if source.key_format.as_ref().is_some_and(needs_schemas) {
+                if key_format.is_some_and(needs_schemas) {
                     fetch_key_schema(record, &plan.schemas, connect).await?;
                 }
             }

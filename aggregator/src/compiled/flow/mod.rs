@@ -8,6 +8,7 @@ mod compiler;
 mod input;
 mod keys;
 pub(crate) mod pattern;
+mod revise;
 mod selection;
 pub(crate) mod tuple;
 
@@ -26,6 +27,7 @@ pub(crate) use compiler::{FlowCompiler, is_record_key, naming};
 pub use input::Input;
 pub(crate) use input::{Scratch, is_in_key, may_have_time, put_result};
 pub(crate) use keys::{KeyColumns, ShuffleKey};
+pub(crate) use revise::with_numbered_key;
 pub use selection::Written;
 pub(crate) use selection::{Selection, write_object};
 

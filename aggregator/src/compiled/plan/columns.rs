@@ -5,6 +5,8 @@ use std::ops::Range;
 use super::Plan;
 use crate::compiled::flow::{Events, split_source};
 use crate::formats::decode::columns::{Columns, Wanted};
+use crate::formats::format::Format;
+use crate::formats::source::Source;
 
 impl Plan {
     /// The columns that the job reads; `None` if it needs whole records, or has several inputs.
@@ -14,7 +16,11 @@ impl Plan {
 
     /// The columns that the job reads of one of [`Plan::inputs`]; `None` if it needs whole records.
     pub fn wanted_of(&self, input: usize) -> Option<Wanted> {
-        if self.latest.is_some() {
+        // Jobs share their columns, but the planners read Connect's times differently.
+        let is_connect = |it: &(&Source, _)| it.0.format == Format::ConnectJson;
+        let has_own_times =
+            self.has_legacy_planner() && self.inputs().get(input).is_some_and(is_connect);
+        if self.latest.is_some() || has_own_times {
             return None;
         }
         let tree = self.tree.as_ref()?;

@@ -1,16 +1,20 @@
 //! Compiles the scans of a logical plan into the inputs of a tree.
 
+use super::changes::ChangeEvents;
 use super::compile::{Compiler, Need, Stream, Wanted};
 use super::scan::Changes;
 use super::{Edge, Kind, Lateness, Output, Scan};
 use crate::compiled::flow::{Input, is_in_key};
+use crate::formats::decode::change::KeyDecoder;
 use crate::formats::decode::naming::{Metadata, Naming, Origin};
 use crate::formats::decode::{Decoder, Projection};
 use crate::formats::format::Format;
 use crate::formats::source::Source;
+use crate::query::declaration::bindings::Bindings;
 use crate::query::declaration::{Clock, Time};
 use crate::query::event_time::EventTime;
 use crate::query::logical::{self, ChangelogMode, Relation, Scalar, ScanTime};
+use crate::types::regexp::RegexBudget;
 
 impl Compiler<'_> {
     /// False if the condition reads a column that only the rows of a scan have, not its records.
@@ -21,9 +25,11 @@ impl Compiler<'_> {
             Origin::Path(path) => has_key_format && is_in_key(path, true),
             other => *other == Origin::EventTime,
         };
+        // A later event may need the values of a row that fails the condition.
+        let has_events = scan.scans().any(|it| it.changelog.dialect().is_some());
         self.tree.has_legacy_planner
             || condition.compile(&mut slots.0).is_err()
-            || !slots.wanted().iter().any(is_of_row)
+            || !has_events && !slots.wanted().iter().any(is_of_row)
     }
 
     pub fn scan(
@@ -68,6 +74,8 @@ impl Compiler<'_> {
             let mut projection = Projection::with_naming(Naming {
                 time_fields: slots.0.naming.time_fields.clone(),
                 has_legacy_planner: self.tree.has_legacy_planner,
+                has_infinities: !self.tree.has_legacy_planner
+                    && (scan.changelog.dialect().is_some() || source.format == Format::ConnectJson),
                 ..Naming::of_table(Some(&relation.name), &scan.schema)
             });
             let filter = filter.and_then(|it| self.condition(it, &mut projection));
@@ -94,7 +102,7 @@ impl Compiler<'_> {
             let ends_with_window = scan.has_results
                 && !need.is_table
                 && event_time.as_ref().is_some_and(EventTime::is_end_of_result);
-            let (changes, format) = self.changes(scan, source);
+            let (changes, format) = self.changes(scan, source, &projection, &need);
             let of_rows = Source {
                 format,
                 ..source.clone()
@@ -135,6 +143,9 @@ impl Compiler<'_> {
                 ends_at_null: !self.tree.has_legacy_planner,
                 partials,
                 changes,
+                keys: (self.decodes_keys(scan, source))
+                    .then(|| KeyDecoder::new(source, self.schemas))
+                    .flatten(),
                 adds_key,
                 ends_with_window,
                 waits: ends_with_window || need.waits && is_waited_for,
@@ -161,22 +172,62 @@ impl Compiler<'_> {
     }
 
     /// Also returns the format of the rows.
-    fn changes(&self, scan: &logical::Scan, source: &Source) -> (Changes, Format) {
-        match scan.changelog {
-            ChangelogMode::Append => (Changes::None, source.format.clone()),
-            ChangelogMode::Upsert => (Changes::Upserts, source.format.clone()),
-            ChangelogMode::Debezium => {
-                let changes = Changes::Debezium {
-                    envelope: Box::new(Decoder::new(
-                        &source.format,
-                        Projection::default(),
-                        self.schemas,
-                    )),
-                    primary_key: scan.primary_key.clone(),
-                };
-                (changes, Format::Json)
-            }
+    fn changes(
+        &mut self,
+        scan: &logical::Scan,
+        source: &Source,
+        projection: &Projection,
+        need: &Need,
+    ) -> (Changes, Format) {
+        let Some(dialect) = scan.changelog.dialect() else {
+            let format = source.key_format.as_ref().unwrap_or(&source.format);
+            let has_schema = matches!(
+                format,
+                Format::ConnectJson | Format::Avro | Format::Protobuf | Format::JsonSchema
+            );
+            // The versions in a lookup's table are ordered by their times.
+            let is_ordered = has_schema && !need.is_table && self.decodes_keys(scan, source);
+            let changes = match scan.changelog {
+                ChangelogMode::Append => Changes::None,
+                _ if is_ordered => Changes::OrderedUpserts,
+                _ => Changes::Upserts,
+            };
+            return (changes, source.format.clone());
+        };
+        let envelope = Decoder::new(&source.format, projection.of_same_planner(), self.schemas);
+        let primary_key = scan.primary_key.clone();
+        if self.tree.has_legacy_planner {
+            let envelope = Box::new(envelope);
+            let changes = Changes::LegacyDebezium {
+                envelope,
+                primary_key,
+            };
+            return (changes, Format::Json);
         }
+        let included = scan.included.each_ref().map(|pattern| {
+            let pattern = pattern.as_ref()?;
+            let whole = RegexBudget::for_declaration().compile(&format!("^(?:{})$", pattern.text));
+            whole.map_err(|why| self.refuse(pattern, "sql", why)).ok()
+        });
+        let types = scan.schema.types.iter().filter(|it| it.1.converts());
+        let events = ChangeEvents {
+            dialect,
+            envelope,
+            primary_key,
+            typed: types.map(|(name, _)| name.clone()).collect(),
+            included,
+        };
+        (Changes::Events(Box::new(events)), Format::Json)
+    }
+
+    /// See [`Scan::keys`]. Another job's results have one spelling for each key.
+    fn decodes_keys(&self, scan: &logical::Scan, source: &Source) -> bool {
+        let (bindings, topic) = (Bindings::of(&self.declaration.text), &source.topic);
+        let is_derived = bindings.tables.contains(topic) || bindings.results.contains(topic);
+        let is_raw = scan.key_format.as_deref() == Some("raw");
+        !self.tree.has_legacy_planner
+            && (scan.changelog.dialect().is_some()
+                || scan.changelog == ChangelogMode::Upsert && !is_derived && !is_raw)
     }
 
     /// The name with which the time field of a scan may begin.

@@ -11,7 +11,10 @@
 //! **Delay.** An interval join can emit a row long after the row's time. The operators above it go
 //! by a watermark that is held back by that long.
 
+mod changes;
 mod compile;
+#[path = "../../legacy/debezium.rs"]
+mod debezium;
 mod inputs;
 mod join;
 mod lateness;
@@ -40,6 +43,7 @@ use crate::query::logical::{Firing, Frame, JoinBound, LogicalPlan, RankFunction,
 use crate::types::required::Required;
 use crate::windowing::accumulator::AggregateFunction;
 use crate::windowing::window::WindowAssigner;
+pub(crate) use changes::{Action, Change};
 pub(crate) use lateness::Lateness;
 pub(crate) use lookup::{Lookup, Origin as TableOrigin, View};
 pub(crate) use output::Output;

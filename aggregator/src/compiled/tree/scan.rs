@@ -4,36 +4,38 @@
 //! of a stream      its row
 //! with a selection its result; see `flow/input.rs`
 //! of a changelog   until the end, each: flags u8 | bytes: key bytes, then the row if any
+//! of ordered ones  one such upsert | the record's timestamp signed
+//! of change events see `changes.rs`
 //! flags            1 has a row; for a lookup: 2 its time is a substitute, 4 it fails the filter
 //! ```
 
+use std::borrow::Cow;
+
 use streamgauge_protocol::batch::RecordRef;
 
+use super::changes::{Change, ChangeEvents};
 use super::{Edge, Lateness, Loaded, Partials, Tree, View};
-use crate::compiled::flow::tuple::JsonObject;
 use crate::compiled::flow::{
     Events, Input, Scratch, Selection, failed_in, put_result, split_source, write_object,
 };
+use crate::formats::decode::change::KeyDecoder;
 use crate::formats::decode::columns::{Block, Wanted};
 use crate::formats::decode::reading::Reading;
 use crate::formats::decode::rows::Unread;
-use crate::formats::decode::{
-    DecodeError, Decoder, PathStep, RecordInput, Row, compact, repaired, text_at, text_or_bytes,
-};
+use crate::formats::decode::{DecodeError, Decoder, Row, repaired, text_or_bytes};
 use crate::formats::format::Format;
 use crate::query::event_time::EventTime;
 use crate::query::expression::Expression;
 use crate::query::logical::OuterNames;
-use crate::types::codec::{self, CodecError, put_bytes, put_written};
+use crate::types::codec::{self, CodecError, put_bytes, put_signed, put_written};
 
 const HAS_ROW: u8 = 1;
 const HAS_SUBSTITUTE_TIME: u8 = 2;
 const IS_EXCLUDED: u8 = 4;
 
 const NO_KEY: &str = "the record has no key, which a table of upserts needs";
-const NO_EVENT: &str = "the value is no Debezium event: 'op' is none of c, r, u and d";
-const NO_BEFORE: &str = "the Debezium event names no row: declare a PRIMARY KEY, give the record a \
-                         key, or send 'before' (REPLICA IDENTITY FULL)";
+pub(super) const NO_BEFORE: &str = "the Debezium event names no row: declare a PRIMARY KEY, give \
+                                    the record a key, or send 'before' (REPLICA IDENTITY FULL)";
 
 /// How the records of an input become rows.
 #[derive(Debug)]
@@ -44,8 +46,10 @@ pub(crate) struct Scan {
     /// If set, combine sends these instead of events.
     pub partials: Option<Partials>,
     pub(super) changes: Changes,
+    /// Set if a row is identified by the content of its key, and not by the bytes.
+    pub(super) keys: Option<KeyDecoder>,
     /// True if the rows of a changelog end with their key.
-    pub(super) adds_key: bool,
+    pub adds_key: bool,
     /// True for upserts that are final, and forgotten, once the watermark has passed them.
     pub ends_with_window: bool,
     /// See [`Tree::waits`].
@@ -71,8 +75,11 @@ pub(crate) struct Scan {
 pub(super) enum Changes {
     None,
     Upserts,
+    /// Upserts whose keys have a schema, and move to other partitions when that changes.
+    OrderedUpserts,
+    Events(Box<ChangeEvents>),
     /// The input's own decoder reads the JSON of `before` and `after`.
-    Debezium {
+    LegacyDebezium {
         envelope: Box<Decoder>,
         primary_key: Vec<String>,
     },
@@ -89,6 +96,17 @@ impl<'a> Upsert<'a> {
     pub fn decode(reader: &mut codec::Reader<'a>) -> Result<Upsert<'a>, CodecError> {
         let (flags, bytes) = (reader.byte()?, reader.bytes()?);
         Ok(Upsert { flags, bytes })
+    }
+
+    /// An event with one part. A row comes with [`Upsert::has_substitute_time`].
+    pub fn encode(key: &[u8], row: Option<(&[u8], bool)>) -> Vec<u8> {
+        let flags = |(_, is_substitute)| HAS_ROW | (u8::from(is_substitute) * HAS_SUBSTITUTE_TIME);
+        let mut event = vec![row.map_or(0, flags)];
+        put_written(&mut event, |out| {
+            put_bytes(out, key);
+            out.extend_from_slice(row.unwrap_or_default().0);
+        });
+        event
     }
 
     pub fn has_row(&self) -> bool {
@@ -161,16 +179,18 @@ impl Tree {
                 input.put_columns(row, event_time, out)?;
                 event_time
             }
-            Changes::Upserts => {
-                let (mut key, mut encoded) = (record.key.ok_or(NO_KEY)?, Vec::new());
-                if scan.has_join_key {
-                    input.put_key(key, &mut encoded)?;
-                    key = &encoded;
+            Changes::Upserts | Changes::OrderedUpserts => {
+                let raw_key = record.key.ok_or(NO_KEY)?;
+                let mut key = Cow::<[u8]>::Owned(Vec::new());
+                match scan.has_join_key {
+                    true => input.put_key(raw_key, key.to_mut())?,
+                    false => key = reader.identity(raw_key)?,
                 }
-                match input.decode(partition, record, row) {
+                let key: &[u8] = &key;
+                let event_time = match input.decode(partition, record, row) {
                     Ok(()) => {
                         scratch.decoded = Some(number);
-                        let (event_time, passes) = reader.put_row(key, row, out)?;
+                        let (event_time, passes) = reader.put_row([key, raw_key], row, out)?;
                         scratch.is_kept = scan.filter.is_some().then_some(passes);
                         event_time
                     }
@@ -180,9 +200,14 @@ impl Tree {
                         reader.put_deletion(key, record, out)
                     }
                     Err(unread) => return Err(unread),
+                };
+                if matches!(scan.changes, Changes::OrderedUpserts) {
+                    put_signed(out, record.timestamp);
                 }
+                event_time
             }
-            Changes::Debezium {
+            Changes::Events(events) => events.read(&reader, record, out)?,
+            Changes::LegacyDebezium {
                 envelope,
                 primary_key,
             } => reader.put_change_event(envelope, primary_key, record, out)?,
@@ -242,6 +267,23 @@ impl Scan {
         !matches!(self.changes, Changes::None)
     }
 
+    /// True if its events are [`Change`]s.
+    pub fn has_ordered_changes(&self) -> bool {
+        matches!(self.changes, Changes::OrderedUpserts | Changes::Events(_))
+    }
+
+    pub fn next_change<'a>(&self, event: &mut codec::Reader<'a>) -> Result<Change<'a>, CodecError> {
+        match self.changes {
+            Changes::OrderedUpserts => Change::of_upsert(event),
+            _ => Change::decode(event),
+        }
+    }
+
+    /// True if it takes records for changes of one row that the legacy planner keeps apart.
+    pub fn decodes_keys(&self) -> bool {
+        self.keys.is_some() && !self.has_join_key || self.has_ordered_changes()
+    }
+
     /// See [`Scan::has_join_key`].
     pub(super) fn may_have_join_key(&self) -> bool {
         self.view.is_some() && matches!(self.changes, Changes::Upserts) && !self.adds_key
@@ -256,9 +298,9 @@ impl Scan {
 }
 
 /// Reads one record. Its methods return the event time.
-struct Reader<'s> {
-    input: &'s Input,
-    scan: &'s Scan,
+pub(super) struct Reader<'s> {
+    pub input: &'s Input,
+    pub scan: &'s Scan,
     partition: i32,
     earliest_ms: i64,
 }
@@ -281,13 +323,23 @@ impl Reader<'_> {
         }
     }
 
+    /// See [`Input::version_time`].
+    pub fn row_time(&self, row: &Row<'_>) -> Result<(i64, bool), Unread> {
+        match self.scan.view {
+            Some(_) => self.input.version_time(row),
+            None => Ok((self.event_time(row)?, false)),
+        }
+    }
+
     /// Also returns whether the row passes the filter. If not, it deletes the one that it replaces.
-    fn put_row(&self, key: &[u8], row: &Row<'_>, out: &mut Vec<u8>) -> Result<(i64, bool), Unread> {
+    pub fn put_row(
+        &self,
+        [key, shown_key]: [&[u8]; 2],
+        row: &Row<'_>,
+        out: &mut Vec<u8>,
+    ) -> Result<(i64, bool), Unread> {
         let is_version = self.scan.view.is_some();
-        let (event_time, is_substitute) = match is_version {
-            true => self.input.version_time(row)?,
-            false => (self.event_time(row)?, false),
-        };
+        let (event_time, is_substitute) = self.row_time(row)?;
         let (passes, mut outcome) = (self.passes(row)?, Ok(()));
         let flags = match passes {
             true => HAS_ROW,
@@ -300,16 +352,20 @@ impl Reader<'_> {
                 outcome = self.input.put_columns(row, event_time, out);
             }
             if passes && self.scan.adds_key {
-                text_or_bytes(Some(key)).encode(out);
+                text_or_bytes(Some(shown_key)).encode(out);
             }
         });
         outcome.map(|()| (event_time, passes))
     }
 
-    fn put_deletion(&self, key: &[u8], record: &RecordRef<'_>, out: &mut Vec<u8>) -> i64 {
+    pub fn put_deletion(&self, key: &[u8], record: &RecordRef<'_>, out: &mut Vec<u8>) -> i64 {
         out.push(0);
         put_written(out, |out| put_bytes(out, key));
-        // A deletion has no time field, and must not move the watermark of those that do.
+        self.deletion_time(record)
+    }
+
+    /// A deletion has no time field, and must not move the watermark of those that do.
+    pub fn deletion_time(&self, record: &RecordRef<'_>) -> i64 {
         let has_own_time = self.input.is_table || self.scan.ends_with_window;
         match has_own_time || matches!(self.input.event_time, EventTime::Record) {
             true => record.timestamp,
@@ -317,66 +373,20 @@ impl Reader<'_> {
         }
     }
 
-    fn put_change_event(
+    /// Decodes the JSON of a row in place of the record's value.
+    pub fn decode_row<'a>(
         &self,
-        envelope: &Decoder,
-        primary_key: &[String],
-        record: &RecordRef<'_>,
-        out: &mut Vec<u8>,
-    ) -> Result<i64, Unread> {
-        // A tombstone follows each delete event, for the sake of compaction.
-        let json = envelope.to_json(record.value.ok_or(DecodeError::NoData)?)?;
-        let payload = member(&json, "payload").filter(|_| member(&json, "op").is_none());
-        let event = payload.unwrap_or(&json);
-        let (before, after) = match (member(event, "op"), member(event, "after")) {
-            (Some("\"c\"" | "\"r\""), Some(after)) => (None, Some(after)),
-            (Some("\"u\""), Some(after)) => (Some(member(event, "before")), Some(after)),
-            (Some("\"d\""), _) => (Some(member(event, "before")), None),
-            _ => return Err(NO_EVENT.into()),
-        };
-        let key_of = |row: Option<&str>| match (primary_key, record.key, row) {
-            ([], Some(key), _) => Some(key.to_vec()),
-            (_, _, None) => None,
-            ([], None, Some(row)) => Some(compact(row.as_bytes()).into()),
-            (columns, _, Some(row)) => {
-                let mut key = JsonObject::new();
-                for name in columns {
-                    key.member(name)
-                        .push_str(member(row, name).unwrap_or("null"));
-                }
-                Some(key.finish())
-            }
-        };
-        let new_key = after.and_then(|after| key_of(Some(after)));
-        let old_key = match before.map(key_of) {
-            Some(None) if primary_key.is_empty() || after.is_none() => return Err(NO_BEFORE.into()),
-            old_key => old_key
-                .flatten()
-                .filter(|old| Some(old) != new_key.as_ref()),
-        };
-        let mut event_time = record.timestamp;
-        if let Some(key) = old_key {
-            event_time = self.put_deletion(&key, record, out);
-        }
-        if let Some((key, after)) = new_key.zip(after) {
-            let (input, mut row) = (self.input, Row::new());
-            let record = RecordRef {
-                value: Some(after.as_bytes()),
-                ..*record
-            };
-            input
-                .rows
-                .begin(&input.source.topic, &record, &input.decoder, &mut row)?;
-            input
-                .decoder
-                .decode(RecordInput::of(self.partition, &record), &mut row)?;
-            (event_time, _) = self.put_row(&key, &row, out)?;
-        }
-        Ok(event_time)
+        json: &'a str,
+        record: &RecordRef<'a>,
+        row: &mut Row<'a>,
+    ) -> Result<(), Unread> {
+        let value = Some(json.as_bytes());
+        (self.input).decode(self.partition, &RecordRef { value, ..*record }, row)
     }
-}
 
-/// `None` if the member is missing or null.
-fn member<'j>(object: &'j str, name: &str) -> Option<&'j str> {
-    text_at(object, &[PathStep::Field(name.to_owned())]).filter(|text| *text != "null")
+    /// See [`Scan::keys`].
+    #[inline]
+    pub fn identity<'k>(&self, key: &'k [u8]) -> Result<Cow<'k, [u8]>, DecodeError> {
+        (self.scan.keys.as_ref()).map_or(Ok(key.into()), |keys| keys.identity(key))
+    }
 }

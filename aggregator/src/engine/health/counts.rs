@@ -5,7 +5,7 @@ use super::{Warning, WarningKind, filter};
 use crate::compiled::observed::Place;
 use crate::compiled::plan::{Form, Plan};
 use crate::compiled::tree::Kind;
-use crate::engine::merge::{Failures, MergeObserved};
+use crate::engine::merge::{ChangeFaults, Failures, MergeObserved};
 use crate::query::expression::TIME_AS_NUMBER;
 
 /// The counters of combine and merge, summed over all partitions.
@@ -62,6 +62,29 @@ pub fn of_failures(failures: &Failures) -> Option<Warning> {
             &format!("for example {example}; {remedy}"),
         )
     })
+}
+
+/// The warnings for change events that refer to rows which the job has not read.
+pub fn of_change_faults(faults: ChangeFaults) -> Vec<Warning> {
+    let warning = |count, noun, summary, advice| {
+        let summary = format!("{} {summary}", count_text(count, noun));
+        (count > 0).then(|| Warning::new(WarningKind::BadValues, summary, advice))
+    };
+    let unmatched = warning(
+        faults.unmatched,
+        "delete",
+        "matched no row",
+        "the same goes for a MongoDB update without its document. If the topic lacks the start of \
+         the table, let the connector take a snapshot. If its records have no key, give them one, \
+         declare a PRIMARY KEY, or send the whole old row (REPLICA IDENTITY FULL)",
+    );
+    let incomplete = warning(
+        faults.incomplete,
+        "row",
+        "had Debezium's placeholder for a value that no earlier event has, which became NULL",
+        "let the connector take a snapshot, or set REPLICA IDENTITY FULL",
+    );
+    unmatched.into_iter().chain(incomplete).collect()
 }
 
 /// The reason why a job with joins has no result after the end of its records, if no counter has

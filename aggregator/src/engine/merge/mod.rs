@@ -83,8 +83,9 @@ use super::combine::SourceCover;
 use super::snapshot::SnapshotWriter;
 use super::version::Scope;
 use crate::compiled::alert::{Rules, Usual};
-pub use crate::compiled::failures::Failures;
+pub use crate::compiled::failures::{ChangeFaults, Failures};
 use crate::compiled::job::Job;
+use crate::compiled::observed::Observed;
 use crate::types::codec::CodecError;
 use crate::types::levels::LevelError;
 use crate::windowing::accumulator::row::RowLayout;
@@ -570,6 +571,12 @@ impl<J: Job> Merger<J> {
     /// Counted like [`Merger::observed`].
     pub fn failures(&self) -> Failures {
         self.failures
+    }
+
+    pub fn change_faults(&self) -> ChangeFaults {
+        let mut observed = Observed::default();
+        self.operator.add_observed(&mut observed);
+        observed.change_faults
     }
 
     /// The size of the windows' state.

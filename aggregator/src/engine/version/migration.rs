@@ -6,6 +6,8 @@
 use super::cut::has_spans;
 use super::{Begin, Version, Versions};
 use crate::compiled::plan::{EventTime, Plan};
+use crate::compiled::tree::Scan;
+use crate::formats::format::Format;
 use crate::query::declaration::{ResultKey, Start, legacy, planner};
 use crate::query::expression::Typing;
 use crate::validation::binding::{appended_table, has_patterns};
@@ -68,12 +70,28 @@ impl Migration {
         if new.rules.is_none() && new_typing.differs_from(&old_typing) {
             return Some(Migration::Impossible(RETYPED));
         }
+        if let Some(reason) = reads_otherwise(&new) {
+            return Some(Migration::Impossible(reason));
+        }
         if old.state_text() == new.state_text() {
             return Some(Migration::InPlace);
         }
         let obstacle = obstacle(version, &old).or_else(|| obstacle(version, &new));
         Some(obstacle.map_or(Migration::Cutover, Migration::Impossible))
     }
+}
+
+/// Why the current planner can make other rows of the same records.
+fn reads_otherwise(plan: &Plan) -> Option<&'static str> {
+    let mut scans = plan.tree.iter().flat_map(|tree| &tree.scans);
+    if scans.any(Scan::decodes_keys) {
+        return Some("the current planner identifies the rows of a table by their decoded keys");
+    }
+    let mut sources = plan.inputs().into_iter().map(|(source, _)| source);
+    let is_connect = |format: &Format| *format == Format::ConnectJson;
+    sources
+        .any(|it| is_connect(&it.format) || it.key_format.iter().any(is_connect))
+        .then_some("the current planner keeps the microseconds and infinities of Connect's times")
 }
 
 /// Why a cut would lose, repeat or change a result of this plan.
@@ -189,6 +207,17 @@ mod tests {
             (declared(&format!("{LOOKUP}select: [s.k]")), None),
             (declared(&format!("{LOOKUP}{sessions}")), None),
             (declared(&format!("{LOOKUP}{WINDOW}empty: zero")), None),
+            (
+                declared(&format!("{LOOKUP}{WINDOW}").replace("o.key", "o.k")),
+                None,
+            ),
+            (
+                declared(&format!(
+                    "{}{WINDOW}",
+                    LOOKUP.replace("o, ", "o, changelog: debezium, ")
+                )),
+                None,
+            ),
             (declared(pattern), None),
             (declared(&WINDOW.replace("count(*)", "rate(x)")), None),
             (declared("aggregate: { n: increase(x) }"), None),
@@ -205,6 +234,9 @@ mod tests {
             assert_eq!(parts.is_empty(), expected == in_place, "{text}");
             assert_eq!(migration(&text), None);
         }
+        let of_connect = declared(WINDOW).replace("topic: s", "topic: s, format: connect_json");
+        let stays = migration(&planner::marked(&of_connect));
+        assert!(matches!(stays, Some(Migration::Impossible(_))), "{stays:?}");
         assert_eq!(migration(&legacy::marked(&declared(WINDOW))), None);
     }
 

@@ -15,12 +15,18 @@ use base64::prelude::BASE64_STANDARD;
 use serde_json::Value as Json;
 
 use super::binary::{date, decimal, owned_text, time_of_day};
+use super::change::is_placeholder;
 use super::{DecodeError, Field, PathStep, Projection, check_listable, children};
-use crate::types::timestamp::timestamp_text;
+use crate::types::timestamp::{INFINITIES, timestamp_text};
+use crate::types::value::Value;
 
 /// The most schemas that stay parsed, and the longest text of one. Others are parsed each time.
 const SCHEMAS_MAX: usize = 64;
 const SCHEMA_BYTES_MAX: usize = 256 << 10;
+
+/// Debezium writes PostgreSQL's infinities as numbers beyond these, in any unit.
+const INFINITE_DAYS: u64 = 2_146_000_000;
+const INFINITE_STEPS: u64 = 9_223_372_036_825_200_000;
 
 /// Parsed schemas, each with its text.
 type Parsed = Vec<(Box<str>, Arc<Shape>)>;
@@ -29,6 +35,8 @@ type Parsed = Vec<(Box<str>, Arc<Shape>)>;
 pub(super) struct Reader {
     /// True if a path begins with `payload`, as it would with `format: json`.
     reads_payload: bool,
+    /// False for the legacy planner, which cuts times to milliseconds and knows no infinity.
+    is_exact: bool,
     schemas: Arc<RwLock<Parsed>>,
 }
 
@@ -62,6 +70,7 @@ impl Reader {
         let mut first_steps = projection.paths.iter().filter_map(|path| path.first());
         Reader {
             reads_payload: first_steps.any(is_payload),
+            is_exact: !projection.naming.has_legacy_planner,
             schemas: Arc::default(),
         }
     }
@@ -72,7 +81,7 @@ impl Reader {
         let text = text.trim_start_matches('\u{feff}').trim();
         let mut json = String::with_capacity(text.len().min(1024));
         match self.open(text)? {
-            Some((shape, payload)) => shape.write(payload.trim(), &mut json),
+            Some((shape, payload)) => shape.write(payload.trim(), self.is_exact, &mut json),
             None => json.push_str(text),
         }
         // Old versions of Connect write a tombstone as an envelope around null.
@@ -192,20 +201,22 @@ impl Shape {
 
     /// A value that does not fit its type stays as it is, and so fails only where it is used. That
     /// also serves `decimal.format=NUMERIC`.
-    fn write(&self, value: &str, json: &mut String) {
+    fn write(&self, value: &str, is_exact: bool, json: &mut String) {
         let start = json.len();
-        if self.convert(value, json).is_none() {
+        if self.convert(value, is_exact, json).is_none() {
             json.truncate(start);
             json.push_str(value);
         }
     }
 
-    fn convert(&self, value: &str, json: &mut String) -> Option<()> {
+    fn convert(&self, value: &str, is_exact: bool, json: &mut String) -> Option<()> {
         let number = || value.parse::<i64>().ok();
+        let is_infinite = |from| is_exact && number().is_some_and(|it| it.unsigned_abs() >= from);
+        let infinity = || owned_text(INFINITIES[usize::from(value.starts_with('-'))].to_owned());
         let field = match self {
             Shape::Plain => return None,
             Shape::Struct(shapes) => {
-                return write_object(value, json, |name| {
+                return write_object(value, is_exact, json, |name| {
                     let found = shapes.iter().find(|(known, _)| known == name);
                     found.map_or(&Shape::Plain, |(_, shape)| shape)
                 });
@@ -217,15 +228,16 @@ impl Shape {
                         return None;
                     };
                     json.extend(["[", key, ","]);
-                    values.write(value, json);
+                    values.write(value, is_exact, json);
                     json.push(']');
                     Some(())
                 });
             }
-            Shape::Map(values) => return write_object(value, json, |_| values),
+            Shape::Map(values) => return write_object(value, is_exact, json, |_| values),
+            Shape::Array(_) if is_exact && is_placeholder(value) => return None,
             Shape::Array(items) => {
                 return write_array(value, json, |item, json| {
-                    items.write(item, json);
+                    items.write(item, is_exact, json);
                     Some(())
                 });
             }
@@ -235,18 +247,40 @@ impl Shape {
                 let member = |wanted| members.iter().find(|(name, _)| *name == wanted);
                 base64_decimal(member("value")?.1, member("scale")?.1.parse().ok()?)?
             }
+            Shape::Date if is_infinite(INFINITE_DAYS) => infinity(),
+            Shape::Timestamp { .. } if is_infinite(INFINITE_STEPS) => infinity(),
             Shape::Date => date(number()?),
             // MySQL's TIME is a duration, which may be negative.
-            Shape::Time { unit } => time_of_day(number().filter(|time| *time >= 0)? / unit),
+            Shape::Time { unit } => {
+                let time = number().filter(|time| *time >= 0)?;
+                let mut field = time_of_day(time / unit);
+                if let (Field::Value(Value::String(text)), true) = (&mut field, is_exact) {
+                    push_finer_digits(time, *unit, text.to_mut());
+                }
+                field
+            }
             Shape::Timestamp { unit, has_zone } => {
                 let mut text = timestamp_text(number()?.div_euclid(*unit));
                 if !has_zone && text.ends_with('Z') {
                     text.pop();
+                    if is_exact {
+                        push_finer_digits(number()?, *unit, &mut text);
+                    }
                 }
                 owned_text(text)
             }
         };
         field.write_json(json)
+    }
+}
+
+/// Appends the microseconds, and the nanoseconds, if a time has any.
+fn push_finer_digits(time: i64, unit: i64, text: &mut String) {
+    let nanoseconds = time.rem_euclid(unit) * (1_000_000 / unit);
+    match (nanoseconds / 1000, nanoseconds % 1000) {
+        (0, 0) => {}
+        (microseconds, 0) => text.push_str(&format!("{microseconds:03}")),
+        _ => text.push_str(&format!("{nanoseconds:06}")),
     }
 }
 
@@ -258,13 +292,14 @@ fn base64_decimal(value: &str, scale: i64) -> Option<Field<'static>> {
 
 fn write_object<'s>(
     value: &str,
+    is_exact: bool,
     json: &mut String,
     shape_of: impl Fn(&str) -> &'s Shape,
 ) -> Option<()> {
     json.push('{');
     for (at, (name, value)) in members(value)?.into_iter().enumerate() {
         json.extend([if at == 0 { "\"" } else { ",\"" }, name, "\":"]);
-        shape_of(&unescaped(name)).write(value, json);
+        shape_of(&unescaped(name)).write(value, is_exact, json);
     }
     json.push('}');
     Some(())

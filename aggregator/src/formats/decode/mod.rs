@@ -13,6 +13,7 @@
 pub(crate) mod avro;
 mod binary;
 pub(crate) mod cell;
+pub(crate) mod change;
 pub mod columns;
 mod connect;
 mod csv;

@@ -43,6 +43,8 @@ pub(crate) struct Naming {
     pub keeps_computed: bool,
     /// See `Declaration::has_legacy_planner`.
     pub has_legacy_planner: bool,
+    /// True if a declared timestamp may be `infinity` or `-infinity`, as in a database.
+    pub has_infinities: bool,
     /// True if the rows come from a union, so that a column may have the spellings of two sources.
     pub has_union: bool,
     /// True if only the types of expressions are wanted, so that no regular expression is compiled.

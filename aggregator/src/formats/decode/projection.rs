@@ -72,6 +72,19 @@ impl Projection {
         }
     }
 
+    /// An empty projection for another decoder of the same job.
+    pub(crate) fn of_same_planner(&self) -> Projection {
+        Projection::with_naming(Naming {
+            has_legacy_planner: self.naming.has_legacy_planner,
+            ..Naming::default()
+        })
+    }
+
+    /// True if a path begins with this member of the value.
+    pub(crate) fn reads_member(&self, name: &str) -> bool {
+        self.nodes[ROOT].member(name).is_some()
+    }
+
     /// The slot of a path. A new path gets a new slot.
     pub fn slot(&mut self, path: &[PathStep]) -> usize {
         let mut trail = vec![0];

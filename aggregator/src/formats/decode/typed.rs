@@ -7,6 +7,7 @@ use super::cell::Cell;
 use super::columns::{Block, Outcome};
 use super::{DecodeError, Field, Projection, Row, path_text};
 use crate::types::declared::{Conversion, DeclaredType};
+use crate::types::timestamp::INFINITIES;
 use crate::types::value::{Value, nearest_double};
 
 /// The slots whose values are converted. Empty unless a script declares the table.
@@ -46,6 +47,12 @@ impl TypedSlots {
             let (conversion, found) = match &mut *field {
                 Field::Value(value) => match declared.convert(value) {
                     Conversion::Unchanged => continue,
+                    _ if projection.naming.has_infinities
+                        && declared.is_time()
+                        && INFINITIES.contains(&&*value.to_text()) =>
+                    {
+                        continue;
+                    }
                     conversion => (conversion, value.name_as_no_number()),
                 },
                 Field::Nested(json) if *declared == DeclaredType::String => {

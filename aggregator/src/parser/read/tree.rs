@@ -11,10 +11,12 @@ use crate::query::logical::{
 };
 use crate::types::regexp::RegexBudget;
 
-const CHANGELOGS: [(&str, ChangelogMode); 3] = [
+const CHANGELOGS: [(&str, ChangelogMode); 5] = [
     ("append", ChangelogMode::Append),
     ("upsert", ChangelogMode::Upsert),
     ("debezium", ChangelogMode::Debezium),
+    ("maxwell", ChangelogMode::Maxwell),
+    ("canal", ChangelogMode::Canal),
 ];
 
 impl Reader<'_> {
@@ -306,6 +308,12 @@ impl Reader<'_> {
         let checked = plan.and_then(|mut plan| {
             plan.root.bind(&bindings)?;
             plan.root.settle()?;
+            let is_newer = |mode| matches!(mode, ChangelogMode::Maxwell | ChangelogMode::Canal);
+            if self.has_legacy_planner && plan.root.scans().any(|it| is_newer(it.changelog)) {
+                let reason = "the events of Maxwell and Canal need metadata.version 32";
+                let remedy = "raise it with kafka-features";
+                return Err(PlanError::new(&plan.root.place, reason, remedy));
+            }
             check_inputs(&plan).map(|()| plan)
         });
         match checked {

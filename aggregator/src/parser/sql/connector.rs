@@ -86,10 +86,13 @@ impl TableDefinition {
                 refusal.suggest("jobs read and write topics: use 'kafka' or 'upsert-kafka'")
             );
         }
+        let format = self.value_option("format").map(|format| &*format.text);
+        let of_events = format.filter(|it| matches!(*it, "maxwell-json" | "canal-json"));
         let is_known = |name: &str| {
             OPTIONS.contains(&name)
                 || TUNING.iter().any(|it| name.starts_with(it))
                 || is_option_of_lines(name)
+                || of_events.is_some_and(|format| name.split('.').next() == Some(format))
         };
         if let Some((name, _)) = self.options.iter().find(|(name, _)| !is_known(&name.text)) {
             let advice = did_you_mean(&name.text, OPTIONS)
@@ -246,11 +249,17 @@ impl TableDefinition {
             name.map_or("json", |name| &name.text),
             name.unwrap_or(&self.name),
         );
-        scan.changelog = match name.contains("debezium") {
-            true => ChangelogMode::Debezium,
-            false if self.has_upserts() => ChangelogMode::Upsert,
-            false => ChangelogMode::Append,
+        scan.changelog = match name {
+            "maxwell-json" => ChangelogMode::Maxwell,
+            "canal-json" => ChangelogMode::Canal,
+            _ if name.contains("debezium") => ChangelogMode::Debezium,
+            _ if self.has_upserts() => ChangelogMode::Upsert,
+            _ => ChangelogMode::Append,
         };
+        if scan.changelog == ChangelogMode::Canal {
+            let only = |kind| self.value_option(&format!("canal-json.{kind}.include"));
+            scan.included = ["database", "table"].map(|kind| only(kind).cloned());
+        }
         let in_key = self.only_in_key();
         let fields = Vec::from_iter(self.physical().filter(|(name, _)| !in_key.contains(name)));
         let typed = |(name, kind): &(&String, &DeclaredType)| ((*name).clone(), csv_type(kind));
@@ -258,6 +267,7 @@ impl TableDefinition {
         Ok(match (name, fields.as_slice()) {
             // This also reads events without the envelope of Kafka Connect.
             ("debezium-json", _) => Format::ConnectJson,
+            ("maxwell-json" | "canal-json", _) => Format::Json,
             ("debezium-avro-confluent" | "avro-debezium-registry", _) => Format::Avro,
             ("csv", _) => {
                 let skips_rest = self.value_option("csv.skip-rest");
@@ -283,11 +293,9 @@ impl TableDefinition {
                 ));
             }
             _ => structured(name).or_else(|| lines(name)).ok_or_else(|| {
-                unknown_format(
-                    place,
-                    "csv, raw, regex, syslog, cri, access_log, logfmt, influx, \
-                     debezium-json and debezium-avro-confluent",
-                )
+                let others = "csv, raw, regex, syslog, cri, access_log, logfmt, influx, \
+                              maxwell-json, canal-json, debezium-json and debezium-avro-confluent";
+                unknown_format(place, others)
             })?,
         })
     }

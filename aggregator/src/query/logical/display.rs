@@ -22,9 +22,15 @@ impl Relation {
                     ChangelogMode::Append => "",
                     ChangelogMode::Upsert => ", the last row of each key",
                     ChangelogMode::Debezium => ", the last row of each key, from Debezium events",
+                    ChangelogMode::Maxwell => ", the last row of each key, from Maxwell events",
+                    ChangelogMode::Canal => ", the last row of each key, from Canal events",
                 };
+                let included = ["database", "table"].iter().zip(&scan.included);
+                let included = String::from_iter(included.filter_map(|(kind, pattern)| {
+                    Some(format!(", {kind} {}", pattern.as_ref()?.text))
+                }));
                 let topics = list(scan.sources.iter().map(|source| &source.topic));
-                format!("scan {topics}{mode}")
+                format!("scan {topics}{mode}{included}")
             }
             Operator::Filter(condition) => format!("filter {}", condition.text),
             Operator::Project(project) => {

@@ -10,6 +10,7 @@ use super::{
     Aggregate, ChangelogMode, Firing, Join, JoinBound, LogicalPlan, Match, NamedScalar, Operator,
     PlanError, Project, Rank, RankFunction, Relation, Scalar, Scan, ScanTime, SortKey,
 };
+use crate::formats::decode::change::Dialect;
 use crate::formats::decode::naming::Schema;
 use crate::formats::source::Source;
 use crate::query::declaration::{Column, Declaration, Pattern, Text, Within};
@@ -363,6 +364,16 @@ fn ranked(input: Relation, top: &Top, has_windows: bool) -> Relation {
 }
 
 impl ChangelogMode {
+    /// `None` unless the records are change events.
+    pub fn dialect(self) -> Option<Dialect> {
+        match self {
+            ChangelogMode::Append | ChangelogMode::Upsert => None,
+            ChangelogMode::Debezium => Some(Dialect::Debezium),
+            ChangelogMode::Maxwell => Some(Dialect::Maxwell),
+            ChangelogMode::Canal => Some(Dialect::Canal),
+        }
+    }
+
     /// The mode in which a temporal join reads a topic.
     pub fn as_table(self) -> ChangelogMode {
         match self {

@@ -96,6 +96,8 @@ pub(crate) struct Scan {
     pub has_results: bool,
     /// The columns of PRIMARY KEY.
     pub primary_key: Vec<String>,
+    /// The regular expressions for the databases and the tables whose change events count.
+    pub included: [Option<Text>; 2],
     /// The option `key.format` of a script, for exports.
     pub key_format: Option<String>,
     /// `None` until the script or an operator names it. The job's `time` is the default.
@@ -142,6 +144,9 @@ pub(crate) enum ChangelogMode {
     Upsert,
     /// A change event with `before`, `after` and `op`.
     Debezium,
+    /// Change events with `data`, `old` and `type`. Only the current planner reads these.
+    Maxwell,
+    Canal,
 }
 
 #[derive(Clone, Debug, Default)]

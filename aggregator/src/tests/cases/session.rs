@@ -43,7 +43,7 @@ pub const NOON_MS: i64 = 1_767_268_800_000;
 /// | `table` | Prints what all records so far amount to in the end. See [`final_rows`]. |
 /// | `explain` | Prints the plan. |
 /// | `warnings` | Prints the warnings about the declaration. |
-/// | `failures` | Prints the warnings about the results that `flush` has computed. |
+/// | `failures` | Prints the warnings about the results and change events up to `flush`. |
 /// | `flush` | Prints the new output. |
 /// | `show key bounds letter` | Also prints result keys, window bounds or dead letter values. |
 ///
@@ -122,7 +122,9 @@ impl Session {
             "failures" => {
                 let failures = self.rig().merger.failures();
                 let warnings = [of_failures(&failures), of_mixed_series(&failures)];
-                output = Ok(in_lines(warnings.into_iter().flatten().map(|it| it.text)));
+                let of_changes = crate::health::of_change_faults(self.rig().merger.change_faults());
+                let warnings = warnings.into_iter().flatten().chain(of_changes);
+                output = Ok(in_lines(warnings.map(|it| it.text)));
             }
             "show" => self.shown = argument,
             _ => panic!("unknown command '{word}'"),

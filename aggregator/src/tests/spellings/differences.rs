@@ -16,6 +16,10 @@ type Rule = (&'static str, fn(&Difference<'_>) -> bool);
 
 const MEANT: &[Rule] = &[
     (
+        "the legacy planner keeps its reading of change events, since a replay must not differ",
+        |it| it.spelling == LegacyPlanner && it.case.name.contains("queries/change_events.txt"),
+    ),
+    (
         "the order of reading decides which live records are late, and which stored ones if the \
          job declares a bound; ad hoc, none is",
         |it| {

@@ -1,5 +1,6 @@
 //! Queries that run as a tree of operators. Their examples are in `testdata/queries`.
 
+mod changes;
 mod model;
 
 use std::collections::BTreeMap;
@@ -73,7 +74,11 @@ pub(super) fn run(plan: &Plan, records: &[Sent], batch: usize, partitions: i32) 
     rig.flush();
     rig.move_watermarks(END_MS);
     rig.flush();
-    let mut outputs = rig.outputs;
+    table_of(plan, rig.outputs)
+}
+
+/// Keeps the last value of each key, if the results are upserts.
+fn table_of(plan: &Plan, mut outputs: Outputs) -> Outputs {
     if plan.writes_upserts() || !plan.writes_records() {
         let mut table: BTreeMap<Option<Bytes>, ResultRecord> = BTreeMap::new();
         for result in outputs.results {

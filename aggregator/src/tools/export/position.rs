@@ -7,7 +7,6 @@
 use super::expression::{Translator, Type};
 use super::literal;
 use crate::formats::decode::naming::{Metadata, Origin};
-use crate::query::logical::ChangelogMode;
 
 pub(super) const TIME_CHARS: usize = 15;
 pub(super) const POSITION_CHARS: usize = TIME_CHARS + 2 + 2 + 6 + 19;
@@ -21,7 +20,7 @@ impl Translator<'_> {
     pub fn position_of_record(&mut self, at: usize) -> Result<Option<String>, String> {
         let scan = self.inputs[at].scan;
         // Flink gives the retraction of a row the metadata of the later event.
-        if scan.changelog == ChangelogMode::Debezium {
+        if scan.changelog.dialect().is_some() {
             return Ok(None);
         }
         let time = time_prefix(&sortable_ms(&self.time_attribute(at)?));

@@ -81,7 +81,11 @@ impl Translator<'_> {
             ("scan.watermark.emit.strategy", "on-event"),
             ("scan.watermark.idle-timeout", &idle_timeout),
         ];
-        let of_format = input.layout.options(&fields, self.options);
+        let mut of_format = input.layout.options(&fields, self.options);
+        for (kind, pattern) in ["database", "table"].iter().zip(&input.scan.included) {
+            let name = || format!("value.canal-json.{kind}.include");
+            of_format.extend(pattern.iter().map(|it| (name(), it.text.clone())));
+        }
         options.extend(of_format.iter().map(|(name, value)| (&**name, &**value)));
         options.extend(key.format.map(|format| ("key.format", format)));
         options.extend(key.is_raw.then_some(("value.fields-include", "EXCEPT_KEY")));
@@ -136,7 +140,7 @@ impl Translator<'_> {
         let is_json = matches!(input.layout, Layout::Json) && !uses_key;
         let of_script = input.scan.key_format.as_deref();
         let (typed, format) = match (changelog(input), typed, of_script) {
-            (ChangelogMode::Debezium, Some(typed), _) if !uses_key => (typed, None),
+            (mode, Some(typed), _) if mode.dialect().is_some() && !uses_key => (typed, None),
             (ChangelogMode::Upsert, Some(typed), Some("json")) if is_json => (typed, Some("json")),
             (ChangelogMode::Upsert, Some(typed), Some("raw")) if is_json && is_text(&typed) => {
                 (typed, Some("raw"))

@@ -31,6 +31,9 @@ const USUAL_YEARS: RangeInclusive<i64> = 1971..=9998;
 /// The years 1970 to 9999 in milliseconds.
 const WRITTEN_MS: Range<i64> = 0..253_402_300_800_000;
 
+/// PostgreSQL's times after and before all others. They sort that way as texts too.
+pub(crate) const INFINITIES: [&str; 2] = ["infinity", "-infinity"];
+
 /// Text such as `2026-11-22T10:00:00.000Z`. Years that have no such text are given in milliseconds.
 pub fn timestamp_text(milliseconds: i64) -> String {
     if !WRITTEN_MS.contains(&milliseconds) {

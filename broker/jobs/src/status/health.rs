@@ -212,11 +212,14 @@ impl Health {
         if !status.sources.is_empty() {
             warnings.extend(health::of_counts(plan, &status.counts()));
             let mut failures = streamgauge_aggregator::merge::Failures::default();
+            let mut faults = streamgauge_aggregator::merge::ChangeFaults::default();
             for merge in status.merges.values() {
                 failures.add(&merge.progress.failures);
+                faults.add(merge.progress.change_faults);
             }
             warnings.extend(health::of_failures(&failures));
             warnings.extend(health::of_mixed_series(&failures));
+            warnings.extend(health::of_change_faults(faults));
         }
         warnings.extend(health::of_skipped_rules(plan));
         warnings.extend(status.appends_revisions.then(Warning::of_counted_revisions));

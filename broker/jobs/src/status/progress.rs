@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use streamgauge_aggregator::health::Conditions;
 use streamgauge_aggregator::job::Job;
-use streamgauge_aggregator::merge::{Failures, Merger};
+use streamgauge_aggregator::merge::{ChangeFaults, Failures, Merger};
 use streamgauge_aggregator::plan::Plan;
 use streamgauge_aggregator::version::flow_reach_ms;
 
@@ -78,6 +78,7 @@ pub struct MergeProgress {
     /// The values in those outputs that could not be computed.
     pub failures: Failures,
     pub conditions: Conditions,
+    pub change_faults: ChangeFaults,
 }
 
 impl MergeProgress {
@@ -89,6 +90,7 @@ impl MergeProgress {
             batches_committed: committed,
             failures: merger.failures(),
             conditions: Conditions::of(merger),
+            change_faults: merger.change_faults(),
         }
     }
 }

@@ -9,6 +9,7 @@
 //! gives the same results in the same order.
 
 mod aggregate;
+mod change_table;
 mod changes;
 mod first_seen;
 mod join;
@@ -46,6 +47,7 @@ use crate::windowing::emission::Emission;
 use crate::windowing::partial::{Event, RowBytes, SourceRecord};
 use crate::windowing::watermark::{END_OF_TIME, WATERMARK_MIN};
 use crate::windowing::window::Window;
+use change_table::ChangeTable;
 use changes::{Changes, Head};
 pub(super) use revised::LatestOperator;
 
@@ -65,6 +67,9 @@ pub(super) struct TreeOperator {
     tree: Arc<Tree>,
     /// One for each node.
     stages: Vec<Box<dyn Stage>>,
+    /// One for each scan with ordered changes. It does the work of the scan's node `Latest`, or
+    /// feeds the table of a lookup.
+    tables: Vec<Option<ChangeTable>>,
     /// One for each node, and an unused one for the root. All are empty between two reports.
     inboxes: Vec<Changes>,
     /// One for each node. `None` if its condition counts as the job's `having`.
@@ -258,6 +263,9 @@ impl TreeOperator {
             first_time: None,
             tree: Arc::clone(tree),
             stages: tree.nodes.iter().map(stage).collect(),
+            tables: (tree.scans.iter())
+                .map(|scan| scan.has_ordered_changes().then(ChangeTable::default))
+                .collect(),
             inboxes: (0..=tree.nodes.len()).map(|_| Changes::default()).collect(),
             done: 0,
             is_paced: matches!(job.emission(), Emission::Every(_)),

@@ -2,19 +2,22 @@
 //!
 //! Each item of a snapshot begins with a byte that says whose it is: the number of a node among
 //! those with state, or [`HEAD`]. Nodes without state do not count, so that a later version may
-//! project differently.
+//! project differently. The tables of changes follow the nodes.
 
+use super::change_table::{ChangeTable, Output, Target};
 use super::changes::{Changes, Head};
 use super::{Clock, Context, STEP_ROWS, State, StateMut, TreeOperator, has_ended};
 use crate::compiled::flow::{Written, split_source};
 use crate::compiled::observed::{Observed, Place};
-use crate::compiled::tree::{Kind, Node, Upsert};
+use crate::compiled::tree::{Action, Kind, Node, Upsert};
 use crate::engine::merge::groups::Fetched;
 use crate::engine::merge::operator::{Added, Due, Extent, Operator, Reporter, StateSize};
 use crate::engine::merge::store::{put_item, put_items};
-use crate::query::logical::Firing;
+use crate::formats::decode::reading::Reading;
+use crate::formats::decode::rows::Unread;
+use crate::query::logical::{Firing, JoinBound};
 use crate::types::codec::{CodecError, Reader, put_signed};
-use crate::windowing::partial::{Event, RowBytes};
+use crate::windowing::partial::{Event, RowBytes, SourceRecord};
 use crate::windowing::window::Window;
 
 /// The item with the state that belongs to no node.
@@ -22,13 +25,97 @@ const HEAD: u8 = 255;
 
 impl TreeOperator {
     fn states(&self) -> impl Iterator<Item = State<'_>> {
-        self.stages.iter().map(|stage| stage.state())
+        let tables = self.tables.iter().flatten();
+        let states = self.stages.iter().map(|stage| stage.state());
+        states.chain(tables.map(|table| State::Store(table.store())))
     }
 
     fn states_mut(&mut self) -> impl Iterator<Item = (&Node, StateMut<'_>)> {
         let states = self.stages.iter_mut().map(|stage| stage.state_mut());
         let all = self.tree.nodes.iter().zip(states);
-        all.filter(|(_, state)| !matches!(state, StateMut::None))
+        let tables = self.tree.scans.iter().zip(&mut self.tables);
+        let tables = tables.filter_map(|(scan, table)| {
+            let node = self.tree.nodes.get(scan.parent.node)?;
+            Some((node, StateMut::Store(table.as_mut()?.store_mut())))
+        });
+        (all.filter(|(_, state)| !matches!(state, StateMut::None))).chain(tables)
+    }
+
+    /// Adds the event of a scan that has a view.
+    fn add_versions(
+        &mut self,
+        event: &Event<'_>,
+        late_at: i64,
+        reporter: &mut dyn Reporter,
+    ) -> Result<(), CodecError> {
+        let scan = &self.tree.scans[split_source(event.position.partition).0];
+        let (at, Some(view)) = (scan.parent.node, &scan.view) else {
+            return Ok(());
+        };
+        let clock = Clock {
+            closed_at: self.late_at,
+            over_at: self.late_at,
+            late_at,
+            and_open: false,
+            holds_back: false,
+        };
+        let (node, inbox) = (&self.tree.nodes[at], &mut self.inboxes[at]);
+        let mut context = Context::new(&self.tree, node, clock, inbox, reporter);
+        self.stages[at].add_versions(event, view, &mut context)
+    }
+
+    /// Adds the event of a scan that has a [table](TreeOperator::tables).
+    fn add_changes(
+        &mut self,
+        event: &Event<'_>,
+        late_at: i64,
+        reporter: &mut dyn Reporter,
+    ) -> Result<(), CodecError> {
+        let (number, mut versions) = (split_source(event.position.partition).0, Vec::new());
+        let (scan, mut reader) = (
+            &self.tree.scans[number],
+            Reader::new("event", event.payload),
+        );
+        let (node, table) = (&self.tree.nodes[scan.parent.node], &mut self.tables[number]);
+        let (Some(table), Some(above)) = (table, node.parent) else {
+            return Err(reader.invalid("the input has no table"));
+        };
+        let target = match &node.kind {
+            Kind::Join(join) => Target::Versions {
+                events: &mut versions,
+                has_history: join.bound == JoinBound::AsOfEventTime,
+            },
+            _ => {
+                self.inboxes[above.node].turn_to(above.side);
+                Target::Rows(&mut self.inboxes[above.node])
+            }
+        };
+        let mut out = Output {
+            input: &self.tree.inputs[number],
+            adds_key: scan.adds_key,
+            target,
+        };
+        while !reader.is_empty() {
+            let change = scan.next_change(&mut reader)?;
+            if let (Err(Unread(Reading::Bad { reason })), Action::Patch(patch)) = (
+                table.apply(&change, event.position, &mut out),
+                change.action,
+            ) {
+                reporter.unreadable(
+                    reason.into(),
+                    SourceRecord::at(event.position, patch.into()),
+                );
+            }
+        }
+        for (position, payload) in &versions {
+            let version = Event {
+                position: *position,
+                follows_gap: event.follows_gap,
+                payload,
+            };
+            self.add_versions(&version, late_at, reporter)?;
+        }
+        Ok(())
     }
 
     /// The node that takes a partial, and the partial without its tag.
@@ -110,20 +197,15 @@ impl Operator for TreeOperator {
             return Ok(Added::Late(span));
         }
         keep_earlier(&mut self.first_time, position.event_time);
-        let inbox = &mut self.inboxes[scan.parent.node];
-        if let Some(view) = &scan.view {
-            let clock = Clock {
-                closed_at: self.late_at,
-                over_at: self.late_at,
-                late_at,
-                and_open: false,
-                holds_back: false,
-            };
-            let node = &self.tree.nodes[scan.parent.node];
-            let mut context = Context::new(&self.tree, node, clock, inbox, reporter);
-            self.stages[scan.parent.node].add_versions(event, view, &mut context)?;
+        if scan.has_ordered_changes() {
+            self.add_changes(event, late_at, reporter)?;
             return Ok(Added::Counted);
         }
+        if scan.view.is_some() {
+            self.add_versions(event, late_at, reporter)?;
+            return Ok(Added::Counted);
+        }
+        let inbox = &mut self.inboxes[scan.parent.node];
         inbox.turn_to(scan.parent.side);
         if !scan.is_changelog() {
             let head = Head {
@@ -239,6 +321,9 @@ impl Operator for TreeOperator {
         for (place, own) in passages.filter(|(_, own)| own.kept + own.left_out > 0) {
             observed.passages.entry(place).or_default().add(own);
         }
+        for table in self.tables.iter().flatten() {
+            observed.change_faults.add(table.faults());
+        }
     }
 
     fn size(&self) -> StateSize {
@@ -343,6 +428,7 @@ impl Operator for TreeOperator {
         for table in self.stages.iter_mut().filter_map(|stage| stage.table()) {
             table.rebuild_index();
         }
+        (self.tables.iter_mut().flatten()).for_each(ChangeTable::recount);
         for (_, state) in self.states_mut() {
             match state {
                 StateMut::None => {}

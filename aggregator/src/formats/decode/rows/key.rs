@@ -22,11 +22,11 @@ pub(crate) struct KeyReader {
 }
 
 impl KeyReader {
-    pub fn new(format: &Format, schemas: &Schemas) -> KeyReader {
+    pub fn new(format: &Format, of_values: &Projection, schemas: &Schemas) -> KeyReader {
         let mut scalar = Projection::default();
         scalar.slot(&[PathStep::Field("v".to_owned())]);
         KeyReader {
-            decoder: Decoder::new(format, Projection::default(), schemas),
+            decoder: Decoder::new(format, of_values.of_same_planner(), schemas),
             scalar,
         }
     }

@@ -46,7 +46,7 @@ impl Rows {
             key: source
                 .key_format
                 .as_ref()
-                .map(|format| KeyReader::new(format, schemas)),
+                .map(|format| KeyReader::new(format, &projection, schemas)),
             nulls_bad_values: source.bad_values == BadValues::Null,
         };
         (rows, Decoder::new(format, projection, schemas))

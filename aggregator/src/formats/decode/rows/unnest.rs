@@ -72,7 +72,7 @@ impl Unnest {
             }
         };
         // Some formats have a second name for a field, but only if it is read.
-        let mut of_list = Projection::default();
+        let mut of_list = projection.of_same_planner();
         of_list.slot(&Vec::from_iter(
             source.unnest.iter().cloned().map(PathStep::Field),
         ));

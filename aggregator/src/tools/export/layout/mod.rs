@@ -12,6 +12,7 @@ use prost_reflect::MessageDescriptor;
 
 use super::expression::Type;
 use super::{ExportOptions, quoted};
+use crate::formats::decode::change::Dialect;
 use crate::formats::format::{Csv, CsvType, FORMATS, Format, Plain};
 use crate::formats::schema::avro::Schema;
 use crate::formats::source::Source;
@@ -20,7 +21,7 @@ use crate::query::logical::ChangelogMode;
 pub(super) enum Layout<'d> {
     Json,
     /// Change events in JSON.
-    Debezium,
+    Changes(Dialect),
     Csv(&'d Csv),
     Plain(Plain),
     Avro(Schema),
@@ -53,10 +54,14 @@ impl<'d> Layout<'d> {
             let missing = "Flink needs the types of the fields; give a schema with --schema";
             (options.schemas.get(topic)).ok_or_else(|| format!("{missing} {topic}=FILE"))
         };
-        let is_debezium = changelog == ChangelogMode::Debezium;
+        if let Some(dialect) = changelog.dialect() {
+            let is_json = matches!(source.format, Format::Json | Format::ConnectJson);
+            let reason = || format!("from.format: {dialect:?}'s events are exported only in JSON");
+            return is_json
+                .then_some(Layout::Changes(dialect))
+                .ok_or_else(reason);
+        }
         let layout = || match &source.format {
-            Format::Json | Format::ConnectJson if is_debezium => Ok(Layout::Debezium),
-            _ if is_debezium => Err("Debezium's events are exported only in JSON".to_owned()),
             Format::Json => Ok(Layout::Json),
             Format::Csv(csv) if csv.pattern().is_some() => Err("regex is not exported".to_owned()),
             Format::Csv(csv) if csv.skips_any() => {
@@ -89,7 +94,7 @@ impl<'d> Layout<'d> {
     /// `None` if any type will do. `number` is the type for numbers that are stored as text.
     pub fn field(&self, path: &[String], number: &str) -> Result<Option<Stored>, String> {
         let stored = match self {
-            Layout::Json | Layout::Debezium => return Ok(None),
+            Layout::Json | Layout::Changes(_) => return Ok(None),
             Layout::Csv(csv) => {
                 let column = csv.columns.iter().find(|(name, _)| path == [name.clone()]);
                 column.map(|(_, kind)| of_cell(*kind, number))
@@ -130,7 +135,10 @@ impl<'d> Layout<'d> {
         let times = ("timestamp-format.standard", "ISO-8601".to_owned());
         let (format, own) = match self {
             Layout::Json => ("json", vec![lenient, times]),
-            Layout::Debezium => ("debezium-json", vec![lenient, times]),
+            Layout::Changes(Dialect::Debezium) => ("debezium-json", vec![lenient, times]),
+            // Both write MySQL's times with a space, which is Flink's default.
+            Layout::Changes(Dialect::Maxwell) => ("maxwell-json", vec![lenient]),
+            Layout::Changes(Dialect::Canal) => ("canal-json", vec![lenient]),
             Layout::Csv(csv) => {
                 let delimiter = ("field-delimiter", char::from(csv.delimiter).to_string());
                 ("csv", vec![delimiter, lenient])
@@ -156,7 +164,11 @@ impl<'d> Layout<'d> {
     pub fn note(&self) -> Option<String> {
         match self {
             Layout::Json | Layout::Plain(_) => None,
-            Layout::Debezium => Some(
+            Layout::Changes(Dialect::Maxwell) => {
+                Some("Flink skips the rows of Maxwell's bootstrap.".to_owned())
+            }
+            Layout::Changes(Dialect::Canal) => Some("Flink skips Canal's TRUNCATE.".to_owned()),
+            Layout::Changes(Dialect::Debezium) => Some(
                 "Flink needs 'before' in Debezium's events. If they have Kafka Connect's envelope, \
                  set 'value.debezium-json.schema-include' = 'true'."
                     .to_owned(),

@@ -71,6 +71,19 @@ fn each_shape_gets_its_tables_and_views() {
             "from: { topic_pattern: 'a-.*' }\naggregate: { n: count(*) }",
             &["'topic-pattern' = 'a-.*'"],
         ),
+        (
+            "from: { topic: a, changelog: maxwell }\naggregate: { n: sum(x) }",
+            &["'value.format' = 'maxwell-json'", "'connector' = 'kafka'"],
+        ),
+        (
+            "sql: CREATE TABLE a (id INT, x INT, PRIMARY KEY (id) NOT ENFORCED) WITH ('format' = \
+             'canal-json', 'canal-json.table.include' = 'o.*'); SELECT SUM(x) AS n FROM a",
+            &[
+                "'value.format' = 'canal-json'",
+                "'value.canal-json.table.include' = 'o.*'",
+                "PRIMARY KEY (`id`)",
+            ],
+        ),
         (upserts, &["`$key` STRING", "`x` DECIMAL", "JSON_OBJECT()"]),
         (
             &script("SELECT SUM(twice) AS x FROM s"),

@@ -1,0 +1,387 @@
+//! The current rows of a database's table, from the [`Change`]s of one scan.
+//!
+//! The changes of a row may be in several partitions: a key moves when its schema changes, and rows
+//! without a key and truncations go to any partition. So each change has a [`Stamp`], and the rows
+//! depend on the stamps, not on the order of reading. A deleted row leaves a *marker*, which tells
+//! a change that was overtaken from a new one.
+//!
+//! ```text
+//! key of an entry   kind u8 | table bytes | identity
+//! ```
+
+mod entry;
+
+use std::ops::{AddAssign, SubAssign};
+
+use super::Functions;
+use super::changes::{Changes, Head};
+use crate::compiled::failures::ChangeFaults;
+use crate::compiled::flow::{Input, with_numbered_key};
+use crate::compiled::tree::{Action, Change, Upsert};
+use crate::engine::merge::store::{AnyStore, Store};
+use crate::formats::decode::change::patched;
+use crate::formats::decode::rows::Unread;
+use crate::types::codec::{Reader, put_bytes};
+use crate::windowing::accumulator::Position;
+use entry::{Entry, Image, Stamp};
+
+/// The most markers. The oldest goes first.
+const MARKERS_MAX: u64 = if cfg!(test) { 64 } else { 32_768 };
+
+/// The kinds of keys. A bag counts equal rows without a key, and each of them is a copy.
+const ROW: u8 = 0;
+const BAG: u8 = 1;
+const COPY: u8 = 2;
+const MOVED: u8 = 3;
+const TRUNCATED: u8 = 4;
+const UNMATCHED: u8 = 5;
+
+/// See the top of this file.
+#[derive(Debug, Default)]
+pub(super) struct ChangeTable {
+    entries: Store<Entry>,
+    /// The sum over all entries. Snapshots do not have this.
+    counts: Counts,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Counts {
+    markers: u64,
+    unmatched: u64,
+    incomplete: u64,
+}
+
+/// The scan of a table, and the target of the rows that change.
+pub(super) struct Output<'o> {
+    pub input: &'o Input,
+    pub adds_key: bool,
+    pub target: Target<'o>,
+}
+
+pub(super) enum Target<'t> {
+    /// Takes retractions and inserts.
+    Rows(&'t mut Changes),
+    /// Takes the events of a lookup's table. With `has_history`, also those that were overtaken.
+    Versions {
+        events: &'t mut Vec<(Position, Vec<u8>)>,
+        has_history: bool,
+    },
+}
+
+impl ChangeTable {
+    /// Fails if a patch gives an unreadable row.
+    pub fn apply(
+        &mut self,
+        change: &Change<'_>,
+        mut position: Position,
+        out: &mut Output<'_>,
+    ) -> Result<(), Unread> {
+        position.event_time = change.time.unwrap_or(position.event_time);
+        let (order, table) = (change.order, change.table);
+        let stamp = Stamp { order, position };
+        let key = key_of(ROW, table, change.identity);
+        let image = Image::of(change, stamp);
+        if let Some(Entry::Truncated(truncation)) = self.entries.get(&key_of(TRUNCATED, table, &[]))
+            && stamp.precedes(truncation)
+        {
+            if let Some(image) = image.filter(|_| !change.is_keyless) {
+                out.overtaken(&key, Some(&image), Some(truncation.position));
+            }
+            return Ok(());
+        }
+        match (&change.action, image) {
+            (Action::Truncate, _) => self.truncate(table, stamp, out),
+            (_, image) if change.is_keyless => self.count(change, stamp, image, out),
+            (_, Some(image)) => self.set(change, &key, image, out),
+            (Action::Patch(description), _) => self.patch(change, &key, description, stamp, out)?,
+            (_, None) => self.delete(change, &key, stamp, out),
+        }
+        while self.counts.markers > MARKERS_MAX {
+            let Some(oldest) = self.entries.fire(|_, entry| std::mem::take(entry)) else {
+                break;
+            };
+            self.counts -= oldest.counts();
+            self.note_unmatched(oldest.counts().unmatched);
+        }
+        Ok(())
+    }
+
+    fn set(&mut self, change: &Change<'_>, key: &[u8], mut image: Image, out: &mut Output<'_>) {
+        let moved_key = key_of(MOVED, change.table, change.identity);
+        if let Some(Entry::Moved(moved)) = self.entries.get(&moved_key)
+            && !image.stamp.precedes(&moved.stamp)
+        {
+            image.absorb(moved, out.input);
+            self.update(&moved_key, |entry| *entry = Entry::Gone);
+        }
+        self.update(key, |entry| match entry {
+            Entry::Row(current) if image.stamp.precedes(&current.stamp) => {
+                out.overtaken(key, Some(&image), None);
+                out.complete(key, current, &image);
+            }
+            Entry::Deleted { stamp, is_matched } if image.stamp.precedes(stamp) => {
+                *is_matched = true;
+                out.overtaken(key, Some(&image), Some(stamp.position));
+            }
+            _ => {
+                if let Some(old) = entry.row() {
+                    image.absorb(old, out.input);
+                }
+                out.replace(key, entry.row(), Some(&image), image.stamp.position);
+                *entry = Entry::Row(image);
+            }
+        });
+    }
+
+    fn patch(
+        &mut self,
+        change: &Change<'_>,
+        key: &[u8],
+        description: &str,
+        mut stamp: Stamp,
+        out: &mut Output<'_>,
+    ) -> Result<(), Unread> {
+        let (old, document) = match self.entries.get(key) {
+            Some(entry) if entry.stamp().is_some_and(|it| stamp.precedes(it)) => return Ok(()),
+            Some(Entry::Row(Image {
+                row,
+                document: Some(document),
+                ..
+            })) => (row, document),
+            _ => {
+                self.note_unmatched(1);
+                return Ok(());
+            }
+        };
+        let document = patched(document, description, |it| out.input.reads_member(it))?;
+        let (rows, row) = ([change.row, old], &mut stamp.position.event_time);
+        let (columns, time) = out.input.row_of_document(&document, rows, *row)?;
+        *row = time;
+        let image = Image {
+            stamp,
+            row: columns,
+            document: Some(document.into()),
+            ..Image::default()
+        };
+        self.set(change, key, image, out);
+        Ok(())
+    }
+
+    fn delete(&mut self, change: &Change<'_>, key: &[u8], stamp: Stamp, out: &mut Output<'_>) {
+        let old = self.update(key, |entry| {
+            if entry.stamp().is_some_and(|latest| stamp.precedes(latest)) {
+                out.overtaken(key, None, Some(stamp.position));
+                return Entry::Gone;
+            }
+            out.replace(key, entry.row(), None, stamp.position);
+            let is_matched = match entry {
+                Entry::Gone => matches!(change.action, Action::Tombstone),
+                Entry::Deleted { is_matched, .. } => *is_matched,
+                _ => true,
+            };
+            std::mem::replace(entry, Entry::Deleted { stamp, is_matched })
+        });
+        // The insert under the new key lacks the large values, and may have been read already.
+        if let (Entry::Row(mut old), Action::Delete { new_identity }) = (old, &change.action)
+            && let Some(identity) = new_identity
+        {
+            old.restamp(stamp);
+            let key = key_of(ROW, change.table, identity);
+            let is_read = self.update(&key, |entry| match entry {
+                Entry::Row(new) if !new.stamp.precedes(&stamp) => {
+                    out.complete(&key, new, &old);
+                    true
+                }
+                _ => false,
+            });
+            if !is_read {
+                let key = key_of(MOVED, change.table, identity);
+                self.update(&key, |entry| *entry = Entry::Moved(old));
+            }
+        }
+    }
+
+    /// Adds a row without a key, or deletes one.
+    fn count(
+        &mut self,
+        change: &Change<'_>,
+        stamp: Stamp,
+        image: Option<Image>,
+        out: &mut Output<'_>,
+    ) {
+        let key = key_of(BAG, change.table, change.identity);
+        let (before, after) = self.update(&key, |entry| {
+            entry.change_bag(|bag| bag.add(stamp, image.is_some()))
+        });
+        if let Some(mut image) = image.filter(|_| after > before) {
+            if out.adds_key && after > 1 {
+                image.row = with_numbered_key(&image.row, after);
+            }
+            let key = key_of_copy(&key, after);
+            self.update(&key, |entry| {
+                out.replace(&key, entry.row(), Some(&image), stamp.position);
+                *entry = Entry::Row(image);
+            });
+        }
+        self.drop_copies(&key, (before, after), stamp, out);
+    }
+
+    fn drop_copies(
+        &mut self,
+        bag: &[u8],
+        (before, after): (usize, usize),
+        stamp: Stamp,
+        out: &mut Output<'_>,
+    ) {
+        for number in (after + 1..=before).rev() {
+            let key = key_of_copy(bag, number);
+            let old = self.update(&key, std::mem::take);
+            out.replace(&key, old.row(), None, stamp.position);
+        }
+    }
+
+    fn truncate(&mut self, table: &[u8], stamp: Stamp, out: &mut Output<'_>) {
+        let is_affected = |key: &&[u8]| {
+            let mut key = Reader::new("key", key);
+            matches!(key.byte(), Ok(ROW | BAG | MOVED))
+                && (key.bytes()).is_ok_and(|own| own == table || own.is_empty() || table.is_empty())
+        };
+        let keys = self.entries.iter().map(|(key, _)| key).filter(is_affected);
+        let mut keys = Vec::from_iter(keys.map(<[u8]>::to_vec));
+        // A replay must emit the rows in the same order.
+        keys.sort_unstable();
+        for key in keys {
+            let copies = self.update(&key, |entry| {
+                if let Entry::Bag(_) = entry {
+                    return entry.change_bag(|bag| bag.truncate(&stamp));
+                }
+                if entry.stamp().is_some_and(|own| own.precedes(&stamp)) {
+                    out.replace(&key, std::mem::take(entry).row(), None, stamp.position);
+                }
+                (0, 0)
+            });
+            self.drop_copies(&key, copies, stamp, out);
+        }
+        let key = key_of(TRUNCATED, table, &[]);
+        self.update(&key, |entry| *entry = Entry::Truncated(stamp));
+    }
+
+    /// Counts changes without a row that no later read can match.
+    fn note_unmatched(&mut self, count: u64) {
+        if count > 0 {
+            self.update(&[UNMATCHED], |entry| {
+                *entry = Entry::Unmatched(entry.counts().unmatched + count);
+            });
+        }
+    }
+
+    fn update<T>(&mut self, key: &[u8], change: impl FnOnce(&mut Entry) -> T) -> T {
+        let counted = |entry: &mut Entry| (entry.counts(), change(entry), entry.counts());
+        let (before, outcome, after) = self.entries.update(key, counted);
+        self.counts += after;
+        self.counts -= before;
+        if after.markers > before.markers {
+            // Equal deadlines are in the order in which their keys came.
+            let marker = self.entries.update(key, std::mem::take);
+            self.entries.update(key, |entry| *entry = marker);
+        }
+        outcome
+    }
+
+    pub fn faults(&self) -> ChangeFaults {
+        ChangeFaults {
+            unmatched: self.counts.unmatched,
+            incomplete: self.counts.incomplete,
+        }
+    }
+
+    pub fn store(&self) -> &dyn AnyStore<Functions> {
+        &self.entries
+    }
+
+    pub fn store_mut(&mut self) -> &mut dyn AnyStore<Functions> {
+        &mut self.entries
+    }
+
+    /// Call this after a restore.
+    pub fn recount(&mut self) {
+        self.counts = Counts::default();
+        for (_, entry) in self.entries.iter() {
+            self.counts += entry.counts();
+        }
+    }
+}
+
+impl Output<'_> {
+    /// Emits the change of a key's row. `at` is the position of its cause.
+    fn replace(&mut self, key: &[u8], old: Option<&Image>, new: Option<&Image>, at: Position) {
+        match &mut self.target {
+            Target::Rows(rows) => {
+                if let Some(Image { stamp, row, .. }) = old {
+                    rows.push(Head::retraction(stamp.position, at.event_time), &[row]);
+                }
+                if let Some(Image { stamp, row, .. }) = new {
+                    rows.push(Head::insert(stamp.position), &[row]);
+                }
+            }
+            Target::Versions { events, .. } => {
+                let row = new.map(|it| (&it.row[..], it.has_substitute_time));
+                events.push((at, Upsert::encode(key, row)));
+            }
+        }
+    }
+
+    /// Gives the current row the values that it has kept from an earlier one.
+    fn complete(&mut self, key: &[u8], current: &mut Image, earlier: &Image) {
+        if let Some(row) = current.absorb(earlier, self.input) {
+            let (stamp, new) = (current.stamp, Some(&*current));
+            let old = Image {
+                stamp,
+                row,
+                ..Image::default()
+            };
+            self.replace(key, Some(&old), new, stamp.position);
+        }
+    }
+
+    /// Takes a row that has been replaced already, and the deletion that has ended it.
+    fn overtaken(&mut self, key: &[u8], row: Option<&Image>, deletion: Option<Position>) {
+        if !matches!(self.target, Target::Versions { has_history, .. } if has_history) {
+            return;
+        }
+        if let Some(row) = row {
+            self.replace(key, None, Some(row), row.stamp.position);
+        }
+        if let Some(position) = deletion {
+            self.replace(key, None, None, position);
+        }
+    }
+}
+
+impl AddAssign for Counts {
+    fn add_assign(&mut self, other: Counts) {
+        self.markers += other.markers;
+        self.unmatched += other.unmatched;
+        self.incomplete += other.incomplete;
+    }
+}
+
+impl SubAssign for Counts {
+    fn sub_assign(&mut self, other: Counts) {
+        self.markers -= other.markers;
+        self.unmatched -= other.unmatched;
+        self.incomplete -= other.incomplete;
+    }
+}
+
+fn key_of(kind: u8, table: &[u8], identity: &[u8]) -> Vec<u8> {
+    let mut key = Vec::with_capacity(4 + table.len() + identity.len());
+    key.push(kind);
+    put_bytes(&mut key, table);
+    key.extend_from_slice(identity);
+    key
+}
+
+fn key_of_copy(bag: &[u8], number: usize) -> Vec<u8> {
+    [&[COPY], bag, &(number as u64).to_le_bytes()].concat()
+}

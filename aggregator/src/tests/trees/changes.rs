@@ -1,0 +1,296 @@
+//! Random changes of a database's table go through several partitions, which are read in any order.
+//! The job must be left with the table's rows, and without a warning.
+
+use std::collections::VecDeque;
+
+use proptest::prelude::*;
+use serde_json::{Value, json};
+use streamgauge_protocol::batch::{BatchBuilder, Header};
+
+use super::{Sent, final_rows, table_of, values};
+use crate::compiled::plan::Plan;
+use crate::engine::merge::ChangeFaults;
+use crate::formats::decode::WriterSchema;
+use crate::formats::schema::{SchemaText, SchemaType};
+use crate::query::declaration::{Declaration, planner};
+use crate::tests::flows::Rig;
+use crate::tools::trial::Trial;
+use crate::validation::check::compile;
+
+const PARTITIONS: usize = 3;
+const PLACEHOLDER: &str = "__debezium_unavailable_value";
+
+/// The cause of a row's changes being in several partitions.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Spread {
+    KeySchema,
+    PrimaryKey,
+    NoKey,
+}
+
+#[derive(Default)]
+struct Database {
+    rows: Vec<Value>,
+    key_schema: usize,
+    events: i64,
+    partitions: [VecDeque<BatchBuilder>; PARTITIONS],
+}
+
+impl Database {
+    fn change(&mut self, spread: Spread, (kind, id, n): (u8, usize, i64)) {
+        let body = format!("{{\"team\":{n}}}");
+        let at = match spread {
+            Spread::NoKey => (id < self.rows.len()).then_some(id),
+            _ => self.rows.iter().position(|row| row["id"] == id),
+        };
+        let (Some(at), 2..=9) = (at, kind) else {
+            match (kind, spread) {
+                (0, _) if n == 0 => {
+                    self.rows.clear();
+                    self.send(None, json!({ "op": "t" }), None);
+                }
+                (1, Spread::KeySchema) => self.key_schema += 1,
+                _ if at.is_none() || spread == Spread::NoKey => {
+                    let id = if spread == Spread::NoKey { 0 } else { id };
+                    let row = json!({ "id": id, "n": n, "body": body });
+                    let key = (spread != Spread::NoKey).then_some(id);
+                    self.send(key, json!({ "op": "c", "after": row }), None);
+                    self.rows.push(row);
+                }
+                _ => {}
+            }
+            return;
+        };
+        let (before, key) = (
+            self.rows.remove(at),
+            Some(id).filter(|_| spread != Spread::NoKey),
+        );
+        let old = key.map_or(before.clone(), |id| json!({ "id": id }));
+        let (mut row, delete) = (before, json!({ "op": "d", "before": old }));
+        match kind {
+            2 | 3 => return self.send(key, delete, None),
+            4 => row["body"] = body.into(),
+            5 if spread == Spread::PrimaryKey => row["id"] = (100 + self.events).into(),
+            _ => row["n"] = n.into(),
+        }
+        let mut after = row.clone();
+        if kind != 4 && key.is_some() {
+            after["body"] = PLACEHOLDER.into();
+        }
+        match row["id"].as_u64().filter(|id| *id >= 100) {
+            Some(new) => {
+                self.send(key, delete, Some(json!({ "id": new })));
+                self.send(
+                    Some(new as usize),
+                    json!({ "op": "c", "after": after }),
+                    None,
+                );
+            }
+            None => {
+                let before = Some(old).filter(|_| key.is_none());
+                self.send(
+                    key,
+                    json!({ "op": "u", "before": before, "after": after }),
+                    None,
+                );
+            }
+        }
+        self.rows.push(row);
+    }
+
+    fn send(&mut self, id: Option<usize>, mut event: Value, new_key: Option<Value>) {
+        self.events += 1;
+        event["source"] = json!({ "table": "t", "ts_ms": 1, "lsn": self.events });
+        let schema = json!({ "type": "struct", "version": self.key_schema });
+        let key = id.map(|id| json!({ "schema": schema, "payload": { "id": id } }).to_string());
+        let new_key = new_key.map(|key| key.to_string());
+        let headers = Vec::from_iter(new_key.iter().map(|key| Header {
+            key: "__debezium.newkey",
+            value: Some(key.as_bytes()),
+        }));
+        let (mut record, value) = (BatchBuilder::new(), event.to_string());
+        let key = key.as_deref().map(str::as_bytes);
+        record.push(1, key, Some(value.as_bytes()), &headers);
+        let partition = id.map_or(self.events as usize / 2, |id| id + self.key_schema);
+        self.partitions[partition % PARTITIONS].push_back(record);
+    }
+}
+
+fn job(fields: &str) -> Plan {
+    compile("t", &format!("topic: t\n{fields}")).unwrap()
+}
+
+fn check(spread: Spread, changes: &[(u8, usize, i64)], reads: &[(usize, bool)]) {
+    let filtered = "SELECT id, n, body FROM s WHERE json_value(body, '$.team') <> '1'";
+    for query in ["SELECT * FROM s", filtered] {
+        let mut database = Database::default();
+        changes.iter().for_each(|it| database.change(spread, *it));
+        let plan = job(&format!(
+            "from: {{ topic: s, changelog: debezium }}\nsql: {query}"
+        ));
+        let mut rig = Rig::with_partitions(plan.clone(), PARTITIONS as i32);
+        let rest = (0..PARTITIONS).flat_map(|it| vec![(it, false); database.events as usize]);
+        for (partition, flushes) in reads.iter().copied().chain(rest) {
+            if let Some(record) = database.partitions[partition].pop_front() {
+                rig.add_to(partition as i32, record);
+            }
+            if flushes {
+                rig.flush();
+            }
+        }
+        rig.flush();
+        assert_eq!(rig.merger.change_faults(), ChangeFaults::default());
+        let is_kept = |row: &Value| query != filtered || row["body"] != "{\"team\":1}";
+        let mut expected =
+            Vec::from_iter(database.rows.into_iter().filter(is_kept).map(|mut it| {
+                it.sort_all_objects();
+                it.to_string()
+            }));
+        expected.sort();
+        assert_eq!(values(&table_of(&plan, rig.outputs)), expected);
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(200))]
+
+    #[test]
+    fn the_order_of_reading_changes_no_row(
+        spread in prop::sample::select(&[Spread::KeySchema, Spread::PrimaryKey, Spread::NoKey][..]),
+        changes in prop::collection::vec((0..12_u8, 0..4_usize, 0..3_i64), 1..40),
+        reads in prop::collection::vec((0..PARTITIONS, prop::bool::weighted(0.15)), 0..50),
+    ) {
+        check(spread, &changes, &reads);
+    }
+}
+
+fn sent(time_ms: i64, key: Option<&[u8]>, value: Option<&[u8]>) -> Sent {
+    Sent {
+        topic: "s".to_owned(),
+        time_ms,
+        key: key.map(<[u8]>::to_vec),
+        value: value.map(<[u8]>::to_vec),
+    }
+}
+
+fn total(changelog: &str) -> String {
+    format!("from: {{ topic: s, {changelog} }}\naggregate: {{ rows: count(*), total: sum(n) }}")
+}
+
+#[test]
+fn a_key_keeps_its_row_under_a_new_schema_id() {
+    let avro = |kind: &str, name: &str| {
+        format!(r#"{{"type":"record","name":"r","fields":[{{"name":"{name}","type":"{kind}"}}]}}"#)
+    };
+    let protobuf =
+        |kind: &str, name: &str| format!("syntax = \"proto3\"; message R {{ {kind} {name} = 1; }}");
+    let of_avro = [avro("int", "id"), avro("long", "id"), avro("int", "n")];
+    let of_protobuf = [("int32", "id"), ("sint64", "id"), ("int32", "n")];
+    for (format, schema_type, texts) in [
+        ("avro", SchemaType::Avro, of_avro),
+        (
+            "protobuf",
+            SchemaType::Protobuf,
+            of_protobuf.map(|it| protobuf(it.0, it.1)),
+        ),
+    ] {
+        let plan = job(&total(&format!("changelog: upsert, format: {format}")));
+        for (id, text) in (1..).zip(texts) {
+            let references = Vec::new();
+            let text = SchemaText {
+                schema_type,
+                text,
+                references,
+            };
+            plan.schemas.insert(id, WriterSchema::parse(&text));
+        }
+        let encoded = |id: u8, number: u8| match (schema_type, id) {
+            (SchemaType::Avro, _) => vec![0, 0, 0, 0, id, 2 * number],
+            (_, 2) => vec![0, 0, 0, 0, id, 0, 8, 2 * number],
+            _ => vec![0, 0, 0, 0, id, 0, 8, number],
+        };
+        // The last two keys are longs that look like a schema id with a payload.
+        let records = [
+            (encoded(1, 1), Some(10)),
+            (encoded(1, 2), Some(20)),
+            (encoded(2, 1), Some(11)),
+            (encoded(2, 2), None),
+            (0x0300_1001_i64.to_be_bytes().to_vec(), Some(1)),
+            (0x0300_1002_i64.to_be_bytes().to_vec(), Some(2)),
+        ];
+        let records = Vec::from_iter(records.iter().zip(1..).map(|((key, n), time_ms)| {
+            sent(time_ms, Some(key), n.map(|n| encoded(3, n)).as_deref())
+        }));
+        let expected = [r#"{"rows":3,"total":14}"#];
+        assert_eq!(values(&final_rows(&plan, &records)), expected, "{format}");
+        // The newer records may be read first.
+        let mut rig = Rig::with_partitions(plan.clone(), 2);
+        (records[2..].iter()).for_each(|record| record.add_to(&mut rig, 1));
+        (records[..2].iter()).for_each(|record| record.add_to(&mut rig, 0));
+        rig.flush();
+        assert_eq!(values(&table_of(&plan, rig.outputs)), expected, "{format}");
+    }
+}
+
+#[test]
+fn a_delete_without_a_row_is_still_reported_when_its_marker_has_gone() {
+    let mut rig = Rig::of(job(&total("changelog: debezium")));
+    let mut send = |key: Option<i64>, event: Value| {
+        let key = key.map(|key| key.to_string());
+        let value = event.to_string();
+        sent(1, key.as_deref().map(str::as_bytes), Some(value.as_bytes())).add_to(&mut rig, 0);
+    };
+    for id in 0..200 {
+        let source = json!({ "lsn": id + 1 });
+        for key in [Some(id), None] {
+            if id >= 3 {
+                send(key, json!({ "op": "c", "after": { "n": 1 } }));
+            }
+            send(
+                key,
+                json!({ "op": "d", "before": { "n": 1 }, "source": source }),
+            );
+        }
+    }
+    rig.flush();
+    assert_eq!(rig.merger.change_faults().unmatched, 6);
+    assert!(rig.merger.state_size().groups < 70);
+}
+
+#[test]
+fn a_trial_reports_a_delete_without_a_row_unless_it_lacks_the_start_of_the_topic() {
+    let plan = job(&total("changelog: debezium"));
+    for (offset, warnings) in [(0, 1), (500, 0)] {
+        let batch = BatchBuilder::new().base_offset(offset);
+        let batch = batch.record(1, Some(b"1"), Some(br#"{"op":"d"}"#));
+        let mut trial = Trial::new(plan.clone(), &[0], 1);
+        trial.add(0, &batch.build().unwrap()).unwrap();
+        let found = trial.conclude().unwrap().warnings(&plan);
+        assert_eq!(found.len(), warnings, "{found:?}");
+    }
+}
+
+#[test]
+fn the_legacy_planner_keeps_its_rows_and_refuses_the_new_events() {
+    let legacy = |fields: &str| compile("t", &planner::marked(&format!("topic: t\n{fields}")));
+    let insert = sent(1, None, Some(br#"{"op":"c","after":{"n":1}}"#));
+    let rows = final_rows(
+        &legacy(&total("changelog: debezium")).unwrap(),
+        &vec![insert; 2],
+    );
+    assert_eq!(values(&rows), [r#"{"rows":1,"total":1}"#]);
+
+    let time = br#"{"schema":{"type":"struct","fields":[{"field":"t",
+        "name":"io.debezium.time.MicroTime"}]},"payload":{"t":1001}}"#;
+    let times = legacy("from: { topic: s, format: connect_json }\nselect: [t]").unwrap();
+    assert!(times.wanted().is_none());
+    let rows = final_rows(&times, &[sent(1, None, Some(time))]);
+    assert_eq!(values(&rows), [r#"{"t":"00:00:00.001"}"#]);
+
+    let script = "sql: CREATE TABLE s (n INT) WITH ('format' = 'canal-json'); SELECT n FROM s";
+    for fields in [&total("changelog: maxwell"), script] {
+        let job = Declaration::parse_all(&format!("topic: t\n{fields}"), "f").unwrap();
+        assert_eq!(job[0].required_level(), 32);
+        assert!(legacy(fields).is_err());
+    }
+}
