@@ -9,8 +9,8 @@
 #
 # They need Java 17 with Maven, Python 3, Node 20, Go, kcat, OpenSSL 3, curl and Chromium, and root
 # or `unshare -rm` for the full disks. tests/packaging/run.sh needs more. The first run downloads
-# clients, Kafka and Flink into target/e2e-cache. A test whose program is missing is skipped, or
-# fails if CI is set.
+# clients, Kafka, Flink, Debezium and PostgreSQL into target/e2e-cache. A test whose program is
+# missing is skipped, or fails if CI is set.
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit
 
@@ -41,7 +41,11 @@ need kcat kcat kafkacat
 need 'OpenSSL 3' openssl
 need curl curl
 need Chromium chromium chromium-browser google-chrome
-need "Debian's apt-get, to download Prometheus and Alertmanager" apt-get
+need "Debian's apt-get, to download Prometheus, Alertmanager and PostgreSQL" apt-get
+for library in libpq.so.5 libicui18n.so.72 libldap-2.5.so.0 libxml2.so.2; do
+  PATH=$PATH:/sbin ldconfig -p 2>/dev/null | grep -F "$library" >/dev/null ||
+    missing+=("$library, for Debian 12's PostgreSQL")
+done
 unshare -m true 2>/dev/null || unshare -rm true 2>/dev/null || missing+=('root, or unshare -rm')
 while read -r what; do
   missing+=("$what, for the packages")

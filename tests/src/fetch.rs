@@ -1,8 +1,9 @@
 //! Clients that others wrote: fetched once, kept in a cache, used by every test.
 //!
-//! Versions are pinned in `clients/java/pom.xml`, `clients/python/requirements.txt`, `flink/pom.xml`
-//! and `page/package.json`. A cached set of clients is used as long as its pin has not changed. If a
-//! runtime is missing on this machine, the tests say so loudly, and fail under `CI`.
+//! Versions are pinned in `clients/java/pom.xml`, `clients/python/requirements.txt`,
+//! `flink/pom.xml`, `changes/pom.xml` and `page/package.json`. A cached set of clients is used as
+//! long as its pin has not changed. If a runtime is missing on this machine, the tests say so
+//! loudly, and fail under `CI`.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -56,6 +57,12 @@ pub fn flink() -> Option<Command> {
     Some(java_with(&maven("flink", &pom, &[])?))
 }
 
+/// `java` with Kafka Connect and Debezium's connector for PostgreSQL on its class path.
+pub fn debezium() -> Option<Command> {
+    let pom = Path::new(env!("CARGO_MANIFEST_DIR")).join("changes/pom.xml");
+    Some(java_with(&maven("debezium", &pom, &[])?))
+}
+
 fn java_with(jars: &Path) -> Command {
     let class_path = jars.join("*");
     let level = std::env::var("STREAMGAUGE_TEST_JAVA_LOG");
@@ -79,7 +86,7 @@ fn maven(name: &str, pom: &Path, settings: &[&str]) -> Option<PathBuf> {
     if !on_path("java") || !on_path("mvn") {
         return missing(
             "Java 17 and Maven",
-            "Apache Kafka's own clients, tools and broker, and Apache Flink,",
+            "Apache Kafka's own clients, tools and broker, Apache Flink and Debezium,",
         );
     }
     Some(cached(name, pom, |into| {
