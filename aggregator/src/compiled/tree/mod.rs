@@ -222,8 +222,8 @@ pub(crate) struct SortKey {
     pub expression: Option<Expression>,
     pub is_descending: bool,
     pub nulls_first: bool,
-    /// True if a time is ordered by all its digits, and `infinity` is one. Not so with the legacy
-    /// planner.
+    /// True if a time is ordered by all its digits, and `infinity` is one unless it is a STRING.
+    /// Not so with the legacy planner.
     pub is_exact: bool,
     /// True if an epoch number is taken for a time, so that the later row wins a tie.
     pub may_be_epoch: bool,

@@ -206,6 +206,18 @@ impl Rows {
     }
 
     fn sort(&self, rows: &mut Vec<Sorted>) {
+        // `infinity` is the last time among times, and a word among words.
+        for at in 0..self.order.len() {
+            let is_time = |row: &Sorted| matches!(row.0[at].0, Value::Timestamp(_));
+            if !rows.iter().any(is_time) {
+                continue;
+            }
+            for (keys, _) in rows.iter_mut() {
+                if let Some((time, nanos)) = keys[at].0.last_instant() {
+                    keys[at] = (Value::Timestamp(time), nanos);
+                }
+            }
+        }
         rows.sort_by(|(one, _), (other, _)| {
             let keys = self.order.iter().zip(one.iter().zip(other));
             let mut orders = keys.map(|(key, (one, other))| {
@@ -333,7 +345,7 @@ impl Rows {
             .zip(&self.key_values)
             .map(|(key, values)| {
                 let value = value_of(find(&key.column));
-                let time = value.sorted_instant();
+                let time = value.exact_instant();
                 values.borrow_mut().add(&value, time.is_some());
                 match time {
                     Some((time, nanos)) => (Value::Timestamp(time), nanos),

@@ -70,10 +70,9 @@ impl Value<'_> {
         }
     }
 
-    /// Like [`Value::exact_instant`] for a key of ORDER BY, where times follow all texts.
-    pub(crate) fn sorted_instant(&self) -> Option<(i64, u32)> {
-        let last = || self.open_end().filter(|end| *end > 0).map(|end| (end, 0));
-        self.exact_instant().or_else(last)
+    /// The time of `infinity` among the times of a sort key, which follow all texts.
+    pub(crate) fn last_instant(&self) -> Option<(i64, u32)> {
+        self.open_end().filter(|end| *end > 0).map(|end| (end, 0))
     }
 
     /// Compares a time with an epoch number in any unit, or with an open end, in either order.

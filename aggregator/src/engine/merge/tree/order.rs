@@ -6,6 +6,7 @@ use smallvec::SmallVec;
 
 use crate::compiled::tree::{Loaded, SortKey};
 use crate::types::codec::{CodecError, Reader, put_bool, put_bytes, put_unsigned};
+use crate::types::declared::DeclaredType;
 use crate::types::timestamp::Epoch;
 use crate::types::value::Value;
 use crate::windowing::accumulator::Position;
@@ -71,8 +72,14 @@ impl Ordered {
     ) -> Result<Ordered, String> {
         let key = |key: &SortKey| {
             let value = key.value.value(row, position)?;
+            let is_string = || {
+                let expression = key.expression.as_ref();
+                expression.is_some_and(|it| it.declared_type() == DeclaredType::String)
+            };
             let time = match key.is_exact {
-                true => value.sorted_instant(),
+                true => value
+                    .exact_instant()
+                    .or_else(|| value.last_instant().filter(|_| !is_string())),
                 false => value.instant().map(|(time, _)| (time, 0)),
             };
             Ok(Key {
