@@ -53,6 +53,9 @@ fn of_expression(reason: &str) -> &'static str {
             "say what the comma means: replace(field, ',', '.') for a decimal comma, or \
              replace(field, ',', '') for thousands"
         }
+        () if reason.contains("FROM_UNIXTIME: the time is outside") => {
+            "from_unixtime takes seconds; for an epoch time in any unit, write to_timestamp(field)"
+        }
         () if ends("division by zero") => "write the divisor as nullif(divisor, 0)",
         () if reason.contains("needs a time") => {
             "compare the field with an example; time.format and time.unit apply only to \

@@ -37,7 +37,7 @@ pub fn state_warnings(job: &Declaration) -> Vec<Diagnostic> {
     };
     let mut warnings = Vec::new();
     for (growth, place) in growths(job, &plan) {
-        let mut warning = growth.warning(job, place.unwrap_or(&Text::at_top()));
+        let mut warning = growth.warning(job, &plan, place.unwrap_or(&Text::at_top()));
         if let Some(margin) = job.margin {
             warning.remove_margin(margin);
         }
@@ -195,13 +195,18 @@ impl Growth<'_> {
         }
     }
 
-    fn warning(self, job: &Declaration, place: &Text) -> Diagnostic {
+    fn warning(self, job: &Declaration, plan: &Plan, place: &Text) -> Diagnostic {
         let is_sql = job.sql.is_some();
         let said = |in_yaml, in_sql| if is_sql { in_sql } else { in_yaml };
-        let ttl = said(
-            "set forget_after",
-            "set forget_after or 'table.exec.state.ttl'",
-        );
+        let has_fields = plan.is_declared_in_yaml();
+        let ttl = match has_fields {
+            true => said(
+                "set forget_after",
+                "set forget_after or 'table.exec.state.ttl'",
+            ),
+            false => "write SET 'table.exec.state.ttl' = '1d'; before the query",
+        };
+        let of_join = format!("bound it by an interval, or {ttl}");
         let (field, subject, kept, bound) = match self {
             Growth::Groups => (
                 "group_by",
@@ -249,10 +254,10 @@ impl Growth<'_> {
                 "join",
                 "the join has no bound on time, so it",
                 "all rows of both sides".to_owned(),
-                said(
-                    "set a duration in within, or forget_after",
-                    "bound it by an interval, or set forget_after or 'table.exec.state.ttl'",
-                ),
+                match is_sql {
+                    true => of_join.as_str(),
+                    false => "set a duration in within, or forget_after",
+                },
             ),
             Growth::PartialMatches => (
                 "pattern",
@@ -271,9 +276,12 @@ impl Growth<'_> {
             ),
         };
         let reason = format!("{subject} keeps {kept}, and this state grows without a bound");
-        let limit = self.limit();
+        let limit = match has_fields {
+            true => format!("set {}", self.limit()),
+            false => format!("put the SQL under `sql:` in a YAML file with {}", self.limit()),
+        };
         Diagnostic {
-            suggestion: Some(format!("{bound}; if the input stays small, set {limit}")),
+            suggestion: Some(format!("{bound}; if the input stays small, {limit}")),
             ..job.diagnostic(place, said(field, "sql"), reason)
         }
     }

@@ -165,6 +165,8 @@ mod tests {
         for job in jobs {
             let warning = state_warnings(&job)[0].to_string();
             assert!(warning.starts_with("-e:1:24: the join"), "{warning}");
+            assert!(warning.contains("SET 'table.exec.state.ttl'"), "{warning}");
+            assert!(!warning.contains("forget_after"), "{warning}");
         }
     }
 

@@ -214,6 +214,10 @@ mod tests {
             ("n: needs a number, got a string", "nullif(field, '-')"),
             ("n: a: is an object, not a single value", "field.member"),
             (
+                "n: FROM_UNIXTIME: the time is outside the years -9999 to 9999",
+                "to_timestamp(field)",
+            ),
+            (
                 "time: the text is not an ISO-8601 date and time",
                 "to_timestamp(",
             ),
