@@ -246,6 +246,16 @@ fn results_that_no_step_leads_into_have_a_warning() {
         (job("group_by: [s]", "rate(n)"), false),
         (job("window: { hopping: 1s, every: 2s }", "rate(n)"), true),
         (sql("e GROUP BY FLOOR(at TO MINUTE)"), true),
+        (sql("e GROUP BY HOUR(at)"), true),
+        (sql("e GROUP BY DATE_FORMAT(at, 'yyyy-MM')"), true),
+        (sql("e GROUP BY UPPER(s)"), false),
+        (
+            sql(
+                "TABLE(TUMBLE(TABLE e, DESCRIPTOR(_timestamp), INTERVAL '1' MINUTE)) \
+                 GROUP BY window_start",
+            ),
+            true,
+        ),
         (
             sql(
                 "(SELECT window_start, window_end, MAX(n) AS n FROM TABLE(TUMBLE(TABLE e, \

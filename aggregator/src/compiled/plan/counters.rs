@@ -1,8 +1,9 @@
 //! What `increase` and `rate` mean for a plan as a whole.
 
-use super::{GroupColumn, Plan};
+use super::{EventTime, GroupColumn, Plan};
 use crate::compiled::tree::{Aggregate, Kind, Tree};
-use crate::query::logical::Firing;
+use crate::query::expression::{Node, Parameter};
+use crate::query::logical::{Firing, WINDOW_COLUMNS};
 use crate::windowing::accumulator::counter::{HORIZON_MS_MIN, horizon_ms};
 
 /// A little more than the distance of hourly readings.
@@ -29,10 +30,6 @@ impl Plan {
 
     /// True if the results of a counter are divided by time in a way that no step crosses.
     pub(crate) fn divides_counters(&self) -> bool {
-        let is_period = |column: &GroupColumn| {
-            let expression = &column.expression;
-            expression.field_slot().is_none() && expression.declared_type().is_time()
-        };
         let mut all = self.tree.iter().flat_map(|tree| tree.counters());
         all.any(|aggregate| match &aggregate.windows {
             Some(windows) => horizon_ms(windows).is_none(),
@@ -40,6 +37,31 @@ impl Plan {
             None => aggregate.aggregation.group_by.iter().any(is_period),
         })
     }
+
+    /// True if a counter has no window, and no field gives the order of its readings.
+    pub(crate) fn has_untimed_counters(&self) -> bool {
+        let mut all = self.tree.iter().flat_map(|tree| tree.counters());
+        !matches!(self.event_time, EventTime::Field { .. })
+            && all.any(|it| it.windows.is_none() && it.firing == Firing::Continuous)
+    }
+}
+
+/// True for the bound of a window, a computed time, and a part of a time such as `hour(t)`.
+fn is_period(column: &GroupColumn) -> bool {
+    let expression = &column.expression;
+    if expression.field_slot().is_some() {
+        let is_bound = |name: &&str| column.name == *name || expression.text().contains(*name);
+        return WINDOW_COLUMNS.iter().any(is_bound);
+    }
+    let mut reads_time = false;
+    expression.node.visit(&mut |node| {
+        if let Node::Call(call) = node {
+            let parameters = call.function.parameters().filter(|it| !it.is_constant());
+            let mut given = parameters.take(call.arguments.len());
+            reads_time |= given.any(|it| it == Parameter::Time);
+        }
+    });
+    reads_time || expression.declared_type().is_time()
 }
 
 impl Tree {

@@ -1,8 +1,12 @@
 //! The warnings about `increase` and `rate`.
 
 use super::{Warning, WarningKind, count_text};
-use crate::compiled::plan::Plan;
+use crate::compiled::observed::{Observed, Sample};
+use crate::compiled::plan::{Form, Plan};
 use crate::engine::merge::Failures;
+use crate::formats::decode::children;
+use crate::query::expression::value_of;
+use crate::types::timestamp::Epoch;
 
 /// The warning for counters whose results lack the steps between them.
 pub(super) fn missing_steps(plan: &Plan) -> Option<Warning> {
@@ -21,6 +25,35 @@ pub(super) fn missing_steps(plan: &Plan) -> Option<Warning> {
     };
     let summary = "increase and rate miss the steps between windows".to_owned();
     Some(Warning::new(WarningKind::Declaration, summary, &advice))
+}
+
+/// The warning for a query whose counters ignore a time that the records have. The timestamps of a
+/// loaded file say nothing about its readings.
+pub(super) fn without_time(plan: &Plan, observed: &Observed) -> Option<Warning> {
+    if plan.wording.form != Form::Query || !plan.has_untimed_counters() {
+        return None;
+    }
+    let mut samples = observed.samples.iter().filter(|it| it.input() == 0);
+    let has_times = samples.any(|it| has_time(plan, it) == Some(true));
+    has_times.then(|| {
+        let summary = "increase and rate went by the timestamps of the Kafka records".to_owned();
+        let advice = format!(
+            "to go by a field t, group by TUMBLE(t, …), or begin the query with: \
+             CREATE TABLE `{}` (WATERMARK FOR t AS t);",
+            plan.source.topic
+        );
+        Warning::new(WarningKind::Declaration, summary, &advice)
+    })
+}
+
+/// `None` if the record is no object.
+fn has_time(plan: &Plan, sample: &Sample) -> Option<bool> {
+    let json = plan.decoder.to_json(sample.value.as_deref()?).ok()?;
+    let is_there = children(&json)?.into_iter().any(|(_, text)| {
+        let value = value_of(text);
+        value.instant().is_some() || Epoch::of(&value).is_some()
+    });
+    Some(is_there)
 }
 
 /// The warning for counters that are reset too often to be one series each.

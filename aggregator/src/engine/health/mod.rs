@@ -144,6 +144,7 @@ pub fn of_records(plan: &Plan, counters: &CombinerCounters) -> Vec<Warning> {
     warnings.extend(misread(plan, observed));
     warnings.extend(filter::all_left_out(plan, counters));
     warnings.extend(counters::missing_steps(plan));
+    warnings.extend(counters::without_time(plan, observed));
     warnings
 }
 

@@ -228,3 +228,36 @@ fn a_format_without_a_year_takes_that_of_the_record() {
     let error = compile("t", late).unwrap_err().to_string();
     assert!(error.contains("the format needs a year"), "{error}");
 }
+
+#[test]
+fn infinity_is_a_time_only_among_times() {
+    for texts in [
+        ["apple", "infinity", "zebra"],
+        ["-infinity", "2026-01-01T12:00:00Z", "infinity"],
+    ] {
+        let records = [1, 2, 0].map(|at: usize| json!({ "x": texts[at] }));
+        let expected = Vec::from(texts.map(|x| json!({ "x": x }).to_string()));
+        let found = answer("SELECT x FROM s ORDER BY x", &records);
+        assert_eq!(found, (expected, Vec::new()));
+    }
+}
+
+#[test]
+fn a_counter_without_an_event_time_warns_if_the_records_have_one() {
+    let warning = "increase and rate went by the timestamps of the Kafka records";
+    for (table, time, is_warned) in [
+        ("", json!("2026-01-01T12:00:00Z"), true),
+        ("", json!(NOON_S), true),
+        ("", json!("soon"), false),
+        (
+            "CREATE TABLE s (WATERMARK FOR t AS t); ",
+            json!("2026-01-01T12:00:00Z"),
+            false,
+        ),
+    ] {
+        let sql = format!("{table}SELECT increase(n) FROM s");
+        let (_, warnings) = answer(&sql, &[json!({ "t": time, "n": 1 })]);
+        let found = warnings.iter().any(|it| it == warning);
+        assert_eq!(found, is_warned, "{sql}, {time}");
+    }
+}
