@@ -4,7 +4,8 @@
 //! event    until the end, each a change
 //! change   has time u8, time signed | order: 5 signed | table bytes | is keyless u8
 //!          | identity bytes | row bytes | action u8, and
-//!            0 set       has substitute time u8 | document optional bytes | names: count, texts
+//!            0 set       has substitute time u8 | is expendable u8 | document optional bytes
+//!                        | names: count, texts
 //!            1 patch     text
 //!            2 delete    the new identity, optional bytes
 //!            3 truncate
@@ -23,10 +24,16 @@ use crate::formats::decode::change::{
 };
 use crate::formats::decode::rows::Unread;
 use crate::formats::decode::{DecodeError, Decoder, Row, compact, text_or_bytes};
+use crate::query::expression::Expression;
 use crate::types::bounds::check_row;
 use crate::types::codec::{
     self, CodecError, put_bool, put_bytes, put_optional_bytes, put_signed, put_unsigned,
 };
+
+/// PostgreSQL stores values apart only if their row exceeds about 2 KB, and the largest first. Rows
+/// and values whose JSON is no longer than this do not get Debezium's placeholder.
+const SMALL_ROW_BYTES: usize = 1_024;
+const SMALL_VALUE_BYTES: usize = 128;
 
 /// How a scan reads change events. The input's own decoder reads the JSON of their rows.
 #[derive(Debug)]
@@ -38,6 +45,8 @@ pub(super) struct ChangeEvents {
     pub typed: Vec<String>,
     /// The databases and the tables whose events count.
     pub included: [Option<Regex>; 2],
+    /// The filter that follows the table.
+    pub later_filter: Option<Expression>,
 }
 
 /// The change of one row.
@@ -60,6 +69,8 @@ pub(crate) enum Action<'a> {
     Set {
         /// See [`crate::compiled::flow::Input::version_time`].
         has_substitute_time: bool,
+        /// True if the row fails the filter, and has no value that a later change would leave out.
+        is_expendable: bool,
         /// The members that the job reads, if a later change may be a patch.
         document: Option<&'a str>,
         /// The members that keep their earlier values. They are NULL in the row.
@@ -89,11 +100,13 @@ impl<'a> Change<'a> {
         match &self.action {
             Action::Set {
                 has_substitute_time,
+                is_expendable,
                 document,
                 unchanged,
             } => {
                 out.push(0);
                 put_bool(out, *has_substitute_time);
+                put_bool(out, *is_expendable);
                 put_optional_bytes(out, document.map(str::as_bytes));
                 put_unsigned(out, unchanged.len() as u64);
                 (unchanged.iter()).for_each(|name| put_bytes(out, name.as_bytes()));
@@ -127,6 +140,7 @@ impl<'a> Change<'a> {
             action: match reader.byte()? {
                 0 => Action::Set {
                     has_substitute_time: reader.bool()?,
+                    is_expendable: reader.bool()?,
                     document: (reader.optional_bytes()?).and_then(|it| str::from_utf8(it).ok()),
                     unchanged: Result::from_iter((0..reader.count()?).map(|_| reader.text()))?,
                 },
@@ -151,6 +165,7 @@ impl<'a> Change<'a> {
             action: match upsert.has_row() {
                 true => Action::Set {
                     has_substitute_time: false,
+                    is_expendable: false,
                     document: None,
                     unchanged: Vec::new(),
                 },
@@ -295,12 +310,25 @@ impl Writer<'_> {
             let new_identity = Some(&key.identity[..]).filter(|_| !unchanged.is_empty());
             self.put_change(&old, Some(time), &[], Action::Delete { new_identity }, out);
         }
+        let has_large_value = || {
+            let mut large = (object.0.iter()).filter(|it| it.1.len() > SMALL_VALUE_BYTES);
+            self.events.dialect == Dialect::Debezium
+                && after.len() > SMALL_ROW_BYTES
+                && large.any(|it| input.reads_member(&it.0))
+        };
+        let fails = |filter: &Expression| matches!(filter.passes(&row, true), Ok(false));
+        let is_expendable = !key.is_keyless
+            && !self.event.is_document
+            && unchanged.is_empty()
+            && self.events.later_filter.as_ref().is_some_and(fails)
+            && !has_large_value();
         let document = self.event.is_document.then(|| {
             object.0.retain(|(name, _)| input.reads_member(name));
             object.to_json()
         });
         let action = Action::Set {
             has_substitute_time,
+            is_expendable,
             document: document.as_deref(),
             unchanged: unchanged.iter().map(|name| &**name).collect(),
         };

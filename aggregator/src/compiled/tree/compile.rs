@@ -52,6 +52,8 @@ pub(super) struct Need {
     pub is_ordered: bool,
     /// Set between an aggregate and the scan that pre-aggregates for it.
     pub partials: Option<Request>,
+    /// Set between a filter and the scan of change events right below it.
+    pub later_filter: Option<Scalar>,
 }
 
 /// The slots of an operator.
@@ -140,6 +142,16 @@ impl<'c> Compiler<'c> {
                     if need.partials.is_some() || self.can_filter_records(input(), condition) =>
                 {
                     self.scan(input(), scan, Some(condition), wanted, need)
+                }
+                // The rows of change events are filtered after their table, which completes them.
+                Operator::Scan(_)
+                    if !need.is_table && self.needs_rows(input(), condition) == Some(false) =>
+                {
+                    let need = Need {
+                        later_filter: Some(condition.clone()),
+                        ..need
+                    };
+                    self.filter(input(), condition, wanted, need)
                 }
                 _ => self.filter(input(), condition, wanted, need),
             },

@@ -13,23 +13,29 @@ use crate::formats::source::Source;
 use crate::query::declaration::bindings::Bindings;
 use crate::query::declaration::{Clock, Time};
 use crate::query::event_time::EventTime;
+use crate::query::expression::Expression;
 use crate::query::logical::{self, ChangelogMode, Relation, Scalar, ScanTime};
 use crate::types::regexp::RegexBudget;
 
 impl Compiler<'_> {
-    /// False if the condition reads a column that only the rows of a scan have, not its records.
     pub fn can_filter_records(&self, scan: &Relation, condition: &Scalar) -> bool {
+        // A later event may need the values of a row that fails the condition.
+        let has_events = scan.scans().any(|it| it.changelog.dialect().is_some());
+        self.tree.has_legacy_planner
+            || (self.needs_rows(scan, condition)).is_none_or(|needs| !needs && !has_events)
+    }
+
+    /// True if the condition reads a column that only the rows of a scan have, not its records.
+    /// `None` if it has a mistake.
+    pub fn needs_rows(&self, scan: &Relation, condition: &Scalar) -> Option<bool> {
         let mut slots = self.slots_over(scan);
         let has_key_format = scan.sources().any(|source| source.key_format.is_some());
         let is_of_row = |(_, origin): &Wanted| match origin {
             Origin::Path(path) => has_key_format && is_in_key(path, true),
             other => *other == Origin::EventTime,
         };
-        // A later event may need the values of a row that fails the condition.
-        let has_events = scan.scans().any(|it| it.changelog.dialect().is_some());
-        self.tree.has_legacy_planner
-            || condition.compile(&mut slots.0).is_err()
-            || !has_events && !slots.wanted().iter().any(is_of_row)
+        condition.compile(&mut slots.0).ok()?;
+        Some(slots.wanted().iter().any(is_of_row))
     }
 
     pub fn scan(
@@ -79,6 +85,8 @@ impl Compiler<'_> {
                 ..Naming::of_table(Some(&relation.name), &scan.schema)
             });
             let filter = filter.and_then(|it| self.condition(it, &mut projection));
+            let later_filter = need.later_filter.as_ref();
+            let later_filter = later_filter.and_then(|it| it.compile(&mut projection).ok());
             let partials = (need.partials.as_ref()).map(|it| self.partials(it, &mut projection));
             // The job's time field is that of its streams.
             let time = match need.is_table && scan.time.is_none() {
@@ -102,7 +110,7 @@ impl Compiler<'_> {
             let ends_with_window = scan.has_results
                 && !need.is_table
                 && event_time.as_ref().is_some_and(EventTime::is_end_of_result);
-            let (changes, format) = self.changes(scan, source, &projection, &need);
+            let (changes, format) = self.changes(scan, source, &projection, &need, later_filter);
             let of_rows = Source {
                 format,
                 ..source.clone()
@@ -178,6 +186,7 @@ impl Compiler<'_> {
         source: &Source,
         projection: &Projection,
         need: &Need,
+        later_filter: Option<Expression>,
     ) -> (Changes, Format) {
         let Some(dialect) = scan.changelog.dialect() else {
             let format = source.key_format.as_ref().unwrap_or(&source.format);
@@ -216,6 +225,7 @@ impl Compiler<'_> {
             primary_key,
             typed: types.map(|(name, _)| name.clone()).collect(),
             included,
+            later_filter,
         };
         (Changes::Events(Box::new(events)), Format::Json)
     }

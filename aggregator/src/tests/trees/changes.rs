@@ -254,7 +254,34 @@ fn a_delete_without_a_row_is_still_reported_when_its_marker_has_gone() {
     }
     rig.flush();
     assert_eq!(rig.merger.change_faults().unmatched, 6);
-    assert!(rig.merger.state_size().groups < 70);
+    let size = rig.merger.state_size();
+    assert!(size.groups <= 1 && size.bytes < 30_000, "{size:?}");
+}
+
+#[test]
+fn of_the_rows_that_fail_the_filter_only_those_with_large_values_stay() {
+    let plan = job("from: { topic: s, changelog: debezium }\nwhere: is_open\n\
+                    aggregate: { rows: count(*), total: sum(char_length(body)) }");
+    let mut rig = Rig::of(plan.clone());
+    let mut send = |id: i64, op: &str, is_open: bool, body: &str| {
+        let event = json!({ "op": op, "after": { "is_open": is_open, "body": body } });
+        let (key, value) = (id.to_string(), event.to_string());
+        sent(1, Some(key.as_bytes()), Some(value.as_bytes())).add_to(&mut rig, 0);
+    };
+    send(0, "c", false, &"x".repeat(3_000));
+    send(1, "c", true, "x");
+    for id in 1..1_000 {
+        send(id, "u", false, "x");
+    }
+    send(0, "u", true, PLACEHOLDER);
+    send(2, "d", false, "");
+    send(3, "u", true, "xy");
+    rig.flush();
+    let size = rig.merger.state_size();
+    assert!(size.groups <= 3 && size.bytes < 50_000, "{size:?}");
+    assert_eq!(rig.merger.change_faults(), ChangeFaults::default());
+    let expected = [r#"{"rows":2,"total":3002}"#];
+    assert_eq!(values(&table_of(&plan, rig.outputs)), expected);
 }
 
 #[test]

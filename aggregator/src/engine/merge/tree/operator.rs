@@ -342,6 +342,9 @@ impl Operator for TreeOperator {
             size.groups += own.groups;
             size.bytes += own.bytes;
         }
+        for table in self.tables.iter().flatten() {
+            size.groups -= table.uncounted();
+        }
         size
     }
 

@@ -33,6 +33,8 @@ pub(super) enum Entry {
     Truncated(Stamp),
     /// The number of changes that have matched no row, and have no marker.
     Unmatched(u64),
+    /// Says that an expendable row has been dropped, so that a delete need not match a row.
+    HasDroppedRows,
 }
 
 /// The place of a change among those of its table.
@@ -52,6 +54,8 @@ pub(super) struct Image {
     pub kept: BTreeMap<String, Option<Stamp>>,
     pub document: Option<Box<str>>,
     pub has_substitute_time: bool,
+    /// See [`Action::Set`]. Such a row is a marker.
+    pub is_expendable: bool,
 }
 
 /// The changes of equal rows without a key, in their order.
@@ -102,6 +106,7 @@ impl Image {
     pub fn of(change: &Change<'_>, stamp: Stamp) -> Option<Image> {
         let Action::Set {
             has_substitute_time,
+            is_expendable,
             document,
             unchanged,
         } = &change.action
@@ -114,6 +119,7 @@ impl Image {
             kept: unchanged.iter().map(|it| ((*it).into(), None)).collect(),
             document: document.map(Box::from),
             has_substitute_time: *has_substitute_time,
+            is_expendable: *is_expendable,
         })
     }
 
@@ -149,6 +155,7 @@ impl Image {
         put_bytes(out, &self.row);
         put_optional_bytes(out, self.document.as_deref().map(str::as_bytes));
         put_bool(out, self.has_substitute_time);
+        put_bool(out, self.is_expendable);
         put_unsigned(out, self.kept.len() as u64);
         for (name, from) in &self.kept {
             put_bytes(out, name.as_bytes());
@@ -163,6 +170,7 @@ impl Image {
             row: reader.bytes()?.to_vec(),
             document: (reader.optional_bytes()?).map(|it| String::from_utf8_lossy(it).into()),
             has_substitute_time: reader.bool()?,
+            is_expendable: reader.bool()?,
             kept: BTreeMap::new(),
         };
         for _ in 0..reader.count()? {
@@ -260,6 +268,7 @@ impl Entry {
     fn is_marker(&self) -> bool {
         match self {
             Entry::Deleted { .. } | Entry::Moved(_) => true,
+            Entry::Row(image) => image.is_expendable,
             Entry::Bag(bag) => bag.rows() == 0,
             _ => false,
         }
@@ -268,6 +277,7 @@ impl Entry {
     pub fn counts(&self) -> Counts {
         let is_incomplete = |image: &Image| image.kept.values().any(Option::is_none);
         Counts {
+            rows: self.row().is_some_and(|it| !it.is_expendable).into(),
             markers: self.is_marker().into(),
             unmatched: match self {
                 Entry::Deleted { is_matched, .. } => (!is_matched).into(),
@@ -303,7 +313,7 @@ impl Cell for Entry {
         match self {
             Entry::Gone => {}
             Entry::Row(image) | Entry::Moved(image) => {
-                out.push(self.is_marker().into());
+                out.push(matches!(self, Entry::Moved(_)).into());
                 image.encode(out);
             }
             Entry::Deleted { stamp, is_matched } => {
@@ -327,6 +337,7 @@ impl Cell for Entry {
                 out.push(5);
                 put_unsigned(out, *count);
             }
+            Entry::HasDroppedRows => out.push(6),
         }
     }
 
@@ -353,6 +364,7 @@ impl Cell for Entry {
             }
             4 => Entry::Truncated(Stamp::decode(reader)?),
             5 => Entry::Unmatched(reader.unsigned()?),
+            6 => Entry::HasDroppedRows,
             other => return Err(reader.unknown(other.into())),
         })
     }

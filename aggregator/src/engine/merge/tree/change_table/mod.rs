@@ -3,7 +3,7 @@
 //! The changes of a row may be in several partitions: a key moves when its schema changes, and rows
 //! without a key and truncations go to any partition. So each change has a [`Stamp`], and the rows
 //! depend on the stamps, not on the order of reading. A deleted row leaves a *marker*, which tells
-//! a change that was overtaken from a new one.
+//! a change that was overtaken from a new one. Most rows that fail the filter are markers too.
 //!
 //! ```text
 //! key of an entry   kind u8 | table bytes | identity
@@ -35,6 +35,7 @@ const COPY: u8 = 2;
 const MOVED: u8 = 3;
 const TRUNCATED: u8 = 4;
 const UNMATCHED: u8 = 5;
+const HAS_DROPPED_ROWS: u8 = 6;
 
 /// See the top of this file.
 #[derive(Debug, Default)]
@@ -46,6 +47,8 @@ pub(super) struct ChangeTable {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Counts {
+    /// Without the expendable ones.
+    rows: u64,
     markers: u64,
     unmatched: u64,
     incomplete: u64,
@@ -102,6 +105,9 @@ impl ChangeTable {
             };
             self.counts -= oldest.counts();
             self.note_unmatched(oldest.counts().unmatched);
+            if oldest.row().is_some() && self.entries.get(&[HAS_DROPPED_ROWS]).is_none() {
+                self.update(&[HAS_DROPPED_ROWS], |entry| *entry = Entry::HasDroppedRows);
+            }
         }
         Ok(())
     }
@@ -168,6 +174,8 @@ impl ChangeTable {
     }
 
     fn delete(&mut self, change: &Change<'_>, key: &[u8], stamp: Stamp, out: &mut Output<'_>) {
+        let needs_no_row = matches!(change.action, Action::Tombstone)
+            || self.entries.get(&[HAS_DROPPED_ROWS]).is_some();
         let old = self.update(key, |entry| {
             if entry.stamp().is_some_and(|latest| stamp.precedes(latest)) {
                 out.overtaken(key, None, Some(stamp.position));
@@ -175,7 +183,7 @@ impl ChangeTable {
             }
             out.replace(key, entry.row(), None, stamp.position);
             let is_matched = match entry {
-                Entry::Gone => matches!(change.action, Action::Tombstone),
+                Entry::Gone => needs_no_row,
                 Entry::Deleted { is_matched, .. } => *is_matched,
                 _ => true,
             };
@@ -295,6 +303,12 @@ impl ChangeTable {
         }
     }
 
+    /// The entries that `limits.groups_per_partition` does not count: all but the rows.
+    pub fn uncounted(&self) -> usize {
+        let entries = self.store().size().groups;
+        entries.saturating_sub(self.counts.rows as usize)
+    }
+
     pub fn store(&self) -> &dyn AnyStore<Functions> {
         &self.entries
     }
@@ -360,6 +374,7 @@ impl Output<'_> {
 
 impl AddAssign for Counts {
     fn add_assign(&mut self, other: Counts) {
+        self.rows += other.rows;
         self.markers += other.markers;
         self.unmatched += other.unmatched;
         self.incomplete += other.incomplete;
@@ -368,6 +383,7 @@ impl AddAssign for Counts {
 
 impl SubAssign for Counts {
     fn sub_assign(&mut self, other: Counts) {
+        self.rows -= other.rows;
         self.markers -= other.markers;
         self.unmatched -= other.unmatched;
         self.incomplete -= other.incomplete;
