@@ -1,5 +1,6 @@
 //! The plan as a [`Job`]: from records to rows, and from accumulators to results.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use streamgauge_protocol::batch::RecordRef;
@@ -222,12 +223,21 @@ impl Job for Plan {
 }
 
 impl Plan {
+    /// The value of a sample, or the new row in its change event.
+    pub(crate) fn value_of<'s>(&self, sample: &'s Sample) -> Option<Cow<'s, [u8]>> {
+        let (value, input) = (sample.value.as_deref()?, sample.input());
+        match self.tree.as_ref().and_then(|tree| tree.scans.get(input)) {
+            Some(scan) => scan.row_in(value),
+            None => Some(Cow::Borrowed(value)),
+        }
+    }
+
     /// Decodes a sample, and passes on each of its rows with the number of its input.
     pub fn visit_rows(&self, sample: &Sample, mut visit: impl FnMut(usize, &Row<'_>)) {
-        let input = sample.input();
+        let (input, value) = (sample.input(), self.value_of(sample));
         let record = RecordInput {
             key: sample.key.as_deref(),
-            value: sample.value.as_deref(),
+            value: value.as_deref(),
             ..RecordInput::default()
         };
         if let Some((rows, decoder)) = self.rows(input).zip(self.decoders().get(input)) {

@@ -23,12 +23,13 @@ use crate::formats::decode::change::{
     Dialect, Event, Object, RowChange, document_id, is_placeholder, new_key_of,
 };
 use crate::formats::decode::rows::Unread;
-use crate::formats::decode::{DecodeError, Decoder, Row, compact, text_or_bytes};
+use crate::formats::decode::{DecodeError, Decoder, Field, Row, compact, text_or_bytes};
 use crate::query::expression::Expression;
 use crate::types::bounds::check_row;
 use crate::types::codec::{
     self, CodecError, put_bool, put_bytes, put_optional_bytes, put_signed, put_unsigned,
 };
+use crate::types::value::Value;
 
 /// PostgreSQL stores values apart only if their row exceeds about 2 KB, and the largest first. Rows
 /// and values whose JSON is no longer than this do not get Debezium's placeholder.
@@ -177,11 +178,29 @@ impl<'a> Change<'a> {
 }
 
 impl ChangeEvents {
-    /// Appends the changes of a record, and returns the latest of their event times.
+    /// The JSON of the first new row in a record's value.
+    pub fn first_row(&self, value: &[u8]) -> Option<String> {
+        let json = self.envelope.to_json(value).ok()?;
+        let has_type = |name: &str| self.typed.iter().any(|typed| typed == name);
+        let event = Event::read(self.dialect, &json, None, has_type).ok()?;
+        match event.changes.first().filter(|_| self.includes(&event))? {
+            RowChange::Insert(row) | RowChange::Update { after: row, .. } => Some(row.to_string()),
+            _ => None,
+        }
+    }
+
+    fn includes(&self, event: &Event<'_>) -> bool {
+        let mut names = self.included.iter().zip(&event.table);
+        names.all(|(only, name)| only.iter().all(|it| it.is_match(name)))
+    }
+
+    /// Appends the changes of a record, and returns the latest of their event times. `seen` gets a
+    /// field for each slot, which is NULL unless one of the new rows has a value there.
     pub fn read(
         &self,
         reader: &Reader<'_>,
         record: &RecordRef<'_>,
+        seen: &mut Vec<Field<'_>>,
         out: &mut Vec<u8>,
     ) -> Result<i64, Unread> {
         // A tombstone follows each delete event, for the sake of compaction.
@@ -189,9 +208,7 @@ impl ChangeEvents {
         let json = self.envelope.to_json(value.ok_or(DecodeError::NoData)?)?;
         let has_type = |name: &str| self.typed.iter().any(|typed| typed == name);
         let event = Event::read(self.dialect, &json, record.key, has_type)?;
-        let mut names = self.included.iter().zip(&event.table);
-        let is_left_out = names.any(|(only, name)| only.iter().any(|it| !it.is_match(name)));
-        if is_left_out || event.changes.is_empty() {
+        if !self.includes(&event) || event.changes.is_empty() {
             return Err(DecodeError::NoData.into());
         }
         let ([sent, time, log, in_log], [schema, table]) = (event.order, &event.table);
@@ -212,7 +229,7 @@ impl ChangeEvents {
         };
         let mut latest = None;
         for change in &event.changes {
-            latest = latest.max(writer.put(change, out)?);
+            latest = latest.max(writer.put(change, seen, out)?);
             check_row(out.len())?;
         }
         Ok(latest.unwrap_or_else(|| reader.deletion_time(record)))
@@ -237,11 +254,17 @@ struct Key {
 
 impl Writer<'_> {
     /// Returns the event time of the new row, if there is one.
-    fn put(&self, change: &RowChange<'_>, out: &mut Vec<u8>) -> Result<Option<i64>, Unread> {
+    fn put(
+        &self,
+        change: &RowChange<'_>,
+        seen: &mut Vec<Field<'_>>,
+        out: &mut Vec<u8>,
+    ) -> Result<Option<i64>, Unread> {
         match change {
-            RowChange::Insert(row) => return self.put_row(row, None, out).map(Some),
+            RowChange::Insert(row) => return self.put_row(row, None, seen, out).map(Some),
             RowChange::Update { before, after } => {
-                return self.put_row(after, Some(before.as_deref()), out).map(Some);
+                let before = Some(before.as_deref());
+                return self.put_row(after, before, seen, out).map(Some);
             }
             RowChange::Patch(description) => {
                 let (key, mut columns) = (self.key(None)?, Vec::new());
@@ -267,6 +290,7 @@ impl Writer<'_> {
         &self,
         after: &str,
         before: Option<Option<&str>>,
+        seen: &mut Vec<Field<'_>>,
         out: &mut Vec<u8>,
     ) -> Result<i64, Unread> {
         let (Reader { input, scan, .. }, mut json) = (self.reader, Cow::Borrowed(after));
@@ -300,6 +324,12 @@ impl Writer<'_> {
         }
         let (mut row, mut columns) = (Row::new(), Vec::new());
         self.reader.decode_row(&json, self.record, &mut row)?;
+        seen.resize_with(row.fields.len(), || Field::Value(Value::Null));
+        for (seen, field) in seen.iter_mut().zip(&row.fields) {
+            if !matches!(field, Field::Value(Value::Null) | Field::NoContainer(_)) {
+                *seen = Field::Object;
+            }
+        }
         let (time, has_substitute_time) = self.reader.row_time(&row)?;
         input.put_columns(&row, time, &mut columns)?;
         if scan.adds_key {

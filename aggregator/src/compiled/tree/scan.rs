@@ -206,7 +206,12 @@ impl Tree {
                 }
                 event_time
             }
-            Changes::Events(events) => events.read(&reader, record, out)?,
+            Changes::Events(events) => {
+                row.fields.clear();
+                let event_time = events.read(&reader, record, &mut row.fields, out);
+                scratch.decoded = (!row.fields.is_empty()).then_some(number);
+                event_time?
+            }
             Changes::LegacyDebezium {
                 envelope,
                 primary_key,
@@ -265,6 +270,14 @@ impl Tree {
 impl Scan {
     pub fn is_changelog(&self) -> bool {
         !matches!(self.changes, Changes::None)
+    }
+
+    /// The part of a record's value that the input's decoder reads. A delete event has none.
+    pub fn row_in<'v>(&self, value: &'v [u8]) -> Option<Cow<'v, [u8]>> {
+        match &self.changes {
+            Changes::Events(events) => Some(Cow::Owned(events.first_row(value)?.into_bytes())),
+            _ => Some(Cow::Borrowed(value)),
+        }
     }
 
     /// True if its events are [`Change`]s.

@@ -313,12 +313,16 @@ fn samples_as_json(plan: &Plan, observed: &Observed, input: usize) -> Vec<serde_
     let decoders = plan.decoders();
     let samples = observed.samples.iter();
     let samples = samples.filter(|sample| sample.input() == input);
-    let parsed = samples.filter_map(|sample| sample_as_json(decoders.get(input)?, sample));
+    let values = samples.filter_map(|sample| plan.value_of(sample));
+    let parsed = values.filter_map(|value| value_as_json(decoders.get(input)?, &value));
     parsed.collect()
 }
 
 fn sample_as_json(decoder: &Decoder, sample: &Sample) -> Option<serde_json::Value> {
-    let value = sample.value.as_deref()?;
+    value_as_json(decoder, sample.value.as_deref()?)
+}
+
+fn value_as_json(decoder: &Decoder, value: &[u8]) -> Option<serde_json::Value> {
     let json = decoder.to_json(value).ok();
     let json = repaired(json.as_deref().map_or(value, str::as_bytes))?;
     serde_json::from_str(&json).ok()

@@ -298,6 +298,27 @@ fn a_trial_reports_a_delete_without_a_row_unless_it_lacks_the_start_of_the_topic
 }
 
 #[test]
+fn a_column_that_no_row_has_is_reported() {
+    for (column, expected) in [
+        ("amount", &[][..]),
+        ("amuont", &["no record has `amuont`; did you mean `amount`?"][..]),
+        (
+            "after.amount",
+            &["no record has `after.amount`; did you mean `amount`?"][..],
+        ),
+    ] {
+        let plan = job(&total("changelog: debezium").replace("(n)", &format!("({column})")));
+        let event = br#"{"op":"c","after":{"amount":1}}"#;
+        let batch = BatchBuilder::new().record(1, Some(b"1"), Some(event));
+        let mut trial = Trial::new(plan.clone(), &[0], 1);
+        trial.add(0, &batch.build().unwrap()).unwrap();
+        let found = trial.conclude().unwrap().warnings(&plan);
+        let found = Vec::from_iter(found.iter().map(|it| it.text.as_str()));
+        assert_eq!(found, expected);
+    }
+}
+
+#[test]
 fn the_legacy_planner_keeps_its_rows_and_refuses_the_new_events() {
     let legacy = |fields: &str| compile("t", &planner::marked(&format!("topic: t\n{fields}")));
     let insert = sent(1, None, Some(br#"{"op":"c","after":{"n":1}}"#));
