@@ -17,6 +17,10 @@ const UNITS: [(i64, &str, &str); 4] = [
 ];
 /// A watermark that is less far ahead of the clock gets no advice.
 const AHEAD_MS_MIN: i64 = 1_000;
+/// Stands for the sentences on the bound if none is known.
+const UNMEASURED: &str = "The job has not measured how late they were. If it has no bound, a \
+                          recomputation takes all stored records in any order. Otherwise that \
+                          finds the bound that they need";
 
 /// Advice in sentences for a job that has lost `late` records, or whose watermark is in the future
 /// by `ahead_ms`. It ends with the command, if there is one.
@@ -64,9 +68,10 @@ pub fn on_late_records(
 fn on_bound(plan: &Plan, disorder: &Disorder) -> String {
     let bound_ms = plan.max_out_of_orderness_ms;
     // Brokers of earlier releases do not measure the disorder.
-    let needed_ms = match disorder.behind_ms {
-        0 => bound_ms.saturating_add(disorder.late_by_ms.max(1)),
-        behind_ms => behind_ms,
+    let needed_ms = match (disorder.behind_ms, disorder.late_by_ms) {
+        (0, 0) => return UNMEASURED.to_owned(),
+        (0, late_by_ms) => bound_ms.saturating_add(late_by_ms),
+        (behind_ms, _) => behind_ms,
     };
     let (set, only) = (set_bound(plan, needed_ms), "Only a recomputation");
     if plan.holds_history() {

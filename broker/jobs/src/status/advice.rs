@@ -101,6 +101,7 @@ mod tests {
         let text = "topic: t\nfrom: { topic: orders }\ntime: record\nwindow: { tumbling: 1m }\n\
                     aggregate: { n: count(*) }\n";
         job.merges.entry(0).or_default().late = 1;
+        job.disorder.behind_ms = 60_000;
         on_lost_records(job, &compile("t", text).unwrap()).concat()
     }
 

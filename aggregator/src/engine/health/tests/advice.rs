@@ -228,6 +228,17 @@ fn the_bound_is_spelled_as_the_declaration_has_it() {
 }
 
 #[test]
+fn no_bound_is_advised_for_records_that_an_earlier_release_lost() {
+    let unmeasured = crate::windowing::disorder::Disorder::default();
+    for plan in [bounded(COUNTS, "5s"), script(WINDOWS)] {
+        let advice = on_late_records(&plan, 583, &unmeasured, 0).unwrap();
+        assert!(advice.contains("has not measured"), "{advice}");
+        assert!(!advice.contains("To wait for"), "{advice}");
+        assert!(advice.ends_with("job reset t --from earliest"), "{advice}");
+    }
+}
+
+#[test]
 fn a_record_whose_clock_runs_ahead_is_named() {
     let plan = bounded(COUNTS, "0s");
     let outcome = run_times(&plan, &[vec![-5, 1_800, -4, -3]]);
