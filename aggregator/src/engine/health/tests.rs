@@ -422,6 +422,28 @@ fn a_few_texts_are_enough_to_warn_of_their_order() {
 }
 
 #[test]
+fn numbers_with_a_unit_or_a_comma_are_not_ordered_silently() {
+    let max = "aggregate: { m: max(b) }";
+    let durations = [r#"{"b":"93ms"}"#, r#"{"b":"120ms"}"#];
+    let advice = "write cast(regexp_extract(b, '[-0-9.]+', 0) as double)";
+    check(max, &durations, &[advice]);
+    let slow = "aggregate:\n  m: count(*) FILTER (WHERE b > '100ms')";
+    check(slow, &durations, &[advice]);
+    let amounts = [r#"{"b":"9,50"}"#, r#"{"b":"120,25"}"#];
+    let advice = "write cast(replace(b, ',', '.') as double)";
+    check(max, &amounts, &[advice]);
+    check(max, &[r#"{"b":"items"}"#, r#"{"b":"5xx"}"#], &[]);
+}
+
+#[test]
+fn extracted_numbers_are_not_ordered_silently_if_no_sample_matches() {
+    let max = |group: &str| format!("aggregate:\n  m: max(regexp_extract(b, 'took={group}', 1))");
+    let other = [r#"{"b":"started"}"#];
+    check(&max("([0-9]+)"), &other, &["`m` compared numbers as texts"]);
+    check(&max("([a-z]+)"), &other, &[]);
+}
+
+#[test]
 fn an_inner_list_that_no_record_has_is_named() {
     let job = |path: &str| {
         format!("{HEAD}from: {{ topic: s, unnest: {path} }}\naggregate: {{ n: count(*) }}\n")

@@ -16,12 +16,14 @@ use crate::query::expression::{
 use crate::types::declared::DeclaredType;
 use crate::types::diagnostic::shortened;
 use crate::types::timestamp::{Epoch, needs_format};
-use crate::types::value::{Value, read_number};
+use crate::types::value::{Value, is_number_with_comma, read_number};
 
 /// The most times of one field that are compared with each other.
 const TIMES_MAX: usize = 32;
 /// The most different texts, such as `-`, that a column of numbers has in place of a number.
 const PLACEHOLDERS_MAX: usize = 2;
+/// The units that logs write after durations, sizes and shares.
+const UNITS: &str = "ns us µs ms s m h % B kB KB MB GB KiB MiB GiB Ki Mi Gi";
 
 /// A place where values are ordered.
 struct Order<'o> {
@@ -71,6 +73,10 @@ pub(super) fn ordered(place: &str, operands: &[&Node], sample: Sampler<'_>) -> O
     }
     let values = operands.iter().map(|operand| match operand {
         Node::Literal(value) => vec![value.clone()],
+        // The samples may lack the few lines that a pattern matches.
+        Node::Call(call) if call.extracts_number() => Some(sample(operand))
+            .filter(|values| !values.is_empty())
+            .unwrap_or_else(|| vec![Value::String("9".into())]),
         other => sample(other),
     });
     let order = Order {
@@ -87,7 +93,8 @@ fn has_chosen_order(operand: &Node) -> bool {
     let declared = operand.declared_type();
     match operand {
         Node::Literal(text @ Value::String(spelled)) => {
-            !text.is_text_of_number() && text.instant().is_none() && !needs_format(spelled)
+            let is_number = text.is_text_of_number() || has_unit(spelled);
+            !is_number && text.instant().is_none() && !needs_format(spelled)
         }
         Node::Cast(written, CastTarget::Time(TimeForm::Epoch), _) => has_chosen_order(written),
         Node::Literal(_) | Node::Cast(..) | Node::EventTime(..) => true,
@@ -163,6 +170,7 @@ impl Order<'_> {
         let found = self.epochs_among_times();
         let found = found.or_else(|| self.times_without_format());
         let found = found.or_else(|| self.text_among_numbers());
+        let found = found.or_else(|| self.numbers_that_need_reading());
         let (what, advice) = found.or_else(|| self.numbers_as_texts())?;
         let summary = format!("`{}` compared {what}", self.place);
         Some(Warning::new(WarningKind::NumbersAsTexts, summary, &advice))
@@ -232,6 +240,27 @@ impl Order<'_> {
         Some(("numbers with texts", advice))
     }
 
+    /// Numbers with a unit or a comma, which `cast` does not read.
+    fn numbers_that_need_reading(&self) -> Option<(&'static str, String)> {
+        let needs_reading = |text: &str| has_unit(text) || is_number_with_comma(text);
+        let are_numbers = self.values.iter().all(|values| {
+            let is_number = |text: &&str| needs_reading(text) || read_number(text).is_some();
+            texts_in(values).filter(is_number).count() * 2 > values.len()
+        });
+        let example = self.texts().find(|it| are_numbers && needs_reading(it))?;
+        let (before, after, condition) = match has_unit(example) {
+            true => ("cast(regexp_extract(", ", '[-0-9.]+', 0) as double)", "all have one unit"),
+            false => ("cast(replace(", ", ',', '.') as double)", "it is a decimal comma"),
+        };
+        let advice = format!(
+            "values such as \"{}\" are ordered by the alphabet, which puts \"9\" above \"30\": \
+             if {condition}, write {}",
+            shortened(example),
+            self.rewritten(before, after)
+        );
+        Some(("numbers as texts", advice))
+    }
+
     fn numbers_as_texts(&self) -> Option<(&'static str, String)> {
         let examples = self.values.iter().map(|values| number_in_text(values));
         let examples: Vec<&str> = examples.collect::<Option<_>>()?;
@@ -257,6 +286,12 @@ impl Order<'_> {
             && widths.all(|width| width == first)
             && (self.is_complete || is_padded || are_epochs)
     }
+}
+
+/// True for `93ms` and `1.5 GB`.
+fn has_unit(text: &str) -> bool {
+    let mut numbers = UNITS.split(' ').filter_map(|unit| text.strip_suffix(unit));
+    numbers.any(|number| read_number(number).is_some())
 }
 
 /// The number of digits before the point. `None` for a number with a sign, a space or an exponent.

@@ -29,7 +29,7 @@ use super::decimal::{Decimal, compare_with_double};
 use super::timestamp::timestamp_text;
 
 pub use spelling::read_number;
-pub(crate) use spelling::{nearest_double, read_instant, sortable_text};
+pub(crate) use spelling::{is_number_with_comma, nearest_double, read_instant, sortable_text};
 
 /// The years 1980 to 2199 in milliseconds. Only such a number is compared with a timestamp: any
 /// other is in another unit.
@@ -100,7 +100,7 @@ impl<'a> Value<'a> {
     /// Like [`Value::type_name`], for a value that is no number where one is needed.
     pub(crate) fn name_as_no_number(&self) -> &'static str {
         match self {
-            Value::String(text) if spelling::is_number_with_comma(text) => {
+            Value::String(text) if is_number_with_comma(text) => {
                 "a string of digits with a comma"
             }
             other => other.type_name(),

@@ -27,7 +27,7 @@ pub(crate) fn nearest_double(number: &str) -> Option<Value<'static>> {
 }
 
 /// True for `1,5` and `1,234.5`. Their meaning depends on the sender's locale.
-pub(super) fn is_number_with_comma(text: &str) -> bool {
+pub(crate) fn is_number_with_comma(text: &str) -> bool {
     text.contains(',') && read_number(&text.replace([',', '.'], "")).is_some()
 }
 

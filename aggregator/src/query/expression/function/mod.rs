@@ -64,6 +64,18 @@ impl Call {
         }))
     }
 
+    /// True for a `regexp_extract` whose pattern has one group, which matches only numbers.
+    pub(crate) fn extracts_number(&self) -> bool {
+        const GROUPS: [&str; 4] = [r"(\d+)", "([0-9]+)", r"([\d.]+)", "([0-9.]+)"];
+        let is_of_number = |constant: &Constant| {
+            let pattern = constant.pattern().map_or("", |regex| regex.as_str());
+            pattern.matches('(').count() == 1 && GROUPS.iter().any(|it| pattern.contains(it))
+        };
+        self.function.name() == "regexp_extract"
+            && matches!(self.arguments.last(), Some(Node::Literal(Value::Int(1))))
+            && self.constants.iter().any(is_of_number)
+    }
+
     /// One value for the arguments of `count(DISTINCT a, b)`. It is NULL if any of them is.
     pub(super) fn tuple(arguments: Vec<Node>) -> Node {
         static TUPLE: Function = Function::new(
