@@ -110,7 +110,8 @@ fn of_record(reason: &str) -> Option<&'static str> {
             "compare time.format with an example; MM is the month and mm the minute"
         }
         "time: the order of day, month and year is ambiguous; set time.format" => {
-            "set time.format to 'dd/MM/yyyy HH:mm:ss' or 'MM/dd/yyyy HH:mm:ss'"
+            "set time.format to the pattern of the text, such as 'dd/MM/yyyy HH:mm:ss' or \
+             'MM/dd/yy'; topic fields proposes one"
         }
         "time: the text has no year; set time.format" => {
             "for syslog, set time.format to 'MMM d HH:mm:ss'; the year is then that of the \

@@ -23,7 +23,8 @@ pub(super) async fn warn(connect: &ConnectArgs, job: &Declaration, plan: &Plan) 
         let source = printable(&source);
         eprintln!(
             "{topic}: warning: the records are no plain JSON objects; declare from: \
-             {source}{of_statement}"
+             {source}{of_statement}; once the job exists, apply it with --from earliest, so that \
+             it reads the stored records again"
         );
     }
 }

@@ -118,10 +118,20 @@ impl Decoder {
         // `window_time` reads `window_end` if a record lacks it.
         let fallback = known.contains(&"window_time").then_some("window_end");
         let served = [&known, fallback.as_slice()].concat();
-        match self.projection.unknown_field(&served) {
-            Some(name) => Err(format!("has no field '{name}', only {}", known.join(", "))),
-            None => Ok(()),
-        }
+        let Some(name) = self.projection.unknown_field(&served) else {
+            return Ok(());
+        };
+        // Without quotes, `bytes-sent` is a subtraction.
+        let prefix = format!("{name}-");
+        let advice = match known.iter().find(|it| it.starts_with(&prefix)) {
+            Some(whole) => format!("; quote a name with a hyphen, as in \"{whole}\""),
+            None if known.contains(&"message") => {
+                "; json_value and regexp_extract read what is inside message".to_owned()
+            }
+            None => String::new(),
+        };
+        let known = known.join(", ");
+        Err(format!("has no field '{name}', only {known}{advice}"))
     }
 
     /// The whole value of a record that was decoded, as JSON in which the projection's paths hold.

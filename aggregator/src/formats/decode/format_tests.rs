@@ -711,6 +711,8 @@ fn mistakes_in_a_format_are_named() {
         ("{ csv: [x], delimiter: ab }", "must be one ASCII character"),
         ("{ csv: [a, b] }", "has no field 'x', only a, b"),
         ("long", "has no field 'x', only value"),
+        ("{ csv: [a, x-y] }", "with a hyphen, as in \"x-y\""),
+        ("cri", "read what is inside message"),
     ] {
         let error = check::compile("t", &(declaration(format) + "group_by: [x]")).unwrap_err();
         assert!(error.contains(expected), "{error}");

@@ -93,8 +93,8 @@ fn own_remedy(form: Form, reason: &str) -> Option<&'static str> {
             "go by to_timestamp(field, 'dd/MM/yyyy HH:mm:ss'), with the pattern of the text"
         }
         "time: the order of day, month and year is ambiguous; set time.format" => {
-            "go by to_timestamp(field, 'dd/MM/yyyy HH:mm:ss'), or the same with \
-             'MM/dd/yyyy HH:mm:ss'"
+            "go by to_timestamp(field, 'dd/MM/yyyy HH:mm:ss'), with the pattern of the text; \
+             topic fields proposes one"
         }
         "time: the text has no year; set time.format" if !form.has_fields() => {
             "for syslog, add the year: go by to_timestamp('2026 ' || field, 'yyyy MMM d HH:mm:ss')"
@@ -220,6 +220,10 @@ mod tests {
             (
                 "time: the text is not an ISO-8601 date and time",
                 "to_timestamp(",
+            ),
+            (
+                "time: the order of day, month and year is ambiguous; set time.format",
+                "topic fields proposes",
             ),
             ("time: the field is missing or null", "_timestamp"),
             (NO_OBJECT, "UNNEST(json_query(value"),
