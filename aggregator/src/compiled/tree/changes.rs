@@ -3,7 +3,7 @@
 //! ```text
 //! event    until the end, each a change
 //! change   has time u8, time signed | order: 5 signed | table bytes | is keyless u8
-//!          | identity bytes | row bytes | action u8, and
+//!          | is per table u8 | identity bytes | row bytes | action u8, and
 //!            0 set       has substitute time u8 | is expendable u8 | document optional bytes
 //!                        | names: count, texts
 //!            1 patch     text
@@ -60,6 +60,9 @@ pub(crate) struct Change<'a> {
     pub table: &'a [u8],
     /// True if the identity is the whole row, which the table may hold several times.
     pub is_keyless: bool,
+    /// True if rows of different tables may have the same identity. Debezium's keys are unique in
+    /// their topic, and a row's table may change: from a partitioned table to one of its parts.
+    pub is_per_table: bool,
     pub identity: &'a [u8],
     pub row: &'a [u8],
     pub action: Action<'a>,
@@ -90,12 +93,18 @@ pub(crate) enum Action<'a> {
 }
 
 impl<'a> Change<'a> {
+    /// The table within which the identity is unique, or nothing.
+    pub fn scope(&self) -> &'a [u8] {
+        if self.is_per_table { self.table } else { &[] }
+    }
+
     fn encode(&self, out: &mut Vec<u8>) {
         put_bool(out, self.time.is_some());
         let numbers = self.time.iter().chain(&self.order);
         numbers.for_each(|number| put_signed(out, *number));
         put_bytes(out, self.table);
         put_bool(out, self.is_keyless);
+        put_bool(out, self.is_per_table);
         put_bytes(out, self.identity);
         put_bytes(out, self.row);
         match &self.action {
@@ -136,6 +145,7 @@ impl<'a> Change<'a> {
             order,
             table: reader.bytes()?,
             is_keyless: reader.bool()?,
+            is_per_table: reader.bool()?,
             identity: reader.bytes()?,
             row: reader.bytes()?,
             action: match reader.byte()? {
@@ -379,6 +389,7 @@ impl Writer<'_> {
             order: self.common.order,
             table: self.common.table,
             is_keyless: key.is_keyless,
+            is_per_table: self.events.dialect != Dialect::Debezium,
             identity: &key.identity,
             row,
             action,

@@ -43,6 +43,8 @@ pub(super) struct Stamp {
     /// See [`Change::order`].
     pub order: [i64; 5],
     pub position: Position,
+    /// A hash of the table's name, or 0 if the event has none.
+    table: u64,
 }
 
 /// A version of a row.
@@ -70,6 +72,22 @@ pub(super) struct Bag {
 }
 
 impl Stamp {
+    pub fn new(change: &Change<'_>, position: Position) -> Stamp {
+        // Snapshots have the hash, so it must not change. This is FNV-1 from an offset of 0.
+        let mix = |hash: u64, byte: &u8| hash.wrapping_mul(0x100_0000_01b3) ^ u64::from(*byte);
+        Stamp {
+            order: change.order,
+            position,
+            table: change.table.iter().fold(0, mix),
+        }
+    }
+
+    /// True if the truncation follows this change, unless they name different tables.
+    pub fn is_ended_by(&self, truncation: &Stamp) -> bool {
+        let tables = [self.table, truncation.table];
+        self.precedes(truncation) && (tables[0] == tables[1] || tables.contains(&0))
+    }
+
     /// Offsets decide within a partition, and otherwise the first number that both changes have and
     /// in which they differ. Without one, neither precedes the other.
     pub fn precedes(&self, other: &Stamp) -> bool {
@@ -89,6 +107,7 @@ impl Stamp {
     fn encode(&self, out: &mut Vec<u8>) {
         self.order.iter().for_each(|it| put_signed(out, *it));
         self.position.encode(out);
+        put_unsigned(out, self.table);
     }
 
     fn decode(reader: &mut Reader<'_>) -> Result<Stamp, CodecError> {
@@ -96,8 +115,11 @@ impl Stamp {
         for number in &mut order {
             *number = reader.signed()?;
         }
-        let position = Position::decode(reader)?;
-        Ok(Stamp { order, position })
+        Ok(Stamp {
+            order,
+            position: Position::decode(reader)?,
+            table: reader.unsigned()?,
+        })
     }
 }
 
@@ -199,8 +221,8 @@ impl Bag {
     }
 
     pub fn truncate(&mut self, truncation: &Stamp) {
-        self.inserts.retain(|it| !it.precedes(truncation));
-        self.deletes.retain(|it| !it.precedes(truncation));
+        self.inserts.retain(|it| !it.is_ended_by(truncation));
+        self.deletes.retain(|it| !it.is_ended_by(truncation));
         self.dropped_unmatched = 0;
     }
 

@@ -6,7 +6,7 @@
 //! a change that was overtaken from a new one. Most rows that fail the filter are markers too.
 //!
 //! ```text
-//! key of an entry   kind u8 | table bytes | identity
+//! key of an entry   kind u8 | scope bytes | identity
 //! ```
 
 mod entry;
@@ -21,7 +21,7 @@ use crate::compiled::tree::{Action, Change, Upsert};
 use crate::engine::merge::store::{AnyStore, Store};
 use crate::formats::decode::change::patched;
 use crate::formats::decode::rows::Unread;
-use crate::types::codec::{Reader, put_bytes};
+use crate::types::codec::put_bytes;
 use crate::windowing::accumulator::Position;
 use entry::{Entry, Image, Stamp};
 
@@ -80,9 +80,8 @@ impl ChangeTable {
         out: &mut Output<'_>,
     ) -> Result<(), Unread> {
         position.event_time = change.time.unwrap_or(position.event_time);
-        let (order, table) = (change.order, change.table);
-        let stamp = Stamp { order, position };
-        let key = key_of(ROW, table, change.identity);
+        let (stamp, table) = (Stamp::new(change, position), change.table);
+        let key = key_of(ROW, change.scope(), change.identity);
         let image = Image::of(change, stamp);
         if let Some(Entry::Truncated(truncation)) = self.entries.get(&key_of(TRUNCATED, table, &[]))
             && stamp.precedes(truncation)
@@ -113,7 +112,7 @@ impl ChangeTable {
     }
 
     fn set(&mut self, change: &Change<'_>, key: &[u8], mut image: Image, out: &mut Output<'_>) {
-        let moved_key = key_of(MOVED, change.table, change.identity);
+        let moved_key = key_of(MOVED, change.scope(), change.identity);
         if let Some(Entry::Moved(moved)) = self.entries.get(&moved_key)
             && !image.stamp.precedes(&moved.stamp)
         {
@@ -194,7 +193,7 @@ impl ChangeTable {
             && let Some(identity) = new_identity
         {
             old.restamp(stamp);
-            let key = key_of(ROW, change.table, identity);
+            let key = key_of(ROW, change.scope(), identity);
             let is_read = self.update(&key, |entry| match entry {
                 Entry::Row(new) if !new.stamp.precedes(&stamp) => {
                     out.complete(&key, new, &old);
@@ -203,7 +202,7 @@ impl ChangeTable {
                 _ => false,
             });
             if !is_read {
-                let key = key_of(MOVED, change.table, identity);
+                let key = key_of(MOVED, change.scope(), identity);
                 self.update(&key, |entry| *entry = Entry::Moved(old));
             }
         }
@@ -217,7 +216,7 @@ impl ChangeTable {
         image: Option<Image>,
         out: &mut Output<'_>,
     ) {
-        let key = key_of(BAG, change.table, change.identity);
+        let key = key_of(BAG, change.scope(), change.identity);
         let (before, after) = self.update(&key, |entry| {
             entry.change_bag(|bag| bag.add(stamp, image.is_some()))
         });
@@ -250,9 +249,7 @@ impl ChangeTable {
 
     fn truncate(&mut self, table: &[u8], stamp: Stamp, out: &mut Output<'_>) {
         let is_affected = |key: &&[u8]| {
-            let mut key = Reader::new("key", key);
-            matches!(key.byte(), Ok(ROW | BAG | MOVED))
-                && (key.bytes()).is_ok_and(|own| own == table || own.is_empty() || table.is_empty())
+            matches!(key.first(), Some(&(ROW | BAG | MOVED)))
         };
         let keys = self.entries.iter().map(|(key, _)| key).filter(is_affected);
         let mut keys = Vec::from_iter(keys.map(<[u8]>::to_vec));
@@ -263,7 +260,7 @@ impl ChangeTable {
                 if let Entry::Bag(_) = entry {
                     return entry.change_bag(|bag| bag.truncate(&stamp));
                 }
-                if entry.stamp().is_some_and(|own| own.precedes(&stamp)) {
+                if entry.stamp().is_some_and(|own| own.is_ended_by(&stamp)) {
                     out.replace(&key, std::mem::take(entry).row(), None, stamp.position);
                 }
                 (0, 0)
