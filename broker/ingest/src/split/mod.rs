@@ -47,9 +47,11 @@ impl Splitter {
     /// Takes the next line, without its line break. Fails only for invalid indented JSON.
     pub fn push(&mut self, line: &[u8], emit: &mut Emit<'_>) -> Result<(), Error> {
         self.lines += 1;
-        if let (Kind::Undecided, Some(first)) = (&self.kind, line.trim_ascii_start().first()) {
-            self.kind = match first {
-                b'{' | b'[' => Kind::Json(Indented::default()),
+        if let (Kind::Undecided, text @ [_, ..]) = (&self.kind, line.trim_ascii_start()) {
+            self.kind = match text {
+                // A column such as `[Id]`, or a level such as `[INFO]`.
+                [b'[', next, ..] if next.is_ascii_alphabetic() => Kind::Text(Quoted::default()),
+                [b'{' | b'[', ..] => Kind::Json(Indented::default()),
                 _ => Kind::Text(Quoted::default()),
             };
         }

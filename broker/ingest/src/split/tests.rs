@@ -24,6 +24,7 @@ fn quotes_hold_line_breaks_in_csv_and_line_protocol() {
     for records in [
         &["a,\"x\ny\",4"][..],
         &["id;text", "1;\"a\n\n\"\"b\"\"\n\"", "2;c"],
+        &["[Id],[Note]", "1,\"a\nb\""],
         &["sep=|", "\"a\nb\"|\"c\nd\"", "e|f"],
         &["Report", "", "id\ttext", "1\t\"a,b\nc\""],
         &["a,b", "1,\"stray", "2,x", "3,\"y\nz\""],

@@ -52,7 +52,11 @@ fn size_of(path: &Path) -> io::Result<Option<u64>> {
 
 /// Reads the inputs in turn, on a thread of its own, because a read from a terminal cannot be
 /// cancelled. Without paths, the input is stdin.
-pub(super) fn read(mut paths: Vec<PathBuf>, progress: ProgressBar) -> mpsc::Receiver<Event> {
+pub(super) fn read(
+    mut paths: Vec<PathBuf>,
+    splits_at_return: bool,
+    progress: ProgressBar,
+) -> mpsc::Receiver<Event> {
     if paths.is_empty() {
         paths.push(STDIN.into());
     }
@@ -60,7 +64,8 @@ pub(super) fn read(mut paths: Vec<PathBuf>, progress: ProgressBar) -> mpsc::Rece
     std::thread::spawn(move || {
         for path in paths {
             let name = (path.as_os_str() != STDIN).then(|| path.display().to_string());
-            if let Err(error) = send_lines(&path, name.clone(), &progress, &sender) {
+            let sent = send_lines(&path, name.clone(), splits_at_return, &progress, &sender);
+            if let Err(error) = sent {
                 let failed = CommandError::io(name.unwrap_or_else(|| "stdin".to_owned()))(error);
                 drop(sender.blocking_send(Event::Failed(failed)));
                 return;
@@ -73,6 +78,7 @@ pub(super) fn read(mut paths: Vec<PathBuf>, progress: ProgressBar) -> mpsc::Rece
 fn send_lines(
     path: &Path,
     name: Option<String>,
+    splits_at_return: bool,
     progress: &ProgressBar,
     sender: &mpsc::Sender<Event>,
 ) -> io::Result<()> {
@@ -107,7 +113,7 @@ fn send_lines(
     if let Some(archive) = detect_archive(input.fill_buf()?).filter(|_| is_file) {
         return Err(io::Error::other(archive));
     }
-    for (read, line) in Lines::new(input).enumerate() {
+    for (read, line) in Lines::new(input, splits_at_return).enumerate() {
         let line = line.map_err(|error| match codec {
             Some(codec) => io::Error::other(format!(
                 "its {} data is damaged or cut off after line {read}: {error}",

@@ -13,15 +13,18 @@ pub(super) struct Lines<R> {
     input: R,
     /// `None` before the first line.
     encoding: Option<Encoding>,
+    /// False if CR alone ends no line.
+    splits_at_return: bool,
     /// The lines of an input that ends them with CR alone.
     by_return: Option<Split<Cursor<Vec<u8>>>>,
 }
 
 impl<R: BufRead> Lines<R> {
-    pub fn new(input: R) -> Lines<R> {
+    pub fn new(input: R, splits_at_return: bool) -> Lines<R> {
         Lines {
             input,
             encoding: None,
+            splits_at_return,
             by_return: None,
         }
     }
@@ -50,6 +53,7 @@ impl<R: BufRead> Lines<R> {
         if line.pop_if(|last| *last == b'\n').is_some() {
             line.pop_if(|last| *last == b'\r');
         } else if is_first
+            && self.splits_at_return
             && line.len() <= LINE_BYTES_MAX
             && std::str::from_utf8(&line).is_ok_and(|text| text.contains('\r'))
         {
@@ -106,7 +110,7 @@ mod tests {
     use super::*;
 
     fn lines(input: &[u8]) -> io::Result<Vec<Vec<u8>>> {
-        Lines::new(input).collect()
+        Lines::new(input, true).collect()
     }
 
     #[test]
@@ -136,6 +140,8 @@ mod tests {
     #[test]
     fn lines_may_end_with_cr_alone() {
         assert_eq!(lines(b"a,1\r\rb,2\r").unwrap(), [&b"a,1"[..], b"", b"b,2"]);
+        let whole: io::Result<Vec<Vec<u8>>> = Lines::new(&b"k:a\rb"[..], false).collect();
+        assert_eq!(whole.unwrap(), [b"k:a\rb".to_vec()]);
     }
 
     #[test]
@@ -148,7 +154,7 @@ mod tests {
     fn a_line_that_is_too_long_is_not_split() {
         let read = |bytes| {
             let input = [vec![b'x'; bytes], b"\r\n".to_vec()].concat();
-            Lines::new(&input[..])
+            Lines::new(&input[..], true)
                 .collect::<io::Result<Vec<_>>>()
                 .map(|lines| lines.len())
         };

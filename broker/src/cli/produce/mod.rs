@@ -79,7 +79,8 @@ async fn produce(args: &ProduceArgs, progress: &ProgressBar) -> Result<(), Comma
     // Nobody types into a regular file, so its lines can wait for a full batch.
     let has_only_files = progress.length().is_some();
     let mut output = Output::connect(args, has_only_files).await?;
-    let mut events = input::read(args.files.clone(), progress.clone());
+    let is_by_line = args.lines || args.key_separator.is_some();
+    let mut events = input::read(args.files.clone(), !is_by_line, progress.clone());
     let mut stopped = std::pin::pin!(stop_signal());
     let mut is_stopped = false;
     let ended = loop {
