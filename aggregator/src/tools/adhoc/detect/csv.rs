@@ -51,15 +51,12 @@ pub(super) fn detect(partitions: &[Vec<&[u8]>]) -> Detection {
             .rev()
             .max_by_key(|it| (it.header.is_some(), it.width()))
     });
-    match &table {
-        Some(
-            table @ Table {
-                header: Some(header),
-                ..
-            },
-        ) => table.with_header(header),
-        Some(table) => table.without_header(),
-        None => Detection::named(TEXT.0),
+    let Some(mut table) = table else {
+        return Detection::named(TEXT.0);
+    };
+    match table.header.take() {
+        Some(header) => table.read_by(&header),
+        None => table.without_header(),
     }
 }
 
@@ -138,16 +135,25 @@ impl<'l> Table<'l> {
         self.rows.first().map_or(0, Vec::len)
     }
 
-    fn with_header(&self, header: &Cells<'_>) -> Detection {
+    fn read_by(&mut self, header: &Cells<'_>) -> Detection {
         let (mut taken, mut remarks) = (BTreeSet::new(), Vec::new());
+        let given: BTreeSet<&str> = header.iter().map(|it| &**it).collect();
+        // The header of another file must not make texts of the numbers.
+        let count = self.rows.len();
+        self.rows.retain(|row| {
+            let known = row.iter().filter(|it| !it.is_empty() && given.contains(&***it));
+            !(is_most(known.count(), row.len()) && row.iter().all(|it| is_name(it)))
+        });
         let mut columns = Vec::new();
         for (at, name) in header.iter().enumerate() {
-            // The decoder finds the header under such numbered names too.
+            // The decoder finds the header under such numbered names too, and without a NUL, with
+            // which the reserved names of `Csv` begin.
+            let name = name.replace('\0', "");
             let first = if name.is_empty() { at + 1 } else { 2 };
             let numbered = (first..).map(|number| format!("{name}_{number}"));
-            let numbered = numbered.filter(|it| !header.iter().any(|name| name == it));
+            let numbered = numbered.filter(|it| !given.contains(it.as_str()));
             let mut names = (!name.is_empty())
-                .then(|| name.to_string())
+                .then(|| name.clone())
                 .into_iter()
                 .chain(numbered);
             let name = names
@@ -168,6 +174,20 @@ impl<'l> Table<'l> {
         }
         if (self.rows.iter()).any(|row| row.iter().all(|cell| cell.is_empty())) {
             remarks.push("Lines with nothing but delimiters count as rows of NULL.".to_owned());
+        }
+        if self.rows.len() < count {
+            remarks.push(
+                "Another header has other columns, or another order, so the cells of its rows get \
+                 wrong names. Produce each kind of file to a topic of its own."
+                    .to_owned(),
+            );
+        }
+        let mut firsts = (self.rows.iter()).filter_map(|row| row.iter().find(|it| !it.is_empty()));
+        if let Some(label) = firsts.find(|it| is_total(it)) {
+            remarks.push(format!(
+                "A row begins with '{label}'. If it has the sums of other rows, leave it out with \
+                 WHERE."
+            ));
         }
         if self.titles > 0 {
             remarks.push("The lines above the header count as rows, or are unreadable.".to_owned());
@@ -267,6 +287,11 @@ fn is_header(names: &Cells<'_>, rows: &[Cells<'_>]) -> bool {
         has_proof |= !is_null && are_short && is_unlike;
     }
     has_proof && !has_doubt
+}
+
+fn is_total(cell: &str) -> bool {
+    let mut labels = "total,totals,grand total,subtotal,sum,summe,gesamt".split(',');
+    labels.any(|it| it.eq_ignore_ascii_case(cell.trim_end_matches(':')))
 }
 
 fn is_usual_name(name: &str) -> bool {

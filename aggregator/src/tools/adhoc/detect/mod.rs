@@ -305,12 +305,14 @@ fn is_point(line: &str, fields: &Map<String, Value>) -> bool {
 
 /// The line begins with a pair, and has few keys without a value, which any word of prose would be.
 fn is_logfmt(line: &str, fields: &Map<String, Value>) -> bool {
+    const KEYS_MAX: usize = 100;
     let is_of_key = |letter: char| letter.is_alphanumeric() || "_-./@#".contains(letter);
     let is_pair = |key: &&String| key.chars().all(is_of_key) && line.contains(&format!("{key}="));
-    let pairs = fields.keys().filter(is_pair).count();
+    // Each key takes a search through the line.
+    let pairs = fields.keys().take(KEYS_MAX).filter(is_pair).count();
     // `a=1&b=2` and `a=1,b=2` are other formats.
     let is_one_word = fields.len() == 1 && line.matches('=').count() > 1 && !line.contains('"');
     line.trim_start_matches(is_of_key).starts_with('=')
-        && pairs * 3 >= fields.len() * 2
+        && pairs * 3 >= fields.len().min(KEYS_MAX) * 2
         && !is_one_word
 }

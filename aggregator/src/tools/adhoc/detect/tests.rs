@@ -160,6 +160,7 @@ fn the_header_may_be_in_any_partition_and_below_a_title() {
 fn a_remark_says_how_to_read_what_stays_text() {
     for (text, part) in [
         ("a,b\nx,1\n,", "rows of NULL."),
+        ("a,b\nx,1\ny,2\nTotal:,3", "leave it out with WHERE."),
         ("a;b c\nx;1,5\ny;2", "replace(\"b c\", ',', '.')"),
         (
             "2026-01-01T12:00:00Z stdout F {\"level\":1}",
@@ -172,6 +173,19 @@ fn a_remark_says_how_to_read_what_stays_text() {
     ] {
         assert!(detect(&[text]).remarks.concat().ends_with(part), "{text}");
     }
+}
+
+#[test]
+fn a_header_in_another_order_is_reported_and_changes_no_type() {
+    let found = detect(&["a,b\n1,2\n3,4\nb,a\n10,20"]);
+    assert_eq!(found.format, "{ csv: [a: number, b: number] }");
+    assert!(found.remarks.concat().starts_with("Another header"));
+}
+
+#[test]
+fn a_header_cannot_name_a_reserved_column() {
+    let expected = serde_json::json!({ "skip": 1, "rest": 2 });
+    assert_eq!(rows("\0skip,\0rest\n1,2"), [expected]);
 }
 
 #[test]
@@ -215,6 +229,11 @@ fn a_query_that_is_written_for_whole_values_keeps_them() {
         (
             readings,
             "SELECT split_index(value, ',', 1) FROM t",
+            Some("text"),
+        ),
+        (
+            readings,
+            "SELECT sum(value) FROM (SELECT split_index(value, ',', 1) AS value FROM t)",
             Some("text"),
         ),
         (readings, "SELECT count(*) FROM t", None),

@@ -6,31 +6,45 @@ use sqlparser::tokenizer::{Token, Tokenizer};
 /// The beginnings of the names of functions that nobody applies to a whole line.
 const FUNCTIONS: &str = "sum avg min max median stddev var percentile approx_percentile increase \
                          rate round abs floor ceil cast try_cast greatest least";
+/// The beginnings of the names of functions that take a line apart.
+const TEXT_FUNCTIONS: &str = "split regexp substr json_";
 
-/// True if the statement computes with `value`, or compares it with a number.
+/// True if the statement computes with `value`, or compares it with a number. If it also takes
+/// `value` apart, that number is a column of its own making.
 pub(super) fn is_number(sql: &str) -> bool {
     let mut tokens = Tokenizer::new(&GenericDialect {}, sql)
         .tokenize()
         .unwrap_or_default();
     tokens.retain(|token| !matches!(token, Token::Whitespace(_)));
-    (0..tokens.len()).any(|at| match tokens.split_at(at) {
-        (before, [Token::Word(word), after @ ..]) if word.value == "value" => {
+    let mut is_computed_with = false;
+    for at in 0..tokens.len() {
+        if let (before, [Token::Word(word), after @ ..]) = tokens.split_at(at)
+            && word.value == "value"
+        {
             let before = match before {
                 [rest @ .., _, Token::Period] => rest,
                 _ => before,
             };
-            follows_arithmetic(before) || precedes_arithmetic(after)
+            if follows_call(before, TEXT_FUNCTIONS) {
+                return false;
+            }
+            is_computed_with |= follows_arithmetic(before) || precedes_arithmetic(after);
         }
-        _ => false,
-    })
+    }
+    is_computed_with
+}
+
+fn follows_call(before: &[Token], functions: &str) -> bool {
+    let [.., Token::Word(function), Token::LParen] = before else {
+        return false;
+    };
+    let name = function.value.to_lowercase();
+    functions.split(' ').any(|it| name.starts_with(it))
 }
 
 fn follows_arithmetic(before: &[Token]) -> bool {
     match before {
-        [.., Token::Word(function), Token::LParen] => {
-            let name = function.value.to_lowercase();
-            FUNCTIONS.split(' ').any(|it| name.starts_with(it))
-        }
+        [.., Token::LParen] => follows_call(before, FUNCTIONS),
         [.., Token::Number(..), sign] if is_comparison(sign) => true,
         [.., sign] => is_operator(sign),
         [] => false,
