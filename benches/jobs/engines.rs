@@ -27,8 +27,11 @@ pub async fn compare(bench: &mut Bench, load: &Load) {
         write_file(&server, input, bench.events);
     }
     settle();
+    let mut answers = ENGINES.map(|engine| in_engine(&server, load, engine));
     for round in 0..bench.repeats {
-        let answers = ENGINES.map(|engine| in_engine(&server, load, engine));
+        if round > 0 && bench.wants_others {
+            answers = ENGINES.map(|engine| in_engine(&server, load, engine));
+        }
         let topic = format!("{}_{round}", load.name);
         let count = answers[0].1.lines().count() as i64;
         let before = server.cpu_seconds();

@@ -34,7 +34,7 @@ struct Bench {
     seconds: usize,
     repeats: usize,
     baseline: Option<PathBuf>,
-    wants_flink: bool,
+    wants_others: bool,
     /// The build that is being measured.
     subject: Subject,
     /// The figures of each row, by subject.
@@ -50,7 +50,7 @@ async fn main() {
         seconds: number("BENCH_SECONDS", 10),
         repeats: number("BENCH_REPEATS", 3),
         baseline: std::env::var_os("BENCH_BASELINE").map(PathBuf::from),
-        wants_flink: std::env::var("BENCH_ONLY").as_deref() != Ok("streamgauge"),
+        wants_others: std::env::var("BENCH_ONLY").as_deref() != Ok("streamgauge"),
         subject: Subject::Streamgauge,
         rows: Vec::new(),
     };
@@ -104,7 +104,7 @@ impl Bench {
     /// Flink runs in one round only.
     fn flink(&self, round: usize) -> Option<Flink> {
         let is_its_turn = self.subject == Subject::Streamgauge && round + 1 == self.repeats;
-        (self.wants_flink && is_its_turn).then(Flink::start)?
+        (self.wants_others && is_its_turn).then(Flink::start)?
     }
 
     fn millions(&self) -> f64 {
