@@ -278,7 +278,10 @@ impl Growth<'_> {
         let reason = format!("{subject} keeps {kept}, and this state grows without a bound");
         let limit = match has_fields {
             true => format!("set {}", self.limit()),
-            false => format!("put the SQL under `sql:` in a YAML file with {}", self.limit()),
+            false => format!(
+                "put the SQL under `sql:` in a YAML file with {}",
+                self.limit()
+            ),
         };
         Diagnostic {
             suggestion: Some(format!("{bound}; if the input stays small, {limit}")),

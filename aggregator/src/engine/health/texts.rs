@@ -249,8 +249,16 @@ impl Order<'_> {
         });
         let example = self.texts().find(|it| are_numbers && needs_reading(it))?;
         let (before, after, condition) = match has_unit(example) {
-            true => ("cast(regexp_extract(", ", '[-0-9.]+', 0) as double)", "all have one unit"),
-            false => ("cast(replace(", ", ',', '.') as double)", "it is a decimal comma"),
+            true => (
+                "cast(regexp_extract(",
+                ", '[-0-9.]+', 0) as double)",
+                "all have one unit",
+            ),
+            false => (
+                "cast(replace(",
+                ", ',', '.') as double)",
+                "it is a decimal comma",
+            ),
         };
         let advice = format!(
             "values such as \"{}\" are ordered by the alphabet, which puts \"9\" above \"30\": \

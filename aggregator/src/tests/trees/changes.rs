@@ -301,7 +301,10 @@ fn a_trial_reports_a_delete_without_a_row_unless_it_lacks_the_start_of_the_topic
 fn a_column_that_no_row_has_is_reported() {
     for (column, expected) in [
         ("amount", &[][..]),
-        ("amuont", &["no record has `amuont`; did you mean `amount`?"][..]),
+        (
+            "amuont",
+            &["no record has `amuont`; did you mean `amount`?"][..],
+        ),
         (
             "after.amount",
             &["no record has `after.amount`; did you mean `amount`?"][..],

@@ -100,9 +100,7 @@ impl<'a> Value<'a> {
     /// Like [`Value::type_name`], for a value that is no number where one is needed.
     pub(crate) fn name_as_no_number(&self) -> &'static str {
         match self {
-            Value::String(text) if is_number_with_comma(text) => {
-                "a string of digits with a comma"
-            }
+            Value::String(text) if is_number_with_comma(text) => "a string of digits with a comma",
             other => other.type_name(),
         }
     }

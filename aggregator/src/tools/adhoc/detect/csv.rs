@@ -141,7 +141,9 @@ impl<'l> Table<'l> {
         // The header of another file must not make texts of the numbers.
         let count = self.rows.len();
         self.rows.retain(|row| {
-            let known = row.iter().filter(|it| !it.is_empty() && given.contains(&***it));
+            let known = row
+                .iter()
+                .filter(|it| !it.is_empty() && given.contains(&***it));
             !(is_most(known.count(), row.len()) && row.iter().all(|it| is_name(it)))
         });
         let mut columns = Vec::new();

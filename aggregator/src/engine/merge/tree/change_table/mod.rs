@@ -248,9 +248,7 @@ impl ChangeTable {
     }
 
     fn truncate(&mut self, table: &[u8], stamp: Stamp, out: &mut Output<'_>) {
-        let is_affected = |key: &&[u8]| {
-            matches!(key.first(), Some(&(ROW | BAG | MOVED)))
-        };
+        let is_affected = |key: &&[u8]| matches!(key.first(), Some(&(ROW | BAG | MOVED)));
         let keys = self.entries.iter().map(|(key, _)| key).filter(is_affected);
         let mut keys = Vec::from_iter(keys.map(<[u8]>::to_vec));
         // A replay must emit the rows in the same order.
