@@ -172,7 +172,7 @@ mod tests {
 
     /// The string literals of the hints and of their reasons.
     fn literals() -> Vec<String> {
-        let source = include_str!("../remedy.rs");
+        let source = include_str!("mod.rs");
         let source = source.split("#[cfg(test)]").next().unwrap();
         let source = source.replace("\\\"", "'");
         let literals = source.split('"').skip(1).step_by(2);
