@@ -155,6 +155,8 @@ struct Job {
 #[derive(Default)]
 struct Report {
     cases: usize,
+    /// The cases that are about what the legacy planner gets wrong or lacks.
+    corrections: usize,
     /// The cases whose rows were compared in each spelling, without an excuse for a difference.
     compared: BTreeMap<Spelling, BTreeSet<usize>>,
     excused: BTreeMap<&'static str, usize>,
@@ -165,6 +167,7 @@ struct Report {
 impl Report {
     fn check(&mut self, case: &Case) {
         self.cases += 1;
+        self.corrections += usize::from(is_correction(case));
         let written = match Job::run(&case.declaration, case) {
             Ok(written) => written,
             Err(error) => {
@@ -307,6 +310,7 @@ impl Report {
             counts &= !(is_excused && aspect == Aspect::Rows);
         }
         let compared = self.compared.entry(spelling).or_default();
+        let counts = counts && !(spelling == Spelling::LegacyPlanner && is_correction(case));
         compared.extend(counts.then_some(self.cases));
     }
 
@@ -340,9 +344,13 @@ impl Report {
         let mut failures = Vec::from_iter(self.failures.into_values());
         for (at, spelling) in SPELLINGS.iter().enumerate() {
             let count = self.compared.get(spelling).map_or(0, BTreeSet::len);
-            let line = format!("{spelling:?} has compared {count} of {} cases", self.cases);
+            let cases = match spelling {
+                Spelling::LegacyPlanner => self.cases - self.corrections,
+                _ => self.cases,
+            };
+            let line = format!("{spelling:?} has compared {count} of {cases} cases");
             println!("{line}");
-            let is_too_few = shares.is_some_and(|shares| count * 100 < shares[at] * self.cases);
+            let is_too_few = shares.is_some_and(|shares| count * 100 < shares[at] * cases);
             failures.extend(is_too_few.then(|| format!("only {line}\n")));
         }
         for (reason, count) in self.excused {
@@ -350,6 +358,11 @@ impl Report {
         }
         assert!(failures.is_empty(), "\n{}", failures.join("\n"));
     }
+}
+
+fn is_correction(case: &Case) -> bool {
+    let files = ["/change_events.txt", "/counters.txt", "/epochs.txt"];
+    files.iter().any(|file| case.name.contains(file))
 }
 
 impl Job {
@@ -427,6 +440,8 @@ fn gist(warning: &Warning) -> String {
         WarningKind::AllLeftOutByHaving | WarningKind::NothingJoined => "",
         WarningKind::AllLeftOutByWhere if warning.summary.contains(" row") => "in merge",
         WarningKind::BadValues if warning.summary.contains("in the results") => "in merge",
+        // The rest names the setting, as the spelling has it.
+        WarningKind::BadValues => warning.summary.split(" by ").next().unwrap(),
         WarningKind::NumbersAsTexts => warning.summary.rsplit('`').next().unwrap(),
         _ => &warning.summary,
     };
