@@ -16,14 +16,12 @@ use crate::query::expression::{
 use crate::types::declared::DeclaredType;
 use crate::types::diagnostic::shortened;
 use crate::types::timestamp::{Epoch, needs_format};
-use crate::types::value::{Value, is_number_with_comma, read_number};
+use crate::types::value::{Value, has_unit, is_number_with_comma, read_number};
 
 /// The most times of one field that are compared with each other.
 const TIMES_MAX: usize = 32;
 /// The most different texts, such as `-`, that a column of numbers has in place of a number.
 const PLACEHOLDERS_MAX: usize = 2;
-/// The units that logs write after durations, sizes and shares.
-const UNITS: &str = "ns us µs ms s m h % B kB KB MB GB KiB MiB GiB Ki Mi Gi";
 
 /// A place where values are ordered.
 struct Order<'o> {
@@ -294,12 +292,6 @@ impl Order<'_> {
             && widths.all(|width| width == first)
             && (self.is_complete || is_padded || are_epochs)
     }
-}
-
-/// True for `93ms` and `1.5 GB`.
-fn has_unit(text: &str) -> bool {
-    let mut numbers = UNITS.split(' ').filter_map(|unit| text.strip_suffix(unit));
-    numbers.any(|number| read_number(number).is_some())
 }
 
 /// The number of digits before the point. `None` for a number with a sign, a space or an exponent.

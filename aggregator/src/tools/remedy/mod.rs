@@ -53,6 +53,9 @@ fn of_expression(reason: &str) -> &'static str {
             "say what the comma means: replace(field, ',', '.') for a decimal comma, or \
              replace(field, ',', '') for thousands"
         }
+        () if reason.contains("digits with a unit") => {
+            "if all values have one unit, take the number with regexp_extract(field, '[-0-9.]+', 0)"
+        }
         () if reason.contains("FROM_UNIXTIME: the time is outside") => {
             "from_unixtime takes seconds; for an epoch time in any unit, write to_timestamp(field)"
         }
@@ -330,6 +333,7 @@ mod tests {
             (r#"{"n":"B8Y="}"#, "connect_json"),
             (r#"{"n":NaN}"#, "from.bad_values: null"),
             (r#"{"n":"1,5"}"#, "replace(field, ',', '.')"),
+            (r#"{"n":"19ms"}"#, "regexp_extract(field, '[-0-9.]+', 0)"),
             (r#"{"n":[1]}"#, "from.unnest"),
             (r#"{"o":[{"m":1}]}"#, "from.unnest"),
             (r#"{"o":"{\"m\":1}"}"#, "json_value"),

@@ -29,7 +29,9 @@ use super::decimal::{Decimal, compare_with_double};
 use super::timestamp::timestamp_text;
 
 pub use spelling::read_number;
-pub(crate) use spelling::{is_number_with_comma, nearest_double, read_instant, sortable_text};
+pub(crate) use spelling::{
+    has_unit, is_number_with_comma, nearest_double, read_instant, sortable_text,
+};
 
 /// The years 1980 to 2199 in milliseconds. Only such a number is compared with a timestamp: any
 /// other is in another unit.
@@ -101,6 +103,7 @@ impl<'a> Value<'a> {
     pub(crate) fn name_as_no_number(&self) -> &'static str {
         match self {
             Value::String(text) if is_number_with_comma(text) => "a string of digits with a comma",
+            Value::String(text) if has_unit(text) => "a string of digits with a unit",
             other => other.type_name(),
         }
     }

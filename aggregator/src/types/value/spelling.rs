@@ -6,6 +6,9 @@ use super::Value;
 use crate::types::decimal::{Decimal, DecimalError};
 use crate::types::timestamp::{Epoch, read_timestamp, timestamp_text};
 
+/// The units that logs write after durations, sizes and shares.
+const UNITS: &str = "ns us µs ms s m h % B kB KB MB GB KiB MiB GiB Ki Mi Gi";
+
 /// The number in a text such as ` 12 `, `+5`, `.5` or `1E3`: exact if 38 digits hold it, otherwise
 /// the nearest double. `NaN` and the infinities are no numbers here.
 pub fn read_number(text: &str) -> Option<Value<'static>> {
@@ -29,6 +32,12 @@ pub(crate) fn nearest_double(number: &str) -> Option<Value<'static>> {
 /// True for `1,5` and `1,234.5`. Their meaning depends on the sender's locale.
 pub(crate) fn is_number_with_comma(text: &str) -> bool {
     text.contains(',') && read_number(&text.replace([',', '.'], "")).is_some()
+}
+
+/// True for `93ms` and `1.5 GB`.
+pub(crate) fn has_unit(text: &str) -> bool {
+    let mut numbers = UNITS.split(' ').filter_map(|unit| text.strip_suffix(unit));
+    numbers.any(|number| read_number(number).is_some())
 }
 
 /// The milliseconds since the epoch that a text names. Most other texts are told by a few bytes.
