@@ -83,6 +83,17 @@ pub(super) fn ordered(place: &str, operands: &[&Node], sample: Sampler<'_>) -> O
         values: values.collect(),
         is_complete: false,
     };
+    let mut pairs = operands.iter().zip(&order.values);
+    let is_unseen = pairs.any(|(operand, values)| {
+        values.is_empty() && matches!(operand, Node::Call(call) if call.may_extract_number())
+    });
+    if is_unseen {
+        let summary = format!("`{place}` orders the texts of regexp_extract by the alphabet");
+        let advice = "no sampled record has one. If they are numbers, such as 93 or 93ms, let the \
+                      group match only the number, and write cast(… as double); otherwise write \
+                      cast(… as string)";
+        return Some(Warning::new(WarningKind::Other, summary, advice));
+    }
     order.warning()
 }
 

@@ -441,6 +441,10 @@ fn extracted_numbers_are_not_ordered_silently_if_no_sample_matches() {
     let other = [r#"{"b":"started"}"#];
     check(&max("([0-9]+)"), &other, &["`m` compared numbers as texts"]);
     check(&max("([a-z]+)"), &other, &[]);
+    for group in [r"(\S+)", "([^ ]+)", "([0-9]+ms)"] {
+        check(&max(group), &other, &["`m` orders the texts"]);
+    }
+    check(&max("([^ ]+)"), &[r#"{"b":"took=long"}"#], &[]);
 }
 
 #[test]

@@ -66,14 +66,22 @@ impl Call {
 
     /// True for a `regexp_extract` whose pattern has one group, which matches only numbers.
     pub(crate) fn extracts_number(&self) -> bool {
-        const GROUPS: [&str; 4] = [r"(\d+)", "([0-9]+)", r"([\d.]+)", "([0-9.]+)"];
-        let is_of_number = |constant: &Constant| {
+        self.extracts(&[r"(\d+)", "([0-9]+)", r"([\d.]+)", "([0-9.]+)"])
+    }
+
+    /// The same for a group that matches numbers, and other texts too.
+    pub(crate) fn may_extract_number(&self) -> bool {
+        self.extracts(&[r"(\S", r"(\w", r"([\w", r"(\d", r"([\d", "([0-9", "([^", "(."])
+    }
+
+    fn extracts(&self, groups: &[&str]) -> bool {
+        let has_group = |constant: &Constant| {
             let pattern = constant.pattern().map_or("", |regex| regex.as_str());
-            pattern.matches('(').count() == 1 && GROUPS.iter().any(|it| pattern.contains(it))
+            pattern.matches('(').count() == 1 && groups.iter().any(|it| pattern.contains(*it))
         };
         self.function.name() == "regexp_extract"
             && matches!(self.arguments.last(), Some(Node::Literal(Value::Int(1))))
-            && self.constants.iter().any(is_of_number)
+            && self.constants.iter().any(has_group)
     }
 
     /// One value for the arguments of `count(DISTINCT a, b)`. It is NULL if any of them is.
