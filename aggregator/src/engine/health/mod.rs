@@ -8,6 +8,7 @@ mod bounds;
 mod conditions;
 mod counters;
 mod counts;
+mod dates;
 mod elements;
 mod fields;
 mod filter;
@@ -143,6 +144,7 @@ pub fn of_records(plan: &Plan, counters: &CombinerCounters) -> Vec<Warning> {
     warnings.extend(shape_of_source(plan, counters));
     warnings.extend(misread(plan, observed));
     warnings.extend(filter::all_left_out(plan, counters));
+    warnings.extend(dates::in_short_windows(plan, observed));
     warnings.extend(counters::missing_steps(plan));
     warnings.extend(counters::without_time(plan, observed));
     warnings

@@ -448,6 +448,20 @@ fn extracted_numbers_are_not_ordered_silently_if_no_sample_matches() {
 }
 
 #[test]
+fn short_windows_over_bare_dates_are_named() {
+    let job = |size: &str| {
+        format!(
+            "topic: t\nfrom: {{ topic: s }}\ntime: {{ field: d }}\n\
+             window: {{ tumbling: {size} }}\naggregate: {{ n: count(*) }}\n"
+        )
+    };
+    let (date, time) = (r#"{"d":"2026-01-01"}"#, r#"{"d":"2026-01-01T10:00:00Z"}"#);
+    check_text(&job("1h"), &[&[date]], &["`d` has only dates"]);
+    check_text(&job("1d"), &[&[date]], &[]);
+    check_text(&job("1h"), &[&[date, time]], &[]);
+}
+
+#[test]
 fn an_inner_list_that_no_record_has_is_named() {
     let job = |path: &str| {
         format!("{HEAD}from: {{ topic: s, unnest: {path} }}\naggregate: {{ n: count(*) }}\n")
