@@ -128,6 +128,10 @@ impl Decoder {
             None if known.contains(&"message") => {
                 "; json_value and regexp_extract read what is inside message".to_owned()
             }
+            None if matches!(self.method, Method::Plain(Plain::Text)) => {
+                "; take a part of the line as in regexp_extract(value, 'took ([0-9]+)', 1)"
+                    .to_owned()
+            }
             None => String::new(),
         };
         let known = known.join(", ");

@@ -712,6 +712,7 @@ fn mistakes_in_a_format_are_named() {
         ("{ csv: [a, b] }", "has no field 'x', only a, b"),
         ("long", "has no field 'x', only value"),
         ("{ csv: [a, x-y] }", "with a hyphen, as in \"x-y\""),
+        ("text", "as in regexp_extract(value, "),
         ("cri", "read what is inside message"),
     ] {
         let error = check::compile("t", &(declaration(format) + "group_by: [x]")).unwrap_err();

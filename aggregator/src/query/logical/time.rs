@@ -130,7 +130,8 @@ impl Relation {
             }
             (Operator::Unnest(_), Source::Here) => refuse(
                 "it is a field of an unnested element",
-                "go by a time of the record itself, or group without a window by \
+                "for windows by it, write a job in YAML with unnest: LIST in from, and in its sql \
+                 name the element's fields without UNNEST and alias; or group without a window by \
                  FLOOR(that field TO MINUTE)",
             ),
             (_, Source::Here) => refuse(
