@@ -32,11 +32,15 @@ impl KeyColumns {
     pub fn encode(&self, row: &[u8], out: &mut Vec<u8>) -> Option<()> {
         let start = out.len();
         for (column, is_text) in &self.0 {
-            match &field_at(row, *column)? {
-                Field::Value(Value::Null) => return None,
-                Field::Value(value) if *is_text => put_as_text(value, out),
-                Field::Value(value) => value.encode(out),
-                _ => return None,
+            let part = from_column(row, *column)?;
+            match Value::encoded_text(part) {
+                Some(text) => out.extend_from_slice(text),
+                None => match &field_at(part, 0)? {
+                    Field::Value(Value::Null) => return None,
+                    Field::Value(value) if *is_text => put_as_text(value, out),
+                    Field::Value(value) => value.encode(out),
+                    _ => return None,
+                },
             }
             check_row(out.len() - start).ok()?;
         }
@@ -45,12 +49,17 @@ impl KeyColumns {
 }
 
 #[inline(always)]
-fn field_at(mut part: &[u8], column: usize) -> Option<Field<'_>> {
+fn from_column(mut part: &[u8], column: usize) -> Option<&[u8]> {
     for _ in 0..column {
         part = part.get(Value::encoded_length(part)?..)?;
     }
+    Some(part)
+}
+
+#[inline(always)]
+fn field_at(row: &[u8], column: usize) -> Option<Field<'_>> {
     let mut field = Field::Value(Value::Null);
-    load_column(&mut part, &mut field)?;
+    load_column(&mut from_column(row, column)?, &mut field)?;
     Some(field)
 }
 

@@ -367,6 +367,15 @@ impl<'a> Value<'a> {
         })
     }
 
+    /// The encoding of the first value in `input`, if that is a string.
+    #[inline]
+    pub(crate) fn encoded_text(input: &[u8]) -> Option<&[u8]> {
+        match input.first()? {
+            6 => input.get(..Value::encoded_length(input)?),
+            _ => None,
+        }
+    }
+
     /// Takes one encoded value off the front of `input`; text borrows from it.
     #[inline]
     pub fn decode(input: &mut &'a [u8]) -> Result<Value<'a>, ValueCodecError> {

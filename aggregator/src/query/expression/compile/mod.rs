@@ -18,7 +18,7 @@ pub(super) mod typing;
 
 use std::collections::BTreeSet;
 
-use sqlparser::ast::{self, BinaryOperator, CastKind, DataType, Expr, Spanned, UnaryOperator};
+use sqlparser::ast::{BinaryOperator, CastKind, DataType, Expr, Spanned, UnaryOperator};
 
 use super::function::Invocation;
 use super::{

@@ -71,7 +71,9 @@ impl Call {
 
     /// The same for a group that matches numbers, and other texts too.
     pub(crate) fn may_extract_number(&self) -> bool {
-        self.extracts(&[r"(\S", r"(\w", r"([\w", r"(\d", r"([\d", "([0-9", "([^", "(."])
+        self.extracts(&[
+            r"(\S", r"(\w", r"([\w", r"(\d", r"([\d", "([0-9", "([^", "(.",
+        ])
     }
 
     fn extracts(&self, groups: &[&str]) -> bool {
