@@ -1,12 +1,12 @@
 //! Finds the times in the members of one name by searching the bytes of a batch of JSON records.
 //! That is several times faster than decoding, but it also finds members at any other depth.
 
-use wide::i8x16;
+use memchr::{memchr, memmem};
 
 use crate::types::timestamp::{TimeReading, TimestampReader};
 use crate::types::value::Value;
 
-const LANES: usize = 16;
+const ESCAPE: &[u8] = br"\u00";
 
 /// Passes each time to `take`, in order. Returns false if that does, or if the search may have
 /// missed a time. `name` must have no escapes but `\u00..`, and `reading` must read texts as usual.
@@ -16,46 +16,20 @@ pub(crate) fn visit_member_times(
     reading: &TimeReading,
     mut take: impl FnMut(i64) -> bool,
 ) -> bool {
-    let (name, mut texts) = (name.as_bytes(), TimestampReader::default());
-    let Some(initial) = name.first() else {
-        return false;
+    let may_be_escaped = |at: usize| {
+        let digits = bytes
+            .get(at + ESCAPE.len()..)
+            .and_then(<[u8]>::first_chunk::<2>);
+        let byte = digits.and_then(|it| u8::from_str_radix(str::from_utf8(it).ok()?, 16).ok());
+        byte.is_some_and(|byte| name.as_bytes().contains(&byte))
     };
-    let is = |lanes: i8x16, byte: u8| lanes.simd_eq(i8x16::splat(byte as i8));
-    for start in (0..bytes.len()).step_by(LANES) {
-        let [first, second, last] = [0, 1, 1 + name.len()].map(|at| load(bytes, start + at));
-        let names = is(first, b'"') & is(second, *initial) & is(last, b'"');
-        let mut marks = (names | is(first, b'\\') & is(second, b'u')).to_bitmask();
-        while marks != 0 {
-            let at = start + marks.trailing_zeros() as usize;
-            marks &= marks - 1;
-            let goes_on = match bytes.get(at..) {
-                Some([b'"', rest @ ..]) => match rest.strip_prefix(name) {
-                    Some([_, rest @ ..]) => {
-                        time_after(rest, reading, &mut texts).is_some_and(&mut take)
-                    }
-                    _ => true,
-                },
-                Some([_, _, b'0', b'0', high, low, ..]) => {
-                    let digit = |byte: &u8| char::from(*byte).to_digit(16).unwrap_or(0) as u8;
-                    !name.contains(&(digit(high) << 4 | digit(low)))
-                }
-                _ => true,
-            };
-            if !goes_on {
-                return false;
-            }
-        }
+    if name.is_empty() || memmem::find_iter(bytes, ESCAPE).any(may_be_escaped) {
+        return false;
     }
-    true
-}
-
-/// Zeros stand in for the bytes past the end.
-#[inline(always)]
-fn load(bytes: &[u8], at: usize) -> i8x16 {
-    let rest = bytes.get(at..).unwrap_or_default();
-    wide::bytemuck::cast(match rest.first_chunk::<LANES>() {
-        Some(lanes) => *lanes,
-        None => std::array::from_fn(|lane| rest.get(lane).copied().unwrap_or(0)),
+    let (quoted, mut texts) = (format!("\"{name}\""), TimestampReader::default());
+    memmem::find_iter(bytes, &quoted).all(|at| {
+        let rest = bytes.get(at + quoted.len()..).unwrap_or_default();
+        time_after(rest, reading, &mut texts).is_some_and(&mut take)
     })
 }
 
@@ -70,11 +44,7 @@ fn time_after(bytes: &[u8], reading: &TimeReading, texts: &mut TimestampReader) 
         .strip_prefix(b":")?
         .trim_ascii_start();
     if let Some(text) = value.strip_prefix(b"\"") {
-        let mut starts = (0..TEXT_BYTES_MAX).step_by(LANES);
-        let length = starts.find_map(|start| {
-            let quotes = load(text, start).simd_eq(i8x16::splat(b'"' as i8));
-            Some(start + std::num::NonZero::new(quotes.to_bitmask())?.trailing_zeros() as usize)
-        });
+        let length = memchr(b'"', text).filter(|length| *length < TEXT_BYTES_MAX);
         return texts.read(text.get(..length?)?);
     }
     let mut number = 0_u64;
@@ -107,7 +77,7 @@ mod tests {
     #[test]
     fn the_search_finds_each_time_or_gives_up() {
         let found = r#"{"as":"\u003c","at":1767268801}{"x":{"at" : "2026-01-01T12:00:02.5Z"}}"#;
-        for padding in 0..2 * LANES {
+        for padding in 0..64 {
             let text = " ".repeat(padding) + found;
             assert_eq!(times(&text), Some(vec![1_000, 2_500]));
         }
