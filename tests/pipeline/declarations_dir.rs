@@ -24,7 +24,7 @@ fn a_broker_applies_its_declarations_at_each_start_and_names_bad_files() {
     );
     let mut broker = Broker::start_with("declarations-dir", &[&setting]);
 
-    wait_for(&broker, "retention.ms", false);
+    wait_for(&broker, "retention.ms: 3024000000");
     let mistake = poll(TIME_MAX, || {
         broker.log_tail().contains("bad.yaml:1:1").then_some(())
     });
@@ -35,7 +35,7 @@ fn a_broker_applies_its_declarations_at_each_start_and_names_bad_files() {
     fs::write(&good, format!("{text}configs: {{ retention.ms: 77000 }}\n"))
         .expect("a file can be written");
     broker.restart();
-    wait_for(&broker, "retention.ms: 77000", true);
+    wait_for(&broker, "retention.ms: 77000");
     let log = broker.log_tail();
     assert_eq!(
         log.matches("created the topic of a declaration").count(),
@@ -44,14 +44,14 @@ fn a_broker_applies_its_declarations_at_each_start_and_names_bad_files() {
     );
 }
 
-/// Waits until the derived topic is there, with or without that text in its description.
-fn wait_for(broker: &Broker, text: &str, is_there: bool) {
+/// Waits until the derived topic is there, with that text in its description.
+fn wait_for(broker: &Broker, text: &str) {
     let described = poll(TIME_MAX, || {
         let mut describe = streamgauge();
         describe.args(["topic", "describe", "orders-per-minute"]);
         describe.args(["--bootstrap-server", &broker.bootstrap()]);
         let finished = run(describe, TIME_MAX);
-        let is_so = finished.status.success() && finished.stdout.contains(text) == is_there;
+        let is_so = finished.status.success() && finished.stdout.contains(text);
         is_so.then_some(())
     });
     assert!(described.is_some(), "{}", broker.log_tail());
