@@ -72,11 +72,17 @@ fn a_declaration_is_tried_on_the_newest_records_and_nothing_changes() {
         .filter_map(|line| line.rsplit(':').next())
         .collect();
     assert_eq!(totals, ["3}", "7}"], "{}", tried.stderr);
+    let parts = Vec::from_iter(tried.stderr.split("counts: warning: "));
+    let [summary, unreadable, late] = parts[..] else {
+        panic!("{}", tried.stderr);
+    };
     assert_eq!(
-        tried.stderr,
+        summary,
         "counts: 2 results of 6 records; 1 left out by where, 1 late, 1 unreadable\n  \
          where: comparison: cannot compare a boolean with a number (1), such as offset 4 of orders-0\n"
     );
+    assert!(unreadable.starts_with("1 of the last 6 records are unreadable"));
+    assert!(late.contains("set time.max_out_of_orderness: 1m"), "{late}");
     assert_eq!(on(&broker, "topic list", "").stdout, "orders\n");
     let plan = on(&broker, "job explain -f -", COUNTS).expect_success("explain");
     assert!(
