@@ -233,7 +233,8 @@ fn the_steps_of_counters_add_up_through_changes_and_resets() {
         };
         let (records, results) = (counted(&world), results(&world));
         for last in results.iter().flat_map(|results| results.last()) {
-            let own = records.iter().filter(|it| it.1 == last["k"].to_string());
+            let key = last["k"].to_string();
+            let own = records.iter().filter(|it| it.1 == key);
             let times = own.map(|record| record.0);
             let latest = |bound| times.clone().filter(|it| *it < number(last, bound)).max();
             let before = latest("window_start").or(times.clone().min());
