@@ -27,6 +27,8 @@ pub(super) struct Key {
     value: Value<'static>,
     /// The nanoseconds after the millisecond of a timestamp.
     nanos: u32,
+    /// True for the words of a STRING from `infinity` on. All others come before the timestamps.
+    follows_times: bool,
     is_descending: bool,
     nulls_first: bool,
 }
@@ -34,6 +36,7 @@ pub(super) struct Key {
 /// The bits of the byte after an encoded key. The legacy planner's keys have no nanoseconds.
 const IS_DESCENDING: u8 = 1;
 const HAS_NANOS: u8 = 2;
+const FOLLOWS_TIMES: u8 = 4;
 
 impl Ordered {
     /// The overhead of a row in [`Ordered::bytes`], without its keys.
@@ -53,6 +56,7 @@ impl Ordered {
         if let Some(first) = self.keys.first_mut() {
             first.nanos = Epoch::of(&first.value).map_or(first.nanos, |it| it.nanos);
             first.value = Value::Timestamp(self.position.event_time);
+            first.follows_times = false;
             self.prefers_later = first.is_descending;
         }
     }
@@ -82,7 +86,9 @@ impl Ordered {
                     .or_else(|| value.last_instant().filter(|_| !is_string())),
                 false => value.instant().map(|(time, _)| (time, 0)),
             };
+            let is_late_word = matches!(&value, Value::String(text) if **text >= *"infinity");
             Ok(Key {
+                follows_times: key.is_exact && time.is_none() && is_late_word && is_string(),
                 value: time.map_or_else(|| value.into_owned(), |it| Value::Timestamp(it.0)),
                 nanos: time.map_or(0, |it| it.1),
                 is_descending: key.is_descending,
@@ -130,7 +136,9 @@ impl Ordered {
             key.value.encode_typed(out);
             let has_nanos = key.nanos > 0;
             out.push(
-                (u8::from(key.is_descending) * IS_DESCENDING) | (u8::from(has_nanos) * HAS_NANOS),
+                (u8::from(key.is_descending) * IS_DESCENDING)
+                    | (u8::from(has_nanos) * HAS_NANOS)
+                    | (u8::from(key.follows_times) * FOLLOWS_TIMES),
             );
             if has_nanos {
                 put_unsigned(out, key.nanos.into());
@@ -146,7 +154,7 @@ impl Ordered {
         let mut keys = SmallVec::new();
         for _ in 0..reader.count()? {
             let (value, flags) = (read_value(reader)?, reader.byte()?);
-            let nanos = match flags & !IS_DESCENDING {
+            let nanos = match flags & !(IS_DESCENDING | FOLLOWS_TIMES) {
                 0 => Some(0),
                 HAS_NANOS => u32::try_from(reader.unsigned()?).ok(),
                 _ => None,
@@ -154,6 +162,7 @@ impl Ordered {
             keys.push(Key {
                 value,
                 nanos: nanos.ok_or_else(|| reader.invalid("a sort key".to_owned()))?,
+                follows_times: flags & FOLLOWS_TIMES != 0,
                 is_descending: flags & IS_DESCENDING != 0,
                 nulls_first: reader.bool()?,
             });
@@ -195,7 +204,8 @@ impl Ord for Key {
         } else {
             self.is_descending
         };
-        let order = self.value.total_cmp(&other.value);
+        let order = self.follows_times.cmp(&other.follows_times);
+        let order = order.then_with(|| self.value.total_cmp(&other.value));
         let order = order.then(self.nanos.cmp(&other.nanos));
         if is_reversed { order.reverse() } else { order }
     }
