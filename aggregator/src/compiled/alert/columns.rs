@@ -22,7 +22,7 @@ pub(super) struct Columns {
     first_value: usize,
     projection: Projection,
     /// That of the rules, not that of their source.
-    has_legacy_planner: bool,
+    pub has_legacy_planner: bool,
 }
 
 #[derive(Debug, Clone)]

@@ -224,10 +224,15 @@ impl Rules {
     /// True if both say the same of all results, although their texts for people may differ.
     fn judge_like(&self, other: &Rules) -> bool {
         let mut pairs = self.rules.iter().zip(&other.rules);
+        // The planners compile one text to different trees. A job moves only if they agree.
+        let is_same = match self.columns.has_legacy_planner == other.columns.has_legacy_planner {
+            true => Expression::is_same,
+            false => |own: &Expression, other: &Expression| own.text() == other.text(),
+        };
         self.windows == other.windows
             && self.source.state_text() == other.source.state_text()
             && self.rules.len() == other.rules.len()
-            && pairs.all(|(rule, other)| rule.judges_like(other))
+            && pairs.all(|(rule, other)| rule.judges_like(other, is_same))
     }
 
     /// How long a result has an influence on what is said of later ones.

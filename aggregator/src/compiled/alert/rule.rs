@@ -48,8 +48,11 @@ enum Condition {
     },
 }
 
+/// Says whether two expressions always give the same value.
+type IsSame = fn(&Expression, &Expression) -> bool;
+
 impl Condition {
-    fn is_same(&self, other: &Condition) -> bool {
+    fn is_same(&self, other: &Condition, is_same: IsSame) -> bool {
         match (self, other) {
             (
                 Condition::Threshold { holds, recovery },
@@ -58,9 +61,9 @@ impl Condition {
                     recovery: other_recovery,
                 },
             ) => {
-                holds.is_same(other_holds)
+                is_same(holds, other_holds)
                     && match (recovery, other_recovery) {
-                        (Some(recovery), Some(other)) => recovery.is_same(other),
+                        (Some(recovery), Some(other)) => is_same(recovery, other),
                         (recovery, other) => recovery.is_none() && other.is_none(),
                     }
             }
@@ -359,9 +362,9 @@ impl Rule {
     }
 
     /// True if both rules always lead to the same states of the same alerts.
-    pub(super) fn judges_like(&self, other: &Rule) -> bool {
+    pub(super) fn judges_like(&self, other: &Rule, is_same: IsSame) -> bool {
         self.is_same_alert(other)
-            && self.condition.is_same(&other.condition)
+            && self.condition.is_same(&other.condition, is_same)
             && self.no_data == other.no_data
             && self.patience == other.patience
     }
