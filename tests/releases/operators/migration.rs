@@ -105,12 +105,20 @@ fn wait_until_moved(broker: &Broker) {
     };
     let lines = JOBS.iter().flat_map(|file| file.lines());
     let mut open = Vec::from_iter(lines.filter_map(|line| line.strip_prefix("topic: ")));
-    let settled = poll(TIME_MAX, || {
-        let moved = moved(broker);
-        open.retain(|job| !moved.contains(*job) && !stays(job));
-        open.is_empty().then_some(moved)
-    });
-    let moved = settled.unwrap_or_else(|| panic!("these neither move nor stay: {open:?}"));
+    // Jobs move one at a time, so the time limit is for the next one.
+    while !open.is_empty() {
+        let before = open.len();
+        let has_progress = poll(TIME_MAX, || {
+            let moved = moved(broker);
+            open.retain(|job| !moved.contains(*job) && !stays(job));
+            (open.len() < before).then_some(())
+        });
+        assert!(
+            has_progress.is_some(),
+            "these neither move nor stay: {open:?}"
+        );
+    }
+    let moved = moved(broker);
     println!("moved: {moved:?}");
     for job in IN_PLACE.iter().chain(&INNER_JOINS) {
         assert!(moved.contains(*job), "{job}: {}", status(broker, job));
