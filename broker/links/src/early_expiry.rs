@@ -60,7 +60,7 @@ impl Expiry {
     }
 }
 
-/// What an export knows of its target's retention.
+/// The retention of an export's target, as far as it is known.
 #[derive(Default)]
 pub struct EarlyExpiry {
     expiry: Expiry,

@@ -1,4 +1,4 @@
-//! What `apply` says about late records. It asks the job, since a trial has only a few records.
+//! The warning of `apply` about late records. It asks the job, since a trial has few records.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,11 +14,11 @@ use tokio::time::Instant;
 use super::life::newest_version;
 use super::terminal::printable;
 
-/// For how long `apply` waits for a new version to read the stored records.
+/// The longest time that `apply` waits for a new version to read the stored records.
 const WAIT_MAX: Duration = Duration::from_secs(3);
 const LOOK_INTERVAL: Duration = Duration::from_millis(25);
 
-/// What a trial tells of late records.
+/// A trial's findings on late records.
 pub(super) struct Tried {
     plan: Plan,
     advice: Option<String>,

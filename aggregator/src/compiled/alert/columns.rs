@@ -21,7 +21,7 @@ pub(super) struct Columns {
     /// The first column that is neither of the window nor of the group.
     first_value: usize,
     projection: Projection,
-    /// That of the rules, not that of their source.
+    /// The planner of the rules, which may differ from their source's.
     pub has_legacy_planner: bool,
 }
 

@@ -1,4 +1,4 @@
-//! What `increase` and `rate` mean for a plan as a whole.
+//! The properties of a plan that follow from its use of `increase` and `rate`.
 
 use super::{EventTime, GroupColumn, Plan};
 use crate::compiled::tree::{Aggregate, Kind, Tree};

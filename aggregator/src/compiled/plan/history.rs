@@ -1,4 +1,4 @@
-//! What a plan needs in order to count its history: the records that are stored when a job begins.
+//! The properties of a plan that decide how it counts its history: the records stored at its start.
 
 use super::{EventTime, Plan};
 use crate::compiled::flow::split_source;

@@ -1,4 +1,4 @@
-//! What advice needs to know about how a job was written.
+//! The form in which a job was written, so that advice can use the same syntax.
 
 use sqlparser::keywords::RESERVED_FOR_TABLE_ALIAS;
 

@@ -23,7 +23,7 @@ use crate::windowing::watermark::{SourceWatermark, UNORDERED, WATERMARK_MIN};
 
 /// Beyond this much state, keeping windows open takes longer than a survey.
 const HELD_BYTES_MAX: usize = 128 << 20;
-/// What merge needs for a group in a pane besides its key and its accumulators, at most.
+/// An upper bound on merge's memory for a group in a pane, without its key and accumulators.
 const ROW_BYTES: usize = 256;
 /// The held state may take this part of each limit.
 const LIMIT_PARTS: usize = 4;

@@ -1,4 +1,4 @@
-//! What a merge task reports about its conditions, so that a running job can warn of one that is
+//! The counts of the conditions in a merge task, so that a running job can warn of one that is
 //! never true.
 
 use serde::{Deserialize, Serialize};

@@ -37,7 +37,7 @@ pub(crate) struct Quoted {
 #[derive(Debug, Default)]
 struct Example {
     text: Vec<u8>,
-    /// Those in which it is valid.
+    /// The readings in which the text is valid.
     readings: OnceCell<Vec<Reading>>,
 }
 

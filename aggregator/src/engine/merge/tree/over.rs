@@ -38,7 +38,7 @@ pub(super) struct OverStage {
 struct Doubts {
     /// Those that are NULL because their frames have too many values.
     overflows: u64,
-    /// Those with a counter that seems to be several series.
+    /// The number of results whose counter seems to be several series.
     mixed_series: u64,
 }
 

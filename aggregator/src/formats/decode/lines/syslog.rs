@@ -49,7 +49,7 @@ pub(super) fn names() -> Vec<&'static str> {
     [&NAMES[..], &[DATA]].concat()
 }
 
-/// What follows the priority.
+/// The parts of a message after its priority.
 struct Message<'a> {
     /// The time, host, app, pid and msgid.
     header: [Token<'a>; 5],

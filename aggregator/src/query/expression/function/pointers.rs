@@ -1,4 +1,4 @@
-//! What to write here for the functions and the syntax of other SQL dialects.
+//! Hints that name our counterparts of the functions and the syntax of other SQL dialects.
 
 use crate::query::expression::CompileError;
 

@@ -31,7 +31,7 @@ const LINE_FORMATS: [(&str, IsTypical); 5] = [
     ("logfmt", is_logfmt),
 ];
 
-/// How a topic is to be read.
+/// The detected format of a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Detection {
@@ -43,7 +43,7 @@ pub struct Detection {
     pub changelog: Option<&'static str>,
     /// True if the lines look like CSV, whose header may be in a partition that the sample lacks.
     pub lacks_header: bool,
-    /// What a user should know about the format.
+    /// Remarks on the format, for the user.
     pub remarks: Vec<String>,
     /// The format that reads the same records without taking them apart, and its fields.
     whole: Option<(&'static str, &'static [&'static str])>,
@@ -200,7 +200,7 @@ impl Detection {
         source_text(topic, &self.format, self.is_list)
     }
 
-    /// What a job needs to read the topic, in sentences. Empty for plain JSON.
+    /// Sentences that name the settings with which a job reads the topic. Empty for plain JSON.
     pub fn notes(&self, topic: &str) -> Vec<String> {
         let (mut notes, source) = (Vec::new(), self.source(topic));
         match (self.is_list, self.format.as_str()) {
