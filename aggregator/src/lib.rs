@@ -26,7 +26,7 @@ mod types;
 mod tests;
 
 pub use compiled::{alert, flow, job, plan, tree};
-pub use engine::{combine, health, merge, snapshot, version};
+pub use engine::{combine, health, merge, runs, snapshot, version};
 pub use formats::{decode, encode, schema};
 pub use query::expression;
 pub use tools::{adhoc, explain, export, remedy, trial};

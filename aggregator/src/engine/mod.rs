@@ -3,5 +3,6 @@
 pub mod combine;
 pub mod health;
 pub mod merge;
+pub mod runs;
 pub mod snapshot;
 pub mod version;

@@ -10,6 +10,7 @@ mod emission;
 pub mod epochs;
 mod exactly_once;
 mod flows;
+pub mod on_disk;
 mod partials;
 mod rewrites;
 mod spellings;

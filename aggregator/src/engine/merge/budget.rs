@@ -78,22 +78,31 @@ impl<J: Job> Merger<J> {
         self.budget.memory_bytes_max = Some(bytes);
     }
 
-    /// The size of the state, and the reserve for snapshots of its large groups.
+    /// The state in memory, and the reserve for snapshots of its large groups.
     pub fn memory_bytes(&self) -> usize {
-        self.operator.size().bytes + self.operator.reserved_bytes()
+        self.state_bytes().memory
     }
 
-    /// The size that the state may have by the broker's limits.
+    /// The lower of the broker's limits.
+    pub(super) fn memory_limit(&self) -> usize {
+        let memory = self.budget.memory_bytes_max.unwrap_or(usize::MAX);
+        memory.min(self.config.state_bytes_max)
+    }
+
+    /// The size that the state may have by the broker's limits. These count the indexes of runs,
+    /// but no cells that can go to disk.
     fn state_bytes_max(&self) -> usize {
         let memory = self.budget.memory_bytes_max.unwrap_or(usize::MAX);
         let available = memory.saturating_sub(self.operator.reserved_bytes());
-        available.min(self.config.state_bytes_max)
+        (available.min(self.config.state_bytes_max))
+            .saturating_add(self.operator.cached().logical_bytes)
+            .saturating_sub(self.index_bytes())
     }
 
     /// False if the state must not grow, even if a window is about to end.
     fn has_memory_for_relief(&self) -> bool {
         let bytes_max = self.budget.memory_bytes_max;
-        bytes_max.is_none_or(|bytes| self.memory_bytes() <= bytes.saturating_add(bytes / 4))
+        bytes_max.is_none_or(|bytes| self.state_bytes().pinned <= bytes.saturating_add(bytes / 4))
     }
 
     /// Sets the limits of the job's declaration. Past one of them, no batch with rows is applied,
@@ -192,7 +201,7 @@ impl<J: Job> Merger<J> {
         // Where windows overlap, nearly every batch ends one, and that frees little. Flows drop
         // their records just as slowly.
         let bytes_max = match self.job.windows().has_overlaps() || self.job.sends_events() {
-            true => state_bytes_max.saturating_add(state_bytes_max / 4),
+            true => state_bytes_max.saturating_add(state_bytes_max.min(self.memory_limit()) / 4),
             false => usize::MAX,
         };
         let size = self.operator.size();

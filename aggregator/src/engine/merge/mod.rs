@@ -49,6 +49,7 @@ mod groups;
 mod index;
 #[path = "../../legacy/first_release/replay.rs"]
 mod legacy;
+mod live_runs;
 pub mod operator;
 mod order;
 mod packed;
@@ -59,6 +60,7 @@ mod search;
 mod sessions;
 mod shortcut;
 mod slots;
+mod spill;
 mod state;
 mod steps;
 mod store;
@@ -104,6 +106,7 @@ use operator::{Due, Operator, StateSize};
 use panes::{PaneRules, PanesOfGroup};
 pub use results::RESULT_TOO_LARGE;
 use sessions::SessionsOfGroup;
+use spill::Spill;
 use steps::{Row, Step, Steps, Undecided};
 use table_alerts::AlertsOfRow;
 use timeline::Timeline;
@@ -306,6 +309,7 @@ pub struct Merger<J> {
     scope: Scope,
     /// Set while a snapshot is being written.
     pub(crate) snapshot: Option<SnapshotWriter>,
+    pub(crate) spill: Spill,
 }
 
 impl<J: Job> Merger<J> {
@@ -360,6 +364,7 @@ impl<J: Job> Merger<J> {
             undecided: Undecided::new(),
             scope: Scope::default(),
             snapshot: None,
+            spill: Spill::default(),
         }
     }
 

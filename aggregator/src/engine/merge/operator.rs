@@ -7,6 +7,7 @@ use std::fmt::Debug;
 use std::sync::Arc;
 
 use super::MergeObserved;
+use super::store::{Backing, Cache, Cached};
 use crate::compiled::alert::{Rules, Usual};
 use crate::compiled::flow::Written;
 use crate::compiled::observed::Observed;
@@ -127,6 +128,19 @@ pub trait Operator: Debug + Send {
 
     /// Call this after the last item, and before any other use.
     fn finish_restore(&mut self);
+
+    /// Makes the operator's stores caches over runs. Their cells are then in no snapshot.
+    #[doc(hidden)]
+    fn attach(&mut self, _backing: &Backing) {}
+
+    /// The sum over those caches. The rest of [`Operator::size`] cannot leave memory.
+    #[doc(hidden)]
+    fn cached(&self) -> Cached {
+        Cached::default()
+    }
+
+    #[doc(hidden)]
+    fn caches(&mut self, _visit: &mut dyn FnMut(&mut dyn Cache)) {}
 }
 
 /// How much of the state a snapshot has.

@@ -12,7 +12,7 @@ use crate::windowing::accumulator::Position;
 use crate::windowing::partial::SourceRecord;
 
 /// The job's settings that the cells around a pattern need.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Setting {
     pub pattern: Option<Arc<Pattern>>,
     /// How long after their times the pattern gets its events.

@@ -106,6 +106,11 @@ impl<J: Job> Merger<J> {
     }
 
     pub(super) fn take_steps(&mut self, outputs: &mut Outputs) -> Result<(), MergeError> {
+        let taken = self.take_portion(outputs);
+        self.end_portion().and(taken)
+    }
+
+    fn take_portion(&mut self, outputs: &mut Outputs) -> Result<(), MergeError> {
         if !self.is_done() {
             self.begin_portion()?;
         }

@@ -86,7 +86,7 @@ struct Version {
     indexed: Option<Arc<[u8]>>,
 }
 
-impl<X: Debug> Table<X> {
+impl<X: Clone + Debug + Send + 'static> Table<X> {
     pub fn new(is_by_key: bool, kept_ms: i64) -> Table<X> {
         Table {
             rows: Store::default(),
@@ -243,11 +243,14 @@ impl<X: Debug> Table<X> {
     }
 
     pub fn rebuild_index(&mut self) {
-        for (key, row) in self.rows.iter().filter(|_| !self.is_by_key) {
+        if self.is_by_key {
+            return;
+        }
+        self.rows.for_each(|key, row| {
             for value in row.versions.iter().filter_map(|it| it.indexed.clone()) {
                 Keys::add(self.index.entry(value), key);
             }
-        }
+        });
     }
 }
 
@@ -329,7 +332,7 @@ impl<X> Versions<X> {
     }
 }
 
-impl<X: Debug> Cell for Versions<X> {
+impl<X: Clone + Debug + Send + 'static> Cell for Versions<X> {
     type Context = X;
 
     fn timers(&self) -> Option<Timers> {

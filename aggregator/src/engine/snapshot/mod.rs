@@ -4,7 +4,8 @@
 //! ```text
 //! chunk    CRC-32C u32 LE of what follows | level u8 | last u8 | number u32 LE | stream bytes
 //! stream   items, each as bytes: the head, then those of the operator of the job's windows
-//!          (see merge/windows)
+//!          (see merge/windows). With runs, an empty item and their manifest (see
+//!          merge/live_runs) come before the head, and no item has a cell that is in the runs.
 //! head     internal partition signed32 | next offset signed | source partitions signed32
 //!          | watermark signed | counters: 7 times unsigned
 //!          | sources: count, each: a cover (see partial/mod.rs) from = to, combiner signed32
@@ -27,6 +28,7 @@ use thiserror::Error;
 use super::combine::SourceCover;
 use super::merge::operator::Extent;
 use super::merge::{Merger, MergerConfig, MergerCounters};
+use super::runs::RunSource;
 use crate::compiled::job::Job;
 use crate::types::codec::{CodecError, Reader, put_bytes, put_signed, put_unsigned};
 use crate::types::levels::{self, Format, LevelError, Levels};
@@ -76,16 +78,27 @@ pub(crate) struct SnapshotWriter {
 }
 
 impl<J: Job> Merger<J> {
-    /// False if so much was removed that the next snapshot must have [`Extent::Everything`].
+    /// False if the next snapshot must have [`Extent::Everything`], as after many removals.
     pub fn can_save_changes(&self) -> bool {
-        self.operator.knows_changes()
+        self.operator.knows_changes() && !self.spill.needs_base
     }
 
     /// Begins a snapshot of the state after everything below [`Merger::next_offset`]. One with
     /// changes can be restored only after the snapshot before, which must be complete.
+    ///
+    /// With runs, this flushes all changed cells, and the snapshot needs the [`Merger::live_runs`].
     pub fn begin_snapshot(&mut self, extent: Extent) {
+        let needs_base = std::mem::take(&mut self.spill.needs_base);
+        assert!(
+            !needs_base || extent == Extent::Everything,
+            "a snapshot would lack removals"
+        );
         self.operator.begin_save(extent);
         let mut encoded = Vec::new();
+        if let Some(manifest) = self.save_runs() {
+            put_bytes(&mut encoded, &[]);
+            put_bytes(&mut encoded, &manifest);
+        }
         put_bytes(&mut encoded, &self.encode_head());
         self.snapshot = Some(SnapshotWriter {
             number: 0,
@@ -94,8 +107,11 @@ impl<J: Job> Merger<J> {
     }
 
     /// The next chunk of the snapshot that was begun; `None` after the last one. Batches may be
-    /// applied between the chunks.
+    /// applied between the chunks. After a [`Merger::run_error`], the last one never comes.
     pub fn next_chunk(&mut self) -> Option<SnapshotChunk> {
+        if self.run_error().is_some() {
+            return None;
+        }
         let writer = self.snapshot.as_mut()?;
         let mut chunk = Vec::with_capacity(SNAPSHOT_CHUNK_BYTES_MAX);
         chunk.resize(CHUNK_HEADER_BYTES, 0);
@@ -140,31 +156,69 @@ impl<J: Job> Merger<J> {
         snapshots: impl IntoIterator<Item = C>,
     ) -> Result<Merger<J>, SnapshotError> {
         let mut merger = Merger::new(job, internal_partition, 0, config);
+        merger.restore_chain(snapshots, |_, _| {
+            Err(Reader::new("snapshot", &[]).invalid("its state is in runs"))
+        })?;
+        Ok(merger)
+    }
+
+    /// Like [`Merger::restore`] and [`Merger::use_runs`], and also for snapshots that list runs. The
+    /// source must serve those of the last one. This reads only their first timers, and the merger
+    /// has a [`Merger::run_error`] if that fails.
+    pub fn restore_with_runs<C: IntoIterator<Item = Bytes>>(
+        job: Arc<J>,
+        internal_partition: i32,
+        config: MergerConfig,
+        snapshots: impl IntoIterator<Item = C>,
+        source: Arc<dyn RunSource>,
+        seed: u128,
+    ) -> Result<Merger<J>, SnapshotError> {
+        let mut merger = Merger::new(job, internal_partition, 0, config);
+        merger.restore_chain(snapshots, |merger, manifest| {
+            merger.restore_runs(manifest, Arc::clone(&source), seed)
+        })?;
+        merger.use_runs(source, seed);
+        Ok(merger)
+    }
+
+    /// `open_runs` gets the manifest of the last snapshot, if that has one.
+    fn restore_chain<C: IntoIterator<Item = Bytes>>(
+        &mut self,
+        snapshots: impl IntoIterator<Item = C>,
+        open_runs: impl FnOnce(&mut Self, &[u8]) -> Result<(), CodecError>,
+    ) -> Result<(), SnapshotError> {
+        let mut manifest = None;
         for chunks in snapshots {
             let mut chunks = chunks.into_iter().peekable();
             if chunks
                 .peek()
                 .is_some_and(|first| legacy::is_first_chunk(first))
             {
-                merger.restore_legacy(chunks)?;
-                return Ok(merger);
+                return self.restore_legacy(chunks);
             }
-            let mut has_head = false;
+            let (mut has_head, mut is_manifest_next) = (false, false);
             read_items(chunks, |mut items| {
-                if !has_head && let Some(head) = items.split_off_first() {
-                    has_head = true;
-                    let mut reader = Reader::new("snapshot", head);
-                    merger.restore_head(&mut reader)?;
-                    reader.finish()?;
+                while !has_head && let Some(item) = items.split_off_first() {
+                    if std::mem::replace(&mut is_manifest_next, item.is_empty()) {
+                        manifest = Some(item.to_vec());
+                    } else if !item.is_empty() {
+                        has_head = true;
+                        let mut reader = Reader::new("snapshot", item);
+                        self.restore_head(&mut reader)?;
+                        reader.finish()?;
+                    }
                 }
-                merger.operator.expect_items(items);
+                self.operator.expect_items(items);
                 items
                     .iter()
-                    .try_for_each(|item| Ok(merger.operator.restore(item)?))
+                    .try_for_each(|item| Ok(self.operator.restore(item)?))
             })?;
         }
-        merger.operator.finish_restore();
-        Ok(merger)
+        if let Some(manifest) = manifest {
+            open_runs(self, &manifest)?;
+        }
+        self.operator.finish_restore();
+        Ok(())
     }
 
     fn restore_head(&mut self, reader: &mut Reader<'_>) -> Result<(), SnapshotError> {

@@ -22,6 +22,7 @@ use crate::compiled::plan::Plan;
 use crate::engine::combine::{Combiner, CombinerConfig};
 use crate::engine::merge::operator::Extent;
 use crate::engine::merge::{Merger, MergerConfig, Outputs};
+use crate::tests::on_disk::OnDisk;
 use crate::validation::check::compile;
 
 /// Results come in small portions.
@@ -32,13 +33,14 @@ const CONFIG: MergerConfig = MergerConfig {
     targets: 2,
 };
 
-/// A job with the same number of partitions in each source. Every batch also goes to a merger that is restored from
-/// the snapshots so far, which must give the same outputs.
+/// A job with the same number of partitions in each source. Every batch also goes to a merger that
+/// is restored from the snapshots so far, and to one [`OnDisk`]. Both must give the same outputs.
 pub(super) struct Rig {
     pub plan: Arc<Plan>,
     combiner: Combiner<Plan>,
     pub merger: Merger<Plan>,
     snapshots: Vec<Vec<Bytes>>,
+    on_disk: Option<OnDisk>,
     /// The next offset of each source partition.
     offsets: BTreeMap<i32, i64>,
     pub now_ms: i64,
@@ -69,8 +71,10 @@ impl Rig {
         for source in offsets.keys() {
             combiner.assign_source(*source, 0, 0, 0);
         }
+        let merger = Merger::new(Arc::clone(&plan), 0, inputs as i32, CONFIG);
         Rig {
-            merger: Merger::new(Arc::clone(&plan), 0, inputs as i32, CONFIG),
+            on_disk: OnDisk::beside(&merger),
+            merger,
             plan,
             combiner,
             snapshots: Vec::new(),
@@ -169,6 +173,14 @@ impl Rig {
                 outputs,
                 "after a restart"
             );
+            if let Some(on_disk) = &mut self.on_disk {
+                on_disk.check(&batch.records, &outputs, &self.merger);
+                // A job of an earlier release moves its state to runs.
+                if self.snapshots.len() % 4 == 3 {
+                    let mut moved = OnDisk::restored(&self.merger, self.snapshots.clone());
+                    moved.check(&batch.records, &outputs, &self.merger);
+                }
+            }
             gather(&mut self.outputs, outputs);
         }
         assert_eq!(self.merger.counters().rows_for_closed_windows, 0);
@@ -185,7 +197,7 @@ fn apply(merger: &mut Merger<Plan>, records: &[Bytes]) -> Outputs {
     outputs
 }
 
-fn gather(all: &mut Outputs, more: Outputs) {
+pub(super) fn gather(all: &mut Outputs, more: Outputs) {
     assert_eq!(more.refused, None);
     all.results.extend(more.results);
     all.late.extend(more.late);

@@ -16,6 +16,8 @@ use crate::engine::health::{Warning, WarningKind};
 use crate::engine::merge::{MergeObserved, Merger, MergerConfig, Outputs, ResultRecord};
 use crate::formats::decode::{children, compact};
 use crate::query::declaration::Limits;
+use crate::tests::flows::gather;
+use crate::tests::on_disk::OnDisk;
 use crate::tests::trees::Sent;
 use crate::tools::adhoc::{AdHoc, PartitionScan, Run, RunOptions, Step, Watermarks};
 use crate::tools::trial;
@@ -69,6 +71,7 @@ struct Runtime {
     plan: Arc<Plan>,
     combiner: Combiner<Plan>,
     mergers: Vec<Merger<Plan>>,
+    on_disk: Vec<Option<OnDisk>>,
     outputs: Outputs,
 }
 
@@ -128,8 +131,10 @@ impl Runtime {
             ..MergerConfig::default()
         };
         let mergers = (0..internals).map(|at| Merger::new(Arc::clone(&plan), at, count, config));
+        let mergers = Vec::from_iter(mergers);
         Runtime {
-            mergers: mergers.collect(),
+            on_disk: mergers.iter().map(OnDisk::beside).collect(),
+            mergers,
             plan,
             combiner,
             outputs: Outputs::default(),
@@ -200,16 +205,17 @@ impl Runtime {
             let merger = &mut self.mergers[partition];
             let values = Vec::from_iter(batch.records.iter().map(|record| &record[..]));
             let offset = merger.next_offset();
-            let mut next = Some(merger.apply(offset, offset + 1, &values).unwrap());
-            while let Some(mut outputs) = next {
-                assert_eq!(outputs.refused, None);
-                let results = outputs.results.iter_mut();
-                results.for_each(|result| result.target += partition);
-                self.outputs.results.extend(outputs.results);
-                self.outputs.late.extend(outputs.late);
-                self.outputs.dead_letters.extend(outputs.dead_letters);
-                next = (!merger.is_done()).then(|| merger.go_on().unwrap());
+            let mut outputs = merger.apply(offset, offset + 1, &values).unwrap();
+            assert_eq!(outputs.refused, None);
+            while !merger.is_done() {
+                gather(&mut outputs, merger.go_on().unwrap());
             }
+            if let Some(on_disk) = &mut self.on_disk[partition] {
+                on_disk.check(&batch.records, &outputs, merger);
+            }
+            let results = outputs.results.iter_mut();
+            results.for_each(|result| result.target += partition);
+            gather(&mut self.outputs, outputs);
         }
     }
 

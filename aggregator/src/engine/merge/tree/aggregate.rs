@@ -4,10 +4,10 @@
 
 use std::sync::Arc;
 
-use super::changes::Head;
-use super::{Context, Functions, Stage, instant, state_in};
+use super::changes::{Changes, Head};
+use super::{Context, Functions, Stage, instant, prefetch, state_in};
 use crate::compiled::flow::failed_in;
-use crate::compiled::tree::{Aggregate, Loaded};
+use crate::compiled::tree::{Aggregate, Loaded, Node};
 use crate::engine::merge::operator::{Added, Report, Reported};
 use crate::engine::merge::store::{AnyStore, Cell, Store, Timers};
 use crate::query::logical::Firing;
@@ -30,6 +30,8 @@ const WINDOW_BYTES: usize = 16;
 pub(super) struct AggregateStage {
     aggregate: Arc<Aggregate>,
     groups: Store<Group>,
+    /// True while expiry has paused. It must end before any group is reported.
+    is_expiring: bool,
     /// Memory that is reused from row to row.
     key: Vec<u8>,
     group_key: String,
@@ -57,6 +59,7 @@ impl AggregateStage {
         AggregateStage {
             aggregate: Arc::clone(aggregate),
             groups: Store::default(),
+            is_expiring: false,
             key: Vec::new(),
             group_key: String::new(),
             computed: Vec::new(),
@@ -265,6 +268,14 @@ impl Stage for AggregateStage {
         Ok(Added::Counted)
     }
 
+    fn add_partials(&mut self, rows: &[RowBytes<'_>], late_at: i64) -> Result<u64, CodecError> {
+        (self.groups).prefetch(&Vec::from_iter(rows.iter().map(|row| row.group)));
+        for row in rows {
+            self.add_partial(row, late_at)?;
+        }
+        Ok(0)
+    }
+
     fn open_total(&mut self, time: i64, closed_at: i64) {
         let (aggregate, aggregation) = (&*self.aggregate, &self.aggregate.aggregation);
         let is_total = aggregate.firing == Firing::Continuous && aggregation.group_by.is_empty();
@@ -297,16 +308,31 @@ impl Stage for AggregateStage {
         let due_at = if waits { EXPIRED } else { clock.due_at(firing) };
         let has_due = |groups: &Store<Group>| groups.deadline().is_some_and(|time| time <= due_at);
         // A group that expires at once is emitted first, so that its records do not vanish.
-        if firing == Firing::Continuous && !has_due(&self.groups) && !clock.has_ended() {
-            self.groups.expire(clock.late_at, |_, group| group.expire());
+        let expires = firing == Firing::Continuous && !has_due(&self.groups) && !clock.has_ended();
+        if expires || self.is_expiring {
+            self.is_expiring = !self.groups.expire_some(clock.late_at, |_, it| it.expire());
+        }
+        if self.is_expiring {
+            context.is_paused = true;
+            return true;
         }
         if has_due(&self.groups) {
             self.report_first(context);
             return true;
         }
-        self.groups
-            .expire(clock.late_at, |_, group| *group = Group::default());
-        false
+        let remove = |_: &[u8], group: &mut Group| *group = Group::default();
+        context.is_paused = !self.groups.expire_some(clock.late_at, remove);
+        context.is_paused
+    }
+
+    /// The cells of windows are not hinted at. They have changed recently, so most are in memory.
+    fn prefetch(&self, node: &Node, inbox: &Changes) {
+        if self.aggregate.firing == Firing::Continuous {
+            prefetch::read_ahead(&self.groups, node, inbox, |_, row, key| {
+                let mut columns = self.aggregate.aggregation.group_by.iter();
+                columns.try_for_each(|it| it.expression.look(&row.row, |it| it.encode(key)).ok())
+            });
+        }
     }
 
     fn firing(&self) -> Firing {

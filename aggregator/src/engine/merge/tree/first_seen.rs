@@ -37,23 +37,19 @@ impl Stage for FirstSeenStage {
         context: &mut Context<'_>,
     ) -> Result<(), String> {
         Output::encode_key(&self.distinct.by, row, head.position, &mut self.key)?;
-        if self
-            .seen
-            .get(&self.key)
-            .is_none_or(|seen| seen.0 < Some(head.time()))
-        {
-            let within_ms = self.distinct.within_ms;
-            let until = within_ms.map_or(i64::MAX, |it| head.time().saturating_add(it - 1));
-            self.seen.update(&self.key, |seen| seen.0 = Some(until));
+        let within_ms = self.distinct.within_ms;
+        let until = within_ms.map_or(i64::MAX, |it| head.time().saturating_add(it - 1));
+        let is_first = |seen: Option<&Seen>| seen.is_none_or(|it| it.0 < Some(head.time()));
+        if (self.seen).update_if(&self.key, is_first, |seen| seen.0 = Some(until)) {
             context.out.push(head, &[row.bytes]);
         }
         Ok(())
     }
 
     fn fire(&mut self, context: &mut Context<'_>) -> bool {
-        self.seen
-            .expire(context.clock.late_at, |_, seen| seen.0 = None);
-        false
+        let late_at = context.clock.late_at;
+        context.is_paused = !self.seen.expire_some(late_at, |_, seen| seen.0 = None);
+        context.is_paused
     }
 
     fn prefetch(&self, node: &Node, inbox: &Changes) {

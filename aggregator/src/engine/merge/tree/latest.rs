@@ -2,9 +2,9 @@
 //!
 //! Each of its input rows begins with the length-prefixed key. A retraction deletes the key.
 
-use super::changes::Head;
-use super::{Context, Functions, Stage, state_in};
-use crate::compiled::tree::Loaded;
+use super::changes::{Changes, Head};
+use super::{Context, Functions, STEP_ROWS, Stage, state_in};
+use crate::compiled::tree::{Loaded, Node};
 use crate::engine::merge::store::{Cell, Store, Timers};
 use crate::types::codec::{CodecError, Reader, put_bool, put_bytes};
 use crate::windowing::accumulator::Position;
@@ -59,9 +59,17 @@ impl Stage for Latest {
     }
 
     fn fire(&mut self, context: &mut Context<'_>) -> bool {
-        self.rows
-            .expire(context.clock.late_at, |_, last| last.row = None);
-        false
+        let late_at = context.clock.late_at;
+        context.is_paused = !self.rows.expire_some(late_at, |_, last| last.row = None);
+        context.is_paused
+    }
+
+    fn prefetch(&self, _: &Node, inbox: &Changes) {
+        if self.rows.wants_read_ahead() {
+            let rows = inbox.iter().take(STEP_ROWS);
+            let keys = rows.filter_map(|(_, row)| Reader::new("upsert", row).bytes().ok());
+            self.rows.read_ahead(&Vec::from_iter(keys));
+        }
     }
 
     state_in!(Store, rows);

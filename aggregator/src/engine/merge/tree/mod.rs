@@ -35,7 +35,7 @@ use std::fmt::Debug;
 use std::sync::Arc;
 
 use super::operator::{Added, Due, Operator, Reporter};
-use super::store::AnyStore;
+use super::store::{AnyStore, Backing};
 use super::table::Table;
 use crate::compiled::job::Job;
 use crate::compiled::observed::Passage;
@@ -86,6 +86,9 @@ pub(super) struct TreeOperator {
     late_at: i64,
     /// The first item of the snapshot that is being written.
     head: Option<Vec<u8>>,
+    /// If a step has [paused](Context::is_paused): how often its node had fired.
+    paused: Option<usize>,
+    backing: Option<Backing>,
 }
 
 /// The state of a node.
@@ -211,6 +214,9 @@ struct Context<'c> {
     /// Set by a node whose next inbox has filled up in the middle of a row. It gets the row again.
     is_row_unfinished: bool,
     pairs_tried: usize,
+    /// Set by [`Stage::fire`] to let a flush in. The step then goes on with another such call, so
+    /// the order of the steps is the same as without the pause.
+    is_paused: bool,
 }
 
 impl TreeOperator {
@@ -272,6 +278,8 @@ impl TreeOperator {
             is_backlog: false,
             late_at: WATERMARK_MIN,
             head: None,
+            paused: None,
+            backing: None,
         }
     }
 
@@ -281,7 +289,8 @@ impl TreeOperator {
         let crowded = self.inboxes[..count]
             .iter()
             .rposition(|inbox| inbox.bytes() >= INBOX_BYTES);
-        let at = crowded.unwrap_or(self.done);
+        let paused = self.paused.take();
+        let at = crowded.filter(|_| paused.is_none()).unwrap_or(self.done);
         let Some((node, stage)) = tree.nodes.get(at).zip(self.stages.get_mut(at)) else {
             return false;
         };
@@ -299,7 +308,7 @@ impl TreeOperator {
         context.passage = self.passages[at].as_mut();
         let early = self.first_time.filter(|_| opens_early || clock.has_ended());
         let of_row = inbox.iter().next().map(|(head, _)| head.time());
-        if let (Some(time), false) = (of_row.or(early), tree.has_legacy_planner) {
+        if let (Some(time), false, None) = (of_row.or(early), tree.has_legacy_planner, paused) {
             stage.open_total(time, context.clock.closed_at);
         }
         // A lookup needs the current rows of its table, whatever the job's `emit` is.
@@ -317,9 +326,13 @@ impl TreeOperator {
             });
             return true;
         }
-        for _ in 0..STEP_ROWS {
+        for fired in paused.unwrap_or(0)..STEP_ROWS {
             if !stage.fire(&mut context) {
                 self.done += 1;
+                break;
+            }
+            if context.is_paused {
+                self.paused = Some(fired);
                 break;
             }
             // Only the root writes results, and no node follows it.
@@ -384,6 +397,7 @@ impl<'c> Context<'c> {
             has_legacy_planner: tree.has_legacy_planner,
             is_row_unfinished: false,
             pairs_tried: 0,
+            is_paused: false,
         }
     }
 

@@ -12,7 +12,7 @@ use crate::compiled::observed::{Observed, Place};
 use crate::compiled::tree::{Action, Kind, Node, Upsert};
 use crate::engine::merge::groups::Fetched;
 use crate::engine::merge::operator::{Added, Due, Extent, Operator, Reporter, StateSize};
-use crate::engine::merge::store::{put_item, put_items};
+use crate::engine::merge::store::{Backing, Cache, Cached, put_item, put_items};
 use crate::formats::decode::reading::Reading;
 use crate::formats::decode::rows::Unread;
 use crate::query::logical::{Firing, JoinBound};
@@ -246,7 +246,9 @@ impl Operator for TreeOperator {
         while self.step(clock, reporter) {
             // A step takes about as long as a few dozen results.
             steps += STEP_ROWS / 16;
-            if reporter.is_full(steps) || !reporter.has_room(self.size()) {
+            let needs_room = self.backing.as_ref().is_some_and(Backing::is_portion_over);
+            let must_pause = needs_room || self.paused.is_some();
+            if must_pause || reporter.is_full(steps) || !reporter.has_room(self.size()) {
                 return false;
             }
         }
@@ -437,6 +439,36 @@ impl Operator for TreeOperator {
                 StateMut::None => {}
                 StateMut::Store(store) => store.finish_restore(),
                 StateMut::Operator(operator) => operator.finish_restore(),
+            }
+        }
+    }
+
+    fn attach(&mut self, backing: &Backing) {
+        self.backing = Some(backing.clone());
+        for (owner, (node, state)) in (0..HEAD).zip(self.states_mut()) {
+            match state {
+                StateMut::None => {}
+                StateMut::Store(store) => store.attach(&node.functions, &backing.child(owner)),
+                StateMut::Operator(operator) => operator.attach(&backing.child(owner)),
+            }
+        }
+    }
+
+    fn cached(&self) -> Cached {
+        let parts = self.states().map(|state| match state {
+            State::None => Cached::default(),
+            State::Store(store) => store.cached(),
+            State::Operator(operator) => operator.cached(),
+        });
+        parts.sum()
+    }
+
+    fn caches(&mut self, visit: &mut dyn FnMut(&mut dyn Cache)) {
+        for (_, state) in self.states_mut() {
+            match state {
+                StateMut::None => {}
+                StateMut::Store(store) => store.caches(visit),
+                StateMut::Operator(operator) => operator.caches(visit),
             }
         }
     }

@@ -172,11 +172,9 @@ impl Stage for OverStage {
         if let count @ 1.. = doubts.overflows {
             (context.reporter).failed(count, "OVER: the frame has too many values");
         }
-        self.partitions
-            .expire(context.clock.late_at, |_, partition| {
-                partition.calls.clear()
-            });
-        false
+        let expire = |_: &[u8], partition: &mut Partition| partition.calls.clear();
+        context.is_paused = !self.partitions.expire_some(context.clock.late_at, expire);
+        context.is_paused
     }
 
     fn prefetch(&self, node: &Node, inbox: &Changes) {

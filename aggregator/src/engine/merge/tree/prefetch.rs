@@ -1,7 +1,8 @@
-//! Reads the state of a step's rows into the processor's cache, with overlapping cache misses.
+//! Reads the state of a step's rows into the processor's cache, with overlapping cache misses, and
+//! hints at the part of it that is on disk.
 
 use super::STEP_ROWS;
-use super::changes::Changes;
+use super::changes::{Changes, Head};
 use crate::compiled::tree::{Loaded, Node, Output};
 use crate::engine::merge::store::{AnyStore, Cell, Store};
 
@@ -10,8 +11,8 @@ const KEYS_MIN: usize = if cfg!(test) { 2 } else { 4096 };
 /// Keys with a longer column are not found.
 const COLUMN_BYTES_MAX: usize = 128;
 
-/// The cells that the first rows of an inbox are likely to need; none unless the key is made of
-/// columns. The encoding of a column is nearly always that of its value in a key.
+/// The cells in memory that the first rows of an inbox are likely to need; none unless the key is
+/// made of columns. The encoding of a column is nearly always that of its value in a key.
 pub(super) fn cells<'s, C: Cell>(
     store: &'s Store<C>,
     key: &[Output],
@@ -23,6 +24,9 @@ pub(super) fn cells<'s, C: Cell>(
         _ => None,
     });
     let Some(slots) = Option::<Vec<_>>::from_iter(slots).filter(|it| !it.is_empty()) else {
+        read_ahead(store, node, inbox, |head, row, out| {
+            Output::encode_key(key, row, head.position, out).ok()
+        });
         return Vec::new();
     };
     let (mut row, mut bytes) = (Loaded::new(node.names.len(), false), Vec::new());
@@ -35,5 +39,24 @@ pub(super) fn cells<'s, C: Cell>(
         start..bytes.len()
     }));
     let keys = Vec::from_iter(ranges.into_iter().map(|range| &bytes[range]));
-    store.get_all(&keys).into_iter().flatten().collect()
+    store.prefetch(&keys)
+}
+
+/// Hints at the cells of the first rows, if the disk is slow enough to compute their keys twice.
+pub(super) fn read_ahead<C: Cell>(
+    store: &Store<C>,
+    node: &Node,
+    inbox: &Changes,
+    write_key: impl Fn(Head, &Loaded<'_>, &mut Vec<u8>) -> Option<()>,
+) {
+    if !store.wants_read_ahead() {
+        return;
+    }
+    let mut row = Loaded::new(node.names.len(), false);
+    let keys = Vec::from_iter(inbox.iter().take(STEP_ROWS).filter_map(|(head, columns)| {
+        let mut key = Vec::new();
+        row.load(&node.slots[head.side], columns);
+        write_key(head, &row, &mut key).map(|()| key)
+    }));
+    store.read_ahead(&Vec::from_iter(keys.iter().map(Vec::as_slice)));
 }

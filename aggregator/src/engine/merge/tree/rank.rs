@@ -117,10 +117,10 @@ impl Stage for RankStage {
             return true;
         }
         if rank.firing != Firing::Continuous || !context.clock.has_ended() {
-            self.partitions
-                .expire(context.clock.late_at, |_, it| it.expire(rank, context.out));
+            let expire = |_: &[u8], it: &mut Partition| it.expire(rank, context.out);
+            context.is_paused = !self.partitions.expire_some(context.clock.late_at, expire);
         }
-        false
+        context.is_paused
     }
 
     fn prefetch(&self, node: &Node, inbox: &Changes) {

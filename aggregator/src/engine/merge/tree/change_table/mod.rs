@@ -249,8 +249,8 @@ impl ChangeTable {
 
     fn truncate(&mut self, table: &[u8], stamp: Stamp, out: &mut Output<'_>) {
         let is_affected = |key: &&[u8]| matches!(key.first(), Some(&(ROW | BAG | MOVED)));
-        let keys = self.entries.iter().map(|(key, _)| key).filter(is_affected);
-        let mut keys = Vec::from_iter(keys.map(<[u8]>::to_vec));
+        let mut keys = Vec::new();
+        (self.entries).for_each(|key, _| keys.extend(is_affected(&key).then(|| key.to_vec())));
         // A replay must emit the rows in the same order.
         keys.sort_unstable();
         for key in keys {
@@ -315,9 +315,7 @@ impl ChangeTable {
     /// Call this after a restore.
     pub fn recount(&mut self) {
         self.counts = Counts::default();
-        for (_, entry) in self.entries.iter() {
-            self.counts += entry.counts();
-        }
+        (self.entries).for_each(|_, entry| self.counts += entry.counts());
     }
 }
 

@@ -1,0 +1,440 @@
+//! The part of a store that lies in [runs](crate::engine::runs), and what the merger needs of the
+//! cache in front of it.
+//!
+//! A read cannot fail for its caller. It finds nothing and *poisons* the merger, which then discards
+//! the outputs of the portion.
+
+use std::iter::Sum;
+use std::ops::Add;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+
+use super::Timers;
+use crate::engine::runs::{
+    Cursor, Entry, HashKey, Kind, Merged, Order, Run, RunError, RunId, RunSource, SectionId,
+    Unsorted, Writer,
+};
+use crate::types::codec::{CodecError, Reader};
+
+/// A portion of work ends once it has loaded so much, because nothing is evicted within it.
+const PORTION_LOADED_BYTES: usize = 4 << 20;
+
+/// A write-back cache over a [`Cold`].
+pub trait Cache {
+    fn cold(&mut self) -> &mut Cold;
+
+    fn usage(&self) -> Cached;
+
+    /// Writes changed cells until `out` is full. They count as unchanged from then on.
+    fn flush(&mut self, out: &mut Flush<'_>);
+
+    /// Called after each flush, compaction and restore, since the first stored timers may differ.
+    fn runs_changed(&mut self) {}
+
+    /// Drops unchanged cells.
+    fn evict(&mut self, hot_bytes_max: usize);
+
+    /// Appends what a restore needs so that it reads no cells.
+    fn save_head(&self, out: &mut Vec<u8>);
+
+    fn restore_head(&mut self, reader: &mut Reader<'_>) -> Result<(), CodecError>;
+}
+
+/// The state that is, or can go, on disk. All sizes are those in memory.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Cached {
+    /// In memory or not.
+    pub cells: usize,
+    pub logical_bytes: usize,
+    /// In memory.
+    pub hot_bytes: usize,
+    /// Needs a flush before it can be evicted.
+    pub changed_cells: usize,
+    pub changed_bytes: usize,
+}
+
+impl Add for Cached {
+    type Output = Cached;
+
+    fn add(self, other: Cached) -> Cached {
+        Cached {
+            cells: self.cells + other.cells,
+            logical_bytes: self.logical_bytes + other.logical_bytes,
+            hot_bytes: self.hot_bytes + other.hot_bytes,
+            changed_cells: self.changed_cells + other.changed_cells,
+            changed_bytes: self.changed_bytes + other.changed_bytes,
+        }
+    }
+}
+
+impl Sum for Cached {
+    fn sum<I: Iterator<Item = Cached>>(parts: I) -> Cached {
+        parts.fold(Cached::default(), Add::add)
+    }
+}
+
+/// Gives an operator, or a part of one, its place in the runs.
+#[derive(Clone, Debug)]
+pub struct Backing {
+    shared: Arc<Shared>,
+    /// The numbers of the parts from the root down, each plus one, as the digits of base 256.
+    store: u32,
+}
+
+/// The same for all stores of a merger.
+#[derive(Debug)]
+struct Shared {
+    source: Arc<dyn RunSource>,
+    hash_key: HashKey,
+    error: OnceLock<RunError>,
+    loaded_bytes: AtomicUsize,
+}
+
+impl Backing {
+    pub(crate) fn new(source: Arc<dyn RunSource>, hash_key: HashKey) -> Backing {
+        let shared = Arc::new(Shared {
+            source,
+            hash_key,
+            error: OnceLock::new(),
+            loaded_bytes: AtomicUsize::new(0),
+        });
+        Backing { shared, store: 0 }
+    }
+
+    /// The place of a part. Its number is stored, and below 255. Parts nest four deep.
+    pub(crate) fn child(&self, number: u8) -> Backing {
+        assert!(number < u8::MAX && self.store >> 24 == 0, "too many parts");
+        Backing {
+            shared: Arc::clone(&self.shared),
+            store: (self.store << 8) | (u32::from(number) + 1),
+        }
+    }
+
+    pub(crate) fn cold(&self) -> Cold {
+        Cold {
+            backing: self.clone(),
+            runs: Vec::new(),
+            sections: Vec::new(),
+            timers: Default::default(),
+            export: None,
+        }
+    }
+
+    pub(crate) fn source(&self) -> &Arc<dyn RunSource> {
+        &self.shared.source
+    }
+
+    pub(crate) fn hash_key(&self) -> HashKey {
+        self.shared.hash_key
+    }
+
+    /// The error that has poisoned the merger.
+    pub(crate) fn error(&self) -> Option<&RunError> {
+        self.shared.error.get()
+    }
+
+    pub(crate) fn begin_portion(&self) {
+        self.shared.loaded_bytes.store(0, Relaxed);
+    }
+
+    pub(crate) fn is_portion_over(&self) -> bool {
+        self.shared.loaded_bytes.load(Relaxed) >= PORTION_LOADED_BYTES || self.error().is_some()
+    }
+
+    fn or_poison<T: Default>(&self, outcome: Result<T, RunError>) -> T {
+        outcome.unwrap_or_else(|error| {
+            self.shared.error.get_or_init(|| error);
+            T::default()
+        })
+    }
+
+    fn section(&self, kind: Kind) -> SectionId {
+        let store = self.store;
+        SectionId { store, kind }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TimerKind {
+    Deadline,
+    Expiry,
+}
+
+impl TimerKind {
+    pub const BOTH: [TimerKind; 2] = [TimerKind::Deadline, TimerKind::Expiry];
+
+    pub fn of(self, timers: Timers) -> Option<i64> {
+        match self {
+            TimerKind::Deadline => timers.deadline,
+            TimerKind::Expiry => timers.expiry,
+        }
+    }
+
+    fn section(self) -> Kind {
+        match self {
+            TimerKind::Deadline => Kind::Deadlines,
+            TimerKind::Expiry => Kind::Expiries,
+        }
+    }
+}
+
+/// A timer in a run.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Timer<'a> {
+    pub time: i64,
+    pub serial: u64,
+    pub key: &'a [u8],
+}
+
+/// What the timer sections have of a cell.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Stamp {
+    pub serial: u64,
+    pub timers: Timers,
+}
+
+impl Stamp {
+    fn order(self, kind: TimerKind) -> Option<Order> {
+        Some((kind.of(self.timers)?.abs_diff(i64::MIN), self.serial))
+    }
+}
+
+/// The cells and timers of one store in the live runs.
+#[derive(Debug)]
+pub struct Cold {
+    backing: Backing,
+    /// The runs that have cells of this store, the oldest first, and their sections of cells.
+    runs: Vec<Arc<Run>>,
+    sections: Vec<usize>,
+    /// By [`TimerKind`]. All timers before these places are stale.
+    timers: [Merged; 2],
+    export: Option<Scan>,
+}
+
+impl Cold {
+    pub(crate) fn store(&self) -> u32 {
+        self.backing.store
+    }
+
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.runs.is_empty()
+    }
+
+    pub(crate) fn get(&self, key: &[u8]) -> Option<Bytes> {
+        let rank = self.backing.hash_key().rank(key);
+        for (run, section) in self.runs.iter().zip(&self.sections).rev() {
+            match run.get(*section, rank, key) {
+                Ok(None) => {}
+                found => return self.backing.or_poison(found)?,
+            }
+        }
+        None
+    }
+
+    /// Counts memory that a cell from the runs takes.
+    pub(crate) fn note_loaded(&self, bytes: usize) {
+        self.backing.shared.loaded_bytes.fetch_add(bytes, Relaxed);
+    }
+
+    pub(crate) fn is_portion_over(&self) -> bool {
+        self.backing.is_portion_over()
+    }
+
+    /// Hints at the blocks of these keys. The iterator is used only if the source wants hints.
+    pub(crate) fn read_ahead<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
+        if !self.wants_read_ahead() {
+            return;
+        }
+        for rank in keys.map(|key| self.backing.hash_key().rank(key)) {
+            let mut layers = self.runs.iter().zip(&self.sections).rev();
+            layers.any(|(run, section)| self.backing.or_poison(run.read_ahead(*section, rank)));
+        }
+    }
+
+    pub(crate) fn wants_read_ahead(&self) -> bool {
+        !self.is_empty() && self.backing.source().wants_read_ahead()
+    }
+
+    /// Poisons the merger, because a value does not decode.
+    pub(crate) fn fail(&self, error: CodecError) {
+        self.backing.or_poison(Err(RunError::Undecodable(error)))
+    }
+
+    /// The first timer that no run cancels. The cell may have changed since its last flush.
+    #[inline]
+    pub(crate) fn first_timer(&self, kind: TimerKind) -> Option<Timer<'_>> {
+        let (Entry { order, key, .. }, _) = self.timers[kind as usize].first()?;
+        Some(Timer {
+            time: i64::MIN.wrapping_add_unsigned(order.0),
+            serial: order.1,
+            key,
+        })
+    }
+
+    /// Skips the first timer for good. It must be stale.
+    pub(crate) fn pop_timer(&mut self, kind: TimerKind) {
+        let timers = &mut self.timers[kind as usize];
+        let outcome = timers.advance().and_then(|()| timers.skip_tombstones());
+        self.backing.or_poison(outcome)
+    }
+
+    /// The place of the first timer that may be valid, for each run that has any.
+    pub(crate) fn timer_places(&self, kind: TimerKind) -> Vec<(RunId, Order)> {
+        let cursors = self.timers[kind as usize].cursors().iter();
+        cursors.map(|it| (it.run(), it.order())).collect()
+    }
+
+    /// Takes the live runs, the oldest first. `added` has the [places](Cold::timer_places) in new
+    /// ones, by [`TimerKind`].
+    pub(crate) fn set_runs(&mut self, runs: &[Arc<Run>], added: &[Vec<(RunId, Order)>; 2]) {
+        let backing = &self.backing;
+        let with_cells = |run: &Arc<Run>| {
+            let section = run.section(backing.section(Kind::Cells))?;
+            Some((Arc::clone(run), section))
+        };
+        (self.runs, self.sections) = runs.iter().filter_map(with_cells).unzip();
+        for ((kind, timers), added) in TimerKind::BOTH.iter().zip(&mut self.timers).zip(added) {
+            let mut known = std::mem::take(timers).into_cursors();
+            let cursors = runs.iter().filter_map(|run| {
+                if let Some(at) = known.iter().position(|it| it.run() == run.id) {
+                    return Some(known.swap_remove(at));
+                }
+                let (_, from) = added.iter().find(|(id, _)| *id == run.id)?;
+                backing.or_poison(Cursor::seek(run, backing.section(kind.section()), *from))
+            });
+            *timers = Merged::new(cursors.collect());
+            backing.or_poison(timers.skip_tombstones());
+        }
+    }
+
+    /// All cells as of their last flush, in no certain order.
+    pub(crate) fn scan(&self) -> Scan {
+        let merged = Merged::scan(&self.runs, self.backing.section(Kind::Cells));
+        Scan {
+            backing: self.backing.clone(),
+            merged: self.backing.or_poison(merged),
+            has_begun: false,
+        }
+    }
+
+    /// Makes [`Cold::next_export`] give all cells. None may wait for a flush.
+    pub(crate) fn begin_export(&mut self) {
+        self.export = Some(self.scan());
+    }
+
+    pub(crate) fn next_export(&mut self) -> Option<(&[u8], &[u8])> {
+        self.export.as_mut()?.next_cell()
+    }
+}
+
+/// See [`Cold::scan`].
+#[derive(Debug)]
+pub(crate) struct Scan {
+    backing: Backing,
+    merged: Merged,
+    has_begun: bool,
+}
+
+impl Scan {
+    /// The key and the value.
+    pub fn next_cell(&mut self) -> Option<(&[u8], &[u8])> {
+        if std::mem::replace(&mut self.has_begun, true) {
+            self.backing.or_poison(self.merged.advance());
+        }
+        self.backing.or_poison(self.merged.skip_tombstones());
+        let (entry, value) = self.merged.first()?;
+        Some((entry.key, value))
+    }
+}
+
+/// Takes the changed cells of one store for a run. Each key may come once.
+#[derive(Debug)]
+pub struct Flush<'f> {
+    backing: Backing,
+    writer: &'f mut Writer,
+    bytes_max: usize,
+    cells_left: &'f mut usize,
+    cells: Unsorted,
+    /// By [`TimerKind`].
+    timers: [Unsorted; 2],
+}
+
+impl<'f> Flush<'f> {
+    /// `bytes_max` bounds the whole run.
+    pub(crate) fn new(
+        cold: &Cold,
+        writer: &'f mut Writer,
+        bytes_max: usize,
+        cells_left: &'f mut usize,
+    ) -> Flush<'f> {
+        Flush {
+            backing: cold.backing.clone(),
+            writer,
+            bytes_max,
+            cells_left,
+            cells: Unsorted::default(),
+            timers: Default::default(),
+        }
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        let own = self.cells.bytes() + self.timers[0].bytes() + self.timers[1].bytes();
+        *self.cells_left == 0 || self.writer.bytes() + own >= self.bytes_max
+    }
+
+    /// `stored` is what the runs have of the key, if they have it.
+    pub(crate) fn put(
+        &mut self,
+        key: &[u8],
+        stored: Option<Stamp>,
+        now: Stamp,
+        value: impl FnOnce(&mut Vec<u8>),
+    ) {
+        self.write(key, stored, Some(now), value);
+    }
+
+    pub(crate) fn delete(&mut self, key: &[u8], stored: Stamp) {
+        self.write(key, Some(stored), None, |_| {});
+    }
+
+    fn write(
+        &mut self,
+        key: &[u8],
+        stored: Option<Stamp>,
+        now: Option<Stamp>,
+        value: impl FnOnce(&mut Vec<u8>),
+    ) {
+        let entry = |order, is_live, replaces| Entry {
+            order,
+            key,
+            is_live,
+            replaces,
+        };
+        *self.cells_left = self.cells_left.saturating_sub(1);
+        let order = (self.backing.hash_key().rank(key), 0);
+        self.cells
+            .push(entry(order, now.is_some(), stored.is_some()), value);
+        for (kind, timers) in TimerKind::BOTH.into_iter().zip(&mut self.timers) {
+            let [old, new] = [stored, now].map(|stamp| stamp?.order(kind));
+            if let Some(order) = old.filter(|_| old != new) {
+                timers.push(entry(order, false, true), |_| {});
+            }
+            // An unchanged timer is written too: it may have been skipped while it differed.
+            if let Some(order) = new {
+                timers.push(entry(order, true, old == new), |_| {});
+            }
+        }
+    }
+
+    pub(crate) fn finish(self) {
+        let backing = &self.backing;
+        self.writer
+            .add_all(backing.section(Kind::Cells), self.cells);
+        for (kind, timers) in TimerKind::BOTH.into_iter().zip(self.timers) {
+            self.writer.add_all(backing.section(kind.section()), timers);
+        }
+    }
+}

@@ -1,0 +1,180 @@
+//! The cells of a store that are in memory, by key and by their timers.
+
+use std::hash::BuildHasher;
+use std::hint::black_box;
+
+use foldhash::fast::RandomState;
+use smallvec::SmallVec;
+
+use super::cold::TimerKind;
+use super::timers::TimerQueue;
+use super::{Cell, Store, Timers};
+use crate::engine::merge::groups::GroupId;
+use crate::engine::merge::index::{Hash, Index};
+use crate::types::codec::{put_bytes, put_unsigned};
+
+/// The slots lie in pages, so that a growing store copies none of them.
+const PAGE_SLOTS: usize = if cfg!(test) { 4 } else { 1024 };
+
+/// The serial of a slot that only hides a deleted cell in the runs.
+pub(super) const TOMBSTONE: u64 = u64::MAX;
+
+#[derive(Debug)]
+pub(super) struct Hot<C> {
+    // The hasher's seed affects only the place in memory.
+    hasher: RandomState,
+    table: Index,
+    pages: Vec<Vec<Slot<C>>>,
+    free: Vec<GroupId>,
+    /// By [`TimerKind`].
+    queues: [TimerQueue; 2],
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Slot<C> {
+    pub key: SmallVec<[u8; 23]>,
+    pub serial: u64,
+    pub cell: C,
+}
+
+impl<C> Default for Hot<C> {
+    fn default() -> Hot<C> {
+        Hot {
+            hasher: RandomState::default(),
+            table: Index::new(),
+            pages: Vec::new(),
+            free: Vec::new(),
+            queues: Default::default(),
+        }
+    }
+}
+
+impl<C: Cell> Hot<C> {
+    pub fn len(&self) -> usize {
+        self.table.len()
+    }
+
+    /// All numbers of slots are below this one.
+    pub fn end(&self) -> usize {
+        self.table.len() + self.free.len()
+    }
+
+    /// The slots that are in use.
+    pub fn ids(&self) -> impl Iterator<Item = GroupId> + use<C> {
+        let mut is_used = vec![true; self.end()];
+        self.free.iter().for_each(|id| is_used[id.index()] = false);
+        let used = is_used.into_iter().enumerate().filter(|(_, it)| *it);
+        used.map(|(at, _)| GroupId::from_index(at))
+    }
+
+    #[inline]
+    pub fn slot(&self, id: GroupId) -> &Slot<C> {
+        &self.pages[id.index() / PAGE_SLOTS][id.index() % PAGE_SLOTS]
+    }
+
+    #[inline]
+    pub fn slot_mut(&mut self, id: GroupId) -> &mut Slot<C> {
+        &mut self.pages[id.index() / PAGE_SLOTS][id.index() % PAGE_SLOTS]
+    }
+
+    #[inline]
+    pub fn queue(&self, kind: TimerKind) -> &TimerQueue {
+        &self.queues[kind as usize]
+    }
+
+    #[inline]
+    pub fn hash(&self, key: &[u8]) -> Hash {
+        Hash::new(self.hasher.hash_one(key))
+    }
+
+    #[inline]
+    pub fn find(&self, hash: Hash, key: &[u8]) -> Option<GroupId> {
+        self.table.find(hash, |id| *self.slot(id).key == *key)
+    }
+
+    /// Reads the slots of these hashes into the processor's cache, with overlapping misses.
+    pub fn fetch(&self, hashes: &[Hash]) {
+        hashes.iter().for_each(|hash| self.table.fetch(*hash));
+        let likely = hashes
+            .iter()
+            .filter_map(|it| self.table.find(*it, |_| true));
+        for id in Vec::from_iter(likely) {
+            black_box(self.slot(id).key.len());
+        }
+    }
+
+    /// Adds a key that is not there.
+    pub fn insert(&mut self, hash: Hash, slot: Slot<C>) -> GroupId {
+        let id = self.free.pop().unwrap_or_else(|| {
+            let id = GroupId::from_index(self.table.len());
+            match self.pages.last_mut().filter(|it| it.len() < PAGE_SLOTS) {
+                Some(page) => page.push(Slot::default()),
+                None => self.pages.push(vec![Slot::default()]),
+            }
+            id
+        });
+        let timers = slot.cell.timers().unwrap_or_default();
+        *self.slot_mut(id) = slot;
+        self.table.insert(hash, id);
+        self.move_timers(id, Timers::default(), timers);
+        id
+    }
+
+    /// Removes a slot, with the timers that its cell has now.
+    pub fn remove(&mut self, id: GroupId) -> Slot<C> {
+        let timers = self.slot(id).cell.timers().unwrap_or_default();
+        self.move_timers(id, timers, Timers::default());
+        let slot = std::mem::take(self.slot_mut(id));
+        self.table.remove(self.hash(&slot.key), id);
+        self.free.push(id);
+        slot
+    }
+
+    #[inline]
+    pub fn move_timers(&mut self, id: GroupId, before: Timers, after: Timers) {
+        for kind in TimerKind::BOTH {
+            let (before, after) = (kind.of(before), kind.of(after));
+            if before == after {
+                continue;
+            }
+            let serial = self.slot(id).serial;
+            let queue = &mut self.queues[kind as usize];
+            if let Some(time) = before {
+                queue.remove((time, serial, id));
+            }
+            if let Some(time) = after {
+                queue.insert((time, serial, id));
+            }
+        }
+    }
+
+    /// Gives the memory of free slots back. The slots get new numbers, from 0 on.
+    pub fn shrink(&mut self) {
+        let mut old = std::mem::take(self);
+        for id in old.ids() {
+            let slot = std::mem::take(old.slot_mut(id));
+            self.insert(self.hash(&slot.key), slot);
+        }
+    }
+}
+
+impl<C: Cell> Slot<C> {
+    #[inline]
+    pub fn bytes(&self) -> usize {
+        Store::<C>::KEY_BYTES + self.key.len() + self.cell.bytes()
+    }
+
+    /// `None` for a tombstone.
+    #[inline]
+    pub fn live(&self) -> Option<&C> {
+        (self.serial != TOMBSTONE).then_some(&self.cell)
+    }
+
+    pub fn item(&self) -> Vec<u8> {
+        let mut item = Vec::new();
+        put_bytes(&mut item, &self.key);
+        put_unsigned(&mut item, self.serial);
+        self.cell.encode(&mut item);
+        item
+    }
+}

@@ -1,0 +1,471 @@
+//! State by key, with timers and snapshots. Each stateful step of a job has its own store.
+//!
+//! ```text
+//! item of a snapshot   store u8 | key bytes | unless the key is gone: serial unsigned, the cell
+//! ```
+//!
+//! A store has all its cells in memory and in snapshots, until it is attached to runs. It is then
+//! their [`cache`], and behaves the same.
+
+mod cache;
+mod cold;
+mod hot;
+mod loaded;
+mod timers;
+
+use std::fmt::Debug;
+
+use smallvec::SmallVec;
+
+use crate::engine::merge::budget::reserve_for;
+use crate::engine::merge::groups::GroupId;
+use crate::engine::merge::index::Hash;
+use crate::engine::merge::operator::{Extent, StateSize};
+use crate::engine::merge::unsaved::{Next, Unsaved};
+use crate::types::codec::{CodecError, Reader, put_bool, put_bytes, put_signed, put_unsigned};
+use cache::Disk;
+#[allow(unused_imports)]
+pub(super) use cold::{Backing, Cache, Cached, Cold, Flush, Stamp, TimerKind};
+use hot::{Hot, Slot, TOMBSTONE};
+
+/// See [`Store::expire_some`].
+const EXPIRED_MAX: usize = if cfg!(test) { 1 } else { 8_192 };
+
+/// The state of one key. Between any two portions of work, it may be encoded and decoded again.
+pub(super) trait Cell: Debug + Default + Send + 'static {
+    /// The part of the job that is needed to decode a cell.
+    type Context: Clone + Send + 'static;
+
+    /// The memory of a key in the table and among the timers.
+    const OVERHEAD_BYTES: usize = 80;
+
+    /// `None` if the cell holds nothing, so that it can go.
+    fn timers(&self) -> Option<Timers>;
+
+    /// Approximate memory, besides the value itself. A decoded cell should have the same.
+    fn bytes(&self) -> usize;
+
+    fn encode(&self, out: &mut Vec<u8>);
+
+    fn decode(context: &Self::Context, reader: &mut Reader<'_>) -> Result<Self, CodecError>;
+}
+
+/// The times, on the job's watermark, at which a cell is to be looked at.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Timers {
+    /// The cell has something to pass on. On a quiet stream, the clock reaches this time too.
+    pub deadline: Option<i64>,
+    /// The cell has something to drop. Only the watermark reaches this time.
+    pub expiry: Option<i64>,
+}
+
+impl Timers {
+    /// Moves the deadline to this time, unless it is earlier.
+    pub fn advance_deadline(&mut self, time: i64) {
+        self.deadline = Some(self.deadline.map_or(time, |known| known.min(time)));
+    }
+
+    pub fn encode(self, out: &mut Vec<u8>) {
+        put_time(out, self.deadline);
+        put_time(out, self.expiry);
+    }
+
+    pub fn decode(reader: &mut Reader<'_>) -> Result<Timers, CodecError> {
+        Ok(Timers {
+            deadline: read_time(reader)?,
+            expiry: read_time(reader)?,
+        })
+    }
+}
+
+pub(super) fn put_time(out: &mut Vec<u8>, time: Option<i64>) {
+    put_bool(out, time.is_some());
+    time.into_iter().for_each(|time| put_signed(out, time));
+}
+
+pub(super) fn read_time(reader: &mut Reader<'_>) -> Result<Option<i64>, CodecError> {
+    reader.bool()?.then(|| reader.signed()).transpose()
+}
+
+/// See the top of this file.
+#[derive(Debug, Default)]
+pub(super) struct Store<C> {
+    hot: Hot<C>,
+    disk: Option<Box<Disk<C>>>,
+    next_serial: u64,
+    /// The number and the size of all cells, in memory or not.
+    cells: usize,
+    bytes: usize,
+    reserved_bytes: usize,
+    /// Unused once the store is attached.
+    unsaved: Unsaved,
+}
+
+/// The part of a store that does not depend on its cells.
+pub(super) trait AnyStore<Context> {
+    fn deadline(&self) -> Option<i64>;
+    fn expiry(&self) -> Option<i64>;
+    fn size(&self) -> StateSize;
+    fn reserved_bytes(&self) -> usize;
+    fn knows_changes(&self) -> bool;
+    fn early_bytes(&self) -> usize;
+    fn begin_save(&mut self, extent: Extent);
+    /// The next items of the snapshot, without the number of the store.
+    fn save(&mut self) -> Option<Vec<u8>>;
+    fn restore(&mut self, context: &Context, item: &[u8]) -> Result<(), CodecError>;
+    fn finish_restore(&mut self);
+
+    /// See [`Operator::attach`](super::operator::Operator::attach), and the two methods after it.
+    fn attach(&mut self, _context: &Context, _backing: &Backing) {}
+
+    fn cached(&self) -> Cached {
+        Cached::default()
+    }
+
+    fn caches(&mut self, _visit: &mut dyn FnMut(&mut dyn Cache)) {}
+}
+
+impl<C: Cell> Store<C> {
+    /// The memory of a key, beside its bytes and those of its cell.
+    pub const KEY_BYTES: usize = size_of::<Slot<C>>() + C::OVERHEAD_BYTES;
+
+    pub fn get(&self, key: &[u8]) -> Option<&C> {
+        self.get_hashed(self.hot.hash(key), key)
+    }
+
+    /// Like [`Store::get`] for each key, but with their cache misses and disk reads overlapping.
+    pub fn get_all(&self, keys: &[&[u8]]) -> Vec<Option<&C>> {
+        let all = keys.iter().zip(self.fetch(keys));
+        all.map(|(key, hash)| self.get_hashed(hash, key)).collect()
+    }
+
+    /// Prepares for the use of these keys without waiting for the disk. Returns those of their cells
+    /// that are in memory.
+    pub fn prefetch(&self, keys: &[&[u8]]) -> Vec<&C> {
+        let all = keys.iter().zip(self.fetch(keys));
+        let ids = all.filter_map(|(key, hash)| self.hot.find(hash, key));
+        ids.filter_map(|id| self.hot.slot(id).live()).collect()
+    }
+
+    /// Like [`Store::prefetch`], if only the disk matters.
+    pub fn read_ahead(&self, keys: &[&[u8]]) {
+        if self.wants_read_ahead() {
+            self.fetch(keys);
+        }
+    }
+
+    /// True once the store is attached to runs.
+    #[allow(dead_code)]
+    pub fn is_cached(&self) -> bool {
+        self.disk.is_some()
+    }
+
+    /// True if cells are on disk, and reading them one by one is slow. See [`Store::prefetch`].
+    pub fn wants_read_ahead(&self) -> bool {
+        (self.disk.as_ref()).is_some_and(|disk| disk.cold.wants_read_ahead())
+    }
+
+    fn fetch(&self, keys: &[&[u8]]) -> Vec<Hash> {
+        let hashes = Vec::from_iter(keys.iter().map(|key| self.hot.hash(key)));
+        self.hot.fetch(&hashes);
+        if let Some(disk) = &self.disk {
+            let all = keys.iter().zip(&hashes);
+            let missing = all.filter(|(key, hash)| self.hot.find(**hash, key).is_none());
+            disk.cold.read_ahead(missing.map(|(key, _)| *key));
+        }
+        hashes
+    }
+
+    #[inline]
+    fn get_hashed(&self, hash: Hash, key: &[u8]) -> Option<&C> {
+        let Some(id) = self.hot.find(hash, key) else {
+            return self.disk.as_ref()?.get(hash, key);
+        };
+        if let Some(disk) = &self.disk {
+            disk.note_use(id);
+        }
+        self.hot.slot(id).live()
+    }
+
+    /// Visits all cells with their keys, in no certain order. This reads all that is on disk.
+    pub fn for_each(&self, mut visit: impl FnMut(&[u8], &C)) {
+        for slot in self.hot.ids().map(|id| self.hot.slot(id)) {
+            slot.live().into_iter().for_each(|it| visit(&slot.key, it));
+        }
+        let Some(disk) = &self.disk else { return };
+        let mut scan = disk.cold.scan();
+        while let Some((key, value)) = scan.next_cell() {
+            if self.hot.find(self.hot.hash(key), key).is_none()
+                && let Some(loaded) = disk.decoded(key, value)
+            {
+                visit(key, &loaded.slot.cell);
+            }
+        }
+    }
+
+    /// The keys whose deadline is at or before `time`, the earliest first. This loads them all.
+    pub fn due_keys(&mut self, time: i64) -> impl Iterator<Item = (&[u8], &C)> {
+        self.load_due(time);
+        let hot = &self.hot;
+        let due = hot.queue(TimerKind::Deadline).up_to(time).into_iter();
+        due.map(|(.., id)| hot.slot(id))
+            .map(|slot| (&*slot.key, &slot.cell))
+    }
+
+    /// Changes the cell of a key. The cell of a new key is empty.
+    pub fn update<T>(&mut self, key: &[u8], change: impl FnOnce(&mut C) -> T) -> T {
+        let hash = self.hot.hash(key);
+        let found = self.load(hash, key);
+        self.update_found(hash, key, found, change)
+    }
+
+    /// Like [`Store::update`], if `is_wanted` holds. Otherwise the cell need not be written again.
+    pub fn update_if(
+        &mut self,
+        key: &[u8],
+        is_wanted: impl FnOnce(Option<&C>) -> bool,
+        change: impl FnOnce(&mut C),
+    ) -> bool {
+        let hash = self.hot.hash(key);
+        let found = self.load(hash, key);
+        let is_wanted = is_wanted(found.and_then(|id| self.hot.slot(id).live()));
+        if is_wanted {
+            self.update_found(hash, key, found, change);
+        } else if let (Some(disk), Some(id)) = (&self.disk, found) {
+            disk.note_use(id);
+        }
+        is_wanted
+    }
+
+    #[inline]
+    fn update_found<T>(
+        &mut self,
+        hash: Hash,
+        key: &[u8],
+        found: Option<GroupId>,
+        change: impl FnOnce(&mut C) -> T,
+    ) -> T {
+        if let Some(id) = found.filter(|id| self.hot.slot(*id).live().is_some()) {
+            return self.change(id, |_, cell| change(cell));
+        }
+        let mut cell = C::default();
+        let outcome = change(&mut cell);
+        self.insert(hash, key, found, self.next_serial, cell);
+        outcome
+    }
+
+    /// Changes the cell with the first deadline. The change must move that deadline.
+    pub fn fire<T>(&mut self, change: impl FnOnce(&[u8], &mut C) -> T) -> Option<T> {
+        self.adopt_loaded();
+        let (.., id) = self.hot.queue(TimerKind::Deadline).first()?;
+        Some(self.change(id, change))
+    }
+
+    /// Changes the cells that have something to drop at `time`. The change must drop it.
+    pub fn expire(&mut self, time: i64, mut change: impl FnMut(&[u8], &mut C)) {
+        while !self.expire_some(time, &mut change) {}
+    }
+
+    /// Like [`Store::expire`], but with runs it changes only so many cells as may wait for a flush.
+    /// Returns false if some are left.
+    pub fn expire_some(&mut self, time: i64, mut change: impl FnMut(&[u8], &mut C)) -> bool {
+        self.adopt_loaded();
+        let mut count = 0;
+        while let Some((expiry, _, id)) = self.hot.queue(TimerKind::Expiry).first()
+            && expiry <= time
+        {
+            let is_over = |it: &Disk<C>| count == EXPIRED_MAX || it.cold.is_portion_over();
+            if count > 0 && self.disk.as_deref().is_some_and(is_over) {
+                return false;
+            }
+            self.change(id, &mut change);
+            count += 1;
+        }
+        true
+    }
+
+    /// Sets bytes that snapshots have beside the list of runs. Without runs, they are dropped.
+    #[allow(dead_code)]
+    pub fn set_head(&mut self, head: Vec<u8>) {
+        if let Some(disk) = &mut self.disk {
+            disk.head = Some(head);
+        }
+    }
+
+    /// See [`Store::set_head`]. After a restore, this is `None` unless the cells are in runs.
+    pub fn head(&self) -> Option<&[u8]> {
+        self.disk.as_ref()?.head.as_deref()
+    }
+
+    /// Adds the cell of a key that has none. The key may have a tombstone.
+    fn insert(&mut self, hash: Hash, key: &[u8], tombstone: Option<GroupId>, serial: u64, cell: C) {
+        let Some(timers) = cell.timers() else { return };
+        let key = SmallVec::from_slice(key);
+        let slot = Slot { key, serial, cell };
+        let bytes = slot.bytes();
+        self.cells += 1;
+        self.bytes += bytes;
+        self.reserved_bytes += reserve_for(bytes);
+        self.next_serial = self.next_serial.max(serial.saturating_add(1));
+        match (&mut self.disk, tombstone) {
+            (None, _) => _ = self.unsaved.note_change(self.hot.insert(hash, slot)),
+            (Some(disk), None) => disk.note_added(self.hot.insert(hash, slot), bytes),
+            (Some(disk), Some(id)) => {
+                let before = std::mem::replace(self.hot.slot_mut(id), slot).bytes();
+                disk.resize_changed(before, bytes);
+                self.hot.move_timers(id, Timers::default(), timers);
+            }
+        }
+    }
+
+    fn change<T>(&mut self, id: GroupId, change: impl FnOnce(&[u8], &mut C) -> T) -> T {
+        let slot = self.hot.slot_mut(id);
+        let (serial, timers) = (slot.serial, slot.cell.timers().unwrap_or_default());
+        let before = slot.bytes();
+        match &mut self.disk {
+            Some(disk) => disk.note_change(id, Stamp { serial, timers }, before),
+            None if self.unsaved.note_change(id) => self.unsaved.write_early(&slot.item()),
+            None => {}
+        }
+        let outcome = change(&slot.key, &mut slot.cell);
+        let now = slot.cell.timers();
+        let after = now.map_or(0, |_| slot.bytes());
+        self.note_change(id, [before, after], timers, now);
+        outcome
+    }
+
+    /// The part of [`Store::change`] that is the same for all changes.
+    fn note_change(&mut self, id: GroupId, bytes: [usize; 2], old: Timers, new: Option<Timers>) {
+        let ([before, after], timers) = (bytes, new.unwrap_or_default());
+        self.bytes = self.bytes.saturating_sub(before) + after;
+        self.reserved_bytes = self.reserved_bytes - reserve_for(before) + reserve_for(after);
+        self.hot.move_timers(id, old, timers);
+        if let Some(disk) = &mut self.disk {
+            disk.resize_changed(before, after);
+        }
+        if new.is_none() {
+            self.remove(id);
+        }
+        for kind in TimerKind::BOTH {
+            if kind.of(old).is_some() && kind.of(old) != kind.of(timers) {
+                self.load_first(kind);
+            }
+        }
+    }
+
+    fn remove(&mut self, id: GroupId) {
+        self.cells = self.cells.saturating_sub(1);
+        let Some(disk) = &mut self.disk else {
+            return self.unsaved.note_removal(id, &self.hot.remove(id).key);
+        };
+        if disk.note_removal(id) {
+            let slot = self.hot.slot_mut(id);
+            (slot.serial, slot.cell) = (TOMBSTONE, C::default());
+            disk.resize_changed(0, slot.bytes());
+        } else {
+            self.hot.remove(id);
+        }
+    }
+}
+
+impl<C: Cell> AnyStore<C::Context> for Store<C> {
+    fn deadline(&self) -> Option<i64> {
+        Some(self.hot.queue(TimerKind::Deadline).first()?.0)
+    }
+
+    fn expiry(&self) -> Option<i64> {
+        Some(self.hot.queue(TimerKind::Expiry).first()?.0)
+    }
+
+    fn size(&self) -> StateSize {
+        StateSize {
+            windows: 0,
+            groups: self.cells,
+            bytes: self.bytes,
+        }
+    }
+
+    fn reserved_bytes(&self) -> usize {
+        self.reserved_bytes
+    }
+
+    fn knows_changes(&self) -> bool {
+        self.unsaved.knows_changes()
+    }
+
+    fn early_bytes(&self) -> usize {
+        self.unsaved.early_bytes()
+    }
+
+    fn begin_save(&mut self, extent: Extent) {
+        self.unsaved.begin(extent);
+    }
+
+    fn save(&mut self) -> Option<Vec<u8>> {
+        if let Some(disk) = &mut self.disk {
+            return disk.next_export();
+        }
+        Some(match self.unsaved.next()? {
+            Next::Items(items) => items,
+            Next::Group(id) => {
+                let mut items = Vec::new();
+                put_bytes(&mut items, &self.hot.slot(id).item());
+                items
+            }
+        })
+    }
+
+    fn restore(&mut self, context: &C::Context, item: &[u8]) -> Result<(), CodecError> {
+        let mut reader = Reader::new("snapshot of a key", item);
+        let key = reader.bytes()?;
+        self.update(key, |cell| *cell = C::default());
+        if !reader.is_empty() {
+            let (hash, serial) = (self.hot.hash(key), reader.unsigned()?);
+            if serial == TOMBSTONE {
+                return Err(reader.unknown(serial));
+            }
+            let cell = C::decode(context, &mut reader)?;
+            self.insert(hash, key, self.hot.find(hash, key), serial, cell);
+        }
+        reader.finish()
+    }
+
+    fn finish_restore(&mut self) {
+        self.unsaved.set_saved();
+    }
+
+    fn attach(&mut self, context: &C::Context, backing: &Backing) {
+        let mut disk = Disk::new(backing.cold(), context.clone());
+        for id in self.hot.ids() {
+            disk.note_added(id, self.hot.slot(id).bytes());
+        }
+        (self.disk, self.unsaved) = (Some(Box::new(disk)), Unsaved::default());
+    }
+
+    fn cached(&self) -> Cached {
+        self.usage()
+    }
+
+    fn caches(&mut self, visit: &mut dyn FnMut(&mut dyn Cache)) {
+        if self.disk.is_some() {
+            visit(self);
+        }
+    }
+}
+
+/// Appends length-prefixed items, each with its owner.
+pub(super) fn put_items(out: &mut Vec<u8>, owner: u8, items: &[u8]) {
+    let mut reader = Reader::new("items", items);
+    while let Ok(item) = reader.bytes() {
+        put_item(out, owner, item);
+    }
+}
+
+pub(super) fn put_item(out: &mut Vec<u8>, owner: u8, item: &[u8]) {
+    put_unsigned(out, item.len() as u64 + 1);
+    out.push(owner);
+    out.extend_from_slice(item);
+}
+
+#[cfg(test)]
+mod tests;

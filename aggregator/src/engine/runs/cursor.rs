@@ -1,0 +1,210 @@
+//! Reads a section in order: of one run, or merged from several.
+
+use std::cmp::Ordering;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use smallvec::SmallVec;
+
+use super::entry::{Entry, Order, Parsed};
+use super::run::{Run, SectionId};
+use super::{RunError, RunId};
+
+/// The blocks that a scan reads at once.
+const SCAN_BLOCKS: usize = 32;
+
+/// A place in a section of one run.
+#[derive(Debug)]
+pub(crate) struct Cursor {
+    run: Arc<Run>,
+    section: usize,
+    /// The partition and the number of the next block.
+    next: (usize, usize),
+    blocks_per_read: usize,
+    /// Blocks from the next one on, which have been read but not checked.
+    ahead: Bytes,
+    block: Bytes,
+    block_position: u64,
+    head: Parsed,
+}
+
+impl Cursor {
+    /// The first entry at or after `from`, if there is any. The cursor holds only one block.
+    pub fn seek(run: &Arc<Run>, id: SectionId, from: Order) -> Result<Option<Cursor>, RunError> {
+        Cursor::open(run, id, from, 1)
+    }
+
+    fn open(
+        run: &Arc<Run>,
+        id: SectionId,
+        from: Order,
+        blocks_per_read: usize,
+    ) -> Result<Option<Cursor>, RunError> {
+        let Some(section) = run.section(id) else {
+            return Ok(None);
+        };
+        let last_below = |ranks: &[u64]| ranks.partition_point(|it| *it < from.0).saturating_sub(1);
+        let first = last_below(&run.sections[section].first_ranks);
+        let Some(partition) = run.sections[section].partitions.get(first) else {
+            return Ok(None);
+        };
+        let mut cursor = Cursor {
+            run: Arc::clone(run),
+            section,
+            next: (first, last_below(&run.index(partition)?.first_ranks)),
+            blocks_per_read,
+            ahead: Bytes::new(),
+            block: Bytes::new(),
+            block_position: 0,
+            head: Parsed::default(),
+        };
+        while cursor.advance()? {
+            if cursor.order() >= from {
+                return Ok(Some(cursor));
+            }
+        }
+        Ok(None)
+    }
+
+    pub fn run(&self) -> RunId {
+        self.run.id
+    }
+
+    #[inline]
+    pub fn order(&self) -> Order {
+        self.head.order
+    }
+
+    #[inline]
+    fn entry(&self) -> Entry<'_> {
+        self.head.entry(&self.block)
+    }
+
+    /// Returns false at the end. The cursor is of no use then, or after an error.
+    #[inline]
+    fn advance(&mut self) -> Result<bool, RunError> {
+        let mut at = self.head.value.end;
+        if at >= self.block.len() {
+            if !self.next_block()? {
+                return Ok(false);
+            }
+            at = 0;
+        }
+        let parsed = Parsed::at(&self.block, at);
+        self.head = parsed.map_err(|error| self.run.damaged(self.block_position, error))?;
+        Ok(true)
+    }
+
+    fn next_block(&mut self) -> Result<bool, RunError> {
+        let partitions = &self.run.sections[self.section].partitions;
+        while let Some(partition) = partitions.get(self.next.0) {
+            let bounds = &self.run.index(partition)?.bounds[self.next.1..];
+            let [start, end, ..] = *bounds else {
+                self.next = (self.next.0 + 1, 0);
+                continue;
+            };
+            if self.ahead.is_empty() {
+                // Blocks with large cells are read one at a time.
+                let later = bounds[1..].iter().take(self.blocks_per_read);
+                let near = later.take_while(|it| **it - start <= self.run.chunk_bytes);
+                self.ahead = self.run.read(start..near.last().map_or(end, |it| *it))?;
+            }
+            let block = self.ahead.split_to((end - start) as usize);
+            (self.block, self.block_position) = (self.run.checked(start, block)?, start);
+            self.next.1 += 1;
+            return Ok(true);
+        }
+        Ok(false)
+    }
+}
+
+/// The same section of several runs as one, in which each entry has its newest version.
+#[derive(Debug, Default)]
+pub(crate) struct Merged {
+    /// The oldest run first.
+    cursors: Vec<Cursor>,
+    /// The cursors that are at the first entry, in the same order.
+    first: SmallVec<[usize; 4]>,
+}
+
+impl Merged {
+    /// The oldest run comes first.
+    pub fn new(cursors: Vec<Cursor>) -> Merged {
+        let mut merged = Merged {
+            cursors,
+            first: SmallVec::new(),
+        };
+        merged.find_first();
+        merged
+    }
+
+    /// Reads a section from its start, several blocks at a time.
+    pub fn scan(runs: &[Arc<Run>], id: SectionId) -> Result<Merged, RunError> {
+        let cursors = runs
+            .iter()
+            .filter_map(|run| Cursor::open(run, id, (0, 0), SCAN_BLOCKS).transpose());
+        Ok(Merged::new(cursors.collect::<Result<_, _>>()?))
+    }
+
+    /// Those that have entries left.
+    pub fn cursors(&self) -> &[Cursor] {
+        &self.cursors
+    }
+
+    pub fn into_cursors(self) -> Vec<Cursor> {
+        self.cursors
+    }
+
+    /// The first entry and its value. It replaces what its oldest version replaces.
+    #[inline]
+    pub fn first(&self) -> Option<(Entry<'_>, &[u8])> {
+        let oldest = &self.cursors[*self.first.first()?];
+        let newest = &self.cursors[*self.first.last()?];
+        let entry = Entry {
+            replaces: oldest.entry().replaces,
+            ..newest.entry()
+        };
+        Some((entry, &newest.block[newest.head.value.clone()]))
+    }
+
+    /// After an error, no entry is left.
+    #[inline]
+    pub fn advance(&mut self) -> Result<(), RunError> {
+        while let Some(at) = self.first.pop() {
+            match self.cursors[at].advance() {
+                Ok(true) => {}
+                Ok(false) => _ = self.cursors.remove(at),
+                Err(error) => {
+                    *self = Merged::default();
+                    return Err(error);
+                }
+            }
+        }
+        self.find_first();
+        Ok(())
+    }
+
+    pub fn skip_tombstones(&mut self) -> Result<(), RunError> {
+        while self.first().is_some_and(|(entry, _)| !entry.is_live) {
+            self.advance()?;
+        }
+        Ok(())
+    }
+
+    #[inline]
+    fn find_first(&mut self) {
+        let Some(least) = self.cursors.iter().map(Cursor::order).min() else {
+            return;
+        };
+        let cursors = self.cursors.iter().enumerate();
+        for (at, cursor) in cursors.filter(|(_, cursor)| cursor.order() == least) {
+            let known = self.first.first().map(|at| self.cursors[*at].entry().key);
+            match known.map_or(Ordering::Equal, |known| cursor.entry().key.cmp(known)) {
+                Ordering::Greater => continue,
+                Ordering::Less => self.first.clear(),
+                Ordering::Equal => {}
+            }
+            self.first.push(at);
+        }
+    }
+}

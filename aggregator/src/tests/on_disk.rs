@@ -1,0 +1,137 @@
+//! A merger with its state in runs, which must write the same bytes as one that has it in memory.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::flows::gather;
+use crate::compiled::plan::Plan;
+use crate::engine::merge::operator::Extent;
+use crate::engine::merge::{Merger, MergerConfig, Outputs};
+use crate::engine::runs::{CompactionScope, MemoryRuns};
+use crate::engine::snapshot::tests::snapshot;
+
+/// Small enough for blocks that span chunks.
+const CHUNK_BYTES: usize = 200;
+
+/// Its cache keeps only the cells with the first timers. It flushes after each portion of work and
+/// takes a checkpoint after each batch. Most batches are followed by a restore from that.
+pub struct OnDisk {
+    merger: Merger<Plan>,
+    runs: Arc<MemoryRuns>,
+    snapshots: Vec<Vec<Bytes>>,
+    batches: u128,
+}
+
+impl OnDisk {
+    /// The twin of a new merger; `None` if its job keeps nothing in runs.
+    pub fn beside(other: &Merger<Plan>) -> Option<OnDisk> {
+        let (plan, sources) = (Arc::clone(&other.job), other.source_partition_count);
+        let mut merger = Merger::new(plan, other.internal_partition, sources, config(other));
+        let runs = Arc::new(MemoryRuns::new(CHUNK_BYTES));
+        merger.use_runs(runs.clone(), 0);
+        merger.uses_runs().then(|| OnDisk::of(merger, runs))
+    }
+
+    /// Moves the state of snapshots without runs to disk.
+    pub fn restored(other: &Merger<Plan>, snapshots: Vec<Vec<Bytes>>) -> OnDisk {
+        let runs = Arc::new(MemoryRuns::new(CHUNK_BYTES));
+        OnDisk::of(restore(other, snapshots, &runs, 0), runs)
+    }
+
+    fn of(merger: Merger<Plan>, runs: Arc<MemoryRuns>) -> OnDisk {
+        let mut on_disk = OnDisk {
+            merger,
+            runs,
+            snapshots: Vec::new(),
+            batches: 0,
+        };
+        on_disk.flush();
+        on_disk
+    }
+
+    /// Applies a batch that has given `expected` in `other`.
+    pub fn check(&mut self, records: &[Bytes], expected: &Outputs, other: &Merger<Plan>) {
+        let values = Vec::from_iter(records.iter().map(|record| &record[..]));
+        let offset = self.merger.next_offset();
+        let mut outputs = self.merger.apply(offset, offset + 1, &values).unwrap();
+        while !self.merger.is_done() {
+            self.flush();
+            gather(&mut outputs, self.merger.go_on().unwrap());
+        }
+        outputs.bytes = expected.bytes;
+        assert_eq!(outputs, *expected, "with state on disk");
+        self.checkpoint();
+        let seen = |it: &Merger<Plan>| {
+            let times = (it.next_due(), it.next_final(), it.holds_back_rows());
+            (it.state_size().groups, it.change_faults(), times)
+        };
+        assert_eq!(seen(&self.merger), seen(other), "with state on disk");
+    }
+
+    fn checkpoint(&mut self) {
+        self.batches += 1;
+        let is_base = self.batches % 5 == 1 || !self.merger.can_save_changes();
+        let extent = if is_base {
+            self.snapshots.clear();
+            Extent::Everything
+        } else {
+            Extent::Changes
+        };
+        self.snapshots.push(snapshot(&mut self.merger, extent));
+        self.commit();
+        let listed = self.merger.live_runs();
+        (self.runs).retain(|id| listed.iter().any(|run| run.id == id));
+        if !self.batches.is_multiple_of(3) {
+            let snapshots = self.snapshots.clone();
+            self.merger = restore(&self.merger, snapshots, &self.runs, self.batches);
+        }
+        if self.batches.is_multiple_of(7) {
+            self.compact(CompactionScope::All);
+        }
+        self.flush();
+    }
+
+    fn flush(&mut self) {
+        self.merger.set_cache_bytes_max(0);
+        while self.merger.flush() {}
+        self.commit();
+        self.compact(CompactionScope::Due);
+    }
+
+    fn commit(&mut self) {
+        while let Some(chunk) = self.merger.next_run_chunk() {
+            self.runs.add(&chunk);
+            if chunk.is_last {
+                self.merger.run_committed(chunk.run);
+            }
+        }
+    }
+
+    fn compact(&mut self, scope: CompactionScope) {
+        if let Some(mut compaction) = self.merger.begin_compaction(scope) {
+            while let Some(chunk) = compaction.next_chunk().unwrap() {
+                self.runs.add(&chunk);
+            }
+            self.merger.finish_compaction(compaction);
+        }
+    }
+}
+
+/// Short portions give more places for a flush.
+fn config(other: &Merger<Plan>) -> MergerConfig {
+    MergerConfig {
+        results_max: other.config.results_max.min(40),
+        ..other.config
+    }
+}
+
+fn restore(
+    like: &Merger<Plan>,
+    snapshots: Vec<Vec<Bytes>>,
+    runs: &Arc<MemoryRuns>,
+    seed: u128,
+) -> Merger<Plan> {
+    let (plan, partition) = (Arc::clone(&like.job), like.internal_partition);
+    Merger::restore_with_runs(plan, partition, config(like), snapshots, runs.clone(), seed).unwrap()
+}
