@@ -174,6 +174,13 @@ impl BrokerConfig {
         u64::try_from(value.as_integer()?).ok()
     }
 
+    /// The limit on the state that jobs keep on disk, unless it was changed at run time; `None` if
+    /// it follows from the disk's size.
+    pub fn aggregation_disk_bytes_max(&self) -> Option<u64> {
+        let name = "streamgauge.aggregation.disk.max.bytes";
+        u64::try_from(self.settings.value(name)?.as_integer()?).ok()
+    }
+
     /// The working memory budget; `None` if it follows from the machine's memory.
     pub fn working_memory_bytes_max(&self) -> Option<u64> {
         let value = self

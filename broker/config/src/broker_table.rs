@@ -38,6 +38,7 @@ pub const FOLLOWER_THROTTLED_RATE: &str = "follower.replication.throttled.rate";
 
 /// A limit that can be raised while jobs pause because of it.
 pub const AGGREGATION_STATE_BYTES_MAX: &str = "streamgauge.aggregation.state.max.bytes";
+pub const AGGREGATION_DISK_BYTES_MAX: &str = "streamgauge.aggregation.disk.max.bytes";
 pub const AGGREGATION_MEMORY_BYTES_MAX: &str = "streamgauge.aggregation.memory.max.bytes";
 pub const ALL_AGGREGATIONS_PAUSED: &str = "streamgauge.aggregation.paused";
 
@@ -359,16 +360,21 @@ pub static BROKER_DEFINITIONS: &[Definition] = &[
     setting("streamgauge.aggregation.combine.interval.ms", Int, "1000", AtLeast(1),
         "The maximum time for which a job buffers partial aggregates before the final \
          aggregation. The end of a window flushes them immediately."),
+    setting(AGGREGATION_DISK_BYTES_MAX, Long, "-1", AtLeast(-1),
+        "The maximum state on disk of all jobs that this broker runs. Past it, the largest job \
+         waits. Each replica's log takes up to four times the state. -1 means an eighth of the \
+         disk, divided by the number of brokers up to 3. Can be changed at run time."),
     setting(AGGREGATION_MEMORY_BYTES_MAX, Long, "-1", AtLeast(-1),
-        "The maximum state size of all jobs on this broker together. Past it, the largest job \
-         waits. -1 means a quarter of the memory of the machine or container. Can be changed at run \
-         time."),
+        "The memory for the state of all jobs on this broker together. State on disk is cached in \
+         it. If the state that must stay in memory exceeds it, the largest job waits. -1 means a \
+         quarter of the memory of the machine or container. Can be changed at run time."),
     setting(ALL_AGGREGATIONS_PAUSED, Boolean, "false", Any,
         "Whether this broker runs no jobs. Use it to start a broker that a job would crash, and \
          then pause, change or delete that job."),
     setting(AGGREGATION_STATE_BYTES_MAX, Long, "1073741824", AtLeast(1),
-        "The maximum state size of each partition of a job. A job that exceeds it waits until the \
-         limit is raised, which needs no restart."),
+        "The memory for the state of each partition of a job. State on disk is cached in it. If \
+         the state that must stay in memory exceeds it, the job waits until the limit is raised, \
+         which needs no restart."),
     setting("streamgauge.alert.certificate.days", Int, "14", AtLeast(0),
         "How many days before the end of one of this broker's certificates the alert \
          CertificateExpiring fires."),
@@ -553,6 +559,7 @@ pub fn is_dynamic(name: &str) -> bool {
     is_dynamic_only(name)
         || is_topic_default(name)
         || [
+            AGGREGATION_DISK_BYTES_MAX,
             AGGREGATION_MEMORY_BYTES_MAX,
             AGGREGATION_STATE_BYTES_MAX,
             CATCH_UP_RATE_MIN,

@@ -58,6 +58,9 @@ pub trait DiskFile: Send + Sync {
     /// Fills `buffer` from `position`; fails with `UnexpectedEof` if the file ends before.
     fn read_at(&self, position: u64, buffer: &mut [u8]) -> io::Result<()>;
 
+    /// A hint that these bytes are about to be read, so that the device can begin with them.
+    fn will_read(&self, _position: u64, _bytes: u64) {}
+
     /// Writes all slices one after another from `position`. After an error, any part of them may
     /// have been written.
     fn write_at(&self, position: u64, slices: &[IoSlice<'_>]) -> io::Result<()>;

@@ -92,6 +92,13 @@ impl DiskFile for RealFile {
         self.file.read_exact_at(buffer, position)
     }
 
+    #[cfg(target_os = "linux")]
+    fn will_read(&self, position: u64, bytes: u64) {
+        let (bytes, advice) = (bytes.try_into().ok(), rustix::fs::Advice::WillNeed);
+        // Without the hint, the read only takes longer.
+        let _ = rustix::fs::fadvise(&self.file, position, bytes, advice);
+    }
+
     fn write_at(&self, position: u64, slices: &[IoSlice<'_>]) -> io::Result<()> {
         let mut position = position;
         let mut slices = slices.to_vec();

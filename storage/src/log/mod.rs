@@ -39,6 +39,7 @@ mod kafka_tool_tests;
 mod many_tests;
 #[cfg(test)]
 mod memory_tests;
+mod parts;
 mod places;
 pub mod producers;
 #[cfg(test)]
@@ -76,6 +77,7 @@ use crate::raft_index::FramePlace;
 use crate::segment::Segment;
 
 pub use excerpt::Excerpt;
+pub use parts::PartReader;
 use places::{Found, Places};
 pub use read::{LogReader, ReadError, ReadSlices, TimestampOffset};
 pub use recovery::RecoveryReport;

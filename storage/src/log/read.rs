@@ -242,7 +242,7 @@ impl LogReader {
 }
 
 /// The index in `segments` of the one that holds an offset.
-fn segment_at(segments: &[Arc<Segment>], offset: i64) -> usize {
+pub(super) fn segment_at(segments: &[Arc<Segment>], offset: i64) -> usize {
     segments
         .partition_point(|segment| segment.base_offset() <= offset)
         .saturating_sub(1)

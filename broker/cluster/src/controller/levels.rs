@@ -83,6 +83,8 @@ pub enum Format {
     Planner,
     /// The topic setting `retention.clock`.
     RetentionClock,
+    /// Sorted runs in a job's internal topic, and the checkpoints that list them.
+    StateRuns,
 }
 
 impl Format {
@@ -107,6 +109,7 @@ impl Format {
             | Self::LinkGaps
             | Self::JobGaps
             | Self::RuleMarks
+            | Self::StateRuns
             | Self::RetentionClock
             | Self::Planner => 32,
         }

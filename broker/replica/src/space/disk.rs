@@ -126,6 +126,10 @@ impl DiskFile for GuardedFile {
         self.file.read_at(position, buffer)
     }
 
+    fn will_read(&self, position: u64, bytes: u64) {
+        self.file.will_read(position, bytes);
+    }
+
     fn set_len(&self, len: u64) -> io::Result<()> {
         self.file.set_len(len)
     }

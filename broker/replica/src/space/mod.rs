@@ -122,6 +122,16 @@ impl Space {
         self.floor_bytes.unsigned_abs()
     }
 
+    /// The size of the file system.
+    pub fn disk_bytes(&self) -> u64 {
+        self.disk_bytes.unsigned_abs()
+    }
+
+    /// How much can be written before the disk is at its floor.
+    pub fn room_bytes(&self) -> u64 {
+        u64::try_from(self.budget().available_bytes - self.floor_bytes).unwrap_or(0)
+    }
+
     /// Whether the disk is below its floor, so that producers are refused.
     pub fn is_low(&self) -> bool {
         self.level() > Level::Enough
