@@ -10,7 +10,7 @@ use super::failures::Failures;
 use super::flow::{Flow, split_source};
 use super::observed::Observed;
 use super::plan::Latest;
-use super::tree::Tree;
+use super::tree::{Stages, Tree};
 use crate::windowing::accumulator::row::{Place, RowState};
 use crate::windowing::accumulator::{Accumulator, AggregateFunction};
 use crate::windowing::window::{Window, WindowAssigner};
@@ -94,6 +94,11 @@ pub trait Job {
 
     /// If set, merge runs these operators.
     fn tree(&self) -> Option<&Arc<Tree>> {
+        None
+    }
+
+    /// If set, each internal partition runs only its share of the tree.
+    fn stages(&self) -> Option<&Arc<Stages>> {
         None
     }
 

@@ -4,6 +4,7 @@ pub mod alert;
 pub(crate) mod failures;
 pub mod flow;
 pub mod job;
+pub mod layout;
 pub mod observed;
 pub mod plan;
 pub mod tree;

@@ -63,6 +63,7 @@ impl Plan {
             has_periodic_watermarks: false,
             declares_disorder: false,
             tree: None,
+            stages: None,
             wording: Default::default(),
             is_table: false,
             omitted_bounds: Vec::new(),

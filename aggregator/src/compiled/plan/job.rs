@@ -10,7 +10,7 @@ use crate::compiled::alert::Rules;
 use crate::compiled::flow::{self, Flow, Sink, split_source};
 use crate::compiled::job::{Job, ResultText};
 use crate::compiled::observed::{self, Observed, Sample};
-use crate::compiled::tree::Tree;
+use crate::compiled::tree::{Stages, Tree};
 use crate::formats::decode::reading::{Reading, Split};
 use crate::formats::decode::rows::{ROWS_MAX, Rows, Unread};
 use crate::formats::decode::{RecordInput, Row};
@@ -77,6 +77,10 @@ impl Job for Plan {
 
     fn tree(&self) -> Option<&Arc<Tree>> {
         self.tree.as_ref()
+    }
+
+    fn stages(&self) -> Option<&Arc<Stages>> {
+        self.stages.as_ref()
     }
 
     fn latest(&self) -> Option<&Arc<Latest>> {

@@ -25,6 +25,7 @@ mod large_records;
 mod latest;
 mod reader;
 mod result;
+mod stages;
 mod tree;
 mod wording;
 mod write;
@@ -33,7 +34,7 @@ use std::sync::Arc;
 
 use super::alert::Rules;
 use super::flow::{Flow, Input, Selection};
-use super::tree::Tree;
+use super::tree::{Stages, Tree};
 use crate::formats::decode::rows::Rows;
 use crate::formats::decode::{Decoder, Projection, Schemas};
 use crate::formats::encode::AvroResults;
@@ -99,6 +100,8 @@ pub struct Plan {
     pub latest: Option<Arc<Latest>>,
     /// See [`super::job::Job::tree`].
     pub(crate) tree: Option<Arc<Tree>>,
+    /// See [`Plan::with_layout`].
+    pub(crate) stages: Option<Arc<Stages>>,
     pub(crate) wording: Wording,
     is_table: bool,
     /// The bounds of their windows that results have only in their keys.
@@ -175,6 +178,7 @@ impl Plan {
             arguments: aggregation.arguments,
             flow: None,
             tree: None,
+            stages: None,
             wording: Wording::of(declaration),
             is_table,
             omitted_bounds: Vec::new(),

@@ -26,6 +26,7 @@ mod row;
 mod scan;
 mod shuffle;
 mod span;
+mod stages;
 mod stateful;
 mod stateless;
 mod times;
@@ -51,6 +52,8 @@ pub(crate) use partials::Partials;
 pub(crate) use row::Loaded;
 pub(crate) use scan::{Scan, Upsert};
 pub(crate) use shuffle::Shuffle;
+pub use stages::Stages;
+pub(crate) use stages::{Local, Route};
 
 /// How many windows may hold the same row if it is copied into each.
 pub(crate) const OVERLAP_MAX: i64 = 1_000;
@@ -125,7 +128,7 @@ pub(crate) struct Node {
 }
 
 /// The input of a node.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Edge {
     pub node: usize,
     pub side: usize,

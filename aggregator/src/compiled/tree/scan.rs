@@ -109,6 +109,13 @@ impl<'a> Upsert<'a> {
         event
     }
 
+    /// An event that makes the same change to the versions of a key, but that no lookup finds.
+    pub fn without_row(&self, key: &[u8]) -> Vec<u8> {
+        let mut event = Upsert::encode(key, None);
+        event[0] = self.flags & !HAS_ROW | (u8::from(self.has_row()) * IS_EXCLUDED);
+        event
+    }
+
     pub fn has_row(&self) -> bool {
         self.flags & HAS_ROW != 0
     }
@@ -278,6 +285,11 @@ impl Scan {
             Changes::Events(events) => Some(Cow::Owned(events.first_row(value)?.into_bytes())),
             _ => Some(Cow::Borrowed(value)),
         }
+    }
+
+    /// True if one event may change the rows of several keys.
+    pub fn has_change_events(&self) -> bool {
+        matches!(self.changes, Changes::Events(_))
     }
 
     /// True if its events are [`Change`]s.

@@ -18,6 +18,21 @@ impl Tree {
         })
     }
 
+    /// How long after the watermark has passed its time a row is expected to be retracted; `None`
+    /// for ever.
+    pub(crate) fn retracted_within_ms(&self) -> Option<i64> {
+        let times_to_live = self.stream_kinds().filter_map(|kind| match kind {
+            Kind::Aggregate(aggregate) => aggregate.time_to_live_ms,
+            Kind::Rank(rank) => rank.time_to_live_ms,
+            Kind::Join(join) if join.bound == JoinBound::None => join.kept_ms,
+            _ => None,
+        });
+        match self.has_unbounded_state() {
+            true => times_to_live.max(),
+            false => Some(0),
+        }
+    }
+
     /// True if the records decide where a result ends, as in a session.
     pub(crate) fn has_open_ends(&self) -> bool {
         self.stream_kinds().any(|kind| match kind {

@@ -8,16 +8,46 @@ use crate::windowing::watermark::{SourceWatermark, WATERMARK_MIN, job_watermark}
 use crate::windowing::window::WindowAssigner;
 
 impl<J: Job> Combiner<J> {
+    /// A later stage waits for the barriers of all its senders. So in a job with several stages,
+    /// all internal partitions get a batch with the same requests, or none does.
+    pub(super) fn flush_internals(&mut self, is_backlog: bool, now_ms: i64) -> Vec<PartialBatch> {
+        let (indexes, has_stages) = (0..self.internals.len(), self.has_later_stages());
+        if has_stages {
+            let all = || self.internals.iter();
+            let awaited = all().filter_map(|it| it.awaited).min();
+            let have_changed = all().any(|it| it.open_panes.have_changed);
+            let early_at_ms = all().map(|it| it.early_at_ms).min().flatten();
+            for internal in &mut self.internals {
+                (internal.awaited, internal.early_at_ms) = (awaited, early_at_ms);
+                internal.open_panes.have_changed = have_changed;
+            }
+        }
+        let mut flush =
+            |index, is_forced| self.flush_internal(index, is_backlog, is_forced, now_ms);
+        let mut batches = Vec::from_iter(indexes.map(|index| flush(index, false)));
+        if has_stages && batches.iter().any(Option::is_some) {
+            for (index, batch) in batches.iter_mut().enumerate() {
+                *batch = batch.take().or_else(|| flush(index, true));
+            }
+        }
+        batches.into_iter().flatten().collect()
+    }
+
+    fn has_later_stages(&self) -> bool {
+        (self.job.stages()).is_some_and(|it| it.layout.stages.len() > 1)
+    }
+
     /// Makes a batch if there are rows for the internal partition, if its covers close a window, if
     /// a window is over by the clock, if a backlog ends, or if the last covers were sent long enough
     /// ago.
-    pub(super) fn flush_internal(
+    fn flush_internal(
         &mut self,
         index: usize,
         is_backlog: bool,
+        is_forced: bool,
         now_ms: i64,
     ) -> Option<PartialBatch> {
-        let sole = self.is_sole();
+        let (sole, has_stages) = (self.is_sole(), self.has_later_stages());
         let over_by_clock = self.over_by_clock(now_ms);
         let wanted = self.wanted_report;
         let reports_early = self.reports_early && !self.defers_reports();
@@ -70,7 +100,9 @@ impl<J: Job> Combiner<J> {
             has_news |= is_needed;
             // Unchanged covers are repeated, because an earlier batch may be lost or refused.
             // Without them merge would take this one, and close windows that lack those records.
-            let is_repeated = !(internal.unreported.contains(partition) || is_behind && state.idle);
+            // Barriers are compared by the sum of all covers, so that none may be missing.
+            let is_unknown = internal.unreported.contains(partition) && !has_stages;
+            let is_repeated = !(is_unknown || is_behind && state.idle);
             if !is_needed && !is_repeated {
                 continue;
             }
@@ -84,7 +116,7 @@ impl<J: Job> Combiner<J> {
                 initial: internal.unreported.contains(partition),
             });
         }
-        if !has_news && !ends_backlog {
+        if !has_news && !ends_backlog && !is_forced {
             assert!(
                 !internal.has_data,
                 "rows for internal partition {index} without a cover of their records"
@@ -101,7 +133,7 @@ impl<J: Job> Combiner<J> {
             || reaches_awaited
             || (!sole && crosses_pane_end(&self.assigner, told, reached));
         let has_results = closes_window || report_to.is_some() || is_early_due || ends_backlog;
-        if !internal.has_data && !due && !has_results {
+        if !internal.has_data && !due && !has_results && !is_forced {
             return None;
         }
         for cover in &covers {

@@ -100,6 +100,7 @@ use backlog::Backlog;
 pub use counters::{BAD_REASONS_MAX, BAD_VALUE_BYTES_MAX, BadRecord, BadRecords, CombinerCounters};
 use counting::Counting;
 use fold::known_rows::KnownRows;
+use fold::tables::Announced;
 use history::{History, Hold};
 use idleness::Grace;
 use lanes::Lanes;
@@ -205,6 +206,7 @@ pub struct Combiner<J: Job> {
     /// So many more records bypass the pending rows.
     pub(crate) bypass_left: usize,
     lanes: Lanes,
+    announced: Announced,
     encoded_bytes: usize,
     backlog: Backlog,
     history: History,
@@ -312,6 +314,7 @@ impl<J: Job> Combiner<J> {
             known_rows: KnownRows::default(),
             bypass_left: 0,
             lanes: Lanes::default(),
+            announced: Announced::new(),
             backlog: Backlog::default(),
             history: History::default(),
             scratch: Default::default(),
@@ -654,10 +657,8 @@ impl<J: Job> Combiner<J> {
         if self.job.has_periodic_watermarks() {
             self.advance_watermark_of_job();
         }
-        let (indexes, is_backlog) = (0..self.internals.len(), self.is_in_backlog(now_ms));
-        indexes
-            .filter_map(|index| self.flush_internal(index, is_backlog, now_ms))
-            .collect()
+        let is_backlog = self.is_in_backlog(now_ms);
+        self.flush_internals(is_backlog, now_ms)
     }
 
     /// Makes the next flush send covers without rows, too. Call this before a stop: a partition

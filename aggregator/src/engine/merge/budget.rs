@@ -124,6 +124,12 @@ impl<J: Job> Merger<J> {
         let Ok(records) = BatchRecords::open(batch, self.config.decompressed_bytes_max) else {
             return false;
         };
+        let values = records
+            .iter()
+            .map(|it| it.ok().filter(|it| it.key.is_none())?.value);
+        if let Some(watermark) = self.watermark_after_exchanged(values, ahead) {
+            return self.relieves_state(watermark);
+        }
         let first = records.iter().next().and_then(Result::ok);
         // The records of checkpoints have keys.
         let first = first.filter(|record| record.key.is_none());

@@ -35,6 +35,8 @@ pub(super) struct Fold {
 #[derive(Debug)]
 struct Folded {
     pane: Window,
+    /// The latest time of its records.
+    latest: i64,
     group_bytes: usize,
     accumulators: Vec<Accumulator>,
 }
@@ -68,6 +70,7 @@ impl Fold {
         let at = self.rows.get_index_of(&self.key).unwrap_or_else(|| {
             let new = Folded {
                 pane,
+                latest: time,
                 group_bytes,
                 accumulators: grouping
                     .functions
@@ -79,6 +82,7 @@ impl Fold {
             self.bytes += self.key.len() + size_of_val(&*new.accumulators);
             self.rows.insert_full(self.key.clone(), new).0
         });
+        self.rows[at].latest = self.rows[at].latest.max(time);
         let accumulators = &mut self.rows[at].accumulators;
         let weigh = |all: &[Accumulator]| all.iter().map(Accumulator::heap_bytes).sum::<usize>();
         let before = weigh(accumulators);
@@ -101,24 +105,32 @@ impl Fold {
 
     /// Like [`Fold::flush`]. Returns the last window of a row whose windows were all closed.
     pub fn flush_if_open(&mut self, windows: &mut dyn Operator, late_at: i64) -> Option<Window> {
-        self.bytes = 0;
-        let (mut accumulators, mut closed) = (Vec::new(), None);
-        for (key, row) in self.rows.drain(..) {
-            accumulators.clear();
-            encode_all(&row.accumulators, &mut accumulators);
-            let row = RowBytes {
-                time: RowTime::First,
-                order: 0,
-                pane: row.pane,
-                group: &key[..row.group_bytes],
-                accumulators: &accumulators,
-            };
+        let mut closed = None;
+        self.drain(true, |row| {
             let added = windows.add(&row, late_at);
             debug_assert!(added.is_ok(), "{row:?}: {added:?}");
             if let Ok(Added::Late(window)) = added {
                 closed = Some(window);
             }
-        }
+        });
         closed
+    }
+
+    /// Takes out all rows. Without windows, a row's pane is the instant of its latest record.
+    pub fn drain(&mut self, has_windows: bool, mut take: impl FnMut(RowBytes<'_>)) {
+        self.bytes = 0;
+        let mut accumulators = Vec::new();
+        for (key, row) in self.rows.drain(..) {
+            accumulators.clear();
+            encode_all(&row.accumulators, &mut accumulators);
+            let instant = Window::new(row.latest, row.latest.saturating_add(1));
+            take(RowBytes {
+                time: RowTime::First,
+                order: 0,
+                pane: instant.filter(|_| !has_windows).unwrap_or(row.pane),
+                group: &key[..row.group_bytes],
+                accumulators: &accumulators,
+            });
+        }
     }
 }

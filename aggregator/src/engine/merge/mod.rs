@@ -1,5 +1,5 @@
-//! Merge: turns partial rows into results. Each internal partition has one [`Merger`], which makes
-//! the results of the derived partition with the same number.
+//! Merge: turns partial rows into results. Each internal partition has one [`Merger`]. In a job with
+//! several stages, only the last one makes results; `exchange` connects them.
 //!
 //! Everything a merger does follows from the internal log alone. After a crash it restores a
 //! snapshot, replays the log from the snapshot's offset, and gives each output the same sequence
@@ -43,6 +43,7 @@
 mod alerts;
 mod budget;
 mod chunked;
+mod exchange;
 mod fold;
 mod group;
 mod groups;
@@ -101,6 +102,8 @@ use crate::windowing::window::{Window, WindowAssigner};
 
 use alerts::AlertsOfGroup;
 use budget::{Amount, Budget};
+use exchange::Exchange;
+pub use exchange::{ExchangeBatch, is_exchange_record};
 use groups::FETCHED_MAX;
 use operator::{Due, Operator, StateSize};
 use panes::{PaneRules, PanesOfGroup};
@@ -307,6 +310,8 @@ pub struct Merger<J> {
     steps: Steps,
     undecided: Undecided,
     scope: Scope,
+    /// Set if the job has several stages.
+    exchange: Option<Box<Exchange>>,
     /// Set while a snapshot is being written.
     pub(crate) snapshot: Option<SnapshotWriter>,
     pub(crate) spill: Spill,
@@ -325,7 +330,7 @@ impl<J: Job> Merger<J> {
         // A tree of one node needs nothing beside that node's operator.
         let tree = job.tree().filter(|tree| !tree.is_plain_window());
         let operator: Box<dyn Operator> = match (tree, job.rules()) {
-            (Some(tree), _) => Box::new(TreeOperator::new(tree, &*job)),
+            (Some(tree), _) => Box::new(TreeOperator::new(tree, &*job, internal_partition)),
             (None, Some(rules)) if rules.are_over_table() => {
                 Box::new(Windows::<AlertsOfRow>::new(Arc::clone(rules), layout))
             }
@@ -346,6 +351,7 @@ impl<J: Job> Merger<J> {
         };
         Merger {
             sequences: vec![0; config.targets.max(1)],
+            exchange: Exchange::new(&*job, internal_partition),
             job,
             config,
             budget: Budget::default(),
@@ -416,6 +422,9 @@ impl<J: Job> Merger<J> {
                 error,
             },
         };
+        if values.first().is_some_and(|it| is_exchange_record(it)) {
+            return self.apply_exchanged(base_offset..end_offset, values);
+        }
         if legacy::is_batch(values) {
             return self.apply_legacy(base_offset, end_offset, values);
         }
@@ -493,10 +502,12 @@ impl<J: Job> Merger<J> {
             self.steps.extend([Step::Advance(time), step]);
         }
         self.steps.push_back(Step::Advance(watermark_after));
-        self.steps.push_back(Step::Report(Due {
+        let due = Due {
             over_at: header.report_to,
             and_open: header.reports_open,
-        }));
+        };
+        self.steps.push_back(Step::Report(due));
+        self.end_with_barrier(due, is_backlog);
         self.counters.batches += 1;
         self.next_offset = end_offset;
         self.take_steps(&mut outputs)?;

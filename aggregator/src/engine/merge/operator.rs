@@ -7,6 +7,7 @@ use std::fmt::Debug;
 use std::sync::Arc;
 
 use super::MergeObserved;
+use super::exchange::{Item, Outbox};
 use super::store::{Backing, Cache, Cached};
 use crate::compiled::alert::{Rules, Usual};
 use crate::compiled::flow::Written;
@@ -39,6 +40,15 @@ pub trait Operator: Debug + Send {
         Err(CodecError::Invalid {
             what: "event",
             detail: "the job takes rows".to_owned(),
+        })
+    }
+
+    /// Adds a row or a partial that an earlier stage has made, or notes the barrier of their round.
+    #[doc(hidden)]
+    fn add_exchanged(&mut self, _item: &Item<'_>) -> Result<(), CodecError> {
+        Err(CodecError::Invalid {
+            what: "exchanged item",
+            detail: "the job has one stage".to_owned(),
         })
     }
 
@@ -218,6 +228,12 @@ pub trait Reporter {
 
     /// Tells of a result with a counter that seems to be several series.
     fn mixed_series(&mut self) {}
+
+    /// Takes the rows for later stages; `None` if the job has one stage.
+    #[doc(hidden)]
+    fn outbox(&mut self) -> Option<&mut Outbox> {
+        None
+    }
 
     /// The counters to raise; `None` if nobody reads them.
     fn observed(&mut self) -> Option<&mut MergeObserved> {

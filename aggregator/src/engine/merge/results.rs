@@ -4,6 +4,7 @@ use bytes::{Bytes, BytesMut};
 use streamgauge_protocol::partitioner::partition_for_key;
 
 use super::budget::Amount;
+use super::exchange::{Exchange, Outbox};
 use super::operator::{Operator, Report, Reported, Reporter, StateSize};
 use super::steps::Undecided;
 use super::{
@@ -14,7 +15,7 @@ use crate::compiled::flow::Written;
 use crate::compiled::job::{Job, ResultText};
 use crate::engine::version::Scope;
 use crate::windowing::accumulator::{Accumulator, Position};
-use crate::windowing::partial::{DeadLetter, SourceRecord};
+use crate::windowing::partial::{DeadLetter, Event, SourceRecord};
 use crate::windowing::window::Window;
 
 /// Results without a key change their partition after so many, which keeps batches large.
@@ -37,6 +38,7 @@ pub(super) struct Results<'a, J> {
     failures: &'a mut Failures,
     sequences: &'a mut [u64],
     undecided: &'a Undecided,
+    exchange: Option<&'a mut Exchange>,
     watermark: i64,
     results_max: usize,
     result_bytes_max: usize,
@@ -60,6 +62,7 @@ impl<J: Job> Merger<J> {
             failures: &mut self.failures,
             sequences: &mut self.sequences,
             undecided: &self.undecided,
+            exchange: self.exchange.as_deref_mut(),
             watermark: self.watermark,
             results_max: self.config.results_max,
             result_bytes_max: self.result_bytes_max,
@@ -72,6 +75,12 @@ impl<J: Job> Merger<J> {
 }
 
 impl<J: Job> Results<'_, J> {
+    /// Returns false unless the event is for a later stage.
+    #[inline]
+    pub fn forward(&mut self, event: &Event<'_>) -> bool {
+        (self.exchange.as_mut()).is_some_and(|it| it.forward_event(event))
+    }
+
     fn write(&mut self, group_key: &str, key: Bytes, window: Window, value: Option<Bytes>) {
         let (target, sequence) = self.number(Some(group_key.as_bytes()));
         self.outputs.bytes += value.as_ref().map_or(0, Bytes::len);
@@ -153,7 +162,13 @@ impl<J: Job> Reporter for Results<'_, J> {
     }
 
     fn is_full(&self, reports: usize) -> bool {
-        reports >= self.results_max || self.outputs.is_full(self.results_max)
+        reports >= self.results_max
+            || self.outputs.is_full(self.results_max)
+            || (self.exchange.as_ref()).is_some_and(|it| it.outbox.bytes() >= Outputs::BYTES_MAX)
+    }
+
+    fn outbox(&mut self) -> Option<&mut Outbox> {
+        Some(&mut self.exchange.as_mut()?.outbox)
     }
 
     fn has_room(&self, size: StateSize) -> bool {

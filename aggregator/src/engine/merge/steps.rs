@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use super::exchange::Barrier;
 use super::operator::{Added, Due};
 use super::{LateRecord, MergeError, Merger, Outputs};
 use crate::compiled::job::Job;
@@ -24,6 +25,12 @@ pub(crate) enum Step {
     /// Raises the watermark, and reports what is then over.
     Advance(i64),
     Report(Due),
+    /// Takes what the earlier stages have sent, as far as all of them have come.
+    Round,
+    /// Raises the watermark for the report of a round.
+    Reach(i64),
+    /// Tells the later stages that a report is complete.
+    Barrier(Barrier),
     /// The rest of a change of the alert rules.
     Rules,
     Scope(Box<Scope>),
@@ -55,7 +62,7 @@ impl Row {
         }
     }
 
-    fn bytes(&self) -> RowBytes<'_> {
+    pub fn bytes(&self) -> RowBytes<'_> {
         RowBytes {
             time: RowTime::First,
             order: 0,
@@ -74,9 +81,7 @@ impl Step {
                 row.group.len() + row.accumulators.len()
             }
             Step::Straggler(straggler) => straggler.payload.len(),
-            Step::Advance(_) | Step::Report(_) | Step::Rules | Step::Scope(_) | Step::Event(..) => {
-                0
-            }
+            _ => 0,
         };
         512 + 2 * encoded
     }
@@ -118,10 +123,16 @@ impl<J: Job> Merger<J> {
             && self.budget.room.holds(self.operator.size())
             && let Some(step) = self.steps.pop_front()
         {
+            if (self.exchange.as_mut()).is_some_and(|it| it.forward_step(&step)) {
+                continue;
+            }
             let taken = match step {
                 Step::Advance(watermark) if watermark <= self.watermark => Ok(()),
                 Step::Advance(watermark) => {
                     self.watermark = watermark;
+                    if let Some(exchange) = &self.exchange {
+                        (self.steps).push_front(Step::Barrier(exchange.next_barrier()));
+                    }
                     self.steps.push_front(Step::Report(Due {
                         over_at: WATERMARK_MIN,
                         and_open: false,
@@ -132,6 +143,17 @@ impl<J: Job> Merger<J> {
                     if !self.report(due, outputs) {
                         self.steps.push_front(Step::Report(due));
                         return Ok(());
+                    }
+                    Ok(())
+                }
+                Step::Round => self.take_round(outputs),
+                Step::Reach(watermark) => {
+                    self.watermark = self.watermark.max(watermark);
+                    Ok(())
+                }
+                Step::Barrier(barrier) => {
+                    if let Some(exchange) = &mut self.exchange {
+                        exchange.send_barrier(barrier, self.watermark);
                     }
                     Ok(())
                 }
@@ -192,6 +214,15 @@ impl<J: Job> Merger<J> {
     }
 
     pub(super) fn add_rows(&mut self, rows: &[RowBytes<'_>]) -> Result<(), CodecError> {
+        let own: Vec<_>;
+        let rows = match &mut self.exchange {
+            None => rows,
+            Some(exchange) => {
+                let rows = rows.iter().filter(|row| !exchange.forward_partial(row));
+                own = rows.copied().collect();
+                &own
+            }
+        };
         self.counters.rows_for_closed_windows += self.operator.add_all(rows, self.late_at())?;
         Ok(())
     }
@@ -214,6 +245,7 @@ impl<J: Job> Merger<J> {
             let event = event?;
             count += 1;
             match &overlapping {
+                _ if results.forward(&event) => {}
                 Some(flow) if !flow.is_table(event.position.partition) => {
                     steps.push(Step::Event(event.position, event.payload.into()))
                 }
@@ -230,7 +262,11 @@ impl<J: Job> Merger<J> {
     }
 
     /// Adds an event that combine has found to be on time.
-    fn add_on_time(&mut self, event: &Event<'_>, outputs: &mut Outputs) -> Result<(), CodecError> {
+    pub(super) fn add_on_time(
+        &mut self,
+        event: &Event<'_>,
+        outputs: &mut Outputs,
+    ) -> Result<(), CodecError> {
         let added = self.add_event(event, outputs)?;
         self.counters.rows_for_closed_windows += u64::from(added != Added::Counted);
         Ok(())

@@ -10,6 +10,7 @@
 //!          | watermark signed | counters: 7 times unsigned
 //!          | sources: count, each: a cover (see partial/mod.rs) from = to, combiner signed32
 //!          | if the merger has several targets: the number of results of each, unsigned
+//!          | if the job has several stages: the numbers and waiting items (see merge/exchange)
 //! ```
 //!
 //! A snapshot has the whole state, or the groups that have changed since the snapshot before.
@@ -263,7 +264,7 @@ impl<J: Job> Merger<J> {
                 }
             }
         }
-        Ok(())
+        Ok(self.restore_exchange(reader)?)
     }
 
     fn encode_head(&self) -> Vec<u8> {
@@ -311,6 +312,7 @@ impl<J: Job> Merger<J> {
                 put_unsigned(&mut out, *sequence);
             }
         }
+        self.encode_exchange(&mut out);
         out
     }
 }

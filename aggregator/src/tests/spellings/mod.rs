@@ -4,9 +4,11 @@
 //! records and on a backlog. Any difference in an [`Aspect`] fails, unless `differences.rs` lists
 //! it.
 
+mod cluster;
 mod differences;
 mod random;
 mod runs;
+mod sharded;
 mod texts;
 
 use std::collections::{BTreeMap, BTreeSet};

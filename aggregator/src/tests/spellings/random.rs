@@ -232,6 +232,10 @@ tumble
   TABLE(TUMBLE(TABLE a, DESCRIPTOR(t), INTERVAL '10' SECOND))
 bounds
   window_start, window_end
+ranking
+  ROW_NUMBER
+  RANK
+  DENSE_RANK
 first_of_window
   ROW_NUMBER() OVER (PARTITION BY «bounds» ORDER BY COUNT(*) DESC, k) = 1
 view
@@ -286,13 +290,22 @@ define
 "#;
 
 pub fn case(seed: u64) -> Case {
-    let mut random = Random(seed);
     let forms = Vec::from_iter(FORMS.trim().lines());
     let number = (seed % forms.len() as u64) as usize;
+    Case {
+        name: format!("form {} with SPELLINGS_SEED={seed}", number + 1),
+        ..case_of(forms[number], "", seed)
+    }
+}
+
+/// `fields` are added to the declaration of a statement.
+pub fn case_of(form: &str, fields: &str, seed: u64) -> Case {
+    let mut random = Random(seed);
     // Records are up to so many seconds out of order, and the job expects so many.
     let (disorder, bound) = [(0, 0), (12, 12), (12, 12), (12, 2)][random.below(4) as usize];
     let mut drawn = BTreeMap::from([("disorder".to_owned(), format!("{bound}s"))]);
-    let query = expand(forms[number], &mut random, &mut drawn);
+    let query = expand(form, &mut random, &mut drawn);
+    let fields = expand(fields, &mut random, &mut drawn);
     let (query, sql) = match query.split_once(" ~ ") {
         Some((fields, sql)) => (fields, Some(sql.to_owned())),
         None => (query.as_str(), None),
@@ -300,7 +313,7 @@ pub fn case(seed: u64) -> Case {
     let declaration = match query.starts_with("from:") {
         true => format!("topic: t\n{}\n", query.replace("; ", "\n")),
         false => format!(
-            "topic: t\nsql: {}\ntime: {{ max_out_of_orderness: {bound}s }}\n",
+            "topic: t\nsql: {}\ntime: {{ max_out_of_orderness: {bound}s }}\n{fields}",
             json!(query)
         ),
     };
@@ -316,7 +329,7 @@ pub fn case(seed: u64) -> Case {
     let is_declarable = is_declarable && !has_faults;
     let kinds = ["TIMESTAMP(3)", "TIMESTAMP_LTZ(3)"].into_iter();
     Case {
-        name: format!("form {} with SPELLINGS_SEED={seed}", number + 1),
+        name: format!("SPELLINGS_SEED={seed}"),
         declaration,
         sql,
         records,
@@ -445,10 +458,10 @@ fn spoil(record: &mut Sent, random: &mut Random) {
 }
 
 /// SplitMix64, so that a seed means the same in every build.
-struct Random(u64);
+pub struct Random(pub u64);
 
 impl Random {
-    fn below(&mut self, bound: i64) -> i64 {
+    pub fn below(&mut self, bound: i64) -> i64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);

@@ -8,6 +8,7 @@ use streamgauge_protocol::batch::{BatchBuilder, BatchHeader, BatchRecords};
 use streamgauge_protocol::partitioner::partition_for_key;
 
 use super::Case;
+use super::cluster::Cluster;
 use crate::compiled::flow::{source_id, split_source};
 use crate::compiled::job::Job;
 use crate::compiled::plan::Plan;
@@ -38,6 +39,8 @@ pub struct Outcome {
     pub rows: Vec<Row>,
     /// The topic, partition and offset of each late record.
     pub late: Vec<String>,
+    /// The late records and the dead letters, in full.
+    pub rejected: Vec<String>,
     pub unreadable: u64,
     pub left_out_by_where: u64,
     pub warnings: Vec<Warning>,
@@ -64,6 +67,9 @@ pub enum Arrival {
     Backlog,
     /// The same, for a job whose limits leave no room to hold back its watermark blindly.
     Surveyed,
+    /// Live, but the streams fall quiet now and then. They do not end, so only the clock brings
+    /// the last results.
+    Quiet,
 }
 
 /// A job's combiner and mergers, arranged as in a broker.
@@ -73,13 +79,23 @@ struct Runtime {
     mergers: Vec<Merger<Plan>>,
     on_disk: Vec<Option<OnDisk>>,
     outputs: Outputs,
+    /// Has the mergers and their outputs instead, if the plan has a layout.
+    cluster: Option<Cluster>,
+    /// What the cluster waits for, if it has applied everything.
+    awaited: Option<i64>,
+    now_ms: i64,
 }
 
 pub fn as_job(plan: &Plan, case: &Case, arrival: Arrival) -> Outcome {
+    in_stages(plan, case, arrival, 0)
+}
+
+/// `seed` decides how the mergers take turns, if the plan has a layout.
+pub fn in_stages(plan: &Plan, case: &Case, arrival: Arrival, seed: u64) -> Outcome {
     let sources = sources(plan, case);
-    let mut runtime = Runtime::new(plan.clone(), &sources);
+    let mut runtime = Runtime::new(plan.clone(), &sources, seed);
     match arrival {
-        Arrival::Live => {
+        Arrival::Live | Arrival::Quiet => {
             let mut offsets = BTreeMap::new();
             for (at, record) in case.records.iter().enumerate() {
                 let mut logs = Logs::from_iter(sources.iter().map(|it| (*it, VecDeque::new())));
@@ -89,6 +105,9 @@ pub fn as_job(plan: &Plan, case: &Case, arrival: Arrival) -> Outcome {
                     *offset += 1;
                 }
                 runtime.read(logs, 0);
+                if arrival == Arrival::Quiet && (at % 7 == 6 || at + 1 == case.records.len()) {
+                    runtime.fall_quiet(&sources);
+                }
             }
         }
         Arrival::Backlog | Arrival::Surveyed => {
@@ -97,17 +116,17 @@ pub fn as_job(plan: &Plan, case: &Case, arrival: Arrival) -> Outcome {
             runtime.read(logs, 1_000_000);
         }
     }
-    for source in sources {
+    for source in sources.into_iter().filter(|_| arrival != Arrival::Quiet) {
         let combiner = &mut runtime.combiner;
         combiner.advance_watermark(source, END_OF_TIME).unwrap();
     }
     // By then, the interval of `emit` has passed.
-    runtime.flush(NOW_MS + DAY_MS);
+    runtime.flush(runtime.now_ms + DAY_MS);
     runtime.outcome()
 }
 
 impl Runtime {
-    fn new(mut plan: Plan, sources: &[i32]) -> Runtime {
+    fn new(mut plan: Plan, sources: &[i32], seed: u64) -> Runtime {
         // The end of the records would otherwise give a day of empty windows.
         plan.forget_after_ms = None;
         // At the end, each partition would report the total. In a broker, no job of a total ends.
@@ -117,6 +136,7 @@ impl Runtime {
             true => (PARTITIONS as i32, 1),
             false => (1, PARTITIONS),
         };
+        let internals = plan.layout().map_or(internals, |layout| layout.sources());
         let (plan, count) = (Arc::new(plan), sources.len() as i32);
         let config = CombinerConfig {
             empty_cover_interval_ms: 0,
@@ -130,9 +150,13 @@ impl Runtime {
             targets,
             ..MergerConfig::default()
         };
-        let mergers = (0..internals).map(|at| Merger::new(Arc::clone(&plan), at, count, config));
+        let mergers = (0..internals).filter(|_| plan.layout().is_none());
+        let mergers = mergers.map(|at| Merger::new(Arc::clone(&plan), at, count, config));
         let mergers = Vec::from_iter(mergers);
         Runtime {
+            cluster: plan.layout().map(|_| Cluster::new(&plan, seed)),
+            awaited: None,
+            now_ms: NOW_MS,
             on_disk: mergers.iter().map(OnDisk::beside).collect(),
             mergers,
             plan,
@@ -174,29 +198,54 @@ impl Runtime {
                 self.combiner.has_unread(*source).unwrap();
             }
             for source in logs.keys().filter(|source| !available.contains(source)) {
-                self.combiner.caught_up(*source, NOW_MS).unwrap();
+                self.combiner.caught_up(*source, self.now_ms).unwrap();
             }
             // Of a backlog, far more is left than these few records.
             self.combiner
                 .note_lag(u64::from(lag) * available.len() as u64);
-            self.flush(NOW_MS);
+            self.flush(self.now_ms);
             if available.is_empty() {
                 return;
             }
             if self.combiner.pick(&available).is_none() {
                 // The streams wait for further versions of a table, until that is idle.
                 for source in logs.keys().filter(|source| self.plan.is_table(**source)) {
-                    self.combiner.caught_up(*source, NOW_MS + DAY_MS).unwrap();
+                    (self.combiner.caught_up(*source, self.now_ms + DAY_MS)).unwrap();
                 }
             }
             let source = self.combiner.pick(&available).unwrap();
             let batch = logs.get_mut(&source).unwrap().pop_front().unwrap();
-            let added = self.combiner.add_batch(source, &batch, NOW_MS);
+            let added = self.combiner.add_batch(source, &batch, self.now_ms);
             assert!(added.unwrap().complete);
         }
     }
 
+    /// Lets the clock pass the idle timeout, and flushes until all that it makes due is written.
+    fn fall_quiet(&mut self, sources: &[i32]) {
+        for _ in 0..3 {
+            self.now_ms += DAY_MS;
+            for source in sources {
+                self.combiner.caught_up(*source, self.now_ms).unwrap();
+            }
+            if let Some(cluster) = &mut self.cluster {
+                cluster.work(true);
+                self.awaited = cluster.mergers.iter().filter_map(Merger::next_due).min();
+            }
+            self.flush(self.now_ms);
+        }
+    }
+
     fn flush(&mut self, now_ms: i64) {
+        if let Some(cluster) = &mut self.cluster {
+            let awaited = self.awaited.take();
+            for partition in 0..cluster.mergers.len() {
+                self.combiner.note_awaited(partition, awaited);
+            }
+            for batch in self.combiner.flush(now_ms) {
+                cluster.append(batch.internal_partition, batch.records);
+            }
+            return cluster.work(false);
+        }
         for (partition, merger) in (0..).zip(&self.mergers) {
             self.combiner.note_awaited(partition, merger.next_due());
         }
@@ -219,7 +268,11 @@ impl Runtime {
         }
     }
 
-    fn outcome(self) -> Outcome {
+    fn outcome(mut self) -> Outcome {
+        if let Some(mut cluster) = self.cluster.take() {
+            cluster.work(true);
+            (self.mergers, self.outputs) = (cluster.mergers, cluster.outputs);
+        }
         let (plan, mut merge) = (&*self.plan, MergeObserved::default());
         let mut counters = self.combiner.counters().clone();
         for merger in &self.mergers {
@@ -243,7 +296,14 @@ impl Runtime {
             let topic = plan.source_topics()[input];
             format!("{topic}-{partition}@{}", late.record.offset)
         });
+        let whole = outcome
+            .outputs
+            .late
+            .iter()
+            .map(|it| format!("late {:?}", it.record));
+        let letters = outcome.outputs.dead_letters.iter();
         Outcome {
+            rejected: Vec::from_iter(whole.chain(letters.map(|it| format!("{:?}", it.letter)))),
             rows: rows(plan, &outcome.outputs.results),
             late: late.collect(),
             unreadable: outcome.fates().unreadable,

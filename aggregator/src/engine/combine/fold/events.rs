@@ -21,6 +21,18 @@ impl<J: Job> Fold<J> {
             None => !job.is_table(source) && job.flow().is_some(),
         }
     }
+
+    /// The internal partition of an event, or of the group of a partial; `None` without a layout.
+    #[inline]
+    pub(super) fn routed(&self, row: &[u8]) -> Option<i32> {
+        let stages = self.job.stages()?;
+        let position = Position {
+            partition: self.source_partition,
+            ..Position::default()
+        };
+        let route = stages.route_of(self.source_partition)?;
+        Some(route.partition(&stages.tree, position, row))
+    }
 }
 
 impl<J: Job> Combiner<J> {
@@ -29,6 +41,9 @@ impl<J: Job> Combiner<J> {
         let count = self.config.internal_partition_count;
         if count == 1 {
             return 0;
+        }
+        if let Some(partition) = fold.routed(payload) {
+            return partition;
         }
         let (source, text) = (fold.source_partition, &mut fold.key);
         let of_joins = match (fold.job.tree(), fold.job.flow()) {
@@ -87,6 +102,9 @@ impl<J: Job> Combiner<J> {
         self.send_event(
             fold, record, partition, watermark, event_time, payload, is_behind,
         );
+        if is_table {
+            self.send_notices(fold, record, partition, (event_time, payload));
+        }
     }
 
     /// Sends an event, unless merge has it already. It goes as a straggler, with its record, if it

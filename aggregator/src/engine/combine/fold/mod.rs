@@ -6,6 +6,7 @@ mod event_columns;
 mod events;
 pub(super) mod known_rows;
 mod rows;
+pub(super) mod tables;
 mod upserts;
 
 use std::borrow::Cow;
@@ -604,6 +605,9 @@ impl<J: Job> Combiner<J> {
     fn partition_of_group(&self, fold: &Fold<J>, group: &[u8]) -> i32 {
         if self.config.internal_partition_count == 1 {
             return 0;
+        }
+        if let Some(partition) = fold.routed(group) {
+            return partition;
         }
         partition_for_key(
             fold.job.group_key(group).as_bytes(),

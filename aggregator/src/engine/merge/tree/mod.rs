@@ -23,12 +23,14 @@ mod prefetch;
 mod rank;
 mod revised;
 mod rows;
+mod sender;
 mod sink;
 mod sort;
 mod stateless;
 #[path = "../../../legacy/temporal.rs"]
 mod temporal;
 mod totals;
+mod upsert_order;
 mod windows;
 
 use std::fmt::Debug;
@@ -220,8 +222,13 @@ struct Context<'c> {
 }
 
 impl TreeOperator {
-    pub fn new(tree: &Arc<Tree>, job: &impl Job) -> TreeOperator {
-        let stage = |node: &Node| -> Box<dyn Stage> {
+    /// If the job has a layout, this runs the share of one internal partition.
+    pub fn new(tree: &Arc<Tree>, job: &impl Job, partition: i32) -> TreeOperator {
+        let gather = job.stages().and_then(|stages| stages.gather);
+        let stage = |(at, node): (usize, &Node)| -> Box<dyn Stage> {
+            if let Some(stages) = job.stages().filter(|it| !it.runs(at, partition)) {
+                return Box::new(sender::Sender::new(stages, at, partition));
+            }
             if let (Kind::Aggregate(it), false) = (&node.kind, tree.has_legacy_planner)
                 && let Some(stage) = revised::RevisedStage::new(it, job)
             {
@@ -259,6 +266,9 @@ impl TreeOperator {
                     None => Box::new(join::JoinStage::new(join)),
                 },
                 Kind::Match(found) => Box::new(matches::MatchStage::new(found)),
+                Kind::Sink { .. } if gather.is_some_and(|it| it.reorders_upserts) => {
+                    Box::new(upsert_order::OrderedSink::new(tree.retracted_within_ms()))
+                }
                 Kind::Sink { updates } => Box::new(sink::Sink::new(*updates)),
             }
         };
@@ -268,7 +278,7 @@ impl TreeOperator {
             passages: (0..tree.nodes.len()).map(passage).collect(),
             first_time: None,
             tree: Arc::clone(tree),
-            stages: tree.nodes.iter().map(stage).collect(),
+            stages: tree.nodes.iter().enumerate().map(stage).collect(),
             tables: (tree.scans.iter())
                 .map(|scan| scan.has_ordered_changes().then(ChangeTable::default))
                 .collect(),

@@ -10,6 +10,7 @@ use super::{Clock, Context, STEP_ROWS, State, StateMut, TreeOperator, has_ended}
 use crate::compiled::flow::{Written, split_source};
 use crate::compiled::observed::{Observed, Place};
 use crate::compiled::tree::{Action, Kind, Node, Upsert};
+use crate::engine::merge::exchange::Item;
 use crate::engine::merge::groups::Fetched;
 use crate::engine::merge::operator::{Added, Due, Extent, Operator, Reporter, StateSize};
 use crate::engine::merge::store::{Backing, Cache, Cached, put_item, put_items};
@@ -160,6 +161,38 @@ impl Operator for TreeOperator {
         Ok(late + self.stages[node].add_partials(&run, late_at)?)
     }
 
+    fn add_exchanged(&mut self, item: &Item<'_>) -> Result<(), CodecError> {
+        let unknown = || Reader::new("exchanged item", &[]).invalid("the job has no such node");
+        match *item {
+            Item::Row(row) => {
+                let stage = self.stages.get_mut(row.node).ok_or_else(unknown)?;
+                let head = Head {
+                    position: row.position,
+                    retracted_at: row.retracted_at,
+                    side: row.side,
+                };
+                // A pattern takes the rows in its queue to be on time.
+                let is_ahead = head.time() > self.late_at && !head.is_retraction();
+                let inbox = &mut self.inboxes[row.node];
+                if !(is_ahead && inbox.is_empty() && stage.enqueue(head, row.columns)) {
+                    inbox.turn_to(row.side);
+                    inbox.push(head, &[row.columns]);
+                }
+            }
+            Item::Partial(Some(at), row) => {
+                let node = self.tree.nodes.get(at).ok_or_else(unknown)?;
+                let closed_at = self.late_at.saturating_sub(node.delay_ms);
+                let added = self.stages[at].add_partial(&row, closed_at)?;
+                debug_assert_eq!(added, Added::Counted, "the senders hold the watermark back");
+            }
+            Item::Barrier(barrier) if barrier.first_time < i64::MAX => {
+                keep_earlier(&mut self.first_time, barrier.first_time);
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
     fn set_backlog(&mut self, is_backlog: bool) {
         self.is_backlog = is_backlog;
     }
@@ -251,6 +284,9 @@ impl Operator for TreeOperator {
             if must_pause || reporter.is_full(steps) || !reporter.has_room(self.size()) {
                 return false;
             }
+        }
+        if let (Some(time), Some(outbox)) = (self.first_time, reporter.outbox()) {
+            outbox.note_input(time);
         }
         (self.done, self.late_at, self.first_time) = (0, late_at, None);
         true

@@ -1,0 +1,199 @@
+//! The keys of the operators, and how a part of a key is traced from a node down to its input.
+
+use crate::compiled::tree::{Edge, Join, Kind, Loaded, Node, Output, TableOrigin, Tree};
+use crate::query::expression::Expression;
+use crate::query::logical::{JoinBound, WINDOW_COLUMNS};
+use crate::types::value::Value;
+use crate::windowing::accumulator::Position;
+
+/// A value in the rows of an edge.
+#[derive(Clone, Debug)]
+pub(super) enum Term {
+    Column(usize),
+    /// The rows pass the projections of `way`, and the leaf is evaluated on the outcome.
+    Computed {
+        way: Vec<usize>,
+        leaf: Leaf,
+    },
+}
+
+/// One of the [`key_parts`] of a node.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Leaf {
+    pub node: usize,
+    pub side: usize,
+    pub part: usize,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Part<'t> {
+    Output(&'t Output),
+    Expression(&'t Expression),
+}
+
+/// The values by which a node keeps its state. For a projection, its outputs.
+pub(super) fn key_parts(node: &Node, side: usize) -> Vec<Part<'_>> {
+    let outputs = match &node.kind {
+        Kind::Calc(calc) => &calc.outputs,
+        Kind::Rank(rank) => &rank.partition_by,
+        Kind::FirstSeen(seen) => &seen.by,
+        Kind::Over(over) => &over.partition_by,
+        Kind::Aggregate(it) => {
+            let groups = it.aggregation.group_by.iter();
+            return Vec::from_iter(groups.map(|it| Part::Expression(&it.expression)));
+        }
+        Kind::Join(join) => {
+            return Vec::from_iter(join.keys[side].0.iter().map(|it| Part::Expression(&it.0)));
+        }
+        Kind::Match(found) => {
+            return Vec::from_iter(found.pattern.by.iter().map(|it| Part::Expression(&it.1)));
+        }
+        _ => return Vec::new(),
+    };
+    outputs.iter().map(Part::Output).collect()
+}
+
+impl<'t> Part<'t> {
+    fn slot(self) -> Option<usize> {
+        match self {
+            Part::Output(Output::Column(slot)) => Some(*slot),
+            Part::Output(_) => None,
+            Part::Expression(expression) => expression.field_slot(),
+        }
+    }
+
+    pub fn value(self, row: &'t Loaded<'_>, position: Position) -> Option<Value<'t>> {
+        match self {
+            Part::Output(output) => output.value(row, position).ok(),
+            Part::Expression(expression) => expression.evaluate(&row.row).ok(),
+        }
+    }
+
+    pub fn name(self, node: &Node) -> String {
+        match self {
+            Part::Expression(it) | Part::Output(Output::Expression(_, it)) => it.text().to_owned(),
+            _ => (self.slot().and_then(|slot| node.names.get(slot)))
+                .filter(|name| !name.is_empty())
+                .map_or_else(|| "the key of the results".to_owned(), String::clone),
+        }
+    }
+}
+
+impl Tree {
+    /// A part of a node's key in the rows of one of its sides. `None` if these cannot be sharded by
+    /// it.
+    pub(super) fn term_of(&self, leaf: Leaf) -> Option<Term> {
+        let node = &self.nodes[leaf.node];
+        if matches!(&node.kind, Kind::Aggregate(it) if it.takes_partials) {
+            return Some(Term::Column(leaf.part));
+        }
+        let term = match key_parts(node, leaf.side).get(leaf.part)?.slot() {
+            Some(slot) => Term::Column(node.slots[leaf.side].iter().position(|it| *it == slot)?),
+            None => Term::Computed {
+                way: Vec::new(),
+                leaf,
+            },
+        };
+        match &node.kind {
+            Kind::Join(join) if leaf.side == 1 => self.term_in_table(leaf.node, join, term),
+            _ => Some(term),
+        }
+    }
+
+    /// The right side's term as a join takes those rows. All versions of a key must have one value
+    /// there, unless they are records, of which each partition hears.
+    fn term_in_table(&self, node: usize, join: &Join, term: Term) -> Option<Term> {
+        let Some(lookup) = &join.lookup else {
+            return Some(term);
+        };
+        // The earliest substitute time is that of the whole table.
+        let is_timed = join.bound == JoinBound::AsOfEventTime;
+        match (&lookup.origin, term) {
+            (TableOrigin::Records, term) => {
+                let mut scans = self.scans_at(Edge { node, side: 1 });
+                (!scans.any(|at| self.scans[at].has_ordered_changes())).then_some(term)
+            }
+            (TableOrigin::Changes, term) => {
+                (!is_timed || !join.has_substitute_times).then_some(term)
+            }
+            (TableOrigin::Latest(rank, _, view), Term::Column(column)) => {
+                let mut steps = view.0.iter().rev();
+                let column = steps.try_fold(column, |column, (calc, _)| {
+                    Part::Output(calc.outputs.get(column)?).slot()
+                })?;
+                let mut key = rank.partition_by.iter();
+                let is_in_key = key.any(|it| Part::Output(it).slot() == Some(column));
+                (is_in_key && lookup.optional_time.is_none()).then_some(Term::Column(column))
+            }
+            (TableOrigin::Latest(..), Term::Computed { .. }) => None,
+        }
+    }
+
+    /// A term over the rows that a node without a key emits, as a term over those that it takes.
+    pub(super) fn term_below(&self, at: usize, term: &Term) -> Option<Term> {
+        let node = &self.nodes[at];
+        match (&node.kind, term) {
+            (Kind::Sort(_) | Kind::Latest { .. }, _) => Some(term.clone()),
+            (Kind::Calc(_), Term::Column(part)) => self.term_of(Leaf {
+                node: at,
+                side: 0,
+                part: *part,
+            }),
+            (Kind::Calc(calc), Term::Computed { way, leaf }) if calc.time.is_empty() => {
+                Some(Term::Computed {
+                    way: [&[at], &way[..]].concat(),
+                    leaf: *leaf,
+                })
+            }
+            (Kind::Unnest(it), Term::Column(column)) if *column < it.kept => Some(term.clone()),
+            (Kind::Windows(_), Term::Column(column)) if *column < node.slots[0].len() => {
+                Some(term.clone())
+            }
+            _ => None,
+        }
+    }
+
+    /// The part of a node's key whose value a term over its emitted rows has.
+    pub(super) fn part_of(&self, at: usize, term: &Term) -> Option<usize> {
+        let (node, Term::Column(column)) = (&self.nodes[at], term) else {
+            return None;
+        };
+        let (side, column) = match (&node.kind, column.checked_sub(node.slots[0].len())) {
+            (Kind::Aggregate(it), _) => {
+                let part = column.checked_sub(WINDOW_COLUMNS.len());
+                return part.filter(|part| *part < it.aggregation.group_by.len());
+            }
+            (Kind::Match(_), _) => return None,
+            // An outer join puts NULL in place of the key of a missing row.
+            (Kind::Join(join), None) if join.kind.keeps_right() => return None,
+            (Kind::Join(join), Some(right)) if !join.kind.keeps_left() => (1, right),
+            _ => (0, *column),
+        };
+        let slot = *node.slots[side].get(column)?;
+        let mut parts = key_parts(node, side).into_iter();
+        parts.position(|part| part.slot() == Some(slot))
+    }
+
+    pub(super) fn scans_at(&self, edge: Edge) -> impl Iterator<Item = usize> {
+        (0..self.scans.len()).filter(move |at| self.scans[*at].parent == edge)
+    }
+
+    pub(super) fn nodes_at(&self, edge: Edge) -> impl Iterator<Item = usize> {
+        (0..edge.node).filter(move |at| self.nodes[*at].parent == Some(edge))
+    }
+
+    /// True if rows of an edge that have equal positions come from one key of their operators, so
+    /// that a sort by position restores their order.
+    pub(super) fn has_unique_positions(&self, edge: Edge) -> bool {
+        let mut scans = self.scans_at(edge);
+        scans.all(|at| !self.inputs[at].rows.unnests())
+            && self.nodes_at(edge).all(|node| {
+                let keeps_positions = match &self.nodes[node].kind {
+                    Kind::Join(join) => join.bound.is_temporal(),
+                    Kind::Calc(_) | Kind::Sort(_) | Kind::Match(_) => true,
+                    other => matches!(other, Kind::FirstSeen(_) | Kind::Over(_)),
+                };
+                keeps_positions && self.has_unique_positions(Edge { node, side: 0 })
+            })
+    }
+}

@@ -1,0 +1,351 @@
+//! Finds the partition of a row. The hash is a stored format: the state of a version lies where it
+//! has put the rows.
+
+use std::borrow::Cow;
+
+use streamgauge_protocol::partitioner::partition_for_key;
+
+use super::keys::{Leaf, Term, key_parts};
+use crate::compiled::flow::split_source;
+use crate::compiled::tree::{Calc, Kind, Loaded, Node, Tree, Upsert};
+use crate::types::codec::Reader;
+use crate::types::timestamp::timestamp_text;
+use crate::types::value::Value;
+use crate::windowing::accumulator::Position;
+
+/// Results without a key change their partition after so many offsets, which keeps batches large.
+const KEYLESS_RUN: i64 = 256;
+
+/// How rows are divided among the first so many partitions of a stage.
+#[derive(Clone, Debug)]
+pub(crate) struct Route {
+    pub partitions: i32,
+    pub(super) by: By,
+}
+
+#[derive(Clone, Debug)]
+pub(super) enum By {
+    /// No operator of the stage keeps these rows.
+    SourcePartition,
+    /// For partials, the columns are those of the group.
+    Key(Vec<Term>),
+    /// The derived partition, among so many, of a group of the aggregation at the root.
+    Group(Vec<Term>, i32),
+    /// The derived partition, among so many, of a row of the sink.
+    ResultKey(i32),
+    /// The key of a changelog's record.
+    RecordKey,
+    /// The key of a table's record, which is the key of its lookup.
+    TableKey,
+    /// The lookup's key in a table's row. The row that it replaces may be in any partition.
+    TableRow(Vec<Term>),
+}
+
+/// An event without a row, for the partitions that do not get a table's record.
+pub(crate) struct Notice {
+    pub event: Vec<u8>,
+    /// False if it matters only for what the table knows of all its keys: whether compaction has
+    /// removed records, and the earliest substitute time.
+    pub replaces_row: bool,
+    pub has_substitute_time: bool,
+}
+
+impl Route {
+    /// The partition of a row, of an event, or of the group of a partial.
+    #[inline]
+    pub fn partition(&self, tree: &Tree, position: Position, row: &[u8]) -> i32 {
+        if self.partitions == 1 {
+            return 0;
+        }
+        let hash = match &self.by {
+            By::Key(terms) => hash_terms(terms, tree, position, row),
+            By::SourcePartition => {
+                let (input, partition) = split_source(position.partition);
+                return (input as i32 + partition).rem_euclid(self.partitions);
+            }
+            By::Group(terms, targets) => {
+                let key = group_key(terms, tree, position, row);
+                return partition_for_key(key.as_bytes(), *targets) % self.partitions;
+            }
+            By::ResultKey(targets) => {
+                return target_of(tree, position, row, *targets) % self.partitions;
+            }
+            By::RecordKey => hash_bytes(upsert_of(row).0),
+            By::TableKey => mix(0, hash_column(upsert_of(row).0)),
+            By::TableRow(terms) => {
+                let row = viewed(tree, position, upsert_of(row).1).unwrap_or_default();
+                hash_terms(terms, tree, position, &row)
+            }
+        };
+        (((hash >> 32) * self.partitions as u64) >> 32) as i32
+    }
+
+    /// `None` unless the event is a record of a sharded table.
+    pub fn notice(&self, event: &[u8]) -> Option<Notice> {
+        let replaces_row = match self.by {
+            _ if self.partitions == 1 => return None,
+            By::TableKey => false,
+            By::TableRow(_) => true,
+            _ => return None,
+        };
+        let upsert = Upsert::decode(&mut Reader::new("event", event)).ok()?;
+        // No lookup has an empty key.
+        let key = if replaces_row {
+            upsert_of(event).0
+        } else {
+            &[]
+        };
+        Some(Notice {
+            event: upsert.without_row(key),
+            replaces_row,
+            has_substitute_time: upsert.has_substitute_time(),
+        })
+    }
+}
+
+/// The key and the row in the event of a changelog.
+fn upsert_of(event: &[u8]) -> (&[u8], &[u8]) {
+    let upsert = Upsert::decode(&mut Reader::new("event", event));
+    let bytes = upsert.map_or(&[][..], |it| it.bytes);
+    let mut reader = Reader::new("upsert", bytes);
+    let key = reader.bytes().unwrap_or_default();
+    (key, &bytes[bytes.len() - reader.remaining()..])
+}
+
+/// A table's row as its lookup takes it. `None` if it cannot be evaluated.
+fn viewed<'r>(tree: &Tree, position: Position, row: &'r [u8]) -> Option<Cow<'r, [u8]>> {
+    let view = tree.scans.get(split_source(position.partition).0)?;
+    let mut bytes = Cow::Borrowed(row);
+    for (calc, width) in &view.view.as_ref()?.0 {
+        let mut row = Loaded::new(*width, tree.nulls_bad_values);
+        row.load(&Vec::from_iter(0..*width), &bytes);
+        let next = project(calc, &row, position)?;
+        drop(row);
+        bytes = next.into();
+    }
+    Some(bytes)
+}
+
+fn project(calc: &Calc, row: &Loaded<'_>, position: Position) -> Option<Vec<u8>> {
+    let (mut text, mut out) = (String::new(), Vec::new());
+    for output in &calc.outputs {
+        output.write(row, position, &mut text, &mut out).ok()?;
+    }
+    Some(out)
+}
+
+fn target_of(tree: &Tree, position: Position, row: &[u8], targets: i32) -> i32 {
+    let mut columns = Loaded::new(2, false);
+    columns.load(&[0, 1], row);
+    match columns.value(1) {
+        Value::Null if tree.updates => partition_for_key(&[], targets),
+        Value::Null => {
+            let run = position.offset / KEYLESS_RUN + i64::from(position.partition);
+            run.rem_euclid(targets.into()) as i32
+        }
+        Value::Bytes(key) => partition_for_key(&key, targets),
+        key => partition_for_key(key.to_text().as_bytes(), targets),
+    }
+}
+
+/// The text by which the results of the root's group choose their derived partition.
+fn group_key(terms: &[Term], tree: &Tree, position: Position, row: &[u8]) -> String {
+    let (mut group, mut key) = (Vec::new(), String::new());
+    for term in terms {
+        term.look(tree, position, row, |value| value.encode(&mut group));
+    }
+    if let Some(Kind::Aggregate(root)) = tree.nodes.last().map(|node| &node.kind) {
+        root.aggregation.write_group_key(&group, &mut key);
+    }
+    key
+}
+
+impl Term {
+    /// A value that cannot be evaluated is NULL. Its row fails in whichever partition it is.
+    fn look<T>(
+        &self,
+        tree: &Tree,
+        position: Position,
+        row: &[u8],
+        mut look: impl FnMut(&Value<'_>) -> T,
+    ) -> T {
+        let looked = match self {
+            Term::Column(column) => {
+                let mut loaded = Loaded::new(1, false);
+                loaded.load(&[0], column_at(row, *column));
+                Some(look(&loaded.value(0)))
+            }
+            Term::Computed { way, leaf } => compute(tree, way, *leaf, position, row, &mut look),
+        };
+        looked.unwrap_or_else(|| look(&Value::Null))
+    }
+}
+
+fn compute<T>(
+    tree: &Tree,
+    way: &[usize],
+    leaf: Leaf,
+    position: Position,
+    row: &[u8],
+    look: &mut impl FnMut(&Value<'_>) -> T,
+) -> Option<T> {
+    let mut bytes = Cow::Borrowed(row);
+    for node in way.iter().map(|at| &tree.nodes[*at]) {
+        if let Kind::Calc(calc) = &node.kind {
+            let next = project(calc, &loaded(tree, node, 0, &bytes), position)?;
+            bytes = next.into();
+        }
+    }
+    let node = &tree.nodes[leaf.node];
+    let row = loaded(tree, node, leaf.side, &bytes);
+    let value = key_parts(node, leaf.side)
+        .get(leaf.part)?
+        .value(&row, position)?;
+    Some(look(&value))
+}
+
+/// A row as the node itself evaluates it.
+fn loaded<'r>(tree: &Tree, node: &Node, side: usize, bytes: &'r [u8]) -> Loaded<'r> {
+    let mut row = Loaded::new(node.names.len(), tree.nulls_bad_values);
+    (row.row.errors_are_null, row.checks_paths) = (node.is_over_results, true);
+    row.load(&node.slots[side], bytes);
+    row
+}
+
+/// The row from this column on.
+#[inline]
+fn column_at(mut row: &[u8], column: usize) -> &[u8] {
+    for _ in 0..column {
+        let rest = Value::encoded_length(row).and_then(|length| row.get(length..));
+        row = rest.unwrap_or_default();
+    }
+    row
+}
+
+#[inline]
+fn hash_terms(terms: &[Term], tree: &Tree, position: Position, row: &[u8]) -> u64 {
+    terms.iter().fold(0, |hash, term| match term {
+        Term::Column(column) => mix(hash, hash_column(column_at(row, *column))),
+        computed => mix(hash, computed.look(tree, position, row, hash_value)),
+    })
+}
+
+/// [`hash_value`] of the first column of a row.
+#[inline]
+fn hash_column(row: &[u8]) -> u64 {
+    if let Some(text) = Value::encoded_text(row).and_then(|it| it.get(5..)) {
+        return hash_text(text);
+    }
+    let mut hash = 0;
+    if !Value::decode_usual(&mut &row[..], |value| hash = hash_value(&value)) {
+        let mut loaded = Loaded::new(1, false);
+        loaded.load(&[0], row);
+        hash = hash_value(&loaded.value(0));
+    }
+    hash
+}
+
+/// Equal values have equal hashes, and so has a value with its JSON, as which a lookup compares it
+/// with the key of a record. So one hash serves all operators of a stage.
+fn hash_value(value: &Value<'_>) -> u64 {
+    match value {
+        Value::Int(number) => hash_number(*number as f64),
+        Value::String(text) | Value::List(text) | Value::Object(text) => hash_text(text.as_bytes()),
+        Value::Bytes(bytes) => hash_text(bytes),
+        Value::Timestamp(time) => hash_text(timestamp_text(*time).as_bytes()),
+        other => match other.to_f64().filter(|number| number.is_finite()) {
+            Some(number) => hash_number(number),
+            None => hash_text(other.to_json().as_bytes()),
+        },
+    }
+}
+
+#[inline]
+fn hash_text(text: &[u8]) -> u64 {
+    let text = match text {
+        [b'"', inner @ .., b'"'] => inner,
+        text => text,
+    };
+    let may_be_number = matches!(text.first(), Some(b'-' | b'0'..=b'9'));
+    let number = may_be_number.then(|| std::str::from_utf8(text).ok()?.parse().ok());
+    (number.flatten()).map_or_else(|| hash_bytes(text), hash_number)
+}
+
+#[inline]
+fn hash_number(number: f64) -> u64 {
+    // The sum turns a negative zero into zero.
+    (number + 0.0).to_bits()
+}
+
+#[inline]
+fn hash_bytes(bytes: &[u8]) -> u64 {
+    let (words, rest) = bytes.as_chunks::<8>();
+    let last = rest.iter().fold(1, |all, byte| all << 8 | u64::from(*byte));
+    let words = words.iter().map(|word| u64::from_le_bytes(*word));
+    words.chain([last]).fold(0, mix)
+}
+
+/// Each bit of the result depends on all bits of both numbers.
+#[inline]
+fn mix(hash: u64, word: u64) -> u64 {
+    const ODD: u64 = 0x9e37_79b9_7f4a_7c15;
+    let mut mixed = hash.wrapping_add(ODD) ^ word;
+    for _ in 0..2 {
+        mixed = (mixed ^ mixed >> 32).wrapping_mul(ODD);
+    }
+    mixed ^ mixed >> 29
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::decimal::Decimal;
+
+    fn hash(value: &Value<'_>) -> u64 {
+        let mut column = Vec::new();
+        value.encode_typed(&mut column);
+        assert_eq!(hash_column(&column), hash_value(value), "{value:?}");
+        mix(0, hash_value(value))
+    }
+
+    #[test]
+    fn equal_values_and_their_json_have_one_hash() {
+        let decimal = |mantissa, scale| Value::Decimal(Decimal::new(mantissa, scale).unwrap());
+        let classes = [
+            vec![Value::Int(1), Value::Double(1.0), decimal(100, 2)],
+            vec![Value::Int(0), Value::Double(-0.0)],
+            vec![Value::Double(2.5), decimal(250, 2)],
+            vec![Value::Int(i64::MAX)],
+            vec![Value::Double(1e45)],
+            vec![Value::Double(f64::NAN)],
+            vec![Value::Bool(true)],
+            vec![Value::Timestamp(5)],
+            vec![Value::Object("{\"a\":1}".into())],
+        ];
+        for (at, class) in classes.iter().enumerate() {
+            for value in class {
+                assert_eq!(hash(value), hash(&class[0]), "{value:?}");
+                assert_eq!(hash(value), hash(&Value::String(value.to_json().into())));
+            }
+            assert!(
+                classes[..at]
+                    .iter()
+                    .all(|it| hash(&it[0]) != hash(&class[0]))
+            );
+        }
+    }
+
+    #[test]
+    fn serial_keys_are_spread_evenly() {
+        let keys: [fn(i64) -> Value<'static>; 2] =
+            [Value::Int, |it| Value::String(format!("user-{it}").into())];
+        for key in keys {
+            let mut counts = [0; 16];
+            (0..16_000).for_each(|it| counts[(hash(&key(it)) >> 60) as usize] += 1);
+            assert!(
+                counts.iter().all(|it| (850..1150).contains(it)),
+                "{counts:?}"
+            );
+        }
+    }
+}

@@ -1,0 +1,43 @@
+//! Tells all partitions of a sharded table what they must know of a record that goes to one.
+
+use std::collections::BTreeMap;
+
+use streamgauge_protocol::batch::RecordRef;
+
+use super::Fold;
+use crate::compiled::job::Job;
+use crate::engine::combine::Combiner;
+
+/// For each source partition: whether all partitions have heard of a gap in it, and the earliest
+/// substitute time that they have heard of.
+pub(in crate::engine::combine) type Announced = BTreeMap<i32, (bool, i64)>;
+
+impl<J: Job> Combiner<J> {
+    /// `owner` is the partition that gets the event itself.
+    pub(super) fn send_notices(
+        &mut self,
+        fold: &Fold<J>,
+        record: &RecordRef<'_>,
+        owner: i32,
+        (event_time, event): (i64, &[u8]),
+    ) {
+        let source = fold.source_partition;
+        let route = fold.job.stages().and_then(|it| it.route_of(source));
+        let Some((route, notice)) = route.and_then(|it| Some((it, it.notice(event)?))) else {
+            return;
+        };
+        let announced = self.announced.entry(source).or_insert((false, i64::MAX));
+        let before = *announced;
+        announced.0 |= record.offset > fold.next_offset;
+        if notice.has_substitute_time {
+            announced.1 = announced.1.min(event_time);
+        }
+        if !notice.replaces_row && *announced == before {
+            return;
+        }
+        for other in (0..route.partitions).filter(|it| *it != owner) {
+            let (watermark, event) = (self.watermark, &notice.event);
+            self.send_event(fold, record, other, watermark, event_time, event, |_| false);
+        }
+    }
+}

@@ -1,0 +1,383 @@
+//! The exchange between the [stages](crate::compiled::tree::Stages) of a job.
+//!
+//! A sender's items are numbered for each receiver, and follow from the sender's log alone. The
+//! receiver takes each number once, so a replay simply sends again. A sender's checkpoint is valid
+//! only once all that it has sent before is committed.
+//!
+//! Each report of a sender ends with a barrier to all its receivers, which has the report's times.
+//! `inbox.rs` aligns the senders by these, so each stage makes the reports of a single partition.
+
+mod format;
+mod inbox;
+mod outbox;
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use super::budget::Amount;
+use super::operator::Due;
+use super::steps::{self, Step};
+use super::{MergeError, Merger, Outputs};
+use crate::compiled::flow::split_source;
+use crate::compiled::job::Job;
+use crate::compiled::tree::Stages;
+use crate::types::codec::{CodecError, Reader};
+use crate::windowing::accumulator::Position;
+use crate::windowing::partial::{
+    Cover, Event, Partial, RowBytes, Straggler, decode_partial, encode_late_candidate,
+};
+pub use format::is_exchange_record;
+pub(super) use format::{Barrier, Item, Row};
+use format::{Record, items};
+use inbox::{Inbox, Round};
+pub use outbox::ExchangeBatch;
+pub(super) use outbox::Outbox;
+
+/// The part of a merger that a job with several stages adds.
+#[derive(Debug)]
+pub(super) struct Exchange {
+    stages: Arc<Stages>,
+    pub outbox: Outbox,
+    inbox: Inbox,
+    /// The last barrier that was sent, without what concerns only its own report.
+    reached: Barrier,
+    /// For each scan: the partition of a later stage to which this one forwards its input.
+    forwards: Vec<Option<i32>>,
+    is_first: bool,
+}
+
+impl Exchange {
+    pub fn new(job: &impl Job, partition: i32) -> Option<Box<Exchange>> {
+        let stages = job.stages().filter(|it| it.layout.stages.len() > 1)?;
+        let is_first = partition < stages.layout.sources();
+        let forward = |node: usize| {
+            let start = stages.range_of(node).start;
+            (is_first && start > 0).then_some(start + partition)
+        };
+        let tree = &stages.tree;
+        Some(Box::new(Exchange {
+            outbox: Outbox::new(stages, partition),
+            inbox: Inbox::new(stages, partition),
+            reached: Barrier::START,
+            forwards: Vec::from_iter(tree.scans.iter().map(|it| forward(it.parent.node))),
+            is_first,
+            stages: Arc::clone(stages),
+        }))
+    }
+
+    /// Returns false if the event is for this stage.
+    #[inline]
+    pub fn forward_event(&mut self, event: &Event<'_>) -> bool {
+        let Some(receiver) = self.receiver_of(event.position.partition) else {
+            return false;
+        };
+        self.outbox.note_input(event.position.event_time);
+        self.outbox.send(receiver, &Item::Event(*event));
+        true
+    }
+
+    /// Returns false if the partial is for this stage.
+    pub fn forward_partial(&mut self, row: &RowBytes<'_>) -> bool {
+        let (stages, tag) = (&*self.stages, row.accumulators.first());
+        let node = tag.and_then(|tag| stages.tree.tagged.get(usize::from(*tag)));
+        let place = node.map(|node| &stages.places[*node]);
+        let place = place.filter(|it| self.is_first && it.stage > 0);
+        let Some((stage, route)) = place.and_then(|it| Some((it.stage, it.of_groups.as_ref()?)))
+        else {
+            return false;
+        };
+        let number = route.partition(&stages.tree, Position::default(), row.group);
+        let receiver = stages.layout.range(stage).start + number;
+        self.outbox.note_input(row.pane.start());
+        self.outbox.send(receiver, &Item::Partial(None, *row));
+        true
+    }
+
+    /// Forwards a record that may be late, which its own stage decides. Returns false for any other
+    /// step.
+    pub fn forward_step(&mut self, step: &Step) -> bool {
+        let (Step::Straggler(Straggler { record, .. }) | Step::Candidate { record, .. }) = step
+        else {
+            return false;
+        };
+        let Some(receiver) = self.receiver_of(record.source_partition) else {
+            return false;
+        };
+        let encoded = match step {
+            Step::Candidate {
+                row, event_time, ..
+            } => {
+                let row = row.bytes();
+                let accumulators = |out: &mut Vec<u8>| out.extend_from_slice(row.accumulators);
+                encode_late_candidate(0, 0, *event_time, row.pane, row.group, accumulators, record)
+            }
+            Step::Straggler(straggler) => straggler.encode(),
+            _ => return false,
+        };
+        self.outbox.send(receiver, &Item::Whole(&encoded));
+        true
+    }
+
+    #[inline]
+    fn receiver_of(&self, source: i32) -> Option<i32> {
+        *(self.forwards.get(split_source(source).0)).filter(|_| source >= 0)?
+    }
+
+    /// The barrier of a report in the middle of a batch.
+    pub fn next_barrier(&self) -> Barrier {
+        self.reached
+    }
+
+    pub fn send_barrier(&mut self, barrier: Barrier, watermark: i64) {
+        let barrier = Barrier {
+            watermark,
+            ..barrier
+        };
+        self.outbox.send_barrier(barrier);
+        self.reached = Barrier {
+            due: Barrier::START.due,
+            first_time: Barrier::START.first_time,
+            ends_batch: false,
+            ..barrier
+        };
+    }
+}
+
+impl<J: Job> Merger<J> {
+    /// Takes out what the last portion of work has made for later stages. Call this after each one.
+    pub fn take_exchanged(&mut self) -> Vec<ExchangeBatch> {
+        (self.exchange.as_mut()).map_or_else(Vec::new, |it| it.outbox.take())
+    }
+
+    /// A sender whose last record was ignored because it left a gap, and the number that is next.
+    pub fn exchange_gap(&self) -> Option<(i32, u64)> {
+        self.exchange.as_ref()?.inbox.gap()
+    }
+
+    /// The number of items that were made for each receiver.
+    pub fn exchange_sent(&self) -> Vec<(i32, u64)> {
+        Vec::from_iter(self.exchange.iter().flat_map(|it| it.outbox.counts()))
+    }
+
+    /// The number of items that were taken from each sender.
+    pub fn exchange_applied(&self) -> Vec<(i32, u64)> {
+        Vec::from_iter(self.exchange.iter().flat_map(|it| it.inbox.counts()))
+    }
+
+    /// The size of the items that wait for slower senders.
+    pub fn exchange_bytes(&self) -> usize {
+        self.exchange.as_ref().map_or(0, |it| it.inbox.bytes())
+    }
+
+    /// The sum of the source partitions' offsets up to which all outputs have been made.
+    pub fn source_position(&self) -> u64 {
+        (self.exchange.as_ref()).map_or_else(|| self.covered(), |it| it.reached.position)
+    }
+
+    /// True if all source partitions are idle, as far as this stage has heard.
+    pub fn are_sources_idle(&self) -> bool {
+        (self.exchange.as_ref()).map_or_else(|| self.has_idle_covers(), |it| it.reached.is_idle)
+    }
+
+    fn covered(&self) -> u64 {
+        let offsets = self.sources.values().map(|it| it.to_offset.unsigned_abs());
+        offsets.fold(0, u64::saturating_add)
+    }
+
+    fn has_idle_covers(&self) -> bool {
+        !self.sources.is_empty() && self.sources.values().all(|it| it.state.idle)
+    }
+
+    /// Adds the barrier that ends a batch of combine to its steps.
+    pub(super) fn end_with_barrier(&mut self, due: Due, is_backlog: bool) {
+        let (position, is_idle) = (self.covered(), self.has_idle_covers());
+        if let Some(exchange) = &mut self.exchange {
+            exchange.reached.is_backlog = is_backlog;
+            self.steps.push_back(Step::Barrier(Barrier {
+                position,
+                due,
+                is_idle,
+                ends_batch: true,
+                ..exchange.reached
+            }));
+        }
+    }
+
+    /// Applies a batch of an earlier stage.
+    pub(super) fn apply_exchanged(
+        &mut self,
+        offsets: std::ops::Range<i64>,
+        values: &[&[u8]],
+    ) -> Result<Outputs, MergeError> {
+        let internal_partition = self.internal_partition;
+        let corrupt = |error| MergeError::Corrupt {
+            internal_partition,
+            offset: offsets.start,
+            error,
+        };
+        let records = values.iter().map(|value| Record::decode(value));
+        let records = records.collect::<Result<Vec<_>, _>>().map_err(corrupt)?;
+        let ahead = BTreeMap::from_iter(records.iter().map(|it| (it.sender, it.watermark)));
+        let Some(exchange) = &self.exchange else {
+            let error = Reader::new("exchange record", &[]).invalid("the job has one stage");
+            return Err(corrupt(error));
+        };
+        let watermark_after = (exchange.inbox).watermark_after(|it| ahead.get(&it).copied());
+        let mut all = records.iter().flat_map(|record| items(record.items));
+        let has_rows = all.any(|item| !item.is_ok_and(Item::is_barrier));
+        self.check_state_bytes(has_rows, watermark_after.max(self.watermark))?;
+        let mut is_whole = true;
+        if let Some(exchange) = &mut self.exchange {
+            for record in &records {
+                is_whole &= exchange.inbox.add(record).map_err(corrupt)?;
+            }
+        }
+        self.counters.batches += u64::from(is_whole);
+        self.counters.batches_refused += u64::from(!is_whole);
+        self.next_offset = offsets.end;
+        self.begin_steps(self.operator.size(), Amount::default());
+        self.steps.push_back(Step::Round);
+        let mut outputs = Outputs::default();
+        self.take_steps(&mut outputs)?;
+        Ok(outputs)
+    }
+
+    /// The watermark after a later batch of an earlier stage; `None` for any other batch. `ahead`
+    /// has the watermark of each sender in the batches between, and gets those of this one.
+    pub(super) fn watermark_after_exchanged<'v>(
+        &self,
+        values: impl Iterator<Item = Option<&'v [u8]>>,
+        ahead: &mut BTreeMap<i32, Cover>,
+    ) -> Option<i64> {
+        let exchange = self.exchange.as_ref()?;
+        for value in values {
+            let record = Record::decode(value?).ok()?;
+            let cover = ahead.entry(record.sender).or_insert(Cover {
+                source_partition: record.sender,
+                leader_epoch: 0,
+                from_offset: 0,
+                to_offset: 0,
+                watermark: record.watermark,
+                idle: false,
+                initial: false,
+            });
+            cover.watermark = cover.watermark.max(record.watermark);
+        }
+        let watermark = (exchange.inbox).watermark_after(|it| Some(ahead.get(&it)?.watermark));
+        Some(watermark.max(self.watermark))
+    }
+
+    /// Adds the items of the next round, if there is one, and puts its report first in the steps.
+    pub(super) fn take_round(&mut self, outputs: &mut Outputs) -> Result<(), CodecError> {
+        let Some(exchange) = &mut self.exchange else {
+            return Ok(());
+        };
+        let Some(Round { segments, barrier }) = exchange.inbox.next_round() else {
+            return Ok(());
+        };
+        let barrier = barrier.unwrap_or(exchange.reached);
+        let is_last = exchange.stages.layout.writers().start <= self.internal_partition;
+        let gather = exchange.stages.gather.filter(|_| is_last);
+        let (before, mut steps) = (self.operator.size(), Vec::new());
+        self.operator.set_backlog(barrier.is_backlog);
+        self.operator.add_exchanged(&Item::Barrier(barrier))?;
+        if let Some(gather) = gather {
+            for row in gathered(&segments, gather.is_by_offset)? {
+                self.add_item(Item::Row(row), &mut steps, outputs)?;
+            }
+        } else {
+            for item in segments.iter().flat_map(|segment| items(segment)) {
+                self.add_item(Item::decode(item?)?, &mut steps, outputs)?;
+            }
+        }
+        let waiting = Amount {
+            bytes: steps.iter().map(Step::bytes).sum(),
+            groups: steps.len(),
+        };
+        self.begin_steps(before, waiting);
+        steps.extend([
+            Step::Reach(barrier.watermark),
+            Step::Report(barrier.due),
+            Step::Barrier(barrier),
+            Step::Round,
+        ]);
+        for step in steps.into_iter().rev() {
+            self.steps.push_front(step);
+        }
+        Ok(())
+    }
+
+    #[inline]
+    fn add_item(
+        &mut self,
+        item: Item<'_>,
+        steps: &mut Vec<Step>,
+        outputs: &mut Outputs,
+    ) -> Result<(), CodecError> {
+        self.counters.rows += 1;
+        match item {
+            // A session's rows keep their place among its late candidates.
+            Item::Partial(None, row) if !steps.is_empty() => {
+                steps.push(Step::Row(steps::Row::new(&row)))
+            }
+            Item::Partial(None, row) => self.add_rows(&[row])?,
+            Item::Event(event) => self.add_on_time(&event, outputs)?,
+            Item::Whole(record) => steps.push(match decode_partial(record)? {
+                Partial::Straggler(straggler) => Step::Straggler(straggler),
+                Partial::LateCandidate(candidate) => Step::candidate(candidate),
+                _ => return Err(Reader::new("exchanged item", &[]).invalid("not a record")),
+            }),
+            item => self.operator.add_exchanged(&item)?,
+        }
+        Ok(())
+    }
+
+    /// Appends the exchange's part of a snapshot's head.
+    pub(crate) fn encode_exchange(&self, out: &mut Vec<u8>) {
+        if let Some(exchange) = &self.exchange {
+            exchange.reached.encode(out);
+            exchange.outbox.encode(out);
+            exchange.inbox.encode(out);
+        }
+    }
+
+    pub(crate) fn restore_exchange(&mut self, reader: &mut Reader<'_>) -> Result<(), CodecError> {
+        let Some(exchange) = &mut self.exchange else {
+            return Ok(());
+        };
+        exchange.reached = Barrier::decode(reader)?;
+        exchange.outbox.restore(reader)?;
+        exchange.inbox.restore(reader)
+    }
+}
+
+/// The rows of a round, merged by their times. The rows of each sender keep their order, or with
+/// `is_by_offset` those of each source partition get the order of their offsets.
+fn gathered(segments: &[Vec<u8>], is_by_offset: bool) -> Result<Vec<Row<'_>>, CodecError> {
+    let mut rows = Vec::new();
+    for (sender, segment) in (0..).zip(segments) {
+        for item in items(segment) {
+            let Item::Row(row) = Item::decode(item?)? else {
+                return Err(Reader::new("exchanged item", &[]).invalid("not a result"));
+            };
+            let lane = if is_by_offset {
+                row.position.partition
+            } else {
+                sender
+            };
+            rows.push((row.position, lane, row));
+        }
+    }
+    if is_by_offset {
+        rows.sort_by_key(|(position, lane, _)| (*lane, position.offset));
+    }
+    // A row is ranked no earlier than those before it in its lane.
+    let mut latest = HashMap::with_hasher(foldhash::fast::RandomState::default());
+    for (position, lane, _) in &mut rows {
+        let before = latest.entry(*lane).or_insert(*position);
+        *before = (*before).max(*position);
+        *position = *before;
+    }
+    rows.sort_by_key(|(position, ..)| *position);
+    Ok(rows.into_iter().map(|(.., row)| row).collect())
+}

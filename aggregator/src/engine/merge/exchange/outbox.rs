@@ -1,0 +1,156 @@
+//! The sending side of an exchange: numbers the items for each receiver, and packs them in records.
+
+use bytes::Bytes;
+
+use super::format::{Barrier, Item, Record};
+use crate::compiled::tree::Stages;
+use crate::types::codec::{CodecError, Reader, put_unsigned, put_written};
+use crate::windowing::watermark::WATERMARK_MIN;
+
+/// Items are packed into records of about this size.
+const RECORD_BYTES: usize = if cfg!(test) { 100 } else { 32 << 10 };
+
+/// Records for a partition of a later stage. They have no keys, and may be appended in any batches
+/// that keep their order.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ExchangeBatch {
+    pub internal_partition: i32,
+    pub records: Vec<Bytes>,
+    /// False if the records have only barriers.
+    pub has_rows: bool,
+}
+
+#[derive(Debug)]
+pub struct Outbox {
+    sender: i32,
+    /// By internal partition. `None` for those to which this one does not send.
+    channels: Vec<Option<Channel>>,
+    /// The size of the items that have not been taken.
+    bytes: usize,
+    /// For the next barrier.
+    first_time: i64,
+}
+
+#[derive(Debug, Default)]
+struct Channel {
+    /// True if the receiver goes by whole batches of combine, and needs no other barriers.
+    gathers: bool,
+    /// The number of the first of `items`, and that of the next one.
+    first: u64,
+    next: u64,
+    watermark: i64,
+    items: Vec<u8>,
+    records: Vec<Bytes>,
+    has_rows: bool,
+}
+
+impl Outbox {
+    pub(super) fn new(stages: &Stages, sender: i32) -> Outbox {
+        let layout = &stages.layout;
+        let channel = |receiver: i32| {
+            let is_fed = stages.feeds(layout.stage_of(sender), layout.stage_of(receiver));
+            is_fed.then(|| Channel {
+                gathers: stages.gather.is_some() && layout.writers().contains(&receiver),
+                watermark: WATERMARK_MIN,
+                ..Channel::default()
+            })
+        };
+        Outbox {
+            sender,
+            channels: (0..layout.partitions()).map(channel).collect(),
+            bytes: 0,
+            first_time: i64::MAX,
+        }
+    }
+
+    #[inline]
+    pub(in crate::engine::merge) fn send(&mut self, receiver: i32, item: &Item<'_>) {
+        let channel = self.channels[receiver as usize].as_mut();
+        let channel = channel.expect("a stage sends only to those that it feeds");
+        channel.has_rows = true;
+        self.bytes += channel.push(self.sender, item);
+    }
+
+    /// See [`Barrier::first_time`].
+    pub(in crate::engine::merge) fn note_input(&mut self, time: i64) {
+        self.first_time = self.first_time.min(time);
+    }
+
+    pub(super) fn send_barrier(&mut self, mut barrier: Barrier) {
+        let own = std::mem::replace(&mut self.first_time, i64::MAX);
+        barrier.first_time = barrier.first_time.min(own);
+        for channel in self.channels.iter_mut().flatten() {
+            if barrier.ends_batch || !channel.gathers {
+                channel.watermark = barrier.watermark;
+                self.bytes += channel.push(self.sender, &Item::Barrier(barrier));
+            }
+        }
+    }
+
+    pub(in crate::engine::merge) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) fn take(&mut self) -> Vec<ExchangeBatch> {
+        self.bytes = 0;
+        let batches = (0..).zip(&mut self.channels).filter_map(|(at, channel)| {
+            let channel = channel.as_mut()?;
+            channel.seal(self.sender);
+            (!channel.records.is_empty()).then(|| ExchangeBatch {
+                internal_partition: at,
+                records: std::mem::take(&mut channel.records),
+                has_rows: std::mem::take(&mut channel.has_rows),
+            })
+        });
+        batches.collect()
+    }
+
+    /// The number of items so far, by receiver.
+    pub(super) fn counts(&self) -> impl Iterator<Item = (i32, u64)> {
+        let all = (0..).zip(&self.channels);
+        all.filter_map(|(at, channel)| Some((at, channel.as_ref()?.next)))
+    }
+
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        self.counts().for_each(|(_, next)| put_unsigned(out, next));
+    }
+
+    pub(super) fn restore(&mut self, reader: &mut Reader<'_>) -> Result<(), CodecError> {
+        for channel in self.channels.iter_mut().flatten() {
+            channel.next = reader.unsigned()?;
+            channel.first = channel.next;
+        }
+        Ok(())
+    }
+}
+
+impl Channel {
+    /// Returns the item's size.
+    #[inline]
+    fn push(&mut self, sender: i32, item: &Item<'_>) -> usize {
+        let before = self.items.len();
+        put_written(&mut self.items, |out| item.encode(out));
+        self.next += 1;
+        let after = self.items.len();
+        if after >= RECORD_BYTES {
+            self.seal(sender);
+        }
+        after - before
+    }
+
+    fn seal(&mut self, sender: i32) {
+        if self.items.is_empty() {
+            return;
+        }
+        let record = Record {
+            sender,
+            first: std::mem::replace(&mut self.first, self.next),
+            watermark: self.watermark,
+            items: &self.items,
+        };
+        self.records.push(record.encode().into());
+        self.items.clear();
+        self.items.shrink_to(2 * RECORD_BYTES);
+    }
+}

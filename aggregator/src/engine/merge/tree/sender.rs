@@ -1,0 +1,245 @@
+//! Stands in for a node of another stage, and sends it the rows that reach it here. Where it can,
+//! it first does a part of the node's work; see [`Local`].
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use super::changes::{Changes, Head};
+use super::order::Ordered;
+use super::rank::RankStage;
+use super::{Context, STEP_ROWS, Stage, State, StateMut};
+use crate::compiled::flow::Grouping;
+use crate::compiled::tree::{Kind, Loaded, Local, Rank, Route, Stages};
+use crate::engine::merge::exchange::{Item, Row};
+use crate::engine::merge::fold::Fold;
+use crate::query::logical::{Firing, RankFunction};
+use crate::windowing::window::WindowAssigner;
+
+/// The size of the column that a rank adds.
+const RANK_BYTES: usize = 9;
+
+#[derive(Debug)]
+pub(super) struct Sender {
+    routes: Routes,
+    work: Work,
+}
+
+#[derive(Debug)]
+struct Routes {
+    stages: Arc<Stages>,
+    node: usize,
+    /// The first partition of the node's stage.
+    first: i32,
+    /// By side. `None` if this stage has no rows for it.
+    sides: [Option<Route>; 2],
+}
+
+#[derive(Debug)]
+enum Work {
+    None,
+    /// With a fold for each receiver, which is empty between two reports.
+    Partials(Box<Grouping>, Vec<Fold>),
+    /// With memory for the rank's output.
+    Rank(Arc<Rank>, Box<RankStage>, Changes),
+    /// With the first keys among the rows of this report.
+    Contenders(Arc<Rank>, Vec<Ordered>),
+}
+
+impl Sender {
+    pub fn new(stages: &Arc<Stages>, node: usize, partition: i32) -> Sender {
+        let stage = stages.layout.stage_of(partition);
+        let sides = [0, 1].map(|side| {
+            let all = stages.exchanges.iter();
+            let mut own = all.filter(|it| stages.places[it.from].stage == stage);
+            let exchange = own.find(|it| (it.to.node, it.to.side) == (node, side));
+            exchange.map(|it| it.route.clone())
+        });
+        let work = match (&stages.tree.nodes[node].kind, stages.local(node), &sides[0]) {
+            (Kind::Aggregate(it), Local::Partials, Some(route)) => {
+                let grouping = Grouping {
+                    windows: it.windows.clone().unwrap_or_else(WindowAssigner::endless),
+                    group_by: it.aggregation.group_by.clone(),
+                    functions: it.aggregation.functions.clone(),
+                    arguments: it.aggregation.arguments.clone(),
+                };
+                let folds = (0..route.partitions).map(|_| Fold::default());
+                Work::Partials(Box::new(grouping), folds.collect())
+            }
+            (Kind::Rank(it), Local::Rank, Some(_)) => {
+                let local = Box::new(RankStage::new(it));
+                Work::Rank(Arc::clone(it), local, Changes::default())
+            }
+            (Kind::Rank(it), Local::Contenders, Some(_)) => {
+                Work::Contenders(Arc::clone(it), Vec::new())
+            }
+            _ => Work::None,
+        };
+        let routes = Routes {
+            stages: Arc::clone(stages),
+            node,
+            first: stages.range_of(node).start,
+            sides,
+        };
+        Sender { routes, work }
+    }
+}
+
+impl Routes {
+    /// The receiver's number within its stage.
+    #[inline]
+    fn receiver(&self, head: Head, row: &[u8]) -> i32 {
+        let route = self.sides[head.side].as_ref();
+        let route = route.expect("rows reach the node of another stage only through an exchange");
+        route.partition(&self.stages.tree, head.position, row)
+    }
+
+    #[inline]
+    fn send(&self, head: Head, columns: &[u8], context: &mut Context<'_>) {
+        let row = Row {
+            node: self.node,
+            side: head.side,
+            position: head.position,
+            retracted_at: head.retracted_at,
+            columns,
+        };
+        let receiver = self.first + self.receiver(head, columns);
+        if let Some(outbox) = context.reporter.outbox() {
+            outbox.send(receiver, &Item::Row(row));
+        }
+    }
+
+    fn send_partials(&self, receiver: i32, fold: &mut Fold, context: &mut Context<'_>) {
+        let has_windows = matches!(&context.node.kind, Kind::Aggregate(it) if it.windows.is_some());
+        if let Some(outbox) = context.reporter.outbox() {
+            fold.drain(has_windows, |row| {
+                outbox.send(self.first + receiver, &Item::Partial(Some(self.node), row))
+            });
+        }
+    }
+
+    /// Sends the changes of a local rank, except those of rows that have only moved.
+    fn send_ranked(&self, rank: &Rank, ranked: &mut Changes, context: &mut Context<'_>) {
+        let rows = Vec::from_iter(ranked.iter().map(|(head, row)| {
+            let (at, columns) = (head.position, &row[..row.len() - RANK_BYTES]);
+            (head, (at.event_time, at.partition, at.offset, columns))
+        }));
+        let sign = |head: &Head| if head.is_retraction() { -1 } else { 1 };
+        let mut sums: HashMap<_, i64> = HashMap::new();
+        for (head, row) in &rows {
+            *sums.entry(row).or_default() += sign(head);
+        }
+        for (head, row) in &rows {
+            let sum = sums.entry(row).or_default();
+            if sum.signum() != sign(head) {
+                continue;
+            }
+            *sum -= sign(head);
+            // A rank that takes no retractions drops the beaten rows itself.
+            if rank.takes_retractions || !head.is_retraction() {
+                self.send(Head { side: 0, ..*head }, row.3, context);
+            }
+        }
+        let count = rows.len();
+        ranked.discard(count);
+    }
+}
+
+/// Adds a row to the first keys so far. Returns false if they leave no place for it.
+fn contends(rank: &Rank, first: &mut Vec<Ordered>, row: Ordered) -> bool {
+    let at = first.partition_point(|other| other.keys < row.keys);
+    let is_tie = first.get(at).is_some_and(|other| other.keys == row.keys);
+    if at < rank.limit && !(is_tie && rank.function == RankFunction::DenseRank) {
+        first.insert(at, row);
+        first.truncate(rank.limit);
+    }
+    at < rank.limit
+}
+
+impl Stage for Sender {
+    fn take_run(&mut self, inbox: &mut Changes, context: &mut Context<'_>) -> bool {
+        if !matches!(self.work, Work::None) {
+            return false;
+        }
+        let rows = inbox.iter().take(STEP_ROWS);
+        let sent = rows.map(|(head, row)| self.routes.send(head, row, context));
+        let count = sent.count();
+        inbox.discard(count);
+        true
+    }
+
+    fn take(
+        &mut self,
+        head: Head,
+        row: &Loaded<'_>,
+        context: &mut Context<'_>,
+    ) -> Result<(), String> {
+        let is_taken = match &mut self.work {
+            Work::None => false,
+            Work::Rank(_, local, _) => return local.take(head, row, context),
+            Work::Contenders(rank, first) => {
+                let ordered = Ordered::of_keys(&rank.order_by, false, head.position, row);
+                ordered.is_ok_and(|it| !contends(rank, first, it))
+            }
+            Work::Partials(grouping, folds) => {
+                let has_windows =
+                    matches!(&context.node.kind, Kind::Aggregate(it) if it.windows.is_some());
+                let receiver = self.routes.receiver(head, row.bytes);
+                let fold = &mut folds[receiver as usize];
+                // The aggregate itself reports the rows that are late or unreadable.
+                let is_folded = !(has_windows && head.time() <= context.clock.closed_at)
+                    && (fold.add(grouping, head.time(), head.position, &row.row)).is_ok();
+                if fold.is_full() {
+                    self.routes.send_partials(receiver, fold, context);
+                }
+                is_folded
+            }
+        };
+        if !is_taken {
+            // The receiver evaluates the row again, and counts what fails.
+            drop(row.row.take_failures());
+            self.routes.send(head, row.bytes, context);
+        }
+        Ok(())
+    }
+
+    fn fire(&mut self, context: &mut Context<'_>) -> bool {
+        match &mut self.work {
+            Work::None => {}
+            Work::Contenders(_, first) => first.clear(),
+            Work::Partials(_, folds) => {
+                for (receiver, fold) in (0..).zip(folds) {
+                    self.routes.send_partials(receiver, fold, context);
+                }
+            }
+            Work::Rank(rank, local, ranked) => {
+                std::mem::swap(context.out, ranked);
+                let has_more = local.fire(context);
+                std::mem::swap(context.out, ranked);
+                self.routes.send_ranked(rank, ranked, context);
+                return has_more;
+            }
+        }
+        false
+    }
+
+    fn firing(&self) -> Firing {
+        match &self.work {
+            Work::Rank(rank, ..) => rank.firing,
+            _ => Firing::Continuous,
+        }
+    }
+
+    fn state(&self) -> State<'_> {
+        match &self.work {
+            Work::Rank(_, local, _) => local.state(),
+            _ => State::None,
+        }
+    }
+
+    fn state_mut(&mut self) -> StateMut<'_> {
+        match &mut self.work {
+            Work::Rank(_, local, _) => local.state_mut(),
+            _ => StateMut::None,
+        }
+    }
+}

@@ -1,0 +1,180 @@
+//! The mergers of a job with a layout. They work in random turns, are restored from snapshots, and
+//! get the batches of their senders split, repeated, and out of order.
+
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::random::Random;
+use crate::compiled::plan::Plan;
+use crate::engine::merge::operator::Extent;
+use crate::engine::merge::{Merger, MergerConfig, Outputs};
+use crate::engine::runs::MemoryRuns;
+use crate::engine::snapshot::tests::snapshot;
+
+pub struct Cluster {
+    plan: Arc<Plan>,
+    random: Random,
+    /// Set if the state is on disk, with an empty cache.
+    runs: Option<Arc<MemoryRuns>>,
+    pub mergers: Vec<Merger<Plan>>,
+    logs: Vec<Vec<Vec<Bytes>>>,
+    /// For each partition: a snapshot of everything, and those of the changes since.
+    snapshots: Vec<Vec<Vec<Bytes>>>,
+    /// By partition, kind and sequence number.
+    written: BTreeMap<(usize, usize, u64), String>,
+    pub outputs: Outputs,
+}
+
+impl Cluster {
+    pub fn new(plan: &Arc<Plan>, seed: u64) -> Cluster {
+        let count = plan.layout().unwrap().partitions() as usize;
+        let mut cluster = Cluster {
+            plan: Arc::clone(plan),
+            random: Random(seed),
+            runs: (seed % 4 == 1).then(|| Arc::new(MemoryRuns::new(200))),
+            mergers: Vec::new(),
+            logs: vec![Vec::new(); count],
+            snapshots: vec![Vec::new(); count],
+            written: BTreeMap::new(),
+            outputs: Outputs::default(),
+        };
+        cluster.mergers = (0..count).map(|at| cluster.restore(at)).collect();
+        cluster
+    }
+
+    pub fn append(&mut self, partition: i32, records: Vec<Bytes>) {
+        self.logs[partition as usize].push(records);
+    }
+
+    /// Applies a few batches, or with `settles` all.
+    pub fn work(&mut self, settles: bool) {
+        let turns = if settles {
+            i64::MAX
+        } else {
+            self.random.below(3 * self.logs.len() as i64)
+        };
+        for _ in 0..turns {
+            let is_behind =
+                |at: &usize| self.mergers[*at].next_offset() < self.logs[*at].len() as i64;
+            let behind = Vec::from_iter((0..self.logs.len()).filter(is_behind));
+            if behind.is_empty() {
+                break;
+            }
+            let at = behind[self.random.below(behind.len() as i64) as usize];
+            self.apply(at);
+            match self.random.below(16) {
+                0..3 => self.save(at),
+                3 => self.mergers[at] = self.restore(at),
+                _ => {}
+            }
+        }
+        if settles {
+            let first = &self.mergers[0];
+            for merger in &self.mergers {
+                assert_eq!(merger.source_position(), first.source_position());
+                assert_eq!(merger.are_sources_idle(), first.are_sources_idle());
+                assert_eq!(merger.exchange_gap(), None);
+                assert_eq!(merger.counters().rows_for_closed_windows, 0);
+            }
+        }
+    }
+
+    fn apply(&mut self, at: usize) {
+        let offset = self.mergers[at].next_offset();
+        let records = self.logs[at][offset as usize].clone();
+        let values = Vec::from_iter(records.iter().map(|record| &record[..]));
+        let mut next = Some(self.mergers[at].apply(offset, offset + 1, &values).unwrap());
+        while let Some(outputs) = next {
+            self.write(at, outputs);
+            for batch in self.mergers[at].take_exchanged() {
+                let (to, records) = (batch.internal_partition, batch.records);
+                let (first, rest) = records.split_at(1);
+                match self.random.below(8) {
+                    0 if !rest.is_empty() => self.append(to, rest.to_vec()),
+                    1 => self.append(to, first.to_vec()),
+                    _ => {}
+                }
+                self.append(to, records);
+            }
+            self.spill(at);
+            let merger = &mut self.mergers[at];
+            next = (!merger.is_done()).then(|| merger.go_on().unwrap());
+        }
+    }
+
+    fn write(&mut self, at: usize, outputs: Outputs) {
+        assert_eq!(outputs.refused, None);
+        let writers = self.plan.layout().unwrap().writers();
+        for mut result in outputs.results {
+            assert!(writers.contains(&(at as i32)));
+            if self.plan.writes_own_partition() {
+                result.target = at - writers.start as usize;
+            }
+            if self.is_new((at, 2 + result.target, result.sequence), &result) {
+                self.outputs.results.push(result);
+            }
+        }
+        for late in outputs.late {
+            if self.is_new((at, 0, late.sequence), &late) {
+                self.outputs.late.push(late);
+            }
+        }
+        for letter in outputs.dead_letters {
+            if self.is_new((at, 1, letter.sequence), &letter) {
+                self.outputs.dead_letters.push(letter);
+            }
+        }
+    }
+
+    /// A replay must give each number the same output.
+    fn is_new(&mut self, number: (usize, usize, u64), output: &impl Debug) -> bool {
+        let before = self.written.insert(number, format!("{output:?}"));
+        assert!(before.iter().all(|it| *it == self.written[&number]));
+        before.is_none()
+    }
+
+    fn save(&mut self, at: usize) {
+        let (merger, snapshots) = (&mut self.mergers[at], &mut self.snapshots[at]);
+        if !(1..3).contains(&snapshots.len()) || !merger.can_save_changes() {
+            *snapshots = vec![snapshot(merger, Extent::Everything)];
+        } else {
+            snapshots.push(snapshot(merger, Extent::Changes));
+        }
+        self.spill(at);
+    }
+
+    fn spill(&mut self, at: usize) {
+        let (merger, Some(runs)) = (&mut self.mergers[at], &self.runs) else {
+            return;
+        };
+        merger.set_cache_bytes_max(0);
+        while merger.flush() {}
+        while let Some(chunk) = merger.next_run_chunk() {
+            runs.add(&chunk);
+            if chunk.is_last {
+                merger.run_committed(chunk.run);
+            }
+        }
+    }
+
+    fn restore(&mut self, at: usize) -> Merger<Plan> {
+        let config = MergerConfig {
+            targets: match self.plan.writes_own_partition() {
+                true => 1,
+                false => self.plan.layout().unwrap().targets as usize,
+            },
+            results_max: [2, 2_000][self.random.below(2) as usize],
+            ..MergerConfig::default()
+        };
+        let (plan, snapshots) = (Arc::clone(&self.plan), self.snapshots[at].clone());
+        let seed = self.random.below(i64::MAX) as u128;
+        let restored = match self.runs.clone() {
+            Some(runs) => Merger::restore_with_runs(plan, at as i32, config, snapshots, runs, seed),
+            None => Merger::restore(plan, at as i32, config, snapshots),
+        };
+        restored.unwrap()
+    }
+}
