@@ -64,7 +64,8 @@ impl OnDisk {
         self.checkpoint();
         let seen = |it: &Merger<Plan>| {
             let times = (it.next_due(), it.next_final(), it.holds_back_rows());
-            (it.state_size().groups, it.change_faults(), times)
+            let size = it.state_size();
+            (size.groups, size.bytes, it.change_faults(), times)
         };
         assert_eq!(seen(&self.merger), seen(other), "with state on disk");
     }

@@ -43,3 +43,12 @@ pub fn peak_of<T>(work: impl FnOnce() -> T) -> (T, usize) {
     let outcome = work();
     (outcome, (PEAK.get() - before).unsigned_abs())
 }
+
+/// Runs `work` without counting what it allocates and frees.
+pub fn uncounted<T>(work: impl FnOnce() -> T) -> T {
+    let (used, peak) = (USED.get(), PEAK.get());
+    let outcome = work();
+    USED.set(used);
+    PEAK.set(peak);
+    outcome
+}

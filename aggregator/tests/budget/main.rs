@@ -2,6 +2,7 @@
 
 mod allocator;
 mod job;
+mod on_disk;
 mod random;
 mod statements;
 

@@ -17,6 +17,9 @@ use crate::types::codec::CodecError;
 /// A flush needs twice its size for a moment. Within these bounds, it takes an eighth of the cache.
 const FLUSH_BYTES_MIN: usize = 256 << 10;
 const FLUSH_BYTES_MAX: usize = 32 << 20;
+/// Within these bounds, a portion of work loads cells for an eighth of the cache.
+const LOADED_BYTES_MIN: usize = 256 << 10;
+const LOADED_BYTES_MAX: usize = 4 << 20;
 
 #[derive(Debug, Default)]
 pub(crate) struct Spill {
@@ -79,7 +82,8 @@ impl<J: Job> Merger<J> {
         let Some(runs) = &self.spill.runs else {
             return Ok(());
         };
-        runs.backing.begin_portion();
+        let loaded_bytes_max = self.cache_bytes_max() / 8;
+        (runs.backing).begin_portion(loaded_bytes_max.clamp(LOADED_BYTES_MIN, LOADED_BYTES_MAX));
         self.evict();
         self.run_error().map_or(Ok(()), |error| {
             Err(MergeError::Corrupt {
@@ -128,6 +132,7 @@ impl<J: Job> Merger<J> {
 
     /// Drops unchanged cells until the cache has its size. Each store gives the same share of them.
     pub fn evict(&mut self) {
+        // This only counts the cells that were read through shared references.
         self.operator.caches(&mut |cache| cache.evict(usize::MAX));
         let all = self.operator.cached();
         let unchanged = all.hot_bytes - all.changed_bytes;

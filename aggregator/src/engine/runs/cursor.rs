@@ -26,6 +26,7 @@ pub(crate) struct Cursor {
     block: Bytes,
     block_position: u64,
     head: Parsed,
+    is_head_first: bool,
 }
 
 impl Cursor {
@@ -57,6 +58,7 @@ impl Cursor {
             block: Bytes::new(),
             block_position: 0,
             head: Parsed::default(),
+            is_head_first: false,
         };
         while cursor.advance()? {
             if cursor.order() >= from {
@@ -90,6 +92,7 @@ impl Cursor {
             }
             at = 0;
         }
+        self.is_head_first = at == 0;
         let parsed = Parsed::at(&self.block, at);
         self.head = parsed.map_err(|error| self.run.damaged(self.block_position, error))?;
         Ok(true)
@@ -165,6 +168,17 @@ impl Merged {
             ..newest.entry()
         };
         Some((entry, &newest.block[newest.head.value.clone()]))
+    }
+
+    /// If the first entry begins a block: the keys of that block's live entries.
+    pub fn keys_of_new_block(&self) -> Option<impl Iterator<Item = &[u8]>> {
+        let cursor = &self.cursors[*self.first.last()?];
+        let next = |last: &Parsed| Parsed::at(&cursor.block, last.value.end).ok();
+        cursor.is_head_first.then(|| {
+            let all = std::iter::successors(Parsed::at(&cursor.block, 0).ok(), next);
+            let entries = all.map(|parsed| parsed.entry(&cursor.block));
+            entries.filter(|it| it.is_live).map(|it| it.key)
+        })
     }
 
     /// After an error, no entry is left.

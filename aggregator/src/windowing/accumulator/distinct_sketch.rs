@@ -23,6 +23,8 @@ const REGISTERS: usize = 1 << INDEX_BITS;
 const RANK_MAX: usize = (64 - INDEX_BITS + 1) as usize;
 /// So many hashes take as much memory as the registers.
 const HASHES_MAX: usize = REGISTERS / 8;
+/// A sketch keeps no larger buffer for encoding values. Most values need a fraction of it.
+const SCRATCH_BYTES_MAX: usize = 128;
 
 #[derive(Debug, Clone, Default)]
 pub struct DistinctSketch {
@@ -52,6 +54,9 @@ impl DistinctSketch {
         self.scratch.clear();
         value.encode(&mut self.scratch);
         self.state.add(hash(&self.scratch));
+        if self.scratch.capacity() > SCRATCH_BYTES_MAX {
+            self.scratch = Vec::new();
+        }
     }
 
     pub fn merge(&mut self, other: DistinctSketch) {
@@ -82,12 +87,13 @@ impl DistinctSketch {
         })
     }
 
+    /// Does not go by capacities, which a decoded sketch would not have.
     pub fn heap_bytes(&self) -> usize {
         let state_bytes = match &self.state {
-            State::Hashes(hashes) => hashes.capacity() * size_of::<u64>(),
+            State::Hashes(hashes) => hashes.len().next_power_of_two() * size_of::<u64>(),
             State::Registers(_) => REGISTERS,
         };
-        size_of::<DistinctSketch>() + self.scratch.capacity() + state_bytes
+        size_of::<DistinctSketch>() + SCRATCH_BYTES_MAX / 4 + state_bytes
     }
 
     pub fn encode(&self, out: &mut Vec<u8>) {

@@ -196,10 +196,10 @@ impl Matcher {
         self.runs.is_empty()
     }
 
-    /// Approximate memory.
+    /// Approximate memory. It does not go by the capacity, which a decoded matcher would not have.
     pub fn bytes(&self) -> usize {
         let registers = self.runs.iter().map(|run| run.registers.bytes());
-        self.runs.capacity() * size_of::<Run>() + registers.sum::<usize>()
+        self.runs.len().next_power_of_two().max(4) * size_of::<Run>() + registers.sum::<usize>()
     }
 
     /// A match makes the other runs with the same first event needless.
@@ -222,6 +222,9 @@ impl Matcher {
                 time,
                 registers: run.registers,
             });
+        }
+        if self.runs.capacity() > 4 * self.runs.len().max(4) {
+            self.runs.shrink_to(2 * self.runs.len());
         }
     }
 

@@ -18,9 +18,6 @@ use crate::engine::runs::{
 };
 use crate::types::codec::{CodecError, Reader};
 
-/// A portion of work ends once it has loaded so much, because nothing is evicted within it.
-const PORTION_LOADED_BYTES: usize = 4 << 20;
-
 /// A write-back cache over a [`Cold`].
 pub trait Cache {
     fn cold(&mut self) -> &mut Cold;
@@ -89,7 +86,9 @@ struct Shared {
     source: Arc<dyn RunSource>,
     hash_key: HashKey,
     error: OnceLock<RunError>,
+    /// Nothing is evicted within a portion of work, so it ends once it has loaded enough.
     loaded_bytes: AtomicUsize,
+    loaded_bytes_max: AtomicUsize,
 }
 
 impl Backing {
@@ -99,6 +98,7 @@ impl Backing {
             hash_key,
             error: OnceLock::new(),
             loaded_bytes: AtomicUsize::new(0),
+            loaded_bytes_max: AtomicUsize::new(1),
         });
         Backing { shared, store: 0 }
     }
@@ -135,12 +135,14 @@ impl Backing {
         self.shared.error.get()
     }
 
-    pub(crate) fn begin_portion(&self) {
+    pub(crate) fn begin_portion(&self, loaded_bytes_max: usize) {
+        (self.shared.loaded_bytes_max).store(loaded_bytes_max, Relaxed);
         self.shared.loaded_bytes.store(0, Relaxed);
     }
 
     pub(crate) fn is_portion_over(&self) -> bool {
-        self.shared.loaded_bytes.load(Relaxed) >= PORTION_LOADED_BYTES || self.error().is_some()
+        let loaded_bytes = self.shared.loaded_bytes.load(Relaxed);
+        loaded_bytes >= self.shared.loaded_bytes_max.load(Relaxed) || self.error().is_some()
     }
 
     fn or_poison<T: Default>(&self, outcome: Result<T, RunError>) -> T {
@@ -278,7 +280,10 @@ impl Cold {
     pub(crate) fn pop_timer(&mut self, kind: TimerKind) {
         let timers = &mut self.timers[kind as usize];
         let outcome = timers.advance().and_then(|()| timers.skip_tombstones());
-        self.backing.or_poison(outcome)
+        self.backing.or_poison(outcome);
+        if let Some(keys) = self.timers[kind as usize].keys_of_new_block() {
+            self.read_ahead(keys);
+        }
     }
 
     /// The place of the first timer that may be valid, for each run that has any.

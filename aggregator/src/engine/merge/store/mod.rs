@@ -284,6 +284,14 @@ impl<C: Cell> Store<C> {
         true
     }
 
+    /// Like [`Store::expire`] for the first such cell. Returns false if there is none.
+    pub fn expire_first(&mut self, time: i64, change: impl FnOnce(&[u8], &mut C)) -> bool {
+        self.adopt_loaded();
+        let first = self.hot.queue(TimerKind::Expiry).first();
+        let due = first.filter(|(expiry, ..)| *expiry <= time);
+        due.map(|(.., id)| self.change(id, change)).is_some()
+    }
+
     /// Sets bytes that snapshots have beside the list of runs. Without runs, they are dropped.
     #[allow(dead_code)]
     pub fn set_head(&mut self, head: Vec<u8>) {

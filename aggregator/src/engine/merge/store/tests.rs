@@ -322,6 +322,15 @@ fn the_blocks_of_prefetched_keys_are_hinted_at_before_they_are_read() {
 }
 
 #[test]
+fn most_cells_that_expire_are_hinted_at() {
+    let mut rig = Rig::new(16 << 10);
+    (0..500).for_each(|key| rig.put(key, Some(key.into())));
+    rig.reopen();
+    rig.store.expire(500, |_, cell| cell.text.clear());
+    assert!(rig.source.hinted.lock().unwrap().len() >= 450);
+}
+
+#[test]
 fn runs_whose_cells_have_all_expired_are_compacted_to_nothing() {
     let mut rig = Rig::new(1 << 10);
     (0..500).for_each(|key| rig.put(key, Some(5)));

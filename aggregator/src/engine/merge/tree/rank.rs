@@ -116,11 +116,10 @@ impl Stage for RankStage {
                 .fire(|_, partition| partition.emit(rank, context.out));
             return true;
         }
-        if rank.firing != Firing::Continuous || !context.clock.has_ended() {
-            let expire = |_: &[u8], it: &mut Partition| it.expire(rank, context.out);
-            context.is_paused = !self.partitions.expire_some(context.clock.late_at, expire);
-        }
-        context.is_paused
+        // One at a time, so that the retractions of many partitions do not pile up in the inbox.
+        let expires = rank.firing != Firing::Continuous || !context.clock.has_ended();
+        let expire = |_: &[u8], it: &mut Partition| it.expire(rank, context.out);
+        expires && self.partitions.expire_first(context.clock.late_at, expire)
     }
 
     fn prefetch(&self, node: &Node, inbox: &Changes) {

@@ -277,7 +277,7 @@ impl AnyStore<Functions> for Totals {
         StateSize {
             windows: 0,
             groups: self.groups.len(),
-            bytes: self.groups.bytes() + self.changed.capacity() * size_of::<(u32, GroupId)>(),
+            bytes: self.groups.bytes() + self.changed.len() * size_of::<(u32, GroupId)>(),
         }
     }
 
