@@ -203,7 +203,9 @@ impl Run {
     /// Reads a range within the run, without checking its content.
     pub(super) fn read(&self, range: Range<u64>) -> Result<Bytes, RunError> {
         if let Some(whole) = &*self.memory() {
-            return Ok(whole.slice(range.start as usize..range.end as usize));
+            // A slice that a cursor holds would keep the whole run in memory after its commit.
+            let part = &whole[range.start as usize..range.end as usize];
+            return Ok(Bytes::copy_from_slice(part));
         }
         let (run, mut joined) = (self.id, Vec::new());
         for (chunk, piece) in self.pieces(range.clone()) {

@@ -331,6 +331,16 @@ fn most_cells_that_expire_are_hinted_at() {
 }
 
 #[test]
+fn nothing_holds_the_memory_of_a_committed_run() {
+    let mut rig = Rig::new(1 << 18);
+    rig.put(1, Some(5));
+    rig.flush(usize::MAX);
+    let chunk = rig.runs.chunks.pop_front().unwrap();
+    rig.runs.commit(chunk.run);
+    assert!(chunk.bytes.is_unique());
+}
+
+#[test]
 fn runs_whose_cells_have_all_expired_are_compacted_to_nothing() {
     let mut rig = Rig::new(1 << 10);
     (0..500).for_each(|key| rig.put(key, Some(5)));
