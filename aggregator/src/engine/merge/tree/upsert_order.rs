@@ -68,8 +68,9 @@ impl Stage for OrderedSink {
 
     fn fire(&mut self, context: &mut Context<'_>) -> bool {
         self.sink.fire(context);
-        (self.keys).expire(context.clock.late_at, |_, it| *it = Rows::default());
-        false
+        let late_at = context.clock.late_at;
+        context.is_paused = !(self.keys).expire_some(late_at, |_, it| *it = Rows::default());
+        context.is_paused
     }
 
     state_in!(Store, keys);
