@@ -31,7 +31,7 @@ use crate::compiled::plan::alerts::compile_rules;
 use crate::query::declaration::bindings::Bindings;
 use crate::query::declaration::planner;
 use crate::query::declaration::{
-    COLUMNS_MAX, Column, DECLARATION_BYTES_MAX, Dashboard, Declaration, SideTopic, Text,
+    COLUMNS_MAX, Column, DECLARATION_BYTES_MAX, Dashboard, Declaration, PARALLELISM_MAX, SideTopic, Text,
     WindowKind, has_legacy_planner, is_column_name, legacy, path,
 };
 use crate::query::expression::SharedRegexBudget;
@@ -48,6 +48,7 @@ pub(super) const FIELDS: &[&str] = &[
     "topic",
     "description",
     "partitions",
+    "parallelism",
     "format",
     "from",
     "time",
@@ -382,6 +383,7 @@ impl Reader<'_> {
                 .unwrap_or_default(),
             description,
             partitions,
+            parallelism: self.parallelism(&mapping).or(query.settings.parallelism),
             from: query.from.take().unwrap_or_default(),
             time: query.time.take().unwrap_or_default(),
             sql,
@@ -437,6 +439,23 @@ impl Reader<'_> {
         }
         self.topics_differ(&declaration, mapping.place);
         Some(declaration)
+    }
+
+    fn parallelism(&mut self, mapping: &Mapping<'_>) -> Option<i32> {
+        let mut fields = mapping.entries.iter();
+        let is_written = fields.any(|(key, _)| key.text == "parallelism");
+        self.required.raise(Required::Level32.when(is_written));
+        let text = self.text(mapping, "parallelism", false)?;
+        let count = text.text.parse().ok();
+        let count = count.filter(|count| (1..=PARALLELISM_MAX).contains(count));
+        if count.is_none() {
+            let reason = format!(
+                "'{}' is not a whole number from 1 to {PARALLELISM_MAX}",
+                text.text
+            );
+            self.mistake(&text, "parallelism", reason, None);
+        }
+        count
     }
 
     fn topics_differ(&mut self, declaration: &Declaration, place: &Text) {

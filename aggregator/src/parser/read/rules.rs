@@ -123,6 +123,7 @@ impl Reader<'_> {
             format: Default::default(),
             description: head.description,
             partitions: head.partitions,
+            parallelism: None,
             from: from.unwrap_or_default(),
             time: Time::default(),
             sql: None,

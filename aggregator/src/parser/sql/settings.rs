@@ -4,10 +4,11 @@ use super::condition::cut;
 use super::term::{Term, text_of};
 use super::{Refusal, table};
 use crate::formats::format::ResultFormat;
-use crate::query::declaration::Text;
+use crate::query::declaration::{PARALLELISM_MAX, Text};
 
 const TIME_TO_LIVE: &str = "table.exec.state.ttl";
 const IDLE_TIMEOUT: &str = "table.exec.source.idle-timeout";
+const PARALLELISM: &str = "parallelism.default";
 
 /// The job settings that a script gives outside of its query.
 #[derive(Clone, Debug, Default)]
@@ -19,6 +20,7 @@ pub(in crate::parser) struct Settings {
     /// Both are durations, as they are written.
     pub(in crate::parser) time_to_live: Option<Text>,
     pub(in crate::parser) idle_timeout: Option<Text>,
+    pub(in crate::parser) parallelism: Option<i32>,
     pub(in crate::parser) warnings: Vec<Refusal>,
 }
 
@@ -35,12 +37,14 @@ impl Settings {
         let is_meant = |name: &str| key.is_empty() || unquoted(key).text == name;
         self.time_to_live.take_if(|_| is_meant(TIME_TO_LIVE));
         self.idle_timeout.take_if(|_| is_meant(IDLE_TIMEOUT));
+        self.parallelism.take_if(|_| is_meant(PARALLELISM));
     }
 
     fn assign(&mut self, (name, value): (Text, Text)) -> Result<(), Refusal> {
         match name.text.as_str() {
             TIME_TO_LIVE => self.time_to_live = Some(value),
             IDLE_TIMEOUT => self.idle_timeout = Some(value),
+            PARALLELISM => self.set_parallelism(&value),
             "table.local-time-zone" | "sql.local-time-zone" if value.text == "UTC" => {}
             "table.local-time-zone" | "sql.local-time-zone" => {
                 let refusal = Refusal::at(&value, "times in SQL are in UTC");
@@ -51,6 +55,18 @@ impl Settings {
                 .push(Refusal::at(&name, format!("'{other}' has no effect"))),
         }
         Ok(())
+    }
+
+    /// Earlier releases took any value, so a bad one is only a warning.
+    fn set_parallelism(&mut self, value: &Text) {
+        let count: Option<i32> = value.text.trim().parse().ok().filter(|count| *count >= 1);
+        self.parallelism = count.map(|count| count.min(PARALLELISM_MAX));
+        let reason = match count {
+            Some(..=PARALLELISM_MAX) => return,
+            Some(_) => format!("'{PARALLELISM}' counts as {PARALLELISM_MAX}, its maximum"),
+            None => format!("'{PARALLELISM}' has no effect unless it is a positive whole number"),
+        };
+        self.warnings.push(Refusal::at(value, reason));
     }
 }
 

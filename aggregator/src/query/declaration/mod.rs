@@ -69,6 +69,8 @@ pub const MAX_AHEAD_MS: i64 = 3_600_000;
 pub const FORGET_AFTER_MS: i64 = 86_400_000;
 /// The most aggregates, and the most group columns, of one declaration.
 pub const COLUMNS_MAX: usize = 100;
+/// The greatest `parallelism`. Each task of a stage writes to every task of the next.
+pub const PARALLELISM_MAX: i32 = 64;
 /// The event times that need no mapping.
 pub(crate) const TIMES: [&str; 3] = ["record", "append", "processing"];
 
@@ -85,6 +87,11 @@ pub struct Declaration {
     /// The number of partitions of the derived topic. Default: the broker's num.partitions.
     #[schemars(range(min = 1))]
     pub partitions: Option<i32>,
+    /// The number of tasks among which each stage of the job divides its keys. A change takes
+    /// effect with the job's next version. Default: the greatest partition count among the sources
+    /// and the derived topic, at most 16.
+    #[schemars(range(min = 1, max = 64))]
+    pub parallelism: Option<i32>,
     /// The format of result values: `json` (default), or `avro` with a schema in the registry.
     #[schemars(default)]
     pub format: ResultFormat,
@@ -342,6 +349,11 @@ impl Default for Time {
 }
 
 impl Declaration {
+    /// The parallelism that the cluster has fixed for this version of the job, if any.
+    pub fn bound_parallelism(&self) -> Option<i32> {
+        bindings::Bindings::of(&self.text).parallelism
+    }
+
     /// Fails if the declaration is too long for a topic config.
     pub fn check_length(&self) -> Result<(), String> {
         match self.text.len() {

@@ -81,7 +81,9 @@ pub fn to_flink(declaration: &Declaration, options: &ExportOptions) -> Result<Ex
     };
     let mut notes = translator.type_notes();
     notes.extend(differences(&translator, &query));
-    let mut statements = Vec::new();
+    let parallelism = declaration.parallelism;
+    let mut statements =
+        Vec::from_iter(parallelism.map(|count| format!("SET 'parallelism.default' = '{count}'")));
     if let Some(ttl_ms) = state_ttl_ms(declaration, plan) {
         statements.push(format!("SET 'table.exec.state.ttl' = '{ttl_ms} ms'"));
         notes.push(

@@ -85,6 +85,8 @@ pub enum Format {
     RetentionClock,
     /// Sorted runs in a job's internal topic, and the checkpoints that list them.
     StateRuns,
+    /// The parallelism of a job's version, and the exchanges between its stages.
+    Stages,
 }
 
 impl Format {
@@ -111,6 +113,7 @@ impl Format {
             | Self::RuleMarks
             | Self::StateRuns
             | Self::RetentionClock
+            | Self::Stages
             | Self::Planner => 32,
         }
     }
