@@ -6,3 +6,4 @@ pub mod changelog;
 pub mod check;
 pub mod cycle;
 mod growth;
+pub mod parallelism;

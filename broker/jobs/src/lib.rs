@@ -3,10 +3,12 @@
 //! A topic with the config `aggregation` is a derived topic, and a job makes its records. The
 //! supervisor keeps the running jobs in step with the metadata. A job consists of one combine task
 //! over all source partitions, and one merge task for each partition of its internal topic
-//! `__aggregation-<derived topic>`, which has as many partitions as the derived topic:
+//! `__aggregation-<derived topic>`. A job whose key changes has several *stages*, each with a
+//! range of these partitions:
 //!
 //! ```text
 //! source partitions -> combine task -> internal partitions -> merge tasks
+//!     [-> exchange -> internal partitions -> merge tasks]
 //!     -> derived, late and dead-letter partitions
 //! ```
 //!

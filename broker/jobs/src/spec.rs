@@ -101,6 +101,11 @@ pub enum TimeSpec {
         disorder_ms: i64,
         slack_ms: i64,
     },
+    /// The same job, if several of its tasks write to a partition; see `SourceTime::Interleaved`.
+    Interleaved {
+        internal: TopicInfo,
+        slack_ms: i64,
+    },
     /// The same job, for alerts; see `SourceTime::Reports`.
     Reports {
         internal: TopicInfo,

@@ -15,7 +15,8 @@ use super::ResultsError;
 /// The most results of a partition that are searched for revisions after the end of a stretch of
 /// time.
 const REVISIONS_MAX: i64 = 100_000;
-/// The same for all partitions together, if a reset may have replaced results at any later time.
+/// The same for all partitions together, if results may follow at any later time: those of a
+/// reset, or those of a slower task.
 const RECOMPUTED_MAX: i64 = 1_000_000;
 
 /// See the file's head.
@@ -66,6 +67,8 @@ impl ResultTopic {
                 mistakes,
             },
         })?;
+        let laid_out = plan.clone().laid_out(&derived.versions.front().declaration);
+        let plan = laid_out.unwrap_or(plan);
         if plan.writes_records() && !plan.writes_rows() {
             return Err(ResultsError::HasRecords(derived.name));
         }
@@ -167,7 +170,8 @@ impl ResultTopic {
         until: i64,
     ) -> Result<i64, LogError> {
         let first_later = log.offset_at(until).await?;
-        if self.derived.versions.has_recomputed {
+        // A task may be any length of time behind the others that write to its partition.
+        if self.derived.versions.has_recomputed || self.plan.shares_derived_partitions() {
             let end = log.offset_at(i64::MAX).await?;
             return Ok(end.min(
                 first_later.saturating_add(RECOMPUTED_MAX / i64::from(self.derived.partitions)),

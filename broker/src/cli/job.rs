@@ -212,6 +212,9 @@ fn description(job: &JobStatus) -> String {
         let windows: usize = merges().map(|merge| merge.windows_open).sum();
         let groups: usize = merges().map(|merge| merge.groups).sum();
         let bytes: usize = merges().map(|merge| merge.state_bytes).sum();
+        if let Some(tasks) = tasks_text(job) {
+            line("tasks", &tasks);
+        }
         line("open windows", &windows.to_string());
         line("groups", &groups.to_string());
         line("state", &format!("{bytes} bytes"));
@@ -272,6 +275,18 @@ fn account_text(account: &Account) -> String {
         let _ = writeln!(text, "  {name}: {count}");
     }
     text
+}
+
+/// The number of merge tasks in each stage, if the job has several tasks.
+fn tasks_text(job: &JobStatus) -> Option<String> {
+    let stages = Vec::from_iter(job.merges.values().map(|merge| merge.progress.stage));
+    let counts = stages.chunk_by(|one, next| one == next);
+    let counts = Vec::from_iter(counts.map(|stage| stage.len().to_string()));
+    match &counts[..] {
+        _ if stages.len() < 2 => None,
+        [only] => Some(only.clone()),
+        _ => Some(format!("{} in {} stages", counts.join(" + "), counts.len())),
+    }
 }
 
 /// The work that other brokers do for a job.

@@ -106,6 +106,12 @@ impl<J: Job> Combiner<J> {
         Some(source.next_offset..source.hold.as_ref()?.to_offset)
     }
 
+    /// The latest event time that this combiner has folded of a partition.
+    pub fn newest_ms(&self, source_partition: i32) -> i64 {
+        let source = self.sources.get(&source_partition);
+        source.map_or(WATERMARK_MIN, |source| source.newest_ms)
+    }
+
     /// True if open windows must not be reported now.
     pub(super) fn defers_reports(&self) -> bool {
         self.history.defers_reports && self.sources.values().any(|it| it.ceiling() < i64::MAX)

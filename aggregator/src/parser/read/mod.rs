@@ -31,8 +31,8 @@ use crate::compiled::plan::alerts::compile_rules;
 use crate::query::declaration::bindings::Bindings;
 use crate::query::declaration::planner;
 use crate::query::declaration::{
-    COLUMNS_MAX, Column, DECLARATION_BYTES_MAX, Dashboard, Declaration, PARALLELISM_MAX, SideTopic, Text,
-    WindowKind, has_legacy_planner, is_column_name, legacy, path,
+    COLUMNS_MAX, Column, DECLARATION_BYTES_MAX, Dashboard, Declaration, PARALLELISM_MAX, SideTopic,
+    Text, WindowKind, has_legacy_planner, is_column_name, legacy, path,
 };
 use crate::query::expression::SharedRegexBudget;
 use crate::query::logical::Additions;

@@ -1,5 +1,5 @@
 //! What the cluster has resolved for a version of a job: the topics that its patterns match, the
-//! derived topics whose records replace each other, and its parallelism.
+//! derived topics whose records replace each other, and the layout of its stages.
 //!
 //! The metadata stores this as a comment at the end of the declaration, as it does for
 //! [`super::legacy`]. So every broker compiles the same plan from the text alone, also for a replay
@@ -32,13 +32,22 @@ pub(crate) struct Bindings {
     /// These topics have the results of windows, which are final once the watermark passes them.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub results: BTreeSet<String>,
-    /// The partitions of each keyed stage. A version without this has no stages, and one internal
-    /// partition for each derived one, or a single one.
+    /// A version without a layout has one internal partition for each derived one, or a single one.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub parallelism: Option<i32>,
+    pub layout: Option<BoundLayout>,
     /// See [`super::planner`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub planner: Option<u8>,
+}
+
+/// The stored form of a [`crate::layout::Layout`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct BoundLayout {
+    pub parallelism: i32,
+    pub is_declared: bool,
+    pub targets: i32,
+    pub stages: Vec<i32>,
 }
 
 impl Bindings {

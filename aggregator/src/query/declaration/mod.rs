@@ -349,11 +349,6 @@ impl Default for Time {
 }
 
 impl Declaration {
-    /// The parallelism that the cluster has fixed for this version of the job, if any.
-    pub fn bound_parallelism(&self) -> Option<i32> {
-        bindings::Bindings::of(&self.text).parallelism
-    }
-
     /// Fails if the declaration is too long for a topic config.
     pub fn check_length(&self) -> Result<(), String> {
         match self.text.len() {

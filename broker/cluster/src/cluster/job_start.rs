@@ -8,8 +8,8 @@ use streamgauge_aggregator::declaration::Start;
 use streamgauge_aggregator::version::{Begin, Offsets, Position, Versions};
 use streamgauge_config::{AGGREGATION, ConfigMap};
 
-use super::job_versions::producer_ids;
 use crate::controller::image::Image;
+use crate::controller::job_steps::producer_ids_of;
 use crate::controller::levels::Format;
 use crate::controller::record::MetadataRecord;
 
@@ -83,12 +83,13 @@ pub fn with_latest(
     };
     // A first version is stored only for this. Like every stored one, it has its own producer ids.
     let partitions = i32::try_from(partitions).unwrap_or(i32::MAX);
+    let count = producer_ids_of(&declaration, partitions);
     let mut versions = Versions::first(declaration, partitions);
     if let Some(first) = versions.newest_mut() {
         first.producer_id = Some(*next_producer_id);
         first.latest = Some(latest);
     }
-    *next_producer_id = next_producer_id.saturating_add(producer_ids(partitions));
+    *next_producer_id = next_producer_id.saturating_add(count);
     let first = [
         MetadataRecord::ProducerIds {
             next_producer_id: *next_producer_id,

@@ -8,6 +8,7 @@ use streamgauge_aggregator::check::{
     check_handover, compile, parse, parts_for_new_version, reset_clears, text_to_store,
 };
 use streamgauge_aggregator::declaration::{Clock, Declaration, legacy, planner};
+use streamgauge_aggregator::parallelism::with_layout_of;
 use streamgauge_aggregator::version::{Begin, Position, Revisions, Version, Versions};
 use streamgauge_config::{AGGREGATION, AGGREGATION_RESET};
 use streamgauge_process::clock;
@@ -16,8 +17,8 @@ use super::create_topics::{check_job_cycles, declaration_of};
 use crate::controller::decide::{Placement, create_partitions};
 use crate::controller::image::{Image, Topic};
 use crate::controller::job_gaps::JobGaps;
-use crate::controller::job_steps::default_cleanup_policy;
 pub use crate::controller::job_steps::{OUTPUT_KINDS, producer_ids};
+use crate::controller::job_steps::{default_cleanup_policy, producer_ids_of, with_new_layout};
 use crate::controller::levels::{Format, METADATA_VERSION};
 use crate::controller::record::MetadataRecord;
 
@@ -91,7 +92,7 @@ pub fn with_versions(
         let begin = Begin::Declared;
         let mut first = Version::new(new.clone(), partitions, Some(*next_producer_id), begin);
         first.revisions = Some(revisions);
-        *next_producer_id = next_producer_id.saturating_add(producer_ids(partitions));
+        *next_producer_id = next_producer_id.saturating_add(producer_ids_of(new, partitions));
         let (next_producer_id, versions) = (*next_producer_id, Versions::of(first));
         return Ok(vec![
             MetadataRecord::ProducerIds { next_producer_id },
@@ -170,7 +171,7 @@ pub fn with_versions(
     if !has_run {
         versions.forget_earlier();
     }
-    *next_producer_id = next_producer_id.saturating_add(producer_ids(wanted));
+    *next_producer_id = next_producer_id.saturating_add(producer_ids_of(new, wanted));
     let newest = versions.all().last().filter(|_| ends_gaps);
     let gaps = newest.map(|newest| MetadataRecord::JobGaps {
         topic_id,
@@ -188,8 +189,8 @@ pub fn with_versions(
     Ok(first.chain(growth).chain([record]).collect())
 }
 
-/// The declaration that a topic gets if `new` is applied now. A job keeps its bindings and its
-/// planner as long as it keeps its state.
+/// The declaration that a topic gets if `new` is applied now. A job keeps its bindings, its
+/// layout and its planner as long as it keeps its state.
 pub fn text_for(
     image: &Image,
     name: &str,
@@ -222,15 +223,21 @@ pub fn text_for(
     if bound != text {
         check_job_cycles(image, &BTreeMap::new(), &bound)?;
     }
-    Ok(bound)
+    // A pattern that is only written differently is bound anew, but the state stays where it is.
+    if let Some(old) = kept
+        && parts_for_new_version(name, old, &bound, partitions).is_empty()
+    {
+        return Ok(with_layout_of(old, &bound));
+    }
+    let declared = parse(&bound).ok().and_then(|job| job.partitions);
+    let targets = declared.unwrap_or(partitions);
+    Ok(with_new_layout(image, &bound, targets))
 }
 
 /// [`text_for`] with the partitions that the topic has. The controller refuses a text that cannot
 /// be bound, so such a one is returned as it is.
 pub fn text_as_bound(image: &Image, name: &str, new: &str, is_reset: bool) -> String {
-    let partitions = image
-        .topic(name)
-        .map_or(usize::MAX, |topic| topic.partitions.len());
+    let partitions = image.topic(name).map_or(1, |topic| topic.partitions.len());
     let partitions = i32::try_from(partitions).unwrap_or(i32::MAX);
     text_for(image, name, new, partitions, is_reset).unwrap_or_else(|_| new.to_owned())
 }

@@ -3,6 +3,7 @@
 use streamgauge_aggregator::binding;
 use streamgauge_aggregator::check::{SourceTopic, compile, parse};
 use streamgauge_aggregator::cycle::fed_by;
+use streamgauge_aggregator::parallelism::{lay_out, layout_of};
 use streamgauge_aggregator::plan::Plan;
 use streamgauge_aggregator::version::{
     Begin, Migration, Position, Revisions, Step, Version, Versions,
@@ -23,6 +24,22 @@ const CLEANUP_POLICY: &str = "cleanup.policy";
 /// How many producer ids a version of a job needs.
 pub fn producer_ids(internal_partitions: i32) -> i64 {
     i64::from(internal_partitions) * OUTPUT_KINDS as i64
+}
+
+/// [`producer_ids`] for a version with this text, which writes to so many derived partitions.
+pub(crate) fn producer_ids_of(text: &str, partitions: i32) -> i64 {
+    let of_stages = layout_of(text).map_or(0, |layout| layout.partitions());
+    producer_ids(partitions.max(of_stages))
+}
+
+/// The text with the layout for a version that begins now.
+pub(crate) fn with_new_layout(image: &Image, text: &str, partitions: i32) -> String {
+    match image.may_write(Format::Stages) {
+        true => lay_out(text, partitions, |source| {
+            i32::try_from(image.topic(source)?.partitions.len()).ok()
+        }),
+        false => text.to_owned(),
+    }
 }
 
 /// Makes a topic of upserts compacted, unless its configs have a policy. Retention would delete the
@@ -92,7 +109,28 @@ fn rebind(image: &Image, topic_id: Uuid, number: u32) -> Result<Vec<MetadataReco
         return Ok(Vec::new());
     }
     let new = binding::rebind(old, &|source| declaration_of(image, source))?;
-    Ok(amend(image, topic, new))
+    let mut versions = versions_of(image, topic, old);
+    let partitions = versions.front().partitions;
+    let new = with_new_layout(image, &new, partitions);
+    let count = producer_ids_of(&new, partitions);
+    let has_ids = stored.is_some() || topic.aggregation_producer_id.is_some();
+    let mut records = amend(image, topic, new.clone());
+    if has_ids && count > producer_ids_of(old, partitions) {
+        // The version has written nothing, so it can move to a larger block.
+        let first = image.next_producer_id();
+        versions.amend(new);
+        if let Some(only) = versions.newest_mut() {
+            only.producer_id = Some(first);
+        }
+        records.retain(|record| !matches!(record, MetadataRecord::JobVersions { .. }));
+        let next_producer_id = first.saturating_add(count);
+        let before = [
+            MetadataRecord::ProducerIds { next_producer_id },
+            MetadataRecord::JobVersions { topic_id, versions },
+        ];
+        records.splice(..0, before);
+    }
+    Ok(records)
 }
 
 /// The records that move a job to the current planner, if this version is its only one.
@@ -214,6 +252,7 @@ fn replan(
     };
     let producer_id = image.next_producer_id();
     let plan = compile(&topic.name, &old.declaration).ok();
+    let count = producer_ids_of(&old.declaration, old.partitions);
     let mut new = Version::new(old.declaration, old.partitions, Some(producer_id), begin);
     new.revisions = Some(revisions);
     new.latest = old.latest.filter(|_| !has_begun);
@@ -224,7 +263,7 @@ fn replan(
     }
     Ok(vec![
         MetadataRecord::ProducerIds {
-            next_producer_id: producer_id.saturating_add(producer_ids(old.partitions)),
+            next_producer_id: producer_id.saturating_add(count),
         },
         MetadataRecord::JobVersions { topic_id, versions },
     ])

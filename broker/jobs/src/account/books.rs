@@ -1,6 +1,7 @@
 //! Derives a job's accounts and gaps from the ledgers of its merge tasks.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use streamgauge_aggregator::combine::tally::{Cause, Disorder, Missed};
@@ -24,10 +25,22 @@ pub struct Books {
     start_offsets: BTreeMap<i32, i64>,
     /// By internal partition. A merge task on a broker of an earlier release has none.
     ledgers: BTreeMap<i32, Ledger>,
+    /// The internal partitions after the first stage.
+    later: Range<i32>,
+    /// For a job with later stages, by internal partition of the first.
+    passing: BTreeMap<i32, Passing>,
     /// By source partition.
     pub sent: BTreeMap<i32, Sent>,
     /// As the metadata has them.
     pub gaps: Arc<JobGaps>,
+}
+
+/// Earlier ledgers of a task of the first stage. Its records wait until they have passed all stages.
+#[derive(Debug, Default)]
+struct Passing {
+    passed: Ledger,
+    /// The next to pass. The latest ledger of a busy job is always ahead of the last stage.
+    next: Option<Ledger>,
 }
 
 /// How far combine's last flush has brought a source partition.
@@ -41,10 +54,16 @@ pub struct Sent {
 
 impl Books {
     /// Forgets an earlier run, because the merge tasks are about to restore their ledgers.
-    pub fn open(&mut self, inputs: Vec<(Uuid, String)>, start_offsets: BTreeMap<i32, i64>) {
+    pub fn open(
+        &mut self,
+        inputs: Vec<(Uuid, String)>,
+        start_offsets: BTreeMap<i32, i64>,
+        later: Range<i32>,
+    ) {
         *self = Books {
             inputs,
             start_offsets,
+            later,
             gaps: Arc::clone(&self.gaps),
             ..Books::default()
         };
@@ -61,6 +80,33 @@ impl Books {
         missed > before.map_or(0, |before| before.missed())
     }
 
+    /// Notes which ledgers the later stages have passed. `position_of` gives the source position of
+    /// an internal partition, once that has reported.
+    pub fn settle(&mut self, position_of: impl Fn(i32) -> Option<u64>) {
+        let Some(Some(reached)) = self.later.clone().map(position_of).min() else {
+            return;
+        };
+        for (partition, latest) in self.ledgers.range(..self.later.start) {
+            let passing = self.passing.entry(*partition).or_default();
+            if let Some(next) = passing.next.take_if(|next| next.position() <= reached) {
+                passing.passed = next;
+            }
+            if latest.position() > reached {
+                passing.next.get_or_insert_with(|| latest.clone());
+            } else if passing.passed != *latest {
+                passing.passed.clone_from(latest);
+            }
+        }
+    }
+
+    /// The ledgers of the first stage, as far as their records have passed all stages.
+    fn passed(&self) -> Vec<(i32, &Ledger)> {
+        match self.later.is_empty() {
+            true => Vec::from_iter(self.ledgers.iter().map(|(at, ledger)| (*at, ledger))),
+            false => Vec::from_iter(self.passing.iter().map(|(at, it)| (*at, &it.passed))),
+        }
+    }
+
     /// The disorder of all records that the version has read.
     pub fn disorder(&self) -> Disorder {
         let mut disorder = Disorder::default();
@@ -73,12 +119,12 @@ impl Books {
     /// The account of a source partition that ends at this offset; `None` without a ledger.
     pub fn account(&self, source: i32, end_offset: i64) -> Option<Account> {
         let start_offset = *self.start_offsets.get(&source)?;
-        let entries = Vec::from_iter(self.ledgers.iter().map(|(partition, ledger)| {
+        let entries = Vec::from_iter(self.passed().into_iter().map(|(partition, ledger)| {
             let unread = Entry {
                 to_offset: start_offset,
                 ..Entry::default()
             };
-            (*partition, ledger.0.get(&source).copied().unwrap_or(unread))
+            (partition, ledger.0.get(&source).copied().unwrap_or(unread))
         }));
         let Entry {
             to_offset, tally, ..
@@ -102,6 +148,11 @@ impl Books {
             tally.sent,
         ]
         .map(&mut take);
+        let later = self
+            .later
+            .clone()
+            .filter_map(|it| self.ledger(it)?.0.get(&source));
+        let entries = || entries().chain(later.clone());
         let late = entries().map(|entry| entry.late).sum::<u64>().min(sent);
         let failed = entries().map(|entry| entry.failed).sum::<u64>();
         let failed = failed.min(sent - late);

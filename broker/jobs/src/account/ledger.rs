@@ -35,6 +35,12 @@ impl Ledger {
         times.filter(|(_, at_ms)| *at_ms > 0).collect()
     }
 
+    /// See `Merger::source_position`.
+    pub(super) fn position(&self) -> u64 {
+        let offsets = self.0.values().map(|entry| distance(0, entry.to_offset));
+        offsets.fold(0, u64::saturating_add)
+    }
+
     pub(super) fn missed(&self) -> u64 {
         let counts = self.0.values().map(|entry| entry.tally.missed.total());
         counts.fold(0, u64::saturating_add)
@@ -121,6 +127,16 @@ impl Bookkeeper {
         let Some(Batch { tallies, troubles }) = self.batch.take() else {
             return;
         };
+        let mut covers = covers.peekable();
+        if covers.peek().is_none() {
+            // A later stage knows only the records that it has found late or unreadable.
+            for (source, _) in troubles.keys().filter(|(source, _)| *source >= 0) {
+                self.ledger.0.entry(*source).or_default();
+            }
+            for (source, tally) in tallies.iter().flat_map(|it| &it.by_source) {
+                self.ledger.0.entry(*source).or_default().tally.add(tally);
+            }
+        }
         for (source, cover) in covers {
             let entry = self.ledger.0.entry(source).or_insert_with(|| Entry {
                 to_offset: start_offset(source),

@@ -3,7 +3,6 @@
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -163,12 +162,11 @@ impl Running<'_> {
     /// Once merge has applied all of the history, its order no longer explains a full state.
     pub(super) fn forget_disorder(&self) {
         let task = &*self.task;
-        let mut merges = task.internals.iter().zip(&task.merges);
         if task.pauses.has_cause_of_state()
             && !self.dirty
             && self.in_flight.is_empty()
             && (task.sources.keys()).all(|it| self.combiner.unread_history(*it).is_none())
-            && merges.all(|(log, it)| it.applied.load(Ordering::Acquire) >= log.high_watermark())
+            && task.merge_cursors().all(|it| it.is_at_end())
         {
             task.pauses.set_cause_of_state(None);
         }

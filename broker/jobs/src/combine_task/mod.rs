@@ -1,6 +1,7 @@
 //! The combine task of a job: reads what commits in the source partitions, and appends partials to
 //! the internal partitions.
 
+mod backpressure;
 mod history;
 mod progress;
 mod reading;
@@ -10,7 +11,6 @@ mod time;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, FutureExt};
@@ -45,8 +45,6 @@ use crate::status::pauses::Pauses;
 
 /// Reading pauses while more bytes of partials than this are unanswered.
 const IN_FLIGHT_BYTES_MAX: usize = 16 << 20;
-/// Reading pauses while a merge task is this many internal records behind.
-const MERGE_LAG_MAX: i64 = 8192;
 /// A table holds back its rows only while its state could double, and grow by this much.
 const HEADROOM_BYTES: usize = 64 << 20;
 const HEADROOM_GROUPS: usize = 1_000_000;
@@ -70,14 +68,16 @@ pub struct CombineTask {
     /// The logs of all source topics, by [`streamgauge_aggregator::flow::source_id`].
     pub sources: BTreeMap<i32, Arc<dyn JobLog>>,
     pub readers: Readers,
-    /// The internal topic's logs, by partition.
+    /// The logs of the first stage, by internal partition.
     pub internals: Vec<Arc<dyn JobLog>>,
     pub merges: Vec<MergeHandle>,
+    /// The logs and tasks of the later stages.
+    pub later: Vec<(Arc<dyn JobLog>, MergeHandle)>,
     pub times: SourceTimes,
     /// For flows: the time that each merge task waits for.
     pub awaited: watch::Receiver<Vec<Option<i64>>>,
-    /// For trees: the watermark that merge needs next. It is looked at with every tick.
-    pub next_final: watch::Receiver<Option<i64>>,
+    /// For trees: the watermark that each of them needs next. It is looked at with every tick.
+    pub next_final: watch::Receiver<Vec<Option<i64>>>,
     /// Jobs that read this one's results ask here for a time that its watermark is to reach.
     pub derived_times: Arc<DerivedTimes>,
     pub pauses: Arc<Pauses>,
@@ -468,15 +468,7 @@ impl<'a> Running<'a> {
 
     /// True while the internal logs or the merge tasks cannot take more.
     fn is_held_back(&self) -> bool {
-        let lags = self
-            .task
-            .internals
-            .iter()
-            .zip(&self.task.merges)
-            .any(|(log, merge)| {
-                let applied = merge.applied.load(Ordering::Acquire);
-                log.high_watermark().saturating_sub(applied) > MERGE_LAG_MAX
-            });
+        let lags = self.task.is_merge_behind();
         lags || self.is_at_gate() || self.in_flight_bytes >= IN_FLIGHT_BYTES_MAX
     }
 }

@@ -1,7 +1,6 @@
 //! Publishes the positions and counters of a combine task in the job's status.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
 
 use streamgauge_aggregator::watermark::least_active;
 
@@ -96,9 +95,6 @@ impl Running<'_> {
             let held_from = table_wait_ms.and(self.mirrors.held_from(*partition));
             (readable, held_from.unwrap_or(log.high_watermark()).min(end))
         });
-        let merges = task.internals.iter().zip(&task.merges).map(|(log, merge)| {
-            Cursor::new(merge.applied.load(Ordering::Acquire), log.high_watermark())
-        });
         let answered = self.appended - self.in_flight.len() as i64;
         Sample {
             clock_ms: now_ms,
@@ -109,7 +105,7 @@ impl Running<'_> {
             is_surveying: self.is_surveying,
             transaction_ms_max: task.job.cluster.transaction_timeout_ms_max(),
             appends: Cursor::new(answered, self.appended),
-            merges: merges.collect(),
+            merges: task.merge_cursors().collect(),
         }
     }
 

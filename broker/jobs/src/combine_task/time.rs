@@ -12,9 +12,7 @@ impl Running<'_> {
     /// Ends the windows that are over by the clock, if the job's event times allow that.
     pub(super) fn advance_time(&mut self, now_ms: i64) -> Result<(), JobError> {
         self.time_due_ms = None;
-        for (partition, time) in self.task.awaited.borrow_and_update().iter().enumerate() {
-            self.combiner.note_awaited(partition, *time);
-        }
+        self.note_awaited();
         let wanted_ms = self.task.derived_times.wanted_ms();
         let wanted_ms = wanted_ms.map(|time| time.saturating_add(self.task.plan.result_delay_ms()));
         if let Some(wanted_ms) = wanted_ms {
@@ -27,7 +25,7 @@ impl Running<'_> {
         let of_window = self.combiner.first_end().map(|end| end.saturating_sub(1));
         let mut targets = Vec::from_iter(of_window);
         targets.extend(wanted_ms);
-        targets.extend(*self.task.next_final.borrow());
+        targets.extend(self.task.next_final.borrow().iter().flatten());
         targets.retain(|target| *target > reached_ms);
         if targets.is_empty() {
             return Ok(());
@@ -43,6 +41,17 @@ impl Running<'_> {
             self.flushed_at_ms = i64::MIN;
         }
         Ok(())
+    }
+
+    /// A later stage gets its time through all tasks of the first.
+    fn note_awaited(&mut self) {
+        let awaited = self.task.awaited.borrow_and_update();
+        let first_stage = self.task.internals.len();
+        let of_later = awaited.iter().skip(first_stage).flatten().min();
+        for (partition, own) in awaited.iter().take(first_stage).enumerate() {
+            let time = own.iter().chain(of_later).min();
+            self.combiner.note_awaited(partition, time.copied());
+        }
     }
 
     /// The watermark that a flush would give merge. The combiner's own is higher if it has passed

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use streamgauge_aggregator::flow::source_id;
+use streamgauge_aggregator::plan::Plan;
 use streamgauge_aggregator::version::{Duty, Gate};
 use streamgauge_process::{clock, logging};
 use streamgauge_replica::space::is_refusal;
@@ -18,14 +19,14 @@ use super::start_mark::start_mark;
 use super::steward::Steward;
 use crate::combine_task::CombineTask;
 use crate::error::JobError;
-use crate::merge::merge_links::{MergeHandle, MergeLinks, MergeSetup, states};
-use crate::merge::opening::{JobLogs, Opening};
+use crate::merge::merge_links::{MergeHandle, MergeLinks, MergeSetup, written_states};
+use crate::merge::opening::{JobLogs, Opening, later_stages};
 use crate::partitions::cluster::{JobCluster, TopicInfo};
 use crate::partitions::log::JobLog;
 use crate::remote::merge_place::MergePlace;
 use crate::source::schemas::register_results;
 use crate::source::source_time::{SourceTime, SourceTimes};
-use crate::spec::{JobContext, JobSpec, STOP_TIME_MAX, TimeSpec};
+use crate::spec::{JobContext, JobSpec, STOP_TIME_MAX, TimeSpec, begin_anew};
 use crate::state::internal::Fence;
 use crate::state::scan::{Found, scan};
 use crate::status::{Askable, JobState, StatusCell};
@@ -159,15 +160,14 @@ async fn start(
             times.push((source_id(number, partition), time.clone()));
         }
     }
-    let logs = opening
-        .job_logs(&spec, plan, 0..spec.internal.partitions)
-        .await?;
-    let first_internal = logs
-        .internals
+    let internals = opening.logs(&spec.internal_name(), spec.internal).await?;
+    let first_internal = internals
         .first()
         .ok_or_else(|| JobError::Permanent("the internal topic has no partitions".to_owned()))?;
     first_internal.catch_up().await?;
     let found = scan(first_internal).await?;
+    check_partitions(&spec, plan, &found)?;
+    let logs = opening.job_logs(&spec, plan, internals.clone()).await?;
     // The start mark says that this is done.
     if spec.version.clears_topic && found.end_offset == 0 {
         for log in opening.logs(&spec.name, spec.derived).await? {
@@ -178,7 +178,11 @@ async fn start(
     let ids = spec.inputs.iter().map(|input| input.topic.topic_id);
     let inputs = ids.zip(plan.source_topics().into_iter().map(str::to_owned));
     let start_offsets = sources.keys().map(|it| (*it, mark.start_offset(*it)));
-    status.books(|books| books.open(inputs.collect(), start_offsets.collect()));
+    let later = later_stages(plan, spec.internal.partitions);
+    status.books(|books| books.open(inputs.collect(), start_offsets.collect(), later.clone()));
+    let (version, partitions) = (&spec.version, spec.internal.partitions);
+    let pending = plan.pending_parallelism(&version.declaration, version.partitions, partitions);
+    status.set_pending_parallelism(pending);
     let result_schema = register_results(&*config.registry, plan, status).await;
     let topic_ids = spec.input_ids();
     let fence = Fence {
@@ -199,7 +203,7 @@ async fn start(
     // If this broker leads the first internal partition no longer, the job is about to be stopped.
     let derived_times = first_internal.derived_times().unwrap_or_default();
     derived_times.clear();
-    let links = MergeLinks::new(&spec, Arc::clone(status), derived_times);
+    let links = MergeLinks::new(&spec, plan, Arc::clone(status), derived_times);
     let has_combine = spec.duty.reads() && spec.gate != Gate::Shut;
     // Only a write shows whether another broker has space again. Combine ends this wait.
     links.pauses.set_of_disk(refusal.filter(|_| has_combine));
@@ -246,6 +250,10 @@ async fn start(
         }),
     };
     if has_combine {
+        let (mut internals, mut merges) = (logs.internals, merges);
+        let first_later = later.start.unsigned_abs() as usize;
+        let later = internals.split_off(first_later).into_iter();
+        let later = later.zip(merges.split_off(first_later)).collect();
         let combine = CombineTask {
             readers: (config.reads).join_all(spec.inputs.iter().map(|it| it.topic.topic_id), plan),
             job: job.clone(),
@@ -258,8 +266,9 @@ async fn start(
             next_final: links.next_final.subscribe(),
             derived_times: links.derived_times,
             sources,
-            internals: logs.internals,
+            internals,
             merges,
+            later,
             pauses: links.pauses,
             clock: Arc::clone(&config.clock),
             status: links.status,
@@ -276,6 +285,30 @@ async fn start(
     Ok(tasks)
 }
 
+/// Fails unless the internal topic has the partitions that the version can have.
+fn check_partitions(spec: &JobSpec, plan: &Plan, found: &Found) -> Result<(), JobError> {
+    let partitions = spec.internal.partitions;
+    let fits = match plan.layout() {
+        Some(layout) => partitions == layout.partitions(),
+        None => partitions <= spec.derived.partitions,
+    };
+    if fits {
+        return Ok(());
+    }
+    let owner = match &found.unreadable {
+        Some(unreadable) => Some(&unreadable.derived_topic_id),
+        None => found.start_mark().map(|mark| &mark.derived_topic_id),
+    };
+    Err(match owner == Some(&spec.derived.topic_id.to_string()) {
+        false => JobError::Stale,
+        true => JobError::Permanent(format!(
+            "topic '{}' has {partitions} partitions, which are not those of the job; {}",
+            spec.internal_name(),
+            begin_anew(spec, plan)
+        )),
+    })
+}
+
 /// Stops the merge tasks only after combine's last batches, which release the rows that a backlog
 /// has held back. The sender of `combined` is dropped when combine has ended.
 async fn release_rows(
@@ -287,7 +320,7 @@ async fn release_rows(
     drop(stop.wait_for(|stop| *stop).await);
     let applied = async {
         let _ = combined.await;
-        states(&merges).await
+        written_states(&merges, |_, _| true).await
     };
     // Otherwise the job's next start writes these rows.
     drop(tokio::time::timeout(RELEASE_TIME_MAX, applied).await);
@@ -315,7 +348,7 @@ fn start_merges(
             applied: Arc::default(),
             ..links.clone()
         };
-        let (logs, stop) = (logs.of_merge(partition)?, stop.clone());
+        let (logs, stop) = (logs.of_merge(&setup, &job.plan)?, stop.clone());
         let (requests_tx, requests) = mpsc::channel(4);
         let (questions_tx, questions) = mpsc::channel(4);
         askable.push(questions_tx);
@@ -372,6 +405,10 @@ async fn source_time(
         } => SourceTime::Results {
             job: first(internal)?,
             disorder_ms,
+            slack_ms,
+        },
+        TimeSpec::Interleaved { internal, slack_ms } => SourceTime::Interleaved {
+            job: first(internal)?,
             slack_ms,
         },
         TimeSpec::Reports { internal } => SourceTime::Reports(first(internal)?),

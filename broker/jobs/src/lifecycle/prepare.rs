@@ -43,6 +43,8 @@ pub struct Compiled {
     pub rebinding: Option<Result<(), String>>,
     /// See [`appended_table`].
     pub appended_table: Option<String>,
+    /// Why the plan does not have the stages of the version's layout.
+    pub(super) misfit: Option<String>,
     /// Set on first use, since it takes two more plans.
     pub(super) migration: OnceLock<Option<Migration>>,
     /// The topics that the job's rules or the fields above depend on, as they were then.
@@ -82,6 +84,11 @@ impl Compiled {
                 Err(reason) => Some(Err(reason)),
             };
         }
+        match Plan::clone(plan).laid_out(text) {
+            Ok(laid_out) => *plan = Arc::new(laid_out),
+            // A job that has not begun gets another layout.
+            Err(reason) => compiled.misfit = Some(reason),
+        }
         compiled.judged = Vec::from_iter(judged.into_inner());
         compiled
     }
@@ -107,6 +114,7 @@ impl Compiled {
                 changelog: None,
                 rebinding: None,
                 appended_table: None,
+                misfit: None,
                 migration: OnceLock::new(),
                 judged,
             }
@@ -211,17 +219,16 @@ pub async fn prepare(
         ));
     }
     let shuffles = plan.is_copartitioned() && cluster.may_partition_joins();
-    let partitions = if plan.is_partitioned() || shuffles {
-        version.partitions
-    } else {
-        1
+    let partitions = match plan.layout() {
+        Some(layout) => layout.partitions(),
+        None if plan.is_partitioned() || shuffles => version.partitions,
+        None => 1,
     };
-    let internal_name = aggregation_topic(&topic.name, version.number);
     // A version keeps the internal topic that it has, also once its joins could be partitioned.
     let internal = ensure_topic(
         cluster,
         NewJobTopic {
-            name: internal_name.clone(),
+            name: aggregation_topic(&topic.name, version.number),
             partitions,
             replication_factor: topic.replication_factor,
             configs: internal_configs(),
@@ -229,18 +236,14 @@ pub async fn prepare(
         },
     )
     .await?;
-    if internal.partitions > topic.partitions {
-        return Err(NotYet::Failed(format!(
-            "topic '{internal_name}' has {} partitions, its derived topic {}",
-            internal.partitions, topic.partitions
-        )));
-    }
+    // The internal topic may still be that of an earlier derived topic of this name.
+    let ids = producer_ids(internal.partitions.max(partitions));
     let late = side_topic(cluster, topic, plan.late_topic.as_deref()).await?;
     let dead_letter = side_topic(cluster, topic, plan.dead_letter_topic.as_deref()).await?;
     let first_producer_id = match version.producer_id.or(topic.producer_id) {
         Some(first) => first,
         None => cluster
-            .assign_producer_ids(topic.topic_id, producer_ids(internal.partitions))
+            .assign_producer_ids(topic.topic_id, ids)
             .await
             .map_err(NotYet::Retry)?,
     };

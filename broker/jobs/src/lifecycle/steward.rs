@@ -19,7 +19,8 @@ use tokio::time::Instant;
 
 use super::gaps;
 use crate::error::JobError;
-use crate::merge::merge_links::{MergeHandle, MergeLinks, MergeState, states};
+use crate::merge::merge_links::{MergeHandle, MergeLinks, MergeState, written_states};
+use crate::merge::opening::later_stages;
 use crate::spec::{JobContext, JobSpec, TimeSpec};
 use crate::state::internal::StartMark;
 use crate::status::JobState;
@@ -109,7 +110,7 @@ impl Steward {
             }
             Duty::Finish => {
                 let close_ms = end.and_then(|cut| cut.close_ms);
-                self.states(|state| self.has_read_all(state) && close_ms <= Some(state.watermark))
+                self.states(|state| close_ms <= Some(state.watermark))
                     .await?;
             }
             Duty::End => drop(self.states(|_| true).await?),
@@ -119,24 +120,35 @@ impl Steward {
     }
 
     /// Waits until every merge task is in this epoch, has written its outputs, and is as wanted.
+    /// Returns the states of the first stage, which alone has covers.
     async fn states(
         &self,
         is_wanted: impl Fn(&MergeState) -> bool,
     ) -> Result<Vec<MergeState>, JobError> {
-        let mut found = Vec::new();
-        while let Some(merge) = self.merges.get(found.len()..=found.len()) {
-            match states(merge).await?.pop() {
-                Some(state)
-                    if state.epoch == self.spec.version.epoch
-                        && state.is_written
-                        && is_wanted(&state) =>
-                {
-                    found.push(state)
-                }
-                _ => tokio::time::sleep(LOOK_INTERVAL).await,
-            }
-        }
+        let first_stage = self.first_stage();
+        let is_ready = |before: &[MergeState], state: &MergeState| {
+            // A task that waits at a limit answers although it has input left.
+            let has_all = || {
+                let positions = before.iter().map(|it| it.source_position);
+                positions.take(first_stage).min() <= Some(state.source_position)
+            };
+            let is_finished = || match before.len() < first_stage {
+                true => self.has_read_all(state),
+                false => has_all(),
+            };
+            state.epoch == self.spec.version.epoch
+                && (self.spec.duty != Duty::Finish || is_finished())
+                && is_wanted(state)
+        };
+        let mut found = written_states(&self.merges, is_ready).await?;
+        found.truncate(first_stage);
         Ok(found)
+    }
+
+    /// The number of merge tasks that combine sends to.
+    fn first_stage(&self) -> usize {
+        let later = later_stages(&self.job.plan, self.spec.internal.partitions);
+        later.start.unsigned_abs() as usize
     }
 
     /// Waits until all results up to this time are written, at watermarks that suffice.
@@ -245,7 +257,8 @@ impl Steward {
                 TimeSpec::Results {
                     disorder_ms: UNORDERED,
                     ..
-                } => Some(now_ms),
+                }
+                | TimeSpec::Interleaved { .. } => Some(now_ms),
                 TimeSpec::Results { disorder_ms, .. } => after(disorder_ms).min(Some(now_ms)),
                 _ => None,
             };
@@ -318,8 +331,8 @@ impl Steward {
                 .cluster
                 .topic(&aggregation_topic(&self.spec.name, *number))?;
             let job = self.job.cluster.reader(internal.topic_id, 0);
-            let times =
-                (0..internal.partitions).map(|partition| job.derived_time(partition, wanted_ms));
+            let partitions = internal.partitions.min(versions.get(*number)?.partitions);
+            let times = (0..partitions).map(|partition| job.derived_time(partition, wanted_ms));
             let times = try_join_all(times).await.ok()?;
             let before_own_ms = versions.get(*number)?.times().start.saturating_sub(1);
             let complete_ms = times

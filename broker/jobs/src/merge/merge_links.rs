@@ -2,17 +2,22 @@
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
+use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
 use streamgauge_aggregator::combine::SourceCover;
 use streamgauge_aggregator::merge::MergerConfig;
+use streamgauge_aggregator::plan::Plan;
 use streamgauge_aggregator::window::Window;
 use streamgauge_replica::shard::derived_times::DerivedTimes;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
+use super::exchange::ExchangeLogs;
 use super::merge_task::MergeTask;
+use super::opening::{later_stages, targets};
 use super::output::OutputLogs;
+use super::writer_times::WriterTimes;
 use crate::error::JobError;
 use crate::partitions::log::JobLog;
 use crate::source::schemas::ResultSchema;
@@ -21,6 +26,8 @@ use crate::state::internal::StartMark;
 use crate::status::StatusCell;
 use crate::status::pauses::Pauses;
 use crate::status::requests::UsualQuestion;
+
+const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Describes a merge task, also to another broker.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,8 +45,7 @@ pub struct MergeLogs {
     pub internal: Arc<dyn JobLog>,
     /// See [`super::output::output_logs`].
     pub outputs: Vec<Option<OutputLogs>>,
-    /// See [`MergerConfig::targets`].
-    pub targets: usize,
+    pub(super) exchanges: ExchangeLogs,
 }
 
 /// The places where a merge task says how far it is.
@@ -51,11 +57,11 @@ pub struct MergeLinks {
     pub applied: Arc<AtomicI64>,
     /// Tells combine which time the merger of a flow waits for, by internal partition.
     pub awaited: watch::Sender<Vec<Option<i64>>>,
-    /// Tells combine the watermark at which a tree emits final results or drops state. A tree that
-    /// takes events has one internal partition.
-    pub next_final: watch::Sender<Option<i64>>,
-    /// Says how far the results are complete.
+    /// The same for the watermark at which a tree emits final results or drops state.
+    pub next_final: watch::Sender<Vec<Option<i64>>>,
+    /// Says how far the results are complete. The tasks report to it through `times`.
     pub derived_times: Arc<DerivedTimes>,
+    pub times: Arc<WriterTimes>,
     /// Rises when a batch in the live part of the log is refused, so that combine starts anew.
     pub refusals: watch::Sender<u64>,
     /// Notified when any of these may have changed.
@@ -78,6 +84,9 @@ pub struct MergeState {
     /// By source partition; see `Tally::current_at_ms`.
     #[serde(default)]
     pub current_at_ms: Vec<(i32, i64)>,
+    /// See `Merger::source_position`.
+    #[serde(default)]
+    pub source_position: u64,
 }
 
 /// The access of a job's other tasks to a merge task.
@@ -91,6 +100,24 @@ pub struct MergeHandle {
 /// Asks every merge task what it has, once it has applied everything that is in its log now.
 pub async fn states(merges: &[MergeHandle]) -> Result<Vec<MergeState>, JobError> {
     try_join_all(merges.iter().map(MergeHandle::state)).await
+}
+
+/// Waits until one merge task after the other has committed its outputs, and is ready by its state
+/// and those before it. Stages are in the order of their partitions, so whatever the first stage
+/// had in its logs has then passed all of them.
+pub async fn written_states(
+    merges: &[MergeHandle],
+    is_ready: impl Fn(&[MergeState], &MergeState) -> bool,
+) -> Result<Vec<MergeState>, JobError> {
+    let mut found = Vec::new();
+    while let Some(merge) = merges.get(found.len()) {
+        let state = merge.state().await?;
+        match state.is_written && is_ready(&found, &state) {
+            true => found.push(state),
+            false => tokio::time::sleep(LOOK_INTERVAL).await,
+        }
+    }
+    Ok(found)
 }
 
 impl MergeHandle {
@@ -118,6 +145,8 @@ impl MergeSetup {
         stop: watch::Receiver<bool>,
     ) -> MergeTask {
         let (spec, schema) = (&self.spec, self.schema_id.zip(job.plan.avro.clone()));
+        let targets = targets(spec, &job.plan, self.partition);
+        let later = later_stages(&job.plan, spec.internal.partitions);
         MergeTask {
             plan: Arc::clone(&job.plan),
             internal_partition: self.partition,
@@ -129,7 +158,7 @@ impl MergeSetup {
             result_schema: schema.map(|(id, avro)| ResultSchema { id, avro }),
             first_producer_id: spec.first_producer_id,
             config: MergerConfig {
-                targets: logs.targets,
+                targets: targets.len().max(1),
                 ..job.config.merger
             },
             cluster: Arc::clone(&job.cluster),
@@ -137,10 +166,9 @@ impl MergeSetup {
             clock: Arc::clone(&job.config.clock),
             limits: spec.limits,
             broker_id: job.config.broker_id,
-            later_partitions: match self.partition {
-                0 => spec.version.partitions..spec.derived.partitions,
-                _ => 0..0,
-            },
+            targets,
+            exchange_logs: logs.exchanges,
+            is_later_stage: later.contains(&self.partition),
             links,
             requests,
             questions,
@@ -152,26 +180,32 @@ impl MergeSetup {
 impl MergeLinks {
     pub fn new(
         spec: &JobSpec,
+        plan: &Plan,
         status: Arc<StatusCell>,
         derived_times: Arc<DerivedTimes>,
     ) -> MergeLinks {
+        let no_times =
+            || watch::channel(vec![None; spec.internal.partitions.unsigned_abs() as usize]).0;
         MergeLinks {
             pauses: Arc::new(Pauses::new(spec.name.clone(), Arc::clone(&status))),
             status,
             applied: Arc::default(),
-            awaited: watch::channel(vec![None; spec.internal.partitions.unsigned_abs() as usize]).0,
-            next_final: watch::channel(None).0,
+            awaited: no_times(),
+            next_final: no_times(),
+            times: Arc::new(WriterTimes::new(spec, plan, Arc::clone(&derived_times))),
             derived_times,
             refusals: watch::channel(0).0,
             published: Arc::default(),
         }
     }
 
-    pub fn set_awaited(&self, partition: i32, time: Option<i64>) {
-        self.awaited.send_if_modified(|awaited| {
-            let own = awaited.get_mut(partition.unsigned_abs() as usize);
-            own.is_some_and(|own| std::mem::replace(own, time) != time)
-        });
+    pub fn set_awaited(&self, partition: i32, next_due: Option<i64>, next_final: Option<i64>) {
+        for (times, time) in [(&self.awaited, next_due), (&self.next_final, next_final)] {
+            times.send_if_modified(|times| {
+                let own = times.get_mut(partition.unsigned_abs() as usize);
+                own.is_some_and(|own| std::mem::replace(own, time) != time)
+            });
+        }
     }
 
     pub fn note_refusal(&self) {

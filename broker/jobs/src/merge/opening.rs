@@ -1,9 +1,10 @@
-//! Opens the logs of a job's topics, once their partitions have leaders.
+//! Says which logs each merge task uses, and opens them once their partitions have leaders.
 
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use streamgauge_aggregator::layout::Layout;
 use streamgauge_aggregator::plan::Plan;
 use streamgauge_process::logging;
 use tokio::sync::Notify;
@@ -23,45 +24,81 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 /// take less.
 const LEADER_PATIENCE: Duration = Duration::from_secs(1);
 
-/// The logs that the merge tasks of some internal partitions use.
+/// The internal partitions after the first stage. They get exchanges, and nothing from combine.
+pub fn later_stages(plan: &Plan, partitions: i32) -> Range<i32> {
+    plan.layout().map_or(partitions, Layout::sources)..partitions
+}
+
+/// The derived partitions to which an internal partition writes.
+pub fn targets(spec: &JobSpec, plan: &Plan, partition: i32) -> Range<i32> {
+    let (first_writer, writes_own) = match plan.layout() {
+        Some(layout) => (layout.writers().start, plan.writes_own_partition()),
+        None => (0, plan.is_partitioned() || spec.internal.partitions > 1),
+    };
+    match partition - first_writer {
+        ..0 => 0..0,
+        own if writes_own => own..own + 1,
+        _ => 0..spec.version.partitions,
+    }
+}
+
+/// The internal partitions to which an internal partition may send exchanges.
+fn receivers(plan: &Plan, partition: i32) -> Range<i32> {
+    plan.layout().map_or(0..0, |layout| {
+        layout.range(layout.stage_of(partition)).end..layout.partitions()
+    })
+}
+
+/// The logs that the merge tasks of a job use.
 pub struct JobLogs {
-    partitions: Range<i32>,
-    /// False if a single internal partition writes to all derived ones.
-    is_partitioned: bool,
     pub internals: Vec<Arc<dyn JobLog>>,
     derived: Vec<Arc<dyn JobLog>>,
-    late: Vec<Arc<dyn JobLog>>,
-    dead_letter: Vec<Arc<dyn JobLog>>,
+    sides: SideLogs,
 }
+
+/// The logs for late records and for dead letters.
+type SideLogs = [Vec<Arc<dyn JobLog>>; 2];
 
 impl JobLogs {
     pub fn all(&self) -> impl Iterator<Item = &Arc<dyn JobLog>> {
-        [
-            &self.internals,
-            &self.derived,
-            &self.late,
-            &self.dead_letter,
-        ]
-        .into_iter()
-        .flatten()
+        let logs = [&self.internals, &self.derived].into_iter();
+        logs.chain(&self.sides).flatten()
     }
 
-    pub fn of_merge(&self, partition: i32) -> Result<MergeLogs, JobError> {
-        let [at, index] = [partition - self.partitions.start, partition]
-            .map(|number| number.unsigned_abs() as usize);
-        let results = match self.is_partitioned {
-            true => self.derived.get(at..=at).unwrap_or_default(),
-            false => &self.derived,
+    pub fn of_merge(&self, setup: &MergeSetup, plan: &Plan) -> Result<MergeLogs, JobError> {
+        let some = |logs: &[Arc<dyn JobLog>], partitions: Range<i32>| {
+            let [from, to] = [partitions.start, partitions.end].map(i32::unsigned_abs);
+            let logs = logs.get(from as usize..to as usize).map(<[_]>::to_vec);
+            logs.ok_or_else(|| {
+                let reason = "the derived topic has fewer partitions than its internal topic";
+                JobError::Permanent(reason.to_owned())
+            })
         };
-        Ok(MergeLogs {
-            internal: Arc::clone(&self.internals[at]),
-            outputs: output_logs(
-                results,
-                shared(&self.late, index),
-                shared(&self.dead_letter, index),
-            )?,
-            targets: results.len(),
-        })
+        let partition = setup.partition;
+        Ok(merge_logs(
+            setup,
+            plan,
+            Arc::clone(&self.internals[partition.unsigned_abs() as usize]),
+            &some(&self.derived, targets(&setup.spec, plan, partition))?,
+            some(&self.internals, receivers(plan, partition))?,
+            &self.sides,
+        ))
+    }
+}
+
+fn merge_logs(
+    setup: &MergeSetup,
+    plan: &Plan,
+    internal: Arc<dyn JobLog>,
+    results: &[Arc<dyn JobLog>],
+    exchanges: Vec<Arc<dyn JobLog>>,
+    [late, dead_letter]: &SideLogs,
+) -> MergeLogs {
+    let index = setup.partition.unsigned_abs() as usize;
+    MergeLogs {
+        internal,
+        outputs: output_logs(results, shared(late, index), shared(dead_letter, index)),
+        exchanges: receivers(plan, setup.partition).zip(exchanges).collect(),
     }
 }
 
@@ -84,34 +121,39 @@ pub struct Opening<'a> {
 }
 
 impl Opening<'_> {
+    /// Opens only the logs of one merge task.
     pub async fn merge_logs(&self, setup: &MergeSetup, plan: &Plan) -> Result<MergeLogs, JobError> {
-        let logs = self.job_logs(&setup.spec, plan, setup.partition..setup.partition + 1);
-        logs.await?.of_merge(setup.partition)
+        let (spec, partition) = (&setup.spec, setup.partition);
+        let name = spec.internal_name();
+        let internal = self.log(&name, spec.internal, partition).await?;
+        let results = self.some_logs(&spec.name, spec.derived, targets(spec, plan, partition));
+        let results = results.await?;
+        let exchanges = self.some_logs(&name, spec.internal, receivers(plan, partition));
+        let exchanges = exchanges.await?;
+        let sides = self.sides(spec, plan).await?;
+        Ok(merge_logs(
+            setup, plan, internal, &results, exchanges, &sides,
+        ))
     }
 
     pub async fn job_logs(
         &self,
         spec: &JobSpec,
         plan: &Plan,
-        partitions: Range<i32>,
+        internals: Vec<Arc<dyn JobLog>>,
     ) -> Result<JobLogs, JobError> {
-        let is_partitioned = plan.is_partitioned() || spec.internal.partitions > 1;
-        let of_results = match is_partitioned {
-            true => partitions.clone(),
-            false => 0..spec.version.partitions,
-        };
+        let written = targets(spec, plan, spec.internal.partitions - 1).end;
         Ok(JobLogs {
-            internals: self
-                .some_logs(&spec.internal_name(), spec.internal, partitions.clone())
-                .await?,
-            derived: self.some_logs(&spec.name, spec.derived, of_results).await?,
-            late: self.side_logs(&plan.late_topic, spec.late).await?,
-            dead_letter: self
-                .side_logs(&plan.dead_letter_topic, spec.dead_letter)
-                .await?,
-            partitions,
-            is_partitioned,
+            internals,
+            derived: self.some_logs(&spec.name, spec.derived, 0..written).await?,
+            sides: self.sides(spec, plan).await?,
         })
+    }
+
+    async fn sides(&self, spec: &JobSpec, plan: &Plan) -> Result<SideLogs, JobError> {
+        let late = self.side_logs(&plan.late_topic, spec.late).await?;
+        let dead_letter = self.side_logs(&plan.dead_letter_topic, spec.dead_letter);
+        Ok([late, dead_letter.await?])
     }
 
     /// The logs of the topic for late records or dead letters, if the job has one.
@@ -143,15 +185,24 @@ impl Opening<'_> {
     ) -> Result<Vec<Arc<dyn JobLog>>, JobError> {
         let mut logs = Vec::new();
         for partition in partitions {
-            let log = self.cluster.log(topic.topic_id, partition).ok_or_else(|| {
-                JobError::Retry(format!(
-                    "partition {partition} of topic '{name}' is offline"
-                ))
-            })?;
-            self.wait_for_leader(&*log, name, partition).await?;
-            logs.push(log);
+            logs.push(self.log(name, topic, partition).await?);
         }
         Ok(logs)
+    }
+
+    async fn log(
+        &self,
+        name: &str,
+        topic: TopicInfo,
+        partition: i32,
+    ) -> Result<Arc<dyn JobLog>, JobError> {
+        let log = self.cluster.log(topic.topic_id, partition).ok_or_else(|| {
+            JobError::Retry(format!(
+                "partition {partition} of topic '{name}' is offline"
+            ))
+        })?;
+        self.wait_for_leader(&*log, name, partition).await?;
+        Ok(log)
     }
 
     async fn wait_for_leader(

@@ -32,13 +32,14 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesOrdered, StreamExt};
 use streamgauge_aggregator::decode::Row;
 use streamgauge_aggregator::flow::split_source;
-use streamgauge_aggregator::merge::{LateRecord, Merger, Outputs};
+use streamgauge_aggregator::merge::{ExchangeBatch, LateRecord, Merger, Outputs};
 use streamgauge_aggregator::partial::SourceRecord;
 use streamgauge_aggregator::plan::Plan;
 use streamgauge_cluster::cluster::job_versions::OUTPUT_KINDS;
 use streamgauge_protocol::batch::{BatchBuilder, BatchIter, Header};
 use tokio::time::Instant;
 
+use super::exchange::{Exchange, ExchangeLogs};
 use crate::error::JobError;
 use crate::partitions::log::{JobLog, LogError};
 use crate::source::schemas::ResultSchema;
@@ -75,28 +76,21 @@ pub struct OutputLogs {
 }
 
 /// The logs of an internal partition's outputs, each in its *place*: first one for each kind, then
-/// those of further results. A job with a single internal partition writes results to all derived
-/// partitions, with the same producer id.
+/// those of further results. A task writes to all its derived partitions with the same producer id.
+/// A stage before the last has no results.
 pub fn output_logs(
     results: &[Arc<dyn JobLog>],
     late: Option<OutputLogs>,
     dead_letters: Option<OutputLogs>,
-) -> Result<Vec<Option<OutputLogs>>, JobError> {
+) -> Vec<Option<OutputLogs>> {
     let mut results = results.iter().map(|log| {
         Some(OutputLogs {
             target: Arc::clone(log),
             others: Vec::new(),
         })
     });
-    let first = results.next().ok_or_else(|| {
-        JobError::Permanent(
-            "the derived topic has fewer partitions than its internal topic".to_owned(),
-        )
-    })?;
-    Ok([first, late, dead_letters]
-        .into_iter()
-        .chain(results)
-        .collect())
+    let first = [results.next().flatten(), late, dead_letters];
+    first.into_iter().chain(results).collect()
 }
 
 /// The number of a merger's outputs so far, by place.
@@ -129,6 +123,7 @@ pub struct OutputWriter {
     /// The number of batches that have been committed.
     answered: i64,
     schema: Option<ResultSchema>,
+    exchange: Exchange,
 }
 
 struct Target {
@@ -147,8 +142,13 @@ struct Target {
 
 /// A batch that was sent.
 struct Sent {
-    place: usize,
+    to: Destination,
     bytes: usize,
+}
+
+enum Destination {
+    Place(usize),
+    Exchange { receiver: i32, offset: i64 },
 }
 
 impl OutputWriter {
@@ -227,12 +227,37 @@ impl OutputWriter {
             in_flight_bytes: 0,
             answered: 0,
             schema: None,
+            exchange: Exchange::default(),
         })
     }
 
     /// With a schema, results are written in Avro.
     pub(super) fn with_schema(self, schema: Option<ResultSchema>) -> OutputWriter {
         OutputWriter { schema, ..self }
+    }
+
+    pub(super) fn with_exchange(self, logs: ExchangeLogs) -> OutputWriter {
+        let exchange = Exchange::new(logs);
+        OutputWriter { exchange, ..self }
+    }
+
+    /// Sends rows to a later stage. They count as outputs until they are committed.
+    pub(super) fn send_exchange(
+        &mut self,
+        batch: &ExchangeBatch,
+        result_bytes_max: usize,
+        now_ms: i64,
+    ) -> Result<(), JobError> {
+        let receiver = batch.internal_partition;
+        for (bytes, answer) in self.exchange.append(batch, result_bytes_max, now_ms)? {
+            self.in_flight_bytes += bytes;
+            self.in_flight.push_back(Box::pin(async move {
+                let offset = answer.await?;
+                let to = Destination::Exchange { receiver, offset };
+                Ok(Sent { to, bytes })
+            }));
+        }
+        Ok(())
     }
 
     /// Sends the outputs that the logs do not have.
@@ -309,11 +334,17 @@ impl OutputWriter {
                 answer.map_err(|error| JobError::retry("outputs cannot be appended", error))?;
             self.in_flight_bytes = self.in_flight_bytes.saturating_sub(sent.bytes);
             self.answered += 1;
-            if let Some(target) = self.targets[sent.place].as_mut() {
+            let place = match sent.to {
+                Destination::Place(place) => place,
+                Destination::Exchange { receiver, offset } => {
+                    return self.exchange.note_committed(receiver, offset);
+                }
+            };
+            if let Some(target) = self.targets[place].as_mut() {
                 target.batches -= 1;
                 target.known_at = Some(Instant::now());
             }
-            self.send_waiting(sent.place);
+            self.send_waiting(place);
         }
         Ok(())
     }
@@ -408,7 +439,8 @@ impl OutputWriter {
             let answer = target.log.append(batch);
             target.batches += 1;
             self.in_flight.push_back(Box::pin(async move {
-                answer.await.map(|_| Sent { place, bytes })
+                let to = Destination::Place(place);
+                answer.await.map(|_| Sent { to, bytes })
             }));
         }
     }

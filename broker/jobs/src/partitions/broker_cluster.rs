@@ -530,6 +530,10 @@ impl JobCluster for BrokerCluster {
         self.may_write(Format::Planner)
     }
 
+    fn may_lay_out(&self) -> bool {
+        self.may_write(Format::Stages)
+    }
+
     fn is_compacted(&self, topic: &str) -> bool {
         self.topic_config(topic)
             .is_some_and(|config| config.cleanup_policy.compact)

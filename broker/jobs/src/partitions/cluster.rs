@@ -146,6 +146,11 @@ pub trait JobCluster: Send + Sync + 'static {
         false
     }
 
+    /// True if all brokers can run a job in stages.
+    fn may_lay_out(&self) -> bool {
+        false
+    }
+
     /// True if the topic's `cleanup.policy` has `compact`.
     fn is_compacted(&self, _topic: &str) -> bool {
         false

@@ -125,7 +125,7 @@ impl Delegation {
                 continue;
             }
             let mut partitions = worker.partitions.clone();
-            partitions.retain(|partition| combiner.may_delegate(*partition));
+            partitions.retain(|it| combiner.may_delegate(*it) && times.may_delegate(*it));
             let lag_of = |partition: &i32| {
                 Some(
                     (sources.get(partition)?.stable_offset() - combiner.next_offset(*partition)?)

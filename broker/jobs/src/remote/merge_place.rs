@@ -9,12 +9,14 @@ use std::time::Duration;
 
 use streamgauge_process::logging;
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::Instant;
 
 use super::guest::merge::{HELD, MergeAnswer, MergeNews, MergeRequest};
 use super::guest::{self, Request};
 use crate::error::JobError;
 use crate::merge::merge_links::{MergeLinks, MergeLogs, MergeSetup, MergeState};
 use crate::spec::JobContext;
+use crate::status::JobStatus;
 
 /// How often to check which broker leads the partition.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
@@ -174,7 +176,7 @@ impl MergePlace {
         loop {
             let held = self.job.cluster.hold_question();
             if held.is_none() {
-                tokio::time::sleep(RETRY_DELAY).await;
+                self.await_change().await;
             }
             match self
                 .ask(
@@ -202,6 +204,22 @@ impl MergePlace {
         }
     }
 
+    /// Paces the questions that cannot be held. An idle task is asked once a second.
+    async fn await_change(&self) {
+        let is_idle = || {
+            let progress =
+                |job: &mut JobStatus| Some(job.merges.get(&self.setup.partition)?.progress);
+            let progress = self.links.status.update(progress);
+            self.links.applied.load(Ordering::Acquire) >= self.logs.internal.high_watermark()
+                && progress.is_some_and(|it| it.batches_committed == it.batches_sent)
+        };
+        let began = Instant::now();
+        tokio::time::sleep(RETRY_DELAY).await;
+        while is_idle() && began.elapsed() < HELD {
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+    }
+
     /// Passes on questions about the state. The asker repeats one that gets no answer.
     async fn pass_on(&self, broker: i32, id: u64, requests: &mut Requests) {
         while let Some(reply) = requests.recv().await {
@@ -216,11 +234,12 @@ impl MergePlace {
     fn take(&self, news: MergeNews) {
         let (links, partition) = (&self.links, self.setup.partition);
         links.applied.store(news.applied, Ordering::Release);
-        links.set_awaited(partition, news.awaited);
+        links.set_awaited(partition, news.awaited, news.next_final);
         links.pauses.set(partition, news.pause);
-        if let Some(time) = news.time {
-            links.derived_times.report(partition, time);
-        }
+        let own = news.time.map(|time| (partition, time));
+        links
+            .times
+            .report(partition, own.into_iter().chain(news.times));
         if let Some(ledger) = news.ledger {
             links.status.set_ledger(partition, ledger);
         }

@@ -18,6 +18,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use streamgauge_aggregator::combine::{CombineError, Combiner};
 use streamgauge_aggregator::flow::{source_id, split_source};
 use streamgauge_aggregator::plan::Plan;
+use streamgauge_aggregator::watermark::UNORDERED;
 use streamgauge_replica::shard::derived_times::DerivedTime;
 use streamgauge_replica::shard::event::TimeBound;
 
@@ -47,6 +48,13 @@ pub enum SourceTime {
         /// How far its results lie behind earlier ones, at most.
         disorder_ms: i64,
         /// How far they may lie behind what the job tells.
+        slack_ms: i64,
+    },
+    /// Several tasks of that job write to each partition, and the event time is a field that need
+    /// not be the result's time. The watermark follows the records, but not past that job's.
+    Interleaved {
+        job: Arc<dyn JobLog>,
+        /// The bound on out-of-orderness.
         slack_ms: i64,
     },
     /// The same job, for alerts.
@@ -164,10 +172,16 @@ impl SourceTimes {
         self.partitions
             .get(&partition)
             .is_some_and(|state| match state.time {
-                SourceTime::Records => true,
+                SourceTime::Records | SourceTime::Interleaved { .. } => true,
                 SourceTime::Append | SourceTime::Processing | SourceTime::Reports(_) => false,
                 SourceTime::Results { .. } => state.is_quiet,
             })
+    }
+
+    /// False if the partition's watermark needs event times that a digest does not have.
+    pub fn may_delegate(&self, partition: i32) -> bool {
+        let time = self.partitions.get(&partition).map(|state| &state.time);
+        !matches!(time, Some(SourceTime::Interleaved { .. }))
     }
 
     /// Why a partition's time is not known, if somebody was asked in vain.
@@ -203,6 +217,7 @@ impl SourceTimes {
             (SourceTime::Results { disorder_ms, .. }, _) => {
                 combiner.set_disorder(partition, *disorder_ms)
             }
+            (SourceTime::Interleaved { .. }, _) => combiner.set_disorder(partition, UNORDERED),
             _ => {}
         }
         Ok(())
@@ -256,6 +271,7 @@ impl SourceTimes {
             watermarks.into_iter().zip(self.partitions.values_mut())
         {
             let next_offset = combiner.next_offset(partition).unwrap_or(0);
+            let newest_ms = combiner.newest_ms(partition);
             if let Some(promise) = state
                 .promise
                 .take_if(|promise| next_offset >= promise.end_offset)
@@ -264,6 +280,10 @@ impl SourceTimes {
                     // The leader's clock may be wrong. The watermark never goes back, so it must
                     // not go further than somebody needs.
                     SourceTime::Append => promise.time_ms.min(now_ms.max(state.wanted_ms)),
+                    SourceTime::Interleaved { slack_ms, .. } => {
+                        let of_records = newest_ms.saturating_sub(slack_ms).saturating_sub(1);
+                        promise.time_ms.min(of_records)
+                    }
                     _ => promise.time_ms,
                 };
                 combiner.advance_watermark(partition, time_ms)?;
@@ -282,7 +302,15 @@ impl SourceTimes {
                 state.note_clock(watermark.saturating_add(1), now_ms, false);
             }
             state.forget_slow_clock(now_ms);
-            let clock_ms = now_ms.saturating_add(state.ahead_ms);
+            let clock_ms = match state.time {
+                // These records do not move the watermark, and may be ahead of the clock.
+                SourceTime::Interleaved { .. }
+                | SourceTime::Results {
+                    disorder_ms: UNORDERED,
+                    ..
+                } => now_ms.max(newest_ms.saturating_add(1)),
+                _ => now_ms.saturating_add(state.ahead_ms),
+            };
             let to_come = || targets.iter().filter(|target| **target > watermark);
             if let Some(next) = to_come().filter(|target| **target >= clock_ms).min() {
                 call_again(next.saturating_add(1).saturating_sub(state.ahead_ms));
@@ -310,8 +338,10 @@ impl SourceTimes {
                 // the job.
                 SourceTime::Append if next_offset < source.high_watermark() => continue,
                 SourceTime::Append => of_appends(source.time_bound(*wanted_ms)),
-                SourceTime::Results { job, slack_ms, .. } => {
-                    let wanted_ms = wanted_ms.saturating_add(*slack_ms);
+                SourceTime::Results { job, slack_ms, .. }
+                | SourceTime::Interleaved { job, slack_ms } => {
+                    // The other job keeps only the latest wish, which its clock must reach.
+                    let wanted_ms = now_ms.min(*wanted_ms).saturating_add(*slack_ms);
                     of_results(
                         job.derived_time(split_source(partition).1, wanted_ms),
                         *slack_ms,

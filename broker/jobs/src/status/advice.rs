@@ -77,6 +77,15 @@ fn on_sources(job: &JobStatus) -> impl Iterator<Item = String> {
     [unled, in_transaction, holding].into_iter().flatten()
 }
 
+/// The advice for a job that runs with another parallelism than it declares.
+pub(super) fn on_parallelism(plan: &Plan, declared: i32) -> String {
+    format!(
+        "The parallelism of {declared} takes effect with the job's next version, because the state \
+         of each key stays in its partition. To begin one: streamgauge job reset {} --from POSITION",
+        plan.topic
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use streamgauge_aggregator::check::compile;

@@ -38,7 +38,7 @@ use streamgauge_cluster::controller::job_gaps::JobGaps;
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
 
 use crate::account::{Books, Ledger, missed_warning};
-use crate::status::advice::{advice, on_lost_records};
+use crate::status::advice::{advice, on_lost_records, on_parallelism};
 use crate::status::limits::LimitStatus;
 use crate::status::progress::{MergeProgress, Progress, Sample, Tracker};
 use crate::status::reminder::{Reminder, Reminding};
@@ -104,7 +104,7 @@ pub struct JobStatus {
     pub last_failure: Option<Failure>,
     /// By source partition.
     pub sources: BTreeMap<i32, SourceStatus>,
-    /// By internal partition; the derived partition has the same number.
+    /// By internal partition.
     pub merges: BTreeMap<i32, MergeStatus>,
     pub combine: CombineStatus,
     /// What became of the offsets of all source partitions. `None` while the job does not read.
@@ -459,11 +459,22 @@ struct Kept {
     health: Health,
     books: Books,
     tracker: Tracker,
+    /// A declared parallelism that only the next version will have.
+    pending_parallelism: Option<i32>,
+}
+
+impl Kept {
+    fn settle_books(&mut self) {
+        let merges = &self.status.merges;
+        self.books
+            .settle(|it| Some(merges.get(&it)?.progress.source_position));
+    }
 }
 
 impl StatusCell {
     pub fn read(&self) -> JobStatus {
         self.change(|kept| {
+            kept.settle_books();
             let mut status = kept.status.clone();
             if let Some(Askable { plan, .. }) = &kept.askable {
                 status.warnings = kept.health.warnings(&status, plan);
@@ -485,6 +496,10 @@ impl StatusCell {
                 status.reported_at_ms = clock::now_ms();
                 let lost = on_lost_records(&status, plan);
                 status.advice.splice(..0, lost);
+                let pending = kept.pending_parallelism;
+                status
+                    .advice
+                    .extend(pending.map(|count| on_parallelism(plan, count)));
             }
             let mut progress = kept.tracker.progress(plan, clock::steady_ms());
             kept.health.report_causes(&mut progress);
@@ -498,9 +513,17 @@ impl StatusCell {
     }
 
     pub(super) fn set_ledger(&self, internal_partition: i32, ledger: Ledger) {
-        if self.books(|books| books.set_ledger(internal_partition, ledger)) {
+        let has_missed = self.change(|kept| {
+            kept.settle_books();
+            kept.books.set_ledger(internal_partition, ledger)
+        });
+        if has_missed {
             self.missed_more.notify_one();
         }
+    }
+
+    pub(super) fn set_pending_parallelism(&self, count: Option<i32>) {
+        self.change(|kept| kept.pending_parallelism = count);
     }
 
     /// Resolves once a ledger has missed more since the last call.

@@ -79,6 +79,12 @@ pub struct MergeProgress {
     pub failures: Failures,
     pub conditions: Conditions,
     pub change_faults: ChangeFaults,
+    /// The task's stage, from 0 on.
+    pub stage: usize,
+    /// The sum of the source offsets whose records have reached the task and were processed.
+    pub source_position: u64,
+    /// The size of the rows that wait for the slower tasks of earlier stages.
+    pub exchange_bytes: usize,
 }
 
 impl MergeProgress {
@@ -91,6 +97,9 @@ impl MergeProgress {
             failures: merger.failures(),
             conditions: Conditions::of(merger),
             change_faults: merger.change_faults(),
+            stage: 0,
+            source_position: merger.source_position(),
+            exchange_bytes: merger.exchange_bytes(),
         }
     }
 }
@@ -196,6 +205,7 @@ impl Tracker {
             let outputs = Cursor::new(progress.batches_committed, progress.batches_sent);
             (outputs, "its results cannot be written")
         }));
+        inner.extend(exchanges(status).map(|it| (it, "a later stage waits for an earlier one")));
         let inner_cursors = || inner.iter().map(|(cursor, _)| *cursor);
 
         // An open transaction is no standstill, but the records behind it do wait.
@@ -289,6 +299,16 @@ impl Tracker {
     }
 }
 
+/// All stages as one queue, in source offsets. It shows rows that wait although no log has a lag.
+fn exchanges(status: &JobStatus) -> Option<Cursor> {
+    let positions = |is_later: bool| {
+        let all = status.merges.values().map(|merge| merge.progress);
+        let all = all.filter(move |it| (it.stage > 0) == is_later);
+        all.map(|it| i64::try_from(it.source_position).unwrap_or(i64::MAX))
+    };
+    Some(Cursor::new(positions(true).min()?, positions(false).min()?))
+}
+
 /// The event time up to which nothing is left to emit, and that up to which results are due.
 ///
 /// Records may all be hours old, so while they arrive the wall clock is only an upper bound. The
@@ -374,6 +394,22 @@ mod tests {
         });
         assert_eq!(progress.stalled_ms, Some(40_000));
         assert_eq!(progress.bottleneck, "its merge stage is behind");
+    }
+
+    #[test]
+    fn a_later_stage_that_gets_no_further_stalls_the_job() {
+        let progress = after(40, |second, status| {
+            for (stage, source_position) in [(0, second.unsigned_abs()), (1, 0)] {
+                let merge = status.merges.entry(stage as i32).or_default();
+                (merge.progress.stage, merge.progress.source_position) = (stage, source_position);
+            }
+            source(second, second)
+        });
+        assert_eq!(
+            (progress.stalled_ms, progress.delay_ms),
+            (Some(40_000), 40_000)
+        );
+        assert!(progress.bottleneck.contains("later stage"));
     }
 
     #[test]

@@ -25,7 +25,7 @@ use crate::config::JobsConfig;
 use crate::error::JobError;
 use crate::partitions::cluster::{DerivedTopic, JobCluster, TopicInfo};
 use crate::remote::guest;
-use crate::spec::{JobContext, JobSpec};
+use crate::spec::{JobContext, JobSpec, reset_advice};
 use crate::status::{JobKey, JobState, StatusCell, StatusRegistry};
 
 const RETRY_MIN: Duration = Duration::from_millis(500);
@@ -213,6 +213,7 @@ impl Supervisor {
         job.retry_at = None;
         let plan = job.compiled.plan.clone();
         let source_declaration = job.compiled.source_declaration.clone();
+        let misfit = job.compiled.misfit.clone();
         let status = self.statuses.cell(key);
         let internal = aggregation_topic(&topic.name, version.number);
         job.runs_here = self.cluster.runs_here(&internal);
@@ -238,6 +239,10 @@ impl Supervisor {
         }
         if self.asks_for_replan(key, topic, version).await {
             return;
+        }
+        if let (Ok(plan), Some(misfit)) = (&plan, misfit) {
+            let reason = format!("{misfit}; {}", reset_advice(&topic.name, plan));
+            return self.hold(key, NotYet::Failed(reason), &status);
         }
         let prepared = match plan {
             Ok(plan) => {

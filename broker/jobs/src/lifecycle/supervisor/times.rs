@@ -56,6 +56,16 @@ impl Supervisor {
         // the metadata, after which this is looked at again.
         let internal = self.internal_of(source);
         let is_unsorted = |plan: &Plan| plan.is_stateless() || plan.passes_history_unsorted();
+        // Tasks that write to the same partition may be any length of time apart.
+        let shared = self
+            .plan(source)
+            .filter(|it| it.shares_derived_partitions());
+        if let (None, Some(made_by), Some(internal)) = (disorder_ms, shared, internal)
+            && !made_by.writes_upserts()
+        {
+            let slack_ms = plan.max_out_of_orderness_ms;
+            return Ok(TimeSpec::Interleaved { internal, slack_ms });
+        }
         Ok(match disorder_ms.zip(internal) {
             // Such a job also passes on the records that are behind its watermark.
             Some((_, internal)) if self.plan(source).is_some_and(is_unsorted) => {
@@ -69,6 +79,7 @@ impl Supervisor {
                 slack_ms: lag_ms.unwrap_or(0),
                 internal,
                 disorder_ms: match lag_ms {
+                    _ if shared.is_some() => UNORDERED,
                     Some(_) if !plan.writes_records() && self.is_unordered(source) => UNORDERED,
                     None if plan.reads_as_changelog(source) && self.is_unordered(source) => {
                         UNORDERED

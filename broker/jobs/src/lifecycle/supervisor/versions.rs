@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use streamgauge_aggregator::parallelism::lay_out;
 use streamgauge_aggregator::version::{Duty, Migration, Step, Version};
 use streamgauge_process::logging;
 use streamgauge_replica::space::is_refusal;
@@ -55,7 +56,16 @@ impl Supervisor {
             let reason = format!("the job that makes topic '{source}' has not begun");
             return Err(NotYet::Waiting(reason));
         }
-        match (job.compiled.rebinding.clone(), &job.compiled.appended_table) {
+        // The sources may have been created after the job.
+        let wants_layout = || {
+            let partitions_of = |source: &str| Some(self.cluster.topic(source)?.partitions);
+            self.cluster.may_lay_out()
+                && lay_out(&version.declaration, version.partitions, partitions_of)
+                    != version.declaration
+        };
+        let rebinding = job.compiled.rebinding.clone();
+        let rebinding = rebinding.or_else(|| (may_rebind && wants_layout()).then_some(Ok(())));
+        match (rebinding, &job.compiled.appended_table) {
             (Some(possible), _) if may_rebind => {
                 possible.map_err(NotYet::Waiting)?;
                 let taking = self.cluster.step(topic.topic_id, version, Step::Rebind);

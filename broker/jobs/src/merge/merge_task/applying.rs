@@ -78,8 +78,10 @@ impl Running {
                 result_bytes_max,
                 tallies,
             } = entry
-                && epoch >= self.fence.epoch
+                // The first stage has judged the epoch of what it sends on.
+                && (epoch >= self.fence.epoch || self.task.is_later_stage)
             {
+                self.result_bytes_max = result_bytes_max;
                 self.merger.set_result_bytes_max(result_bytes_max);
                 self.merger
                     .set_relieved(header.base_offset < self.relief_at);
@@ -238,7 +240,9 @@ impl Running {
         };
         self.checkpoints.note_applied(batch.len());
         if is_new && outputs.refused.is_none() {
-            self.bookkeeper.begin(tallies);
+            // An exchange has no tallies, but its rows may turn out late or unreadable.
+            let of_exchange = self.task.is_later_stage.then(Tallies::default);
+            self.bookkeeper.begin(tallies.or(of_exchange));
         }
         if let Some(refusal) = &outputs.refused
             && header.base_offset >= self.live_from
@@ -271,6 +275,10 @@ impl Running {
         {
             let example = RecordExample::from(&BadRecord::from(&dead.letter.record));
             status.note_unreadable(&dead.letter.reason, 1, example);
+        }
+        for batch in self.merger.take_exchanged() {
+            let now_ms = (self.task.clock)();
+            (self.outputs).send_exchange(&batch, self.result_bytes_max, now_ms)?;
         }
         self.outputs.send(outputs)
     }

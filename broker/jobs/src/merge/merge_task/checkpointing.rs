@@ -77,7 +77,8 @@ impl Running {
             checkpoint.as_ref(),
         )
         .await?
-        .with_schema(task.result_schema.clone());
+        .with_schema(task.result_schema.clone())
+        .with_exchange(task.exchange_logs.clone());
         let position = merger.next_offset();
         let ledger = checkpoint.as_ref().map(|it| it.ledger.clone());
         let mut bookkeeper = Bookkeeper::new(ledger.unwrap_or_default());
@@ -90,6 +91,7 @@ impl Running {
         merger.set_limits(task.limits);
         Ok(Running {
             fence,
+            result_bytes_max: usize::MAX,
             live_from: task.log.stable_offset(),
             merger,
             outputs,

@@ -19,6 +19,7 @@ use streamgauge_aggregator::plan::Plan;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
+use super::exchange::ExchangeLogs;
 use super::merge_links::{MergeLinks, MergeState};
 use super::output::{OutputLogs, OutputWriter};
 use crate::account::Bookkeeper;
@@ -61,8 +62,11 @@ pub struct MergeTask {
     pub links: MergeLinks,
     pub limits: Limits,
     pub broker_id: i32,
-    /// The task also tells the time of these derived partitions, which only later versions write.
-    pub later_partitions: Range<i32>,
+    /// The derived partitions to which the task writes. Only the last stage has any.
+    pub targets: Range<i32>,
+    pub(super) exchange_logs: ExchangeLogs,
+    /// True if the task gets exchanges, and nothing from combine.
+    pub is_later_stage: bool,
     pub stop: watch::Receiver<bool>,
 }
 
@@ -77,6 +81,8 @@ struct Running {
     /// Batches below this offset are replayed; nobody is notified if they are refused.
     live_from: i64,
     fence: Fence,
+    /// That of the last batch. Exchanges pass it on to the stage that writes the results.
+    result_bytes_max: usize,
     waiting: Vec<(i64, oneshot::Sender<MergeState>)>,
     /// Set while the state is too large for the next batch.
     pause: Option<Pause>,
@@ -180,7 +186,11 @@ impl Running {
                 changed = stop.changed() => if changed.is_err() { return self.finish().await; },
                 Some(reply) = self.task.requests.recv() => {
                     self.waiting.retain(|(_, reply)| !reply.is_closed());
-                    // All appends that combine has had answers for are below this offset.
+                    if self.task.is_later_stage {
+                        // The tasks that append here may run on other brokers.
+                        self.task.log.catch_up().await?;
+                    }
+                    // All appends that have had answers are below this offset.
                     self.waiting.push((self.task.log.appended_end(), reply));
                 }
                 Some(question) = self.task.questions.recv() => {

@@ -38,6 +38,7 @@ impl Running {
                 epoch: self.fence.epoch,
                 is_written: self.outputs.is_drained(),
                 current_at_ms: self.bookkeeper.ledger().current_at_ms(),
+                source_position: self.merger.source_position(),
             };
             drop(reply.send(state));
         }
@@ -51,17 +52,12 @@ impl Running {
         let MergeTask {
             plan,
             internal_partition,
-            config,
+            links,
             ..
         } = &self.task;
-        if plan.sends_events() {
-            self.task
-                .links
-                .set_awaited(*internal_partition, self.merger.next_due());
-            self.task
-                .links
-                .next_final
-                .send_replace(self.merger.next_final());
+        if plan.sends_events() || self.task.is_later_stage {
+            let (next_due, next_final) = (self.merger.next_due(), self.merger.next_final());
+            links.set_awaited(*internal_partition, next_due, next_final);
         }
         // Downstream jobs would take the rows that are still to come for late ones.
         if self.merger.holds_back_rows() {
@@ -72,29 +68,19 @@ impl Running {
             .next_result_ms
             .map_or(i64::MAX, |next| next.saturating_sub(1));
         let delayed = |time_ms: i64| time_ms.saturating_sub(plan.result_delay_ms()).min(time_max);
-        let is_quiet = self.merger.covers().all(|(_, cover)| cover.state.idle);
-        for (partition, target) in (*internal_partition..).zip(0..config.targets) {
-            let Some(end_offset) = self.outputs.results_end(target) else {
-                return;
-            };
+        let is_quiet = self.merger.are_sources_idle();
+        let targets = self.task.targets.clone().enumerate();
+        let times = targets.map_while(|(target, partition)| {
             let time = DerivedTime {
-                end_offset,
+                end_offset: self.outputs.results_end(target)?,
                 time_ms: delayed(plan.late_at(self.merger.watermark())),
                 watermark_ms: delayed(self.merger.watermark()),
                 reported_ms: delayed(self.merger.reported_to()),
                 is_quiet,
             };
-            self.task.links.derived_times.report(partition, time);
-            for later in self.task.later_partitions.clone() {
-                self.task.links.derived_times.report(
-                    later,
-                    DerivedTime {
-                        end_offset: 0,
-                        ..time
-                    },
-                );
-            }
-        }
+            Some((partition, time))
+        });
+        links.times.report(*internal_partition, times);
     }
 
     pub(super) fn publish(&self) {
@@ -126,6 +112,8 @@ impl Running {
             observed: self.merger.observed(),
             progress: MergeProgress::new(&self.merger, self.outputs.batches()),
         };
+        let layout = self.task.plan.layout();
+        status.progress.stage = layout.map_or(0, |it| it.stage_of(self.task.internal_partition));
         self.task.links.status.update(|job| {
             if !self.merger.is_done() {
                 // The merger's times are ahead of its results.

@@ -18,6 +18,7 @@ use crate::account::Ledger;
 use crate::error::JobError;
 use crate::merge::merge_links::{MergeLinks, MergeSetup, MergeState};
 use crate::merge::opening::Opening;
+use crate::merge::writer_times::Times;
 use crate::spec::{JobContext, STOP_TIME_MAX};
 use crate::status::{LateExample, MergeStatus, StatusCell, UnreadableRecords};
 
@@ -51,7 +52,12 @@ pub struct MergeNews {
     pub status: Option<MergeStatus>,
     pub applied: i64,
     pub awaited: Option<i64>,
+    #[serde(default)]
+    pub next_final: Option<i64>,
+    /// That of the derived partition with the task's number. Earlier releases know only this.
     pub time: Option<DerivedTime>,
+    #[serde(default)]
+    pub times: Times,
     pub refusals: u64,
     /// Why the task does not go on.
     pub pause: Option<String>,
@@ -152,7 +158,7 @@ fn start(host: &Host, setup: MergeSetup) -> Result<u64, String> {
     let (requests_tx, requests) = mpsc::channel(4);
     let (ended_tx, ended) = watch::channel(None);
     let guest = Arc::new(Guest {
-        links: MergeLinks::new(&setup.spec, status, Arc::default()),
+        links: MergeLinks::new(&setup.spec, &plan, status, Arc::default()),
         setup,
         requests: requests_tx,
         asked: Notify::new(),
@@ -231,12 +237,17 @@ impl Guest {
     fn news(&self) -> MergeNews {
         let (links, partition) = (&self.links, self.setup.partition);
         let ledger = links.status.books(|books| books.ledger(partition).cloned());
+        let times = links.times.of(partition);
+        let own = times.iter().find(|(derived, _)| *derived == partition);
+        let time = own.map(|(_, time)| *time);
         links.status.update(|status| MergeNews {
             ledger,
             status: status.merges.get(&partition).copied(),
             applied: links.applied.load(Ordering::Acquire),
             awaited: links.awaited.borrow().iter().find_map(|time| *time),
-            time: links.derived_times.ask(partition, i64::MIN),
+            next_final: links.next_final.borrow().iter().find_map(|time| *time),
+            time,
+            times,
             refusals: *links.refusals.borrow(),
             pause: status.reason.clone(),
             unreadable: std::mem::take(&mut status.unreadable),

@@ -127,7 +127,7 @@ impl Host {
             return Ok(Arc::clone(plan));
         }
         plans.retain(|_, (_, used_at)| used_at.elapsed() < PLAN_KEPT_FOR);
-        let plan = Arc::new(compile(topic, declaration)?);
+        let plan = Arc::new(compile(topic, declaration)?.laid_out(declaration)?);
         plans.insert(declaration.to_owned(), (Arc::clone(&plan), Instant::now()));
         Ok(plan)
     }

@@ -1,0 +1,154 @@
+//! Chooses the [layout](Layout) of a version of a job, and keeps it among the version's
+//! [bindings](crate::query::declaration::bindings). The state of each key lies in one partition of
+//! that layout, so a version keeps it whatever becomes of its topics and its declaration.
+
+use super::check::parse;
+use crate::compiled::layout::Layout;
+use crate::compiled::plan::Plan;
+use crate::query::declaration::bindings::{Bindings, BoundLayout};
+
+/// The greatest parallelism of a job that declares none.
+const DEFAULT_MAX: i32 = 16;
+
+/// The text with the layout for a version that begins now, and writes to `targets` derived
+/// partitions. `partitions_of` looks up a source topic.
+pub fn lay_out(text: &str, targets: i32, partitions_of: impl Fn(&str) -> Option<i32>) -> String {
+    let layout = choose(text, targets, partitions_of).map(|layout| BoundLayout {
+        parallelism: layout.parallelism,
+        is_declared: layout.is_declared,
+        targets: layout.targets,
+        stages: layout.stages,
+    });
+    with(layout, text)
+}
+
+fn choose(text: &str, targets: i32, partitions_of: impl Fn(&str) -> Option<i32>) -> Option<Layout> {
+    let job = parse(text).ok().filter(|job| job.rules.is_empty())?;
+    let plan = Plan::compile(&job).ok()?;
+    if let Some(declared) = job.parallelism {
+        return plan.layout_for(declared, true, targets);
+    }
+    let sources = plan.source_topics().into_iter().filter_map(partitions_of);
+    let parallelism = sources.fold(targets, i32::max);
+    // Such a job has a task for each derived partition without a layout.
+    let has_more = targets > DEFAULT_MAX && (plan.is_partitioned() || plan.is_copartitioned());
+    if parallelism <= 1 || has_more {
+        return None;
+    }
+    plan.layout_for(parallelism.min(DEFAULT_MAX), false, targets)
+}
+
+/// `new` with the layout of `old`, or without one if that has none.
+pub fn with_layout_of(old: &str, new: &str) -> String {
+    with(Bindings::of(old).layout, new)
+}
+
+fn with(layout: Option<BoundLayout>, text: &str) -> String {
+    let bindings = Bindings::of(text);
+    match bindings.layout == layout {
+        true => text.to_owned(),
+        false => Bindings { layout, ..bindings }.apply_to(text),
+    }
+}
+
+/// The layout among the bindings of a text.
+pub fn layout_of(text: &str) -> Option<Layout> {
+    let bound = Bindings::of(text).layout?;
+    Some(Layout::new(
+        bound.parallelism,
+        bound.is_declared,
+        bound.targets,
+        bound.stages,
+    ))
+}
+
+impl Plan {
+    /// The plan by which a version runs. `text` is the stored declaration from which this one was
+    /// compiled. A job that takes the revisions of its source has no stages.
+    pub fn laid_out(self, text: &str) -> Result<Plan, String> {
+        match layout_of(text).filter(|_| self.latest.is_none()) {
+            Some(layout) => self.with_layout(&layout),
+            None => Ok(self),
+        }
+    }
+
+    /// The parallelism that `text` declares, if a new version would have other stages by it than
+    /// this plan, which is [laid out](Plan::laid_out) and has that many internal partitions.
+    pub fn pending_parallelism(&self, text: &str, targets: i32, partitions: i32) -> Option<i32> {
+        let job = parse(text).ok().filter(|_| self.latest.is_none())?;
+        let declared = job.parallelism?;
+        let wanted = choose(text, targets, |_| None)?.stages;
+        let is_met = match self.layout() {
+            Some(layout) => layout.stages == wanted,
+            None => wanted == [partitions],
+        };
+        (!is_met).then_some(declared)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::query::declaration::planner;
+    use crate::validation::check::{as_written, compile};
+
+    const TOTALS: &str = "topic: t\nfrom: { topic: s }\ntime: record\ngroup_by: [k]\n\
+                          aggregate: { n: count(*) }\n";
+
+    fn partitions(text: &str, targets: i32, sources: Option<i32>) -> Option<i32> {
+        let bound = lay_out(text, targets, |_| sources);
+        assert_eq!(as_written(&bound), as_written(text));
+        let plan = compile("t", &bound).unwrap().laid_out(&bound).unwrap();
+        assert_eq!(plan.layout(), layout_of(&bound).as_ref());
+        plan.layout().map(Layout::partitions)
+    }
+
+    #[test]
+    fn the_default_follows_the_widest_topic_up_to_a_limit() {
+        for (targets, sources, expected) in [
+            (1, Some(6), Some(6)),
+            (4, Some(2), Some(4)),
+            (3, None, Some(3)),
+            (1, Some(100), Some(16)),
+            (1, Some(1), None),
+            (32, Some(1), None),
+        ] {
+            assert_eq!(partitions(TOTALS, targets, sources), expected);
+        }
+        assert_eq!(partitions(&planner::marked(TOTALS), 1, Some(6)), None);
+    }
+
+    #[test]
+    fn a_declared_parallelism_counts_in_yaml_and_in_sql() {
+        let script = |count: &str| {
+            format!(
+                "topic: t\nsql: SET 'parallelism.default' = '{count}'; \
+                 SELECT k, COUNT(*) AS n FROM s GROUP BY k"
+            )
+        };
+        let yaml = |count: &str| format!("{TOTALS}parallelism: {count}\n");
+        for text in [yaml("20"), script("20")] {
+            assert_eq!(partitions(&text, 1, Some(6)), Some(20));
+        }
+        // Earlier releases took any value in a script, and none in YAML.
+        for (count, expected) in [("0", 6), ("auto", 6), ("65", 64)] {
+            assert_eq!(partitions(&script(count), 1, Some(6)), Some(expected));
+            assert_eq!(parse(&script(count)).unwrap().warnings.len(), 1);
+            let mistake = parse(&yaml(count)).unwrap_err().to_string();
+            assert!(mistake.contains("from 1 to 64"), "{mistake}");
+        }
+        assert_eq!(parse(&yaml("2")).unwrap().required_level(), 32);
+        assert!(parse(&script("2")).unwrap().required_level() < 32);
+    }
+
+    #[test]
+    fn a_changed_parallelism_waits_for_the_next_version() {
+        let old = lay_out(TOTALS, 1, |_| Some(6));
+        let pending = |count: i32| {
+            let new = with_layout_of(&old, &format!("{TOTALS}parallelism: {count}\n"));
+            let plan = compile("t", &new).unwrap().laid_out(&new).unwrap();
+            plan.pending_parallelism(&new, 1, 6)
+        };
+        assert_eq!([pending(6), pending(8)], [None, Some(8)]);
+    }
+}

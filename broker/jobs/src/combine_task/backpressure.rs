@@ -1,0 +1,36 @@
+//! Stops combine while any stage of the job is behind.
+//!
+//! A merge task never waits for a later stage, whose log takes all that it sends. Only combine
+//! waits, so the stages cannot block each other.
+
+use std::sync::atomic::Ordering;
+
+use super::CombineTask;
+use crate::status::progress::Cursor;
+
+/// Reading pauses while a merge task is this many internal records behind.
+const MERGE_LAG_MAX: i64 = 8192;
+/// The same while a task holds this many bytes of rows that wait for its slower senders.
+const EXCHANGE_BYTES_MAX: usize = 32 << 20;
+
+impl CombineTask {
+    /// The position of each merge task in its log, by internal partition.
+    pub(super) fn merge_cursors(&self) -> impl Iterator<Item = Cursor> {
+        let later = self.later.iter().map(|(log, merge)| (log, merge));
+        let all = self.internals.iter().zip(&self.merges).chain(later);
+        all.map(|(log, it)| Cursor::new(it.applied.load(Ordering::Acquire), log.high_watermark()))
+    }
+
+    pub(super) fn is_merge_behind(&self) -> bool {
+        let lags = self.merge_cursors();
+        let lag = lags.map(|it| it.end.saturating_sub(it.position)).max();
+        let holds_rows = || {
+            self.status.update(|status| {
+                let mut merges = status.merges.values();
+                merges.any(|merge| merge.progress.exchange_bytes > EXCHANGE_BYTES_MAX)
+            })
+        };
+        // Once all logs are applied, only combine's next batches can release the waiting rows.
+        lag > Some(MERGE_LAG_MAX) || lag > Some(0) && !self.later.is_empty() && holds_rows()
+    }
+}
