@@ -34,6 +34,7 @@ for bug in "${bugs[@]}"; do
   git checkout --quiet .
   git apply "$patches/$bug.patch"
   case $bug in
+    jobs/stages-*) target=(-p streamgauge-jobs --lib) filter=tests::stages ;;
     jobs/*) target=(-p streamgauge-jobs --lib) filter=tests::trees ;;
     groups/*) target=(-p streamgauge-coordinators --lib) filter=consumer::simulation ;;
     alerts/*) target=(--workspace --test simulation-brokers) filter=receivers_hear ;;

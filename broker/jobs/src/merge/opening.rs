@@ -33,7 +33,7 @@ pub fn later_stages(plan: &Plan, partitions: i32) -> Range<i32> {
 pub fn targets(spec: &JobSpec, plan: &Plan, partition: i32) -> Range<i32> {
     let (first_writer, writes_own) = match plan.layout() {
         Some(layout) => (layout.writers().start, plan.writes_own_partition()),
-        None => (0, plan.is_partitioned() || spec.internal.partitions > 1),
+        None => (0, spec.internal.partitions > 1),
     };
     match partition - first_writer {
         ..0 => 0..0,

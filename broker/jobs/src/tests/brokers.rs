@@ -89,9 +89,13 @@ impl Lives {
 
     /// The status of the job at its home, if it runs.
     pub(super) fn running(&self) -> Option<JobStatus> {
+        self.running_job("sums")
+    }
+
+    pub(super) fn running_job(&self, topic: &str) -> Option<JobStatus> {
         let lives = self.lives.iter().filter(|life| life.running.is_some());
         lives
-            .filter_map(|life| life.statuses.job("sums"))
+            .filter_map(|life| life.statuses.job(topic))
             .find(|job| job.state == JobState::Running)
     }
 

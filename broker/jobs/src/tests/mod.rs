@@ -9,6 +9,7 @@ mod history;
 mod limits;
 mod memory_brokers;
 mod schemas;
+mod stages;
 mod state;
 mod status;
 mod times;
@@ -22,6 +23,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use streamgauge_aggregator::merge::MergerConfig;
+use streamgauge_aggregator::parallelism::layout_of;
 use streamgauge_protocol::batch::{BatchBuilder, RecordView};
 use streamgauge_protocol::compression::Compression;
 use tokio::sync::watch;
@@ -29,6 +31,7 @@ use tokio::sync::watch;
 use super::status::{JobState, JobStatus, StatusRegistry};
 use crate::config::JobsConfig;
 use crate::lifecycle::supervisor::supervise;
+use crate::partitions::cluster::JobCluster;
 use crate::partitions::log::JobLog;
 use crate::state::checkpoint::CheckpointPolicy;
 use crate::test_util::Random;
@@ -188,7 +191,9 @@ impl World {
         self.cluster.crash.arm_failure(0);
         self.close();
         let target = self.time_ms - 300 - 1;
-        let partitions = self.cluster.partitions("sums").len();
+        let derived = self.cluster.derived_topic("sums").unwrap();
+        let partitions = layout_of(&derived.declaration).map(|it| it.partitions());
+        let partitions = partitions.unwrap_or(derived.partitions) as usize;
         let cluster = Arc::clone(&self.cluster);
         self.live(|statuses, stop, supervisor| async move {
             wait_until(

@@ -7,6 +7,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use streamgauge_aggregator::binding::bind;
 use streamgauge_aggregator::check::SourceTopic;
+use streamgauge_aggregator::parallelism::lay_out;
 use streamgauge_aggregator::version::{Begin, Position};
 use streamgauge_protocol::batch::BatchBuilder;
 
@@ -28,26 +29,27 @@ const KEYS: u64 = 4;
 
 /// What was sent: the events in the order of their times, and the current prices.
 #[derive(Default)]
-struct Sent {
-    events: Vec<Event>,
+pub(super) struct Sent {
+    pub events: Vec<Event>,
     prices: BTreeMap<u64, u64>,
 }
 
 #[derive(Clone, Copy)]
-struct Event {
-    ms: i64,
-    k: u64,
-    v: u64,
+pub(super) struct Event {
+    pub ms: i64,
+    pub k: u64,
+    pub v: u64,
 }
 
 /// A query with the columns `a` and `b`, and the rows that it must have.
-struct Query {
-    sql: &'static str,
-    is_append_only: bool,
-    rows: fn(&Sent) -> Vec<Value>,
+#[derive(Clone, Copy)]
+pub(super) struct Query {
+    pub sql: &'static str,
+    pub is_append_only: bool,
+    pub rows: fn(&Sent) -> Vec<Value>,
 }
 
-const QUERIES: [Query; 7] = [
+pub(super) static QUERIES: [Query; 7] = [
     Query {
         sql: "SELECT k AS a, SUM(v) AS b FROM events WHERE k < 9 GROUP BY k HAVING SUM(v) % 3 > 0",
         is_append_only: false,
@@ -117,7 +119,7 @@ const QUERIES: [Query; 7] = [
     },
 ];
 
-fn sums_of(pairs: impl Iterator<Item = (u64, u64)>) -> BTreeMap<u64, u64> {
+pub(super) fn sums_of(pairs: impl Iterator<Item = (u64, u64)>) -> BTreeMap<u64, u64> {
     let mut sums = BTreeMap::new();
     pairs.for_each(|(key, value)| *sums.entry(key).or_default() += value);
     sums
@@ -129,7 +131,7 @@ impl Sent {
     }
 
     /// Sends a few events, and sets or deletes a price.
-    fn round(&mut self, cluster: &MemoryCluster, round: i64, random: &mut Random) {
+    pub fn round(&mut self, cluster: &MemoryCluster, round: i64, random: &mut Random) {
         for number in 0..random.below(8) {
             // No two events have the same time.
             let ms = BASE_MS + round * 400 + (random.below(50) * 8 + number) as i64;
@@ -145,7 +147,14 @@ impl Sent {
     }
 }
 
-fn send(cluster: &MemoryCluster, topic: &str, partition: u64, ms: i64, k: u64, v: Option<u64>) {
+pub(super) fn send(
+    cluster: &MemoryCluster,
+    topic: &str,
+    partition: u64,
+    ms: i64,
+    k: u64,
+    v: Option<u64>,
+) {
     let value = v.map(|v| json!({ "k": k, "v": v, "ms": ms }).to_string());
     let (key, value) = (k.to_string(), value.as_deref().map(str::as_bytes));
     let batch = BatchBuilder::new().record(ms, Some(key.as_bytes()), value);
@@ -154,13 +163,13 @@ fn send(cluster: &MemoryCluster, topic: &str, partition: u64, ms: i64, k: u64, v
 }
 
 impl Query {
-    fn declaration(&self) -> String {
+    pub fn declaration(&self) -> String {
         let sql = json!(format!("{TABLES} {}", self.sql));
         format!("topic: out\ntime: {{ idle_timeout: 1h }}\nsql: {sql}\n")
     }
 
     /// The rows in the topic, after all upserts. Each tombstone must delete a row.
-    fn results(&self, cluster: &MemoryCluster) -> Vec<String> {
+    pub fn results(&self, cluster: &MemoryCluster) -> Vec<String> {
         let mut rows = BTreeMap::new();
         let logs = cluster.partitions("out");
         for (number, record) in logs.iter().flat_map(|log| log.records()).enumerate() {
@@ -177,33 +186,43 @@ impl Query {
     }
 }
 
-fn sorted(rows: impl IntoIterator<Item = Value>) -> Vec<String> {
+pub(super) fn sorted(rows: impl IntoIterator<Item = Value>) -> Vec<String> {
     let mut rows = Vec::from_iter(rows.into_iter().map(|row| row.to_string()));
     rows.sort();
     rows
 }
 
-/// Runs `query`. After each round, `reset` may name one that replaces it.
-fn history(
+/// Runs `query` with this parallelism. After each round, `next` may name one that replaces it: by a
+/// reset, or at a cutover if its results are final.
+pub(super) fn history(
     seed: u64,
+    parallelism: i32,
     mut query: &'static Query,
-    reset: impl Fn(&mut Random) -> Option<&'static Query>,
+    next: impl Fn(&mut Random) -> Option<&'static Query>,
 ) {
     println!("seed {seed}");
     let mut world = World::new(seed, 2, 1);
     let cluster = Arc::clone(&world.cluster);
     cluster.delete("sums");
     cluster.create("prices", 2, None);
-    cluster.create("out", 1 + seed as usize % 3, Some(&query.declaration()));
+    let targets = 1 + seed as usize % 3;
+    let declare = |query: &Query| match parallelism {
+        1 => query.declaration(),
+        _ => lay_out(&query.declaration(), targets as i32, |_| Some(parallelism)),
+    };
+    cluster.create("out", targets, Some(&declare(query)));
     runtime().block_on(async {
         let brokers = MemoryBrokers::new(Arc::clone(&cluster), 1 + (seed / 3 % 3) as i32, seed);
         let mut lives = Lives::start_all(&brokers, &world);
         let (random, mut sent) = (&mut world.random, Sent::default());
         for round in 0..30 {
             sent.round(&cluster, round, random);
-            let earliest = Begin::Reset(Position::Earliest);
-            if let Some(next) = reset(random)
-                && cluster.add_version("out", &next.declaration(), 0, earliest)
+            let begin = match query.is_append_only {
+                true => Begin::Pending,
+                false => Begin::Reset(Position::Earliest),
+            };
+            if let Some(next) = next(random)
+                && cluster.add_version("out", &declare(next), 0, begin)
             {
                 query = next;
             }
@@ -223,24 +242,34 @@ fn history(
         tokio::time::sleep(Duration::from_secs(3)).await;
         let found = query.results(&cluster);
         assert_eq!(found, expected, "JOBS_SEED={seed}: {}", query.sql);
-        assert_eq!(versions(), 1);
+        assert_eq!(versions(), 1, "JOBS_SEED={seed}");
+        let is_through = |lives: &Lives| {
+            let account = lives.running_job("out").and_then(|job| job.account);
+            account.is_some_and(|it| it.waiting + it.late + it.unreadable + it.uncounted == 0)
+        };
+        let what = format!("JOBS_SEED={seed}: every record is accounted for");
+        lives.wait_until(&what, is_through).await;
     });
 }
 
 #[test]
 fn trees_are_exact_through_changes_of_leaders_and_lost_answers() {
-    seeds().for_each(|seed| history(seed, &QUERIES[seed as usize % QUERIES.len()], |_| None));
+    seeds().for_each(|seed| history(seed, 1, &QUERIES[seed as usize % QUERIES.len()], |_| None));
 }
 
 #[test]
 fn a_reset_of_a_table_leaves_only_the_rows_of_the_last_query() {
+    reset_tables(1);
+}
+
+pub(super) fn reset_tables(parallelism: i32) {
     let table = |number: u64| {
         let tables = QUERIES.iter().filter(|query| !query.is_append_only);
         tables.cycle().nth(number as usize).unwrap()
     };
     for seed in seeds() {
         let reset = |random: &mut Random| (random.below(8) == 0).then(|| table(random.below(5)));
-        history(seed, table(seed % 5), reset);
+        history(seed, parallelism, table(seed % 5), reset);
     }
 }
 
