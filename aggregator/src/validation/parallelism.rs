@@ -30,9 +30,10 @@ fn choose(text: &str, targets: i32, partitions_of: impl Fn(&str) -> Option<i32>)
     }
     let sources = plan.source_topics().into_iter().filter_map(partitions_of);
     let parallelism = sources.fold(targets, i32::max);
-    // Such a job has a task for each derived partition without a layout.
+    // Without a layout, these jobs have a task for each derived partition.
+    let is_plain_window = plan.is_partitioned() && !plan.writes_table();
     let has_more = targets > DEFAULT_MAX && (plan.is_partitioned() || plan.is_copartitioned());
-    if parallelism <= 1 || has_more {
+    if parallelism <= 1 || is_plain_window || has_more {
         return None;
     }
     plan.layout_for(parallelism.min(DEFAULT_MAX), false, targets)
@@ -115,6 +116,8 @@ mod tests {
         ] {
             assert_eq!(partitions(TOTALS, targets, sources), expected);
         }
+        let windows = format!("{TOTALS}window: {{ tumbling: 1m }}\n");
+        assert_eq!(partitions(&windows, 1, Some(6)), None);
         assert_eq!(partitions(&planner::marked(TOTALS), 1, Some(6)), None);
     }
 

@@ -160,9 +160,12 @@ fn results_in_the_end(topic: &str, bootstrap: &str) -> i64 {
         ]);
         let job: Value =
             serde_json::from_str(&run(describe, TIME_MAX).expect_success(topic)).ok()?;
-        let merge = &job["merges"]["0"];
-        let is_through = merge["reported_to_ms"].as_i64()? > CLOSING_MS - 3_600_000;
-        merge["results"].as_i64().filter(|_| is_through)
+        let merges = job["merges"].as_object().filter(|all| !all.is_empty())?;
+        let results = merges.values().map(|merge| {
+            let is_through = merge["reported_to_ms"].as_i64()? > CLOSING_MS - 3_600_000;
+            merge["results"].as_i64().filter(|_| is_through)
+        });
+        results.sum::<Option<i64>>()
     });
     results.unwrap_or_else(|| panic!("{topic} does not come to its end"))
 }
