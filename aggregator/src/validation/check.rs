@@ -8,6 +8,7 @@ use super::change::{Change, check_change};
 pub use super::changelog::source_warnings;
 use super::changelog::upserts_of;
 pub use super::growth::state_warnings;
+use super::parallelism::fits_layout_of;
 use crate::compiled::plan::Plan;
 pub use crate::compiled::plan::alerts::compile_rules;
 use crate::compiled::plan::alerts::compile_rules_over;
@@ -141,6 +142,9 @@ pub fn parts_for_new_version(topic: &str, old: &str, new: &str, partitions: i32)
         _ => vec!["the declaration".to_owned()],
     };
     parts.retain(|part| part != "partitions");
+    if parts.is_empty() && !fits_layout_of(old, new) {
+        parts.push("the stages".to_owned());
+    }
     if parse(new).is_ok_and(|new| new.partitions > Some(partitions)) {
         parts.push("partitions".to_owned());
     }

@@ -44,6 +44,19 @@ pub fn with_layout_of(old: &str, new: &str) -> String {
     with(Bindings::of(old).layout, new)
 }
 
+/// False if the plan of `new` cannot run in the stages that `old` has.
+pub(super) fn fits_layout_of(old: &str, new: &str) -> bool {
+    let fits = |layout| {
+        Some(
+            Plan::compile(&parse(new).ok()?)
+                .ok()?
+                .with_layout(&layout)
+                .is_ok(),
+        )
+    };
+    layout_of(old).and_then(fits).unwrap_or(true)
+}
+
 fn with(layout: Option<BoundLayout>, text: &str) -> String {
     let bindings = Bindings::of(text);
     match bindings.layout == layout {

@@ -72,6 +72,12 @@ fn window_rows(sent: &Sent) -> Vec<Value> {
     rows.collect()
 }
 
+/// A history of stages takes longer than others, so a quick run has one for each query.
+fn few_seeds() -> impl Iterator<Item = u64> {
+    let is_quick = std::env::var_os("JOBS_SEEDS").is_none();
+    seeds().take(if is_quick { 10 } else { usize::MAX })
+}
+
 fn query(seed: u64) -> &'static Query {
     let all = STAGED.iter().chain(&QUERIES);
     all.cycle().nth(seed as usize).unwrap()
@@ -103,17 +109,19 @@ fn the_queries_here_have_several_stages() {
 
 #[test]
 fn stages_are_exact_through_changes_of_leaders_and_lost_answers() {
-    seeds().for_each(|seed| history(seed, PARALLELISM, query(seed), |_| None));
+    few_seeds().for_each(|seed| history(seed, PARALLELISM, query(seed), |_| None));
 }
 
 #[test]
 fn a_reset_of_a_table_in_stages_leaves_only_the_rows_of_the_last_query() {
-    reset_tables(PARALLELISM);
+    few_seeds()
+        .step_by(2)
+        .for_each(|seed| reset_tables(seed, PARALLELISM));
 }
 
 #[test]
 fn each_window_is_written_once_through_cutovers_between_stages() {
-    for seed in seeds().step_by(2) {
+    for seed in few_seeds().step_by(2) {
         let next = |random: &mut Random| {
             (random.below(10) == 0).then(|| &WINDOWS[random.below(2) as usize])
         };
@@ -123,7 +131,7 @@ fn each_window_is_written_once_through_cutovers_between_stages() {
 
 #[test]
 fn stages_are_exact_through_crashes_at_any_append_and_beside_a_second_broker() {
-    for seed in seeds() {
+    for seed in few_seeds() {
         let query = query(seed);
         let mut world = world_of(seed, &query.declaration());
         let (cluster, mut sent) = (Arc::clone(&world.cluster), Sent::default());
@@ -150,7 +158,7 @@ fn stages_are_exact_through_crashes_at_any_append_and_beside_a_second_broker() {
 
 #[test]
 fn several_writers_of_a_partition_write_each_result_and_side_output_once() {
-    for seed in seeds().step_by(2) {
+    for seed in few_seeds().step_by(2) {
         let mut world = World::new(seed, 2, 2);
         let text = lay_out(&format!("{DECLARATION}parallelism: 3\n"), 2, |_| None);
         world.cluster.alter("sums", &text);
@@ -180,7 +188,7 @@ fn several_writers_of_a_partition_write_each_result_and_side_output_once() {
 
 #[test]
 fn a_job_downstream_waits_for_the_slowest_writer() {
-    let over = QUERIES[4].declaration();
+    let over = QUERIES[4].declaration() + "parallelism: 3\n";
     for time in ["record", "{ field: a, unit: ms }"] {
         let world = world_of(0, &over);
         let cluster = &world.cluster;
@@ -199,7 +207,10 @@ fn a_job_downstream_waits_for_the_slowest_writer() {
                 sleep(Duration::from_millis(5)).await;
             }
             close(cluster);
-            sleep(Duration::from_secs(8)).await;
+            // The records are ahead of the clock, which must not be what ends their windows.
+            let has_most = || cluster.partition("counts", 0).high_watermark() >= 29;
+            let waiting = wait_until(has_most, &statuses);
+            drop(tokio::time::timeout(Duration::from_secs(25), waiting).await);
             let results = cluster.partition("counts", 0).records().into_iter();
             let results = results.map(|it| serde_json::from_slice(&it.value.unwrap()).unwrap());
             let counted = Vec::from_iter(results.map(|it: Value| it["n"].as_u64().unwrap()));
@@ -215,32 +226,44 @@ fn a_job_downstream_waits_for_the_slowest_writer() {
 
 #[test]
 fn a_later_stage_at_its_limit_shows_as_lag_and_goes_on_when_the_limit_is_raised() {
-    // The first stage has a row for each `v`, and the second keeps all of them.
-    let ranked = &QUERIES[2];
-    let limited = |size| {
-        let limits = format!("limits: {{ state_per_partition: {size} }}\n");
-        lay_out(&(ranked.declaration() + &limits), 1, |_| Some(16))
+    // The first stage has the state of one key, and the second a group for each record.
+    let query = Query {
+        sql: "SELECT ms AS a, SUM(p) AS b FROM (SELECT ms, LAG(v) OVER (PARTITION BY k ORDER BY t) \
+              AS p FROM e) GROUP BY ms",
+        ..QUERIES[0]
     };
-    let world = world_of(0, &ranked.declaration());
+    let limited = |groups| {
+        let limits = format!("limits: {{ groups_per_partition: {groups} }}\n");
+        lay_out(&(query.declaration() + &limits), 1, |_| Some(PARALLELISM))
+    };
+    let world = world_of(0, &limited(100));
     let cluster = &world.cluster;
-    cluster.alter("out", &limited("24KiB"));
     world.live(|statuses, _, _| async move {
         let job = || statuses.job("out").unwrap_or_default();
+        sleep(Duration::from_secs(1)).await;
         for v in 0..600 {
-            send(cluster, "events", v % 2, BASE_MS + v as i64, 0, Some(v));
+            send(
+                cluster,
+                "events",
+                v % 2,
+                BASE_MS + 100 * v as i64,
+                0,
+                Some(v),
+            );
             sleep(Duration::from_millis(2)).await;
         }
         sleep(Duration::from_secs(2)).await;
         let stuck = job();
         let reason = stuck.reason.clone().unwrap_or_default();
-        assert!(reason.contains("state of partition 16 "), "{stuck:#?}");
-        assert!(stuck.merges.range(..16).all(|(_, merge)| merge.lag == 0));
+        assert!(reason.contains("limit reached"), "{reason}");
+        let mut first_stage = stuck.merges.range(..PARALLELISM);
+        assert!(first_stage.all(|(_, merge)| merge.lag == 0), "{reason}");
         assert!(stuck.summary().lag > 0, "JOBS_SEED=0: {:?}", stuck.account);
         let first = cluster.partition(&internal_topic("out"), 0);
         let told = first.derived_time(0, i64::MIN).await.unwrap();
         assert!(told.watermark_ms < stuck.combine.watermark_ms);
 
-        cluster.alter("out", &limited("1GiB"));
+        cluster.alter("out", &limited(1_000));
         let is_through = |job: JobStatus| {
             job.state == JobState::Running && job.account.is_some_and(|it| it.processed == 600)
         };

@@ -259,18 +259,16 @@ fn trees_are_exact_through_changes_of_leaders_and_lost_answers() {
 
 #[test]
 fn a_reset_of_a_table_leaves_only_the_rows_of_the_last_query() {
-    reset_tables(1);
+    seeds().for_each(|seed| reset_tables(seed, 1));
 }
 
-pub(super) fn reset_tables(parallelism: i32) {
+pub(super) fn reset_tables(seed: u64, parallelism: i32) {
     let table = |number: u64| {
         let tables = QUERIES.iter().filter(|query| !query.is_append_only);
         tables.cycle().nth(number as usize).unwrap()
     };
-    for seed in seeds() {
-        let reset = |random: &mut Random| (random.below(8) == 0).then(|| table(random.below(5)));
-        history(seed, parallelism, table(seed % 5), reset);
-    }
+    let reset = |random: &mut Random| (random.below(8) == 0).then(|| table(random.below(5)));
+    history(seed, parallelism, table(seed % 5), reset);
 }
 
 #[test]

@@ -25,7 +25,7 @@ use crate::config::JobsConfig;
 use crate::error::JobError;
 use crate::partitions::cluster::{DerivedTopic, JobCluster, TopicInfo};
 use crate::remote::guest;
-use crate::spec::{JobContext, JobSpec, reset_advice};
+use crate::spec::{JobContext, JobSpec};
 use crate::status::{JobKey, JobState, StatusCell, StatusRegistry};
 
 const RETRY_MIN: Duration = Duration::from_millis(500);
@@ -240,8 +240,7 @@ impl Supervisor {
         if self.asks_for_replan(key, topic, version).await {
             return;
         }
-        if let (Ok(plan), Some(misfit)) = (&plan, misfit) {
-            let reason = format!("{misfit}; {}", reset_advice(&topic.name, plan));
+        if let Some(reason) = misfit {
             return self.hold(key, NotYet::Failed(reason), &status);
         }
         let prepared = match plan {
