@@ -218,6 +218,12 @@ fn description(job: &JobStatus) -> String {
         line("open windows", &windows.to_string());
         line("groups", &groups.to_string());
         line("state", &format!("{bytes} bytes"));
+        let on_disk: usize = merges().map(|merge| merge.disk_bytes()).sum();
+        if on_disk > 0 {
+            let in_memory: usize = merges().map(|merge| merge.memory_bytes()).sum();
+            line("state in memory", &format!("{in_memory} bytes"));
+            line("state on disk", &format!("{on_disk} bytes"));
+        }
         for usage in usages(job) {
             let Usage {
                 name,

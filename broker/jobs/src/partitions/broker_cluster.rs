@@ -18,8 +18,9 @@ use streamgauge_cluster::controller::image::{Image, Topic};
 use streamgauge_cluster::controller::job_gaps::{JobGapChange, JobGaps};
 use streamgauge_cluster::controller::levels::Format;
 use streamgauge_config::{
-    AGGREGATION, AGGREGATION_MEMORY_BYTES_MAX, AGGREGATION_PAUSED, AGGREGATION_PAUSED_REASON,
-    AGGREGATION_STATE_BYTES_MAX, ALL_AGGREGATIONS_PAUSED, BrokerLayers, TopicConfig, dynamic_long,
+    AGGREGATION, AGGREGATION_DISK_BYTES_MAX, AGGREGATION_MEMORY_BYTES_MAX, AGGREGATION_PAUSED,
+    AGGREGATION_PAUSED_REASON, AGGREGATION_STATE_BYTES_MAX, ALL_AGGREGATIONS_PAUSED, BrokerLayers,
+    TopicConfig, dynamic_long,
 };
 use streamgauge_process::logging;
 use streamgauge_protocol::error::ErrorCode;
@@ -39,7 +40,7 @@ use uuid::Uuid;
 use super::aborted::with_aborted_emptied;
 use super::cluster::{DerivedTopic, JobCluster, NewJobTopic, TopicInfo};
 use super::cluster_log::{ClusterLog, PartitionPlace};
-use super::log::{Chunk, JobLog, LogError, NOT_STARTED};
+use super::log::{Chunk, JobLog, LogError, LogParts, NOT_STARTED};
 use super::partition_request::{self, Operation};
 use super::reader::PartitionReader;
 use crate::safeguards::budget::StateBudget;
@@ -84,6 +85,10 @@ impl JobLog for PartitionHandle {
                 Err(error) => Err(LogError::Failed(error.to_string())),
             }
         })
+    }
+
+    fn parts(&self) -> Option<Arc<dyn LogParts>> {
+        Some(Arc::new(self.view().reader().parts()))
     }
 
     fn offset_at(&self, time_ms: i64) -> BoxFuture<'static, Result<i64, LogError>> {
@@ -526,6 +531,10 @@ impl JobCluster for BrokerCluster {
         self.may_write(Format::RuleMarks)
     }
 
+    fn may_write_runs(&self) -> bool {
+        self.may_write(Format::StateRuns)
+    }
+
     fn may_migrate(&self) -> bool {
         self.may_write(Format::Planner)
     }
@@ -719,6 +728,26 @@ impl JobCluster for BrokerCluster {
         // State sizes are estimates, the budget has a reserve, and the rest needs memory too.
         let by_default = self.memory_bytes.map_or(usize::MAX, |bytes| bytes / 4);
         usize::try_from(bytes).unwrap_or(by_default)
+    }
+
+    fn disk_bytes_max(&self) -> usize {
+        let node = &self.node;
+        let at_start = node.config.aggregation_disk_bytes_max();
+        let at_start = at_start.map_or(-1, |bytes| i64::try_from(bytes).unwrap_or(i64::MAX));
+        let bytes = self.dynamic_setting(AGGREGATION_DISK_BYTES_MAX, at_start);
+        usize::try_from(bytes).unwrap_or_else(|_| {
+            // A log takes up to four times its state, and the disk also has the replicas of other
+            // brokers' jobs. So half of the disk is left for topics.
+            let brokers = node.controller.read(|image| image.brokers().count());
+            let parts = 8 * brokers.clamp(1, 3) as u64;
+            let bytes = node.cluster.space.get().map(|it| it.disk_bytes() / parts);
+            bytes.map_or(usize::MAX, |it| usize::try_from(it).unwrap_or(usize::MAX))
+        })
+    }
+
+    fn disk_room_bytes(&self) -> u64 {
+        let space = self.node.cluster.space.get();
+        space.map_or(u64::MAX, |space| space.room_bytes())
     }
 
     fn state_budget(&self) -> Arc<StateBudget> {

@@ -104,6 +104,16 @@ pub trait JobCluster: Send + Sync + 'static {
         usize::MAX
     }
 
+    /// The most state that the jobs of this broker may have on disk. May change with the metadata.
+    fn disk_bytes_max(&self) -> usize {
+        usize::MAX
+    }
+
+    /// How much can be written before this broker's disk is at its floor.
+    fn disk_room_bytes(&self) -> u64 {
+        u64::MAX
+    }
+
     /// Whether this broker's disk is below its floor, so that it refuses records.
     fn is_low_on_space(&self) -> bool {
         false
@@ -138,6 +148,11 @@ pub trait JobCluster: Send + Sync + 'static {
     /// True if all brokers can replay alert rules of which some are skipped, and rules that expect
     /// a first result.
     fn may_write_rule_marks(&self) -> bool {
+        false
+    }
+
+    /// True if all brokers can restore a checkpoint that lists runs.
+    fn may_write_runs(&self) -> bool {
         false
     }
 

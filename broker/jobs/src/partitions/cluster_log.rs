@@ -21,7 +21,7 @@ use streamgauge_replica::shard::mirror::SourceEnd;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::JoinHandle;
 
-use super::log::{Chunk, JobLog, LogError};
+use super::log::{Chunk, JobLog, LogError, LogParts};
 use super::partition_request::{self, Operation, Positions};
 use super::reader::{PATIENCE, PartitionReader};
 
@@ -269,6 +269,10 @@ impl JobLog for ClusterLog {
         let shared = Arc::clone(&self.shared);
         shared.has_reader.store(true, Ordering::Relaxed);
         Box::pin(async move { shared.reader.read(offset, bytes_max).await })
+    }
+
+    fn parts(&self) -> Option<Arc<dyn LogParts>> {
+        self.shared.local()?.parts()
     }
 
     fn catch_up(&self) -> BoxFuture<'static, Result<(), LogError>> {

@@ -11,6 +11,8 @@ use streamgauge_replica::shard::mirror::SourceEnd;
 use thiserror::Error;
 use tokio::sync::Notify;
 
+pub use super::parts::LogParts;
+
 /// The log of one partition, whichever broker leads it.
 pub trait JobLog: Send + Sync + 'static {
     /// Appends one record batch (magic v2, base offset 0). Batches enter the log in call order,
@@ -22,6 +24,11 @@ pub trait JobLog: Send + Sync + 'static {
     /// with the batches of aborted transactions emptied. Returns about `bytes_max` bytes, but at
     /// least one batch.
     fn read(&self, offset: i64, bytes_max: usize) -> BoxFuture<'static, Result<Chunk, LogError>>;
+
+    /// A new reader of the replica on this broker, if there is one.
+    fn parts(&self) -> Option<Arc<dyn LogParts>> {
+        None
+    }
 
     /// The offset of the first record whose timestamp is at least `time_ms`;
     /// [`JobLog::stable_offset`] if there is none.

@@ -6,4 +6,5 @@ pub mod cluster;
 pub mod cluster_log;
 pub mod log;
 pub mod partition_request;
+pub mod parts;
 pub mod reader;

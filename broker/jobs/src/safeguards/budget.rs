@@ -1,5 +1,6 @@
-//! The memory budget that all jobs of a broker share.
+//! The budgets of memory and disk that all jobs of a broker share.
 //!
+//! The same rules hold for the state that must stay in memory, and for the state on disk.
 //! A job that waits keeps its state. So other jobs cannot have the same limit as the largest one,
 //! or they would all wait with it:
 //!
@@ -7,6 +8,9 @@
 //! - The others together may use what the largest leaves, and a reserve of a quarter of the budget.
 //! - Every merge task may use its part of an eighth of the budget, so that small jobs go on even if
 //!   two large ones wait.
+//!
+//! Caches take the memory that is left. They can always shrink, so they make no job wait. Each task
+//! with a cache may use an equal part, and what the others do not use of theirs.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,9 +18,20 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 /// The state sizes of a broker's jobs.
 #[derive(Debug, Default)]
 pub struct StateBudget {
-    usage: Mutex<Usage>,
+    usages: Mutex<Usages>,
     /// Each task that restores its state has a clone.
     restores: Arc<()>,
+}
+
+#[derive(Debug, Default)]
+struct Usages {
+    memory: Usage,
+    disk: Usage,
+    cache_bytes: usize,
+    /// The number of tasks whose cache is not empty, or that have runs.
+    caches: usize,
+    #[cfg(test)]
+    cache_bytes_max: Option<usize>,
 }
 
 #[derive(Debug, Default)]
@@ -32,30 +47,34 @@ struct JobUsage {
     tasks: usize,
 }
 
-/// A merge task's part of the budget. Dropping it frees that part.
+/// A merge task's part of the budgets. Dropping it frees that part.
 #[derive(Debug)]
 pub(crate) struct Share {
     budget: Arc<StateBudget>,
     job: String,
     bytes: usize,
+    cache_bytes: usize,
+    disk_bytes: usize,
 }
 
 impl StateBudget {
     pub(crate) fn join(self: Arc<StateBudget>, job: &str) -> Share {
-        let mut usage = self.lock();
-        usage.tasks += 1;
-        usage.jobs.entry(job.to_owned()).or_default().tasks += 1;
-        drop(usage);
+        let mut usages = self.lock();
+        usages.memory.join(job);
+        usages.disk.join(job);
+        drop(usages);
         Share {
             budget: self,
             job: job.to_owned(),
             bytes: 0,
+            cache_bytes: 0,
+            disk_bytes: 0,
         }
     }
 
     /// The memory that each job could take in addition, if all took the same.
     pub(crate) fn spare_bytes(&self, budget_bytes: usize) -> usize {
-        let usage = self.lock();
+        let usage = &self.lock().memory;
         budget_bytes.saturating_sub(usage.bytes) / usage.jobs.len().max(1)
     }
 
@@ -64,23 +83,45 @@ impl StateBudget {
         Arc::clone(&self.restores)
     }
 
-    fn lock(&self) -> MutexGuard<'_, Usage> {
-        self.usage.lock().unwrap_or_else(PoisonError::into_inner)
+    #[cfg(test)]
+    pub(crate) fn limit_caches(&self, bytes: usize) {
+        self.lock().cache_bytes_max = Some(bytes);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Usages> {
+        self.usages.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Share {
-    /// Records the size of the task's state.
+    /// Records the size of the state that must stay in memory.
     pub fn set(&mut self, bytes: usize) {
-        if bytes == self.bytes {
+        if bytes != self.bytes {
+            let memory = &mut self.budget.lock().memory;
+            memory.change(&self.job, self.bytes, bytes);
+            self.bytes = bytes;
+        }
+    }
+
+    /// Records the size of the state on disk, and of its cache.
+    pub fn set_stored(&mut self, disk_bytes: usize, cache_bytes: usize) {
+        if (disk_bytes, cache_bytes) == (self.disk_bytes, self.cache_bytes) {
             return;
         }
-        let mut usage = self.budget.lock();
-        usage.bytes = usage.bytes - self.bytes + bytes;
-        if let Some(job) = usage.jobs.get_mut(&self.job) {
-            job.bytes = job.bytes - self.bytes + bytes;
-        }
-        self.bytes = bytes;
+        let mut usages = self.budget.lock();
+        usages.disk.change(&self.job, self.disk_bytes, disk_bytes);
+        usages.cache_bytes = usages.cache_bytes - self.cache_bytes + cache_bytes;
+        usages.caches -= usize::from(self.has_cache());
+        (self.disk_bytes, self.cache_bytes) = (disk_bytes, cache_bytes);
+        usages.caches += usize::from(self.has_cache());
+    }
+
+    fn has_cache(&self) -> bool {
+        self.cache_bytes > 0 || self.disk_bytes > 0
+    }
+
+    pub fn cache_bytes(&self) -> usize {
+        self.cache_bytes
     }
 
     /// True if the task is large, and would grow into memory that other jobs are about to restore.
@@ -88,15 +129,74 @@ impl Share {
         self.bytes > budget_bytes / 16 && Arc::strong_count(&self.budget.restores) > 1
     }
 
-    /// The size that the task's state may have now, if the budget is `budget_bytes`.
+    /// The size that the task's state may have in memory now, if the budget is `budget_bytes`.
     pub fn bytes_max(&self, budget_bytes: usize) -> usize {
-        let usage = self.budget.lock();
-        let mut of_others = usage.bytes - self.bytes;
+        let memory = &self.budget.lock().memory;
+        memory.bytes_max(&self.job, self.bytes, budget_bytes)
+    }
+
+    /// The same for its state on disk.
+    pub fn disk_bytes_max(&self, budget_bytes: usize) -> usize {
+        let disk = &self.budget.lock().disk;
+        disk.bytes_max(&self.job, self.disk_bytes, budget_bytes)
+    }
+
+    /// The size that the task's cache may have now, if the memory budget is `budget_bytes`.
+    pub fn cache_bytes_max(&self, budget_bytes: usize) -> usize {
+        let usages = self.budget.lock();
+        #[cfg(test)]
+        if let Some(bytes) = usages.cache_bytes_max {
+            return bytes;
+        }
+        // Without any cache, each change would be a run of its own.
+        let available = (budget_bytes.saturating_sub(usages.memory.bytes)).max(budget_bytes / 8);
+        let caches = usages.caches + usize::from(!self.has_cache());
+        let unused = available.saturating_sub(usages.cache_bytes - self.cache_bytes);
+        unused.max(available / caches)
+    }
+}
+
+impl Drop for Share {
+    fn drop(&mut self) {
+        self.set(0);
+        self.set_stored(0, 0);
+        let mut usages = self.budget.lock();
+        usages.memory.leave(&self.job);
+        usages.disk.leave(&self.job);
+    }
+}
+
+impl Usage {
+    fn join(&mut self, job: &str) {
+        self.tasks += 1;
+        self.jobs.entry(job.to_owned()).or_default().tasks += 1;
+    }
+
+    fn leave(&mut self, name: &str) {
+        self.tasks -= 1;
+        if let Some(job) = self.jobs.get_mut(name) {
+            job.tasks -= 1;
+            if job.tasks == 0 {
+                self.jobs.remove(name);
+            }
+        }
+    }
+
+    fn change(&mut self, job: &str, before: usize, now: usize) {
+        self.bytes = self.bytes - before + now;
+        if let Some(job) = self.jobs.get_mut(job) {
+            job.bytes = job.bytes - before + now;
+        }
+    }
+
+    /// The limit of a task of `job` that has `bytes`.
+    fn bytes_max(&self, job: &str, bytes: usize, budget_bytes: usize) -> usize {
+        let mut of_others = self.bytes - bytes;
         let mut available = budget_bytes;
         // Far from the budget it does not matter which job is the largest.
-        let is_tight = usage.bytes > budget_bytes / 2;
-        let largest = is_tight.then(|| usage.jobs.iter().max_by_key(|(_, job)| job.bytes));
-        if let Some((_, largest)) = largest.flatten().filter(|(name, _)| **name != self.job) {
+        let is_tight = self.bytes > budget_bytes / 2;
+        let largest = is_tight.then(|| self.jobs.iter().max_by_key(|(_, job)| job.bytes));
+        if let Some((_, largest)) = largest.flatten().filter(|(name, _)| *name != job) {
             of_others -= largest.bytes;
             available = budget_bytes
                 .saturating_sub(largest.bytes)
@@ -104,21 +204,7 @@ impl Share {
         }
         available
             .saturating_sub(of_others)
-            .max(budget_bytes / 8 / usage.tasks)
-    }
-}
-
-impl Drop for Share {
-    fn drop(&mut self) {
-        self.set(0);
-        let mut usage = self.budget.lock();
-        usage.tasks -= 1;
-        if let Some(job) = usage.jobs.get_mut(&self.job) {
-            job.tasks -= 1;
-            if job.tasks == 0 {
-                usage.jobs.remove(&self.job);
-            }
-        }
+            .max(budget_bytes / 8 / self.tasks)
     }
 }
 
@@ -157,6 +243,22 @@ mod tests {
     fn a_small_job_goes_on_beside_two_that_have_used_up_the_reserve() {
         let shares = shares(&[("first", 11_000), ("second", 2_500), ("small", 300)]);
         assert_eq!(waiting(&shares), ["first", "second"]);
+    }
+
+    #[test]
+    fn a_full_cache_stops_no_job_and_gives_way_to_other_state() {
+        let mut shares = shares(&[("totals", 0), ("keys", 0), ("windows", 0)]);
+        let mut fill = |at: usize| {
+            let bytes = shares[at].cache_bytes_max(BUDGET);
+            shares[at].set_stored(1, bytes);
+            bytes
+        };
+        assert_eq!([0, 1, 0].map(&mut fill), [BUDGET, BUDGET / 2, BUDGET / 2]);
+        assert_eq!(shares[2].bytes_max(BUDGET), BUDGET);
+        shares[2].set(BUDGET / 2);
+        assert_eq!(shares[0].cache_bytes_max(BUDGET), BUDGET / 4);
+        shares[1].set_stored(1, 100);
+        assert_eq!(shares[0].cache_bytes_max(BUDGET), BUDGET / 2 - 100);
     }
 
     #[test]

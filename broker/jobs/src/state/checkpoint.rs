@@ -4,14 +4,20 @@
 //! base is due once the log has got twice as much since the last one as that took. So bases cost at
 //! most half as much as everything else in the log, and a restart reads some three times the
 //! state.
+//!
+//! State in runs is not written again. So a checkpoint of it is due after a fixed amount of log,
+//! and a restart replays no more than that, whatever the size of the state.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesOrdered, StreamExt};
+use streamgauge_aggregator::runs::{RUN_CHUNK_BYTES, RunId};
 use streamgauge_aggregator::snapshot::SnapshotChunk;
 
 use super::internal::{CheckpointMeta, chunk_batch};
+use super::run_reader::RunReader;
 use super::scan::Chain;
 use crate::error::JobError;
 use crate::partitions::log::{JobLog, LogError};
@@ -44,17 +50,38 @@ impl Default for CheckpointPolicy {
     }
 }
 
+impl CheckpointPolicy {
+    /// Tests have frequent checkpoints of small states, and want runs of several chunks.
+    pub(crate) fn run_chunk_bytes(&self) -> usize {
+        self.applied_bytes.clamp(512, RUN_CHUNK_BYTES)
+    }
+}
+
 /// Makes one checkpoint after another.
 pub struct Checkpoints {
     policy: CheckpointPolicy,
     log: Arc<dyn JobLog>,
     /// Since the last checkpoint.
     applied_bytes: usize,
+    run_bytes: usize,
+    need: Need,
     last_bytes: usize,
     last_at_ms: i64,
     /// `None` until there is a checkpoint.
     chain: Option<ChainInLog>,
     writing: Option<Writing>,
+    /// The ids of this task's checkpoints that it has not met in the log yet.
+    unread: BTreeSet<u64>,
+    /// An offset that another broker needs, and until when the log's start stays below it.
+    rival: Option<(i64, i64)>,
+}
+
+/// Whether a checkpoint is needed although nothing was applied.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Need {
+    None,
+    AfterInterval,
+    Now,
 }
 
 /// The checkpoints that a restart needs.
@@ -71,8 +98,10 @@ struct ChainInLog {
 struct Writing {
     id: u64,
     is_base: bool,
-    /// The state has everything below this offset.
-    state_offset: i64,
+    /// The first record, until the runs that it is to list are committed.
+    waiting: Option<(CheckpointMeta, Option<Vec<RunId>>)>,
+    /// The log is needed from here on, and from the chain's base.
+    needed_from: i64,
     /// Where the checkpoint begins, once that is known.
     offset: Option<i64>,
     bytes: usize,
@@ -94,6 +123,10 @@ impl Checkpoints {
             policy,
             log,
             applied_bytes: 0,
+            run_bytes: 0,
+            need: Need::None,
+            unread: BTreeSet::new(),
+            rival: None,
             last_bytes: chain.map_or(0, |chain| chain.latest().bytes),
             last_at_ms: now_ms,
             // Changes cannot follow a legacy checkpoint, so the next one is a base.
@@ -116,24 +149,76 @@ impl Checkpoints {
         }
     }
 
+    /// Notes a run that was written. A restart passes its chunks on its way to the checkpoint.
+    pub fn note_run(&mut self, bytes: usize) {
+        self.run_bytes += bytes;
+        if let Some(chain) = &mut self.chain {
+            chain.later_bytes += bytes;
+        }
+    }
+
+    /// Notes a checkpoint in the log. `is_live` unless it is from before this task.
+    pub fn note_read(&mut self, meta: &CheckpointMeta, is_live: bool, now_ms: i64) {
+        if !self.unread.remove(&meta.id) && is_live && meta.has_runs() {
+            // Another broker runs the job too, and probably not for long.
+            let until_ms = now_ms.saturating_add(self.policy.interval_ms / 2);
+            self.rival = Some((meta.needed_from(), until_ms));
+        }
+    }
+
+    /// Moves the log's start no more: the task that follows may have restored any checkpoint.
+    pub fn keep_log(&mut self) {
+        self.rival = Some((0, i64::MAX));
+    }
+
+    /// Makes a checkpoint due after the interval, even if nothing is applied.
+    pub fn want(&mut self) {
+        self.need = self.need.max(Need::AfterInterval);
+    }
+
+    /// Makes a checkpoint due now.
+    pub fn hasten(&mut self) {
+        self.need = Need::Now;
+    }
+
     pub fn is_writing(&self) -> bool {
         self.writing.is_some()
     }
 
-    pub fn is_due(&self, state_bytes: usize, now_ms: i64) -> bool {
-        let bytes = self
-            .policy
-            .applied_bytes
-            .max(self.last_bytes.saturating_mul(2))
-            .max(state_bytes.min(self.policy.state_bytes_max));
-        !self.is_writing()
-            && self.is_wanted()
-            && (self.applied_bytes >= bytes || now_ms >= self.due_at_ms())
+    /// True if [`Checkpoints::advance`] has something to wait for.
+    pub fn is_appending(&self) -> bool {
+        let writing = self.writing.as_ref();
+        writing.is_some_and(|writing| writing.waiting.is_none())
     }
 
-    /// True if anything was applied since the last checkpoint.
+    /// For a state of this size in memory, of which nothing is in runs.
+    pub fn is_due(&self, state_bytes: usize, now_ms: i64) -> bool {
+        let bytes = state_bytes.min(self.policy.state_bytes_max);
+        self.is_due_after(bytes.max(self.policy.applied_bytes), now_ms)
+    }
+
+    /// For a state that has so many bytes in runs.
+    pub fn is_due_with_runs(&self, disk_bytes: u64, now_ms: i64) -> bool {
+        // A small state changes the same cells again and again, so each flush costs extra. A large
+        // one is slower to replay, since its cache is empty then.
+        let is_large = disk_bytes / 4 > self.policy.applied_bytes as u64;
+        let bytes = self.policy.applied_bytes / if is_large { 2 } else { 1 };
+        self.is_due_after(bytes, now_ms)
+    }
+
+    fn is_due_after(&self, bytes: usize, now_ms: i64) -> bool {
+        let bytes = bytes.max(self.last_bytes.saturating_mul(2));
+        !self.is_writing()
+            && self.is_wanted()
+            && (self.applied_bytes >= bytes
+                || self.run_bytes / 16 >= bytes
+                || self.need == Need::Now
+                || now_ms >= self.due_at_ms())
+    }
+
+    /// True if anything was applied or compacted since the last checkpoint.
     pub fn is_wanted(&self) -> bool {
-        self.applied_bytes > 0
+        self.applied_bytes > 0 || self.need > Need::None
     }
 
     /// When the interval since the last checkpoint is over.
@@ -151,31 +236,52 @@ impl Checkpoints {
         (!is_long && !is_cut).then_some(chain.latest_id)
     }
 
-    /// Begins to write a checkpoint. Its chunks follow; see [`Checkpoints::wants_chunk`].
-    pub fn begin(&mut self, meta: &CheckpointMeta, now_ms: i64) -> Result<(), JobError> {
+    /// Begins a checkpoint of a merger that has these runs, if it uses any. Its first record waits
+    /// for [`Checkpoints::list_runs`], and its chunks follow; see [`Checkpoints::wants_chunk`].
+    pub fn begin(&mut self, meta: CheckpointMeta, runs: Option<Vec<RunId>>, now_ms: i64) {
         assert!(!self.is_writing(), "a checkpoint within another");
-        let batch = meta.to_batch(now_ms)?;
-        let mut writing = Writing {
+        self.unread.insert(meta.id);
+        self.writing = Some(Writing {
             id: meta.id,
             is_base: meta.after.is_none(),
-            state_offset: meta.state_offset,
+            needed_from: 0,
+            waiting: Some((meta, runs)),
             offset: None,
-            bytes: batch.len(),
+            bytes: 0,
             next_number: 0,
             has_last_chunk: false,
             in_flight: FuturesOrdered::new(),
             cutting: None,
-        };
-        writing.in_flight.push_back(self.log.append(batch));
-        self.writing = Some(writing);
+        });
         self.last_at_ms = now_ms;
-        self.applied_bytes = 0;
+        (self.applied_bytes, self.run_bytes, self.need) = (0, 0, Need::None);
+    }
+
+    /// Appends the checkpoint's first record, if all its runs are committed by now.
+    pub fn list_runs(&mut self, reader: &RunReader, now_ms: i64) -> Result<(), JobError> {
+        let Some(writing) = &mut self.writing else {
+            return Ok(());
+        };
+        let Some((meta, runs)) = &mut writing.waiting else {
+            return Ok(());
+        };
+        if let Some(runs) = runs {
+            meta.runs = reader.places(runs);
+            if meta.runs.is_none() {
+                return Ok(());
+            }
+        }
+        let batch = meta.to_batch(now_ms)?;
+        writing.needed_from = meta.needed_from();
+        writing.waiting = None;
+        writing.bytes += batch.len();
+        writing.in_flight.push_back(self.log.append(batch));
         Ok(())
     }
 
     /// True if the checkpoint that is being written can take a chunk now.
     pub fn wants_chunk(&self) -> bool {
-        let writing = self.writing.as_ref();
+        let writing = self.writing.as_ref().filter(|_| self.is_appending());
         writing.is_some_and(|writing| {
             !writing.has_last_chunk && writing.in_flight.len() < IN_FLIGHT_MAX
         })
@@ -193,9 +299,9 @@ impl Checkpoints {
     }
 
     /// Waits for the next answer. After the last one, moves the start of the log up to what a
-    /// restart needs. Poll this only while a checkpoint is being written. The future may be dropped
+    /// restart needs. Poll this only while [`Checkpoints::is_appending`]. The future may be dropped
     /// at any await.
-    pub async fn advance(&mut self) -> Result<(), JobError> {
+    pub async fn advance(&mut self, now_ms: i64) -> Result<(), JobError> {
         let Some(writing) = &mut self.writing else {
             return Ok(());
         };
@@ -207,13 +313,15 @@ impl Checkpoints {
         if !writing.has_last_chunk || !writing.in_flight.is_empty() {
             return Ok(());
         }
-        let offset = writing.offset.unwrap_or(writing.state_offset);
+        let offset = writing.offset.unwrap_or(writing.needed_from);
         let base_offset = match &self.chain {
             Some(chain) if !writing.is_base => chain.base_offset,
             _ => offset,
         };
         let log = &self.log;
-        let needed_from = base_offset.min(writing.state_offset);
+        let rival = self.rival.filter(|(_, until_ms)| now_ms < *until_ms);
+        let of_rival = rival.map_or(i64::MAX, |(offset, _)| offset);
+        let needed_from = base_offset.min(writing.needed_from).min(of_rival);
         let cutting = writing
             .cutting
             .get_or_insert_with(|| log.delete_records(needed_from));

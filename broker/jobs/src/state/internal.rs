@@ -1,5 +1,5 @@
 //! The batches that lie beside combine's in an internal partition: where the job began, and merge's
-//! checkpoints.
+//! checkpoints and runs.
 //!
 //! ```text
 //! combine's batch    records without keys, see the aggregator's partial/mod.rs
@@ -9,6 +9,7 @@
 //! checkpoint         key "checkpoint", value a CheckpointMeta as JSON
 //!   then each chunk  key "chunk" | checkpoint id u64 BE | number u32 BE | last u8,
 //!                    value a chunk of the merger's snapshot
+//! chunk of a run     one record: key "run" | run id u64 BE | number u32 BE, value the chunk
 //! ```
 //!
 //! The first record of combine's batch has the epoch of its version as a header, u64 BE, unless
@@ -29,6 +30,11 @@
 //! has committed. So there is always a complete chain, or the whole log. For a moment two brokers
 //! may run the same job, and write two chains. Each of them is good, as long as the log has all of
 //! it.
+//!
+//! From `metadata.version` 32 on, keyed state is in *runs*, and the chain has only the rest. A
+//! checkpoint lists the offsets of its runs' chunks, which are committed before it begins. The
+//! log's start never passes these either. Whichever of two brokers has cut the log further has a
+//! checkpoint that needs nothing before its cut.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -36,10 +42,11 @@ use streamgauge_aggregator::combine::tally::Tallies;
 use streamgauge_aggregator::declaration::planner::{as_stored, if_any_as_stored};
 use streamgauge_aggregator::flow::split_source;
 use streamgauge_aggregator::levels::{Format, LevelError, Levels};
+use streamgauge_aggregator::runs::RunChunk;
 use streamgauge_aggregator::snapshot::SnapshotChunk;
 use streamgauge_aggregator::version::{Offsets, Scope};
 use streamgauge_protocol::batch::{
-    BatchBuilder, BatchError, BatchHeader, BatchRecords, Header, RecordError,
+    BATCH_HEADER_BYTES, BatchBuilder, BatchError, BatchHeader, BatchRecords, Header, RecordError,
 };
 use uuid::Uuid;
 
@@ -51,6 +58,10 @@ const KEY_RULES: &[u8] = b"rules";
 const KEY_FENCE: &[u8] = b"fence";
 const KEY_CHECKPOINT: &[u8] = b"checkpoint";
 const KEY_CHUNK: &[u8] = b"chunk";
+const KEY_RUN: &[u8] = b"run";
+
+/// The chunk of a run begins within so many bytes of its batch.
+pub const RUN_VALUE_AT_MAX: usize = 128;
 
 const HEADER_EPOCH: &str = "epoch";
 /// The derived topic's `max.message.bytes` when a batch was written. That config can change, and a
@@ -243,9 +254,46 @@ pub struct CheckpointMeta {
     pub fence: Box<Fence>,
     #[serde(default)]
     pub ledger: Ledger,
+    /// The runs that the snapshot lists. `None` if it is of a merger that uses no runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub runs: Option<Vec<RunPlace>>,
+}
+
+/// Where the chunks of a run lie.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RunPlace {
+    pub id: u64,
+    /// The offset of the first chunk, and then the distance to each next one.
+    steps: Vec<i64>,
+}
+
+impl RunPlace {
+    pub fn new(id: u64, offsets: impl IntoIterator<Item = i64>) -> RunPlace {
+        let step = |last: &mut i64, offset| Some(offset - std::mem::replace(last, offset));
+        let steps = offsets.into_iter().scan(0, step).collect();
+        RunPlace { id, steps }
+    }
+
+    pub fn offsets(&self) -> impl Iterator<Item = i64> {
+        self.steps.iter().scan(0_i64, |offset, step| {
+            *offset = offset.saturating_add(*step);
+            Some(*offset)
+        })
+    }
 }
 
 impl CheckpointMeta {
+    pub fn has_runs(&self) -> bool {
+        self.runs.as_ref().is_some_and(|runs| !runs.is_empty())
+    }
+
+    /// The first offset that a restart needs for this checkpoint, apart from its chain.
+    pub fn needed_from(&self) -> i64 {
+        let runs = self.runs.iter().flatten();
+        let firsts = runs.filter_map(|run| run.offsets().next());
+        firsts.fold(self.state_offset, i64::min)
+    }
+
     pub fn to_batch(&self, now_ms: i64) -> Result<Bytes, JobError> {
         json_batch(KEY_CHECKPOINT, self, now_ms)
     }
@@ -264,6 +312,15 @@ pub fn chunk_batch(
         .record(now_ms, Some(&key), Some(&chunk.bytes))
         .build()
         .map_err(|error| JobError::retry("a checkpoint's chunk cannot be written", error))
+}
+
+pub fn run_chunk_batch(chunk: &RunChunk, now_ms: i64) -> Result<Bytes, JobError> {
+    let (id, number) = (chunk.run.0.to_be_bytes(), chunk.number.to_be_bytes());
+    let key = [KEY_RUN, &id, &number].concat();
+    BatchBuilder::new()
+        .record(now_ms, Some(&key), Some(&chunk.bytes))
+        .build()
+        .map_err(|error| JobError::retry("a chunk of a run cannot be written", error))
 }
 
 fn json_batch(key: &[u8], value: &impl Serialize, now_ms: i64) -> Result<Bytes, JobError> {
@@ -295,6 +352,8 @@ pub enum Entry {
         is_last: bool,
         bytes: Bytes,
     },
+    /// Read only by its offset.
+    RunChunk,
     /// A start mark or a checkpoint of another version, which this program cannot read.
     Unreadable(Unreadable),
     /// Not one of our batches; it is skipped.
@@ -357,11 +416,57 @@ pub fn classify(header: &BatchHeader, batch: &Bytes) -> Result<Entry, BatchError
     } else if key == KEY_CHECKPOINT {
         let head: Option<CheckpointHead> = serde_json::from_slice(&value).ok();
         head.and_then(|head| read_json(head.start, &value, Entry::Checkpoint))
+    } else if key.starts_with(KEY_RUN) {
+        Some(Entry::RunChunk)
     } else {
         key.strip_prefix(KEY_CHUNK)
             .and_then(|place| read_chunk(place, value))
     };
     Ok(entry.unwrap_or(Entry::Foreign))
+}
+
+/// The kinds of batches that their first bytes tell apart.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Head {
+    Partials,
+    RunChunk { value_at: usize },
+    Other,
+}
+
+/// Recognizes a batch by its first bytes, without verifying its checksum.
+pub fn read_head(head: &[u8]) -> Option<(BatchHeader, Head)> {
+    let header = BatchHeader::parse(head).ok()?;
+    let kind = || {
+        let mut rest = head.get(BATCH_HEADER_BYTES..)?;
+        // The record's length, its attributes (0) and the deltas of its timestamp and offset.
+        for _ in 0..4 {
+            read_varint(&mut rest)?;
+        }
+        let Ok(key_bytes) = usize::try_from(read_varint(&mut rest)?) else {
+            return Some(Head::Partials);
+        };
+        let key = rest.split_off(..key_bytes)?;
+        read_varint(&mut rest)?;
+        let value_at = head.len() - rest.len();
+        let is_chunk = header.records_count == 1 && key.len() == KEY_RUN.len() + 12;
+        (is_chunk && key.starts_with(KEY_RUN)).then_some(Head::RunChunk { value_at })
+    };
+    // Our own batches are neither compressed nor transactional.
+    let kind = (header.attributes == 0).then(kind).flatten();
+    Some((header, kind.unwrap_or(Head::Other)))
+}
+
+/// Kafka's zigzag encoding.
+fn read_varint(rest: &mut &[u8]) -> Option<i64> {
+    let mut number = 0_u64;
+    for shift in (0..64).step_by(7) {
+        let byte = *rest.split_off_first()?;
+        number |= u64::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            return Some((number >> 1) as i64 ^ -((number & 1) as i64));
+        }
+    }
+    None
 }
 
 fn read_json<T: serde::de::DeserializeOwned>(

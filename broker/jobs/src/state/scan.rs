@@ -1,18 +1,25 @@
-//! Reads an internal partition from its start, and finds what a job goes on from: where it began,
-//! and the chain of checkpoints with the latest state. The head of [`super::internal`] says what a
-//! chain is.
+//! Searches an internal partition from its end for what a job goes on from: a chain of checkpoints,
+//! or else where it began. The head of [`super::internal`] says what a chain is.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use streamgauge_aggregator::levels::LevelError;
 use streamgauge_protocol::batch::BatchIter;
 
-use super::internal::{CheckpointMeta, Entry, StartMark, Unreadable, classify};
+use super::internal::{CheckpointMeta, Entry, Head, StartMark, Unreadable, classify, read_head};
 use crate::error::JobError;
 use crate::partitions::log::JobLog;
+use crate::partitions::parts::{LogParts, blocking};
 
 const READ_BYTES_MAX: usize = 1 << 20;
+
+/// The search begins so many offsets before the end, and goes back four times as far each time.
+const FIRST_DISTANCE: i64 = if cfg!(test) { 16 } else { 256 };
+
+/// The most batches that one call of [`skip`] passes.
+const SKIPPED_MAX: usize = 1024;
 
 /// A checkpoint that was found in a log.
 #[derive(Debug, Clone)]
@@ -57,7 +64,7 @@ impl Chain {
 /// Everything found in an internal partition beside combine's batches.
 #[derive(Debug, Clone, Default)]
 pub struct Found {
-    /// The range of offsets that was read.
+    /// The range of offsets that the log had.
     pub start_offset: i64,
     pub end_offset: i64,
     /// The complete checkpoints that lead to the latest state.
@@ -77,18 +84,64 @@ impl Found {
     }
 }
 
-/// Reads the committed log from its start, and keeps the chain of checkpoints with the latest
-/// state.
+/// Finds the chain with the latest state in the shortest end of the committed log that has one.
 pub async fn scan(log: &Arc<dyn JobLog>) -> Result<Found, JobError> {
     // Read the start first, then the end: everything before the start is in a checkpoint that lies
     // before the end.
-    let mut offset = log.start_offset();
+    let start = log.start_offset();
     let end = log.stable_offset();
+    let mut distance = FIRST_DISTANCE;
+    loop {
+        let from = end.saturating_sub(distance).max(start);
+        let found = scan_range(log, start, from..end).await?;
+        if found.chain.is_some() || from == start {
+            return Ok(found);
+        }
+        distance = distance.saturating_mul(4);
+    }
+}
+
+/// Passes the batches at the start of a range whose heads are `unwanted`, without reading the rest
+/// of them. Returns the offset after them, and their size.
+pub fn skip(
+    replica: &dyn LogParts,
+    offsets: Range<i64>,
+    unwanted: impl Fn(Head) -> bool,
+) -> (i64, usize) {
+    let (mut offset, mut bytes) = (offsets.start, 0);
+    for _ in 0..SKIPPED_MAX {
+        // An ordinary read reports what is wrong with a batch.
+        let head = (offset < offsets.end).then(|| read_head(&replica.head(offset).ok()?));
+        match head.flatten() {
+            Some((header, head)) if unwanted(head) && header.next_offset() <= offsets.end => {
+                offset = header.next_offset();
+                bytes += header.size_in_bytes();
+            }
+            _ => break,
+        }
+    }
+    (offset, bytes)
+}
+
+async fn scan_range(
+    log: &Arc<dyn JobLog>,
+    start_offset: i64,
+    offsets: Range<i64>,
+) -> Result<Found, JobError> {
+    let (mut offset, end) = (offsets.start, offsets.end);
     let mut collector = Collector {
-        start_offset: offset,
+        start_offset,
         ..Collector::default()
     };
+    let replica = log.parts();
     while offset < end {
+        if let Some(replica) = &replica {
+            let (next, bytes) = blocking(|| skip(&**replica, offset..end, |it| it != Head::Other));
+            (offset, collector.bytes) = (next, collector.bytes + bytes);
+            if offset >= end {
+                break;
+            }
+        }
         let chunk = log.read(offset, READ_BYTES_MAX).await?;
         for slice in &chunk.slices {
             for batch in BatchIter::new(slice.clone()) {
@@ -130,7 +183,8 @@ impl Collector {
         let bytes_before = self.bytes;
         self.bytes += batch_bytes;
         match entry {
-            Entry::Partials { .. } | Entry::Fence(_) | Entry::Rules(_) | Entry::Foreign => {}
+            Entry::Partials { .. } | Entry::Fence(_) | Entry::Rules(_) => {}
+            Entry::RunChunk | Entry::Foreign => {}
             // If two brokers begin a job at once, the first mark in the log counts.
             Entry::Start(start) => drop(self.start.get_or_insert(start)),
             Entry::Unreadable(unreadable) => self.note_unreadable(unreadable),
@@ -194,9 +248,9 @@ impl Collector {
             // The log was cut for another chain, which has a later base.
             return;
         }
-        // Combine's batches after the state must be there. If two checkpoints were written at once,
-        // the log may have been cut for the one with the later state.
-        let counts = state_offset >= self.start_offset
+        // The runs, and combine's batches after the state, must be there. If two checkpoints were
+        // written at once, the log may have been cut for the other one.
+        let counts = checkpoint.meta.needed_from() >= self.start_offset
             && self.latest.is_none_or(|(_, latest)| latest <= state_offset);
         if counts {
             self.latest = Some((id, state_offset));
@@ -236,11 +290,12 @@ impl Collector {
 #[cfg(test)]
 mod tests {
     use streamgauge_aggregator::levels::Levels;
+    use streamgauge_aggregator::runs::{RunChunk, RunId};
     use streamgauge_aggregator::snapshot::SnapshotChunk;
     use streamgauge_protocol::batch::BatchBuilder;
 
     use super::*;
-    use crate::state::internal::chunk_batch;
+    use crate::state::internal::{RunPlace, chunk_batch, run_chunk_batch};
     use crate::test_util::memory::MemoryLog;
 
     fn mark(declaration: &str) -> StartMark {
@@ -264,6 +319,10 @@ mod tests {
     }
 
     fn changes(id: u64, after: Option<u64>, state_offset: i64) -> Bytes {
+        listing(id, after, state_offset, None)
+    }
+
+    fn listing(id: u64, after: Option<u64>, state_offset: i64, run: Option<i64>) -> Bytes {
         let meta = CheckpointMeta {
             fence: Box::default(),
             ledger: Default::default(),
@@ -273,6 +332,7 @@ mod tests {
             start: mark("first"),
             output_ends: Vec::new(),
             output_generations: Vec::new(),
+            runs: run.map(|offset| vec![RunPlace::new(1, [offset])]),
         };
         meta.to_batch(0).unwrap()
     }
@@ -377,6 +437,63 @@ mod tests {
             log.append(batch).await.unwrap();
         }
         assert_eq!(chunks(scan(&log).await.unwrap()), [["1-0"], ["2-0"]]);
+    }
+
+    fn run_chunk(bytes: usize) -> Bytes {
+        let chunk = RunChunk {
+            run: RunId(1),
+            number: 0,
+            is_last: true,
+            bytes: vec![7; bytes].into(),
+        };
+        run_chunk_batch(&chunk, 0).unwrap()
+    }
+
+    #[test]
+    fn the_head_of_a_batch_says_where_its_chunk_of_a_run_begins() {
+        for bytes in [1, 40, 63, 64, 9_000, 256 << 10] {
+            let batch = run_chunk(bytes);
+            let head = read_head(&batch[..batch.len().min(128)]).unwrap().1;
+            let value_at = batch.len() - 1 - bytes;
+            assert_eq!(head, Head::RunChunk { value_at });
+        }
+        let partials = BatchBuilder::new().record(0, None, None).build().unwrap();
+        assert_eq!(read_head(&partials).unwrap().1, Head::Partials);
+        for batch in [meta(1, 0), mark("").to_rules_batch(0).unwrap()] {
+            assert_eq!(read_head(&batch[..128]).unwrap().1, Head::Other);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_checkpoint_whose_run_was_cut_off_does_not_count() {
+        let log = MemoryLog::default();
+        let (kept, lost) = (listing(7, None, 1, Some(1)), listing(8, None, 2, Some(0)));
+        let (runs, ends) = (
+            [run_chunk(9), run_chunk(9)],
+            [7, 8].map(|it| chunk(it, 0, true)),
+        );
+        for batch in runs.into_iter().chain([kept, lost]).chain(ends) {
+            log.append_committed(batch);
+        }
+        let log: Arc<dyn JobLog> = Arc::new(log);
+        assert_eq!(chunks(scan(&log).await.unwrap()), [["8-0"]]);
+        log.delete_records(1).await.unwrap();
+        assert_eq!(chunks(scan(&log).await.unwrap()), [["7-0"]]);
+    }
+
+    #[tokio::test]
+    async fn the_search_reads_neither_runs_nor_the_log_before_its_chain() {
+        for (before, after) in [(2_000, 0), (2_000, 100), (0, 700)] {
+            let log = MemoryLog::default();
+            (0..before).for_each(|_| log.append_committed(chunk(1, 1, false)));
+            log.append_committed(meta(7, before));
+            log.append_committed(chunk(7, 0, true));
+            (0..after).for_each(|_| log.append_committed(run_chunk(100_000)));
+            let found = scan(&(Arc::new(log.clone()) as _)).await.unwrap();
+            assert_eq!(chunks(found), [["7-0"]]);
+            let (first_offset, bytes) = log.reads();
+            assert!(first_offset >= before - 256 && bytes <= READ_BYTES_MAX);
+        }
     }
 
     #[tokio::test]

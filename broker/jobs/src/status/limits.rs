@@ -3,7 +3,9 @@
 use serde::{Deserialize, Serialize};
 use streamgauge_aggregator::declaration::Limits;
 use streamgauge_aggregator::merge::operator::StateSize;
-use streamgauge_config::{AGGREGATION_MEMORY_BYTES_MAX, AGGREGATION_STATE_BYTES_MAX};
+use streamgauge_config::{
+    AGGREGATION_DISK_BYTES_MAX, AGGREGATION_MEMORY_BYTES_MAX, AGGREGATION_STATE_BYTES_MAX,
+};
 
 use super::{JobStatus, MergeStatus};
 
@@ -31,6 +33,40 @@ impl LimitStatus {
             groups: declared.groups,
             broker_state_bytes: Some(broker_state_bytes),
             ..LimitStatus::default()
+        }
+    }
+}
+
+/// Where the state of an internal partition is.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct StateStorage {
+    /// The cache, and what must stay in memory.
+    pub memory_bytes: usize,
+    /// The size of the runs, and their number.
+    pub disk_bytes: usize,
+    pub runs: usize,
+    /// How much of the broker's limit on disk the partition may take, given the other jobs.
+    pub disk_share_bytes: Option<usize>,
+}
+
+impl MergeStatus {
+    /// The memory that the state takes.
+    pub fn memory_bytes(&self) -> usize {
+        self.storage.map_or(self.state_bytes, |it| it.memory_bytes)
+    }
+
+    /// The size of the state on disk.
+    pub fn disk_bytes(&self) -> usize {
+        self.storage.map_or(0, |it| it.disk_bytes)
+    }
+
+    /// The state that counts for the broker's limit on a partition.
+    fn pinned_bytes(&self) -> usize {
+        match self.storage {
+            Some(_) => self.limits.memory_bytes.min(self.state_bytes),
+            None => self.state_bytes,
         }
     }
 }
@@ -73,7 +109,7 @@ impl Usage {
     }
 }
 
-/// One entry for each limit that the job has for itself.
+/// One entry for each limit that the job has for itself, and for its share of the disk.
 pub fn usages(job: &JobStatus) -> impl Iterator<Item = Usage> {
     let usages = [
         fullest(job, Limits::STATE, |merge| {
@@ -83,7 +119,11 @@ pub fn usages(job: &JobStatus) -> impl Iterator<Item = Usage> {
             (merge.groups, merge.limits.groups)
         }),
         fullest(job, AGGREGATION_STATE_BYTES_MAX, |merge| {
-            (merge.state_bytes, merge.limits.broker_state_bytes)
+            (merge.pinned_bytes(), merge.limits.broker_state_bytes)
+        }),
+        fullest(job, AGGREGATION_DISK_BYTES_MAX, |merge| {
+            let share = merge.storage.and_then(|it| it.disk_share_bytes);
+            (merge.disk_bytes(), share)
         }),
     ];
     usages.into_iter().flatten()
@@ -135,6 +175,8 @@ pub(crate) fn on_limits(job: &JobStatus) -> impl Iterator<Item = String> {
         });
     let capped = job.merges.values().find_map(|merge| {
         let of_broker = merge.limits.broker_state_bytes?;
+        // That setting does not limit state on disk.
+        (merge.pinned_bytes() == merge.state_bytes).then_some(())?;
         (of_broker < merge.limits.state_bytes?).then(|| {
             format!(
                 "The job cannot use all of {}: {AGGREGATION_STATE_BYTES_MAX} is {of_broker}.",
@@ -152,6 +194,22 @@ pub(crate) struct BrokerLimits {
     pub of_all_jobs: usize,
     /// What the task may use of that now.
     pub share: usize,
+    pub disk: DiskUse,
+}
+
+/// A merge task's state on disk, and its limit.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct DiskUse {
+    pub bytes: usize,
+    pub of_all_jobs: usize,
+    /// What the task may use of that now.
+    pub share: usize,
+}
+
+impl DiskUse {
+    pub fn is_full(self) -> bool {
+        self.bytes > self.share
+    }
 }
 
 impl BrokerLimits {
@@ -159,17 +217,27 @@ impl BrokerLimits {
     pub fn supersedes(self, earlier: BrokerLimits) -> bool {
         (self.of_partition, self.of_all_jobs) != (earlier.of_partition, earlier.of_all_jobs)
             || self.share > earlier.share
+            || (earlier.disk.is_full() && self.disk != earlier.disk)
     }
 }
 
-/// The reason why a job waits at a limit, with the remedy.
+/// The reason why a job waits at a limit, with the remedy. `pinned_bytes` of its state must stay in
+/// memory.
 pub(crate) fn full_state(
     internal_partition: i32,
-    size: StateSize,
+    mut size: StateSize,
+    pinned_bytes: usize,
     declared: Limits,
     broker: BrokerLimits,
 ) -> String {
-    let ((name, limit), remedy) = match size.exceeded(declared) {
+    let exceeded = size.exceeded(declared);
+    if exceeded.is_none() {
+        if broker.disk.is_full() {
+            return full_disk(internal_partition, size, broker.disk);
+        }
+        size.bytes = size.bytes.min(pinned_bytes);
+    }
+    let ((name, limit), remedy) = match exceeded {
         Some(limit) => (limit, "apply the declaration with a higher limit"),
         None if size.bytes > broker.of_partition => (
             (AGGREGATION_STATE_BYTES_MAX, broker.of_partition),
@@ -185,6 +253,33 @@ pub(crate) fn full_state(
         "limit reached: the state of partition {internal_partition} takes {} bytes, for {} groups \
          in {} open windows, and {name} is {limit}; {remedy}, and the job goes on at once",
         size.bytes, size.groups, size.windows
+    )
+}
+
+fn full_disk(internal_partition: i32, size: StateSize, disk: DiskUse) -> String {
+    format!(
+        "limit reached: the state of partition {internal_partition} takes {} bytes on disk, for {} \
+         groups, and {AGGREGATION_DISK_BYTES_MAX} is {}; that is for all jobs of the broker \
+         together, so raise it or delete another job, and the job goes on at once; with \
+         forget_after, it also goes on when its keys have expired",
+        disk.bytes, size.groups, disk.of_all_jobs
+    )
+}
+
+/// The reason why a task waits that cannot read its runs.
+pub(crate) fn no_replica(internal_partition: i32, broker: i32) -> String {
+    format!(
+        "the state of partition {internal_partition} is on disk, and broker {broker} has no \
+         replica of it; the job goes on once the leader of that internal partition runs jobs"
+    )
+}
+
+/// The reason why a task waits that cannot compact its runs.
+pub(crate) fn no_room(internal_partition: i32, broker: i32, bytes: u64) -> String {
+    format!(
+        "broker {broker} needs {bytes} bytes of free disk space above its floor to compact the \
+         state of partition {internal_partition}; delete topics or records, or enlarge the disk, \
+         and the job goes on at once"
     )
 }
 

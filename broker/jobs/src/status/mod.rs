@@ -202,7 +202,10 @@ pub struct MergeStatus {
     pub lag: i64,
     pub windows_open: usize,
     pub groups: usize,
+    /// The size of all state, as if it were in memory.
     pub state_bytes: usize,
+    /// `None` if it is: for windows, and below `metadata.version` 32.
+    pub storage: Option<limits::StateStorage>,
     pub limits: LimitStatus,
     /// This and the following counters count from the job's creation.
     pub results: u64,

@@ -1,7 +1,7 @@
 //! A cluster in memory for tests. Appends commit a moment later; a crash keeps some of those that
 //! had not committed.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
@@ -22,7 +22,7 @@ use uuid::Uuid;
 use crate::config::Clock;
 use crate::partitions::cluster::{DerivedTopic, JobCluster, NewJobTopic, TopicInfo};
 use crate::partitions::cluster_log::PartitionPlace;
-use crate::partitions::log::{Chunk, JobLog, LogError};
+use crate::partitions::log::{Chunk, JobLog, LogError, LogParts};
 use crate::partitions::partition_request::Operation;
 use crate::partitions::reader::PartitionReader;
 use crate::safeguards::budget::StateBudget;
@@ -53,6 +53,11 @@ struct Inner {
     deleted: bool,
     is_leaderless: bool,
     is_slow: bool,
+    /// Batches whose parts come back changed, until a checked read has the replica replaced.
+    damaged: BTreeSet<i64>,
+    /// The lowest offset from which whole batches were read, and their bytes.
+    #[cfg(test)]
+    reads: Option<(i64, usize)>,
     /// The error with which all appends fail.
     refusal: Option<String>,
     /// Gives the records their append times, if the topic has any, and the least that the next one
@@ -121,6 +126,17 @@ impl MemoryLog {
     #[cfg(test)]
     pub(crate) fn set_refusal(&self, refusal: Option<&str>) {
         self.lock().refusal = refusal.map(str::to_owned);
+    }
+
+    #[cfg(test)]
+    pub(crate) fn damage(&self, offset: i64) {
+        self.lock().damaged.insert(offset);
+    }
+
+    /// The lowest offset from which whole batches were read, and their bytes.
+    #[cfg(test)]
+    pub(crate) fn reads(&self) -> (i64, usize) {
+        self.lock().reads.unwrap_or((i64::MAX, 0))
     }
 
     /// Crashes the log. Only the first `kept` of the unanswered appends survive.
@@ -288,7 +304,11 @@ impl JobLog for MemoryLog {
     }
 
     fn read(&self, offset: i64, bytes_max: usize) -> BoxFuture<'static, Result<Chunk, LogError>> {
-        let inner = self.lock();
+        let mut inner = self.lock();
+        if bytes_max == 1 && inner.damaged.remove(&offset) {
+            let error = LogError::Failed("the checksum is wrong".to_owned());
+            return Box::pin(std::future::ready(Err(error)));
+        }
         if offset < inner.start_offset || offset > inner.committed_end {
             return Box::pin(std::future::ready(Err(LogError::OutOfRange {
                 offset,
@@ -312,6 +332,11 @@ impl JobLog for MemoryLog {
             chunk.slices.push(batch.clone());
             chunk.next_offset = header.last_offset() + 1;
         }
+        #[cfg(test)]
+        {
+            let (first, before) = inner.reads.unwrap_or((offset, 0));
+            inner.reads = Some((first.min(offset), before + bytes));
+        }
         let is_slow = inner.is_slow;
         Box::pin(async move {
             if is_slow {
@@ -319,6 +344,10 @@ impl JobLog for MemoryLog {
             }
             Ok(chunk)
         })
+    }
+
+    fn parts(&self) -> Option<Arc<dyn LogParts>> {
+        Some(Arc::new(Parts(self.clone())))
     }
 
     fn offset_at(&self, time_ms: i64) -> BoxFuture<'static, Result<i64, LogError>> {
@@ -399,6 +428,43 @@ impl JobLog for MemoryLog {
     }
 }
 
+struct Parts(MemoryLog);
+
+impl Parts {
+    fn batch(&self, offset: i64) -> Result<Bytes, String> {
+        let inner = self.0.lock();
+        let at = (inner.committed).partition_point(|(header, _)| header.last_offset() < offset);
+        let found = inner.committed.get(at);
+        let found = found.filter(|_| offset >= inner.start_offset);
+        let (_, batch) = found.ok_or_else(|| format!("offset {offset} is outside the log"))?;
+        Ok(batch.clone())
+    }
+}
+
+impl LogParts for Parts {
+    fn head(&self, offset: i64) -> Result<Vec<u8>, String> {
+        Ok(self.batch(offset)?.iter().take(128).copied().collect())
+    }
+
+    fn read(&self, offset: i64, from: usize, into: &mut [u8]) -> Result<(), String> {
+        let batch = self.batch(offset)?;
+        into.copy_from_slice(batch.get(from..from + into.len()).ok_or("past the batch")?);
+        if self.0.lock().damaged.contains(&offset) {
+            let at = offset as usize * 7 % into.len();
+            into[at] ^= 1;
+        }
+        Ok(())
+    }
+
+    fn bytes_before(&self, offset: i64) -> u64 {
+        let inner = self.0.lock();
+        let batches = inner.committed.iter();
+        let before =
+            batches.filter(|(it, _)| (inner.start_offset..offset).contains(&it.base_offset));
+        before.map(|(_, batch)| batch.len() as u64).sum()
+    }
+}
+
 /// A partition whose only replica is here.
 struct OnlyReplica(Option<MemoryLog>);
 
@@ -432,6 +498,9 @@ pub struct MemoryCluster {
     budget: Arc<StateBudget>,
     result_bytes_max: AtomicUsize,
     may_migrate: AtomicBool,
+    may_write_runs: AtomicBool,
+    disk_bytes_max: AtomicUsize,
+    disk_room_bytes: AtomicUsize,
 }
 
 #[derive(Clone)]
@@ -468,6 +537,9 @@ impl MemoryCluster {
             budget: Arc::default(),
             result_bytes_max: AtomicUsize::new(usize::MAX),
             may_migrate: AtomicBool::new(false),
+            may_write_runs: AtomicBool::new(false),
+            disk_bytes_max: AtomicUsize::new(usize::MAX),
+            disk_room_bytes: AtomicUsize::new(usize::MAX),
         })
     }
 
@@ -589,6 +661,23 @@ impl MemoryCluster {
     #[cfg(test)]
     pub(crate) fn allow_migrations(&self) {
         self.may_migrate.store(true, Ordering::SeqCst);
+        self.changed();
+    }
+
+    /// Lets jobs keep their state on disk, with caches of this size if it is given.
+    #[cfg(test)]
+    pub(crate) fn allow_runs(&self, cache_bytes: Option<usize>) {
+        if let Some(bytes) = cache_bytes {
+            self.budget.limit_caches(bytes);
+        }
+        self.may_write_runs.store(true, Ordering::SeqCst);
+        self.changed();
+    }
+
+    #[cfg(test)]
+    pub(crate) fn set_disk(&self, bytes_max: usize, room_bytes: usize) {
+        self.disk_bytes_max.store(bytes_max, Ordering::SeqCst);
+        self.disk_room_bytes.store(room_bytes, Ordering::SeqCst);
         self.changed();
     }
 
@@ -807,6 +896,18 @@ impl JobCluster for MemoryCluster {
 
     fn may_migrate(&self) -> bool {
         self.may_migrate.load(Ordering::SeqCst)
+    }
+
+    fn may_write_runs(&self) -> bool {
+        self.may_write_runs.load(Ordering::SeqCst)
+    }
+
+    fn disk_bytes_max(&self) -> usize {
+        self.disk_bytes_max.load(Ordering::SeqCst)
+    }
+
+    fn disk_room_bytes(&self) -> u64 {
+        self.disk_room_bytes.load(Ordering::SeqCst) as u64
     }
 
     fn may_write_rule_marks(&self) -> bool {

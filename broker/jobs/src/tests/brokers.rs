@@ -99,6 +99,13 @@ impl Lives {
             .find(|job| job.state == JobState::Running)
     }
 
+    /// Why a job does not run, by the first broker that knows.
+    pub(super) fn reason(&self, topic: &str) -> Option<String> {
+        let lives = self.lives.iter().filter(|life| life.running.is_some());
+        let mut jobs = lives.filter_map(|life| life.statuses.job(topic));
+        jobs.find(|job| job.state == JobState::Waiting)?.reason
+    }
+
     /// How many brokers report this state for the job.
     fn count(&self, state: JobState) -> usize {
         let jobs = self
@@ -140,7 +147,7 @@ impl Lives {
         life.running = Some((stop, supervisor));
     }
 
-    async fn stop(&mut self, id: i32, in_good_order: bool) {
+    pub(super) async fn stop(&mut self, id: i32, in_good_order: bool) {
         let Some((stop, supervisor)) = self.lives[id as usize - 1].running.take() else {
             return;
         };

@@ -21,9 +21,10 @@ use uuid::Uuid;
 
 use crate::partitions::cluster::{DerivedTopic, JobCluster, NewJobTopic, TopicInfo};
 use crate::partitions::cluster_log::{ClusterLog, PartitionPlace};
-use crate::partitions::log::{Chunk, JobLog, LogError};
+use crate::partitions::log::{Chunk, JobLog, LogError, LogParts};
 use crate::partitions::partition_request::{self, Operation};
 use crate::partitions::reader::PartitionReader;
+use crate::safeguards::budget::StateBudget;
 use crate::status::StatusRegistry;
 use crate::test_util::Random;
 use crate::test_util::memory::{MemoryCluster, MemoryLog};
@@ -261,6 +262,10 @@ impl JobLog for Replica {
         })
     }
 
+    fn parts(&self) -> Option<Arc<dyn LogParts>> {
+        self.log.parts()
+    }
+
     fn offset_at(&self, time_ms: i64) -> BoxFuture<'static, Result<i64, LogError>> {
         self.log.offset_at(time_ms)
     }
@@ -488,6 +493,14 @@ impl MemoryBroker {
 impl JobCluster for MemoryBroker {
     fn may_migrate(&self) -> bool {
         self.brokers.cluster.may_migrate()
+    }
+
+    fn may_write_runs(&self) -> bool {
+        self.brokers.cluster.may_write_runs()
+    }
+
+    fn state_budget(&self) -> Arc<StateBudget> {
+        self.brokers.cluster.state_budget()
     }
 
     fn may_partition_joins(&self) -> bool {

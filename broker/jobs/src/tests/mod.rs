@@ -77,6 +77,10 @@ impl World {
             _ => DECLARATION.to_owned(),
         };
         cluster.create("sums", derived, Some(&declaration));
+        // One history in five has all state in memory, as below level 32.
+        if let Some(cache_bytes) = [Some(0), Some(2_000), Some(0), None].get(seed as usize % 5) {
+            cluster.allow_runs(*cache_bytes);
+        }
         World {
             cluster,
             random: Random(seed),

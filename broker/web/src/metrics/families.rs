@@ -139,7 +139,8 @@ families! {
         JOB_RESTARTS: Counter "streamgauge_job_restarts" ["topic"] "Restarts of the job after a failure.";
         JOB_WINDOWS: Gauge "streamgauge_job_open_windows" ["topic"] "The number of open windows.";
         JOB_GROUPS: Gauge "streamgauge_job_groups" ["topic"] "The number of groups with open windows.";
-        JOB_STATE_BYTES: Gauge "streamgauge_job_state_bytes" ["topic"] "The memory used by the state of the open windows.";
+        JOB_STATE_BYTES: Gauge "streamgauge_job_state_bytes" ["topic"] "The memory used by the job's state, including the cache of its state on disk.";
+        JOB_STATE_DISK_BYTES: Gauge "streamgauge_job_state_disk_bytes" ["topic"] "The size of the job's state on disk. Each replica's log takes up to four times that.";
         JOB_LIMIT_USAGE: Gauge "streamgauge_job_limit_usage_ratio" ["topic", "limit"] "The highest usage of the limit among the job's partitions, as a fraction. Above 1, the job waits.";
     }
     /// Alert receivers

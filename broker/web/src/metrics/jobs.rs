@@ -31,7 +31,7 @@ pub fn write(text: &mut Text<'_>, mut jobs: Vec<JobStatus>, now_ms: i64) {
             text.value(&[(&*job.name).into(), name.into()], job.state == state);
         }
     }
-    let families: [(&'static Family, Read); 18] = [
+    let families: [(&'static Family, Read); 19] = [
         (&f::JOB_WATERMARK_DELAY, |job| {
             let delay_ms = job.delay_ms(job.combine.watermark_ms)?;
             Some(Value::from(delay_ms as f64 / 1_000.0))
@@ -72,7 +72,10 @@ pub fn write(text: &mut Text<'_>, mut jobs: Vec<JobStatus>, now_ms: i64) {
         }),
         (&f::JOB_GROUPS, |job| sum(job, |merge| merge.groups as u64)),
         (&f::JOB_STATE_BYTES, |job| {
-            sum(job, |merge| merge.state_bytes as u64)
+            sum(job, |merge| merge.memory_bytes() as u64)
+        }),
+        (&f::JOB_STATE_DISK_BYTES, |job| {
+            sum(job, |merge| merge.disk_bytes() as u64)
         }),
     ];
     for (family, read) in families {

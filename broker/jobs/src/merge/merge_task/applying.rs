@@ -17,7 +17,6 @@ use crate::error::JobError;
 use crate::partitions::log::JobLog;
 use crate::state::internal::{Entry, Fence, classify};
 use crate::status::RecordExample;
-use crate::status::limits::{BrokerLimits, full_state};
 
 const READ_BYTES_MAX: usize = 256 * 1024;
 /// Applying pauses while a checkpoint needs more memory than this, because its groups change faster
@@ -48,6 +47,7 @@ impl Running {
         let end = self.task.log.stable_offset();
         if self.position >= end
             || self.outputs.is_full()
+            || self.is_behind_with_runs()
             || self.merger.snapshot_bytes() >= CHECKPOINT_BYTES_MAX
         {
             return Ok(false);
@@ -62,6 +62,9 @@ impl Running {
                 false => Ok(false),
             };
         }
+        if self.skip_runs(end) {
+            return Ok(true);
+        }
         let (batches, next_offset) = read_batches(&*self.task.log, self.position).await?;
         for (header, batch) in &batches {
             let entry = classify(header, batch)
@@ -69,6 +72,10 @@ impl Running {
             if let Entry::Rules(mark) = &entry {
                 self.take_rules(mark)?;
                 self.checkpoints.note_applied(batch.len());
+            }
+            if let Entry::Checkpoint(meta) = &entry {
+                let is_live = header.base_offset >= self.live_from;
+                (self.checkpoints).note_read(meta, is_live, (self.task.clock)());
             }
             if let Entry::Fence(fence) = &entry {
                 self.take_fence(fence)?;
@@ -133,31 +140,6 @@ impl Running {
         Ok(true)
     }
 
-    /// Gives the merger the limits that the broker has now.
-    fn update_limits(&mut self) -> BrokerLimits {
-        self.share.set(self.merger.memory_bytes());
-        let of_all_jobs = self.task.cluster.memory_bytes_max();
-        let limits = BrokerLimits {
-            of_partition: self.task.cluster.state_bytes_max(),
-            of_all_jobs,
-            share: self.share.bytes_max(of_all_jobs),
-        };
-        self.merger.set_state_bytes_max(limits.of_partition);
-        self.merger.set_memory_bytes_max(limits.share);
-        limits
-    }
-
-    fn show_full_state(&self, limits: BrokerLimits) {
-        let partition = self.task.internal_partition;
-        let reason = full_state(
-            partition,
-            self.merger.state_size(),
-            self.task.limits,
-            limits,
-        );
-        self.task.links.pauses.set(partition, Some(reason));
-    }
-
     fn take_fence(&mut self, fence: &Fence) -> Result<(), JobError> {
         if fence.epoch <= self.fence.epoch {
             return Ok(());
@@ -182,7 +164,10 @@ impl Running {
     /// Sends the next results of a batch that has very many. Returns false if others or a
     /// checkpoint must be sent first, or if the state is full.
     pub(super) fn send_more(&mut self) -> Result<bool, JobError> {
-        if self.outputs.is_full() || self.merger.snapshot_bytes() >= CHECKPOINT_BYTES_MAX {
+        if self.outputs.is_full()
+            || self.is_behind_with_runs()
+            || self.merger.snapshot_bytes() >= CHECKPOINT_BYTES_MAX
+        {
             self.activity.end();
             return Ok(false);
         }
@@ -215,7 +200,7 @@ impl Running {
             self.activity
                 .begin("merge", self.task.internal_partition, self.position);
         }
-        let outputs = portion(&mut self.merger);
+        let outputs = self.may_read_runs(portion);
         if outputs.is_err() || self.merger.is_done() {
             self.activity.end();
         }

@@ -9,13 +9,17 @@ use streamgauge_aggregator::snapshot::SnapshotError;
 use tokio::time::Instant;
 use uuid::Uuid;
 
+use super::runs::{Runs, random_seed};
 use super::{MergeTask, Running};
 use crate::account::Bookkeeper;
 use crate::error::JobError;
 use crate::merge::output::{OutputWriter, output_counts};
+use crate::partitions::parts::blocking;
 use crate::state::checkpoint::Checkpoints;
 use crate::state::internal::{CheckpointMeta, StartMark};
+use crate::state::run_reader::RunReader;
 use crate::state::scan::Found;
+use crate::status::limits::DiskUse;
 
 impl Running {
     pub(super) async fn restore(task: MergeTask, found: Found) -> Result<Running, JobError> {
@@ -28,6 +32,10 @@ impl Running {
         let detector = task.cluster.crash_detector();
         let [activity, checkpoint_activity] =
             [(); 2].map(|()| detector.activity(&task.plan.topic, task.first_producer_id));
+        let latest = found.chain.as_ref().map(|chain| &chain.latest().meta);
+        let places = latest.and_then(|meta| meta.runs.as_deref());
+        let (log, chunk_bytes) = (Arc::clone(&task.log), task.policy.run_chunk_bytes());
+        let reader = RunReader::new(log, places.unwrap_or_default(), chunk_bytes);
         let mut rules = None;
         let (mut merger, checkpoint) = match found.chain {
             Some(chain) => {
@@ -38,10 +46,18 @@ impl Running {
                     rules = Some(checkpoint.start.clone());
                 }
                 let partition = task.internal_partition;
-                let restore =
-                    || Merger::restore(plan, partition, task.config, chain.into_snapshots());
+                let (config, snapshots) = (task.config, chain.into_snapshots());
+                let restore = || match checkpoint.runs {
+                    Some(_) => {
+                        let (source, seed) = (Arc::clone(&reader), random_seed());
+                        Merger::restore_with_runs(plan, partition, config, snapshots, source, seed)
+                    }
+                    None => Merger::restore(plan, partition, config, snapshots),
+                };
                 let merger = activity
-                    .during("restore", partition, checkpoint.state_offset, restore)
+                    .during("restore", partition, checkpoint.state_offset, || {
+                        blocking(restore)
+                    })
                     .map_err(|error| match error {
                         SnapshotError::Level(error) => JobError::level(&task.plan.topic, error),
                         error => JobError::Permanent(error.to_string()),
@@ -64,6 +80,9 @@ impl Running {
                 (merger, None)
             }
         };
+        if let Some(error) = merger.run_error().cloned() {
+            return Err(reader.failure(&error).await);
+        }
         let outputs = OutputWriter::open(
             task.output_logs.clone(),
             task.first_producer_id,
@@ -96,6 +115,9 @@ impl Running {
             merger,
             outputs,
             checkpoints,
+            runs: Runs::new(&task, reader),
+            cache_bytes_max: usize::MAX,
+            disk: DiskUse::default(),
             bookkeeper,
             position,
             waiting: Vec::new(),
@@ -114,17 +136,36 @@ impl Running {
         })
     }
 
+    pub(super) fn is_checkpoint_due(&self) -> bool {
+        let (bytes, now_ms) = (self.merger.state_bytes(), (self.task.clock)());
+        let is_due = match bytes.disk > 0 || bytes.changed > 0 {
+            true => self.checkpoints.is_due_with_runs(bytes.disk, now_ms),
+            false => (self.checkpoints).is_due(self.merger.state_size().bytes, now_ms),
+        };
+        // Batches are applied between the flushes of a large cache.
+        is_due && self.merger.is_done() && !self.merger.wants_flush()
+    }
+
     /// Waits until all outputs so far are committed. Otherwise a restored state could skip an
     /// output that was never appended.
     pub(super) async fn begin_checkpoint(&mut self) -> Result<(), JobError> {
         self.outputs.drain().await?;
+        // The snapshot would flush all changed cells at once.
+        while self.flush()? {
+            while self.awaits_commits() {
+                let written = self.runs.writer.next().await?;
+                self.take_run(written)?;
+            }
+        }
         let now_ms = (self.task.clock)();
         let after = self.checkpoints.predecessor();
         let after = after.filter(|_| self.merger.can_save_changes());
-        self.merger.begin_snapshot(match after {
+        let extent = match after {
             Some(_) => Extent::Changes,
             None => Extent::Everything,
-        });
+        };
+        self.may_read_runs(|merger| merger.begin_snapshot(extent));
+        self.write_flushed()?;
         let meta = CheckpointMeta {
             // Not made from the clock, which may go back between two starts.
             id: Uuid::new_v4().as_u128() as u64,
@@ -138,13 +179,17 @@ impl Running {
             output_generations: self.outputs.generations(),
             fence: Box::new(self.fence.clone()),
             ledger: self.bookkeeper.ledger().clone(),
+            runs: None,
         };
-        self.checkpoints.begin(&meta, now_ms)
+        let runs = self.merger.uses_runs().then(|| self.runs.live().to_vec());
+        self.checkpoints.begin(meta, runs, now_ms);
+        Ok(())
     }
 
     /// Passes on as many chunks of the snapshot as the checkpoint can take now.
     pub(super) fn write_chunks(&mut self) -> Result<(), JobError> {
         let (partition, offset) = (self.task.internal_partition, self.position);
+        (self.checkpoints).list_runs(&self.runs.reader, (self.task.clock)())?;
         while self.checkpoints.wants_chunk()
             && let Some(chunk) =
                 self.checkpoint_activity
@@ -152,13 +197,18 @@ impl Running {
         {
             self.checkpoints.add_chunk(&chunk, (self.task.clock)())?;
         }
-        Ok(())
+        self.check_reads()
     }
 
     async fn write_checkpoint(&mut self) -> Result<(), JobError> {
         while self.checkpoints.is_writing() {
             self.write_chunks()?;
-            self.checkpoints.advance().await?;
+            if self.checkpoints.is_appending() {
+                self.checkpoints.advance((self.task.clock)()).await?;
+            } else {
+                let written = self.runs.writer.next().await?;
+                self.take_run(written)?;
+            }
         }
         Ok(())
     }
@@ -166,11 +216,19 @@ impl Running {
     /// Leaves a checkpoint of everything applied, so that the next start replays little and nothing
     /// twice.
     pub(super) async fn finish(&mut self) -> Result<(), JobError> {
+        self.runs.writer.cancel_compactions();
+        if !self.runs.live().is_empty() {
+            self.checkpoints.keep_log();
+        }
         while !self.merger.is_done() {
+            self.flush_if_due()?;
             if self.send_more()? {
                 // A batch may take very long, and the task is dropped if it does not end in time.
                 tokio::task::yield_now().await;
-            } else if self.is_interrupted {
+            } else if self.runs.writer.is_flushing() {
+                let written = self.runs.writer.next().await?;
+                self.take_run(written)?;
+            } else if self.is_interrupted || self.runs.is_obstructed() {
                 // No checkpoint can begin within a batch. The next task replays it.
                 return self.write_checkpoint().await;
             } else {

@@ -3,8 +3,10 @@
 
 mod applying;
 mod checkpointing;
+mod limits;
 mod publishing;
 mod rules;
+mod runs;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -33,7 +35,7 @@ use crate::source::schemas::ResultSchema;
 use crate::state::checkpoint::{CheckpointPolicy, Checkpoints};
 use crate::state::internal::{Fence, StartMark};
 use crate::state::scan::{Found, scan};
-use crate::status::limits::BrokerLimits;
+use crate::status::limits::{BrokerLimits, DiskUse};
 use crate::status::requests::UsualQuestion;
 
 /// How often a task that waits for memory checks whether other jobs have freed some.
@@ -75,6 +77,7 @@ struct Running {
     merger: Merger<Plan>,
     outputs: OutputWriter,
     checkpoints: Checkpoints,
+    runs: runs::Runs,
     bookkeeper: Bookkeeper,
     /// The next internal offset to read.
     position: i64,
@@ -89,6 +92,9 @@ struct Running {
     /// True while the state is too large for the rest of the last batch.
     is_interrupted: bool,
     share: Share,
+    /// These two are as of the last [`Running::update_limits`].
+    cache_bytes_max: usize,
+    disk: DiskUse,
     restored_at: Instant,
     /// See [`Share::awaits_restores`].
     awaits_restores: bool,
@@ -136,10 +142,19 @@ impl MergeTask {
                 scan(&self.log).await?
             }
         };
+        let latest = found.chain.as_ref().map(|chain| &chain.latest().meta);
+        if latest.is_some_and(|meta| meta.has_runs()) && self.log.parts().is_none() {
+            drop(restoring);
+            return self.wait_for_replica().await;
+        }
         let mut running = Running::restore(self, found).await?;
-        running.share.set(running.merger.memory_bytes());
+        running.note_live_runs();
+        running.update_limits();
         drop(restoring);
-        let result = running.run().await;
+        let mut result = running.run().await;
+        if let Some(error) = running.merger.run_error().cloned() {
+            result = Err(running.runs.reader.failure(&error).await);
+        }
         // Everything sent must be answered before another task begins. Otherwise that one could not
         // be sure of the last sequences.
         let drained = running.outputs.drain().await;
@@ -158,10 +173,13 @@ impl Running {
             }
             settings.borrow_and_update();
             self.task.log.wake(&notify);
-            let progressed = self.apply_available().await?;
-            if !progressed {
+            let has_applied = self.apply_available().await?;
+            self.update_limits();
+            if !has_applied {
                 self.change_rules()?;
+                self.fit_cache();
             }
+            let progressed = self.maintain_runs()? || has_applied;
             // A handover that follows the answer must find the version's gaps.
             if let Some(ledger) = self.bookkeeper.take_change() {
                 let status = &self.task.links.status;
@@ -169,9 +187,7 @@ impl Running {
             }
             self.answer_requests();
             self.publish();
-            let state_bytes = self.merger.state_size().bytes;
-            self.share.set(self.merger.memory_bytes());
-            if self.merger.is_done() && self.checkpoints.is_due(state_bytes, (self.task.clock)()) {
+            if self.is_checkpoint_due() {
                 self.begin_checkpoint().await?;
             }
             self.write_chunks()?;
@@ -179,8 +195,14 @@ impl Running {
                 // Let other tasks run between two chunks.
                 tokio::task::yield_now().await;
             }
-            let due_in = self.checkpoints.due_at_ms() - (self.task.clock)();
+            let now_ms = (self.task.clock)();
+            let due_in = self.checkpoints.due_at_ms() - now_ms;
             let due = Duration::from_millis(due_in.max(1).unsigned_abs());
+            let follows_others = self.pause.is_some()
+                || self.is_interrupted
+                || self.awaits_restores
+                || self.runs.is_obstructed()
+                || self.has_large_cache();
             tokio::select! {
                 biased;
                 changed = stop.changed() => if changed.is_err() { return self.finish().await; },
@@ -203,11 +225,15 @@ impl Running {
                     // The batch comes back with the log.
                     changed?;
                 }
-                written = self.checkpoints.advance(), if self.checkpoints.is_writing() => written?,
+                written = self.checkpoints.advance(now_ms), if self.checkpoints.is_appending() => {
+                    written?;
+                    self.forget_dead_runs();
+                }
+                written = self.runs.writer.next() => self.take_run(written?)?,
                 () = std::future::ready(()), if progressed => {}
                 () = notify.notified() => {}
                 Ok(()) = settings.changed() => {}
-                () = tokio::time::sleep(BUDGET_INTERVAL), if self.pause.is_some() || self.is_interrupted || self.awaits_restores => {}
+                () = tokio::time::sleep(BUDGET_INTERVAL), if follows_others => {}
                 () = tokio::time::sleep(due), if self.checkpoints.is_wanted() && !self.checkpoints.is_writing() => {}
             }
         }

@@ -6,7 +6,6 @@ use streamgauge_replica::shard::derived_times::DerivedTime;
 use super::{MergeTask, Running};
 use crate::merge::merge_links::MergeState;
 use crate::status::MergeStatus;
-use crate::status::limits::LimitStatus;
 use crate::status::progress::MergeProgress;
 
 impl Running {
@@ -98,13 +97,8 @@ impl Running {
             windows_open: size.windows,
             groups: size.groups,
             state_bytes: size.bytes,
-            limits: LimitStatus {
-                memory_bytes: self.merger.memory_bytes(),
-                memory_share_bytes: Some(self.task.cluster.memory_bytes_max())
-                    .filter(|budget| *budget < usize::MAX)
-                    .map(|budget| self.share.bytes_max(budget)),
-                ..LimitStatus::new(self.task.limits, self.task.cluster.state_bytes_max())
-            },
+            storage: self.storage_status(),
+            limits: self.limit_status(),
             results: counters.results,
             late: counters.late,
             dead_letters: counters.dead_letters,

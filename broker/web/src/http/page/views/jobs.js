@@ -1,7 +1,7 @@
 // Why is there no newer result yet? One sentence answers; the picture below proves it.
 
 import { content, flag, h, keyed, live, s, text } from '../dom.js';
-import { duration, moment, number, period, plural, second } from '../format.js';
+import { bytes, duration, moment, number, period, plural, second } from '../format.js';
 import { markOf, withCode } from '../health.js';
 import { api } from '../live.js';
 import { command, part, quoted } from '../part.js';
@@ -103,6 +103,7 @@ function job(node, what, warnings) {
       if (handover) rest.push(`Version ${version} ${handover}.${sentence(reason)}`);
     const clause = data.has_outer_where ? 'where' : 'having';
     if (job.leftOut && job.results) rest.push(`${plural(job.leftOut, 'result')} left out by ${clause}.`);
+    if (job.onDisk) rest.push(`The state takes ${bytes(job.onDisk)} on disk and ${bytes(job.inMemory)} in memory.`);
     keyed(advice, rest, (line) => line, (line) => h('li', {}, line));
   };
 }
@@ -143,6 +144,8 @@ function read(data) {
     openWindows: merges.reduce((sum, merge) => sum + merge.windows_open, 0),
     results: merges.reduce((sum, merge) => sum + merge.results, 0),
     leftOut: merges.reduce((sum, merge) => sum + (merge.observed?.left_out_by_having ?? 0), 0),
+    onDisk: merges.reduce((sum, merge) => sum + (merge.storage?.disk_bytes ?? 0), 0),
+    inMemory: merges.reduce((sum, merge) => sum + (merge.storage?.memory_bytes ?? merge.state_bytes), 0),
     late: merges.reduce((sum, merge) => sum + merge.late, 0),
     unreadableCount: Object.values(data.unreadable).reduce((sum, { count }) => sum + count, 0),
   };

@@ -1,0 +1,89 @@
+//! Gives the merger its share of the broker's memory and disk, and reports how much it uses.
+
+use super::Running;
+use crate::status::limits::{BrokerLimits, DiskUse, LimitStatus, StateStorage, full_state};
+
+impl Running {
+    /// Gives the merger the limits that the broker has now.
+    pub(super) fn update_limits(&mut self) -> BrokerLimits {
+        let bytes = self.merger.state_bytes();
+        let cluster = &self.task.cluster;
+        let disk_bytes = usize::try_from(bytes.disk).unwrap_or(usize::MAX);
+        self.share.set(bytes.pinned);
+        (self.share).set_stored(disk_bytes, bytes.memory.saturating_sub(bytes.pinned));
+        let (of_all_jobs, of_disk) = (cluster.memory_bytes_max(), cluster.disk_bytes_max());
+        let disk = DiskUse {
+            bytes: disk_bytes,
+            share: self.share.disk_bytes_max(of_disk),
+            of_all_jobs: of_disk,
+        };
+        let limits = BrokerLimits {
+            of_partition: cluster.state_bytes_max(),
+            of_all_jobs,
+            share: self.share.bytes_max(of_all_jobs),
+            disk,
+        };
+        self.cache_bytes_max = (self.share.cache_bytes_max(of_all_jobs))
+            .min(limits.of_partition.saturating_sub(bytes.pinned));
+        self.disk = disk;
+        self.merger.set_state_bytes_max(limits.of_partition);
+        self.merger.set_memory_bytes_max(limits.share);
+        self.merger.set_cache_bytes_max(self.cache_bytes_max);
+        // The disk's limit acts as a declared one, which also counts the state that is not cached.
+        let mut declared = self.task.limits;
+        if disk.is_full() {
+            let fitting = bytes.logical as u128 * disk.share as u128 / disk.bytes as u128;
+            let state_bytes = declared.state_bytes.unwrap_or(usize::MAX);
+            declared.state_bytes = Some(state_bytes.min(fitting as usize));
+        }
+        self.merger.set_limits(declared);
+        limits
+    }
+
+    /// Follows the other tasks' use of memory, while this one has nothing to apply.
+    pub(super) fn fit_cache(&mut self) {
+        if self.share.cache_bytes() > self.cache_bytes_max {
+            self.merger.evict();
+            self.update_limits();
+        }
+    }
+
+    /// True if the task's cache is so large that it must follow the other tasks' use of memory.
+    pub(super) fn has_large_cache(&self) -> bool {
+        self.share.cache_bytes() > self.task.cluster.memory_bytes_max() / 256
+    }
+
+    pub(super) fn waits_for_disk(&self) -> bool {
+        self.disk.is_full() && (self.pause.is_some() || self.is_interrupted)
+    }
+
+    pub(super) fn show_full_state(&self, limits: BrokerLimits) {
+        let (partition, size) = (self.task.internal_partition, self.merger.state_size());
+        let pinned = self.merger.state_bytes().pinned;
+        let reason = full_state(partition, size, pinned, self.task.limits, limits);
+        self.task.links.pauses.set(partition, Some(reason));
+    }
+
+    pub(super) fn limit_status(&self) -> LimitStatus {
+        let cluster = &self.task.cluster;
+        LimitStatus {
+            memory_bytes: self.merger.state_bytes().pinned,
+            memory_share_bytes: Some(cluster.memory_bytes_max())
+                .filter(|budget| *budget < usize::MAX)
+                .map(|budget| self.share.bytes_max(budget)),
+            ..LimitStatus::new(self.task.limits, cluster.state_bytes_max())
+        }
+    }
+
+    /// `None` if all state is in memory.
+    pub(super) fn storage_status(&self) -> Option<StateStorage> {
+        let bytes = self.merger.state_bytes();
+        let has_limit = bytes.disk > 0 && self.disk.of_all_jobs < usize::MAX;
+        self.merger.uses_runs().then_some(StateStorage {
+            memory_bytes: bytes.memory,
+            disk_bytes: self.disk.bytes,
+            runs: self.runs.live().len(),
+            disk_share_bytes: has_limit.then_some(self.disk.share),
+        })
+    }
+}

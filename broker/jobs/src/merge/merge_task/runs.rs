@@ -1,0 +1,373 @@
+//! Keeps the merger's state on disk: flushes, compactions, and the backpressure of both.
+//!
+//! Only a prefix of the log can be deleted, so the oldest run keeps all that came after it. Once
+//! that is [`LOG_PER_STATE`] times the state, all runs are compacted into one at the log's end.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use streamgauge_aggregator::merge::Merger;
+use streamgauge_aggregator::plan::Plan;
+use streamgauge_aggregator::runs::{CompactionScope, RunChunk, RunId};
+use uuid::Uuid;
+
+use super::{MergeTask, Running};
+use crate::error::JobError;
+use crate::partitions::parts::blocking;
+use crate::state::internal::Head;
+use crate::state::run_reader::{RunReader, cut_by_another_broker};
+use crate::state::run_writer::{RunWriter, Written};
+use crate::state::scan::skip;
+use crate::status::limits::{no_replica, no_room};
+
+const LOG_PER_STATE: u64 = 3;
+
+/// Flushes go on during a large compaction, and their runs are compacted beside it.
+const COMPACTIONS_MAX: usize = 3;
+
+/// Each run makes a read of a cold key slower. With so many, applying waits for compactions.
+const RUNS_MAX: usize = 48;
+
+/// The most that flushed runs take in memory until they are committed, unless the cache is small.
+const UNCOMMITTED_BYTES_MAX: usize = 64 << 20;
+
+/// The chunks of a smaller state are read like other batches, which takes fewer system calls.
+const SKIPPED_FROM_BYTES: usize = if cfg!(test) { 1 } else { 1 << 20 };
+
+/// How often a task that lacks a replica looks for one.
+const REPLICA_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The runs of a merge task.
+pub(super) struct Runs {
+    pub reader: Arc<RunReader>,
+    pub writer: RunWriter,
+    /// True once the merger was offered runs. One that has only windows does without.
+    is_offered: bool,
+    /// The first chunks of a flushed run.
+    chunks: Vec<RunChunk>,
+    /// The merger's runs, as of the last flush or compaction.
+    live: Vec<RunId>,
+    /// True if a compaction may have become due.
+    has_changed: bool,
+    /// The compaction of all runs, while there is one.
+    rewrite: Option<RunId>,
+    /// False from the start of a compaction of all runs until the next flush.
+    has_garbage: bool,
+    /// The size of the compaction for which the disk had no room.
+    lacks_bytes: Option<u64>,
+    /// Why nothing is applied, if that needs an operator.
+    obstacle: Option<String>,
+}
+
+impl Runs {
+    pub fn new(task: &MergeTask, reader: Arc<RunReader>) -> Runs {
+        let (log, clock) = (Arc::clone(&task.log), Arc::clone(&task.clock));
+        Runs {
+            writer: RunWriter::new(log, Arc::clone(&reader), clock),
+            reader,
+            is_offered: false,
+            chunks: Vec::new(),
+            live: Vec::new(),
+            has_changed: true,
+            rewrite: None,
+            has_garbage: true,
+            lacks_bytes: None,
+            obstacle: None,
+        }
+    }
+
+    pub fn live(&self) -> &[RunId] {
+        &self.live
+    }
+
+    /// True if the task waits for something that it is not notified of.
+    pub fn is_obstructed(&self) -> bool {
+        self.obstacle.is_some()
+    }
+}
+
+/// Run ids come from this, so two brokers never share one.
+pub(super) fn random_seed() -> u128 {
+    Uuid::new_v4().as_u128()
+}
+
+impl MergeTask {
+    /// Stands in for the task while this broker has no replica of the internal partition.
+    pub(super) async fn wait_for_replica(mut self) -> Result<(), JobError> {
+        let reason = no_replica(self.internal_partition, self.broker_id);
+        self.links.pauses.set(self.internal_partition, Some(reason));
+        while self.log.parts().is_none() {
+            let stopped = self.stop.wait_for(|stop| *stop);
+            if tokio::time::timeout(REPLICA_INTERVAL, stopped)
+                .await
+                .is_ok()
+            {
+                return Ok(());
+            }
+        }
+        let reason = "the broker has a replica of the job's state now";
+        Err(JobError::Retry(reason.to_owned()))
+    }
+}
+
+impl Running {
+    /// Does what is due between two portions of work. Returns true if more is due at once.
+    pub(super) fn maintain_runs(&mut self) -> Result<bool, JobError> {
+        if !self.merger.uses_runs() && !self.switch_to_runs() {
+            return Ok(false);
+        }
+        let has_flushed = self.flush_if_due()?;
+        let first_offset = self.runs.reader.first_offset(&self.runs.live);
+        if first_offset.is_some_and(|first| first < self.task.log.start_offset()) {
+            return Err(cut_by_another_broker());
+        }
+        let is_urgent = self.runs.is_obstructed() || self.waits_for_disk();
+        if std::mem::take(&mut self.runs.has_changed) || is_urgent {
+            self.begin_compactions();
+        }
+        self.show_obstacle();
+        Ok(has_flushed)
+    }
+
+    /// Runs work of the merger where it may wait for the disk, if there are runs.
+    pub(super) fn may_read_runs<T>(&mut self, work: impl FnOnce(&mut Merger<Plan>) -> T) -> T {
+        match self.runs.live.is_empty() {
+            true => work(&mut self.merger),
+            false => blocking(|| work(&mut self.merger)),
+        }
+    }
+
+    /// Moves the position past chunks of runs, without reading them. Returns false if the next
+    /// batch is none, or is not worth the look.
+    pub(super) fn skip_runs(&mut self, end: i64) -> bool {
+        let is_large = self.disk.bytes >= SKIPPED_FROM_BYTES;
+        let Some(replica) = self.runs.reader.replica().filter(|_| is_large) else {
+            return false;
+        };
+        let is_chunk = |head| matches!(head, Head::RunChunk { .. });
+        let (next, _) = blocking(|| skip(replica, self.position..end, is_chunk));
+        std::mem::replace(&mut self.position, next) < next
+    }
+
+    /// Begins to use runs once the cluster's level allows it.
+    fn switch_to_runs(&mut self) -> bool {
+        if self.runs.is_offered
+            || self.checkpoints.is_writing()
+            || !self.task.cluster.may_write_runs()
+            || self.runs.reader.replica().is_none()
+        {
+            return false;
+        }
+        self.runs.is_offered = true;
+        let source = Arc::clone(&self.runs.reader);
+        blocking(|| self.merger.use_runs(source, random_seed()));
+        // Until the next checkpoint, a restart restores all of the old ones.
+        if self.merger.state_bytes().changed > 0 {
+            self.checkpoints.hasten();
+        }
+        self.merger.uses_runs()
+    }
+
+    pub(super) fn flush_if_due(&mut self) -> Result<bool, JobError> {
+        self.write_flushed()?;
+        // The tombstones of expired keys must be in runs before a compaction can drop them.
+        let is_due = self.merger.wants_flush() || self.waits_for_disk();
+        Ok(is_due && !self.awaits_commits() && self.flush()?)
+    }
+
+    /// Flushes a run. Returns false if no cell has changed.
+    pub(super) fn flush(&mut self) -> Result<bool, JobError> {
+        if !self.merger.uses_runs() {
+            return Ok(false);
+        }
+        let (partition, offset) = (self.task.internal_partition, self.position);
+        let flush = || blocking(|| self.merger.flush());
+        let has_flushed = (self.checkpoint_activity).during("checkpoint", partition, offset, flush);
+        self.write_flushed()?;
+        Ok(has_flushed)
+    }
+
+    /// Begins to append the runs that the merger has flushed.
+    pub(super) fn write_flushed(&mut self) -> Result<(), JobError> {
+        self.check_reads()?;
+        while let Some(chunk) = self.merger.next_run_chunk() {
+            let (run, is_last) = (chunk.run, chunk.is_last);
+            self.runs.chunks.push(chunk);
+            if is_last {
+                let chunks = std::mem::take(&mut self.runs.chunks);
+                self.runs.writer.flush(run, chunks);
+                self.runs.has_garbage = true;
+            }
+        }
+        self.note_live_runs();
+        Ok(())
+    }
+
+    pub(super) fn note_live_runs(&mut self) {
+        self.runs.live = Vec::from_iter(self.merger.live_runs().iter().map(|run| run.id));
+    }
+
+    /// Fails once a read of a run has failed, since the merger's state is then incomplete.
+    pub(super) fn check_reads(&self) -> Result<(), JobError> {
+        let error = self.merger.run_error();
+        error.map_or(Ok(()), |error| Err(JobError::Retry(error.to_string())))
+    }
+
+    /// Takes a run that has been written.
+    pub(super) fn take_run(&mut self, written: Written) -> Result<(), JobError> {
+        let id = RunId(written.place.id);
+        self.runs.reader.add(&written.place);
+        self.checkpoints.note_run(written.bytes);
+        match written.compaction {
+            Some(compaction) => {
+                blocking(|| self.merger.finish_compaction(compaction));
+                self.checkpoints.want();
+            }
+            None => self.merger.run_committed(id),
+        }
+        // The log's start moves with the next checkpoint.
+        if self
+            .runs
+            .rewrite
+            .take_if(|rewrite| *rewrite == id)
+            .is_some()
+        {
+            self.checkpoints.hasten();
+        }
+        self.runs.has_changed = true;
+        self.write_flushed()
+    }
+
+    /// Frees what only earlier checkpoints have needed.
+    pub(super) fn forget_dead_runs(&mut self) {
+        if self.merger.uses_runs() && !self.checkpoints.is_writing() {
+            self.runs.reader.retain(&self.runs.live);
+            self.runs.has_changed = true;
+        }
+    }
+
+    /// True while the next portion of work must wait for flushes, compactions or a replica.
+    pub(super) fn is_behind_with_runs(&self) -> bool {
+        let runs = &self.runs;
+        runs.is_obstructed()
+            || self.awaits_commits()
+            || (self.share.cache_bytes() > self.cache_bytes_max && self.merger.wants_flush())
+            || (runs.live.len() >= RUNS_MAX && runs.writer.compactions() > 0)
+    }
+
+    pub(super) fn awaits_commits(&self) -> bool {
+        let bytes_max = UNCOMMITTED_BYTES_MAX.min(self.cache_bytes_max / 2);
+        self.runs.writer.is_flushing() && self.merger.state_bytes().uncommitted > bytes_max
+    }
+
+    fn begin_compactions(&mut self) {
+        self.runs.lacks_bytes = None;
+        if self.runs.reader.replica().is_none() {
+            return;
+        }
+        if self.runs.rewrite.is_none() && self.wants_rewrite() {
+            // It can begin only after the others, so no more of those begin.
+            if self.runs.writer.compactions() > 0 {
+                return;
+            }
+            self.runs.rewrite = self.begin_compaction(CompactionScope::All);
+            self.runs.has_garbage &= self.runs.rewrite.is_none();
+        }
+        while self.runs.writer.compactions() < COMPACTIONS_MAX
+            && self.begin_compaction(CompactionScope::Due).is_some()
+        {}
+    }
+
+    fn begin_compaction(&mut self, scope: CompactionScope) -> Option<RunId> {
+        let compaction = self.merger.begin_compaction(scope)?;
+        // One that fails at the disk's floor would leave less room for the next attempt.
+        let bytes = compaction.inputs().iter().map(|run| run.bytes).sum();
+        if bytes > self.task.cluster.disk_room_bytes() {
+            self.runs.lacks_bytes = Some(bytes);
+            return None;
+        }
+        let id = compaction.id();
+        self.runs.writer.compact(compaction);
+        Some(id)
+    }
+
+    fn wants_rewrite(&self) -> bool {
+        let Runs { reader, writer, .. } = &self.runs;
+        let (Some(replica), Some(first)) = (reader.replica(), reader.first_offset(&self.runs.live))
+        else {
+            return false;
+        };
+        if self.disk.is_full() && self.runs.has_garbage && !writer.is_flushing() {
+            return true;
+        }
+        let sizes = Sizes {
+            log: (replica.bytes_before(self.position)).saturating_sub(replica.bytes_before(first)),
+            state: self.merger.state_bytes().disk,
+            slack: (self.task.policy.applied_bytes as u64).saturating_mul(4),
+            room: self.task.cluster.disk_room_bytes(),
+        };
+        sizes.want_rewrite()
+    }
+
+    fn show_obstacle(&mut self) {
+        let (runs, task) = (&self.runs, &self.task);
+        let partition = task.internal_partition;
+        let is_stuck = runs.live.len() >= RUNS_MAX && runs.writer.compactions() == 0;
+        let obstacle = match runs.lacks_bytes.filter(|_| is_stuck) {
+            _ if !runs.live.is_empty() && runs.reader.replica().is_none() => {
+                Some(no_replica(partition, task.broker_id))
+            }
+            lacks_bytes => lacks_bytes.map(|bytes| no_room(partition, task.broker_id, bytes)),
+        };
+        if obstacle != runs.obstacle {
+            task.links.pauses.set(partition, obstacle.clone());
+            self.runs.obstacle = obstacle;
+            // A limit shows its own reason again.
+            self.pause = None;
+        }
+    }
+}
+
+/// In bytes.
+#[derive(Clone, Copy)]
+struct Sizes {
+    /// What has been applied of the log since the oldest run.
+    log: u64,
+    state: u64,
+    /// So much of the log is not worth a compaction.
+    slack: u64,
+    /// The free space above the disk's floor.
+    room: u64,
+}
+
+impl Sizes {
+    fn want_rewrite(self) -> bool {
+        // A disk that fills up needs the compaction while there is room for it.
+        let log_max = match self.room < self.state.saturating_mul(2).saturating_add(self.slack) {
+            true => self.state + self.state / 2,
+            false => self.state.saturating_mul(LOG_PER_STATE),
+        };
+        self.room >= self.state && self.log > log_max.saturating_add(self.slack)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_disk_that_fills_up_is_compacted_sooner_while_there_is_room() {
+        let wants = |log, room| {
+            let sizes = Sizes {
+                log,
+                state: 100,
+                slack: 10,
+                room,
+            };
+            sizes.want_rewrite()
+        };
+        assert_eq!([wants(310, u64::MAX), wants(311, u64::MAX)], [false, true]);
+        assert_eq!([wants(160, 209), wants(161, 209)], [false, true]);
+        assert_eq!([wants(161, 210), wants(999, 99)], [false, false]);
+    }
+}

@@ -1,0 +1,199 @@
+//! Reads the merger's runs from the replica of the internal partition on this broker.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::ops::Range;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, OnceLock, PoisonError, RwLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use streamgauge_aggregator::runs::{RunError, RunId, RunSource};
+use tokio::time::Instant;
+
+use super::internal::{Head, RUN_VALUE_AT_MAX, RunPlace, read_head};
+use crate::error::JobError;
+use crate::partitions::log::JobLog;
+use crate::partitions::parts::LogParts;
+
+/// A small read that takes longer has missed the page cache.
+const CACHED_READ_MAX: Duration = Duration::from_micros(60);
+const SMALL_READ_BYTES: usize = 8 << 10;
+/// After such a read, so many of the next ones are announced to the disk.
+const HINTED_READS: u32 = 256;
+
+/// A damaged block is searched for in so many chunks, since a large cell may fill several.
+const BLOCK_CHUNKS_MAX: u32 = 256;
+
+/// Knows where the chunks of each committed run lie.
+pub struct RunReader {
+    log: Arc<dyn JobLog>,
+    chunk_bytes: usize,
+    replica: OnceLock<Arc<dyn LogParts>>,
+    runs: RwLock<BTreeMap<RunId, Vec<ChunkPlace>>>,
+    hints_left: AtomicU32,
+}
+
+struct ChunkPlace {
+    offset: i64,
+    /// Where the chunk begins in its batch; 0 until it is first read.
+    value_at: AtomicU32,
+}
+
+impl RunReader {
+    pub fn new(log: Arc<dyn JobLog>, runs: &[RunPlace], chunk_bytes: usize) -> Arc<RunReader> {
+        let reader = RunReader {
+            log,
+            chunk_bytes,
+            replica: OnceLock::new(),
+            runs: RwLock::default(),
+            hints_left: AtomicU32::new(0),
+        };
+        runs.iter().for_each(|run| reader.add(run));
+        Arc::new(reader)
+    }
+
+    /// `None` while this broker has no replica.
+    pub fn replica(&self) -> Option<&dyn LogParts> {
+        let replica = match self.replica.get() {
+            Some(replica) => replica,
+            None => {
+                let found = self.log.parts()?;
+                self.replica.get_or_init(|| found)
+            }
+        };
+        Some(&**replica)
+    }
+
+    pub fn add(&self, run: &RunPlace) {
+        let chunks = run.offsets().map(|offset| ChunkPlace {
+            offset,
+            value_at: AtomicU32::new(0),
+        });
+        let mut runs = self.runs.write().unwrap_or_else(PoisonError::into_inner);
+        runs.insert(RunId(run.id), chunks.collect());
+    }
+
+    /// Forgets all runs but these, and closes the files before them.
+    pub fn retain(&self, live: &[RunId]) {
+        let mut runs = self.runs.write().unwrap_or_else(PoisonError::into_inner);
+        runs.retain(|run, _| live.contains(run));
+        drop(runs);
+        if let Some(replica) = self.replica() {
+            replica.release_before(self.first_offset(live).unwrap_or(i64::MAX));
+        }
+    }
+
+    /// `None` until all these runs are committed.
+    pub fn places(&self, ids: &[RunId]) -> Option<Vec<RunPlace>> {
+        let runs = self.runs.read().unwrap_or_else(PoisonError::into_inner);
+        let place = |id: &RunId| {
+            let offsets = runs.get(id)?.iter().map(|chunk| chunk.offset);
+            Some(RunPlace::new(id.0, offsets))
+        };
+        let has_all = ids.iter().all(|id| runs.contains_key(id));
+        has_all.then(|| ids.iter().filter_map(place).collect())
+    }
+
+    /// Where the first of these runs begins.
+    pub fn first_offset(&self, ids: &[RunId]) -> Option<i64> {
+        let offsets = ids.iter().map(|id| self.with_chunk(*id, 0, |it| it.offset));
+        offsets.flatten().min()
+    }
+
+    /// The error with which a task ends after a failed read. The log is first asked for the whole
+    /// batch: if its checksum is wrong, the replica is replaced by a copy of another one.
+    pub async fn failure(&self, error: &RunError) -> JobError {
+        let (RunError::Unreadable { run, chunk, .. } | RunError::Damaged { run, chunk, .. }) =
+            error
+        else {
+            return JobError::Permanent(format!("{error}; to begin anew, use job reset"));
+        };
+        let offset = self.with_chunk(*run, *chunk, |it| it.offset);
+        let Some(offset) = offset.filter(|offset| *offset >= self.log.start_offset()) else {
+            return cut_by_another_broker();
+        };
+        for chunk in *chunk..chunk.saturating_add(BLOCK_CHUNKS_MAX) {
+            match self.with_chunk(*run, chunk, |it| it.offset) {
+                Some(offset) if self.log.read(offset, 1).await.is_ok() => {}
+                _ => break,
+            }
+        }
+        JobError::Retry(format!(
+            "the state at offset {offset} of the internal partition cannot be read: {error}; the \
+             job goes on from another replica if there is one; otherwise restore the broker's \
+             data from a backup, or use job reset"
+        ))
+    }
+
+    fn with_chunk<T>(
+        &self,
+        run: RunId,
+        chunk: u32,
+        look: impl FnOnce(&ChunkPlace) -> T,
+    ) -> Option<T> {
+        let runs = self.runs.read().unwrap_or_else(PoisonError::into_inner);
+        runs.get(&run)?.get(chunk as usize).map(look)
+    }
+
+    /// The offset of a chunk's batch, and the chunk's position in it.
+    fn find(&self, replica: &dyn LogParts, run: RunId, chunk: u32) -> Result<(i64, usize), String> {
+        let place = |it: &ChunkPlace| (it.offset, it.value_at.load(Ordering::Relaxed));
+        let (offset, value_at) =
+            (self.with_chunk(run, chunk, place)).ok_or("the checkpoint does not list it")?;
+        if value_at > 0 {
+            return Ok((offset, value_at as usize));
+        }
+        let Some((_, Head::RunChunk { value_at })) = read_head(&replica.head(offset)?) else {
+            return Err("the batch there is no chunk of a run".to_owned());
+        };
+        let note = |it: &ChunkPlace| it.value_at.store(value_at as u32, Ordering::Relaxed);
+        self.with_chunk(run, chunk, note);
+        Ok((offset, value_at))
+    }
+}
+
+/// The error of a task whose runs are no longer in the log.
+pub fn cut_by_another_broker() -> JobError {
+    let reason = "another broker has replaced the state on disk, so the job restores it again";
+    JobError::Retry(reason.to_owned())
+}
+
+impl RunSource for RunReader {
+    fn read(&self, run: RunId, chunk: u32, range: Range<usize>) -> Result<Bytes, String> {
+        let replica = self.replica().ok_or("this broker has no replica")?;
+        let (offset, value_at) = self.find(replica, run, chunk)?;
+        let mut bytes = vec![0; range.len()];
+        let began = Instant::now();
+        replica.read(offset, value_at + range.start, &mut bytes)?;
+        if bytes.len() <= SMALL_READ_BYTES {
+            let hints_left = match began.elapsed() > CACHED_READ_MAX {
+                true => HINTED_READS,
+                false => self.hints_left.load(Ordering::Relaxed).saturating_sub(1),
+            };
+            self.hints_left.store(hints_left, Ordering::Relaxed);
+        }
+        Ok(Bytes::from(bytes))
+    }
+
+    fn chunk_bytes(&self) -> usize {
+        self.chunk_bytes
+    }
+
+    fn wants_read_ahead(&self) -> bool {
+        self.hints_left.load(Ordering::Relaxed) > 0
+    }
+
+    fn read_ahead(&self, run: RunId, chunk: u32, range: Range<usize>) {
+        let offset = self.with_chunk(run, chunk, |it| it.offset);
+        if let Some((replica, offset)) = self.replica().zip(offset) {
+            replica.will_read(offset, range.start, range.len() + RUN_VALUE_AT_MAX);
+        }
+    }
+}
+
+impl fmt::Debug for RunReader {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("RunReader").finish_non_exhaustive()
+    }
+}
