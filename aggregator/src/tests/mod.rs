@@ -3,6 +3,7 @@
 mod aggregates;
 mod alerts;
 pub mod cases;
+mod cluster;
 mod columns;
 mod counters;
 mod digests;
@@ -14,6 +15,7 @@ pub mod on_disk;
 mod partials;
 mod rewrites;
 mod spellings;
+mod stages;
 pub mod text_job;
 mod times;
 mod trees;

@@ -20,7 +20,10 @@ impl Plan {
         targets: i32,
     ) -> Option<Stages> {
         let tree = self.tree.as_ref()?;
-        let has_stages = !self.has_legacy_planner
+        // A pattern's first topic would change the operators.
+        let mut scans = tree.logical.as_ref()?.root.scans();
+        let has_stages = scans.all(|scan| !scan.sources.is_empty())
+            && !self.has_legacy_planner
             && self.latest.is_none()
             && self.rules.is_none()
             && !tree.is_stateless();

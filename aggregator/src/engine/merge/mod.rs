@@ -1,5 +1,5 @@
-//! Merge: turns partial rows into results. Each internal partition has one [`Merger`]. In a job with
-//! several stages, only the last one makes results; `exchange` connects them.
+//! Merge: turns partial rows into results. Each internal partition has one [`Merger`]. In a job
+//! with several stages, only the last one makes results; `exchange` connects them.
 //!
 //! Everything a merger does follows from the internal log alone. After a crash it restores a
 //! snapshot, replays the log from the snapshot's offset, and gives each output the same sequence

@@ -1,5 +1,6 @@
 //! Joins in several internal partitions against the same joins in one.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use proptest::prelude::*;
@@ -12,6 +13,7 @@ use crate::compiled::plan::Plan;
 use crate::engine::combine::{Combiner, CombinerConfig};
 use crate::engine::merge::{Merger, MergerConfig};
 use crate::query::declaration::planner::marked;
+use crate::tests::cluster::Cluster;
 use crate::validation::check::compile;
 
 const KINDS: &[&str] = &["inner", "inner", "left", "right", "full"];
@@ -44,15 +46,11 @@ fn run(plan: &Arc<Plan>, internals: i32, records: &[Sent]) -> ([Vec<String>; 4],
         ..CombinerConfig::new(internals, 3)
     };
     let mut combiner = Combiner::new(Arc::clone(plan), config);
-    let sources = [0, 1, 2].map(|input| source_id(input, 0));
-    for source in sources {
-        combiner.assign_source(source, 0, 0, 0);
-    }
     let targets = 3 / internals as usize;
     let merger = |at| Merger::new(Arc::clone(plan), at, 3, MergerConfig { targets, ..CONFIG });
     let mut mergers = Vec::from_iter((0..internals).map(merger));
     let (mut results, mut late) = <([Vec<String>; 4], Vec<i64>)>::default();
-    let mut flush = |combiner: &mut Combiner<Plan>| {
+    let flush = |combiner: &mut Combiner<Plan>| {
         for batch in combiner.flush(0) {
             let at = batch.internal_partition as usize;
             let outputs = apply(&mut mergers[at], &batch.records);
@@ -65,22 +63,102 @@ fn run(plan: &Arc<Plan>, internals: i32, records: &[Sent]) -> ([Vec<String>; 4],
             }
         }
     };
+    feed(&mut combiner, records, flush);
+    results[3].sort_unstable();
+    late.sort_unstable();
+    (results, late)
+}
+
+/// The last value of each key, or all values if they are not revised, and the late records.
+fn run_in_stages(plan: &Plan, parallelism: i32, records: &[Sent]) -> (Vec<String>, Vec<i64>) {
+    let layout = plan.layout_for(parallelism, false, 3).unwrap();
+    let plan = Arc::new(plan.with_layout(&layout).unwrap());
+    let config = CombinerConfig {
+        empty_cover_interval_ms: 0,
+        ..CombinerConfig::new(layout.sources(), 3)
+    };
+    let mut combiner = Combiner::new(Arc::clone(&plan), config);
+    let mut cluster = Cluster::new(&plan, records.len() as u64);
+    feed(&mut combiner, records, |combiner| {
+        for batch in combiner.flush(0) {
+            cluster.append(batch.internal_partition, batch.records);
+        }
+        cluster.work(false);
+    });
+    cluster.work(true);
+    let is_revised = plan.writes_upserts() || !plan.writes_records();
+    let results = cluster.outputs.results.iter().enumerate();
+    let results = results.map(|(at, it)| ((&it.key, if is_revised { 0 } else { at }), it));
+    let results = BTreeMap::from_iter(results).into_values().filter_map(|it| {
+        let value = super::plain(&Some(it.value.clone()?));
+        let value = Vec::from_iter(
+            value
+                .split([',', '{'])
+                .filter(|it| !it.contains("revision")),
+        );
+        Some(format!(
+            "{:?} {value:?} {:?}",
+            it.key,
+            it.key.as_ref().map(|_| it.target)
+        ))
+    });
+    let mut results = Vec::from_iter(results);
+    let mut late = Vec::from_iter(cluster.outputs.late.iter().map(|it| it.record.offset));
+    results.sort();
+    late.sort_unstable();
+    (results, late)
+}
+
+/// Sends the records, and ends the sources.
+fn feed(
+    combiner: &mut Combiner<Plan>,
+    records: &[Sent],
+    mut flush: impl FnMut(&mut Combiner<Plan>),
+) {
+    let sources = [0, 1, 2].map(|input| source_id(input, 0));
+    for source in sources {
+        combiner.assign_source(source, 0, 0, 0);
+    }
     for (offset, (input, time, value, flushes)) in (0..).zip(records) {
         let batch = BatchBuilder::new().base_offset(offset);
         let batch = batch.record(*time, None, Some(value.as_bytes())).build();
         let added = combiner.add_batch(sources[*input], &batch.unwrap(), 0);
         assert!(added.unwrap().complete);
         if *flushes {
-            flush(&mut combiner);
+            flush(combiner);
         }
     }
     for source in sources {
         combiner.advance_watermark(source, 10_000).unwrap();
     }
-    flush(&mut combiner);
-    results[3].sort_unstable();
-    late.sort_unstable();
-    (results, late)
+    flush(combiner);
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(48))]
+
+    #[test]
+    fn joins_by_different_keys_agree_in_any_number_of_partitions(
+        [first, second] in prop::array::uniform2(select(KINDS)),
+        on in select(&["b.k = c.k", "a.j = c.j", "a.k = coalesce(c.k, c.k)"][..]),
+        key in select(&["k: a.k", "k: c.k", "j: a.j, k: b.k", "k: b.j"][..]),
+        (sink, bad_values) in (select(SINKS), select(&["", ", bad_values: null"][..])),
+        parallelism in 2..5,
+        arrivals in prop::collection::vec((0..3usize, 0..24i64, select(KEYS), 0..2, 0..6), 0..120),
+    ) {
+        let plan = plan(&format!(
+            "from: {{ topic: a{bad_values} }}\njoin:\n\
+             - {{ topic: b, on: a.k = b.k, type: {first}, within: 18ms }}\n\
+             - {{ topic: c, on: '{on}', type: {second}, within: 18ms }}\n{}",
+            sink.replace("KEY", key)
+        ));
+        let records = (100..).zip(arrivals).map(|(id, (input, back, k, j, flush))| {
+            (input, 2 * (id / 2 - back), format!(r#"{{"id":{id},"j":{j},"k":{k}}}"#), flush == 0)
+        });
+        let records = Vec::from_iter(records);
+        let sharded = run_in_stages(&plan, parallelism, &records);
+        prop_assert_eq!(sharded, run_in_stages(&plan, 1, &records));
+    }
 }
 
 proptest! {
@@ -193,6 +271,9 @@ proptest! {
             (input, id - back, format!(r#"{{"id":{id},"j":{j},"k":{k}}}"#), flush == 0)
         });
         let records = Vec::from_iter(records);
+        if records.len() % 4 == 0 {
+            prop_assert_eq!(run_in_stages(&plan, 3, &records), run_in_stages(&plan, 1, &records));
+        }
         let [shuffled, single] = [if is_copartitioned { 3 } else { 1 }, 1].map(|internals| {
             let (mut results, late) = run(&plan, internals, &records);
             results.iter_mut().for_each(|of_partition| of_partition.sort());

@@ -4,7 +4,6 @@
 //! records and on a backlog. Any difference in an [`Aspect`] fails, unless `differences.rs` lists
 //! it.
 
-mod cluster;
 mod differences;
 mod random;
 mod runs;
@@ -23,6 +22,7 @@ use crate::query::declaration::{Declaration, planner};
 use crate::tools::adhoc::{AdHoc, Settings};
 use crate::types::timestamp::read_timestamp;
 use crate::validation::check::state_warnings;
+pub use random::Random;
 use runs::{Arrival, Outcome, Row};
 use texts::Statement;
 

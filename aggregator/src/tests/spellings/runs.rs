@@ -8,7 +8,6 @@ use streamgauge_protocol::batch::{BatchBuilder, BatchHeader, BatchRecords};
 use streamgauge_protocol::partitioner::partition_for_key;
 
 use super::Case;
-use super::cluster::Cluster;
 use crate::compiled::flow::{source_id, split_source};
 use crate::compiled::job::Job;
 use crate::compiled::plan::Plan;
@@ -17,6 +16,7 @@ use crate::engine::health::{Warning, WarningKind};
 use crate::engine::merge::{MergeObserved, Merger, MergerConfig, Outputs, ResultRecord};
 use crate::formats::decode::{children, compact};
 use crate::query::declaration::Limits;
+use crate::tests::cluster::Cluster;
 use crate::tests::flows::gather;
 use crate::tests::on_disk::OnDisk;
 use crate::tests::trees::Sent;

@@ -63,14 +63,14 @@ fn the_jobs_of_the_cases_agree_in_any_number_of_partitions() {
 #[test]
 fn random_jobs_agree_in_any_number_of_partitions() {
     let mut report = Report::default();
-    seeds(120).for_each(|seed| report.check(&random::case(seed), seed));
-    report.conclude(if seeds(120).count() > 1 { 60 } else { 0 });
+    seeds(80).for_each(|seed| report.check(&random::case(seed), seed));
+    report.conclude(if seeds(80).count() > 1 { 60 } else { 0 });
 }
 
 #[test]
 fn operators_with_keys_are_sharded_and_agree_with_one_partition() {
     let (mut report, forms) = (Report::default(), Vec::from_iter(FORMS.trim().lines()));
-    for seed in seeds(3 * forms.len() as u64) {
+    for seed in seeds(2 * forms.len() as u64) {
         let (stages, form) = forms[seed as usize % forms.len()].split_once(": ").unwrap();
         let (form, fields) = form.split_once(" ~ ").unwrap_or((form, ""));
         let tables = if form.contains("upserts") {

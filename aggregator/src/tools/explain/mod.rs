@@ -1,6 +1,7 @@
 //! A job in words: what combine reads and sends, the plan that runs, and where its results go.
 
 mod names;
+mod stages;
 
 use crate::compiled::job::Job;
 use crate::compiled::plan::Plan;
@@ -23,10 +24,17 @@ pub fn explain(job: &Declaration, plan: &Plan) -> String {
         lines.add("time", &time_text(time, plan));
         lines.add("sends", sent(plan, number));
     }
-    lines.stage(if plan.is_partitioned() || plan.is_copartitioned() {
-        "merge, in each partition"
-    } else {
-        "merge, in one partition"
+    // The numbers of partitions are not shown, so any two will do.
+    let parallelism = job.parallelism.map_or(2, |declared| declared.min(2));
+    let stages = plan.stages_for(parallelism, job.parallelism.is_some(), 2);
+    let stages = stages.filter(|_| plan.sends_events());
+    lines.stage(&match stages.as_ref().map(|it| &it.layout.stages[..]) {
+        Some(all @ [_, _, ..]) => format!("merge, in {} stages", all.len()),
+        Some([2]) => "merge, in each partition".to_owned(),
+        None if plan.is_partitioned() || plan.is_copartitioned() => {
+            "merge, in each partition".to_owned()
+        }
+        _ => "merge, in one partition".to_owned(),
     });
     // The chains of the legacy planner run the plan as it is declared.
     let compiled = plan.tree.as_ref().and_then(|tree| tree.logical.clone());
@@ -38,6 +46,9 @@ pub fn explain(job: &Declaration, plan: &Plan) -> String {
         if let Operator::Match(found) = &relation.operator {
             lines.pattern(&found.pattern);
         }
+    }
+    for (label, text) in stages.iter().flat_map(stages::lines) {
+        lines.add(&label, &text);
     }
     if plan.latest.is_some() {
         let latest = "the last result of each key; a tombstone takes it back";

@@ -148,6 +148,11 @@ impl Stages {
         sender < receiver && all.any(|stages| stages == (sender, receiver))
     }
 
+    /// True for the nodes of a stage that only [gathers](Gather) the results.
+    pub(crate) fn is_gathering(&self, node: usize) -> bool {
+        self.gather.is_some() && self.places[node].stage + 1 == self.layout.stages.len()
+    }
+
     /// What the senders do for a node.
     pub(crate) fn local(&self, node: usize) -> Local {
         match &self.tree.nodes[node].kind {
@@ -187,8 +192,8 @@ fn place_in_stages(
     exchanges: &[Exchange],
 ) -> usize {
     let is_cut = |node: usize| exchanges.iter().any(|it| it.from == node);
-    let is_sharded =
-        scans.iter().any(|route| route.partitions > 1) || scans.len() > 1 && !exchanges.is_empty();
+    let is_sharded = scans.iter().any(|route| route.partitions > 1)
+        || !tree.has_one_topic && !exchanges.is_empty();
     for (at, node) in tree.nodes.iter().enumerate() {
         // A total gets its row once any partition has had input, and only barriers tell it that.
         let is_total = matches!(&node.kind, Kind::Aggregate(it)

@@ -9,7 +9,7 @@
 //! they run in one partition.
 
 use super::keys::{Leaf, Term, key_parts};
-use super::route::{By, Route};
+use super::route::{AsNull, By, Route};
 use super::{Exchange, Place, depends_on_order};
 use crate::compiled::tree::{Edge, Kind, Tree};
 use crate::query::logical::JoinBound;
@@ -312,6 +312,7 @@ impl<'t> Planner<'t> {
         let spread = Route {
             partitions: self.parallelism,
             by: By::SourcePartition,
+            as_null: AsNull::None,
         };
         let mut scans = vec![spread; tree.scans.len()];
         for (at, key) in &draft.scans {
@@ -345,7 +346,23 @@ impl<'t> Planner<'t> {
             Method::Group => (self.writers(), By::Group(terms, self.targets)),
             Method::ResultKey => (self.writers(), By::ResultKey(self.targets)),
         };
-        Route { partitions, by }
+        let members = self.draft.members.iter().filter(|it| it.1 == key.sharding);
+        let as_null = members.map(|(at, ..)| match &self.tree.nodes[*at].kind {
+            Kind::Join(join) => {
+                let mut parts = join.keys.iter().flat_map(|key| &key.0);
+                match parts.any(|(part, is_text)| *is_text && part.field_slot().is_none()) {
+                    true => AsNull::AlsoAsText,
+                    false => AsNull::ObjectsAndArrays,
+                }
+            }
+            Kind::Aggregate(_) => AsNull::ObjectsAndArrays,
+            _ => AsNull::None,
+        });
+        Route {
+            partitions,
+            by,
+            as_null: as_null.max().unwrap_or(AsNull::None),
+        }
     }
 }
 

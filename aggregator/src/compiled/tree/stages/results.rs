@@ -17,7 +17,9 @@ impl Planner<'_> {
     pub fn plan_root(&mut self, is_declared: bool) -> Option<Gather> {
         let root = self.tree.nodes.len().checked_sub(1)?;
         match &self.tree.nodes[root].kind {
-            _ if self.parallelism == 1 => self.keep_alone(root, "it is not parallel", Order::Exact),
+            _ if self.parallelism == 1 => {
+                self.keep_alone(root, "the parallelism is 1", Order::Exact)
+            }
             Kind::Aggregate(it) if it.windows.is_some() && !is_declared => {
                 let has_writers = self.targets > 1 && !it.aggregation.group_by.is_empty();
                 if !(has_writers && self.shard(root, Method::Group)) {
@@ -72,30 +74,34 @@ impl Planner<'_> {
     /// the sink: their values and keys.
     fn share_result_key(&mut self, mut edge: Edge) -> Option<()> {
         let (tree, mut columns, mut width) = (self.tree, vec![1], 2);
-        while let [at] = Vec::from_iter(tree.nodes_at(edge))[..]
-            && tree.scans_at(edge).next().is_none()
-        {
-            let (node, below) = (&tree.nodes[at], Edge { node: at, side: 0 });
-            let scan = tree.scans_at(below).next().map(|it| &tree.scans[it]);
-            // These nodes emit their whole key in one column.
-            let key_column = match (&node.kind, scan) {
-                (Kind::Calc(calc), _) => {
-                    let outputs = columns.iter().filter_map(|it| calc.outputs.get(*it));
-                    columns = outputs.flat_map(|it| columns_in(it, node)).collect();
-                    (edge, width) = (below, node.slots[0].len());
-                    continue;
-                }
-                (Kind::Sort(_), _) => return None,
-                (Kind::Latest { .. }, Some(scan)) if !scan.adds_key => None,
-                (Kind::Latest { .. } | Kind::Aggregate(_), _) => width.checked_sub(1),
-                (Kind::Match(found), _) if !found.pattern.has_own_key() => Some(0),
-                _ => None,
+        while tree.scans_at(edge).next().is_none() {
+            let nodes = Vec::from_iter(tree.nodes_at(edge));
+            let has_whole_key = |at: &usize| {
+                let column = tree.key_column(*at, width);
+                column.is_some_and(|it| columns.contains(&it))
             };
-            if key_column.is_some_and(|it| columns.contains(&it)) {
-                self.plan_freely(at);
+            // The topics of one changelog have a node each, and equal keys meet in one partition.
+            let is_changelog = |at: &usize| {
+                let mut scans = tree.scans.iter();
+                scans.any(|it| it.parent.node == *at && it.is_changelog())
+            };
+            if nodes.iter().all(has_whole_key)
+                && (nodes.len() == 1 || nodes.iter().all(is_changelog))
+            {
+                nodes.iter().for_each(|at| self.plan_freely(*at));
                 return Some(());
             }
-            break;
+            let [at] = nodes[..] else { break };
+            let node = &tree.nodes[at];
+            match &node.kind {
+                Kind::Calc(calc) => {
+                    let outputs = columns.iter().filter_map(|it| calc.outputs.get(*it));
+                    columns = outputs.flat_map(|it| columns_in(it, node)).collect();
+                    (edge, width) = (Edge { node: at, side: 0 }, node.slots[0].len());
+                }
+                Kind::Sort(_) => return None,
+                _ => break,
+            }
         }
         let terms = columns.into_iter().map(|it| Some(Term::Column(it)));
         let key = self.begin(Method::Hash, terms.collect());
@@ -119,6 +125,17 @@ fn columns_in(output: &Output, node: &Node) -> Vec<usize> {
 }
 
 impl Tree {
+    /// The column, among so many, in which a node emits its whole key.
+    fn key_column(&self, at: usize, width: usize) -> Option<usize> {
+        let scan = self.scans.iter().find(|it| it.parent.node == at);
+        match &self.nodes[at].kind {
+            Kind::Latest { .. } if scan.is_some_and(|it| !it.adds_key) => None,
+            Kind::Latest { .. } | Kind::Aggregate(_) => width.checked_sub(1),
+            Kind::Match(found) if !found.pattern.has_own_key() => Some(0),
+            _ => None,
+        }
+    }
+
     /// The rank of `Compiler::materialize_upserts`, which is two nodes below the sink.
     fn materializer(&self, sink: usize) -> Option<usize> {
         let at = sink.checked_sub(2)?;

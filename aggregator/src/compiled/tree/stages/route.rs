@@ -8,19 +8,33 @@ use streamgauge_protocol::partitioner::partition_for_key;
 use super::keys::{Leaf, Term, key_parts};
 use crate::compiled::flow::split_source;
 use crate::compiled::tree::{Calc, Kind, Loaded, Node, Tree, Upsert};
+use crate::formats::decode::Field;
 use crate::types::codec::Reader;
 use crate::types::timestamp::timestamp_text;
-use crate::types::value::Value;
+use crate::types::value::{Value, nearest_double};
 use crate::windowing::accumulator::Position;
 
 /// Results without a key change their partition after so many offsets, which keeps batches large.
 const KEYLESS_RUN: i64 = 256;
+
+const NULL_HASH: u64 = 1;
 
 /// How rows are divided among the first so many partitions of a stage.
 #[derive(Clone, Debug)]
 pub(crate) struct Route {
     pub partitions: i32,
     pub(super) by: By,
+    pub(super) as_null: AsNull,
+}
+
+/// The values that go where NULL goes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum AsNull {
+    None,
+    /// A join or an aggregation cannot read such a column, and may take it for NULL.
+    ObjectsAndArrays,
+    /// Also their JSON, because a join compares a computed value with a record's key.
+    AlsoAsText,
 }
 
 #[derive(Clone, Debug)]
@@ -58,7 +72,7 @@ impl Route {
             return 0;
         }
         let hash = match &self.by {
-            By::Key(terms) => hash_terms(terms, tree, position, row),
+            By::Key(terms) => self.hash_terms(terms, tree, position, row),
             By::SourcePartition => {
                 let (input, partition) = split_source(position.partition);
                 return (input as i32 + partition).rem_euclid(self.partitions);
@@ -71,13 +85,24 @@ impl Route {
                 return target_of(tree, position, row, *targets) % self.partitions;
             }
             By::RecordKey => hash_bytes(upsert_of(row).0),
-            By::TableKey => mix(0, hash_column(upsert_of(row).0)),
+            By::TableKey => mix(0, hash_column(upsert_of(row).0, self.as_null)),
             By::TableRow(terms) => {
                 let row = viewed(tree, position, upsert_of(row).1).unwrap_or_default();
-                hash_terms(terms, tree, position, &row)
+                self.hash_terms(terms, tree, position, &row)
             }
         };
         (((hash >> 32) * self.partitions as u64) >> 32) as i32
+    }
+
+    #[inline]
+    fn hash_terms(&self, terms: &[Term], tree: &Tree, position: Position, row: &[u8]) -> u64 {
+        let hashes = terms.iter().map(|term| match term {
+            Term::Column(column) => hash_column(column_at(row, *column), self.as_null),
+            _ => term.look(tree, position, row, false, |it| {
+                hash_value(it, self.as_null)
+            }),
+        });
+        hashes.fold(0, mix)
     }
 
     /// `None` unless the event is a record of a sharded table.
@@ -151,29 +176,32 @@ fn target_of(tree: &Tree, position: Position, row: &[u8], targets: i32) -> i32 {
 /// The text by which the results of the root's group choose their derived partition.
 fn group_key(terms: &[Term], tree: &Tree, position: Position, row: &[u8]) -> String {
     let (mut group, mut key) = (Vec::new(), String::new());
-    for term in terms {
-        term.look(tree, position, row, |value| value.encode(&mut group));
-    }
     if let Some(Kind::Aggregate(root)) = tree.nodes.last().map(|node| &node.kind) {
+        for (term, column) in terms.iter().zip(&root.aggregation.group_by) {
+            let is_field = column.expression.field_slot().is_some();
+            term.look(tree, position, row, is_field, |it| it.encode(&mut group));
+        }
         root.aggregation.write_group_key(&group, &mut key);
     }
     key
 }
 
 impl Term {
-    /// A value that cannot be evaluated is NULL. Its row fails in whichever partition it is.
+    /// A value that cannot be evaluated is NULL. Its row fails in whichever partition it is. With
+    /// `is_field`, that includes a column without a single value.
     fn look<T>(
         &self,
         tree: &Tree,
         position: Position,
         row: &[u8],
+        is_field: bool,
         mut look: impl FnMut(&Value<'_>) -> T,
     ) -> T {
         let looked = match self {
             Term::Column(column) => {
                 let mut loaded = Loaded::new(1, false);
                 loaded.load(&[0], column_at(row, *column));
-                Some(look(&loaded.value(0)))
+                (!is_field || has_single_value(&loaded)).then(|| look(&loaded.value(0)))
             }
             Term::Computed { way, leaf } => compute(tree, way, *leaf, position, row, &mut look),
         };
@@ -222,47 +250,54 @@ fn column_at(mut row: &[u8], column: usize) -> &[u8] {
     row
 }
 
-#[inline]
-fn hash_terms(terms: &[Term], tree: &Tree, position: Position, row: &[u8]) -> u64 {
-    terms.iter().fold(0, |hash, term| match term {
-        Term::Column(column) => mix(hash, hash_column(column_at(row, *column))),
-        computed => mix(hash, computed.look(tree, position, row, hash_value)),
-    })
+/// True if an expression can read the only column of a row as a field.
+fn has_single_value(row: &Loaded<'_>) -> bool {
+    match row.row.field(0) {
+        Field::NumberOutOfRange(digits) => nearest_double(digits).is_some(),
+        field => matches!(field, Field::Value(_)),
+    }
 }
 
 /// [`hash_value`] of the first column of a row.
 #[inline]
-fn hash_column(row: &[u8]) -> u64 {
+fn hash_column(row: &[u8], as_null: AsNull) -> u64 {
     if let Some(text) = Value::encoded_text(row).and_then(|it| it.get(5..)) {
-        return hash_text(text);
+        return hash_text(text, as_null);
     }
-    let mut hash = 0;
-    if !Value::decode_usual(&mut &row[..], |value| hash = hash_value(&value)) {
+    let mut hash = NULL_HASH;
+    if !Value::decode_usual(&mut &row[..], |value| hash = hash_value(&value, as_null)) {
         let mut loaded = Loaded::new(1, false);
         loaded.load(&[0], row);
-        hash = hash_value(&loaded.value(0));
+        if as_null == AsNull::None || has_single_value(&loaded) {
+            hash = hash_value(&loaded.value(0), as_null);
+        }
     }
     hash
 }
 
 /// Equal values have equal hashes, and so has a value with its JSON, as which a lookup compares it
 /// with the key of a record. So one hash serves all operators of a stage.
-fn hash_value(value: &Value<'_>) -> u64 {
+fn hash_value(value: &Value<'_>, as_null: AsNull) -> u64 {
     match value {
+        Value::Null => NULL_HASH,
         Value::Int(number) => hash_number(*number as f64),
-        Value::String(text) | Value::List(text) | Value::Object(text) => hash_text(text.as_bytes()),
-        Value::Bytes(bytes) => hash_text(bytes),
-        Value::Timestamp(time) => hash_text(timestamp_text(*time).as_bytes()),
+        Value::List(_) | Value::Object(_) if as_null != AsNull::None => NULL_HASH,
+        Value::String(text) | Value::List(text) | Value::Object(text) => {
+            hash_text(text.as_bytes(), as_null)
+        }
+        Value::Bytes(bytes) => hash_text(bytes, as_null),
+        Value::Timestamp(time) => hash_text(timestamp_text(*time).as_bytes(), as_null),
         other => match other.to_f64().filter(|number| number.is_finite()) {
             Some(number) => hash_number(number),
-            None => hash_text(other.to_json().as_bytes()),
+            None => hash_text(other.to_json().as_bytes(), as_null),
         },
     }
 }
 
 #[inline]
-fn hash_text(text: &[u8]) -> u64 {
+fn hash_text(text: &[u8], as_null: AsNull) -> u64 {
     let text = match text {
+        [b'{' | b'[', ..] if as_null == AsNull::AlsoAsText => return NULL_HASH,
         [b'"', inner @ .., b'"'] => inner,
         text => text,
     };
@@ -304,8 +339,19 @@ mod tests {
     fn hash(value: &Value<'_>) -> u64 {
         let mut column = Vec::new();
         value.encode_typed(&mut column);
-        assert_eq!(hash_column(&column), hash_value(value), "{value:?}");
-        mix(0, hash_value(value))
+        let hash = hash_value(value, AsNull::AlsoAsText);
+        assert_eq!(hash_column(&column, AsNull::AlsoAsText), hash, "{value:?}");
+        mix(0, hash)
+    }
+
+    #[test]
+    fn the_hash_is_that_of_stored_state() {
+        let values = [
+            Value::Null,
+            Value::Int(7),
+            Value::String("user-123456".into()),
+        ];
+        assert_eq!(values.map(|it| hash(&it) >> 48), [43846, 36310, 39077]);
     }
 
     #[test]

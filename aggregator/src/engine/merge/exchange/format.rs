@@ -10,7 +10,8 @@
 //!          u8 = 4   an event from combine: position | follows a gap u8 | payload until the end
 //!          u8 = 5   a straggler or a late candidate, as in `windowing/partial`
 //!          u8 = 6   a barrier: position unsigned | watermark signed | over at signed
-//!                   | first time signed | flags u8 (1 reports open, 2 backlog, 4 idle, 8 ends a batch)
+//!                   | first time signed
+//!                   | flags u8 (1 reports open, 2 backlog, 4 idle, 8 ends a batch)
 //! ```
 
 use crate::engine::merge::operator::Due;

@@ -196,7 +196,7 @@ impl Stage for Sender {
         };
         if !is_taken {
             // The receiver evaluates the row again, and counts what fails.
-            drop(row.row.take_failures());
+            _ = row.row.take_failures();
             self.routes.send(head, row.bytes, context);
         }
         Ok(())

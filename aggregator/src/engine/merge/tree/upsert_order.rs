@@ -52,7 +52,7 @@ impl Stage for OrderedSink {
             }
             let at = known.rows.iter().position(|it| *it.1 == *row.bytes);
             let was_last = at.is_some_and(|at| at + 1 == known.rows.len());
-            at.map(|at| known.rows.remove(at));
+            _ = at.map(|at| known.rows.remove(at));
             (known.rows.last()).map(|last| was_last.then(|| last.clone()))
         });
         match remaining {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::random::Random;
+use super::spellings::Random;
 use crate::compiled::plan::Plan;
 use crate::engine::merge::operator::Extent;
 use crate::engine::merge::{Merger, MergerConfig, Outputs};
@@ -25,6 +25,8 @@ pub struct Cluster {
     snapshots: Vec<Vec<Vec<Bytes>>>,
     /// By partition, kind and sequence number.
     written: BTreeMap<(usize, usize, u64), String>,
+    /// By key, and by derived partition unless the plan shares those.
+    writers: BTreeMap<(Option<Bytes>, usize), usize>,
     pub outputs: Outputs,
 }
 
@@ -39,6 +41,7 @@ impl Cluster {
             logs: vec![Vec::new(); count],
             snapshots: vec![Vec::new(); count],
             written: BTreeMap::new(),
+            writers: BTreeMap::new(),
             outputs: Outputs::default(),
         };
         cluster.mergers = (0..count).map(|at| cluster.restore(at)).collect();
@@ -49,13 +52,27 @@ impl Cluster {
         self.logs[partition as usize].push(records);
     }
 
-    /// Applies a few batches, or with `settles` all.
+    /// Applies a few batches. With `settles` it applies all, and expects the stages to be drained.
     pub fn work(&mut self, settles: bool) {
-        let turns = if settles {
-            i64::MAX
-        } else {
-            self.random.below(3 * self.logs.len() as i64)
-        };
+        if !settles {
+            let turns = self.random.below(3 * self.logs.len() as i64);
+            return self.take_turns(turns);
+        }
+        self.apply_all();
+        let first = &self.mergers[0];
+        for merger in &self.mergers {
+            assert_eq!(merger.source_position(), first.source_position());
+            assert_eq!(merger.are_sources_idle(), first.are_sources_idle());
+            assert_eq!(merger.exchange_gap(), None);
+            assert_eq!(merger.counters().rows_for_closed_windows, 0);
+        }
+    }
+
+    pub fn apply_all(&mut self) {
+        self.take_turns(i64::MAX);
+    }
+
+    fn take_turns(&mut self, turns: i64) {
         for _ in 0..turns {
             let is_behind =
                 |at: &usize| self.mergers[*at].next_offset() < self.logs[*at].len() as i64;
@@ -69,15 +86,6 @@ impl Cluster {
                 0..3 => self.save(at),
                 3 => self.mergers[at] = self.restore(at),
                 _ => {}
-            }
-        }
-        if settles {
-            let first = &self.mergers[0];
-            for merger in &self.mergers {
-                assert_eq!(merger.source_position(), first.source_position());
-                assert_eq!(merger.are_sources_idle(), first.are_sources_idle());
-                assert_eq!(merger.exchange_gap(), None);
-                assert_eq!(merger.counters().rows_for_closed_windows, 0);
             }
         }
     }
@@ -112,6 +120,11 @@ impl Cluster {
             assert!(writers.contains(&(at as i32)));
             if self.plan.writes_own_partition() {
                 result.target = at - writers.start as usize;
+            }
+            let shares = self.plan.shares_derived_partitions();
+            if !shares || result.key.is_some() {
+                let owned = (result.key.clone().filter(|_| shares), result.target);
+                assert_eq!(*self.writers.entry(owned).or_insert(at), at, "{result:?}");
             }
             if self.is_new((at, 2 + result.target, result.sequence), &result) {
                 self.outputs.results.push(result);
