@@ -7,8 +7,9 @@
 
 use std::sync::Arc;
 
-use super::changes::{Changes, Head};
+use super::changes::Head;
 use super::join::{Progress, pad};
+use super::spool::Spooled;
 use super::{Context, Functions, Stage, state_in};
 use crate::compiled::tree::{Join, Loaded};
 use crate::engine::merge::store::{Cell, Store, Timers};
@@ -20,9 +21,8 @@ use crate::types::codec::{
 #[derive(Debug)]
 pub(super) struct TemporalStage {
     join: Arc<Join>,
-    tables: Store<Versions>,
-    /// The left rows of this report. They wait until the right side has given all its changes.
-    waiting: Changes,
+    /// The left rows wait until the right side has given all its changes.
+    state: Spooled<Store<Versions>>,
     key: Vec<u8>,
     progress: Progress,
 }
@@ -31,7 +31,8 @@ pub(super) struct TemporalStage {
 #[derive(Debug, Default)]
 struct Versions {
     versions: Vec<Version>,
-    expiry: Option<i64>,
+    /// Sorted. Each row that has a version to drop has one.
+    expiries: Vec<i64>,
     bytes: usize,
 }
 
@@ -50,8 +51,7 @@ impl TemporalStage {
     pub fn new(join: &Arc<Join>) -> TemporalStage {
         TemporalStage {
             join: Arc::clone(join),
-            tables: Store::default(),
-            waiting: Changes::default(),
+            state: Spooled::new(Store::default()),
             key: Vec::new(),
             progress: Progress::default(),
         }
@@ -68,7 +68,7 @@ impl TemporalStage {
         let begun_at = progress.tried;
         self.key.clear();
         let has_key = join.keys[0].encode(&row.row, &mut self.key)?;
-        let versions = self.tables.get(&self.key).filter(|_| has_key);
+        let versions = self.state.table.get(&self.key).filter(|_| has_key);
         for right in versions
             .into_iter()
             .flat_map(|versions| versions.valid_at(head.time()))
@@ -105,7 +105,7 @@ impl TemporalStage {
 impl Stage for TemporalStage {
     fn take(&mut self, head: Head, row: &Loaded<'_>, _: &mut Context<'_>) -> Result<(), String> {
         let Some(id) = self.join.right_key_slot.filter(|_| head.side == 1) else {
-            self.waiting.push(head, &[row.bytes]);
+            self.state.waiting.push(head, row.bytes);
             return Ok(());
         };
         self.key.clear();
@@ -119,32 +119,34 @@ impl Stage for TemporalStage {
                 row: (!head.is_retraction()).then(|| row.bytes.into()),
                 stands_in: self.join.has_substitute_times,
             };
-            self.tables
-                .update(&self.key, |versions| versions.add(version));
+            (self.state.table).update(&self.key, |versions| versions.add(version));
         }
         Ok(())
     }
 
     fn fire(&mut self, context: &mut Context<'_>) -> bool {
-        if self.waiting.is_empty() {
-            let late_at = context.clock.late_at;
-            self.tables
-                .expire(late_at, |_, versions| versions.forget(late_at));
-            return false;
+        if !self.state.waiting.refill() {
+            let (table, late_at) = (&mut self.state.table, context.clock.late_at);
+            context.is_paused = !table.expire_some(late_at, |_, it| it.forget(late_at));
+            return context.is_paused;
         }
-        let mut waiting = std::mem::take(&mut self.waiting);
+        let mut waiting = std::mem::take(&mut self.state.waiting.front);
         context.feed(&mut waiting, true, |head, row, context| {
             self.look_up(head, row, context)
         });
-        self.waiting = waiting;
+        self.state.waiting.front = waiting;
         true
+    }
+
+    fn held_bytes(&self) -> usize {
+        self.state.waiting.held_bytes()
     }
 
     fn firing(&self) -> Firing {
         Firing::Continuous
     }
 
-    state_in!(Store, tables);
+    state_in!(Store, state);
 }
 
 impl Versions {
@@ -155,6 +157,10 @@ impl Versions {
         let first = versions.partition_point(|it| it.id < version.id);
         let at = versions.partition_point(|it| (&it.id, it.time) < (&version.id, version.time));
         let end = versions.partition_point(|it| it.id <= version.id);
+        let before = needless_from(&versions[first..end]);
+        if let Some(Ok(at)) = before.map(|time| self.expiries.binary_search(&time)) {
+            self.expiries.remove(at);
+        }
         let is_outdated = |other: &mut Version| other.time == version.time || other.row.is_none();
         let (mut end_after, outdated) = (end + 1, versions.extract_if(at..end, is_outdated));
         for other in outdated {
@@ -162,9 +168,10 @@ impl Versions {
         }
         self.bytes += version.bytes();
         versions.insert(at, version);
-        // An expiry that is too early does no harm.
-        let own = needless_from(&versions[first..end_after]);
-        self.expiry = self.expiry.into_iter().chain(own).min();
+        if let Some(own) = needless_from(&versions[first..end_after]) {
+            let at = self.expiries.partition_point(|time| *time <= own);
+            self.expiries.insert(at, own);
+        }
     }
 
     fn by_row(&self) -> impl Iterator<Item = &[Version]> {
@@ -202,7 +209,8 @@ impl Versions {
     }
 
     fn measure(&mut self) {
-        self.expiry = self.by_row().filter_map(needless_from).min();
+        self.expiries = self.by_row().filter_map(needless_from).collect();
+        self.expiries.sort_unstable();
         self.bytes = self.versions.iter().map(Version::bytes).sum();
     }
 }
@@ -228,7 +236,7 @@ impl Cell for Versions {
     fn timers(&self) -> Option<Timers> {
         (!self.versions.is_empty()).then_some(Timers {
             deadline: None,
-            expiry: self.expiry,
+            expiry: self.expiries.first().copied(),
         })
     }
 

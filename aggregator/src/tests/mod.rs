@@ -11,6 +11,7 @@ mod emission;
 pub mod epochs;
 mod exactly_once;
 mod flows;
+mod large_state;
 pub mod on_disk;
 mod partials;
 mod rewrites;

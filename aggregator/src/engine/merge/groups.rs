@@ -153,6 +153,11 @@ impl<G: Packable> Groups<G> {
         self.bytes
     }
 
+    /// A group's share of [`Groups::bytes`].
+    pub fn bytes_of(&self, id: GroupId) -> usize {
+        self.slots.get(id).map_or(0, Slot::bytes)
+    }
+
     pub fn reserved_bytes(&self) -> usize {
         self.reserved_bytes
     }

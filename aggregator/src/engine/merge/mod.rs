@@ -45,6 +45,7 @@ mod budget;
 mod chunked;
 mod exchange;
 mod fold;
+mod forward;
 mod group;
 mod groups;
 mod index;

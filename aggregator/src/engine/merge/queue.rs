@@ -2,16 +2,17 @@
 //!
 //! Snapshots have a [`Store`] with one cell for each millisecond. Most rows leave before the next
 //! snapshot, so plain rows wait in a much cheaper write buffer, which is flushed into the store
-//! when a snapshot begins. A millisecond is in one of the two, and has the same size in both, so
-//! neither outputs nor the state size depend on when snapshots are taken.
+//! when a snapshot or a run begins. A millisecond is in one of the two, and has the same size in
+//! both, so neither outputs nor the state size depend on when that happens.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use smallvec::SmallVec;
 
+use super::forward::forward;
 use super::operator::{Extent, StateSize};
-use super::store::{AnyStore, Cell, Store};
-use crate::types::codec::CodecError;
+use super::store::{AnyStore, Backing, Cache, Cached, Cell, Cold, Flush, Store};
+use crate::types::codec::{CodecError, Reader};
 use crate::windowing::accumulator::Position;
 
 /// The buffer is divided into spans of this length, with one bit for each millisecond.
@@ -79,6 +80,7 @@ impl<M: Moment> Queue<M> {
         let time = position.event_time;
         let (number, bit) = place_of(time);
         let is_stored = self.stored.deadline().is_some_and(|first| first <= time)
+            && (self.spans.get(&number)).is_none_or(|span| span.occupied & bit == 0)
             && self.stored.get(&time.to_le_bytes()).is_some();
         let span = (!is_stored).then(|| span_of(&mut self.spans, number));
         // Each straggler would have its span sorted again.
@@ -110,7 +112,7 @@ impl<M: Moment> Queue<M> {
         let (number, bit) = place_of(time);
         let span = self.spans.get(&number);
         if span.is_some_and(|span| span.occupied & bit != 0) {
-            self.flush(number);
+            self.store_span(number);
         }
         self.stored.update(&time.to_le_bytes(), change);
     }
@@ -161,8 +163,13 @@ impl<M: Moment> Queue<M> {
         }
     }
 
-    /// Moves a span into the store.
-    fn flush(&mut self, number: i64) {
+    fn store_all(&mut self) {
+        while let Some(time) = self.first_buffered {
+            self.store_span(place_of(time).0);
+        }
+    }
+
+    fn store_span(&mut self, number: i64) {
         let span = self.spans.remove(&number).unwrap_or_default();
         let moments = span.occupied.count_ones() as usize;
         self.buffered.groups -= moments;
@@ -192,13 +199,11 @@ impl Span {
 }
 
 impl<M: Moment> AnyStore<M::Context> for Queue<M> {
+    forward!(stored: expiry, reserved_bytes, knows_changes, early_bytes, save, finish_restore);
+
     fn deadline(&self) -> Option<i64> {
         let stored = self.stored.deadline();
         stored.into_iter().chain(self.first_buffered).min()
-    }
-
-    fn expiry(&self) -> Option<i64> {
-        None
     }
 
     fn size(&self) -> StateSize {
@@ -208,35 +213,70 @@ impl<M: Moment> AnyStore<M::Context> for Queue<M> {
         size
     }
 
-    fn reserved_bytes(&self) -> usize {
-        self.stored.reserved_bytes()
-    }
-
-    fn knows_changes(&self) -> bool {
-        self.stored.knows_changes()
-    }
-
-    fn early_bytes(&self) -> usize {
-        self.stored.early_bytes()
-    }
-
     fn begin_save(&mut self, extent: Extent) {
-        while let Some(time) = self.first_buffered {
-            self.flush(place_of(time).0);
-        }
+        self.store_all();
         self.stored.begin_save(extent);
-    }
-
-    fn save(&mut self) -> Option<Vec<u8>> {
-        self.stored.save()
     }
 
     fn restore(&mut self, context: &M::Context, item: &[u8]) -> Result<(), CodecError> {
         self.stored.restore(context, item)
     }
 
-    fn finish_restore(&mut self) {
-        self.stored.finish_restore();
+    fn attach(&mut self, context: &M::Context, backing: &Backing) {
+        self.stored.attach(context, backing);
+    }
+
+    fn cached(&self) -> Cached {
+        match self.stored.is_cached() {
+            true => self.usage(),
+            false => Cached::default(),
+        }
+    }
+
+    fn caches(&mut self, visit: &mut dyn FnMut(&mut dyn Cache)) {
+        if self.stored.is_cached() {
+            visit(self);
+        }
+    }
+}
+
+/// The buffer counts as changed cells.
+impl<M: Moment> Cache for Queue<M> {
+    fn cold(&mut self) -> &mut Cold {
+        Cache::cold(&mut self.stored)
+    }
+
+    fn usage(&self) -> Cached {
+        let StateSize { groups, bytes, .. } = self.buffered;
+        let buffered = Cached {
+            cells: groups,
+            logical_bytes: bytes,
+            hot_bytes: bytes,
+            changed_cells: groups,
+            changed_bytes: bytes,
+        };
+        self.stored.usage() + buffered
+    }
+
+    fn flush(&mut self, out: &mut Flush<'_>) {
+        self.store_all();
+        Cache::flush(&mut self.stored, out);
+    }
+
+    fn runs_changed(&mut self) {
+        self.stored.runs_changed();
+    }
+
+    fn evict(&mut self, hot_bytes_max: usize) {
+        (self.stored).evict(hot_bytes_max.saturating_sub(self.buffered.bytes));
+    }
+
+    fn save_head(&self, out: &mut Vec<u8>) {
+        self.stored.save_head(out);
+    }
+
+    fn restore_head(&mut self, reader: &mut Reader<'_>) -> Result<(), CodecError> {
+        self.stored.restore_head(reader)
     }
 }
 
@@ -246,7 +286,6 @@ mod tests {
 
     use super::*;
     use crate::engine::merge::store::Timers;
-    use crate::types::codec::Reader;
 
     type Rows = Vec<(Position, Vec<u8>)>;
 

@@ -152,9 +152,9 @@ impl Store<Partners> {
         })?
     }
 
-    /// Drops the tuples that only late records could meet.
-    pub fn forget(&mut self, late_at: i64) {
-        self.expire(late_at, |_, partners| {
+    /// Drops the tuples that only late records could meet. See [`Store::expire_some`].
+    pub fn forget(&mut self, late_at: i64) -> bool {
+        self.expire_some(late_at, |_, partners| {
             for side in &mut partners.sides {
                 while let Some(entry) = side
                     .entries
@@ -165,7 +165,7 @@ impl Store<Partners> {
                 }
                 side.first_deadline = side.entries.front().map_or(0, |first| first.deadline);
             }
-        });
+        })
     }
 }
 

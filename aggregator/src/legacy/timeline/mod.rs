@@ -45,6 +45,8 @@ pub(super) struct Timeline {
     matches: Matches,
     /// The `late_at` of the last complete report.
     late_at: i64,
+    /// True while the expiry at the end of a report is paused.
+    is_expiring: bool,
     /// The first item of the snapshot that is being written.
     head: Option<Vec<u8>>,
     /// Memory for the key of a join.
@@ -97,6 +99,7 @@ impl Timeline {
             work: Vec::new(),
             matches: Matches::default(),
             late_at: WATERMARK_MIN,
+            is_expiring: false,
             head: None,
             key: Vec::new(),
         }
@@ -230,19 +233,16 @@ impl Timeline {
     }
 
     /// Drops what only late records could need. No partial match that expires here is a match.
-    fn forget(&mut self, late_at: i64) {
-        for stage in &mut self.stages {
-            match stage {
-                Stage::Join(partners) => partners.forget(late_at),
-                Stage::Table(table) => table.forget(late_at),
-                Stage::Pattern(searches) => {
-                    searches.expire(late_at, |key, search| {
-                        search.end_first(&self.setting, key, &mut self.matches)
-                    });
-                }
-                Stage::Queue(_) => {}
-            }
-        }
+    /// See [`Store::expire_some`].
+    fn forget(&mut self, late_at: i64) -> bool {
+        self.stages.iter_mut().all(|stage| match stage {
+            Stage::Join(partners) => partners.forget(late_at),
+            Stage::Table(table) => table.forget(late_at),
+            Stage::Pattern(searches) => searches.expire_some(late_at, |key, search| {
+                search.end_first(&self.setting, key, &mut self.matches)
+            }),
+            Stage::Queue(_) => true,
+        })
     }
 
     /// The time of the windows, given that of the job.
@@ -279,7 +279,7 @@ impl Stage {
         match self {
             Stage::Queue(store) => store,
             Stage::Join(store) => store,
-            Stage::Table(table) => &table.rows,
+            Stage::Table(table) => table,
             Stage::Pattern(store) => store,
         }
     }
@@ -288,7 +288,7 @@ impl Stage {
         match self {
             Stage::Queue(store) => store,
             Stage::Join(store) => store,
-            Stage::Table(table) => &mut table.rows,
+            Stage::Table(table) => table,
             Stage::Pattern(store) => store,
         }
     }

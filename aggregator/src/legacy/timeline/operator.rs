@@ -9,7 +9,7 @@ use super::{Stage, Timeline};
 use crate::compiled::flow::tuple::Tuple;
 use crate::compiled::flow::{TableChange, split_source};
 use crate::engine::merge::operator::{Added, Due, Extent, Operator, Reporter, StateSize};
-use crate::engine::merge::store::{put_item, put_items};
+use crate::engine::merge::store::{Backing, Cache, Cached, put_item, put_items};
 use crate::types::codec::{CodecError, Reader, put_signed};
 use crate::windowing::partial::{Event, RowBytes};
 use crate::windowing::window::Window;
@@ -65,18 +65,23 @@ impl Operator for Timeline {
     }
 
     fn report(&mut self, due: Due, late_at: i64, reporter: &mut dyn Reporter) -> bool {
-        if !self.advance(due.over_at, reporter) {
+        if !self.is_expiring {
+            if !self.advance(due.over_at, reporter) {
+                return false;
+            }
+            self.flush_rows();
+            let due = Due {
+                over_at: self.delayed(due.over_at),
+                ..due
+            };
+            if !self.windows.report(due, self.delayed(late_at), reporter) {
+                return false;
+            }
+        }
+        self.is_expiring = !self.forget(late_at);
+        if self.is_expiring {
             return false;
         }
-        self.flush_rows();
-        let due = Due {
-            over_at: self.delayed(due.over_at),
-            ..due
-        };
-        if !self.windows.report(due, self.delayed(late_at), reporter) {
-            return false;
-        }
-        self.forget(late_at);
         self.late_at = late_at;
         if let Some(observed) = reporter.observed() {
             observed.bad_values += self.flow.take_bad_values();
@@ -192,10 +197,23 @@ impl Operator for Timeline {
     fn finish_restore(&mut self) {
         for stage in &mut self.stages {
             stage.store_mut().finish_restore();
-            if let Stage::Table(table) = stage {
-                table.rebuild_index();
-            }
         }
         self.windows.finish_restore();
+    }
+
+    fn attach(&mut self, backing: &Backing) {
+        for (owner, stage) in (0..WINDOWS).zip(&mut self.stages) {
+            (stage.store_mut()).attach(&self.setting, &backing.child(owner));
+        }
+    }
+
+    fn cached(&self) -> Cached {
+        self.stages.iter().map(|stage| stage.store().cached()).sum()
+    }
+
+    fn caches(&mut self, visit: &mut dyn FnMut(&mut dyn Cache)) {
+        for stage in &mut self.stages {
+            stage.store_mut().caches(visit);
+        }
     }
 }

@@ -24,7 +24,6 @@ use crate::engine::merge::operator::{Extent, StateSize};
 use crate::engine::merge::unsaved::{Next, Unsaved};
 use crate::types::codec::{CodecError, Reader, put_bool, put_bytes, put_signed, put_unsigned};
 use cache::Disk;
-#[allow(unused_imports)]
 pub(super) use cold::{Backing, Cache, Cached, Cold, Flush, Stamp, TimerKind};
 use hot::{Hot, Slot, TOMBSTONE};
 
@@ -155,7 +154,6 @@ impl<C: Cell> Store<C> {
     }
 
     /// True once the store is attached to runs.
-    #[allow(dead_code)]
     pub fn is_cached(&self) -> bool {
         self.disk.is_some()
     }
@@ -293,7 +291,6 @@ impl<C: Cell> Store<C> {
     }
 
     /// Sets bytes that snapshots have beside the list of runs. Without runs, they are dropped.
-    #[allow(dead_code)]
     pub fn set_head(&mut self, head: Vec<u8>) {
         if let Some(disk) = &mut self.disk {
             disk.head = Some(head);

@@ -178,7 +178,7 @@ impl Stage for JoinStage {
             return true;
         }
         let (join, clock) = (&*self.join, context.clock);
-        self.partners.expire(clock.late_at, |_, partners| {
+        context.is_paused = !self.partners.expire_some(clock.late_at, |_, partners| {
             for (side, entries) in partners.sides.iter_mut().enumerate() {
                 let has_expired = |entry: &mut Entry| {
                     join.timers(side, entry.position.event_time).1 <= Some(clock.late_at)
@@ -189,7 +189,7 @@ impl Stage for JoinStage {
             }
             partners.measure(join);
         });
-        false
+        context.is_paused
     }
 
     fn firing(&self) -> Firing {

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use super::changes::{Changes, Head};
 use super::join::{Progress, pad};
 use super::order::Ordered;
-use super::{Context, Functions, STEP_ROWS, Stage, State, StateMut};
+use super::spool::Spooled;
+use super::{Context, Functions, STEP_ROWS, Stage, state_in};
 use crate::compiled::flow::{KeyColumns, split_source};
 use crate::compiled::tree::{Join, Loaded, Lookup, Node, Output, Rank, TableOrigin, Upsert, View};
 use crate::engine::merge::table::{Change, Found, Table};
@@ -21,15 +22,14 @@ use crate::windowing::partial::{Event, SourceRecord};
 #[derive(Debug)]
 pub(super) struct LookupStage {
     join: Arc<Join>,
-    table: Table<Functions>,
+    /// If the right rows come from other nodes, the left rows wait for all their changes.
+    state: Spooled<Table<Functions>>,
     /// Set if the left key can be read without evaluating it.
     left_key: Option<KeyColumns>,
     /// True if the right rows come from other nodes.
     takes_rows: bool,
     /// True if each stored row begins with the length-prefixed values by which it is ranked.
     has_ties: bool,
-    /// The left rows of this report. They wait until those nodes have given all their changes.
-    waiting: Changes,
     progress: Progress,
     /// Memory for keys.
     keys: Vec<u8>,
@@ -57,11 +57,10 @@ impl LookupStage {
     pub fn new(node: &Node, join: &Arc<Join>, lookup: &Lookup) -> LookupStage {
         LookupStage {
             join: Arc::clone(join),
-            table: Table::new(lookup.is_by_key, lookup.kept_ms),
+            state: Spooled::new(Table::new(lookup.is_by_key, lookup.kept_ms)),
             left_key: KeyColumns::of(&join.keys[0], &node.slots[0]),
             takes_rows: !matches!(lookup.origin, TableOrigin::Records),
             has_ties: matches!(lookup.origin, TableOrigin::Latest(..)),
-            waiting: Changes::default(),
             progress: Progress::default(),
             keys: Vec::new(),
         }
@@ -97,7 +96,7 @@ impl LookupStage {
         });
         let is_timed = join.bound == JoinBound::AsOfEventTime;
         let is_kept = is_found || is_timed && !matches!(version.content, Content::Deleted);
-        self.table.put(Change {
+        self.state.table.put(Change {
             key: version.key,
             time: if is_timed {
                 position.event_time
@@ -139,8 +138,10 @@ impl LookupStage {
             let rival = tie.and_then(|tie| Ordered::decode(&mut Reader::new("tie", tie)).ok());
             rival.is_none_or(|rival| ordered <= rival)
         };
-        if (self.table.version_of(&key, position.event_time)).is_none_or(beats) {
-            self.table.drop_after(&key, position.event_time, beats);
+        if (self.state.table.version_of(&key, position.event_time)).is_none_or(beats) {
+            self.state
+                .table
+                .drop_after(&key, position.event_time, beats);
             put_written(&mut tie, |out| ordered.encode(out));
             let version = Version {
                 key: &key,
@@ -178,7 +179,7 @@ impl LookupStage {
         }
         let key_of =
             |range: &Option<Range<usize>>| range.clone().map_or(&[][..], |range| &self.keys[range]);
-        let found = (self.table).find_all(&Vec::from_iter(ranges.iter().map(key_of)), &times);
+        let found = (self.state.table).find_all(&Vec::from_iter(ranges.iter().map(key_of)), &times);
         let mut found = found.into_iter().zip(&ranges);
         let (join, mut progress) = (&*self.join, std::mem::take(&mut self.progress));
         context.feed(inbox, false, |head, left, context| {
@@ -192,7 +193,7 @@ impl LookupStage {
             row.load(&context.node.slots[0], left);
             let has_key = join.keys[0].encode(&row.row, &mut key)?;
             context.count_bad_values(&row);
-            let rights = self.table.rows_at(&key, head.time());
+            let rights = self.state.table.rows_at(&key, head.time());
             let rights = has_key.then(|| rights.map(|stored| columns_of(stored, has_ties)));
             pair(join, head, left, rights, &mut progress, context)
         });
@@ -294,7 +295,7 @@ impl Stage for LookupStage {
         context: &mut Context<'_>,
     ) -> Result<(), String> {
         if head.side == 0 {
-            self.waiting.push(head, &[row.bytes]);
+            self.state.waiting.push(head, row.bytes);
             return Ok(());
         }
         let join = Arc::clone(&self.join);
@@ -366,18 +367,18 @@ impl Stage for LookupStage {
     }
 
     fn fire(&mut self, context: &mut Context<'_>) -> bool {
-        if self.waiting.is_empty() {
-            self.table.forget(context.clock.late_at);
-            return false;
+        if !self.state.waiting.refill() {
+            context.is_paused = !self.state.table.forget(context.clock.late_at);
+            return context.is_paused;
         }
-        let mut waiting = std::mem::take(&mut self.waiting);
+        let mut waiting = std::mem::take(&mut self.state.waiting.front);
         self.look_up_run(&mut waiting, context);
-        self.waiting = waiting;
+        self.state.waiting.front = waiting;
         true
     }
 
     fn held_bytes(&self) -> usize {
-        self.waiting.bytes()
+        self.state.waiting.held_bytes()
     }
 
     fn reads_values(&self) -> bool {
@@ -389,14 +390,8 @@ impl Stage for LookupStage {
     }
 
     fn table(&mut self) -> Option<&mut Table<Functions>> {
-        Some(&mut self.table)
+        Some(&mut self.state.table)
     }
 
-    fn state(&self) -> State<'_> {
-        State::Store(&self.table.rows)
-    }
-
-    fn state_mut(&mut self) -> StateMut<'_> {
-        StateMut::Store(&mut self.table.rows)
-    }
+    state_in!(Store, state);
 }

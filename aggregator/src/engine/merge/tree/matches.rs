@@ -16,7 +16,7 @@ use crate::compiled::tree::{Loaded, Match};
 use crate::engine::merge::operator::{Extent, StateSize};
 use crate::engine::merge::queue::Queue;
 use crate::engine::merge::search::{Matches, Search, Setting};
-use crate::engine::merge::store::{AnyStore, Store, put_items};
+use crate::engine::merge::store::{AnyStore, Backing, Cache, Cached, Store, put_items};
 use crate::engine::merge::tuples::Waiting;
 use crate::types::codec::{CodecError, Reader};
 
@@ -39,6 +39,8 @@ pub(super) struct MatchStage {
     /// The next rows that are due, and the matches to emit. Empty between two reports.
     released: Changes,
     matches: Matches,
+    /// True while expiry is paused.
+    is_expiring: bool,
     /// Memory for a key.
     key: String,
 }
@@ -55,6 +57,7 @@ impl MatchStage {
             searches: Store::default(),
             released: Changes::default(),
             matches: Matches::default(),
+            is_expiring: false,
             key: String::new(),
         }
     }
@@ -94,6 +97,17 @@ impl MatchStage {
         offered > 0
     }
 
+    /// Drops the partial matches whose time is up. None of them is a match.
+    fn expire(&mut self, context: &mut Context<'_>) -> bool {
+        let end = |key: &[u8], it: &mut Search| it.end_first(&self.setting, key, &mut self.matches);
+        self.is_expiring = !self.searches.expire_some(context.clock.late_at, end);
+        if let Some(observed) = context.reporter.observed() {
+            observed.bad_values += self.pattern.bad_values.take();
+        }
+        context.is_paused = self.is_expiring;
+        self.is_expiring
+    }
+
     fn stores(&self) -> [&dyn AnyStore<Setting>; 2] {
         [&self.rows, &self.searches]
     }
@@ -128,6 +142,9 @@ impl Stage for MatchStage {
     }
 
     fn fire(&mut self, context: &mut Context<'_>) -> bool {
+        if self.is_expiring {
+            return self.expire(context);
+        }
         if self.matches.write_next(&self.setting, context) {
             return true;
         }
@@ -143,16 +160,11 @@ impl Stage for MatchStage {
         if !self.released.is_empty() && self.offer_run(context) {
             return true;
         }
-        let end = |key: &[u8], it: &mut Search| it.end_first(&self.setting, key, &mut self.matches);
-        match is_due {
-            true => _ = self.searches.fire(end),
-            // No partial match that expires is a match.
-            false => self.searches.expire(context.clock.late_at, end),
+        if !is_due {
+            return self.expire(context);
         }
-        if let Some(observed) = context.reporter.observed().filter(|_| !is_due) {
-            observed.bad_values += self.pattern.bad_values.take();
-        }
-        is_due
+        (self.searches).fire(|key, it| it.end_first(&self.setting, key, &mut self.matches));
+        true
     }
 
     fn reads_values(&self) -> bool {
@@ -227,5 +239,19 @@ impl AnyStore<Functions> for MatchStage {
     fn finish_restore(&mut self) {
         self.rows.finish_restore();
         self.searches.finish_restore();
+    }
+
+    fn attach(&mut self, _: &Functions, backing: &Backing) {
+        self.rows.attach(&self.setting, &backing.child(ROWS));
+        (self.searches).attach(&self.setting, &backing.child(SEARCHES));
+    }
+
+    fn cached(&self) -> Cached {
+        self.rows.cached() + self.searches.cached()
+    }
+
+    fn caches(&mut self, visit: &mut dyn FnMut(&mut dyn Cache)) {
+        self.rows.caches(visit);
+        self.searches.caches(visit);
     }
 }

@@ -26,6 +26,7 @@ mod rows;
 mod sender;
 mod sink;
 mod sort;
+mod spool;
 mod stateless;
 #[path = "../../../legacy/temporal.rs"]
 mod temporal;
@@ -224,6 +225,7 @@ struct Context<'c> {
 impl TreeOperator {
     /// If the job has a layout, this runs the share of one internal partition.
     pub fn new(tree: &Arc<Tree>, job: &impl Job, partition: i32) -> TreeOperator {
+        let is_paced = matches!(job.emission(), Emission::Every(_));
         let gather = job.stages().and_then(|stages| stages.gather);
         let stage = |(at, node): (usize, &Node)| -> Box<dyn Stage> {
             if let Some(stages) = job.stages().filter(|it| !it.runs(at, partition)) {
@@ -242,7 +244,13 @@ impl TreeOperator {
                     Box::new(latest::Latest::new(*ends_with_window))
                 }
                 Kind::Aggregate(it) if totals::Totals::serves(it) => {
-                    Box::new(totals::Totals::new(it, tree.is_lone_aggregate()))
+                    // A version without a layout replays as it was written.
+                    let is_bounded = !is_paced && job.stages().is_some();
+                    Box::new(totals::Totals::new(
+                        it,
+                        tree.is_lone_aggregate(),
+                        is_bounded,
+                    ))
                 }
                 Kind::Aggregate(it) => {
                     match it.windows.as_ref().filter(|_| !it.takes_retractions) {
@@ -284,7 +292,7 @@ impl TreeOperator {
                 .collect(),
             inboxes: (0..=tree.nodes.len()).map(|_| Changes::default()).collect(),
             done: 0,
-            is_paced: matches!(job.emission(), Emission::Every(_)),
+            is_paced,
             is_backlog: false,
             late_at: WATERMARK_MIN,
             head: None,

@@ -4,7 +4,7 @@
 //! those with state, or [`HEAD`]. Nodes without state do not count, so that a later version may
 //! project differently. The tables of changes follow the nodes.
 
-use super::change_table::{ChangeTable, Output, Target};
+use super::change_table::{Output, Target, defer};
 use super::changes::{Changes, Head};
 use super::{Clock, Context, STEP_ROWS, State, StateMut, TreeOperator, has_ended};
 use crate::compiled::flow::{Written, split_source};
@@ -28,7 +28,7 @@ impl TreeOperator {
     fn states(&self) -> impl Iterator<Item = State<'_>> {
         let tables = self.tables.iter().flatten();
         let states = self.stages.iter().map(|stage| stage.state());
-        states.chain(tables.map(|table| State::Store(table.store())))
+        states.chain(tables.map(|table| State::Store(table)))
     }
 
     fn states_mut(&mut self) -> impl Iterator<Item = (&Node, StateMut<'_>)> {
@@ -37,7 +37,7 @@ impl TreeOperator {
         let tables = self.tree.scans.iter().zip(&mut self.tables);
         let tables = tables.filter_map(|(scan, table)| {
             let node = self.tree.nodes.get(scan.parent.node)?;
-            Some((node, StateMut::Store(table.as_mut()?.store_mut())))
+            Some((node, StateMut::Store(table.as_mut()?)))
         });
         (all.filter(|(_, state)| !matches!(state, StateMut::None))).chain(tables)
     }
@@ -66,7 +66,7 @@ impl TreeOperator {
     }
 
     /// Adds the event of a scan that has a [table](TreeOperator::tables).
-    fn add_changes(
+    pub(super) fn add_changes(
         &mut self,
         event: &Event<'_>,
         late_at: i64,
@@ -96,7 +96,8 @@ impl TreeOperator {
             adds_key: scan.adds_key,
             target,
         };
-        while !reader.is_empty() {
+        table.go_on(&mut out);
+        while !reader.is_empty() && !table.is_truncating() {
             let change = scan.next_change(&mut reader)?;
             if let (Err(Unread(Reading::Bad { reason })), Action::Patch(patch)) = (
                 table.apply(&change, event.position, &mut out),
@@ -107,6 +108,10 @@ impl TreeOperator {
                     SourceRecord::at(event.position, patch.into()),
                 );
             }
+        }
+        if table.is_truncating() {
+            let payload = reader.exact(reader.remaining())?;
+            table.defer_rest(&Event { payload, ..*event }, late_at);
         }
         for (position, payload) in &versions {
             let version = Event {
@@ -230,6 +235,9 @@ impl Operator for TreeOperator {
             return Ok(Added::Late(span));
         }
         keep_earlier(&mut self.first_time, position.event_time);
+        if defer(&self.tree, &mut self.tables, event, late_at) {
+            return Ok(Added::Counted);
+        }
         if scan.has_ordered_changes() {
             self.add_changes(event, late_at, reporter)?;
             return Ok(Added::Counted);
@@ -276,7 +284,7 @@ impl Operator for TreeOperator {
             self.first_time.get_or_insert(0);
         }
         let mut steps = 0;
-        while self.step(clock, reporter) {
+        while self.go_on_truncating(reporter) || self.step(clock, reporter) {
             // A step takes about as long as a few dozen results.
             steps += STEP_ROWS / 16;
             let needs_room = self.backing.as_ref().is_some_and(Backing::is_portion_over);
@@ -466,10 +474,6 @@ impl Operator for TreeOperator {
     }
 
     fn finish_restore(&mut self) {
-        for table in self.stages.iter_mut().filter_map(|stage| stage.table()) {
-            table.rebuild_index();
-        }
-        (self.tables.iter_mut().flatten()).for_each(ChangeTable::recount);
         for (_, state) in self.states_mut() {
             match state {
                 StateMut::None => {}

@@ -7,10 +7,13 @@
 //!
 //! ```text
 //! key of an entry   kind u8 | scope bytes | identity
+//! head, with runs   rows | markers | unmatched | incomplete, each unsigned
 //! ```
 
 mod entry;
+mod truncation;
 
+use std::collections::VecDeque;
 use std::ops::{AddAssign, SubAssign};
 
 use super::Functions;
@@ -18,12 +21,16 @@ use super::changes::{Changes, Head};
 use crate::compiled::failures::ChangeFaults;
 use crate::compiled::flow::{Input, with_numbered_key};
 use crate::compiled::tree::{Action, Change, Upsert};
-use crate::engine::merge::store::{AnyStore, Store};
+use crate::engine::merge::forward::forward;
+use crate::engine::merge::operator::{Extent, StateSize};
+use crate::engine::merge::store::{AnyStore, Backing, Cache, Cached, Store};
 use crate::formats::decode::change::patched;
 use crate::formats::decode::rows::Unread;
-use crate::types::codec::put_bytes;
+use crate::types::codec::{CodecError, Reader, put_bytes, put_unsigned};
 use crate::windowing::accumulator::Position;
 use entry::{Entry, Image, Stamp};
+pub(super) use truncation::defer;
+use truncation::{Deferred, Truncation};
 
 /// The most markers. The oldest goes first.
 const MARKERS_MAX: u64 = if cfg!(test) { 64 } else { 32_768 };
@@ -41,8 +48,11 @@ const HAS_DROPPED_ROWS: u8 = 6;
 #[derive(Debug, Default)]
 pub(super) struct ChangeTable {
     entries: Store<Entry>,
-    /// The sum over all entries. Snapshots do not have this.
+    /// The sum over all entries.
     counts: Counts,
+    /// Both are empty between two reports.
+    truncation: Option<Truncation>,
+    deferred: VecDeque<Deferred>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -98,6 +108,13 @@ impl ChangeTable {
             (Action::Patch(description), _) => self.patch(change, &key, description, stamp, out)?,
             (_, None) => self.delete(change, &key, stamp, out),
         }
+        if !self.is_truncating() {
+            self.drop_markers();
+        }
+        Ok(())
+    }
+
+    fn drop_markers(&mut self) {
         while self.counts.markers > MARKERS_MAX {
             let Some(oldest) = self.entries.fire(|_, entry| std::mem::take(entry)) else {
                 break;
@@ -108,7 +125,6 @@ impl ChangeTable {
                 self.update(&[HAS_DROPPED_ROWS], |entry| *entry = Entry::HasDroppedRows);
             }
         }
-        Ok(())
     }
 
     fn set(&mut self, change: &Change<'_>, key: &[u8], mut image: Image, out: &mut Output<'_>) {
@@ -247,28 +263,6 @@ impl ChangeTable {
         }
     }
 
-    fn truncate(&mut self, table: &[u8], stamp: Stamp, out: &mut Output<'_>) {
-        let is_affected = |key: &&[u8]| matches!(key.first(), Some(&(ROW | BAG | MOVED)));
-        let mut keys = Vec::new();
-        (self.entries).for_each(|key, _| keys.extend(is_affected(&key).then(|| key.to_vec())));
-        // A replay must emit the rows in the same order.
-        keys.sort_unstable();
-        for key in keys {
-            let copies = self.update(&key, |entry| {
-                if let Entry::Bag(_) = entry {
-                    return entry.change_bag(|bag| bag.truncate(&stamp));
-                }
-                if entry.stamp().is_some_and(|own| own.is_ended_by(&stamp)) {
-                    out.replace(&key, std::mem::take(entry).row(), None, stamp.position);
-                }
-                (0, 0)
-            });
-            self.drop_copies(&key, copies, stamp, out);
-        }
-        let key = key_of(TRUNCATED, table, &[]);
-        self.update(&key, |entry| *entry = Entry::Truncated(stamp));
-    }
-
     /// Counts changes without a row that no later read can match.
     fn note_unmatched(&mut self, count: u64) {
         if count > 0 {
@@ -300,22 +294,51 @@ impl ChangeTable {
 
     /// The entries that `limits.groups_per_partition` does not count: all but the rows.
     pub fn uncounted(&self) -> usize {
-        let entries = self.store().size().groups;
+        let entries = self.size().groups;
         entries.saturating_sub(self.counts.rows as usize)
     }
+}
 
-    pub fn store(&self) -> &dyn AnyStore<Functions> {
-        &self.entries
+impl AnyStore<Functions> for ChangeTable {
+    forward!(entries: deadline, expiry, reserved_bytes, knows_changes, early_bytes, save);
+
+    fn size(&self) -> StateSize {
+        self.entries.size()
     }
 
-    pub fn store_mut(&mut self) -> &mut dyn AnyStore<Functions> {
-        &mut self.entries
+    fn begin_save(&mut self, extent: Extent) {
+        let (mut head, all) = (Vec::new(), self.counts);
+        for count in [all.rows, all.markers, all.unmatched, all.incomplete] {
+            put_unsigned(&mut head, count);
+        }
+        self.entries.set_head(head);
+        self.entries.begin_save(extent);
     }
 
-    /// Call this after a restore.
-    pub fn recount(&mut self) {
-        self.counts = Counts::default();
-        (self.entries).for_each(|_, entry| self.counts += entry.counts());
+    fn restore(&mut self, functions: &Functions, item: &[u8]) -> Result<(), CodecError> {
+        self.entries.restore(functions, item)
+    }
+
+    fn finish_restore(&mut self) {
+        self.entries.finish_restore();
+        let saved = self.entries.head().and_then(|it| Counts::decode(it).ok());
+        self.counts = saved.unwrap_or_else(|| {
+            let mut counts = Counts::default();
+            self.entries.for_each(|_, entry| counts += entry.counts());
+            counts
+        });
+    }
+
+    fn attach(&mut self, functions: &Functions, backing: &Backing) {
+        self.entries.attach(functions, backing);
+    }
+
+    fn cached(&self) -> Cached {
+        self.entries.cached()
+    }
+
+    fn caches(&mut self, visit: &mut dyn FnMut(&mut dyn Cache)) {
+        self.entries.caches(visit);
     }
 }
 
@@ -362,6 +385,18 @@ impl Output<'_> {
         if let Some(position) = deletion {
             self.replace(key, None, None, position);
         }
+    }
+}
+
+impl Counts {
+    fn decode(head: &[u8]) -> Result<Counts, CodecError> {
+        let mut reader = Reader::new("counts of a table", head);
+        Ok(Counts {
+            rows: reader.unsigned()?,
+            markers: reader.unsigned()?,
+            unmatched: reader.unsigned()?,
+            incomplete: reader.unsigned()?,
+        })
     }
 }
 

@@ -135,9 +135,9 @@ impl LatestKeys {
     }
 
     /// Drops the records that have expired at `time`. `kept_until` gives a later time for a row that
-    /// is still in use.
-    pub fn forget(&mut self, time: i64, kept_until: impl Fn(&Inserted) -> Option<i64>) {
-        self.store.expire(time, |_, Records(records)| {
+    /// is still in use. See [`Store::expire_some`].
+    pub fn forget(&mut self, time: i64, kept_until: impl Fn(&Inserted) -> Option<i64>) -> bool {
+        self.store.expire_some(time, |_, Records(records)| {
             records.retain(|record| {
                 if record.expiry <= time {
                     let until = record.rows.iter().filter_map(&kept_until).max();
@@ -145,7 +145,7 @@ impl LatestKeys {
                 }
                 record.expiry > time
             });
-        });
+        })
     }
 }
 

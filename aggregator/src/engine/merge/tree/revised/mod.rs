@@ -99,7 +99,11 @@ impl Stage for RevisedStage {
 
     fn fire(&mut self, context: &mut Context<'_>) -> bool {
         let (due, late_at) = (context.clock.due(self.firing()), context.clock.late_at);
-        !self.windows.report(due, late_at, context.results())
+        if !self.windows.report(due, context.results()) {
+            return true;
+        }
+        context.is_paused = !self.windows.forget(late_at);
+        context.is_paused
     }
 
     fn firing(&self) -> Firing {

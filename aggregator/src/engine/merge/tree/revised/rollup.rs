@@ -20,7 +20,7 @@ use crate::compiled::flow::Written;
 use crate::compiled::job::Job;
 use crate::compiled::upserts::Upserts;
 use crate::engine::merge::operator::{Added, Due, Extent, Operator, Reporter, StateSize};
-use crate::engine::merge::store::{AnyStore, put_item, put_items};
+use crate::engine::merge::store::{AnyStore, Backing, Cache, Cached, put_item, put_items};
 use crate::engine::merge::tree::Functions;
 use crate::types::codec::{CodecError, Reader, put_signed};
 use crate::windowing::accumulator::decode_all;
@@ -172,15 +172,14 @@ impl Operator for LatestOperator {
             let by_records = self.newest.saturating_sub(FILTER_MEMORY_MS);
             let by_watermark = self.upserts.lag_ms.map_or(WATERMARK_MIN, |_| late_at);
             self.forgotten_to = self.forgotten_to.max(by_records).max(by_watermark);
-            self.keys.forget(self.forgotten_to, |_| None);
-            return true;
+            return self.keys.forget(self.forgotten_to, |_| None);
         };
-        if !windows.report(due, late_at, reporter) {
+        if !windows.report(due, reporter) || !windows.forget(late_at) {
             return false;
         }
-        self.keys
-            .forget(late_at, |row| windows.kept_until(&row.group, row.id));
-        true
+        let is_done = (self.keys).forget(late_at, |row| windows.kept_until(&row.group, row.id));
+        windows.is_expiring = !is_done;
+        is_done
     }
 
     fn has_due(&self, over_at: i64, late_at: i64) -> bool {
@@ -263,5 +262,19 @@ impl Operator for LatestOperator {
 
     fn finish_restore(&mut self) {
         self.stores_mut().for_each(|store| store.finish_restore());
+    }
+
+    fn attach(&mut self, backing: &Backing) {
+        for (owner, store) in [KEYS, GROUPS].into_iter().zip(self.stores_mut()) {
+            store.attach(&Functions::new(), &backing.child(owner));
+        }
+    }
+
+    fn cached(&self) -> Cached {
+        self.stores().map(|store| store.cached()).sum()
+    }
+
+    fn caches(&mut self, visit: &mut dyn FnMut(&mut dyn Cache)) {
+        self.stores_mut().for_each(|store| store.caches(visit));
     }
 }

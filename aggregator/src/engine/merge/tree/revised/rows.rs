@@ -72,10 +72,11 @@ impl Rules {
 pub(super) struct GroupRows {
     /// The encoded accumulators of each row alone.
     rows: BTreeMap<RowId, Box<[u8]>>,
-    /// The size of all encoded accumulators, also those of `panes`.
+    /// The size of their encoded accumulators.
     row_bytes: usize,
     /// Where windows overlap: the encoded totals of panes that have not changed since they were
-    /// computed, by their starts. Snapshots do not have these.
+    /// computed, by their starts. Snapshots do not have these. The state size leaves them out too,
+    /// so that it does not depend on eviction.
     panes: BTreeMap<i64, Box<[u8]>>,
     /// The results of windows that are not closed.
     pub reported: BTreeMap<Window, Reported>,
@@ -120,8 +121,9 @@ impl GroupRows {
             .range(..=time)
             .next_back()
             .map(|(start, _)| *start);
-        let total = start.and_then(|start| self.panes.remove(&start));
-        self.row_bytes -= total.map_or(0, |total| total.len());
+        if let Some(start) = start {
+            self.panes.remove(&start);
+        }
     }
 
     /// The rows between two ids, with their encoded accumulators.
@@ -205,7 +207,6 @@ impl GroupRows {
             if !self.panes.contains_key(&pane.span.start()) {
                 let mut encoded = Vec::new();
                 encode_all(&total_of(rules, self.rows_in(pane.span))?, &mut encoded);
-                self.row_bytes += encoded.len();
                 self.panes.insert(pane.span.start(), encoded.into());
             }
             start = pane.span.end();
@@ -279,7 +280,7 @@ impl Cell for GroupRows {
 
     fn bytes(&self) -> usize {
         let spans = self.changed.len() + self.expected.len();
-        let entries = self.rows.len() + self.panes.len() + self.reported.len() + spans;
+        let entries = self.rows.len() + self.reported.len() + spans;
         self.row_bytes + entries * ENTRY_BYTES + self.last_readings.bytes()
     }
 

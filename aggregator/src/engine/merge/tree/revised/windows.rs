@@ -17,6 +17,8 @@ pub(super) struct RetractingWindows {
     /// The groups that the current round of reports has left, with their keys; the next one last.
     pending: Vec<(String, Box<[u8]>)>,
     round: Option<Round>,
+    /// True while the expiry after a report is paused. Nothing is reported meanwhile.
+    pub is_expiring: bool,
 }
 
 /// The windows that some groups report in one go.
@@ -35,6 +37,7 @@ impl RetractingWindows {
             groups: Store::default(),
             pending: Vec::new(),
             round: None,
+            is_expiring: false,
         }
     }
 
@@ -82,10 +85,10 @@ impl RetractingWindows {
         });
     }
 
-    /// See [`crate::engine::merge::operator::Operator::report`].
-    pub fn report(&mut self, due: Due, late_at: i64, reporter: &mut dyn Reporter) -> bool {
+    /// See [`crate::engine::merge::operator::Operator::report`]. [`Self::forget`] comes next.
+    pub fn report(&mut self, due: Due, reporter: &mut dyn Reporter) -> bool {
         let mut reports = 0;
-        loop {
+        while !self.is_expiring {
             while let Some(round) = self.round
                 && let Some((group_key, group)) = self.pending.pop()
             {
@@ -105,9 +108,14 @@ impl RetractingWindows {
                 break;
             }
         }
-        self.groups
-            .expire(late_at, |_, rows| self.rules.forget(rows, late_at));
         true
+    }
+
+    /// Drops the rows of closed windows. See [`Store::expire_some`].
+    pub fn forget(&mut self, late_at: i64) -> bool {
+        let forget = |_: &[u8], rows: &mut GroupRows| self.rules.forget(rows, late_at);
+        self.is_expiring = !self.groups.expire_some(late_at, forget);
+        !self.is_expiring
     }
 
     /// Lists the groups that report next, in the order of their keys. Returns false at the end.

@@ -8,40 +8,40 @@
 //! - compaction had removed records before the key's first one was read, or
 //! - the table has no event times of its own, and was written only after the lookup's time.
 
-use std::collections::hash_map::Entry;
-use std::collections::{BTreeMap, HashMap, VecDeque};
+mod index;
+
+use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::hint::black_box;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
-use foldhash::fast::RandomState;
-
-use super::store::{Cell, Store, Timers};
+use super::forward::forward;
+use super::operator::{Extent, StateSize};
+use super::store::{AnyStore, Backing, Cache, Cached, Cell, Store, Timers};
 use crate::types::codec::{
     CodecError, Reader, put_bool, put_optional_bytes, put_signed, put_unsigned,
 };
+use index::Keys;
+
+/// The numbers of the stores in runs.
+const ROWS: u8 = 0;
+const INDEX: u8 = 1;
 
 /// See the top of this file. `X` is the [`Cell::Context`] of the operator's other stores.
 #[derive(Debug)]
 pub(super) struct Table<X> {
-    pub rows: Store<Versions<X>>,
+    rows: Store<Versions<X>>,
     /// True if lookups go by the keys of the rows, and not by the index.
     is_by_key: bool,
     /// How far behind the watermark lookups are expected.
     kept_ms: i64,
-    /// The keys that have versions with each indexed value. Snapshots do not have this.
-    index: HashMap<Arc<[u8]>, Keys, RandomState>,
+    /// The keys that have versions with each indexed value. Runs have it, but snapshots do not.
+    /// The size of a version includes its share of the index.
+    index: Store<Keys>,
     has_gaps: bool,
     /// The earliest of the times that stand in for missing event times.
     written_from: Option<i64>,
-}
-
-/// Keys, each with its number of versions.
-#[derive(Debug)]
-enum Keys {
-    One(Box<[u8]>, usize),
-    Many(BTreeMap<Box<[u8]>, usize>),
 }
 
 /// A new version of a key's row.
@@ -92,7 +92,7 @@ impl<X: Clone + Debug + Send + 'static> Table<X> {
             rows: Store::default(),
             is_by_key,
             kept_ms,
-            index: HashMap::default(),
+            index: Store::default(),
             has_gaps: false,
             written_from: None,
         }
@@ -115,7 +115,7 @@ impl<X: Clone + Debug + Send + 'static> Table<X> {
             indexed: indexed.map(Arc::from),
         };
         if let Some(value) = version.indexed.as_ref().filter(|_| !self.is_by_key) {
-            Keys::add(self.index.entry(Arc::clone(value)), key);
+            self.index.update(value, |keys| keys.add(key, 1));
         }
         self.rows.update(key, |row| {
             row.lacks_earlier |= self.has_gaps && row.versions.is_empty();
@@ -160,13 +160,9 @@ impl<X: Clone + Debug + Send + 'static> Table<X> {
         value: &'t [u8],
         time: i64,
     ) -> impl Iterator<Item = &'t Arc<[u8]>> {
-        let (one, many) = match self.index.get(value) {
-            _ if self.is_by_key => (Some(value), None),
-            Some(Keys::One(key, _)) => (Some(&**key), None),
-            Some(Keys::Many(keys)) => (None, Some(keys.keys().map(|key| &**key))),
-            None => (None, None),
-        };
-        let keys = one.into_iter().chain(many.into_iter().flatten());
+        let indexed = (!self.is_by_key).then(|| self.index.get(value)).flatten();
+        let indexed = indexed.into_iter().flat_map(Keys::iter).map(|(key, _)| key);
+        let keys = self.is_by_key.then_some(value).into_iter().chain(indexed);
         keys.filter_map(move |key| self.columns(self.rows.get(key)?, value, time))
     }
 
@@ -175,7 +171,7 @@ impl<X: Clone + Debug + Send + 'static> Table<X> {
     pub fn find_all(&self, values: &[&[u8]], times: &[i64]) -> Vec<Found<'_>> {
         let entries = match self.is_by_key {
             true => Vec::new(),
-            false => Vec::from_iter(values.iter().map(|value| self.index.get(*value))),
+            false => self.index.get_all(values),
         };
         let indexed = Vec::from_iter(entries.iter().map(|keys| match keys {
             Some(Keys::One(key, _)) => &**key,
@@ -187,7 +183,7 @@ impl<X: Clone + Debug + Send + 'static> Table<X> {
         }
         let lookups = rows.into_iter().zip(values.iter().zip(times)).enumerate();
         let found = Vec::from_iter(lookups.map(|(at, (row, (value, time)))| {
-            if let Some(Some(Keys::Many(_))) = entries.get(at) {
+            if let Some(Some(Keys::Many(..))) = entries.get(at) {
                 return Found::Several;
             }
             Found::Row(row.and_then(|row| Some(&**self.columns(row, value, *time)?)))
@@ -218,16 +214,16 @@ impl<X: Clone + Debug + Send + 'static> Table<X> {
             .filter(|_| is_known)
     }
 
-    /// Drops the versions that were replaced long enough ago.
-    pub fn forget(&mut self, late_at: i64) {
-        self.rows.expire(late_at, |key, row| {
+    /// Drops the versions that were replaced long enough ago. See [`Store::expire_some`].
+    pub fn forget(&mut self, late_at: i64) -> bool {
+        self.rows.expire_some(late_at, |key, row| {
             let Some(version) = row.versions.pop_front() else {
                 return;
             };
             row.lacks_earlier = version.columns.is_some();
             row.bytes -= version.bytes();
             version.leave(&mut self.index, key);
-        });
+        })
     }
 
     /// Appends the part of the state that belongs to no key.
@@ -242,59 +238,65 @@ impl<X: Clone + Debug + Send + 'static> Table<X> {
         Ok(())
     }
 
-    pub fn rebuild_index(&mut self) {
-        if self.is_by_key {
-            return;
+    /// Changes the index for each version of a key.
+    fn change_index(&mut self, key: &[u8], change: impl Fn(&mut Keys)) {
+        let row = (!self.is_by_key).then(|| self.rows.get(key)).flatten();
+        let versions = row.into_iter().flat_map(|row| &row.versions);
+        for value in versions.filter_map(|version| version.indexed.as_deref()) {
+            self.index.update(value, &change);
         }
-        self.rows.for_each(|key, row| {
-            for value in row.versions.iter().filter_map(|it| it.indexed.clone()) {
-                Keys::add(self.index.entry(value), key);
-            }
-        });
     }
 }
 
-impl Keys {
-    fn add(entry: Entry<'_, Arc<[u8]>, Keys>, key: &[u8]) {
-        let keys = entry.or_insert_with(|| Keys::One(key.into(), 0));
-        match keys {
-            Keys::One(only, count) if **only == *key => *count += 1,
-            Keys::One(only, count) => {
-                let both = [(std::mem::take(only), *count), (key.into(), 1)];
-                *keys = Keys::Many(both.into());
-            }
-            Keys::Many(all) => *all.entry(key.into()).or_default() += 1,
-        }
+impl<X: Clone + Debug + Send + 'static> AnyStore<X> for Table<X> {
+    forward!(rows: deadline, expiry, knows_changes, early_bytes, save, finish_restore);
+
+    fn size(&self) -> StateSize {
+        self.rows.size()
     }
 
-    /// Takes away one version of a key. Returns false if no key is left.
-    fn remove(&mut self, key: &[u8]) -> bool {
-        match self {
-            Keys::One(_, count) => {
-                *count -= 1;
-                *count > 0
-            }
-            Keys::Many(all) => {
-                match all.get_mut(key) {
-                    Some(count @ 2..) => *count -= 1,
-                    _ => _ = all.remove(key),
-                }
-                if let (1, Some((only, count))) = (all.len(), all.first_key_value()) {
-                    *self = Keys::One(only.clone(), *count);
-                }
-                true
-            }
-        }
+    fn reserved_bytes(&self) -> usize {
+        let of_index = self.index.is_cached().then(|| self.index.reserved_bytes());
+        self.rows.reserved_bytes() + of_index.unwrap_or(0)
+    }
+
+    fn begin_save(&mut self, extent: Extent) {
+        self.rows.begin_save(extent);
+    }
+
+    fn restore(&mut self, context: &X, item: &[u8]) -> Result<(), CodecError> {
+        let key = Reader::new("snapshot of a key", item).bytes()?;
+        self.change_index(key, |keys| keys.remove(key));
+        self.rows.restore(context, item)?;
+        self.change_index(key, |keys| keys.add(key, 1));
+        Ok(())
+    }
+
+    fn attach(&mut self, context: &X, backing: &Backing) {
+        self.rows.attach(context, &backing.child(ROWS));
+        self.index.attach(&(), &backing.child(INDEX));
+    }
+
+    fn cached(&self) -> Cached {
+        let of_index = Cached {
+            cells: 0,
+            logical_bytes: 0,
+            ..self.index.cached()
+        };
+        self.rows.cached() + of_index
+    }
+
+    fn caches(&mut self, visit: &mut dyn FnMut(&mut dyn Cache)) {
+        self.rows.caches(visit);
+        self.index.caches(visit);
     }
 }
 
 impl Version {
     /// Takes this version of a key out of the index.
-    fn leave(self, index: &mut HashMap<Arc<[u8]>, Keys, RandomState>, key: &[u8]) {
-        if let Some(value) = self.indexed
-            && index.get_mut(&value).is_some_and(|it| !it.remove(key))
-        {
-            index.remove(&value);
+    fn leave(self, index: &mut Store<Keys>, key: &[u8]) {
+        if let Some(value) = self.indexed {
+            index.update(&value, |keys| keys.remove(key));
         }
     }
 

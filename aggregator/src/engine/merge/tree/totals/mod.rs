@@ -1,0 +1,160 @@
+//! An aggregation of partials without a window or a TTL. Its groups are packed as those of windows
+//! are, and never go.
+//!
+//! Its results, their order and its snapshots are those of `aggregate.rs`.
+
+mod cache;
+mod table;
+mod total;
+
+use std::sync::Arc;
+
+use super::changes::Head;
+use super::{Context, Stage, instant, state_in};
+use crate::compiled::tree::{Aggregate, Loaded};
+use crate::engine::merge::groups::GroupId;
+use crate::engine::merge::operator::{Added, Report};
+use crate::engine::merge::store::AnyStore;
+use crate::query::logical::Firing;
+use crate::types::codec::CodecError;
+use crate::windowing::accumulator::aggregates::Aggregates;
+use crate::windowing::accumulator::row::RowLayout;
+use crate::windowing::accumulator::{Accumulator, encode_all};
+use crate::windowing::partial::{RowBytes, RowTime};
+use table::Table;
+use total::Form;
+
+/// A backlog holds back at most so many groups without a result. Holding them saves nothing unless
+/// their keys come again, and those that are evicted meanwhile must be read back.
+const UNREPORTED_MAX: usize = 1 << 17;
+
+#[derive(Debug)]
+pub(super) struct Totals {
+    groups: Table,
+    /// Without GROUP BY: the accumulators of a partial without records.
+    empty: Option<Vec<u8>>,
+    /// True if [`UNREPORTED_MAX`] applies.
+    has_bounded_hold: bool,
+    /// True from the first result of a report to its last.
+    is_reporting: bool,
+    /// Memory that is reused from row to row.
+    row: Aggregates,
+    group_key: String,
+    accumulators: Vec<Accumulator>,
+}
+
+impl Totals {
+    pub fn serves(aggregate: &Aggregate) -> bool {
+        aggregate.takes_partials
+            && aggregate.windows.is_none()
+            && aggregate.time_to_live_ms.is_none()
+    }
+
+    /// For `has_timestamps`, see [`Form`].
+    pub fn new(aggregate: &Arc<Aggregate>, has_timestamps: bool, has_bounded_hold: bool) -> Totals {
+        let aggregation = &aggregate.aggregation;
+        let layout = RowLayout::new(&aggregation.functions, aggregation.arguments.places());
+        let mut empty = Vec::new();
+        let accumulators = aggregation.functions.iter().copied().map(Accumulator::new);
+        encode_all(&Vec::from_iter(accumulators), &mut empty);
+        Totals {
+            groups: Table::new(Form {
+                layout,
+                has_timestamps,
+            }),
+            empty: aggregation.group_by.is_empty().then_some(empty),
+            has_bounded_hold,
+            is_reporting: false,
+            row: Aggregates::default(),
+            group_key: String::new(),
+            accumulators: Vec::new(),
+        }
+    }
+
+    fn add(&mut self, row: &RowBytes<'_>, id: Option<GroupId>) -> Result<(), CodecError> {
+        let form = &self.groups.form;
+        self.row.decode_from(&form.layout, row.accumulators)?;
+        let latest = form.kept_time(row.pane.start());
+        match id {
+            Some(id) => self.groups.change(id, |_, total, form| {
+                total.aggregates.merge_from(&form.layout, &mut self.row);
+                (total.latest, total.is_due) = (total.latest.max(latest), true);
+            }),
+            None => self.groups.insert(row.group, |total| {
+                std::mem::swap(&mut total.aggregates, &mut self.row);
+                (total.latest, total.is_due) = (latest, true);
+            }),
+        }
+        Ok(())
+    }
+}
+
+impl Stage for Totals {
+    fn take(&mut self, _: Head, _: &Loaded<'_>, _: &mut Context<'_>) -> Result<(), String> {
+        Err("the aggregate takes only partials".to_owned())
+    }
+
+    fn add_partial(&mut self, row: &RowBytes<'_>, _late_at: i64) -> Result<Added, CodecError> {
+        let id = self.groups.find(row.group);
+        self.add(row, id).map(|()| Added::Counted)
+    }
+
+    fn add_partials(&mut self, rows: &[RowBytes<'_>], _late_at: i64) -> Result<u64, CodecError> {
+        let hashes = self.groups.prefetch(rows.iter().map(|row| row.group));
+        for (row, hash) in rows.iter().zip(hashes) {
+            let id = self.groups.find_hashed(hash, row.group);
+            self.add(row, id)?;
+        }
+        Ok(0)
+    }
+
+    fn open_total(&mut self, time: i64, _closed_at: i64) {
+        let groups = self.groups.size().groups;
+        if let (0, Some(empty), Some(pane)) = (groups, self.empty.clone(), instant(time)) {
+            let row = RowBytes {
+                time: RowTime::First,
+                order: 0,
+                pane,
+                group: &[],
+                accumulators: &empty,
+            };
+            let added = self.add(&row, None);
+            debug_assert!(added.is_ok(), "the row has the job's own encoding");
+        }
+    }
+
+    fn fire(&mut self, context: &mut Context<'_>) -> bool {
+        self.is_reporting |= !context.clock.holds_back
+            || self.has_bounded_hold && self.groups.unreported() >= UNREPORTED_MAX;
+        let Some(id) = self.is_reporting.then(|| self.groups.pop_due()).flatten() else {
+            self.is_reporting = false;
+            return false;
+        };
+        let results = context.results();
+        self.groups.change(id, |group, total, form| {
+            let (before, latest) = (total.reported, total.latest);
+            self.group_key.clear();
+            results.write_group_key(group, &mut self.group_key);
+            let report = |accumulators: &[Accumulator]| {
+                instant(form.time(latest, accumulators)).map_or(before, |window| {
+                    results.report(Report {
+                        group,
+                        group_key: &self.group_key,
+                        window,
+                        accumulators,
+                        before,
+                    })
+                })
+            };
+            total.reported = (total.aggregates).lend(&form.layout, &mut self.accumulators, report);
+            total.is_due = false;
+        });
+        true
+    }
+
+    fn firing(&self) -> Firing {
+        Firing::Continuous
+    }
+
+    state_in!(Store, groups);
+}
