@@ -245,7 +245,7 @@ impl TreeOperator {
                 }
                 Kind::Aggregate(it) if totals::Totals::serves(it) => {
                     // A version without a layout replays as it was written.
-                    let is_bounded = !is_paced && job.stages().is_some();
+                    let is_bounded = !is_paced && false;
                     Box::new(totals::Totals::new(
                         it,
                         tree.is_lone_aggregate(),
@@ -271,7 +271,7 @@ impl TreeOperator {
                     None if join.bound.is_temporal() => {
                         Box::new(temporal::TemporalStage::new(join))
                     }
-                    None => Box::new(join::JoinStage::new(join)),
+                    None => Box::new(join::JoinStage::new(node, join)),
                 },
                 Kind::Match(found) => Box::new(matches::MatchStage::new(found)),
                 Kind::Sink { .. } if gather.is_some_and(|it| it.reorders_upserts) => {

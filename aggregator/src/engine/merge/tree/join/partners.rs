@@ -1,42 +1,26 @@
-//! Joins of two streams: by an interval, by windows, or without a bound on time.
-//!
-//! Each side keeps its rows by key. An insert is paired with the rows of the other side, and a
-//! retraction takes the same pairs back. An outer join pads a row that has no partner with NULLs:
-//! once no partner is due any more, or after each batch if there is no bound.
+//! The rows of both sides of a join that have one key.
 
 use std::collections::VecDeque;
+use std::hint::black_box;
 use std::ops::RangeInclusive;
-use std::sync::Arc;
 
-use super::changes::{Changes, Head};
-use super::{Context, Functions, Stage, state_in};
-use crate::compiled::tree::{Join, Lateness, Loaded, Node};
-use crate::engine::merge::store::{AnyStore, Cell, Store, Timers};
-use crate::query::logical::{Firing, JoinBound};
+use smallvec::SmallVec;
+
+use super::{Progress, pad};
+use crate::compiled::tree::Join;
+use crate::engine::merge::store::{Cell, Timers};
+use crate::engine::merge::tree::changes::Head;
+use crate::engine::merge::tree::{Context, Functions};
 use crate::types::codec::{CodecError, Reader, put_bool, put_bytes, put_unsigned};
 use crate::windowing::accumulator::Position;
 
-#[derive(Debug)]
-pub(super) struct JoinStage {
-    join: Arc<Join>,
-    partners: Store<Partners>,
-    key: Vec<u8>,
-    progress: Progress,
-}
-
-/// How far the pairs of a row have been emitted.
 #[derive(Debug, Default)]
-pub(super) struct Progress {
-    /// The rows of the other side that have been tried.
-    pub tried: usize,
-    pub pairs: u64,
-}
-
-/// The rows of one key.
-#[derive(Debug, Default)]
-struct Partners {
+pub(super) struct Partners {
     /// In the order of their positions.
     sides: [VecDeque<Entry>; 2],
+    /// No row of the side is later. Most new rows thus need not read the others, which are rarely in
+    /// the processor's cache.
+    last_times: [i64; 2],
     /// The deadline is that of the first row to pad, or earlier.
     timers: Timers,
     bytes: usize,
@@ -45,166 +29,37 @@ struct Partners {
 #[derive(Debug)]
 struct Entry {
     position: Position,
-    row: Box<[u8]>,
-    partners: u64,
+    row: SmallVec<[u8; 39]>,
+    partners: u32,
     is_padded: bool,
 }
 
-impl JoinStage {
-    pub fn new(join: &Arc<Join>) -> JoinStage {
-        JoinStage {
-            join: Arc::clone(join),
-            partners: Store::default(),
-            key: Vec::new(),
-            progress: Progress::default(),
-        }
-    }
-
-    /// Pads the rows with the first deadline. Returns false if that is after `time`.
-    ///
-    /// A job that reads the results takes its watermark from them, so they must come in the order
-    /// of their deadlines. The legacy planner pads all that are due of one key.
-    fn pad_first(&mut self, time: i64, context: &mut Context<'_>) -> bool {
-        let Some(first) = self.partners.deadline().filter(|first| *first <= time) else {
-            return false;
-        };
-        let last = if context.has_legacy_planner {
-            time
-        } else {
-            first
-        };
-        let join = &*self.join;
-        (self.partners).fire(|_, partners| partners.pad_due(join, first..=last, context));
-        true
-    }
-}
-
-impl Join {
-    fn is_outer(&self, side: usize) -> bool {
-        [self.kind.keeps_left(), self.kind.keeps_right()][side]
-    }
-
-    /// The earliest and the latest time of a row's partners.
-    fn partner_times(&self, side: usize, time: i64) -> (i64, i64) {
-        match (self.bound, side) {
-            (
-                JoinBound::Interval {
-                    before_ms,
-                    after_ms,
-                },
-                0,
-            ) => (time - before_ms, time + after_ms),
-            (
-                JoinBound::Interval {
-                    before_ms,
-                    after_ms,
-                },
-                _,
-            ) => (time - after_ms, time + before_ms),
-            (JoinBound::Window, _) => (time, time),
-            _ => (i64::MIN, i64::MAX),
-        }
-    }
-
-    /// When a row without a partner is padded, and when a row is dropped.
-    fn timers(&self, side: usize, time: i64) -> (i64, Option<i64>) {
-        let (deadline, needed_to) = match self.bound {
-            JoinBound::None => (i64::MIN, time),
-            _ => (
-                self.partner_times(side, time).1,
-                self.partner_times(side, time).1,
-            ),
-        };
-        (
-            deadline,
-            self.kept_ms
-                .map(|kept_ms| needed_to.saturating_add(kept_ms)),
-        )
-    }
-}
-
-/// Emits a row with NULL in all columns of the other side.
-pub(super) fn pad(node: &Node, side: usize, head: Head, row: &[u8], out: &mut Changes) {
-    out.write(head, |out| {
-        out.extend_from_slice(if side == 0 { row } else { &[] });
-        out.resize(out.len() + node.slots[1 - side].len(), 0);
-        out.extend_from_slice(if side == 0 { &[] } else { row });
-    });
-}
-
-impl Stage for JoinStage {
-    fn take(
-        &mut self,
-        head: Head,
-        row: &Loaded<'_>,
-        context: &mut Context<'_>,
-    ) -> Result<(), String> {
-        let before = head.time().saturating_sub(1).min(context.clock.over_at);
-        while self.join.is_interleaved && self.pad_first(before, context) {
-            if context.is_full() {
-                context.is_row_unfinished = true;
-                return Ok(());
-            }
-        }
-        let (join, side) = (&*self.join, head.side);
-        let grace = join
-            .kept_ms
-            .filter(|_| join.bound != JoinBound::None && !head.is_retraction());
-        if let Some(span) = grace.and_then(|grace_ms| {
-            Lateness::After(grace_ms).closed_span(head.time(), context.clock.closed_at)
-        }) {
-            context.late(head, row, span);
-            return Ok(());
-        }
-        self.key.clear();
-        if !join.keys[side].encode(&row.row, &mut self.key)? {
-            if join.is_outer(side) {
-                pad(context.node, side, head, row.bytes, context.out);
-            }
-            return Ok(());
-        }
-        self.partners.update(&self.key, |partners| {
-            let outcome = partners.change(join, head, row.bytes, &mut self.progress, context);
-            if !context.is_row_unfinished {
-                self.progress = Progress::default();
-            }
-            partners.measure(join);
-            outcome
-        })
-    }
-
-    fn fire(&mut self, context: &mut Context<'_>) -> bool {
-        if self.pad_first(context.clock.over_at, context) {
-            return true;
-        }
-        let (join, clock) = (&*self.join, context.clock);
-        context.is_paused = !self.partners.expire_some(clock.late_at, |_, partners| {
-            for (side, entries) in partners.sides.iter_mut().enumerate() {
-                let has_expired = |entry: &mut Entry| {
-                    join.timers(side, entry.position.event_time).1 <= Some(clock.late_at)
-                };
-                while let Some(entry) = entries.pop_front_if(has_expired) {
-                    partners.bytes -= entry.bytes();
-                }
-            }
-            partners.measure(join);
-        });
-        context.is_paused
-    }
-
-    fn firing(&self) -> Firing {
-        match self.join.bound {
-            JoinBound::None => Firing::Continuous,
-            _ => Firing::PerWindow,
-        }
-    }
-
-    state_in!(Store, partners);
-}
-
 impl Partners {
+    /// Reads into the processor's cache where a row like this one finds its partners.
+    #[inline]
+    pub fn prefetch(&self, join: &Join, head: Head) {
+        let other = 1 - head.side;
+        if join.partner_times(head.side, head.time()).0 <= self.last_times[other] {
+            let ends = [self.sides[other].front(), self.sides[other].back()];
+            black_box(ends.map(|entry| entry.map(|it| it.position.event_time)));
+        }
+    }
+
+    fn insert(&mut self, side: usize, entry: Entry) {
+        let (entries, position) = (&mut self.sides[side], entry.position);
+        self.bytes += entry.bytes();
+        if entries.is_empty() {
+            entries.reserve_exact(1);
+        } else if position.event_time <= self.last_times[side] {
+            let at = count_before(entries, |other| other.position <= position);
+            return entries.insert(at, entry);
+        }
+        self.last_times[side] = position.event_time;
+        entries.push_back(entry);
+    }
+
     /// An error says why a pair with the row could not be evaluated. That pair is left out.
-    fn change(
+    pub fn change(
         &mut self,
         join: &Join,
         head: Head,
@@ -213,7 +68,6 @@ impl Partners {
         context: &mut Context<'_>,
     ) -> Result<(), String> {
         let (side, position) = (head.side, head.position);
-        let at = self.sides[side].partition_point(|entry| entry.position <= position);
         if !head.is_retraction() {
             let outcome = self.pair(join, head, row, progress, context);
             if context.is_row_unfinished {
@@ -221,21 +75,20 @@ impl Partners {
             }
             let entry = Entry {
                 position,
-                row: row.into(),
-                partners: progress.pairs,
+                row: SmallVec::from_slice(row),
+                partners: progress.pairs as u32,
                 is_padded: false,
             };
-            self.bytes += entry.bytes();
             note_if_alone(&mut self.timers, join, side, &entry);
-            if self.sides[side].is_empty() {
-                self.sides[side].reserve_exact(1);
-            }
-            self.sides[side].insert(at, entry);
+            let expiry = join.timers(side, position.event_time).1;
+            self.timers.expiry = self.timers.expiry.into_iter().chain(expiry).min();
+            self.insert(side, entry);
             return outcome;
         }
         if progress.tried > 0 {
             return self.pair(join, head, row, progress, context);
         }
+        let at = count_before(&self.sides[side], |entry| entry.position <= position);
         let mut same = self.sides[side]
             .range(..at)
             .rev()
@@ -246,6 +99,7 @@ impl Partners {
             return Ok(());
         };
         self.bytes -= entry.bytes();
+        self.measure(join);
         if entry.is_padded {
             pad(context.node, side, head, row, context.out);
         }
@@ -264,7 +118,10 @@ impl Partners {
         let (node, side, other_side) = (context.node, head.side, 1 - head.side);
         let (earliest, latest) = join.partner_times(side, head.time());
         let others = &mut self.sides[other_side];
-        let from = others.partition_point(|other| other.position.event_time < earliest);
+        if others.is_empty() || self.last_times[other_side] < earliest {
+            return Ok(());
+        }
+        let from = count_before(others, |other| other.position.event_time < earliest);
         let mut pair = (!join.residual.is_empty()).then(|| context.loaded());
         pair.iter_mut()
             .for_each(|pair| pair.load(&node.slots[side], row));
@@ -327,7 +184,12 @@ impl Partners {
         outcome
     }
 
-    fn pad_due(&mut self, join: &Join, deadlines: RangeInclusive<i64>, context: &mut Context<'_>) {
+    pub fn pad_due(
+        &mut self,
+        join: &Join,
+        deadlines: RangeInclusive<i64>,
+        context: &mut Context<'_>,
+    ) {
         self.timers.deadline = None;
         for (side, entries) in self
             .sides
@@ -357,11 +219,33 @@ impl Partners {
         }
     }
 
+    /// Drops the rows that no partner needs any more.
+    pub fn expire(&mut self, join: &Join, late_at: i64) {
+        for (side, entries) in self.sides.iter_mut().enumerate() {
+            let has_expired =
+                |entry: &mut Entry| join.timers(side, entry.position.event_time).1 <= Some(late_at);
+            while let Some(entry) = entries.pop_front_if(has_expired) {
+                self.bytes -= entry.bytes();
+            }
+        }
+        self.measure(join);
+    }
+
     fn measure(&mut self, join: &Join) {
         let firsts = self.sides.iter().enumerate();
         let expiries =
             firsts.filter_map(|(side, it)| join.timers(side, it.front()?.position.event_time).1);
         self.timers.expiry = expiries.min();
+    }
+}
+
+/// Like [`VecDeque::partition_point`], but it reads few entries if the point is near the end.
+#[inline]
+fn count_before(entries: &VecDeque<Entry>, is_before: impl Fn(&Entry) -> bool) -> usize {
+    let near_end = entries.iter().rev().take(8).position(&is_before);
+    match near_end {
+        Some(after) => entries.len() - after,
+        None => entries.partition_point(is_before),
     }
 }
 
@@ -373,12 +257,14 @@ fn note_if_alone(timers: &mut Timers, join: &Join, side: usize, entry: &Entry) {
 
 impl Entry {
     fn bytes(&self) -> usize {
-        size_of::<Entry>() + self.row.len() + 32
+        size_of::<Entry>() + self.row.len() + 8
     }
 }
 
 impl Cell for Partners {
     type Context = Functions;
+
+    const OVERHEAD_BYTES: usize = 64;
 
     fn timers(&self) -> Option<Timers> {
         self.sides
@@ -398,7 +284,7 @@ impl Cell for Partners {
             for entry in side {
                 entry.position.encode(out);
                 put_bytes(out, &entry.row);
-                put_unsigned(out, entry.partners);
+                put_unsigned(out, entry.partners.into());
                 put_bool(out, entry.is_padded);
             }
         }
@@ -409,16 +295,15 @@ impl Cell for Partners {
             timers: Timers::decode(reader)?,
             ..Partners::default()
         };
-        for side in &mut partners.sides {
+        for side in [0, 1] {
             for _ in 0..reader.count()? {
                 let entry = Entry {
                     position: Position::decode(reader)?,
-                    row: reader.bytes()?.into(),
-                    partners: reader.unsigned()?,
+                    row: SmallVec::from_slice(reader.bytes()?),
+                    partners: reader.unsigned32()?,
                     is_padded: reader.bool()?,
                 };
-                partners.bytes += entry.bytes();
-                side.push_back(entry);
+                partners.insert(side, entry);
             }
         }
         Ok(partners)
