@@ -250,7 +250,8 @@ fn a_join_without_a_bound() {
 
 #[test]
 fn an_outer_join_whose_rows_expire_at_once() {
-    let join = "from: { topic: a }\njoin: { topic: b, on: a.k = b.s, within: 1h, type: left }\n";
+    let join =
+        "from: { topic: a }\njoin: { topic: b, on: a.k = -b.v - 1, within: 1h, type: left }\n";
     check(&format!("{join}select: [a.s]"), &[0, 1], KEYS);
 }
 

@@ -245,7 +245,7 @@ impl TreeOperator {
                 }
                 Kind::Aggregate(it) if totals::Totals::serves(it) => {
                     // A version without a layout replays as it was written.
-                    let is_bounded = !is_paced && false;
+                    let is_bounded = !is_paced && job.stages().is_some();
                     Box::new(totals::Totals::new(
                         it,
                         tree.is_lone_aggregate(),
