@@ -6,8 +6,7 @@
 //! both, so neither outputs nor the state size depend on when that happens.
 
 use std::collections::{BTreeMap, VecDeque};
-
-use smallvec::SmallVec;
+use std::ops::Range;
 
 use super::forward::forward;
 use super::operator::{Extent, StateSize};
@@ -18,7 +17,9 @@ use crate::windowing::accumulator::Position;
 /// The buffer is divided into spans of this length, with one bit for each millisecond.
 const SPAN_MS: i64 = u128::BITS as i64;
 /// A span gives memory back once it has this much room for rows that have left.
-const SPARE_ROWS_MAX: usize = 1024;
+const SPARE_ROWS_MAX: usize = if cfg!(test) { 1 } else { 1024 };
+/// The same for their columns.
+const SPARE_BYTES_MAX: usize = if cfg!(test) { 64 } else { 1 << 20 };
 
 /// The rows that are due in the same millisecond.
 pub(super) trait Moment: Cell {
@@ -43,7 +44,8 @@ pub(super) struct Queue<M> {
 #[derive(Debug)]
 struct Buffered {
     position: Position,
-    row: SmallVec<[u8; 64]>,
+    /// In [`Span::bytes`].
+    row: Range<usize>,
 }
 
 #[derive(Debug, Default)]
@@ -51,7 +53,10 @@ struct Span {
     /// The milliseconds that have rows.
     occupied: u128,
     rows: VecDeque<Buffered>,
+    /// The columns of the rows, also of some that have left.
+    bytes: Vec<u8>,
     is_unsorted: bool,
+    released_bytes: usize,
     /// The time of the row that left last.
     released_at: Option<i64>,
 }
@@ -63,12 +68,13 @@ fn place_of(time: i64) -> (i64, u128) {
 /// Finds or adds a span. One that follows the last is likely to get as many rows.
 #[inline]
 fn span_of(spans: &mut BTreeMap<i64, Span>, number: i64) -> &mut Span {
-    let rows = match spans.last_key_value() {
-        Some((last, span)) if last + 1 == number => span.rows.len().min(SPARE_ROWS_MAX),
-        _ => 1,
+    let (rows, bytes) = match spans.last_key_value() {
+        Some((last, span)) if last + 1 == number => (span.rows.len(), span.bytes.len()),
+        _ => (1, 0),
     };
     spans.entry(number).or_insert_with(|| Span {
-        rows: VecDeque::with_capacity(rows),
+        rows: VecDeque::with_capacity(rows.min(SPARE_ROWS_MAX)),
+        bytes: Vec::with_capacity((bytes + bytes / 8).min(SPARE_BYTES_MAX)),
         ..Span::default()
     })
 }
@@ -95,16 +101,10 @@ impl<M: Moment> Queue<M> {
         }
         self.buffered.bytes += M::ROW_BYTES + row.len();
         span.is_unsorted |= span.rows.back().is_some_and(|it| it.position > position);
-        // The row is copied straight to its place.
-        let empty = SmallVec::new();
-        span.rows.push_back(Buffered {
-            position,
-            row: empty,
-        });
-        if let Some(last) = span.rows.back_mut() {
-            last.row.reserve_exact(row.len());
-            last.row.extend_from_slice(row);
-        }
+        let start = span.bytes.len();
+        span.bytes.extend_from_slice(row);
+        let row = start..span.bytes.len();
+        span.rows.push_back(Buffered { position, row });
     }
 
     /// Changes the moment of a time.
@@ -141,10 +141,13 @@ impl<M: Moment> Queue<M> {
         };
         let span = entry.get_mut();
         span.sort();
-        while let Some(first) = span.rows.front().filter(|it| takes(it.position, &it.row)) {
+        while let Some(first) = span.rows.front()
+            && takes(first.position, &span.bytes[first.row.clone()])
+        {
             let time = first.position.event_time;
             span.released_at = Some(time);
             self.buffered.bytes -= M::ROW_BYTES + first.row.len();
+            span.released_bytes += first.row.len();
             span.rows.pop_front();
             if span.rows.front().map(|next| next.position.event_time) != Some(time) {
                 span.occupied &= !place_of(time).1;
@@ -154,9 +157,7 @@ impl<M: Moment> Queue<M> {
         }
         if let Some(next) = span.rows.front() {
             self.first_buffered = Some(next.position.event_time);
-            if span.rows.capacity() > 4 * span.rows.len() + SPARE_ROWS_MAX {
-                span.rows.shrink_to_fit();
-            }
+            span.shrink();
         } else {
             entry.remove();
             self.find_first();
@@ -177,7 +178,8 @@ impl<M: Moment> Queue<M> {
         for Buffered { position, row } in span.rows {
             self.buffered.bytes -= M::ROW_BYTES + row.len();
             let key = position.event_time.to_le_bytes();
-            self.stored.update(&key, |it| it.add_plain(position, &row));
+            self.stored
+                .update(&key, |it| it.add_plain(position, &span.bytes[row]));
         }
         self.find_first();
     }
@@ -190,6 +192,22 @@ impl<M: Moment> Queue<M> {
 }
 
 impl Span {
+    fn shrink(&mut self) {
+        if self.rows.capacity() > 4 * self.rows.len() + SPARE_ROWS_MAX {
+            self.rows.shrink_to_fit();
+        }
+        let kept_bytes = self.bytes.len() - self.released_bytes;
+        if self.released_bytes > 3 * kept_bytes + SPARE_BYTES_MAX {
+            let old = std::mem::replace(&mut self.bytes, Vec::with_capacity(kept_bytes));
+            for Buffered { row, .. } in &mut self.rows {
+                let start = self.bytes.len();
+                self.bytes.extend_from_slice(&old[row.clone()]);
+                *row = start..self.bytes.len();
+            }
+            self.released_bytes = 0;
+        }
+    }
+
     /// The sort is stable, so the rows of one record keep their order.
     fn sort(&mut self) {
         if std::mem::take(&mut self.is_unsorted) {
