@@ -20,7 +20,9 @@ use super::Pattern;
 use super::registers::{Event, Registers};
 use crate::formats::decode::Row;
 use crate::query::declaration::{AfterMatch, STEPS_MAX};
-use crate::types::codec::{CodecError, Reader, put_bool, put_signed, put_unsigned};
+use crate::types::codec::{
+    CodecError, Reader, put_bool, put_optional_bytes, put_signed, put_unsigned,
+};
 use crate::windowing::accumulator::Position;
 
 /// An event may go into thousands of runs. Offering it is interrupted once they have grown by so
@@ -37,7 +39,7 @@ pub(crate) struct Matcher {
     latest_ms: i64,
     /// True from when runs are given up until there is ample room again.
     is_overfull: bool,
-    /// Set between two portions. No snapshot begins then.
+    /// Set between two portions. A flush may come then, but no snapshot.
     interrupted: Option<Box<Interrupted>>,
 }
 
@@ -260,6 +262,11 @@ impl Matcher {
             }
             run.registers.encode(out);
         }
+        // Nothing may follow a matcher, since this part is optional.
+        if let Some(Interrupted { runs_left, failure }) = self.interrupted.as_deref() {
+            put_unsigned(out, *runs_left as u64);
+            put_optional_bytes(out, failure.as_deref().map(str::as_bytes));
+        }
     }
 
     pub fn decode(pattern: &Pattern, reader: &mut Reader<'_>) -> Result<Matcher, CodecError> {
@@ -283,6 +290,11 @@ impl Matcher {
                 },
                 registers: Registers::decode(&pattern.registers, reader)?,
             });
+        }
+        if !reader.is_empty() {
+            let (runs_left, failure) = (reader.unsigned32()? as usize, reader.optional_bytes()?);
+            let failure = failure.map(|text| String::from_utf8_lossy(text).into_owned());
+            matcher.interrupted = Some(Box::new(Interrupted { runs_left, failure }));
         }
         Ok(matcher)
     }
