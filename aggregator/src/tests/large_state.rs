@@ -240,6 +240,18 @@ fn totals_that_a_backlog_holds_back() {
 }
 
 #[test]
+fn with_a_layout_a_backlog_holds_back_only_so_many_new_groups() {
+    let plan = Log::new(TOTALS).plan;
+    let mut log = Log::of(
+        plan.with_layout(&plan.layout_for(1, false, 1).unwrap())
+            .unwrap(),
+    );
+    log.is_backlog = true;
+    (0..2).for_each(|_| log.rows(0, KEYS, 0));
+    assert_eq!(log.check().results.len(), 3 * 300 + KEYS);
+}
+
+#[test]
 fn a_join_without_a_bound() {
     check(
         "sql: SELECT a.s, b.v FROM a JOIN b ON a.k = b.k",
@@ -251,7 +263,7 @@ fn a_join_without_a_bound() {
 #[test]
 fn an_outer_join_whose_rows_expire_at_once() {
     let join =
-        "from: { topic: a }\njoin: { topic: b, on: a.k = -b.v - 1, within: 1h, type: left }\n";
+        "from: { topic: a }\njoin: { topic: b, on: a.k = b.v || b.s, within: 1h, type: left }\n";
     check(&format!("{join}select: [a.s]"), &[0, 1], KEYS);
 }
 
@@ -295,7 +307,7 @@ fn partial_matches() {
 #[test]
 fn sessions_over_a_changelog() {
     let fields = "from: { topic: a, changelog: upsert }\nwindow: { session: 1h }\ngroup_by: [v]\n\
-                  aggregate: { s: max(s) }";
+                  time: record\naggregate: { s: max(s) }";
     let mut log = Log::new(fields);
     (0..2).for_each(|_| log.rows(0, KEYS, 40));
     assert_eq!(log.check().results.len(), KEYS);
@@ -304,9 +316,9 @@ fn sessions_over_a_changelog() {
 #[test]
 fn a_rollup() {
     let source = "topic: m\nfrom: { topic: a }\ngroup_by: [k]\nwindow: { tumbling: 1s }\n\
-                  aggregate: { s: max(s) }";
+                  time: record\naggregate: { s: max(s) }";
     let rollup = "topic: t\nfrom: { topic: m }\ngroup_by: [k]\nwindow: { session: 1h }\n\
-                  aggregate: { s: max(s) }";
+                  time: record\naggregate: { s: max(s) }";
     let find = |topic: &str| SourceTopic::of(Some(source).filter(|_| topic == "m"));
     let mut log = Log::of(plan_over(&parse(rollup).unwrap(), find).unwrap());
     log.rows(0, KEYS, 40);

@@ -1,5 +1,5 @@
 //! An aggregation that keeps one row for each group, or for each group and window: without a
-//! window, or over rows that can be retracted. A group that has changed is due. `totals.rs` has a
+//! window, or over rows that can be retracted. A group that has changed is due. `totals` has a
 //! leaner form for partials without a TTL.
 
 use std::sync::Arc;

@@ -1,5 +1,5 @@
 //! Temporal joins: each left row meets the versions of the right rows that were valid at its time.
-//! `merge/table.rs` keeps the versions, and `compiled/tree/lookup.rs` says where they come from.
+//! `merge/table` keeps the versions, and `compiled/tree/lookup.rs` says where they come from.
 
 use std::borrow::Cow;
 use std::ops::Range;

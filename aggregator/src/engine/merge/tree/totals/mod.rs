@@ -26,7 +26,7 @@ use total::Form;
 
 /// A backlog holds back at most so many groups without a result. Holding them saves nothing unless
 /// their keys come again, and those that are evicted meanwhile must be read back.
-const UNREPORTED_MAX: usize = 1 << 17;
+const UNREPORTED_MAX: usize = if cfg!(test) { 300 } else { 1 << 17 };
 
 #[derive(Debug)]
 pub(super) struct Totals {
