@@ -35,6 +35,7 @@ for bug in "${bugs[@]}"; do
   git apply "$patches/$bug.patch"
   case $bug in
     jobs/stages-*) target=(-p streamgauge-jobs --lib) filter=tests::stages ;;
+    jobs/lookup-*) target=(-p streamgauge-jobs --lib) filter=tests::lookups ;;
     jobs/*) target=(-p streamgauge-jobs --lib) filter=tests::trees ;;
     groups/*) target=(-p streamgauge-coordinators --lib) filter=consumer::simulation ;;
     alerts/*) target=(--workspace --test simulation-brokers) filter=receivers_hear ;;

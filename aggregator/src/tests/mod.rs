@@ -2,6 +2,7 @@
 
 mod aggregates;
 mod alerts;
+mod broadcast;
 pub mod cases;
 mod cluster;
 mod columns;

@@ -176,7 +176,25 @@ fn as_in_events<'c>(cells: &Column<'c>, block: &mut Block<'_>) -> Column<'c> {
     }
 }
 
-impl Events<'_> {
+impl<'c> Events<'c> {
+    /// The columns of the events; none if the events are results.
+    pub fn columns(&self) -> &[Column<'c>] {
+        match &self.payload {
+            Payload::Columns(columns) => columns,
+            Payload::Result(_) => &[],
+        }
+    }
+
+    /// The event times. Those that follow a clock never fall, and begin at `earliest_ms`.
+    pub fn times(&self, mut earliest_ms: i64) -> Vec<i64> {
+        let mut times = self.times.clone();
+        for time in times.iter_mut().filter(|_| self.follows_clock) {
+            earliest_ms = earliest_ms.max(*time);
+            *time = earliest_ms;
+        }
+        times
+    }
+
     /// Like `Job::read`. `None` if the record must be read by itself; `out` may then have anything.
     #[inline]
     pub fn read<'r>(

@@ -82,7 +82,7 @@ impl JoinKey {
 }
 
 /// Appends a value that is compared with the key of a record.
-fn put_as_text(value: &Value<'_>, out: &mut Vec<u8>) {
+pub(crate) fn put_as_text(value: &Value<'_>, out: &mut Vec<u8>) {
     match value {
         Value::String(_) | Value::Bytes(_) => value.encode(out),
         value => Value::String(value.to_json().into()).encode(out),

@@ -215,7 +215,7 @@ impl Arguments {
     }
 
     /// Like [`Arguments::read`]. Records that it would find bad become undecided.
-    pub(super) fn read_block<'c>(&self, block: &mut Block<'c>) -> ArgumentColumns<'c> {
+    pub(crate) fn read_block<'c>(&self, block: &mut Block<'c>) -> ArgumentColumns<'c> {
         let mut computed = Vec::new();
         let has_texts = std::cell::Cell::new(false);
         for Step { action, .. } in &self.steps {

@@ -88,6 +88,7 @@ impl Tree {
         (tree.inputs, tree.scans) = inputs.into_iter().unzip();
         if !tree.has_legacy_planner && mistakes.is_empty() {
             tree.settle_lateness();
+            tree.find_broadcasts();
             tree.shuffle = tree.find_shuffle();
         }
         let mut scans = plan.root.scans();
@@ -115,6 +116,7 @@ impl<'c> Compiler<'c> {
                 scans: Vec::new(),
                 nodes: Vec::new(),
                 tagged: Vec::new(),
+                broadcasts: Vec::new(),
                 shuffle: None,
                 has_one_topic: false,
                 updates,

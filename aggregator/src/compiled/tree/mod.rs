@@ -11,6 +11,7 @@
 //! **Delay.** An interval join can emit a row long after the row's time. The operators above it go
 //! by a watermark that is held back by that long.
 
+mod broadcast;
 mod changes;
 mod compile;
 #[path = "../../legacy/debezium.rs"]
@@ -44,6 +45,7 @@ use crate::query::logical::{Firing, Frame, JoinBound, LogicalPlan, RankFunction,
 use crate::types::required::Required;
 use crate::windowing::accumulator::AggregateFunction;
 use crate::windowing::window::WindowAssigner;
+pub(crate) use broadcast::{BROADCAST_COUNTS, Broadcast};
 pub(crate) use changes::{Action, Change};
 pub(crate) use lateness::Lateness;
 pub(crate) use lookup::{Lookup, Origin as TableOrigin, View};
@@ -72,6 +74,8 @@ pub struct Tree {
     pub(crate) shuffle: Option<Shuffle>,
     /// The nodes that take tagged partials, by their tags.
     pub(crate) tagged: Vec<usize>,
+    /// The streams whose lookups combine can do.
+    pub(crate) broadcasts: Vec<Broadcast>,
     /// True if it reads one topic, once, and no pattern can add another.
     pub(crate) has_one_topic: bool,
     /// True if results replace each other by their keys.

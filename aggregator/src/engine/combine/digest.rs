@@ -23,6 +23,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use streamgauge_protocol::batch::{BatchBuilder, BatchRecords, RecordRef};
 
+use super::broadcast::{LookupStart, TableExtent, Tables};
 use super::tally::Tally;
 use super::{CombineError, Combiner, CombinerConfig, Source};
 use crate::compiled::job::Job;
@@ -47,6 +48,23 @@ pub struct DigestStart {
     /// True if it can also read the tallies after that.
     #[serde(default)]
     counts: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    lookups: Option<LookupStart>,
+}
+
+impl DigestStart {
+    /// The arguments of [`super::broadcast::TableLoader::seek`], if the digest can have lookups.
+    pub fn tables(&self) -> Option<(Vec<TableExtent>, i64)> {
+        let lookups = self.lookups.as_ref().filter(|it| !it.extents.is_empty())?;
+        Some((lookups.extents.clone(), self.watermark))
+    }
+
+    /// Gives a start that has come from another broker its verified tables.
+    pub fn set_tables(&mut self, tables: Tables) {
+        if let Some(lookups) = &mut self.lookups {
+            lookups.tables = Some(tables);
+        }
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -122,6 +140,9 @@ impl<J: Job> Digester<J> {
                 source.disorder_ms = from.disorder_ms;
             }
         }
+        if let Some(lookups) = start.lookups {
+            combiner.begin_lookups(lookups);
+        }
         Digester {
             sources: std::mem::take(&mut combiner.sources),
             combiner,
@@ -141,6 +162,12 @@ impl<J: Job> Digester<J> {
             .into_iter()
             .map(|(partition, source)| (*partition, source.next_offset))
             .collect()
+    }
+
+    /// See [`Combiner::end_offset`].
+    pub fn end_offset(&self, partition: i32) -> i64 {
+        let readable_to = self.sources.get(&partition).map(|it| it.readable_to);
+        (self.combiner.end_offset(partition)).min(readable_to.unwrap_or(i64::MAX))
     }
 
     /// The lowest watermark of the source partitions.
@@ -194,6 +221,7 @@ impl<J: Job> Digester<J> {
 
     pub fn finish(mut self) -> Digest {
         self.combiner.encode_rows();
+        self.combiner.send_counts();
         let shares = self.combiner.internals.iter_mut().map(|internal| Share {
             pane_starts: internal.open_panes.starts(),
             records: internal.builder.take_records(),
@@ -216,7 +244,9 @@ impl<J: Job> Combiner<J> {
     /// already. See also [`Job::may_delegate`].
     pub fn may_delegate(&self, partition: i32) -> bool {
         let source = self.sources.get(&partition);
-        let source = source.filter(|_| self.job.may_delegate());
+        // The copy of a table needs each of its records.
+        let is_copied = self.broadcasting.is_some() && self.job.is_table(partition);
+        let source = source.filter(|_| self.job.may_delegate() && !is_copied);
         source.is_some_and(|source| source.next_offset >= source.covered_max && !source.state.idle)
     }
 
@@ -233,6 +263,7 @@ impl<J: Job> Combiner<J> {
             scope: self.scope.clone(),
             observes: true,
             counts: true,
+            lookups: self.lookup_start(partitions),
         }
     }
 
@@ -334,6 +365,7 @@ impl<J: Job> Combiner<J> {
                 ..Tally::default()
             };
             source.tally.add(tally.unwrap_or(&uncounted));
+            source.readable_to = source.readable_to.max(run.to_offset);
         }
         for leftover in &run.leftovers {
             self.advance_watermark(run.source, leftover.watermark)?;

@@ -53,6 +53,7 @@
 //! **Tables** that a join looks up never advance the watermark. Their partitions are read first,
 //! hold everything back while they have unread records, and are idle otherwise. If a table declares
 //! a watermark, the job's waits for it, until it has not advanced for the idle timeout.
+//! Combine does the lookups in a small table itself; see [`broadcast`].
 //!
 //! **Other brokers** fold the records of the partitions that they lead; see [`digest`].
 //!
@@ -62,6 +63,7 @@
 //! internal partition already has.
 
 mod backlog;
+pub mod broadcast;
 mod counters;
 mod counting;
 pub mod digest;
@@ -97,6 +99,7 @@ pub use streamgauge_protocol::partitioner;
 
 pub use crate::compiled::observed::{Observed, Sample};
 use backlog::Backlog;
+use broadcast::Broadcasting;
 pub use counters::{BAD_REASONS_MAX, BAD_VALUE_BYTES_MAX, BadRecord, BadRecords, CombinerCounters};
 use counting::Counting;
 use fold::known_rows::KnownRows;
@@ -210,6 +213,8 @@ pub struct Combiner<J: Job> {
     encoded_bytes: usize,
     backlog: Backlog,
     history: History,
+    /// Set once the combiner has tables to look up.
+    broadcasting: Option<Box<Broadcasting>>,
     /// The watermark of the sources: the highest it has been since the last one was assigned.
     watermark: i64,
     grace: Grace,
@@ -248,6 +253,10 @@ struct Source {
     next_idle_to: Option<(i64, i64)>,
     /// The highest offset up to which any internal partition has covered this source.
     covered_max: i64,
+    /// The tables have all versions that were written before the records below this offset.
+    admitted_to: i64,
+    /// The records from here on wait in their topic; see [`Combiner::look_ahead`].
+    readable_to: i64,
     /// True while merge may not be waiting for this partition: see "Lateness".
     unconfirmed: bool,
     /// See "Quiet streams".
@@ -317,6 +326,7 @@ impl<J: Job> Combiner<J> {
             announced: Announced::new(),
             backlog: Backlog::default(),
             history: History::default(),
+            broadcasting: None,
             scratch: Default::default(),
             config,
             sources: BTreeMap::new(),
@@ -343,9 +353,12 @@ impl<J: Job> Combiner<J> {
         self.reports_early = false;
     }
 
-    /// The offset at which the scope ends a source partition.
+    /// The offset at which the scope ends a source partition, or from which its records wait for
+    /// [`Combiner::admit`].
     pub fn end_offset(&self, source_partition: i32) -> i64 {
-        self.scope.reads_to.of(source_partition).unwrap_or(i64::MAX)
+        let source = self.sources.get(&source_partition);
+        let of_scope = self.scope.reads_to.of(source_partition).unwrap_or(i64::MAX);
+        source.map_or(of_scope, |source| source.readable_to.min(of_scope))
     }
 
     /// Sets what merge has in an internal partition: its covers, its watermark and its open panes.
@@ -432,6 +445,8 @@ impl<J: Job> Combiner<J> {
             complete_at_ms: i64::MAX,
             next_idle_to: None,
             covered_max,
+            admitted_to: i64::MIN,
+            readable_to: i64::MAX,
             unconfirmed: true,
             is_quiet: false,
             reported_to: WATERMARK_MIN,
@@ -653,6 +668,8 @@ impl<J: Job> Combiner<J> {
         let flushed_bytes = self.history.flushed_bytes;
         self.history.flushed_bytes = flushed_bytes.saturating_add(self.pending_bytes());
         self.encode_rows();
+        self.send_counts();
+        self.send_summaries();
         self.distribute_tallies();
         if self.job.has_periodic_watermarks() {
             self.advance_watermark_of_job();

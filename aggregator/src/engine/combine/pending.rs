@@ -190,6 +190,22 @@ impl PendingRows {
             .map(|index| RowIndex(*index))
     }
 
+    /// Like [`PendingRows::find`], where a group may have a row for each internal partition.
+    pub(super) fn find_in(
+        &self,
+        hash: u64,
+        pane: &Pane,
+        group: &[u8],
+        internal_partition: i32,
+    ) -> Option<RowIndex> {
+        let found = self.table.find(hash, |index| {
+            let row = &self.rows[*index as usize];
+            (row.pane.span, row.internal_partition) == (pane.span, internal_partition)
+                && &self.groups[row.group.clone()] == group
+        });
+        found.map(|index| RowIndex(*index))
+    }
+
     /// Adds a row that [`PendingRows::find`] has not found.
     #[inline]
     pub fn insert(

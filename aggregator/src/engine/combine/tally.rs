@@ -9,13 +9,15 @@
 //!             | missed, by cause: 4 times unsigned | missed to signed | current at signed
 //!           | counted records: count, each: source signed32 | offset signed
 //!           | for each tally: its disorder
+//!           | if any has the summary of a table, for each tally: has one u8, the summary
 //! ```
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::types::codec::{CodecError, Reader, put_signed, put_unsigned};
+use super::broadcast::TableSummary;
+use crate::types::codec::{CodecError, Reader, put_bool, put_signed, put_unsigned};
 pub use crate::windowing::disorder::{Disorder, RecordAhead};
 
 /// The tallies of one batch.
@@ -45,6 +47,9 @@ pub struct Tally {
     /// The latest time at which the partition had no record past these offsets; 0 if unknown.
     pub current_at_ms: i64,
     pub disorder: Disorder,
+    /// In the first partition of a table that combine looks up: the latest summary of all of it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub table: Option<TableSummary>,
 }
 
 /// The offsets whose records were gone before the job read them, by [`Cause`].
@@ -142,6 +147,7 @@ impl Tally {
         self.missed_to = self.missed_to.max(other.missed_to);
         self.current_at_ms = self.current_at_ms.max(other.current_at_ms);
         self.disorder.add(&other.disorder);
+        self.table = other.table.or(self.table);
     }
 }
 
@@ -175,6 +181,12 @@ impl Tallies {
         for tally in self.by_source.values() {
             tally.disorder.encode(&mut out);
         }
+        if self.by_source.values().any(|tally| tally.table.is_some()) {
+            for tally in self.by_source.values() {
+                put_bool(&mut out, tally.table.is_some());
+                tally.table.iter().for_each(|table| table.encode(&mut out));
+            }
+        }
         out
     }
 
@@ -202,6 +214,11 @@ impl Tallies {
         for tally in tallies.by_source.values_mut() {
             if !reader.is_empty() {
                 tally.disorder = Disorder::decode(&mut reader)?;
+            }
+        }
+        for tally in tallies.by_source.values_mut() {
+            if !reader.is_empty() && reader.bool()? {
+                tally.table = Some(TableSummary::decode(&mut reader)?);
             }
         }
         Ok(tallies)

@@ -102,7 +102,11 @@ impl Expression {
                 Some(key) => Some(heap.text(key)?),
             };
             for slot in &slots {
-                row.fields[*slot] = heap.field(&block.fields[*slot][at])?;
+                let cell = &block.fields[*slot][at];
+                row.fields[*slot] = match cell.is_computed() {
+                    true => Field::Value(block.heaps.value(cell)?.into_owned()),
+                    false => heap.field(cell)?,
+                };
             }
             Some(block.heaps.computed.put_value(&evaluate(self, &row)?))
         };

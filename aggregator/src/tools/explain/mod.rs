@@ -22,6 +22,7 @@ pub fn explain(job: &Declaration, plan: &Plan) -> String {
         lines.add("unnest", &source.unnest.join("."));
         lines.add("decode", &fields(decoder));
         lines.add("time", &time_text(time, plan));
+        lines.add("looks up", &broadcast_tables(plan, number));
         lines.add("sends", sent(plan, number));
     }
     // The numbers of partitions are not shown, so any two will do.
@@ -77,11 +78,23 @@ fn sent(plan: &Plan, input: usize) -> &'static str {
         || scan.is_some_and(|scan| scan.partials.is_some()) && plan.latest.is_none()
     {
         "partial aggregates, by group and pane"
+    } else if (plan.tree.iter()).any(|tree| tree.broadcast(input).is_some()) {
+        "partial aggregates, and each record that merge must look up"
     } else if plan.selection().is_some() {
         "each result"
     } else {
         "each record"
     }
+}
+
+/// The tables in which combine looks up the records of an input.
+fn broadcast_tables(plan: &Plan, input: usize) -> String {
+    let way = plan.tree.as_ref().and_then(|tree| tree.broadcast(input));
+    let topics = plan.source_topics();
+    way.map_or(String::new(), |way| {
+        let tables = list(way.tables.iter().filter_map(|table| topics.get(*table)));
+        format!("{tables}, in a copy of up to 128 MiB (broadcast join)")
+    })
 }
 
 struct Lines(String);

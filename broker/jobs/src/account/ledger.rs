@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use streamgauge_aggregator::combine::SourceCover;
+use streamgauge_aggregator::combine::broadcast::TableSummary;
 use streamgauge_aggregator::combine::tally::{Tallies, Tally};
 use streamgauge_aggregator::merge::Outputs;
 use streamgauge_aggregator::partial::SourceRecord;
@@ -33,6 +34,12 @@ impl Ledger {
             .iter()
             .map(|(source, it)| (*source, it.tally.current_at_ms));
         times.filter(|(_, at_ms)| *at_ms > 0).collect()
+    }
+
+    /// See [`Tally::table`].
+    pub fn tables(&self) -> Vec<(i32, TableSummary)> {
+        let summary = |(source, it): (&i32, &Entry)| Some((*source, it.tally.table?));
+        self.0.iter().filter_map(summary).collect()
     }
 
     /// See `Merger::source_position`.

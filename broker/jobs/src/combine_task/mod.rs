@@ -3,6 +3,7 @@
 
 mod backpressure;
 mod history;
+mod lookups;
 mod progress;
 mod reading;
 mod sending;
@@ -106,6 +107,8 @@ struct Running<'a> {
     delegation: Delegation,
     mirrors: Mirrors,
     losses: Losses,
+    /// Set if the job has broadcast joins.
+    lookups: Option<lookups::Lookups>,
     epochs: Vec<i32>,
     /// The high watermarks of the sources when they were last looked at.
     ends: Vec<i64>,
@@ -150,7 +153,9 @@ impl CombineTask {
             is_job_start = false;
             // Refusals up to now concern the previous combiner.
             self.refusals.mark_unchanged();
+            let tables = Vec::from_iter(states.iter().flat_map(|state| state.tables.clone()));
             let mut running = Running::start(&mut self, states)?;
+            running.restore_tables(&tables).await?;
             let ended = running.run().await;
             running.drain().await;
             match ended? {
@@ -290,6 +295,7 @@ impl<'a> Running<'a> {
             delegation: Delegation::new(task.job.clone(), Arc::clone(&task.spec)),
             mirrors: Mirrors::new(&task.plan, &task.job.cluster, &task.sources),
             losses,
+            lookups: None,
             ends: vec![0; epochs.len()],
             task,
             combiner,
@@ -360,8 +366,13 @@ impl<'a> Running<'a> {
                 .combiner
                 .grace_ends_at_ms()
                 .filter(|at_ms| *at_ms > now_ms);
-            let due_ms = [self.time_due_ms, grace_ends_at_ms].into_iter().flatten();
-            let wake_at_ms = due_ms.fold(flush_at_ms, i64::min);
+            let lookups = self.lookups.as_ref().filter(|_| !held_back);
+            let due_ms = [
+                self.time_due_ms,
+                grace_ends_at_ms,
+                lookups.and_then(|it| it.due_ms),
+            ];
+            let wake_at_ms = due_ms.into_iter().flatten().fold(flush_at_ms, i64::min);
             // Without a limit, a clock that is set back would hold up everything.
             let wait_ms = wake_at_ms.saturating_sub(now_ms).clamp(1, WAIT_MS_MAX);
             tokio::select! {

@@ -28,6 +28,8 @@ impl Running<'_> {
         let now_ms = (self.task.clock)();
         let lagging = self.mirrors.update(&mut self.combiner, now_ms);
         self.task.pauses.set_of_link(lagging);
+        self.look_ahead(now_ms).await;
+        self.admit_records(now_ms).map_err(combine_error)?;
         let (mut available, mut short) = (Vec::new(), None);
         for (&partition, source) in &self.task.sources {
             let next_offset = self.combiner.next_offset(partition).unwrap_or(0);

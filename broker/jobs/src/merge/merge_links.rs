@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
 use streamgauge_aggregator::combine::SourceCover;
+use streamgauge_aggregator::combine::broadcast::TableSummary;
 use streamgauge_aggregator::merge::MergerConfig;
 use streamgauge_aggregator::plan::Plan;
 use streamgauge_aggregator::window::Window;
@@ -84,6 +85,9 @@ pub struct MergeState {
     /// By source partition; see `Tally::current_at_ms`.
     #[serde(default)]
     pub current_at_ms: Vec<(i32, i64)>,
+    /// Likewise; see `Tally::table`.
+    #[serde(default)]
+    pub tables: Vec<(i32, TableSummary)>,
     /// See `Merger::source_position`.
     #[serde(default)]
     pub source_position: u64,

@@ -127,10 +127,9 @@ impl Delegation {
             let mut partitions = worker.partitions.clone();
             partitions.retain(|it| combiner.may_delegate(*it) && times.may_delegate(*it));
             let lag_of = |partition: &i32| {
-                Some(
-                    (sources.get(partition)?.stable_offset() - combiner.next_offset(*partition)?)
-                        .max(0),
-                )
+                let end = sources.get(partition)?.stable_offset();
+                let end = end.min(combiner.end_offset(*partition));
+                Some((end - combiner.next_offset(*partition)?).max(0))
             };
             let lag: i64 = partitions.iter().filter_map(lag_of).sum();
             let has_backlog = lag >= self.job.config.delegated_records_min;
@@ -152,6 +151,7 @@ impl Delegation {
                 topic: self.spec.name.clone(),
                 declaration: self.spec.version.declaration.clone(),
                 inputs: self.spec.inputs.iter().map(|input| input.topic).collect(),
+                internal: Some(self.spec.internal),
                 start: start.clone(),
                 now_ms,
                 hold: hold.unwrap_or_default(),

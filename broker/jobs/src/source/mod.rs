@@ -8,3 +8,4 @@ pub(crate) mod rewind;
 pub mod schemas;
 pub mod shared_reads;
 pub mod source_time;
+pub(crate) mod tables;

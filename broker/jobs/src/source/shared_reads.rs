@@ -262,7 +262,10 @@ impl SharedReader {
         match &read {
             Ok((chunk, columns)) if chunk.next_offset > offset => {
                 kept.complete(entry.number, chunk.next_offset, columns.bytes());
-                kept.note_position(self, partition, chunk.next_offset);
+                // The last records may wait for a lookup, and are then read again.
+                if !self.plan.has_broadcast_joins() {
+                    kept.note_position(self, partition, chunk.next_offset);
+                }
                 kept.keep_bounds(now_ms);
             }
             _ => kept.remove(entry.number),

@@ -592,6 +592,10 @@ impl JobCluster for MemoryBroker {
         self.brokers.cluster.tombstone_retention_ms(topic)
     }
 
+    fn memory_bytes_max(&self) -> usize {
+        self.brokers.cluster.memory_bytes_max()
+    }
+
     fn may_store_gaps(&self) -> bool {
         true
     }

@@ -7,6 +7,7 @@ mod brokers;
 mod flows;
 mod history;
 mod limits;
+mod lookups;
 mod memory_brokers;
 mod schemas;
 mod stages;

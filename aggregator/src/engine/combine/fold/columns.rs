@@ -340,7 +340,12 @@ impl Combiner<Plan> {
     }
 
     #[inline(never)]
-    fn add_values(&mut self, partition: i32, readings: &Readings<'_>, records: &[(u32, u32)]) {
+    pub(super) fn add_values(
+        &mut self,
+        partition: i32,
+        readings: &Readings<'_>,
+        records: &[(u32, u32)],
+    ) {
         let (arguments, block) = (&readings.arguments, &readings.block);
         let value = |cell| block.heaps.value(cell).unwrap_or(Value::Null);
         let records = records

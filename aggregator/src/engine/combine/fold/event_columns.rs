@@ -27,13 +27,25 @@ impl Combiner<Plan> {
         let mut record_at = columns.cursor();
         let mut scratch = Plan::next_scratch(std::mem::take(&mut self.scratch));
         let (waits, mut out) = (fold.waits(), Vec::new());
+        let way = (plan.tree.as_deref()).and_then(|tree| Some((tree, tree.broadcast(input)?)));
         for start in unread.clone().step_by(BLOCK_RECORDS) {
             let block = start..unread.end.min(start + BLOCK_RECORDS);
             let mut events = plan.read_events(fold.source_partition, columns, places, block);
             (self.counters.observed).leave_unclear(input, &mut events.block);
+            let (source, earliest_ms) = (
+                fold.source_partition,
+                fold.state.watermark.saturating_add(1),
+            );
+            let mut joined = way.and_then(|way| self.join_block(source, way, &events, earliest_ms));
             // The records from `noted` up to `at` were read from the columns.
             let (mut noted, mut at) = (0, 0);
             while let Some(head) = events.block.heads.get(at).filter(|_| !self.is_full()) {
+                if let Some(((_, way), joined)) = way.zip(joined.as_mut())
+                    && let taken @ 1.. = self.add_joined(fold, way, (&events, joined), at)
+                {
+                    at += taken;
+                    continue;
+                }
                 out.clear();
                 let earliest_ms = fold.state.watermark.saturating_add(1);
                 match events.read(at, || record_at(start + at), earliest_ms, &mut out) {

@@ -95,6 +95,20 @@ impl<J: Job> Combiner<J> {
             let versions = fold.versions.get_or_insert(SourceWatermark::NEW);
             versions.observe(event_time, fold.bound_ms);
         }
+        if is_table {
+            let version = Event {
+                position: Position {
+                    event_time,
+                    partition: fold.source_partition,
+                    offset: record.offset,
+                },
+                follows_gap: record.offset > fold.next_offset,
+                payload,
+            };
+            if !self.note_version(&version, fold.covered_max) {
+                return;
+            }
+        }
         if waits && event_time <= watermark && self.leaves_over(record, fold.state.watermark) {
             return;
         }

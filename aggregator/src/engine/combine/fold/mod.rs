@@ -4,6 +4,7 @@ pub(super) mod bypass;
 mod columns;
 mod event_columns;
 mod events;
+mod joined;
 pub(super) mod known_rows;
 mod rows;
 pub(super) mod tables;

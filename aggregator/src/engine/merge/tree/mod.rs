@@ -9,6 +9,7 @@
 //! gives the same results in the same order.
 
 mod aggregate;
+mod broadcast;
 mod change_table;
 mod changes;
 mod first_seen;

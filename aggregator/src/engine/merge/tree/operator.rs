@@ -9,7 +9,7 @@ use super::changes::{Changes, Head};
 use super::{Clock, Context, STEP_ROWS, State, StateMut, TreeOperator, has_ended};
 use crate::compiled::flow::{Written, split_source};
 use crate::compiled::observed::{Observed, Place};
-use crate::compiled::tree::{Action, Kind, Node, Upsert};
+use crate::compiled::tree::{Action, BROADCAST_COUNTS, Kind, Node, Upsert};
 use crate::engine::merge::exchange::Item;
 use crate::engine::merge::groups::Fetched;
 use crate::engine::merge::operator::{Added, Due, Extent, Operator, Reporter, StateSize};
@@ -220,6 +220,9 @@ impl Operator for TreeOperator {
         reporter: &mut dyn Reporter,
     ) -> Result<Added, CodecError> {
         let (position, mut reader) = (event.position, Reader::new("event", event.payload));
+        if position.partition == BROADCAST_COUNTS {
+            return self.add_broadcast_counts(event, reporter);
+        }
         let Some(scan) = self.tree.scans.get(split_source(position.partition).0) else {
             return Err(reader.invalid("the job has no such input"));
         };

@@ -37,6 +37,7 @@ impl Running {
                 epoch: self.fence.epoch,
                 is_written: self.outputs.is_drained(),
                 current_at_ms: self.bookkeeper.ledger().current_at_ms(),
+                tables: self.bookkeeper.ledger().tables(),
                 source_position: self.merger.source_position(),
             };
             drop(reply.send(state));

@@ -34,6 +34,9 @@ pub struct FoldRequest {
     #[serde(with = "as_stored")]
     pub declaration: String,
     pub inputs: Vec<TopicInfo>,
+    /// The internal topic, which names the version of the job.
+    #[serde(default)]
+    pub internal: Option<TopicInfo>,
     pub start: DigestStart,
     /// The clock of the job's home.
     pub now_ms: i64,
@@ -48,10 +51,11 @@ pub struct Hold {
     pub to_watermark: Option<i64>,
 }
 
-pub(super) async fn answer(host: &Host, request: FoldRequest) -> Result<Vec<u8>, String> {
+pub(super) async fn answer(host: &Host, mut request: FoldRequest) -> Result<Vec<u8>, String> {
     let FoldRequest { hold, now_ms, .. } = request;
     let plan = host.plan(&request.topic, &request.declaration)?;
     plan.schemas.forget_unknown();
+    let _tables = super::tables::provide(host, &plan, &mut request).await?;
     let mut digester = Digester::new(Arc::clone(&plan), request.start);
     let logs = digester.positions().into_iter().map(|(source, _)| {
         let (input, partition) = split_source(source);
@@ -76,9 +80,10 @@ pub(super) async fn answer(host: &Host, request: FoldRequest) -> Result<Vec<u8>,
             .positions()
             .into_iter()
             .find_map(|(source, offset)| {
+                let end = digester.end_offset(source);
                 let log = logs
                     .get(&source)
-                    .filter(|log| offset < log.stable_offset())?;
+                    .filter(|log| offset < log.stable_offset().min(end))?;
                 Some((source, offset, log))
             });
         let ends_window = hold

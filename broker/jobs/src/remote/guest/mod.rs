@@ -10,6 +10,7 @@
 
 pub mod fold;
 pub mod merge;
+mod tables;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -28,6 +29,7 @@ use crate::partitions::cluster::JobCluster;
 use crate::status::requests::{DONE, Inbox};
 use fold::FoldRequest;
 use merge::{GuestMerges, MergeRequest};
+use tables::GuestTables;
 
 /// How long a request may take, beside the time for which it asks to be held.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -72,6 +74,7 @@ struct Host {
     /// By declaration, each with the time of its last use.
     plans: Mutex<BTreeMap<String, (Arc<Plan>, Instant)>>,
     merges: GuestMerges,
+    tables: GuestTables,
 }
 
 /// Serves requests until it is told to stop, then stops the merge tasks cleanly.
@@ -87,13 +90,16 @@ pub async fn serve(
         config,
         plans: Mutex::default(),
         merges: GuestMerges::default(),
+        tables: GuestTables::default(),
     });
     let mut answering = JoinSet::new();
+    let mut expiry = tokio::time::interval(tables::KEPT_FOR / 4);
     loop {
         tokio::select! {
             biased;
             _ = stop.wait_for(|stop| *stop) => break,
             Some(_) = answering.join_next() => {}
+            _ = expiry.tick() => host.tables.expire(),
             Some((request, reply)) = letters.recv() => {
                 let host = Arc::clone(&host);
                 answering.spawn(async move { drop(reply.send(host.answer(&request).await)) });

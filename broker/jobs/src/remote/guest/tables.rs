@@ -1,0 +1,71 @@
+//! Keeps the tables of other brokers' jobs between their requests for digests.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use streamgauge_aggregator::combine::broadcast::TableLoader;
+use streamgauge_aggregator::plan::Plan;
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use super::Host;
+use super::fold::FoldRequest;
+use crate::source::tables::{self, TableMemory};
+
+/// Tables that no request has used for this long are dropped. So are those that were of no use.
+pub(super) const KEPT_FOR: Duration = Duration::from_secs(30);
+
+/// By the internal topic and the declaration of a job, each with the time of its last use.
+#[derive(Default)]
+pub(super) struct GuestTables(Mutex<BTreeMap<(Uuid, String), (Shared, Instant)>>);
+
+type Shared = Arc<tokio::sync::Mutex<(TableLoader, TableMemory)>>;
+
+impl GuestTables {
+    pub fn expire(&self) {
+        self.lock()
+            .retain(|_, (_, used_at)| used_at.elapsed() < KEPT_FOR);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<(Uuid, String), (Shared, Instant)>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Reads the tables as far as the job's leader has, and gives them to the start of the digest. Hold
+/// the result until the digest is complete.
+pub(super) async fn provide(
+    host: &Host,
+    plan: &Arc<Plan>,
+    request: &mut FoldRequest,
+) -> Result<Option<impl Send + use<>>, String> {
+    let (Some((extents, watermark)), Some(internal)) = (request.start.tables(), request.internal)
+    else {
+        return Ok(None);
+    };
+    let job = (internal.topic_id, request.declaration.clone());
+    let new = || {
+        let memory = TableMemory::new(&host.cluster, &request.topic);
+        let tables = (TableLoader::new(Arc::clone(plan)), memory);
+        (Arc::new(tokio::sync::Mutex::new(tables)), Instant::now())
+    };
+    let shared = Arc::clone(&host.tables.lock().entry(job.clone()).or_insert_with(new).0);
+    let mut held = shared.lock_owned().await;
+    let (loader, memory) = &mut *held;
+    loader.seek(extents, watermark);
+    let registry = &*host.config.registry;
+    let loading = tables::load(loader, (plan, &request.inputs), registry, memory);
+    loading.await.map_err(|error| error.to_string())?;
+    loader.verify();
+    memory.count(loader.tables());
+    // The leader then reads the records, which is cheaper than to send them as events.
+    if let Some((_, reason)) = loader.tables().fallbacks().first() {
+        return Err(reason.to_string());
+    }
+    if let Some((_, used_at)) = host.tables.lock().get_mut(&job) {
+        *used_at = Instant::now();
+    }
+    request.start.set_tables(loader.tables().clone());
+    Ok(Some(held))
+}
