@@ -13,6 +13,7 @@ mod groups;
 mod growth;
 mod guide;
 mod jobs;
+mod large_state;
 mod links;
 mod listeners;
 mod moves;

@@ -34,6 +34,7 @@ for bug in "${bugs[@]}"; do
   git checkout --quiet .
   git apply "$patches/$bug.patch"
   case $bug in
+    jobs/run-*) target=(-p streamgauge-jobs --lib) filter=tests::runs::results_are ;;
     jobs/stages-*) target=(-p streamgauge-jobs --lib) filter=tests::stages ;;
     jobs/lookup-*) target=(-p streamgauge-jobs --lib) filter=tests::lookups ;;
     jobs/*) target=(-p streamgauge-jobs --lib) filter=tests::trees ;;

@@ -32,6 +32,17 @@ const STAYING: [&str; 6] = [
     "all-aggregates",
     "table-aggregates",
 ];
+/// These get runs whether they move or stay.
+const ON_DISK: [&str; 8] = [
+    "table",
+    "table-aggregates",
+    "upserts",
+    "top",
+    "distinct",
+    "over",
+    "lookup",
+    "regular-full",
+];
 
 #[test]
 fn every_operator_continues_while_the_level_is_raised() {
@@ -42,7 +53,12 @@ fn every_operator_continues_while_the_level_is_raised() {
         rest: |broker| {
             wait_until_read(broker);
             check_unchanged(broker, true);
+            assert_eq!(
+                ON_DISK.map(|job| disk_bytes(broker, job)),
+                [0; ON_DISK.len()]
+            );
             raise_level(broker, LEVEL);
+            wait_until_on_disk(broker);
             wait_until_moved(broker);
             (scenario(FIRST_LEVEL).rest)(broker);
         },
@@ -51,12 +67,28 @@ fn every_operator_continues_while_the_level_is_raised() {
     scenario.upgrade_as("raised", |broker| {
         wait_until_read(broker);
         check_unchanged(broker, false);
+        wait_until_on_disk(broker);
         check_new_versions(broker);
     });
 }
 
 fn status(broker: &Broker, job: &str) -> Value {
     get_json(broker.http_address(), &format!("/api/jobs/{job}"))
+}
+
+fn disk_bytes(broker: &Broker, job: &str) -> u64 {
+    let merges = status(broker, job)["merges"].take();
+    let merges = merges.as_object().into_iter().flat_map(|it| it.values());
+    let sizes = merges.filter_map(|merge| merge["storage"]["disk_bytes"].as_u64());
+    sizes.sum()
+}
+
+/// The state that the release has written goes to disk without any new record.
+fn wait_until_on_disk(broker: &Broker) {
+    for job in ON_DISK {
+        let has_runs = poll(TIME_MAX, || (disk_bytes(broker, job) > 0).then_some(()));
+        assert!(has_runs.is_some(), "{job}: {}", status(broker, job));
+    }
 }
 
 /// Below the level, `apply` names the jobs whose plan is not the current one.

@@ -9,6 +9,7 @@ mod history;
 mod limits;
 mod lookups;
 mod memory_brokers;
+mod runs;
 mod schemas;
 mod stages;
 mod state;
