@@ -188,9 +188,11 @@ fn several_writers_of_a_partition_write_each_result_and_side_output_once() {
 
 #[test]
 fn a_job_downstream_waits_for_the_slowest_writer() {
-    let over = QUERIES[4].declaration() + "parallelism: 3\n";
+    let quarters = "topic: out\nfrom: { topic: events }\ntime: { field: ms, unit: ms }\n\
+                    where: k < 9\ngroup_by: [k]\nwindow: { tumbling: 250ms }\n\
+                    aggregate: { a: max(ms) }\nparallelism: 3\n";
     for time in ["record", "{ field: a, unit: ms }"] {
-        let world = world_of(0, &over);
+        let world = world_of(0, quarters);
         let cluster = &world.cluster;
         let counts = format!(
             "topic: counts\nfrom: {{ topic: out }}\ntime: {time}\nwindow: {{ tumbling: 1s }}\n\
@@ -200,6 +202,7 @@ fn a_job_downstream_waits_for_the_slowest_writer() {
         world.live(|statuses, _, _| async move {
             sleep(Duration::from_secs(1)).await;
             let internals = cluster.partitions(&internal_topic("out"));
+            assert_eq!(internals.len(), 3);
             internals[1..].iter().for_each(|log| log.slow_down());
             for number in 0..240 {
                 let (ms, k) = (BASE_MS + 125 * number as i64, number % 8);
