@@ -31,7 +31,7 @@ pub use formats::{decode, encode, schema};
 pub use query::expression;
 pub use tools::{adhoc, explain, export, remedy, trial};
 pub use types::{codec, decimal, diagnostic, levels, regexp, value};
-pub use validation::{binding, change, changelog, check, cycle, parallelism};
+pub use validation::{binding, change, changelog, check, cycle, in_place, parallelism};
 pub use windowing::{accumulator, partial, watermark, window};
 
 /// The YAML that declares a derived topic, and its parser.

@@ -86,6 +86,36 @@ fn jobs_over_a_table_take_its_rows_back_also_after_a_kill_and_a_reset() {
 }
 
 #[test]
+fn a_total_gets_a_column_and_a_ttl_and_keeps_its_rows() {
+    if only_streamgauge("changes in place") {
+        return;
+    }
+    let reader = "topic: all\nsql: SELECT COUNT(*) AS items, SUM(n) AS n FROM stock\n";
+    let mut store = Store::open("table-in-place", &format!("{STOCK}---\n{reader}"));
+    store.record(&[("nut", 5), ("bolt", 40), ("pin", 1)]);
+    store.expect_rows("all", "3 46");
+    let changed = STOCK.replace("sum(n)", "sum(n), largest: max(n)") + "forget_after: 1d\n";
+    for command in ["apply -f - --dry-run", "apply -f -"] {
+        let note = store.run(command, &changed).stderr;
+        let words = ["largest starts empty", "keys now expire after 1d"];
+        assert!(words.iter().all(|it| note.contains(it)), "{note}");
+    }
+    store.0.kill_and_restart();
+    store.record(&[("nut", 2), ("bolt", 3), ("pin", 4)]);
+    store.expect_rows("stock", "bolt 43 3, nut 7 2, pin 5 4");
+    store.succeed("apply -f -", STOCK);
+    store.0.kill_and_restart();
+    store.record(&[("pin", -5)]);
+    store.expect_rows("stock", "bolt 43, nut 7");
+    store.expect_rows("all", "2 50");
+
+    let latest = "topic: latest\nfrom: { topic: moves }\ntop: { n: 1, by: n, per: [item] }\n";
+    store.succeed("apply -f -", &format!("{latest}forget_after: 2m"));
+    let described = store.succeed("topic describe latest", "");
+    assert!(described.contains("compact,delete"), "{described}");
+}
+
+#[test]
 fn a_script_is_applied_from_its_file_and_keeps_its_state_through_a_kill() {
     if only_streamgauge("scripts") {
         return;

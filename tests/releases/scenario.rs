@@ -80,11 +80,16 @@ impl Scenario {
         });
     }
 
-    fn upgrade_from(&self, label: &str, ending: &str, check: impl Fn(&Broker)) {
+    /// Starts this version on the directory of one of the [`ENDINGS`].
+    pub fn open(&self, label: &str, ending: &str) -> Broker {
         let unpack = |data: &Path| unpack(&self.archive(ending), data);
         let name = format!("releases-{}-{ending}-{label}", self.name);
         let settings = [self.settings, &["http.listeners=127.0.0.1:0"]].concat();
-        let mut broker = Broker::start_prepared(Peer::Streamgauge, &name, &settings, unpack);
+        Broker::start_prepared(Peer::Streamgauge, &name, &settings, unpack)
+    }
+
+    fn upgrade_from(&self, label: &str, ending: &str, check: impl Fn(&Broker)) {
+        let mut broker = self.open(label, ending);
         (self.rest)(&mut broker);
         self.expect_outputs(&broker);
         // From a log that has both formats, and then from this version's checkpoints.

@@ -37,6 +37,7 @@ for bug in "${bugs[@]}"; do
     jobs/run-*) target=(-p streamgauge-jobs --lib) filter=tests::runs::results_are ;;
     jobs/stages-*) target=(-p streamgauge-jobs --lib) filter=tests::stages ;;
     jobs/lookup-*) target=(-p streamgauge-jobs --lib) filter=tests::lookups ;;
+    jobs/in-place-*) target=(-p streamgauge-jobs --lib) filter=tests::in_place ;;
     jobs/*) target=(-p streamgauge-jobs --lib) filter=tests::trees ;;
     groups/*) target=(-p streamgauge-coordinators --lib) filter=consumer::simulation ;;
     alerts/*) target=(--workspace --test simulation-brokers) filter=receivers_hear ;;

@@ -12,6 +12,7 @@ mod emission;
 pub mod epochs;
 mod exactly_once;
 mod flows;
+mod in_place;
 mod large_state;
 pub mod on_disk;
 mod partials;

@@ -54,7 +54,17 @@ impl OnDisk {
     pub fn check(&mut self, records: &[Bytes], expected: &Outputs, other: &Merger<Plan>) {
         let values = Vec::from_iter(records.iter().map(|record| &record[..]));
         let offset = self.merger.next_offset();
-        let mut outputs = self.merger.apply(offset, offset + 1, &values).unwrap();
+        let outputs = self.merger.apply(offset, offset + 1, &values).unwrap();
+        self.finish(outputs, expected, other);
+    }
+
+    /// Makes the change in place that has given `expected` in `other`.
+    pub fn check_change(&mut self, now_ms: i64, expected: &Outputs, other: &Merger<Plan>) {
+        self.merger.change_plan(Arc::clone(&other.job), now_ms);
+        self.finish(Outputs::default(), expected, other);
+    }
+
+    fn finish(&mut self, mut outputs: Outputs, expected: &Outputs, other: &Merger<Plan>) {
         while !self.merger.is_done() {
             self.flush();
             gather(&mut outputs, self.merger.go_on().unwrap());

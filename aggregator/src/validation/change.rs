@@ -9,6 +9,8 @@
 //! - `topic`: refused, because it names another derived topic.
 //! - `partitions`, downwards: refused, because Kafka's topics do not shrink.
 //! - `from.start`: counts only for a job that has not begun.
+//! - The TTLs of a job without a cutover, and the columns of a running total: see
+//!   [`super::in_place`]. [`check_change`] counts them among the rest.
 //! - Everything else needs a new version ([`crate::engine::version`]), because the state would mean
 //!   something else, or would lie in other partitions.
 

@@ -6,4 +6,5 @@ pub mod changelog;
 pub mod check;
 pub mod cycle;
 mod growth;
+pub mod in_place;
 pub mod parallelism;

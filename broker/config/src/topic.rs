@@ -18,6 +18,8 @@ pub struct TopicConfig {
     /// Whether a record's age counts from its write instead of its timestamp. For the side topics
     /// of jobs, this comes from the metadata.
     pub ages_by_write_time: bool,
+    /// Whether retention also waits for a record whose timestamp is later by `retention.ms`.
+    pub ages_by_newest_record: bool,
     pub cleanup_policy: CleanupPolicy,
     pub compression_type: CompressionType,
     pub compression_gzip_level: i32,
@@ -174,8 +176,9 @@ impl TopicConfig {
             aggregation: aggregation.cloned(),
             ages_by_write_time: match read.text("retention.clock")?.as_str() {
                 "auto" => aggregation.is_some(),
-                clock => clock == "write",
+                clock => clock != "record",
             },
+            ages_by_newest_record: read.text("retention.clock")? == "newest",
             cleanup_policy: CleanupPolicy::parse(&read.text("cleanup.policy")?),
             compression_type: match read.text("compression.type")?.as_str() {
                 "uncompressed" => CompressionType::Uncompressed,

@@ -163,9 +163,11 @@ pub static TOPIC_DEFINITIONS: &[TopicDefinition] = &[
         "Whether tiered storage is enabled. It is not supported, so only false is accepted."), &[]),
     topic(Definition::new("retention.bytes", Long, Some("-1"), Any,
         "The size of a partition above which its oldest segments are deleted; -1 means no limit."), &[same("log.retention.bytes")]),
-    topic(Definition::new(RETENTION_CLOCK, String, Some("auto"), OneOf(&["auto", "record", "write"]),
+    topic(Definition::new(RETENTION_CLOCK, String, Some("auto"), OneOf(&["auto", "record", "write", "newest"]),
         "The time from which retention.ms, segment.ms and the compaction lags count: \"record\" \
          is a record's timestamp, as in Kafka, and \"write\" the time at which it was written. \
+         \"newest\" is \"write\", but also keeps a record until its partition has one whose \
+         timestamp is later by retention.ms. \
          \"auto\" means \"write\" for the topics that jobs write, and \"record\" for others."), &[]),
     topic(Definition::new("retention.ms", Long, Some("604800000"), AtLeast(-1),
         "The retention time: a segment is deleted once its newest record is older than this; -1 \

@@ -40,7 +40,7 @@ impl Expiry {
             let entry = configs.iter().find(|it| it.name == name)?;
             entry.value.as_deref().map(str::trim)
         };
-        let is_independent = value(RETENTION_CLOCK) == Some("write")
+        let is_independent = matches!(value(RETENTION_CLOCK), Some("write" | "newest"))
             || value("message.timestamp.type") == Some("LogAppendTime")
             || value("cleanup.policy").is_some_and(|it| !CleanupPolicy::parse(it).delete);
         match value("retention.ms").and_then(|it| it.parse().ok()) {

@@ -162,11 +162,16 @@ async fn create(
             .filter_map(|it| Some((it.name, it.value?)))
             .collect(),
     };
+    let handle = link.node.topics.by_id(topic_id);
+    if (handle.as_ref()).is_some_and(|it| it.config().ages_by_newest_record) {
+        // By any other clock, such a short retention time would delete valid rows.
+        let retention = new.configs.iter_mut().filter(|it| it.0 == "retention.ms");
+        retention.for_each(|(_, value)| "-1".clone_into(value));
+    }
     let required = new.configs.len();
     // Early results have the timestamp of their window's end. Kafka 3.5 lacks this config.
     new.configs
         .push((TIMESTAMP_AFTER_MAX.to_owned(), i64::MAX.to_string()));
-    let handle = link.node.topics.by_id(topic_id);
     if handle.is_some_and(|it| it.config().ages_by_write_time) {
         // Only Streamgauge has this config.
         new.configs

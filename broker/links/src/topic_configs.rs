@@ -173,7 +173,7 @@ fn take(entries: &[ConfigEntry], defaults: &ConfigMap, phase: Phase) -> (ConfigM
     let is_job = |it: &ConfigEntry| it.name == AGGREGATION && it.is_own;
     if entries.iter().any(is_job) && defaults.contains_key(RETENTION_CLOCK) {
         let clock = taken.entry(RETENTION_CLOCK.to_owned()).or_default();
-        if clock != "record" {
+        if !matches!(clock.as_str(), "record" | "newest") {
             "write".clone_into(clock);
         }
     }

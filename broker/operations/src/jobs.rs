@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use streamgauge_aggregator::check::{compile, parse, parts_for_new_version, reset_clears};
 use streamgauge_aggregator::declaration::{Clock, Declaration};
+use streamgauge_aggregator::in_place;
 use streamgauge_aggregator::version::{Position, is_cut_by_time};
 use streamgauge_client::admin::NewTopic;
 use streamgauge_client::{Client, ClientError};
@@ -93,8 +94,12 @@ impl Change {
             .filter(|old| !old.trim().is_empty())
         {
             let parts = parts_for_new_version(topic, old, &declaration.text, partitions);
-            change.consequence = Some(consequence(old, declaration, &parts, from));
-            change.hands_over = !parts.is_empty() && from.is_none();
+            let may_hand_over = !parts.is_empty() && from.is_none();
+            let in_place = in_place::describe(topic, old, &declaration.text, partitions);
+            let in_place = in_place.filter(|_| may_hand_over);
+            change.hands_over = may_hand_over && in_place.is_none();
+            change.consequence =
+                in_place.or_else(|| Some(consequence(old, declaration, &parts, from)));
         } else {
             change.takes_plain_topic = true;
             let is_policy = |(name, _): &&(String, _)| name == "cleanup.policy";

@@ -171,6 +171,12 @@ struct Shared {
     compacted_to: AtomicI64,
     /// See [`Log::age_by_write_time`].
     ages_by_write_time: AtomicBool,
+    /// See [`Log::age_by_newest_record`].
+    ages_by_newest_record: AtomicBool,
+    /// See [`Log::roll_early`].
+    rolls_early: AtomicBool,
+    /// See [`LogReader::has_expired_deletions`].
+    deletions: Mutex<compaction::Deletions>,
     /// The sealed segments that were read last, the latest at the end.
     loaded: Mutex<VecDeque<Weak<Segment>>>,
     damage: damage::Damage,
@@ -183,6 +189,9 @@ impl Shared {
             log_start_offset: AtomicI64::new(log_start_offset),
             compacted_to: AtomicI64::new(0),
             ages_by_write_time: AtomicBool::new(false),
+            ages_by_newest_record: AtomicBool::new(false),
+            rolls_early: AtomicBool::new(false),
+            deletions: Mutex::default(),
             loaded: Mutex::default(),
             damage: damage::Damage::default(),
         }

@@ -13,6 +13,13 @@ use crate::ids::RaftIndex;
 use crate::segment::{NO_TIMESTAMP, Segment};
 
 impl Log {
+    /// Keeps a segment past `retention.ms` until the log has a timestamp that is later than the
+    /// segment's by that time. So nothing is deleted while event time stands still.
+    pub fn age_by_newest_record(&mut self, is_on: bool) {
+        let flag = &self.shared.ages_by_newest_record;
+        flag.store(is_on, Ordering::Relaxed);
+    }
+
     /// Moves the log start offset up to `offset`, which must be committed. Moving it back is not
     /// possible and does nothing.
     pub fn set_log_start_offset(&mut self, offset: i64) -> Result<(), StorageError> {
@@ -129,6 +136,17 @@ impl Log {
             && self.config.retention_ms >= 0
             && time_ms != NO_TIMESTAMP
             && now_ms.saturating_sub(time_ms) > self.config.retention_ms
+            && !self.is_near_newest_record(segment)
+    }
+
+    /// See [`Self::age_by_newest_record`].
+    fn is_near_newest_record(&self, segment: &Segment) -> bool {
+        let is_near = |other: &Arc<Segment>| {
+            let [own_ms, other_ms] = [segment, &**other].map(|it| it.max_timestamp().0);
+            other_ms.saturating_sub(own_ms) <= self.config.retention_ms
+        };
+        self.shared.ages_by_newest_record.load(Ordering::Relaxed)
+            && self.shared.segments.load().iter().rev().all(is_near)
     }
 
     fn excess_bytes(&self, segments: &[Arc<Segment>]) -> i64 {

@@ -2,6 +2,8 @@
 //!
 //! A roll waits for the disk, so the owner can ask beforehand whether an append brings one.
 
+use std::sync::atomic::Ordering;
+
 use streamgauge_protocol::batch::BatchHeader;
 
 use super::Log;
@@ -9,6 +11,10 @@ use super::append::{ENTRIES_MAX, RELATIVE_OFFSET_MAX};
 use crate::error::StorageError;
 use crate::segment::NO_TIMESTAMP;
 use crate::segment_index::{OFFSET_ENTRY_BYTES, TIME_ENTRY_BYTES};
+
+/// The least age and size of a segment that ends [early](Log::roll_early).
+const EARLY_MS: i64 = 30_000;
+const EARLY_BYTES: u64 = 64 << 10;
 
 /// Why a segment ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,6 +28,12 @@ pub enum Roll {
 pub(super) type Postponement = Option<i64>;
 
 impl Log {
+    /// Also ends the active segment once it is larger than all others together, so that a small
+    /// table is compacted soon. Each such segment doubles the log, so a large table gets few.
+    pub fn roll_early(&mut self, is_on: bool) {
+        self.shared.rolls_early.store(is_on, Ordering::Relaxed);
+    }
+
     /// Whether an append of so many bytes, with this largest timestamp, is likely to roll.
     pub fn roll_ahead(&self, bytes: u64, timestamp: i64, now_ms: i64) -> Option<Roll> {
         if self.is_full_at(self.active.end() + bytes) {
@@ -98,7 +110,20 @@ impl Log {
             }
             _ => now_ms.saturating_sub(self.active_since_ms),
         };
-        waited_ms > self.config.segment_ms - self.jitter_ms() && !self.has_postponed_roll()
+        let is_old = waited_ms > self.config.segment_ms - self.jitter_ms()
+            || waited_ms > EARLY_MS && self.has_doubled();
+        is_old && !self.has_postponed_roll()
+    }
+
+    /// See [`Self::roll_early`].
+    fn has_doubled(&self) -> bool {
+        let bytes = self.active.end();
+        if bytes < EARLY_BYTES || !self.shared.rolls_early.load(Ordering::Relaxed) {
+            return false;
+        }
+        let segments = self.shared.segments.load();
+        let mut sizes = segments.iter().map(|segment| segment.end());
+        sizes.try_fold(2 * bytes, u64::checked_sub) > Some(0)
     }
 
     /// By how much `segment.ms` is shorter for the active segment. A hash instead of a random

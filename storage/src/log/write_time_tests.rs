@@ -131,6 +131,45 @@ fn a_record_stays_for_the_retention_time_whatever_its_timestamp() {
 }
 
 #[test]
+fn by_the_newest_record_both_the_clock_and_the_timestamps_must_have_passed() {
+    let mut world = World::new();
+    world.log.age_by_newest_record(true);
+    world.append("a", 0);
+    world.check_after(10 * RETENTION_MS);
+    world.append("b", RETENTION_MS);
+    world.check_after(SEGMENT_MS + 1);
+    assert_eq!(world.offsets(), [0, 1]);
+    // A backfill passes years in a moment.
+    world.append("c", 100 * RETENTION_MS);
+    world.check_after(0);
+    assert_eq!(world.offsets(), [1, 2]);
+    world.check_after(10 * RETENTION_MS);
+    assert_eq!(world.offsets(), [2]);
+}
+
+#[test]
+fn a_small_table_stays_small_and_a_growing_one_gets_few_segments() {
+    for (keys, bytes_max) in [(20, 200 << 10), (usize::MAX, u64::MAX)] {
+        let mut world = World::new();
+        world.log.configure(LogConfig {
+            delete: false,
+            ..LogConfig::default()
+        });
+        world.log.roll_early(true);
+        for number in 0..600 {
+            world.append(&format!("{:0>2000}", number % keys), 0);
+            world.now_ms += 2_000;
+            if keys == 20 {
+                world.compact();
+            }
+            let segments = world.log.shared.segments.load();
+            let bytes: u64 = segments.iter().map(|segment| segment.end()).sum();
+            assert!(bytes < bytes_max && segments.len() <= 6, "{keys}: {bytes}");
+        }
+    }
+}
+
+#[test]
 fn records_without_a_saved_time_count_as_written_at_the_opening() {
     for is_lost in [false, true] {
         let mut world = World::new();

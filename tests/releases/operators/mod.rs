@@ -4,6 +4,7 @@
 //! phases. The release reads the first two, and the version under test the others. The results of
 //! each job depend on state that the release has written.
 
+mod in_place;
 mod inputs;
 mod migration;
 mod outputs;

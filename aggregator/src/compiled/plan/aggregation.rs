@@ -3,11 +3,13 @@
 use super::result::note_overflows;
 use super::{Aggregate, Arguments, GroupColumn, ResultColumns, ResultSource};
 use crate::formats::decode::Projection;
+use crate::query::declaration::bindings::Bindings;
 use crate::query::declaration::{COLUMNS_MAX, Declaration, Text};
 use crate::query::expression::{CompileError, InnerAggregates, Scalar, is_integer_average};
 use crate::query::logical;
 use crate::types::diagnostic::Diagnostic;
 use crate::types::value::{Value, write_json_string};
+use crate::windowing::accumulator::row::{Place, RowLayout};
 use crate::windowing::accumulator::{Accumulator, AggregateFunction};
 use crate::windowing::window::Window;
 
@@ -21,6 +23,8 @@ pub(crate) struct Aggregation {
     pub results: ResultColumns,
     pub functions: Vec<AggregateFunction>,
     pub arguments: Arguments,
+    /// True if the aggregates may have begun at different times, after a change in place.
+    is_changed: bool,
 }
 
 impl Aggregation {
@@ -127,6 +131,7 @@ impl Aggregation {
             aggregates,
             aggregate_texts,
             results,
+            is_changed: Bindings::of(&declaration.text).changed,
             ..Aggregation::default()
         };
         aggregation.arrange();
@@ -163,6 +168,50 @@ impl Aggregation {
             .iter()
             .any(|function| function.needs_position());
         self.arguments = Arguments::new(&self.aggregates, needs_positions);
+    }
+
+    /// The layout of a running total. Aggregates share their state only if they have had the same
+    /// records.
+    pub fn layout_of_totals(&self) -> RowLayout {
+        let own = vec![Place::Accumulator; self.functions.len()];
+        let places = match self.is_changed {
+            true => &own,
+            false => self.arguments.places(),
+        };
+        RowLayout::new(&self.functions, places)
+    }
+
+    /// True if a column of `old` loses an aggregate and gets a new one. Its readers would see the
+    /// total start again, and the edit could not be undone. `predecessors` has the position of each
+    /// aggregate in `old`.
+    pub fn restarts_column(&self, old: &Aggregation, predecessors: &[Option<usize>]) -> bool {
+        let is_new = |at: usize| predecessors.get(at) == Some(&None);
+        let is_inner = |at: usize| self.aggregates[at].name == self.aggregate_texts[at];
+        let has_new_inner = (0..predecessors.len()).any(|at| is_new(at) && is_inner(at));
+        let is_dropped = |text| !self.aggregate_texts.contains(text);
+        old.aggregate_texts.iter().any(is_dropped)
+            && self.results.columns.iter().any(|column| {
+                old.results.columns.iter().any(|it| it.name == column.name)
+                    && match column.source {
+                        ResultSource::Aggregate(at) => is_new(at),
+                        ResultSource::Expression(_) => has_new_inner,
+                    }
+            })
+    }
+
+    /// The canonical text of the columns of the results, and of `having`.
+    pub fn result_lines(&self) -> Vec<String> {
+        let columns = self
+            .results
+            .columns
+            .iter()
+            .map(|column| match column.source {
+                ResultSource::Aggregate(at) => {
+                    format!("{} = {}", column.name, self.aggregate_texts[at])
+                }
+                ResultSource::Expression(_) => column.name.clone(),
+            });
+        columns.chain(self.results.texts()).collect()
     }
 
     /// Appends a group as a JSON object.

@@ -7,12 +7,16 @@ use super::{Plan, formats, pacing_line};
 use crate::compiled::tree::{Scan, Tree};
 use crate::formats::decode::{Projection, Schemas};
 use crate::query::declaration::Declaration;
+use crate::query::declaration::bindings::Bindings;
 use crate::query::declaration::legacy::NEVER_MS;
 use crate::query::expression::SharedRegexBudget;
-use crate::query::logical::{LogicalPlan, Operator, Scalar};
+use crate::query::logical::{Firing, LogicalPlan, Operator, Relation, Scalar};
 use crate::types::declared::DeclaredType;
 use crate::types::diagnostic::Diagnostic;
 use crate::windowing::emission::Emission;
+
+/// How much longer than necessary retention keeps the rows that a TTL has ended.
+const RETENTION_MARGIN_MS: i64 = 60_000;
 
 impl Plan {
     /// Mistakes are those of the query as it is written, and so is the schema of its results.
@@ -106,9 +110,45 @@ impl Plan {
         if !tree.has_legacy_planner && !is_plain {
             lines.push("planner 2".to_owned());
         }
+        if Bindings::of(&declaration.text).changed {
+            lines.push("changed in place".to_owned());
+        }
+        lines.extend(tree.rewrite_ms.map(|_| "forget_after rewrites".to_owned()));
         plan.state_text = lines.join("\n");
         plan.tree = Some(Arc::new(tree));
         Ok(plan)
+    }
+
+    /// The part of [`Plan::state_text`] that no change in place may touch: all but the TTLs and the
+    /// columns of a running total. It is the same for flat and nested queries. Of a total's declared
+    /// source columns, only those count that `other` has too.
+    pub(crate) fn fixed_text(&self, declaration: &Declaration, other: &Plan) -> Option<String> {
+        let tree = self.tree.as_ref()?;
+        let mut logical = LogicalPlan::clone(tree.logical.as_ref()?);
+        let others = &other.tree.as_ref()?.logical.as_ref()?.root;
+        let is_shared = |name: &String| others.scans().any(|it| it.schema.columns.contains(name));
+        if let Operator::Aggregate(root) = &mut logical.root.operator
+            && root.firing == Firing::Continuous
+        {
+            (root.columns, root.having) = (Vec::new(), None);
+            (logical.key, logical.has_raw_key) = (Vec::new(), false);
+            logical.root.visit_scans(&mut |scan, _| {
+                let schema = &mut scan.schema;
+                if schema.is_closed {
+                    schema.columns.retain(is_shared);
+                    schema.types.retain(|(name, _)| is_shared(name));
+                    schema.computed.retain(|(name, _)| is_shared(name));
+                }
+            });
+        }
+        remove_details(&mut logical.root, tree.scans.len() == 1);
+        let declaration = Declaration {
+            // With `empty: zero`, it is no TTL.
+            forget_after_ms: (declaration.forget_after_ms).filter(|_| declaration.reports_empty),
+            ..declaration.clone()
+        };
+        let text = state_text(&declaration, &logical, tree);
+        Some(format!("{text}\n{:?}", self.omitted_bounds))
     }
 
     /// True if a result can depend on a record of any age. No other version can then take over
@@ -138,6 +178,21 @@ impl Plan {
         self.writes_upserts() && self.has_unbounded_state()
     }
 
+    /// The event time after which a result of a table is no longer valid, if no tombstone says so.
+    /// A row is written again within one TTL before its key's last record, and expires one TTL
+    /// after it. `None` unless the version is [bound](crate::binding::with_retention) to that.
+    pub fn result_retention_ms(&self) -> Option<i64> {
+        let ttl_ms = self.tree.as_ref()?.rewrite_ms?;
+        let delays_ms = [
+            self.max_out_of_orderness_ms,
+            self.allowed_lateness_ms,
+            self.result_delay_ms(),
+            RETENTION_MARGIN_MS,
+        ];
+        let all_ms = [ttl_ms, ttl_ms].into_iter().chain(delays_ms);
+        Some(all_ms.fold(0, i64::saturating_add))
+    }
+
     /// True if merge may have rows that it writes only after the next flush; see
     /// [`crate::engine::combine::Combiner::note_lag`].
     pub fn holds_back_backlogs(&self) -> bool {
@@ -160,6 +215,19 @@ impl Plan {
         let trees = self.tree.iter();
         let all = trees.flat_map(|tree| tree.inputs.iter().zip(&tree.scans));
         all.filter_map(move |(input, scan)| (input.source.topic == topic).then_some(scan))
+    }
+}
+
+/// Removes the TTLs of deduplications, and the name of an only input, which a flat query lacks.
+fn remove_details(relation: &mut Relation, has_one_input: bool) {
+    if let Operator::FirstSeen(distinct) = &mut relation.operator {
+        distinct.within_ms = None;
+    }
+    if has_one_input {
+        relation.name.clear();
+    }
+    for input in &mut relation.inputs {
+        remove_details(input, has_one_input);
     }
 }
 

@@ -13,6 +13,7 @@ use crate::compiled::plan::Aggregation;
 use crate::formats::decode::naming::{FlowColumn, Naming, Origin, TimeField};
 use crate::formats::decode::{Projection, Schemas, path_text};
 use crate::formats::source::BadValues;
+use crate::query::declaration::bindings::Bindings;
 use crate::query::declaration::{Declaration, Text, Window};
 use crate::query::expression::{CompileError, Expression};
 use crate::query::logical::{ColumnRef, LogicalPlan, NamedScalar, Operator, Relation, Scalar};
@@ -91,6 +92,9 @@ impl Tree {
             tree.find_broadcasts();
             tree.shuffle = tree.find_shuffle();
         }
+        if Bindings::of(&declaration.text).retention {
+            tree.rewrite_ms = tree.undeleted_rows_ms();
+        }
         let mut scans = plan.root.scans();
         tree.has_one_topic = tree.inputs.len() == 1 && scans.all(|it| !it.has_several_topics());
         // A view that is used twice has its mistakes twice.
@@ -120,6 +124,7 @@ impl<'c> Compiler<'c> {
                 shuffle: None,
                 has_one_topic: false,
                 updates,
+                rewrite_ms: None,
                 nulls_bad_values: sources.any(|source| source.bad_values == BadValues::Null),
                 columns: Vec::new(),
                 has_legacy_planner: declaration.has_legacy_planner(),

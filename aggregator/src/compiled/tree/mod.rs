@@ -16,6 +16,7 @@ mod changes;
 mod compile;
 #[path = "../../legacy/debezium.rs"]
 mod debezium;
+mod in_place;
 mod inputs;
 mod join;
 mod lateness;
@@ -31,6 +32,7 @@ mod stages;
 mod stateful;
 mod stateless;
 mod times;
+mod ttl;
 
 use std::sync::Arc;
 
@@ -80,6 +82,9 @@ pub struct Tree {
     pub(crate) has_one_topic: bool,
     /// True if results replace each other by their keys.
     pub(crate) updates: bool,
+    /// Set if retention deletes old results. A valid row is then written once in each period of
+    /// this length in which its key has a record, even if it has not changed.
+    pub(crate) rewrite_ms: Option<i64>,
     /// True if an input has `bad_values: null`. That then holds for all expressions.
     pub(crate) nulls_bad_values: bool,
     /// The columns of the results, unless they have those of a topic or an aggregation.

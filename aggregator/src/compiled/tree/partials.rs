@@ -10,6 +10,7 @@ use crate::compiled::flow::split_source;
 use crate::compiled::plan::Aggregation;
 use crate::formats::decode::naming::Origin;
 use crate::formats::decode::{PathStep, Projection};
+use crate::query::declaration::bindings::Bindings;
 use crate::query::expression::SharedRegexBudget;
 use crate::query::logical::{self, ChangelogMode, Firing, Operator, Relation};
 use crate::windowing::window::WindowAssigner;
@@ -72,14 +73,16 @@ impl Compiler<'_> {
         let Operator::Scan(scan) = &below.operator else {
             return None;
         };
-        if self.tree.has_legacy_planner && !self.tree.is_flat
+        let forgets = windows.is_none() && self.declaration.forget_after_ms.is_some();
+        // A total that has got a TTL in place needs partials to reach its partitions.
+        let is_changed_total = is_root && forgets && Bindings::of(&self.declaration.text).changed;
+        if self.tree.has_legacy_planner && !self.tree.is_flat && !is_changed_total
             || scan.changelog != ChangelogMode::Append
             || scan.sources.is_empty()
             || windows.is_none() && declared.firing != Firing::Continuous
         {
             return None;
         }
-        let forgets = windows.is_none() && self.declaration.forget_after_ms.is_some();
         let is_lone = is_root && !forgets && !scan.has_several_topics();
         // Only events have the fields of a key, and `_time`. To a lone aggregate that is a field.
         let has_key_fields = scan.sources.iter().any(|it| it.key_format.is_some());
@@ -96,7 +99,8 @@ impl Compiler<'_> {
         let _budget = SharedRegexBudget::begin();
         Aggregation::compile(self.declaration, declared, &mut slots.0, &mut Vec::new());
         drop(condition.map(|it| it.compile(&mut slots.0)));
-        if !self.tree.has_legacy_planner && slots.wanted().iter().any(needs_event) {
+        let may_send_events = !self.tree.has_legacy_planner || is_changed_total;
+        if may_send_events && slots.wanted().iter().any(needs_event) {
             return None;
         }
         Some(Request {

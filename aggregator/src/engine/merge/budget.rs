@@ -4,6 +4,9 @@
 //! broker's limit, there is an exception for a batch that ends a window, because that frees state.
 //! The exception ends a quarter above the task's share of the broker's memory.
 //!
+//! **A drain.** Waiting batches pass all limits if they [expire more keys](super::lookahead) than
+//! they add. Only the task's share of the memory still counts, with a margin.
+//!
 //! **Within a batch.** Joins and patterns can multiply a batch's rows without bound. So a batch
 //! has a ceiling, a little above the limit, and is interrupted when the state passes it. The limits
 //! decide only when the work is done and never what it gives, so a replay may have other ones.
@@ -17,13 +20,20 @@ use super::operator::StateSize;
 use super::{MergeError, Merger};
 use crate::compiled::job::Job;
 use crate::query::declaration::Limits;
-use crate::windowing::partial::{Cover, decode_header};
+use crate::windowing::partial::{Cover, PartialHeader, decode_header};
 
 /// How far any batch may take the state past its limits.
 const EXCESS: Amount = Amount {
     bytes: 4 << 20,
     groups: 10_000,
 };
+
+/// A drain may exceed the task's share of the memory by a quarter, but at least by this much.
+const DRAIN_BYTES_MIN: usize = 32 << 20;
+
+/// The least memory of a row in an inbox, and a generous estimate of the key that it may become.
+const ROW_BYTES_MIN: usize = 48;
+const KEY_BYTES: usize = 512;
 
 /// After this much growth, the caller gets the chance to lower the limit.
 const PORTION_BYTES: usize = 8 << 20;
@@ -59,6 +69,10 @@ pub(super) struct Budget {
     memory_bytes_max: Option<usize>,
     /// See [`Merger::set_relieved`].
     is_relieved: bool,
+    /// See [`Merger::set_draining`].
+    is_draining: bool,
+    /// The number of drains since the state was last within its limits.
+    pub drains: u32,
     /// The size of the state once the rows of the last batch were added.
     start: StateSize,
     /// How far that batch may take the state past this size, or past a limit if that is higher.
@@ -117,6 +131,19 @@ impl<J: Job> Merger<J> {
         self.budget.is_relieved = is_relieved;
     }
 
+    /// Says whether the next batches lead up to one for which [`Merger::is_worth_draining`] holds.
+    pub fn set_draining(&mut self, is_draining: bool) {
+        let was_draining = std::mem::replace(&mut self.budget.is_draining, is_draining);
+        self.budget.drains += u32::from(is_draining && !was_draining);
+    }
+
+    /// False if the state must not grow, even if its keys are about to expire.
+    pub fn may_drain(&self) -> bool {
+        self.budget.memory_bytes_max.is_none_or(|bytes| {
+            self.state_bytes().pinned <= bytes.saturating_add(DRAIN_BYTES_MIN.max(bytes / 4))
+        })
+    }
+
     /// True if the batch, a later one of the log, ends a window. The state then becomes smaller, so
     /// it is worth applying the batches up to there even if the state is full. `ahead` has the
     /// latest covers, by source partition, of the batches between, and gets those of this one.
@@ -134,9 +161,15 @@ impl<J: Job> Merger<J> {
         // The records of checkpoints have keys.
         let first = first.filter(|record| record.key.is_none());
         let header = first.and_then(|record| decode_header(record.value?).ok());
-        let Some(mut header) = header else {
-            return false;
-        };
+        header.is_some_and(|header| self.relieves_state(self.watermark_ahead(header, ahead)))
+    }
+
+    /// The watermark after a later batch. For `ahead`, see [`Merger::is_relief`].
+    pub(super) fn watermark_ahead(
+        &self,
+        mut header: PartialHeader,
+        ahead: &mut BTreeMap<i32, Cover>,
+    ) -> i64 {
         for cover in &header.covers {
             let latest = ahead.entry(cover.source_partition).or_insert(*cover);
             if latest.to_offset <= cover.to_offset {
@@ -144,13 +177,21 @@ impl<J: Job> Merger<J> {
             }
         }
         header.covers = ahead.values().copied().collect();
-        self.relieves_state(self.watermark_after(&header))
+        self.watermark_after(&header)
     }
 
     /// Sets the ceiling of a batch whose rows have been added to a state of the size `before`.
     /// `waiting` is what the rows in its steps will add.
     pub(super) fn begin_steps(&mut self, before: StateSize, waiting: Amount) {
         let start = self.operator.size();
+        if !self.budget.is_draining && self.fits(before) {
+            self.budget.drains = 0;
+        }
+        let keys = self.room_for_keys(start.bytes.saturating_sub(before.bytes));
+        let waiting = Amount {
+            bytes: waiting.bytes + keys.bytes,
+            groups: waiting.groups + keys.groups,
+        };
         // Events move from their queue to the next stage, where they may take more memory.
         // Overlapping windows build a running total for each group when they first report.
         let has_nodes = self.job.tree().is_some_and(|it| !it.is_plain_window());
@@ -163,6 +204,26 @@ impl<J: Job> Merger<J> {
             bytes: EXCESS.bytes + waiting.bytes + start.bytes.saturating_sub(before.bytes),
             groups: EXCESS.groups + waiting.groups + start.groups.saturating_sub(before.groups),
         };
+    }
+
+    /// Lets the next steps take the state to any size.
+    pub(super) fn lift_ceiling(&mut self) {
+        self.budget.excess = Amount {
+            bytes: usize::MAX,
+            groups: usize::MAX,
+        };
+    }
+
+    /// With a TTL, the ceiling has room for a key of each new row in each node. An interrupted batch
+    /// could never be drained, because no later one is read meanwhile.
+    fn room_for_keys(&self, added_bytes: usize) -> Amount {
+        let tree = self.job.tree();
+        let tree = tree.filter(|it| it.times_to_live_ms().next().is_some());
+        let groups = added_bytes / ROW_BYTES_MIN * tree.map_or(0, |it| it.nodes.len());
+        Amount {
+            bytes: groups.saturating_mul(KEY_BYTES),
+            groups,
+        }
     }
 
     /// Begins a portion of the last batch's steps, unless the state is past the ceiling.
@@ -196,7 +257,11 @@ impl<J: Job> Merger<J> {
         }
     }
 
-    fn frees_state(&self, watermark_after: i64) -> bool {
+    fn fits(&self, size: StateSize) -> bool {
+        size.bytes <= self.state_bytes_max() && size.exceeded(self.budget.declared).is_none()
+    }
+
+    pub(super) fn frees_state(&self, watermark_after: i64) -> bool {
         let late_at = self.job.late_at(watermark_after);
         self.operator.has_due(late_at, late_at)
     }
@@ -225,8 +290,9 @@ impl<J: Job> Merger<J> {
     ) -> Result<(), MergeError> {
         let size = self.operator.size();
         let is_relieved = self.budget.is_relieved && self.has_memory_for_relief();
-        let fits = (is_relieved || size.bytes <= self.state_bytes_max())
-            && size.exceeded(self.budget.declared).is_none();
+        let fits = self.fits(size)
+            || is_relieved && size.exceeded(self.budget.declared).is_none()
+            || self.budget.is_draining && self.may_drain();
         if fits || !has_rows || self.relieves_state(watermark_after) {
             return Ok(());
         }

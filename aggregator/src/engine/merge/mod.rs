@@ -43,6 +43,7 @@
 mod alerts;
 mod budget;
 mod chunked;
+mod conversion;
 mod exchange;
 mod fold;
 mod forward;
@@ -52,6 +53,7 @@ mod index;
 #[path = "../../legacy/first_release/replay.rs"]
 mod legacy;
 mod live_runs;
+mod lookahead;
 pub mod operator;
 mod order;
 mod packed;
@@ -106,6 +108,7 @@ use budget::{Amount, Budget};
 use exchange::Exchange;
 pub use exchange::{ExchangeBatch, is_exchange_record};
 use groups::FETCHED_MAX;
+pub use lookahead::Lookahead;
 use operator::{Due, Operator, StateSize};
 use panes::{PaneRules, PanesOfGroup};
 pub use results::RESULT_TOO_LARGE;

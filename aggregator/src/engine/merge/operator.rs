@@ -93,6 +93,12 @@ pub trait Operator: Debug + Send {
 
     fn size(&self) -> StateSize;
 
+    /// For the node with the most keys under a TTL: their number, and how far `late_at` must pass
+    /// the time of a key for it to expire.
+    fn expiring_keys(&self) -> Option<(usize, i64)> {
+        None
+    }
+
     /// The memory that a snapshot needs beside the state, because of large groups.
     fn reserved_bytes(&self) -> usize {
         0

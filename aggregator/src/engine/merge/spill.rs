@@ -205,7 +205,6 @@ impl<J: Job> Merger<J> {
     }
 
     /// Installs an empty operator between two batches, and returns the state of the old one.
-    #[allow(dead_code)]
     pub(super) fn replace_operator(&mut self, new: Box<dyn Operator>) -> Export {
         assert!(self.snapshot.is_none(), "a snapshot is being written");
         self.operator.begin_save(Extent::Everything);
@@ -237,7 +236,6 @@ pub(crate) struct Export {
 
 impl Export {
     /// About `bytes` of length-prefixed items, as in a snapshot of everything. Empty at the end.
-    #[allow(dead_code)]
     pub fn next(&mut self, bytes: usize) -> Vec<u8> {
         let mut items = Vec::new();
         self.operator.save(&mut items, bytes);

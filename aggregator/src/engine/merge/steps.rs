@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use super::conversion::Conversion;
 use super::exchange::Barrier;
 use super::operator::{Added, Due};
 use super::{LateRecord, MergeError, Merger, Outputs};
@@ -33,6 +34,7 @@ pub(crate) enum Step {
     Barrier(Barrier),
     /// The rest of a change of the alert rules.
     Rules,
+    Convert(Box<Conversion>),
     Scope(Box<Scope>),
     Row(Row),
     /// An event that is stored once for each of its windows.
@@ -164,6 +166,13 @@ impl<J: Job> Merger<J> {
                     }
                     Ok(())
                 }
+                Step::Convert(mut conversion) => match self.convert(&mut conversion) {
+                    Ok(false) => {
+                        self.steps.push_front(Step::Convert(conversion));
+                        return Ok(());
+                    }
+                    converted => converted.map(drop),
+                },
                 Step::Scope(scope) => {
                     self.scope = *scope;
                     Ok(())

@@ -339,6 +339,14 @@ impl Versions {
         }
     }
 
+    /// Gives the newest version a declaration for which it [converts](crate::in_place) its state.
+    pub fn change_in_place(&mut self, declaration: String) {
+        if let Some(newest) = self.list.last_mut() {
+            newest.declaration = declaration;
+            newest.epoch += 1;
+        }
+    }
+
     /// Remembers the newest version if it is a reset, for the jobs that read its results.
     pub fn note_reset(&mut self) {
         let Some(newest) = self.list.last() else {

@@ -35,6 +35,12 @@ pub(crate) struct Bindings {
     /// A version without a layout has one internal partition for each derived one, or a single one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub layout: Option<BoundLayout>,
+    /// The version has been changed in place; see `validation/in_place.rs`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub changed: bool,
+    /// Retention may delete the rows that the TTL has ended, so the job writes valid ones again.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub retention: bool,
     /// See [`super::planner`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub planner: Option<u8>,

@@ -146,6 +146,32 @@ impl Rig {
         }
     }
 
+    /// Converts the state, and goes on with a new combiner.
+    pub fn change_in_place(&mut self, plan: Plan) {
+        self.flush();
+        self.plan = Arc::new(plan);
+        self.merger.change_plan(Arc::clone(&self.plan), self.now_ms);
+        let mut outputs = Outputs::default();
+        while !self.merger.is_done() {
+            gather(&mut outputs, self.merger.go_on().unwrap());
+        }
+        if let Some(on_disk) = &mut self.on_disk {
+            on_disk.check_change(self.now_ms, &outputs, &self.merger);
+        }
+        gather(&mut self.outputs, outputs);
+        self.snapshots.clear();
+        let config = CombinerConfig {
+            empty_cover_interval_ms: 0,
+            ..CombinerConfig::new(1, self.offsets.len() as i32)
+        };
+        self.combiner = Combiner::new(Arc::clone(&self.plan), config);
+        let (covers, watermark) = (self.merger.covers(), self.merger.watermark());
+        (self.combiner.set_internal_state(0, covers, watermark, [])).unwrap();
+        for source in self.offsets.keys() {
+            self.combiner.assign_source(*source, 0, 0, self.now_ms);
+        }
+    }
+
     /// The new results, each as its timestamp and its value without quotes.
     fn results(&mut self) -> Vec<String> {
         self.flush();

@@ -87,6 +87,19 @@ pub fn with_bindings_of(topic: &str, old: &str, new: &str, partitions: i32) -> O
     (keeps_state && patterns(old) == patterns(&bound)).then_some(bound)
 }
 
+/// The text of a version whose expired rows retention may delete, if no tombstone deletes them.
+/// See [`Plan::result_retention_ms`].
+pub fn with_retention(text: String) -> String {
+    let plan = parse(&text).ok().and_then(|job| Plan::compile(&job).ok());
+    let tree = plan.and_then(|plan| plan.tree);
+    let mut bindings = Bindings::of(&text);
+    let retention = tree.is_some_and(|tree| tree.undeleted_rows_ms().is_some());
+    match std::mem::replace(&mut bindings.retention, retention) == retention {
+        true => text,
+        false => bindings.apply_to(&text),
+    }
+}
+
 /// Decides anew which sources have upserts. Patterns keep their topics.
 pub fn rebind(text: &str, find: &impl Fn(&str) -> SourceTopic) -> Result<String, String> {
     rebind_by(&parse, text, find)

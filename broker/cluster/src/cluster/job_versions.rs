@@ -1,13 +1,15 @@
 //! Decides what a change of a derived topic's configs means for the versions of its job.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use streamgauge_aggregator::binding::{bind, with_bindings_of};
+use streamgauge_aggregator::binding::{bind, with_bindings_of, with_retention};
 use streamgauge_aggregator::changelog::Changelog;
 use streamgauge_aggregator::check::{
     check_handover, compile, parse, parts_for_new_version, reset_clears, text_to_store,
 };
 use streamgauge_aggregator::declaration::{Clock, Declaration, legacy, planner};
+use streamgauge_aggregator::in_place;
 use streamgauge_aggregator::parallelism::with_layout_of;
 use streamgauge_aggregator::version::{Begin, Position, Revisions, Version, Versions};
 use streamgauge_config::{AGGREGATION, AGGREGATION_RESET};
@@ -108,6 +110,13 @@ pub fn with_versions(
             .then_some(MetadataRecord::JobVersions { topic_id, versions });
         return Ok(amended.into_iter().chain([record]).collect());
     }
+    if reset.is_none() && in_place::is_changed(new) {
+        versions.change_in_place(new.clone());
+        return Ok(vec![
+            MetadataRecord::JobVersions { topic_id, versions },
+            record,
+        ]);
+    }
     if !image.may_write(Format::JobVersions) {
         return Err(format!(
             "{METADATA_VERSION} is too low for a new version of a job; raise it with kafka-features"
@@ -124,7 +133,17 @@ pub fn with_versions(
     }
     let has_run = stored.is_some() || topic.is_some_and(|it| it.aggregation_producer_id.is_some());
     if reset.is_none() && has_run {
-        check_handover(name, old, new)?;
+        check_handover(name, old, new).map_err(|refusal| {
+            let needs_level = !image.may_write(Format::ChangesInPlace)
+                && in_place::changed_text(name, old, new, partitions).is_some();
+            match needs_level {
+                true => format!(
+                    "{refusal}; to keep the state, first raise {METADATA_VERSION} to {}",
+                    Format::ChangesInPlace.level()
+                ),
+                false => refusal,
+            }
+        })?;
     }
     let earlier = versions.all().iter().map(|old| old.declaration.as_str());
     let clears_topic = reset.is_some() && has_run && reset_clears(name, earlier, new);
@@ -216,6 +235,12 @@ pub fn text_for(
     if let Some(kept) = kept.and_then(|old| with_bindings_of(name, old, &text, partitions)) {
         return Ok(kept);
     }
+    let changed = kept.filter(|_| may_change_in_place(image, name));
+    if let Some(changed) =
+        changed.and_then(|old| in_place::changed_text(name, old, &text, partitions))
+    {
+        return Ok(changed);
+    }
     let topics = Vec::from_iter(image.topics().map(|topic| topic.name.as_str()));
     let bound = bind(&text, topics.into_iter(), &|source| {
         declaration_of(image, source)
@@ -227,11 +252,24 @@ pub fn text_for(
     if let Some(old) = kept
         && parts_for_new_version(name, old, &bound, partitions).is_empty()
     {
-        return Ok(with_layout_of(old, &bound));
+        return Ok(in_place::continuing(old, &with_layout_of(old, &bound)));
     }
     let declared = parse(&bound).ok().and_then(|job| job.partitions);
     let targets = declared.unwrap_or(partitions);
+    let bound = match image.may_write(Format::RetentionClock) {
+        true => with_retention(bound),
+        false => bound,
+    };
     Ok(with_new_layout(image, &bound, targets))
+}
+
+/// True if a job has state, and no handover is under way.
+fn may_change_in_place(image: &Image, name: &str) -> bool {
+    let is_settled = |topic: &Arc<Topic>| match image.versions_of(topic.topic_id) {
+        Some(versions) => versions.all().len() == 1,
+        None => topic.aggregation_producer_id.is_some(),
+    };
+    image.may_write(Format::ChangesInPlace) && image.topic(name).is_some_and(is_settled)
 }
 
 /// [`text_for`] with the partitions that the topic has. The controller refuses a text that cannot

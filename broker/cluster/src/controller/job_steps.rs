@@ -4,22 +4,20 @@ use streamgauge_aggregator::binding;
 use streamgauge_aggregator::check::{SourceTopic, compile, parse};
 use streamgauge_aggregator::cycle::fed_by;
 use streamgauge_aggregator::parallelism::{lay_out, layout_of};
-use streamgauge_aggregator::plan::Plan;
 use streamgauge_aggregator::version::{
     Begin, Migration, Position, Revisions, Step, Version, Versions,
 };
-use streamgauge_config::{AGGREGATION, ConfigMap};
+use streamgauge_config::AGGREGATION;
 use streamgauge_replica::topics::aggregation_topic;
 use uuid::Uuid;
 
 use super::image::{Image, Topic};
+pub use super::job_cleanup::default_cleanup_policy;
 use super::levels::{Format, METADATA_VERSION};
 use super::record::MetadataRecord;
 
 /// The number of kinds of output: results, late records and dead letters.
 pub const OUTPUT_KINDS: usize = 3;
-
-const CLEANUP_POLICY: &str = "cleanup.policy";
 
 /// How many producer ids a version of a job needs.
 pub fn producer_ids(internal_partitions: i32) -> i64 {
@@ -39,32 +37,6 @@ pub(crate) fn with_new_layout(image: &Image, text: &str, partitions: i32) -> Str
             i32::try_from(image.topic(source)?.partitions.len()).ok()
         }),
         false => text.to_owned(),
-    }
-}
-
-/// Makes a topic of upserts compacted, unless its configs have a policy. Retention would delete the
-/// rows of a table that have not changed for a while. It may delete those of past windows.
-/// The policy that a job has got in this way, by its configs `before`, goes with its query.
-pub fn default_cleanup_policy(before: Option<&ConfigMap>, configs: &mut ConfigMap) {
-    let implied = |configs: &ConfigMap| {
-        let job = parse(configs.get(AGGREGATION)?).ok()?;
-        match Plan::compile(&job).ok()? {
-            _ if job.configs.contains_key(CLEANUP_POLICY) => None,
-            plan if plan.maintains_table() => Some("compact".to_owned()),
-            plan => plan.writes_upserts().then(|| "compact,delete".to_owned()),
-        }
-    };
-    let is_declared =
-        |text: &String| parse(text).is_ok_and(|it| it.configs.contains_key(CLEANUP_POLICY));
-    let was_implied = before.is_some_and(|before| {
-        let policy = before.get(CLEANUP_POLICY);
-        policy == configs.get(CLEANUP_POLICY) && policy == implied(before).as_ref()
-    });
-    if was_implied && !configs.get(AGGREGATION).is_some_and(is_declared) {
-        configs.remove(CLEANUP_POLICY);
-    }
-    if let Some(policy) = implied(configs) {
-        configs.entry(CLEANUP_POLICY.to_owned()).or_insert(policy);
     }
 }
 

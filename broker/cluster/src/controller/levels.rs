@@ -87,6 +87,8 @@ pub enum Format {
     StateRuns,
     /// The parallelism of a job's version, and the exchanges between its stages.
     Stages,
+    /// Fences at which a job converts its state for another declaration.
+    ChangesInPlace,
 }
 
 impl Format {
@@ -114,6 +116,7 @@ impl Format {
             | Self::StateRuns
             | Self::RetentionClock
             | Self::Stages
+            | Self::ChangesInPlace
             | Self::Planner => 32,
         }
     }

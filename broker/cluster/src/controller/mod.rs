@@ -15,6 +15,7 @@ pub mod command;
 pub mod decide;
 pub mod gaps;
 pub mod image;
+mod job_cleanup;
 pub mod job_gaps;
 pub mod job_steps;
 mod legacy_jobs;

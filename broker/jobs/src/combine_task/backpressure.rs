@@ -21,9 +21,18 @@ impl CombineTask {
         all.map(|(log, it)| Cursor::new(it.applied.load(Ordering::Acquire), log.high_watermark()))
     }
 
+    /// See [`crate::status::progress::MergeProgress::examined_to`].
+    fn examined_to(&self, partition: i32) -> Option<i64> {
+        let status = &self.status;
+        status.update(|job| job.merges.get(&partition)?.progress.examined_to)
+    }
+
     pub(super) fn is_merge_behind(&self) -> bool {
-        let lags = self.merge_cursors();
-        let lag = lags.map(|it| it.end.saturating_sub(it.position)).max();
+        let lags = self.merge_cursors().zip(0..).map(|(cursor, partition)| {
+            let examined = self.examined_to(partition).unwrap_or(0);
+            cursor.end.saturating_sub(cursor.position.max(examined))
+        });
+        let lag = lags.max();
         let holds_rows = || {
             self.status.update(|status| {
                 let mut merges = status.merges.values();

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use streamgauge_aggregator::flow::source_id;
+use streamgauge_aggregator::in_place::is_changed;
 use streamgauge_aggregator::plan::Plan;
 use streamgauge_aggregator::version::{Duty, Gate};
 use streamgauge_process::{clock, logging};
@@ -194,6 +195,7 @@ async fn start(
         ),
         next_result_ms: spec.version.end.as_ref().map(|cut| cut.first_result_ms),
         is_last: spec.duty == Duty::End,
+        declaration: Some(spec.version.declaration.clone()).filter(|it| is_changed(it)),
     };
     if fence.epoch > 0 {
         let batch = fence.to_batch((config.clock)())?;

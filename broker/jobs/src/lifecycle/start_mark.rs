@@ -8,6 +8,7 @@ use streamgauge_aggregator::change::{Change, check_change};
 use streamgauge_aggregator::check::{SourceTopic, compile_over, compile_skipping_rules};
 use streamgauge_aggregator::declaration::Start;
 use streamgauge_aggregator::flow::split_source;
+use streamgauge_aggregator::in_place::is_changed;
 use streamgauge_aggregator::levels::Levels;
 use streamgauge_aggregator::plan::{EventTime, Plan};
 use streamgauge_aggregator::version::{Begin, Offsets, Position, flow_reach_ms};
@@ -203,7 +204,14 @@ fn continued(spec: &JobSpec, plan: &Plan, mark: &StartMark) -> Result<StartMark,
         return Err(JobError::Stale);
     }
     check_kind_of_source(spec, plan, mark)?;
-    check_declaration(spec, plan, mark)?;
+    // After a change in place, the mark has the declaration of the batches before the first fence.
+    let declaration = match is_changed(&spec.version.declaration) {
+        true => mark.declaration.clone(),
+        false => {
+            check_declaration(spec, plan, mark)?;
+            spec.version.declaration.clone()
+        }
+    };
     if mark.joined.len() >= spec.inputs.len() {
         let reason = "the metadata here lacks a source topic that the job has discovered";
         return Err(JobError::Retry(reason.to_owned()));
@@ -224,7 +232,7 @@ fn continued(spec: &JobSpec, plan: &Plan, mark: &StartMark) -> Result<StartMark,
         }
     }
     Ok(StartMark {
-        declaration: spec.version.declaration.clone(),
+        declaration,
         source_declaration: spec.source_declaration.clone(),
         allowed_lateness_ms: spec.allowed_lateness_ms,
         levels: Levels::KNOWN,

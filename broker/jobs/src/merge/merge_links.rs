@@ -157,6 +157,7 @@ impl MergeSetup {
             internal_partitions: spec.internal.partitions,
             source_partitions: spec.inputs.iter().map(|input| input.topic.partitions).sum(),
             start: Arc::new(self.start.clone()),
+            version: spec.version.clone(),
             log: logs.internal,
             output_logs: logs.outputs,
             result_schema: schema.map(|(id, avro)| ResultSchema { id, avro }),

@@ -186,6 +186,11 @@ pub struct Fence {
     pub next_result_ms: Option<i64>,
     /// True if the version ends here.
     pub is_last: bool,
+    /// Set once the version has been [changed in place](streamgauge_aggregator::in_place): the
+    /// declaration of the batches from here on. Until then, it is that of the start mark.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(with = "if_any_as_stored")]
+    pub declaration: Option<String>,
 }
 
 impl Fence {

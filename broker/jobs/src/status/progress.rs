@@ -85,6 +85,10 @@ pub struct MergeProgress {
     pub source_position: u64,
     /// The size of the rows that wait for the slower tasks of earlier stages.
     pub exchange_bytes: usize,
+    /// While the task waits for its keys to expire: the internal offset from which backpressure
+    /// counts. Only later batches can bring the watermark that it waits for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub examined_to: Option<i64>,
 }
 
 impl MergeProgress {
@@ -100,6 +104,7 @@ impl MergeProgress {
             stage: 0,
             source_position: merger.source_position(),
             exchange_bytes: merger.exchange_bytes(),
+            examined_to: None,
         }
     }
 }

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use streamgauge_aggregator::binding::discover;
 use streamgauge_aggregator::check::{SourceTopic, compile, parse, reset_clears};
+use streamgauge_aggregator::in_place::changed_text;
 use streamgauge_aggregator::version::{Begin, Migration, Step, Version, Versions};
 use streamgauge_cluster::controller::job_gaps::{JobGapChange, JobGaps};
 use streamgauge_protocol::batch::validate::with_timestamps;
@@ -606,6 +607,18 @@ impl MemoryCluster {
     pub fn alter(&self, name: &str, declaration: &str) {
         if let Some(topic) = self.lock().get_mut(name) {
             topic.declaration = Some(declaration.to_owned());
+        }
+        self.changed();
+    }
+
+    /// Changes the only version of a job in place.
+    pub fn change_in_place(&self, name: &str, declaration: &str) {
+        if let Some(topic) = self.lock().get_mut(name) {
+            let (mut versions, partitions) = (topic.versions().unwrap(), topic.logs.len() as i32);
+            let old = &versions.front().declaration;
+            let text = changed_text(name, old, declaration, partitions).unwrap();
+            versions.change_in_place(text.clone());
+            (topic.versions, topic.declaration) = (Some(versions), Some(text));
         }
         self.changed();
     }

@@ -249,3 +249,128 @@ fn a_table_that_reaches_a_limit_in_its_backlog_has_written_its_rows() {
         });
     }
 }
+
+/// Jobs whose state expires after ten seconds. Each writes a record for every new `id`.
+const EXPIRING: [&str; 5] = [
+    "group_by: [id]\naggregate: { n: count(*) }\nforget_after: 10s",
+    "distinct: { by: [id], within: 10s }\nselect: [id, v]",
+    "select: [id, v]\ntop: { n: 1, by: v, per: [id] }\nforget_after: 10s",
+    "join: [{ topic: in, as: b, on: a.id = b.id, within: unbounded }]\nselect: [a.id]\n\
+     forget_after: 10s",
+    "sql: SELECT id, COUNT(*) OVER (PARTITION BY id ORDER BY _timestamp) AS n FROM `in`\n\
+     forget_after: 10s",
+];
+
+fn send_ids(cluster: &MemoryCluster, time_ms: i64, ids: std::ops::Range<i64>) {
+    send(cluster, time_ms, ids.map(|id| json!({ "id": id, "v": id })));
+}
+
+/// The number of ids that have had a result.
+fn ids_written(cluster: &MemoryCluster) -> usize {
+    let records = cluster.partition("out", 0).records().into_iter();
+    let values = records.filter_map(|it| serde_json::from_slice::<Value>(&it.value?).ok());
+    std::collections::BTreeSet::from_iter(values.map(|it| it["id"].as_i64())).len()
+}
+
+#[test]
+fn a_job_recovers_from_a_burst_once_its_keys_have_expired() {
+    for (query, limit) in EXPIRING.iter().flat_map(|it| (0..5).map(move |n| (it, n))) {
+        let from = match query.starts_with("sql") {
+            true => "",
+            false => "from: { topic: in, as: a }\n",
+        };
+        let limits = match limit {
+            0 => "limits: { groups_per_partition: 100 }",
+            1 => "limits: { state_per_partition: 20KB }",
+            _ => "",
+        };
+        let mut world = world(&format!("{from}{query}\n{limits}"));
+        match limit {
+            2 => world.cluster.set_state_bytes_max(20_000),
+            3 => world.cluster.set_memory_bytes_max(20_000),
+            4 => {
+                world.cluster.allow_runs(Some(0));
+                world.cluster.set_disk(10_000, usize::MAX);
+            }
+            _ => {}
+        }
+        world.live(|cluster, _| async move {
+            for batch in 0..4 {
+                send_ids(&cluster, batch, batch * 400..(batch + 1) * 400);
+                settle().await;
+            }
+        });
+        world.live(|cluster, statuses| async move {
+            let job = || statuses.job("out").unwrap_or_default();
+            settle().await;
+            // At level 32, the broker's limits move state to disk instead.
+            let waits = job().state == JobState::Waiting && ids_written(&cluster) < 1_600;
+            assert!(waits || limit >= 2, "{query}: {:?}", job());
+            // One record follows, and then the stream is quiet.
+            send_ids(&cluster, 20_000, 1_600..1_601);
+            wait_until(|| ids_written(&cluster) >= 1_600, &statuses).await;
+            settle().await;
+            assert_eq!(job().state, JobState::Running, "{query}");
+            assert!(job().merges[&0].groups <= 2, "{query}: {:?}", job());
+        });
+    }
+}
+
+#[test]
+fn a_job_whose_usual_keys_exceed_its_limit_waits_until_they_are_fewer() {
+    for query in &EXPIRING[..2] {
+        let limits = "limits: { groups_per_partition: 50 }";
+        let mut world = world(&format!("from: {{ topic: in }}\n{query}\n{limits}"));
+        world.live(|cluster, statuses| async move {
+            let job = || statuses.job("out").unwrap_or_default();
+            for second in 0..40 {
+                send_ids(&cluster, second * 1_000, second * 20..(second + 1) * 20);
+                settle().await;
+            }
+            assert_eq!(job().state, JobState::Waiting, "{query}");
+            assert_eq!(job().merges[&0].groups, 60, "{query}");
+            // Many rows of few keys are no obstacle.
+            for second in 40..55 {
+                let rows = (0..200).map(|v| json!({ "id": v % 5, "v": second * 200 + v }));
+                send(&cluster, second * 1_000, rows);
+                settle().await;
+            }
+            assert_eq!(job().state, JobState::Running, "{query}");
+            assert_eq!(ids_written(&cluster), 800, "{query}");
+        });
+    }
+}
+
+#[test]
+fn backpressure_does_not_keep_the_watermark_from_a_job_that_waits_for_it() {
+    let limits = "limits: { groups_per_partition: 10 }";
+    let query = EXPIRING[1].replace("10s", "10m");
+    let mut world = world(&format!("from: {{ topic: in }}\n{query}\n{limits}"));
+    world.live(|cluster, statuses| async move {
+        send_ids(&cluster, 0, 0..20);
+        // Each flush takes two internal offsets.
+        for time_ms in 1..5_000 {
+            tokio::time::sleep(Duration::from_millis(60)).await;
+            send_ids(&cluster, time_ms, 20..21);
+        }
+        let lag = statuses.job("out").unwrap().merges[&0].lag;
+        assert!(lag > 9_000, "{lag}");
+        send_ids(&cluster, 1_200_000, 21..22);
+        wait_until(|| ids_written(&cluster) == 22, &statuses).await;
+    });
+}
+
+#[test]
+fn the_clock_ends_a_burst_on_a_quiet_stream_if_it_is_the_time_of_the_job() {
+    let (query, limits) = (EXPIRING[0], "limits: { groups_per_partition: 100 }");
+    let job = format!("from: {{ topic: in }}\ntime: processing\n{query}\n{limits}");
+    world(&job).live(|cluster, statuses| async move {
+        for batch in 0..3 {
+            send_ids(&cluster, 0, batch * 400..(batch + 1) * 400);
+            settle().await;
+        }
+        assert_eq!(statuses.job("out").unwrap().state, JobState::Waiting);
+        tokio::time::sleep(Duration::from_secs(15)).await;
+        assert_eq!(ids_written(&cluster), 1_200);
+    });
+}

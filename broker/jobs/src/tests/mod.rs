@@ -6,6 +6,7 @@ mod alerts;
 mod brokers;
 mod flows;
 mod history;
+mod in_place;
 mod limits;
 mod lookups;
 mod memory_brokers;

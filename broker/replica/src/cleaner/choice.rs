@@ -67,6 +67,10 @@ pub fn dirtiest(
 }
 
 fn is_due(config: &TopicConfig, dirt: &Dirt, partition: &PartitionHandle, now_ms: i64) -> bool {
+    let reader = partition.view().reader();
+    if reader.has_expired_deletions(config.delete_retention_ms, now_ms) {
+        return true;
+    }
     if dirt.dirty_bytes == 0 {
         return false;
     }

@@ -19,6 +19,7 @@
 //!
 //! [`StampedBatch::gap`]: streamgauge_protocol::batch::StampedBatch::gap
 
+mod deletions;
 mod keys;
 mod rewrite;
 mod rules;
@@ -43,6 +44,7 @@ use crate::ids::RaftIndex;
 use crate::producer_state::LastBatch;
 use crate::segment::Segment;
 
+pub(super) use deletions::Deletions;
 use keys::Keys;
 use rewrite::Rewrite;
 use rules::Rules;
@@ -185,7 +187,7 @@ impl Files {
 }
 
 impl Log {
-    /// Begins to compact the log; `None` if nothing in it has become compactable.
+    /// Begins to compact the log; `None` if nothing in it has become compactable or has expired.
     pub fn begin_compaction(
         &self,
         settings: &CompactionSettings,
@@ -203,14 +205,19 @@ impl Log {
         {
             segments.pop();
         }
-        let dirty_from = reader.compacted_to();
+        let compacted_to = reader.compacted_to();
         let (Some(first), Some(last)) = (segments.first(), segments.last()) else {
             return Ok(None);
         };
         let (start, end) = (first.base_offset(), last.next_offset());
-        if end <= dirty_from {
+        let dirty_from = if end > compacted_to {
+            compacted_to
+        } else if reader.has_expired_deletions(settings.delete_retention_ms, bounds.now_ms) {
+            // The last segment is read again, since the rules must know the last batch.
+            last.base_offset()
+        } else {
             return Ok(None);
-        }
+        };
         let records = u64::try_from(end - dirty_from.max(start)).unwrap_or(0);
         let keys = Keys::new(records, settings.key_bytes_max, settings.load_factor);
         let first_dirty = segments.partition_point(|segment| segment.next_offset() <= dirty_from);
@@ -237,7 +244,10 @@ impl Log {
                 offset_limit: bounds.offset_limit,
             },
             rules: Rules::new(keys, dirty_from.max(start), settings, bounds),
-            outcome: Outcome::default(),
+            outcome: Outcome {
+                compacted_to,
+                ..Outcome::default()
+            },
         }))
     }
 }
@@ -355,7 +365,8 @@ impl Compaction {
     fn rewrite(&mut self, rewrite: Option<Box<Rewrite>>) -> Result<Step, StorageError> {
         let Some(mut rewrite) = rewrite else {
             if self.segments.is_empty() {
-                self.outcome.compacted_to = self.rules.known_to;
+                *self.shared.deletions() = self.rules.deletions();
+                self.outcome.compacted_to = self.outcome.compacted_to.max(self.rules.known_to);
                 self.outcome.key_utilization = self.rules.keys.utilization();
                 return Ok(Step::Done(self.outcome));
             }

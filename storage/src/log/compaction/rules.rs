@@ -18,6 +18,7 @@
 //!
 //! [`Bounds::deletions_to`]: super::Bounds::deletions_to
 
+use std::cell::Cell;
 use std::collections::HashMap;
 
 use bytes::Bytes;
@@ -29,9 +30,12 @@ use streamgauge_protocol::batch::{
 use streamgauge_protocol::memory::Wait;
 
 use super::keys::Keys;
-use super::{Bounds, CompactionSettings};
+use super::{Bounds, CompactionSettings, Deletions};
 use crate::aborted::AbortedTransaction;
 use crate::producer_state::LastBatch;
+
+/// The least time before expired deletions that another replica still needs are tried again.
+const RETRY_MS_MIN: i64 = 10_000;
 
 /// What becomes of an entry that never had records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -79,6 +83,8 @@ pub struct Rules {
     last_batch: Option<FrameId>,
     /// Whether a whole batch has been noted.
     has_keys: bool,
+    /// The latest delete horizon of the deletions that have stayed.
+    last_horizon_ms: Cell<Option<i64>>,
 }
 
 impl Rules {
@@ -96,7 +102,24 @@ impl Rules {
             last_time: None,
             last_batch: None,
             has_keys: false,
+            last_horizon_ms: Cell::new(None),
         }
+    }
+
+    /// The deletions that have stayed in the frames judged so far.
+    pub(super) fn deletions(&self) -> Deletions {
+        let last_ms = self.last_horizon_ms.get();
+        last_ms.map_or(Deletions::None, Deletions::ExpireAt)
+    }
+
+    fn note_deletion(&self, header: &BatchHeader) {
+        let horizon_ms = match header.has_delete_horizon() {
+            false => self.horizon_ms(),
+            true if header.base_timestamp > self.now_ms => header.base_timestamp,
+            true => (self.horizon_ms()).max(self.now_ms.saturating_add(RETRY_MS_MIN)),
+        };
+        self.last_horizon_ms
+            .set(self.last_horizon_ms.get().max(Some(horizon_ms)));
     }
 
     /// Takes the aborted transactions of the log, in the order of their markers.
@@ -255,6 +278,9 @@ impl Rules {
                 true => Ok(Left::Part(emptied(header)?)),
                 false => Ok(Left::Nothing),
             };
+        }
+        if has_deletion {
+            self.note_deletion(header);
         }
         let needs_horizon = has_deletion && !header.has_delete_horizon();
         if !needs_horizon && !is_kept.contains(&false) {

@@ -468,6 +468,37 @@ fn deletions_stay_until_readers_had_time_to_see_them() {
 }
 
 #[test]
+fn expired_deletions_leave_a_log_that_gets_no_more_records() {
+    for is_reopened in [false, true] {
+        let mut world = World::new();
+        (0..5).for_each(|key| world.put_one(key, false));
+        (0..60).for_each(|_| world.put_one(9, true));
+        world.compact();
+        let (before, compacted_to) = (world.records_left(), world.log.compacted_to());
+        if is_reopened {
+            world.reopen();
+        }
+        let is_due = |world: &World| {
+            let reader = world.log.reader();
+            reader.has_expired_deletions(RETENTION_MS, world.now_ms)
+        };
+        assert!(!is_due(&world));
+        world.now_ms += RETENTION_MS;
+        assert!(is_due(&world));
+        // Another replica has not compacted them yet.
+        world.compact_to(0);
+        assert!(!is_due(&world) && world.records_left() == before);
+        world.now_ms += 10 * RETENTION_MS;
+        world.compact();
+        assert_eq!(world.records_left(), before - 5);
+        assert_eq!(world.log.compacted_to(), compacted_to);
+        world.now_ms += 100 * RETENTION_MS;
+        assert!(!is_due(&world));
+        world.check();
+    }
+}
+
+#[test]
 fn records_of_aborted_transactions_go_first_and_their_markers_later() {
     let mut world = World::new();
     world.put(Some(1), &[(1, true), (2, true)], Compression::None);

@@ -35,7 +35,7 @@ pub fn is_exchange_record(value: &[u8]) -> bool {
     value.first() == Some(&RECORD)
 }
 
-pub(super) struct Record<'a> {
+pub struct Record<'a> {
     pub sender: i32,
     pub first: u64,
     /// That of the sender's last barrier, up to the end of this record.
@@ -104,7 +104,7 @@ impl<'a> Record<'a> {
 }
 
 /// The encoded items in a record or a queue. Stop at the first error.
-pub(super) fn items(bytes: &[u8]) -> impl Iterator<Item = Result<&[u8], CodecError>> {
+pub fn items(bytes: &[u8]) -> impl Iterator<Item = Result<&[u8], CodecError>> {
     let mut reader = Reader::new("exchange record", bytes);
     std::iter::from_fn(move || (!reader.is_empty()).then(|| reader.bytes()))
 }
@@ -151,7 +151,7 @@ impl<'a> Item<'a> {
     }
 
     #[inline]
-    pub(super) fn decode(item: &'a [u8]) -> Result<Item<'a>, CodecError> {
+    pub fn decode(item: &'a [u8]) -> Result<Item<'a>, CodecError> {
         let mut reader = Reader::new("exchanged item", item);
         Ok(match reader.byte()? {
             ROW => Item::Row(Row {
@@ -218,7 +218,7 @@ impl Barrier {
         out.push(flags.iter().fold(0, |all, it| all << 1 | u8::from(*it)));
     }
 
-    pub(super) fn decode(reader: &mut Reader<'_>) -> Result<Barrier, CodecError> {
+    pub fn decode(reader: &mut Reader<'_>) -> Result<Barrier, CodecError> {
         let (position, watermark) = (reader.unsigned()?, reader.signed()?);
         let (over_at, first_time, flags) = (reader.signed()?, reader.signed()?, reader.byte()?);
         if flags >= 16 {

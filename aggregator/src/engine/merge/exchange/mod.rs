@@ -27,8 +27,7 @@ use crate::windowing::partial::{
     Cover, Event, Partial, RowBytes, Straggler, decode_partial, encode_late_candidate,
 };
 pub use format::is_exchange_record;
-pub(super) use format::{Barrier, Item, Row};
-use format::{Record, items};
+pub(super) use format::{Barrier, Item, Record, Row, items};
 use inbox::{Inbox, Round};
 pub use outbox::ExchangeBatch;
 pub(super) use outbox::Outbox;

@@ -30,6 +30,8 @@ const WINDOW_BYTES: usize = 16;
 pub(super) struct AggregateStage {
     aggregate: Arc<Aggregate>,
     groups: Store<Group>,
+    /// The least [`Group::since`] of a new group.
+    expired_to: i64,
     /// True while expiry has paused. It must end before any group is reported.
     is_expiring: bool,
     /// Memory that is reused from row to row.
@@ -59,6 +61,7 @@ impl AggregateStage {
         AggregateStage {
             aggregate: Arc::clone(aggregate),
             groups: Store::default(),
+            expired_to: i64::MIN,
             is_expiring: false,
             key: Vec::new(),
             group_key: String::new(),
@@ -92,7 +95,10 @@ impl AggregateStage {
         let is_taken = self.groups.update(&self.key, |group| {
             if group.timers().is_none() {
                 group.latest = i64::MIN;
-                group.since = time_to_live_ms.map_or(i64::MIN, |ttl| closed_at.saturating_sub(ttl));
+                group.since = match window {
+                    None => since(time_to_live_ms, closed_at, self.expired_to),
+                    Some(_) => i64::MIN,
+                };
             }
             if aggregate.takes_retractions && head.time() <= group.since {
                 return false;
@@ -179,6 +185,13 @@ impl AggregateStage {
             });
         });
     }
+}
+
+/// See [`Group::since`].
+fn since(ttl_ms: Option<i64>, closed_at: i64, expired_to: i64) -> i64 {
+    ttl_ms.map_or(expired_to, |ttl| {
+        closed_at.saturating_sub(ttl).max(expired_to)
+    })
 }
 
 fn split_window(key: &[u8]) -> (&[u8], Option<Window>) {
@@ -286,7 +299,7 @@ impl Stage for AggregateStage {
         self.groups.update(&[], |group| {
             // No retraction takes this row back, so the group outlives its real rows.
             (group.rows, group.latest) = (1, time);
-            group.since = ttl.map_or(i64::MIN, |ttl| closed_at.saturating_sub(ttl));
+            group.since = since(ttl, closed_at, self.expired_to);
             match aggregate.takes_retractions {
                 true => group
                     .retractables
@@ -333,6 +346,10 @@ impl Stage for AggregateStage {
                 columns.try_for_each(|it| it.expression.look(&row.row, |it| it.encode(key)).ok())
             });
         }
+    }
+
+    fn set_expired_to(&mut self, time: i64) {
+        self.expired_to = time;
     }
 
     fn firing(&self) -> Firing {

@@ -12,6 +12,7 @@ mod aggregate;
 mod broadcast;
 mod change_table;
 mod changes;
+mod converter;
 mod first_seen;
 mod join;
 mod latest;
@@ -53,6 +54,7 @@ use crate::windowing::watermark::{END_OF_TIME, WATERMARK_MIN};
 use crate::windowing::window::Window;
 use change_table::ChangeTable;
 use changes::{Changes, Head};
+pub(super) use converter::{Converter, Times};
 pub(super) use revised::LatestOperator;
 
 /// The most rows that a node takes in one step, and the most times that it fires.
@@ -88,6 +90,8 @@ pub(super) struct TreeOperator {
     is_backlog: bool,
     /// The `late_at` of the last complete report.
     late_at: i64,
+    /// Set once a TTL has been lengthened: the shorter one may have dropped rows up to this time.
+    expired_to: Option<i64>,
     /// The first item of the snapshot that is being written.
     head: Option<Vec<u8>>,
     /// If a step has [paused](Context::is_paused): how often its node had fired.
@@ -150,6 +154,9 @@ trait Stage: Debug + Send {
     /// Gives an aggregation without groups its row, unless it has one. SQL has that row even if the
     /// aggregation has no input.
     fn open_total(&mut self, _time: i64, _closed_at: i64) {}
+
+    /// See [`TreeOperator::expired_to`].
+    fn set_expired_to(&mut self, _time: i64) {}
 
     /// Emits a little of what is due. Returns false, after it has dropped what has expired, if
     /// nothing is left.
@@ -262,7 +269,7 @@ impl TreeOperator {
                         None => Box::new(aggregate::AggregateStage::new(it)),
                     }
                 }
-                Kind::Rank(rank) => Box::new(rank::RankStage::new(rank)),
+                Kind::Rank(rank) => Box::new(rank::RankStage::new(rank, tree.rewrite_ms)),
                 Kind::FirstSeen(it) => Box::new(first_seen::FirstSeenStage::new(it)),
                 Kind::Sort(keys) => Box::new(sort::SortStage::new(keys)),
                 Kind::Over(over) => Box::new(over::OverStage::new(over)),
@@ -275,10 +282,10 @@ impl TreeOperator {
                     None => Box::new(join::JoinStage::new(node, join)),
                 },
                 Kind::Match(found) => Box::new(matches::MatchStage::new(found)),
-                Kind::Sink { .. } if gather.is_some_and(|it| it.reorders_upserts) => {
-                    Box::new(upsert_order::OrderedSink::new(tree.retracted_within_ms()))
-                }
-                Kind::Sink { updates } => Box::new(sink::Sink::new(*updates)),
+                Kind::Sink { .. } if gather.is_some_and(|it| it.reorders_upserts) => Box::new(
+                    upsert_order::OrderedSink::new(tree.retracted_within_ms(), tree.rewrite_ms),
+                ),
+                Kind::Sink { updates } => Box::new(sink::Sink::new(*updates, tree.rewrite_ms)),
             }
         };
         let having = tree.last_aggregation();
@@ -296,6 +303,7 @@ impl TreeOperator {
             is_paced,
             is_backlog: false,
             late_at: WATERMARK_MIN,
+            expired_to: None,
             head: None,
             paused: None,
             backing: None,
@@ -519,6 +527,11 @@ impl<'c> Context<'c> {
 /// See [`Clock::has_ended`].
 fn has_ended(late_at: i64) -> bool {
     late_at > END_OF_TIME / 2
+}
+
+/// True if `later` is in a later period than `time`; see [`Tree::rewrite_ms`].
+fn is_rewrite_due(rewrite_ms: Option<i64>, time: i64, later: i64) -> bool {
+    rewrite_ms.is_some_and(|ms| time.checked_div_euclid(ms) < later.checked_div_euclid(ms))
 }
 
 /// The window of a single millisecond.

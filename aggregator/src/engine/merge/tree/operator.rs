@@ -22,7 +22,12 @@ use crate::windowing::partial::{Event, RowBytes, SourceRecord};
 use crate::windowing::window::Window;
 
 /// The item with the state that belongs to no node.
-const HEAD: u8 = 255;
+pub(super) const HEAD: u8 = 255;
+/// The item with [`TreeOperator::expired_to`], if that is set.
+pub(super) const EXPIRED_TO: u8 = 254;
+
+/// The usual memory of a row in a queue.
+const QUEUED_ROW_BYTES: usize = 256;
 
 impl TreeOperator {
     fn states(&self) -> impl Iterator<Item = State<'_>> {
@@ -397,6 +402,25 @@ impl Operator for TreeOperator {
         size
     }
 
+    fn expiring_keys(&self) -> Option<(usize, i64)> {
+        let all = self.tree.nodes.iter().zip(&self.stages);
+        let expiring = all.filter_map(|(node, stage)| {
+            let State::Store(store) = stage.state() else {
+                return None;
+            };
+            let (keys, ttl_ms) = match node.kind {
+                // Rows that wait for the watermark are the keys of the operator above.
+                Kind::Sort(_) => (
+                    store.size().bytes / QUEUED_ROW_BYTES,
+                    self.tree.times_to_live_ms().max()?,
+                ),
+                _ => (store.size().groups, node.kind.time_to_live_ms()?),
+            };
+            Some((keys, ttl_ms.saturating_add(node.delay_ms)))
+        });
+        expiring.max()
+    }
+
     fn reserved_bytes(&self) -> usize {
         let bytes = self.states().map(|state| match state {
             State::None => 0,
@@ -441,8 +465,11 @@ impl Operator for TreeOperator {
     fn save(&mut self, out: &mut Vec<u8>, bytes: usize) {
         if let Some(head) = self.head.take() {
             put_item(out, HEAD, &head);
+            if let Some(time) = self.expired_to {
+                put_item(out, EXPIRED_TO, &time.to_le_bytes());
+            }
         }
-        for (owner, (_, mut state)) in (0..HEAD).zip(self.states_mut()) {
+        for (owner, (_, mut state)) in (0..EXPIRED_TO).zip(self.states_mut()) {
             while out.len() < bytes {
                 let mut items = Vec::new();
                 match &mut state {
@@ -469,6 +496,14 @@ impl Operator for TreeOperator {
             return reader.finish();
         }
         let item = reader.exact(reader.remaining())?;
+        if let (EXPIRED_TO, Ok(time)) = (owner, item.try_into().map(i64::from_le_bytes)) {
+            let time = self.expired_to.map_or(time, |known| known.max(time));
+            self.expired_to = Some(time);
+            self.stages
+                .iter_mut()
+                .for_each(|it| it.set_expired_to(time));
+            return Ok(());
+        }
         match self.states_mut().nth(owner.into()) {
             Some((node, StateMut::Store(store))) => store.restore(&node.functions, item),
             Some((_, StateMut::Operator(operator))) => operator.restore(item),

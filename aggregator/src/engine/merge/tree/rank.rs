@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::changes::{Changes, Head};
 use super::order::Ordered;
-use super::{Context, Functions, Stage, prefetch, state_in};
+use super::{Context, Functions, Stage, is_rewrite_due, prefetch, state_in};
 use crate::compiled::tree::{Loaded, Node, Output, Rank};
 use crate::engine::merge::store::{AnyStore, Cell, Store, Timers};
 use crate::query::logical::{Firing, RankFunction};
@@ -17,6 +17,8 @@ use crate::types::value::Value;
 #[derive(Debug)]
 pub(super) struct RankStage {
     rank: Arc<Rank>,
+    /// See [`crate::compiled::tree::Tree::rewrite_ms`].
+    rewrite_ms: Option<i64>,
     partitions: Store<Partition>,
     key: Vec<u8>,
 }
@@ -36,9 +38,10 @@ struct Partition {
 }
 
 impl RankStage {
-    pub fn new(rank: &Arc<Rank>) -> RankStage {
+    pub fn new(rank: &Arc<Rank>, rewrite_ms: Option<i64>) -> RankStage {
         RankStage {
             rank: Arc::clone(rank),
+            rewrite_ms,
             partitions: Store::default(),
             key: Vec::new(),
         }
@@ -82,6 +85,13 @@ impl Stage for RankStage {
                 match head.is_retraction() {
                     true => partition.remove(&ordered),
                     false => partition.insert(rank, ordered),
+                }
+            }
+            if is_rewrite_due(self.rewrite_ms.and(time_to_live_ms), partition.latest, time) {
+                for (row, place) in &partition.shown {
+                    let retraction = Head::retraction(row.position, time);
+                    put(retraction, row, *place, context.out);
+                    put(Head::insert(row.position), row, *place, context.out);
                 }
             }
             partition.latest = partition.latest.max(time);

@@ -66,7 +66,7 @@ impl Sender {
                 Work::Partials(Box::new(grouping), folds.collect())
             }
             (Kind::Rank(it), Local::Rank, Some(_)) => {
-                let local = Box::new(RankStage::new(it));
+                let local = Box::new(RankStage::new(it, None));
                 Work::Rank(Arc::clone(it), local, Changes::default())
             }
             (Kind::Rank(it), Local::Contenders, Some(_)) => {

@@ -5,7 +5,7 @@ use foldhash::fast::RandomState;
 use indexmap::IndexMap;
 
 use super::changes::Head;
-use super::{Context, Stage};
+use super::{Context, Stage, is_rewrite_due};
 use crate::compiled::flow::Written;
 use crate::compiled::tree::Loaded;
 use crate::engine::merge::operator::Reporter;
@@ -18,6 +18,8 @@ const PENDING_BYTES_MAX: usize = 4 << 20;
 #[derive(Debug)]
 pub(super) struct Sink {
     updates: bool,
+    /// See [`crate::compiled::tree::Tree::rewrite_ms`].
+    rewrite_ms: Option<i64>,
     /// By key.
     pending: IndexMap<Vec<u8>, Pending, RandomState>,
     bytes: usize,
@@ -29,12 +31,15 @@ struct Pending {
     before: Option<Vec<u8>>,
     value: Option<Vec<u8>>,
     position: Position,
+    /// True if the value is written even if the topic has it.
+    is_rewritten: bool,
 }
 
 impl Sink {
-    pub fn new(updates: bool) -> Sink {
+    pub fn new(updates: bool, rewrite_ms: Option<i64>) -> Sink {
         Sink {
             updates,
+            rewrite_ms,
             pending: IndexMap::default(),
             bytes: 0,
         }
@@ -48,11 +53,12 @@ impl Sink {
                 before,
                 value,
                 position,
+                is_rewritten,
             },
         ) in self.pending.drain(..)
         {
             match value {
-                value if value == before => {}
+                value if value == before && !(is_rewritten && value.is_some()) => {}
                 Some(value) => write(Some(key), value, position, reporter),
                 None => reporter.write_tombstone(&key, position.event_time),
             }
@@ -83,7 +89,9 @@ impl Stage for Sink {
             before: head.is_retraction().then(|| value.clone()),
             value: None,
             position,
+            is_rewritten: false,
         });
+        pending.is_rewritten |= is_rewrite_due(self.rewrite_ms, head.time(), position.event_time);
         if !head.is_retraction() {
             (pending.value, pending.position) = (Some(value), position);
         } else if pending.value.as_ref().is_none_or(|newer| *newer == value) {

@@ -26,9 +26,9 @@ struct Rows {
 }
 
 impl OrderedSink {
-    pub fn new(kept_ms: Option<i64>) -> OrderedSink {
+    pub fn new(kept_ms: Option<i64>, rewrite_ms: Option<i64>) -> OrderedSink {
         OrderedSink {
-            sink: Sink::new(true),
+            sink: Sink::new(true, rewrite_ms),
             keys: Store::default(),
             kept_ms,
         }

@@ -1,6 +1,5 @@
 //! Applies the batches of the internal partition, and pauses while the state is full.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -12,7 +11,7 @@ use streamgauge_aggregator::plan::Plan;
 use streamgauge_process::logging;
 use streamgauge_protocol::batch::{BatchHeader, BatchIter};
 
-use super::{Pause, Running};
+use super::Running;
 use crate::error::JobError;
 use crate::partitions::log::JobLog;
 use crate::state::internal::{Entry, Fence, classify};
@@ -78,6 +77,13 @@ impl Running {
                 (self.checkpoints).note_read(meta, is_live, (self.task.clock)());
             }
             if let Entry::Fence(fence) = &entry {
+                if self.may_convert_at(fence) {
+                    if self.checkpoints.is_writing() {
+                        return Ok(false);
+                    }
+                    self.take_plan(fence, header.max_timestamp)?;
+                    self.checkpoints.note_applied(batch.len());
+                }
                 self.take_fence(fence)?;
             }
             if let Entry::Partials {
@@ -92,12 +98,9 @@ impl Running {
                 self.merger.set_result_bytes_max(result_bytes_max);
                 self.merger
                     .set_relieved(header.base_offset < self.relief_at);
+                self.merger.set_draining(header.base_offset < self.drain_to);
                 if !self.apply(header, batch, tallies)? {
-                    self.pause = Some(Pause {
-                        limits,
-                        searched_to: self.position,
-                        covers: BTreeMap::new(),
-                    });
+                    self.begin_pause(limits);
                     return Ok(true);
                 }
                 self.end_pause();
@@ -117,29 +120,6 @@ impl Running {
         Ok(true)
     }
 
-    /// Looks in one chunk of the log for a batch that ends a window. The state is then too large
-    /// only for a moment, so everything up to there can be applied. The job's status says that the
-    /// job pauses only if there is no such batch up to the log's end.
-    async fn look_for_relief(&mut self, from: i64, end: i64) -> Result<bool, JobError> {
-        let (batches, next_offset) = read_batches(&*self.task.log, from).await?;
-        let Some(pause) = &mut self.pause else {
-            return Ok(true);
-        };
-        for (header, batch) in &batches {
-            if self.merger.is_relief(batch, &mut pause.covers) {
-                self.relief_at = header.last_offset() + 1;
-                self.end_pause();
-                return Ok(true);
-            }
-        }
-        pause.searched_to = next_offset;
-        if next_offset >= end {
-            let limits = pause.limits;
-            self.show_full_state(limits);
-        }
-        Ok(true)
-    }
-
     fn take_fence(&mut self, fence: &Fence) -> Result<(), JobError> {
         if fence.epoch <= self.fence.epoch {
             return Ok(());
@@ -152,7 +132,7 @@ impl Running {
         Ok(())
     }
 
-    fn end_pause(&mut self) {
+    pub(super) fn end_pause(&mut self) {
         if self.pause.take().is_some() {
             self.task
                 .links
@@ -270,7 +250,7 @@ impl Running {
 }
 
 /// Reads the next batches from an offset on. Returns the offset after them as well.
-async fn read_batches(
+pub(super) async fn read_batches(
     log: &dyn JobLog,
     offset: i64,
 ) -> Result<(Vec<(BatchHeader, Bytes)>, i64), JobError> {

@@ -16,7 +16,7 @@ use crate::error::JobError;
 use crate::merge::output::{OutputWriter, output_counts};
 use crate::partitions::parts::blocking;
 use crate::state::checkpoint::Checkpoints;
-use crate::state::internal::{CheckpointMeta, StartMark};
+use crate::state::internal::{CheckpointMeta, Fence, StartMark};
 use crate::state::run_reader::RunReader;
 use crate::state::scan::Found;
 use crate::status::limits::DiskUse;
@@ -40,7 +40,7 @@ impl Running {
         let (mut merger, checkpoint) = match found.chain {
             Some(chain) => {
                 let checkpoint = chain.latest().meta.clone();
-                let mut plan = Arc::clone(&task.plan);
+                let mut plan = task.plan_after(&checkpoint.fence)?;
                 if plan.rules.is_some() {
                     plan = task.plan_of(&checkpoint.start)?;
                     rules = Some(checkpoint.start.clone());
@@ -72,7 +72,7 @@ impl Running {
                     )));
                 }
                 let merger = Merger::new(
-                    Arc::clone(&task.plan),
+                    task.plan_after(&Fence::default())?,
                     task.internal_partition,
                     task.source_partitions,
                     task.config,
@@ -129,6 +129,7 @@ impl Running {
             activity,
             checkpoint_activity,
             relief_at: 0,
+            drain_to: 0,
             rules,
             changing_rules: None,
             rules_pause: Duration::ZERO,

@@ -60,7 +60,10 @@ impl Running {
     pub(super) fn show_full_state(&self, limits: BrokerLimits) {
         let (partition, size) = (self.task.internal_partition, self.merger.state_size());
         let pinned = self.merger.state_bytes().pinned;
-        let reason = full_state(partition, size, pinned, self.task.limits, limits);
+        let mut reason = full_state(partition, size, pinned, self.task.limits, limits);
+        if self.awaits_expiry() {
+            reason.push_str("; it also goes on by itself once more keys have expired than arrived");
+        }
         self.task.links.pauses.set(partition, Some(reason));
     }
 

@@ -3,12 +3,13 @@
 
 mod applying;
 mod checkpointing;
+mod in_place;
 mod limits;
 mod publishing;
+mod relief;
 mod rules;
 mod runs;
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,8 +17,8 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use streamgauge_aggregator::declaration::Limits;
 use streamgauge_aggregator::merge::{Merger, MergerConfig};
-use streamgauge_aggregator::partial::Cover;
 use streamgauge_aggregator::plan::Plan;
+use streamgauge_aggregator::version::Version;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
@@ -35,8 +36,9 @@ use crate::source::schemas::ResultSchema;
 use crate::state::checkpoint::{CheckpointPolicy, Checkpoints};
 use crate::state::internal::{Fence, StartMark};
 use crate::state::scan::{Found, scan};
-use crate::status::limits::{BrokerLimits, DiskUse};
+use crate::status::limits::DiskUse;
 use crate::status::requests::UsualQuestion;
+use relief::Pause;
 
 /// How often a task that waits for memory checks whether other jobs have freed some.
 const BUDGET_INTERVAL: Duration = Duration::from_secs(1);
@@ -48,6 +50,7 @@ pub struct MergeTask {
     pub internal_partitions: i32,
     pub source_partitions: i32,
     pub start: Arc<StartMark>,
+    pub(super) version: Version,
     pub log: Arc<dyn JobLog>,
     /// The logs for results, late records and dead letters.
     pub output_logs: Vec<Option<OutputLogs>>,
@@ -104,6 +107,8 @@ struct Running {
     /// Batches below this offset are applied even if the state is full, because the last of them
     /// ends a window.
     relief_at: i64,
+    /// The same, because more keys expire by then than these batches add.
+    drain_to: i64,
     /// Which alert rules the merger judges by. `None` if there are none, or before the log names
     /// them.
     rules: Option<StartMark>,
@@ -111,15 +116,6 @@ struct Running {
     changing_rules: Option<BoxFuture<'static, Result<i64, LogError>>>,
     /// How long to wait before they are written.
     rules_pause: Duration,
-}
-
-/// The next batch is applied once the limit is another one, or a later batch ends a window.
-struct Pause {
-    limits: BrokerLimits,
-    /// No batch from the next one up to this offset ends a window.
-    searched_to: i64,
-    /// How far these batches lead, by source partition.
-    covers: BTreeMap<i32, Cover>,
 }
 
 impl MergeTask {

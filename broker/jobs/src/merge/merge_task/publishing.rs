@@ -1,6 +1,7 @@
 //! Reports how far the task has come: to combine, to downstream jobs and in the status.
 
 use streamgauge_aggregator::job::Job;
+use streamgauge_aggregator::merge::Lookahead;
 use streamgauge_replica::shard::derived_times::DerivedTime;
 
 use super::{MergeTask, Running};
@@ -56,8 +57,10 @@ impl Running {
             ..
         } = &self.task;
         if plan.sends_events() || self.task.is_later_stage {
-            let (next_due, next_final) = (self.merger.next_due(), self.merger.next_final());
-            links.set_awaited(*internal_partition, next_due, next_final);
+            let expiry = self.pause.as_ref().and_then(|pause| pause.expiry.as_ref());
+            let next_final = expiry.map(Lookahead::expires_at);
+            let next_final = next_final.or_else(|| self.merger.next_final());
+            links.set_awaited(*internal_partition, self.merger.next_due(), next_final);
         }
         // Downstream jobs would take the rows that are still to come for late ones.
         if self.merger.holds_back_rows() {
@@ -105,7 +108,10 @@ impl Running {
             dead_letters: counters.dead_letters,
             rows_for_closed_windows: counters.rows_for_closed_windows,
             observed: self.merger.observed(),
-            progress: MergeProgress::new(&self.merger, self.outputs.batches()),
+            progress: MergeProgress {
+                examined_to: self.pause.as_ref().and_then(|pause| pause.examined_to),
+                ..MergeProgress::new(&self.merger, self.outputs.batches())
+            },
         };
         let layout = self.task.plan.layout();
         status.progress.stage = layout.map_or(0, |it| it.stage_of(self.task.internal_partition));

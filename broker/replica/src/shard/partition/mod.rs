@@ -148,7 +148,7 @@ impl Partition {
         producers: ProducerState,
         now_ms: i64,
     ) -> Result<Self, GroupError> {
-        parts.log.age_by_write_time(config.ages_by_write_time);
+        upkeep::configure_ages(&mut parts.log, &config);
         let next_offset = parts.log.next_offset();
         let snapshot_offset = parts.log.producer_snapshot_offset()?;
         let group = RaftGroup::start(raft_id, parts, seed)?;
@@ -195,7 +195,7 @@ impl Partition {
         let log_config = self.disk_use.log_config(&config);
         if let Some(log) = self.log_mut() {
             log.configure(log_config);
-            log.age_by_write_time(config.ages_by_write_time);
+            upkeep::configure_ages(log, &config);
         }
         self.config = config;
         self.throttle();

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use streamgauge_config::TimestampType;
+use streamgauge_config::{TimestampType, TopicConfig};
 use streamgauge_process::logging;
 use streamgauge_storage::log::Log;
 use streamgauge_storage::{RaftIndex, StorageError};
@@ -11,6 +11,13 @@ use super::append_times::last_time;
 use super::{DeleteReply, EARLIER_FAILURE, Life, Partition};
 use crate::replication::group::GroupError;
 use crate::shard::event::DeleteRecordsError;
+
+/// Gives a log the settings on the age of its segments that Kafka does not have.
+pub(super) fn configure_ages(log: &mut Log, config: &TopicConfig) {
+    log.age_by_write_time(config.ages_by_write_time);
+    log.age_by_newest_record(config.ages_by_newest_record);
+    log.roll_early(config.ages_by_write_time && config.cleanup_policy.compact);
+}
 
 impl Partition {
     /// Notes on disk how far the log is durable, for a later recovery.

@@ -18,7 +18,6 @@ use crate::engine::merge::store::AnyStore;
 use crate::query::logical::Firing;
 use crate::types::codec::CodecError;
 use crate::windowing::accumulator::aggregates::Aggregates;
-use crate::windowing::accumulator::row::RowLayout;
 use crate::windowing::accumulator::{Accumulator, encode_all};
 use crate::windowing::partial::{RowBytes, RowTime};
 use table::Table;
@@ -53,7 +52,7 @@ impl Totals {
     /// For `has_timestamps`, see [`Form`].
     pub fn new(aggregate: &Arc<Aggregate>, has_timestamps: bool, has_bounded_hold: bool) -> Totals {
         let aggregation = &aggregate.aggregation;
-        let layout = RowLayout::new(&aggregation.functions, aggregation.arguments.places());
+        let layout = aggregation.layout_of_totals();
         let mut empty = Vec::new();
         let accumulators = aggregation.functions.iter().copied().map(Accumulator::new);
         encode_all(&Vec::from_iter(accumulators), &mut empty);

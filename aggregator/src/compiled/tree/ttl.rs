@@ -1,0 +1,100 @@
+//! The state TTLs of a tree, and the state and the results that they end.
+
+use super::{Edge, Kind, Loaded, Output, Tree};
+use crate::compiled::flow::split_source;
+use crate::query::logical::{Firing, JoinBound};
+use crate::windowing::accumulator::Position;
+
+impl Kind {
+    /// How long the operator keeps a key, if neither a window nor an interval says so.
+    pub(crate) fn time_to_live_ms(&self) -> Option<i64> {
+        match self {
+            Kind::Aggregate(it) if it.firing == Firing::Continuous => it.time_to_live_ms,
+            Kind::Rank(it) if it.firing == Firing::Continuous && !it.takes_retractions => {
+                it.time_to_live_ms
+            }
+            Kind::Join(it) if it.bound == JoinBound::None => it.kept_ms,
+            Kind::FirstSeen(it) => it.within_ms,
+            Kind::Over(it) => it.kept_ms(),
+            _ => None,
+        }
+    }
+}
+
+impl Tree {
+    /// The TTLs of the operators that have one.
+    pub(crate) fn times_to_live_ms(&self) -> impl Iterator<Item = i64> {
+        let nodes = self.nodes.iter();
+        nodes.filter_map(|node| node.kind.time_to_live_ms())
+    }
+
+    /// True if the rows of an edge become results without passing an operator with state.
+    pub(crate) fn reaches_results(&self, edge: Option<Edge>) -> bool {
+        let mut kinds = self.edges_from(edge).map(|it| &self.nodes[it.node].kind);
+        kinds.all(|kind| matches!(kind, Kind::Calc(_) | Kind::Unnest(_) | Kind::Sink { .. }))
+    }
+
+    /// The TTL, if it ends all results of a table, and some of them without a tombstone.
+    pub(crate) fn undeleted_rows_ms(&self) -> Option<i64> {
+        if !self.updates
+            || self
+                .scans
+                .iter()
+                .any(|scan| self.reaches_results(Some(scan.parent)))
+        {
+            return None;
+        }
+        let mut longest_ms = None;
+        for node in self
+            .nodes
+            .iter()
+            .filter(|node| self.reaches_results(node.parent))
+        {
+            match &node.kind {
+                Kind::Calc(_) | Kind::Unnest(_) | Kind::Sink { .. } => {}
+                Kind::Rank(rank) if rank.limit > 1 => return None,
+                Kind::Rank(_) | Kind::Join(_) => {
+                    longest_ms = longest_ms.max(Some(node.kind.time_to_live_ms()?));
+                }
+                _ => return None,
+            }
+        }
+        longest_ms
+    }
+
+    /// The input that takes an event as a row. `None` for the upserts of a changelog.
+    pub(crate) fn input_of(&self, position: Position) -> Option<Edge> {
+        let scan = self.scans.get(split_source(position.partition).0);
+        scan.filter(|it| !it.is_changelog()).map(|it| it.parent)
+    }
+
+    /// Writes the key under which the operator at an input stores a row. Returns false if it has no
+    /// key.
+    pub(crate) fn state_key(
+        &self,
+        input: Option<Edge>,
+        (position, columns): (Position, &[u8]),
+        key: &mut Vec<u8>,
+    ) -> bool {
+        let first = input.filter(|it| it.node < self.nodes.len());
+        let mut path = self.edges_from(first).map(|it| (&self.nodes[it.node], it));
+        let Some((node, edge)) = path.find(|it| !matches!(it.0.kind, Kind::Sort(_))) else {
+            return false;
+        };
+        let mut row = Loaded::new(node.names.len(), self.nulls_bad_values);
+        row.load(&node.slots[edge.side], columns);
+        key.clear();
+        let outputs = match &node.kind {
+            Kind::FirstSeen(it) => &it.by,
+            Kind::Rank(it) => &it.partition_by,
+            Kind::Over(it) => &it.partition_by,
+            Kind::Join(it) => return it.keys[edge.side].encode(&row.row, key).is_ok(),
+            Kind::Aggregate(it) => {
+                let mut groups = it.aggregation.group_by.iter().map(|it| &it.expression);
+                return groups.all(|it| it.look(&row.row, |value| value.encode(key)).is_ok());
+            }
+            _ => return false,
+        };
+        Output::encode_key(outputs, &row, position, key).is_ok()
+    }
+}

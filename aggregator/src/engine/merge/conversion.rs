@@ -1,0 +1,106 @@
+//! A [change in place](crate::validation::in_place): between two batches, all state goes from the
+//! old operator into a new one, in portions.
+
+use std::sync::Arc;
+
+use super::Merger;
+use super::operator::Due;
+use super::spill::Export;
+use super::steps::Step;
+use super::tree::{Converter, Times, TreeOperator};
+use crate::compiled::job::Job;
+use crate::compiled::plan::Plan;
+use crate::types::codec::{CodecError, Reader};
+use crate::windowing::emission::Emission;
+use crate::windowing::watermark::WATERMARK_MIN;
+
+/// The size of the items that a portion converts.
+const PORTION_BYTES: usize = if cfg!(test) { 64 } else { 1 << 20 };
+
+/// The rest of a conversion.
+#[derive(Debug)]
+pub(crate) struct Conversion {
+    old: Export,
+    converter: Converter,
+}
+
+impl Merger<Plan> {
+    /// The plan of the present state.
+    pub fn plan(&self) -> &Arc<Plan> {
+        &self.job
+    }
+
+    /// Goes on under a plan that [can continue](crate::in_place::changed_text) the state. No
+    /// snapshot may be under way, and [`Merger::go_on`] is next. This changes the outputs, so a
+    /// replay must call it at the same place, with the same `now_ms`.
+    pub fn change_plan(&mut self, plan: Arc<Plan>, now_ms: i64) {
+        assert!(self.is_done(), "the batch before has outputs left");
+        if plan.state_text() == self.job.state_text() {
+            return;
+        }
+        let (Some(old), Some(new)) = (self.job.tree(), plan.tree()) else {
+            return;
+        };
+        let before = TreeOperator::new(old, &*self.job, self.internal_partition);
+        let after = TreeOperator::new(new, &*plan, self.internal_partition);
+        if plan.max_ahead_ms < self.job.max_ahead_ms {
+            self.forget_times_after(now_ms.saturating_add(plan.max_ahead_ms));
+        }
+        let watermarks = self.sources.values().map(|cover| cover.state.watermark);
+        let times = Times {
+            late_at: plan.late_at(self.watermark),
+            latest: match watermarks.fold(self.watermark, i64::max) {
+                WATERMARK_MIN => now_ms,
+                watermark => watermark.saturating_add(plan.max_out_of_orderness_ms + 1),
+            },
+        };
+        let converter = Converter::new(&before, &after, times);
+        let due = Due {
+            over_at: WATERMARK_MIN,
+            and_open: converter.has_new_columns() && matches!(plan.emission, Emission::Every(_)),
+        };
+        let old = self.replace_operator(Box::new(after));
+        self.job = plan;
+        // The limits count the same keys afterwards, but perhaps more bytes for each.
+        self.lift_ceiling();
+        let conversion = Box::new(Conversion { old, converter });
+        self.steps.push_back(Step::Convert(conversion));
+        // A stage that sends to another reports only at a barrier.
+        let layout = self.job.layout();
+        if layout.is_none_or(|it| it.writers().contains(&self.internal_partition)) {
+            self.steps.push_back(Step::Report(due));
+        }
+    }
+
+    /// A total without a TTL takes records from any future. Their watermark would expire all keys.
+    fn forget_times_after(&mut self, time_ms: i64) {
+        let covers = self.sources.values_mut().map(|it| &mut it.state.watermark);
+        for watermark in covers.chain([&mut self.watermark, &mut self.reported_to]) {
+            if *watermark > time_ms {
+                *watermark = WATERMARK_MIN;
+            }
+        }
+    }
+}
+
+impl<J: Job> Merger<J> {
+    /// Converts one portion. Returns false if there is more.
+    pub(super) fn convert(&mut self, conversion: &mut Conversion) -> Result<bool, CodecError> {
+        let items = conversion.old.next(PORTION_BYTES);
+        let (mut reader, mut converted) = (Reader::new("items", &items), Vec::new());
+        while !reader.is_empty() {
+            converted.clear();
+            (conversion.converter).convert(reader.bytes()?, &mut converted)?;
+            if !converted.is_empty() {
+                self.operator.restore(&converted)?;
+            }
+        }
+        if items.is_empty() {
+            if let Some(item) = conversion.converter.last_item() {
+                self.operator.restore(&item)?;
+            }
+            self.operator.finish_restore();
+        }
+        Ok(items.is_empty())
+    }
+}

@@ -1,0 +1,155 @@
+//! Changes in place: a job whose results depend on all earlier records has no cutover, but its state
+//! can be converted for other TTLs, and for other columns of a running total.
+//!
+//! The version stays, and gets the binding `changed`. Merge converts its state at the next fence in
+//! its log, and compiles earlier declarations for the batches before that.
+
+use super::binding::with_retention;
+use super::check::{check_handover, compile, parse};
+use super::parallelism::layout_of;
+use crate::compiled::plan::Plan;
+use crate::compiled::tree::{Kind, Tree};
+use crate::query::declaration::bindings::Bindings;
+use crate::query::declaration::legacy;
+use crate::query::declaration::window::duration_text;
+
+/// The text to store if the version with the text `old` can go on under `new`. The topic has so
+/// many partitions.
+pub fn changed_text(topic: &str, old: &str, new: &str, partitions: i32) -> Option<String> {
+    let bindings = Bindings {
+        changed: true,
+        ..Bindings::of(old)
+    };
+    let text = with_retention(bindings.apply_to(new));
+    let (old_job, new_job) = (parse(old).ok()?, parse(&text).ok()?);
+    let (before, after) = (Plan::compile(&old_job).ok()?, Plan::compile(&new_job).ok()?);
+    let (old_tree, new_tree) = (before.tree.as_ref()?, after.tree.as_ref()?);
+    let is_possible = !legacy::is_marked(old)
+        && check_handover(topic, old, &text).is_err()
+        && new_job.partitions <= Some(partitions)
+        && old_job.topic_patterns() == new_job.topic_patterns()
+        && before.fixed_text(&old_job, &after)? == after.fixed_text(&new_job, &before)?
+        && new_tree.can_continue(old_tree);
+    // Rows between two stages pass no fence, so they must keep their form.
+    let keeps_exchanges = layout_of(old).is_none_or(|layout| layout.stages.len() == 1)
+        || exchanged(old_tree) == exchanged(new_tree);
+    (is_possible && keeps_exchanges && after.laid_out(&text).is_ok()).then_some(text)
+}
+
+/// What decides the form of the rows between stages.
+fn exchanged(tree: &Tree) -> impl PartialEq {
+    let total = tree.running_total();
+    let columns = tree.nodes.iter().map(|node| (&node.names, &node.slots));
+    (
+        total.map(|it| &it.aggregation.aggregate_texts),
+        Vec::from_iter(columns),
+    )
+}
+
+/// The text `new`, which was bound anew, for the version that goes on from `old`.
+pub fn continuing(old: &str, new: &str) -> String {
+    let (old, own) = (Bindings::of(old), Bindings::of(new));
+    if (own.changed, own.retention) == (old.changed, old.retention) {
+        return new.to_owned();
+    }
+    let bindings = Bindings {
+        changed: old.changed,
+        retention: old.retention,
+        ..own
+    };
+    bindings.apply_to(new)
+}
+
+/// True for the text of a version that has been changed in place.
+pub fn is_changed(text: &str) -> bool {
+    Bindings::of(text).changed
+}
+
+/// The plan of an earlier declaration of the version whose text is now `current`. It reads the
+/// topics that patterns have discovered since.
+pub fn earlier_plan(topic: &str, earlier: &str, current: &str) -> Result<Plan, String> {
+    let own = Bindings::of(earlier);
+    let bindings = Bindings {
+        changed: own.changed,
+        retention: own.retention,
+        planner: own.planner,
+        ..Bindings::of(current)
+    };
+    let text = bindings.apply_to(earlier);
+    compile(topic, &text)?.laid_out(&text)
+}
+
+/// True if keys expire under `new` that `old` would keep.
+pub fn shortens_ttl(old: &Plan, new: &Plan) -> bool {
+    let Some((old, new)) = old.tree.as_ref().zip(new.tree.as_ref()) else {
+        return false;
+    };
+    ttl_changes(old, new).any(|(_, [before, after])| {
+        after.is_some_and(|after| before.is_none_or(|before| after < before))
+    })
+}
+
+/// The operators whose TTL differs, each with the old and the new one.
+fn ttl_changes<'t>(
+    old: &'t Tree,
+    new: &'t Tree,
+) -> impl Iterator<Item = (&'t Kind, [Option<i64>; 2])> {
+    let pairs = old.successors(new).into_iter();
+    pairs.filter_map(|(before, after)| {
+        let kinds = [&old.nodes[before].kind, &new.nodes[after].kind];
+        let ttls = kinds.map(Kind::time_to_live_ms);
+        (ttls[0] != ttls[1]).then_some((kinds[1], ttls))
+    })
+}
+
+/// Says what a change in place does to the state and the results; `None` for any other change.
+pub fn describe(topic: &str, old: &str, new: &str, partitions: i32) -> Option<String> {
+    let text = changed_text(topic, old, new, partitions)?;
+    let (before, after) = (compile(topic, old).ok()?, compile(topic, &text).ok()?);
+    let (old, new) = (before.tree.as_deref()?, after.tree.as_deref()?);
+    let mut notes = vec!["the job continues with its state".to_owned()];
+    if let Some((before, after)) = old.running_total().zip(new.running_total()) {
+        let aggregates = after
+            .aggregation
+            .aggregates
+            .iter()
+            .zip(new.predecessors(old));
+        let added = aggregates.filter(|(_, predecessor)| predecessor.is_none());
+        let added = Vec::from_iter(added.map(|(aggregate, _)| aggregate.name.as_str()));
+        if !added.is_empty() {
+            let verb = if added.len() == 1 { "starts" } else { "start" };
+            notes.push(format!(
+                "{} {verb} empty, from the first record that the job has not read yet (to cover \
+                 earlier records, recompute all columns with --from)",
+                added.join(", ")
+            ));
+        }
+        if before.aggregation.result_lines() != after.aggregation.result_lines() {
+            notes.push("every row is written again with the new columns".to_owned());
+        }
+    }
+    for (kind, ttls) in ttl_changes(old, new) {
+        let note = match (ttls, kind) {
+            ([None, Some(ms)], Kind::FirstSeen(_)) => format!(
+                "keys now expire after {}, counted from this change for those already seen",
+                duration_text(ms)
+            ),
+            ([before, Some(ms)], _) if before.is_none_or(|before| ms < before) => format!(
+                "keys now expire after {}, so older ones are dropped at once",
+                duration_text(ms)
+            ),
+            ([_, Some(ms)], _) => format!(
+                "keys now expire after {}, and those that have expired do not come back",
+                duration_text(ms)
+            ),
+            ([_, None], _) => "keys no longer expire, and expired ones do not come back".to_owned(),
+        };
+        if !notes.contains(&note) {
+            notes.push(note);
+        }
+    }
+    if after.result_retention_ms().is_some() {
+        notes.push("retention deletes expired rows, unless the topic's configs differ".to_owned());
+    }
+    Some(notes.join("; "))
+}

@@ -1,0 +1,138 @@
+//! The cleanup policy and the retention that a job's query implies for its topic.
+
+use streamgauge_aggregator::check::parse;
+use streamgauge_aggregator::plan::Plan;
+use streamgauge_config::{AGGREGATION, ConfigMap, RETENTION_CLOCK};
+
+const CLEANUP_POLICY: &str = "cleanup.policy";
+const COMPACT_AND_DELETE: &str = "compact,delete";
+/// By this clock, no row is deleted while event time stands still, or right after a backfill.
+const NEWEST: &str = "newest";
+
+/// Retention deletes whole segments, so rows stay up to this share of its time longer.
+const SEGMENTS_PER_RETENTION: i64 = 4;
+const SEGMENT_MS_MAX: i64 = 7 * 24 * 3_600_000;
+
+/// Gives a topic the configs that its query implies, unless it has others. Those that it has got in
+/// this way, by its configs `before`, go with the query.
+pub fn default_cleanup_policy(before: Option<&ConfigMap>, configs: &mut ConfigMap) {
+    let job = configs.get(AGGREGATION).and_then(|text| parse(text).ok());
+    let is_declared = |name: &str| job.as_ref().is_some_and(|it| it.configs.contains_key(name));
+    if let Some(before) = before {
+        for (name, value) in implied(before) {
+            let has_it = |configs: &ConfigMap| configs.get(name) == Some(&value);
+            if has_it(before) && has_it(configs) && !is_declared(name) {
+                configs.remove(name);
+            }
+        }
+    }
+    for (name, value) in implied(configs) {
+        configs.entry(name.to_owned()).or_insert(value);
+    }
+}
+
+/// A topic of upserts is compacted. Retention would delete the rows of a table that have not
+/// changed for a while. It may delete those of past windows, and those that a TTL has ended.
+fn implied(configs: &ConfigMap) -> Vec<(&'static str, String)> {
+    let job = configs.get(AGGREGATION).and_then(|text| parse(text).ok());
+    let job = job.filter(|job| !job.configs.contains_key(CLEANUP_POLICY));
+    let plan = job.as_ref().and_then(|job| Plan::compile(job).ok());
+    let Some((job, plan)) = job.zip(plan.filter(Plan::writes_upserts)) else {
+        return Vec::new();
+    };
+    let allows = |name: &str, value: &str| configs.get(name).is_none_or(|own| own == value);
+    let retention_ms = (plan.result_retention_ms()).filter(|_| allows(RETENTION_CLOCK, NEWEST));
+    let mut implied = match retention_ms {
+        Some(_) if !allows(CLEANUP_POLICY, COMPACT_AND_DELETE) => return Vec::new(),
+        None if plan.maintains_table() => vec![(CLEANUP_POLICY, "compact".to_owned())],
+        _ => vec![(CLEANUP_POLICY, COMPACT_AND_DELETE.to_owned())],
+    };
+    if let Some(retention_ms) = retention_ms {
+        let segment_ms = (retention_ms / SEGMENTS_PER_RETENTION).min(SEGMENT_MS_MAX);
+        implied.extend([
+            ("retention.ms", retention_ms.to_string()),
+            ("segment.ms", segment_ms.to_string()),
+            (RETENTION_CLOCK, NEWEST.to_owned()),
+        ]);
+    }
+    implied.retain(|(name, _)| !job.configs.contains_key(*name));
+    implied
+}
+
+#[cfg(test)]
+mod tests {
+    use streamgauge_aggregator::binding::with_retention;
+
+    use super::*;
+
+    const LATEST: &str = "select: [id, v]\ntop: { n: 1, by: _timestamp, per: [id] }\n";
+    const JOIN: &str =
+        "join: [{ topic: o, on: s.id = o.id, within: unbounded, type: left }]\nselect: [s.id]\n";
+
+    /// The configs after the declaration has been applied to a topic that had `before`.
+    fn applied(before: &ConfigMap, fields: &str) -> ConfigMap {
+        let text = format!("topic: t\nfrom: {{ topic: s }}\n{fields}");
+        let mut configs = before.clone();
+        configs.extend(parse(&text).unwrap().configs);
+        configs.insert(AGGREGATION.to_owned(), with_retention(text));
+        default_cleanup_policy(Some(before), &mut configs);
+        configs
+    }
+
+    fn shown(configs: &ConfigMap) -> String {
+        let own = configs.iter().filter(|(name, _)| *name != AGGREGATION);
+        Vec::from_iter(own.map(|(_, value)| value.as_str())).join(" ")
+    }
+
+    #[test]
+    fn retention_follows_the_ttl_where_no_tombstone_deletes_a_row() {
+        for query in [LATEST, JOIN] {
+            let mut configs = ConfigMap::new();
+            for (ttl, expected) in [
+                ("", "compact"),
+                ("forget_after: 2m", "compact,delete newest 300000 75000"),
+                ("forget_after: 1h", "compact,delete newest 7260000 1815000"),
+                ("", "compact"),
+            ] {
+                configs = applied(&configs, &format!("{query}{ttl}"));
+                assert_eq!(shown(&configs), expected, "{query}{ttl}");
+            }
+        }
+        for query in [
+            "group_by: [id]\naggregate: { n: count(*) }\n",
+            &LATEST.replace("n: 1", "n: 2"),
+        ] {
+            let configs = applied(&ConfigMap::new(), &format!("{query}forget_after: 2m"));
+            assert_eq!(shown(&configs), "compact", "{query}");
+        }
+    }
+
+    #[test]
+    fn what_a_user_has_set_stays() {
+        let with_ttl = |before: &ConfigMap, rest: &str| {
+            applied(before, &format!("{LATEST}forget_after: {rest}"))
+        };
+        let implied = with_ttl(&ConfigMap::new(), "2m");
+        for (name, value, expected) in [
+            (CLEANUP_POLICY, "compact", "compact"),
+            (CLEANUP_POLICY, "delete", "delete"),
+            ("retention.ms", "5", "compact,delete newest 5 1815000"),
+            (RETENTION_CLOCK, "record", "compact record"),
+        ] {
+            let declared = format!("1h\nconfigs: {{ {name}: {value} }}");
+            assert_eq!(shown(&with_ttl(&implied, &declared)), expected, "{name}");
+            let mut altered = implied.clone();
+            altered.insert(name.to_owned(), value.to_owned());
+            default_cleanup_policy(Some(&implied), &mut altered);
+            assert_eq!(shown(&with_ttl(&altered, "1h")), expected, "{name}");
+        }
+    }
+
+    #[test]
+    fn the_topic_of_an_earlier_release_keeps_its_rows() {
+        let text = format!("topic: t\nfrom: {{ topic: s }}\n{LATEST}forget_after: 2m");
+        let mut configs = ConfigMap::from([(AGGREGATION.to_owned(), text)]);
+        default_cleanup_policy(None, &mut configs);
+        assert_eq!(shown(&configs), "compact");
+    }
+}

@@ -1,0 +1,95 @@
+//! While the state is too large for the next batch, looks for a later one that makes it smaller.
+
+use std::collections::BTreeMap;
+
+use streamgauge_aggregator::merge::Lookahead;
+use streamgauge_aggregator::partial::Cover;
+
+use super::Running;
+use super::applying::read_batches;
+use crate::error::JobError;
+use crate::state::internal::{Entry, classify};
+use crate::status::limits::BrokerLimits;
+
+/// While keys may yet expire, combine goes on until the waiting batches take this much, or as much
+/// as the state.
+const WAITING_BYTES_MAX: usize = 256 << 20;
+
+/// The next batch is applied once the limit is another one, or a later batch frees state.
+pub(super) struct Pause {
+    pub limits: BrokerLimits,
+    /// No batch from the next one up to this offset frees state.
+    pub searched_to: i64,
+    /// How far these batches lead, by source partition.
+    covers: BTreeMap<i32, Cover>,
+    /// The size of these batches.
+    bytes: usize,
+    /// Set if the state has a TTL.
+    pub expiry: Option<Lookahead>,
+    /// See [`crate::status::progress::MergeProgress::examined_to`].
+    pub examined_to: Option<i64>,
+}
+
+impl Running {
+    pub(super) fn begin_pause(&mut self, limits: BrokerLimits) {
+        self.pause = Some(Pause {
+            limits,
+            searched_to: self.position,
+            covers: BTreeMap::new(),
+            bytes: 0,
+            expiry: self.merger.look_ahead(),
+            examined_to: None,
+        });
+    }
+
+    /// Looks in one chunk of the log for a batch that ends a window or expires the keys. The state
+    /// is then too large only for a moment, so everything up to there can be applied. The job's
+    /// status says that the job pauses only if there is no such batch up to the log's end.
+    pub(super) async fn look_for_relief(&mut self, from: i64, end: i64) -> Result<bool, JobError> {
+        let (batches, next_offset) = read_batches(&*self.task.log, from).await?;
+        for (header, batch) in &batches {
+            let entry = classify(header, batch)
+                .map_err(|error| JobError::corrupt(header.base_offset, error))?;
+            let is_cured = matches!(&entry, Entry::Fence(it) if self.shortens_ttl_at(it)?);
+            let Some(pause) = &mut self.pause else {
+                return Ok(true);
+            };
+            let drains = match entry {
+                Entry::Partials { .. } => {
+                    pause.bytes += batch.len();
+                    let expiry = pause.expiry.as_mut();
+                    expiry.is_some_and(|it| self.merger.is_worth_draining(batch, it))
+                }
+                _ => is_cured,
+            };
+            if drains {
+                self.drain_to = header.last_offset() + 1;
+            } else if self.merger.is_relief(batch, &mut pause.covers) {
+                self.relief_at = header.last_offset() + 1;
+            } else {
+                continue;
+            }
+            self.end_pause();
+            return Ok(true);
+        }
+        let bytes_max = WAITING_BYTES_MAX.max(self.merger.state_size().bytes);
+        let Some(pause) = &mut self.pause else {
+            return Ok(true);
+        };
+        pause.searched_to = next_offset;
+        if pause.expiry.is_some() && pause.bytes <= bytes_max && self.merger.may_drain() {
+            pause.examined_to = Some(next_offset);
+        }
+        if next_offset >= end {
+            let limits = pause.limits;
+            self.show_full_state(limits);
+        }
+        Ok(true)
+    }
+
+    /// True while the job may get over its limit without a change.
+    pub(super) fn awaits_expiry(&self) -> bool {
+        let pause = self.pause.as_ref();
+        pause.is_some_and(|it| it.examined_to == Some(it.searched_to))
+    }
+}
