@@ -259,13 +259,8 @@ impl<C: Cell> Store<C> {
         Some(self.change(id, change))
     }
 
-    /// Changes the cells that have something to drop at `time`. The change must drop it.
-    pub fn expire(&mut self, time: i64, mut change: impl FnMut(&[u8], &mut C)) {
-        while !self.expire_some(time, &mut change) {}
-    }
-
-    /// Like [`Store::expire`], but with runs it changes only so many cells as may wait for a flush.
-    /// Returns false if some are left.
+    /// Changes the cells that have something to drop at `time`. The change must drop it. With runs,
+    /// this stops after as many cells as may wait for a flush, and returns false if some are left.
     pub fn expire_some(&mut self, time: i64, mut change: impl FnMut(&[u8], &mut C)) -> bool {
         self.adopt_loaded();
         let mut count = 0;
@@ -282,7 +277,7 @@ impl<C: Cell> Store<C> {
         true
     }
 
-    /// Like [`Store::expire`] for the first such cell. Returns false if there is none.
+    /// Like [`Store::expire_some`] for the first such cell. Returns false if there is none.
     pub fn expire_first(&mut self, time: i64, change: impl FnOnce(&[u8], &mut C)) -> bool {
         self.adopt_loaded();
         let first = self.hot.queue(TimerKind::Expiry).first();

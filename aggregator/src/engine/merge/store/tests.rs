@@ -46,6 +46,12 @@ impl Cell for Text {
     }
 }
 
+impl Store<Text> {
+    fn expire(&mut self, time: i64, mut change: impl FnMut(&[u8], &mut Text)) {
+        while !self.expire_some(time, &mut change) {}
+    }
+}
+
 /// Counts reads and hints.
 #[derive(Debug)]
 struct Source {
