@@ -4,16 +4,19 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use streamgauge_protocol::batch::BatchBuilder;
+use streamgauge_protocol::batch::{BatchBuilder, BatchHeader};
 
 use crate::compiled::plan::Plan;
 use crate::engine::combine::digest::{Digest, DigestStart, Digester};
 use crate::engine::combine::{Combiner, CombinerConfig};
 use crate::engine::merge::{Merger, MergerConfig};
+use crate::formats::decode::columns::ColumnDecoder;
+use crate::formats::format::Format;
 use crate::validation::check::compile;
 
 const NOW_MS: i64 = 1_760_000_000_000;
 const SOURCES: [i32; 3] = [0, 1, 2];
+const KINDS: usize = 7;
 const COUNTS: &str =
     "group_by: [k]\naggregate: { n: count(*), l: last_value(t) }\nlate: { topic: l }";
 
@@ -24,6 +27,9 @@ fn plan(kind: usize) -> Arc<Plan> {
         2 => format!("{COUNTS}\nwindow: {{ session: 8ms }}"),
         3 => format!("{COUNTS}\nwindow: {{ tumbling: 10ms }}\ntop: {{ n: 2, by: [n, k] }}"),
         4 => format!("{COUNTS}\ntop: {{ n: 2, by: [n, k] }}").replace("late: { topic: l }", ""),
+        5 => "pattern: { by: [k], sequence: [a: k > 0, b: k > 0], within: 9ms }\n\
+              select: { first: a.t, second: b.t }\nlate: { topic: l }"
+            .to_owned(),
         _ => "select: [k, t]".to_owned(),
     };
     let text = format!(
@@ -101,25 +107,112 @@ fn outputs(plan: &Arc<Plan>, batches: &[(i32, Bytes)], by_digests: bool) -> Vec<
     said
 }
 
+/// Reads each stretch directly, or by a digest that was begun before any of its round was added.
+/// Also returns the number of digests that were taken.
+fn outputs_ahead(plan: &Arc<Plan>, batches: &[(i32, Bytes)], way: Way) -> (Vec<String>, usize) {
+    let mut combiner = combiner(plan);
+    let mut mergers =
+        [0, 1].map(|at| Merger::new(Arc::clone(plan), at, 3, MergerConfig::default()));
+    let add = |combiner: &mut Combiner<Plan>, (source, batch): &(i32, Bytes)| {
+        let Some(wanted) = plan.wanted_of(0).filter(|_| way == Way::Columns) else {
+            return combiner.add_batch(*source, batch, NOW_MS);
+        };
+        let places = wanted.columns_of(&wanted).unwrap();
+        let mut decoder = ColumnDecoder::new(&Format::Json, Arc::new(wanted), &plan.schemas);
+        let columns = decoder.decode(std::slice::from_ref(batch));
+        combiner.add_columns(*source, &columns, &places, NOW_MS)
+    };
+    let (mut said, mut taken) = (Vec::new(), 0);
+    for round in batches.chunks(6) {
+        let stretches = round
+            .chunks(2)
+            .flat_map(|it| it.chunk_by(|a, b| a.0 == b.0));
+        let stretches = Vec::from_iter(stretches.map(|stretch| {
+            let mut digester = combiner.digester_ahead(stretch[0].0).unwrap();
+            for batch in stretch {
+                let offset = BatchHeader::parse(&batch.1).unwrap().base_offset;
+                digester.read(offset, |it| add(it, batch)).unwrap();
+            }
+            (stretch, digester.finish())
+        }));
+        for (stretch, digest) in stretches {
+            if way != Way::Direct && combiner.add_digest_ahead(digest, NOW_MS).unwrap() {
+                taken += 1;
+                continue;
+            }
+            for batch in stretch {
+                add(&mut combiner, batch).unwrap();
+            }
+        }
+        for batch in combiner.flush(0) {
+            let tallies = combiner.flushed_tallies(batch.internal_partition).unwrap();
+            for (source, it) in &tallies.by_source {
+                said.push(format!(
+                    "{source}: {:?}",
+                    (it.sent, it.filtered, it.unreadable)
+                ));
+            }
+            let merger = &mut mergers[batch.internal_partition as usize];
+            let values = Vec::from_iter(batch.records.iter().map(|record| &record[..]));
+            let offset = merger.next_offset();
+            let outputs = merger.apply(offset, offset + 1, &values).unwrap();
+            assert_eq!(merger.counters().rows_for_closed_windows, 0);
+            said.push(format!("{outputs:?}"));
+        }
+    }
+    (said, taken)
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Way {
+    Direct,
+    Batches,
+    Columns,
+}
+
+/// Each record is so far back in time, and has this key. With the key 4 it is unreadable.
+fn batches_of(batches: Vec<(usize, Vec<(i64, u8)>)>) -> Vec<(i32, Bytes)> {
+    let (mut offsets, mut time) = ([0; 3], NOW_MS);
+    Vec::from_iter(batches.into_iter().map(|(source, records)| {
+        let mut builder = BatchBuilder::new().base_offset(offsets[source]);
+        for (back, key) in records {
+            offsets[source] += 1;
+            time += 2;
+            let end = if key == 4 { "" } else { "}" };
+            let value = format!("{{\"t\":{},\"k\":{key}{end}", time - back.pow(3) / 4);
+            builder.push(time, None, Some(value.as_bytes()), &[]);
+        }
+        (SOURCES[source], builder.build().unwrap())
+    }))
+}
+
+#[test]
+fn digests_ahead_of_ordered_records_are_taken() {
+    let batches = batches_of(vec![(0, vec![(0, 1), (0, 2)]); 12]);
+    for kind in 0..KINDS {
+        assert_eq!(outputs_ahead(&plan(kind), &batches, Way::Columns).1, 6);
+    }
+}
+
 proptest! {
     #[test]
-    fn digests_give_the_outputs_of_their_records(
-        kind in 0..6usize,
+    fn digests_ahead_give_the_outputs_of_their_records(
+        kind in 0..KINDS,
         batches in prop::collection::vec((0..3usize, prop::collection::vec((0..8i64, 0..5u8), 1..6)), 1..40),
     ) {
-        let (mut offsets, mut time) = ([0; 3], NOW_MS);
-        let batches = Vec::from_iter(batches.into_iter().map(|(source, records)| {
-            let mut builder = BatchBuilder::new().base_offset(offsets[source]);
-            for (back, key) in records {
-                offsets[source] += 1;
-                time += 2;
-                let end = if key == 4 { "" } else { "}" };
-                let value = format!("{{\"t\":{},\"k\":{key}{end}", time - back.pow(3) / 4);
-                builder.push(time, None, Some(value.as_bytes()), &[]);
-            }
-            (SOURCES[source], builder.build().unwrap())
-        }));
-        let plan = plan(kind);
+        let (plan, batches) = (plan(kind), batches_of(batches));
+        let (expected, _) = outputs_ahead(&plan, &batches, Way::Direct);
+        for way in [Way::Batches, Way::Columns] {
+            prop_assert_eq!(&outputs_ahead(&plan, &batches, way).0, &expected);
+        }
+    }
+
+    #[test]
+    fn digests_give_the_outputs_of_their_records(
+        kind in 0..KINDS,
+        batches in prop::collection::vec((0..3usize, prop::collection::vec((0..8i64, 0..5u8), 1..6)), 1..40),
+    ) {
+        let (plan, batches) = (plan(kind), batches_of(batches));
         prop_assert_eq!(outputs(&plan, &batches, true), outputs(&plan, &batches, false));
     }
 }

@@ -14,7 +14,7 @@ use streamgauge::config::{BrokerConfig, ConfigLoader};
 use streamgauge::controller::image::Endpoint;
 use streamgauge::fatal::Failures;
 use streamgauge::jobs::status::JobStatus;
-use streamgauge::jobs::{BrokerCluster, JobsConfig, supervise};
+use streamgauge::jobs::{BrokerCluster, JobsConfig, SharedReads, supervise};
 use streamgauge::notifier::receivers::Receivers;
 use streamgauge::peers::{GroupMessage, Inbox};
 use streamgauge::server::core::{self, Ground, jobs_config, shard_directory};
@@ -457,6 +457,7 @@ async fn run(
                 // Simulated clients send few records.
                 JobsConfig {
                     delegated_records_min: 3,
+                    reads: SharedReads::in_small_chunks(),
                     ..jobs_config(&broker)
                 },
                 Arc::clone(&broker.jobs),

@@ -16,6 +16,8 @@ pub(super) struct Counting {
     unreadable: u64,
     /// The records that a digester leaves to the job's combiner.
     pub left_over: u64,
+    /// The least `Fold::earliest_ms` so far.
+    pub earliest_ms: Option<i64>,
     /// The part of the counters that is in tallies, or belongs into none.
     settled: Counts,
     /// Set while the rows of one record are folded.

@@ -62,6 +62,10 @@ impl<J: Job> Combiner<J> {
             Some(end) if is_over(end, self.internal_watermark_max) => Due::Refinement,
             Some(end) if is_over(end, reached) => Due::Result,
             _ if self.all_pending().any(changes_results) => Due::Refinement,
+            // The rows of a digest are encoded already.
+            _ if self.encoded_bytes > 0 && self.job.emission() == Emission::OnChange => {
+                Due::Refinement
+            }
             _ if self.has_woken() => Due::Refinement,
             _ => Due::Nothing,
         }

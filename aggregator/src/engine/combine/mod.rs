@@ -55,7 +55,8 @@
 //! a watermark, the job's waits for it, until it has not advanced for the idle timeout.
 //! Combine does the lookups in a small table itself; see [`broadcast`].
 //!
-//! **Other brokers** fold the records of the partitions that they lead; see [`digest`].
+//! **Other brokers** fold the records of the partitions that they lead; see [`digest`]. Other
+//! threads fold the later parts of a backlog; see [`ahead`].
 //!
 //! **After a crash**, and when merge refuses a batch, the runtime builds a new combiner. It tells
 //! it what every internal partition has covered ([`Combiner::set_internal_state`]) and reads each
@@ -102,6 +103,7 @@ use backlog::Backlog;
 use broadcast::Broadcasting;
 pub use counters::{BAD_REASONS_MAX, BAD_VALUE_BYTES_MAX, BadRecord, BadRecords, CombinerCounters};
 use counting::Counting;
+pub use fold::ahead;
 use fold::known_rows::KnownRows;
 use fold::tables::Announced;
 use history::{History, Hold};

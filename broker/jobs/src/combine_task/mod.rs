@@ -1,6 +1,7 @@
 //! The combine task of a job: reads what commits in the source partitions, and appends partials to
 //! the internal partitions.
 
+mod ahead;
 mod backpressure;
 mod history;
 mod lookups;
@@ -105,6 +106,7 @@ struct Running<'a> {
     result_bytes_max: Option<usize>,
     settings: watch::Receiver<u64>,
     delegation: Delegation,
+    ahead: ahead::ReadAhead,
     mirrors: Mirrors,
     losses: Losses,
     /// Set if the job has broadcast joins.
@@ -293,6 +295,7 @@ impl<'a> Running<'a> {
             result_bytes_max: None,
             settings,
             delegation: Delegation::new(task.job.clone(), Arc::clone(&task.spec)),
+            ahead: ahead::ReadAhead::default(),
             mirrors: Mirrors::new(&task.plan, &task.job.cluster, &task.sources),
             losses,
             lookups: None,

@@ -17,6 +17,7 @@ impl Running<'_> {
     pub(super) fn publish(&mut self, now_ms: i64) {
         self.published_at_ms = now_ms;
         self.task.readers.expire(now_ms);
+        self.ahead.expire();
         self.publish_bad_records();
         self.forget_disorder();
         let running_ms = self.started_at.elapsed().as_millis() as i64;

@@ -118,8 +118,11 @@ impl Running<'_> {
             .times
             .begin_read(&mut self.combiner, partition, now_ms)
             .map_err(combine_error)?;
+        if self.add_digest_ahead(&*source, partition, now_ms).await? {
+            return Ok(());
+        }
         let offset = self.combiner.next_offset(partition).unwrap_or(0);
-        let read = self.task.readers.read(&*source, partition, offset, now_ms);
+        let read = self.read_chunk(&*source, partition, offset, now_ms);
         let (chunk, decoded) = match read.await {
             Ok(read) => read,
             Err(LogError::OutOfRange { start_offset, .. }) if start_offset > offset => {

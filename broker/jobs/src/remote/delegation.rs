@@ -96,6 +96,12 @@ impl Delegation {
         }
     }
 
+    /// True if another broker would be asked for a backlog of this partition.
+    pub fn has_worker(&self, partition: i32) -> bool {
+        let mut workers = self.workers.values();
+        workers.any(|it| it.partitions.binary_search(&partition).is_ok())
+    }
+
     /// How many records each of the other brokers has folded.
     pub fn records(&self) -> BTreeMap<i32, u64> {
         let records = self

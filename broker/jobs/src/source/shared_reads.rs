@@ -38,8 +38,18 @@ const COMPANY_INTERVAL: Duration = Duration::from_millis(100);
 const COMPANY_INTERVALS_MAX: usize = 10;
 const ENTRY_BYTES: usize = 512;
 
-/// The readers of a job, by input; `None` for an input whose records the job decodes itself.
-pub struct Readers(Vec<Option<SharedReader>>);
+/// A job reads ahead on at most so many threads, and has two stretches under way for each.
+const THREADS_MAX: usize = 16;
+/// The most chunks in a digest of partials. The more it has, the fewer rows it sends.
+const DIGEST_CHUNKS_MAX: usize = 16;
+
+/// The readers of a job.
+pub struct Readers {
+    shared: SharedReads,
+    /// By input; `None` for an input whose records the job decodes itself.
+    inputs: Vec<Option<SharedReader>>,
+    chunk_bytes: usize,
+}
 
 impl Readers {
     /// Reads the next chunk of a source partition. The chunk may begin with earlier batches.
@@ -51,26 +61,79 @@ impl Readers {
         now_ms: i64,
     ) -> Result<(Chunk, Option<JobColumns>), LogError> {
         let (input, partition) = split_source(source);
-        match self.0.get_mut(input) {
+        match self.inputs.get_mut(input) {
             Some(Some(reader)) => {
                 reader
-                    .read(log, partition, offset, READ_BYTES_MAX, now_ms)
+                    .read(log, partition, offset, self.chunk_bytes, now_ms)
                     .await
             }
-            _ => Ok((log.read(offset, READ_BYTES_MAX).await?, None)),
+            _ => Ok((log.read(offset, self.chunk_bytes).await?, None)),
         }
+    }
+
+    /// A reader of a source partition for other tasks of the job.
+    pub(crate) fn of(&self, source: i32) -> ChunkReader {
+        let reader = self.inputs.get(split_source(source).0);
+        ChunkReader {
+            member: reader.and_then(|it| Some(Arc::clone(&it.as_ref()?.member))),
+            chunk_bytes: self.chunk_bytes,
+        }
+    }
+
+    /// False for a chunk that is too small to be worth a task.
+    pub(crate) fn is_full_size(&self, chunk_bytes: usize) -> bool {
+        chunk_bytes >= self.chunk_bytes / 2
+    }
+
+    pub(crate) fn begin_backlog(&self) -> Backlog {
+        self.shared.lock().backlogs += 1;
+        Backlog(self.shared.clone())
     }
 
     /// See [`SharedReader::linger`].
     pub fn linger(self) {
-        self.0.into_iter().flatten().for_each(SharedReader::linger);
+        let readers = self.inputs.into_iter().flatten();
+        readers.for_each(SharedReader::linger);
     }
 
     /// See [`SharedReader::expire`].
     pub fn expire(&self, now_ms: i64) {
-        if let Some(reader) = self.0.iter().flatten().next() {
+        if let Some(reader) = self.inputs.iter().flatten().next() {
             reader.expire(now_ms);
         }
+    }
+}
+
+/// Exists while a job reads a backlog. Such jobs share the threads, and the memory to read ahead.
+pub(crate) struct Backlog(SharedReads);
+
+/// How far a job may read ahead.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Share {
+    pub stretches: usize,
+    pub digest_chunks: usize,
+}
+
+impl Backlog {
+    /// `chunk_bytes` is the memory of a decoded chunk.
+    pub fn share(&self, chunk_bytes: usize) -> Share {
+        let kept = self.0.lock();
+        let (Sizes { threads, .. }, jobs) = (kept.sizes, kept.backlogs.max(1));
+        let chunks = kept.bytes_max / jobs / chunk_bytes.max(1);
+        let stretches = match jobs < threads {
+            true => (2 * threads / jobs).min(2 * THREADS_MAX).min(chunks),
+            false => 0,
+        };
+        Share {
+            stretches,
+            digest_chunks: (chunks / stretches.max(1)).clamp(1, kept.sizes.digest_chunks),
+        }
+    }
+}
+
+impl Drop for Backlog {
+    fn drop(&mut self) {
+        self.0.lock().backlogs -= 1;
     }
 }
 
@@ -88,8 +151,18 @@ pub async fn more_records(committed: &Notify, read_at_ms: i64, now_ms: i64) {
 #[derive(Clone)]
 pub struct SharedReads(Arc<Mutex<Kept>>);
 
+#[derive(Clone, Copy, Default)]
+struct Sizes {
+    threads: usize,
+    chunk_bytes: usize,
+    digest_chunks: usize,
+}
+
 #[derive(Default)]
 struct Kept {
+    sizes: Sizes,
+    /// The number of [`Backlog`]s.
+    backlogs: usize,
     bytes_max: usize,
     /// Gives out the numbers of sources, readers and entries.
     last_number: u64,
@@ -118,14 +191,18 @@ struct Source {
 struct Entry {
     number: u64,
     wanted: Arc<Wanted>,
-    read: Arc<OnceCell<Result<Decoded, LogError>>>,
+    cells: Arc<Cells>,
     /// One more than the first offset, until the chunk is read.
     end_offset: i64,
     bytes: usize,
 }
 
-/// A chunk, and its columns.
-type Decoded = (Chunk, Arc<Columns>);
+/// Each is set by the first job that needs it.
+#[derive(Default)]
+struct Cells {
+    chunk: OnceCell<Result<Chunk, LogError>>,
+    columns: OnceCell<Arc<Columns>>,
+}
 
 /// The decoded beginning of a chunk, and the places of one job's fields in it.
 pub struct JobColumns {
@@ -142,9 +219,26 @@ impl Default for SharedReads {
 impl SharedReads {
     fn new(bytes_max: usize) -> SharedReads {
         SharedReads(Arc::new(Mutex::new(Kept {
+            sizes: Sizes {
+                threads: std::thread::available_parallelism().map_or(1, usize::from),
+                chunk_bytes: READ_BYTES_MAX,
+                digest_chunks: DIGEST_CHUNKS_MAX,
+            },
             bytes_max,
             ..Kept::default()
         })))
+    }
+
+    /// For simulations: a few records are a backlog, and it is read ahead on any machine.
+    #[doc(hidden)]
+    pub fn in_small_chunks() -> SharedReads {
+        let shared = SharedReads::default();
+        shared.lock().sizes = Sizes {
+            threads: 3,
+            chunk_bytes: 256,
+            digest_chunks: 2,
+        };
+        shared
     }
 
     /// Keeps fewer chunks on a broker with little memory.
@@ -159,12 +253,12 @@ impl SharedReads {
 
     /// The readers of a job whose inputs are these topics.
     pub(crate) fn join_all(&self, topics: impl Iterator<Item = Uuid>, plan: &Arc<Plan>) -> Readers {
-        let readers = topics.enumerate();
-        Readers(
-            readers
-                .map(|(input, id)| self.join_input(input, id, plan))
-                .collect(),
-        )
+        let (inputs, chunk_bytes) = (topics.enumerate(), self.lock().sizes.chunk_bytes);
+        Readers {
+            shared: self.clone(),
+            inputs: Vec::from_iter(inputs.map(|(input, id)| self.join_input(input, id, plan))),
+            chunk_bytes,
+        }
     }
 
     fn join_input(&self, input: usize, topic_id: Uuid, plan: &Arc<Plan>) -> Option<SharedReader> {
@@ -193,16 +287,16 @@ impl SharedReads {
         let is_new = positions.is_empty();
         joined.readers.insert(number, (wanted.clone(), positions));
         joined.unite();
-        Some(SharedReader {
+        let member = Arc::new(Member {
             shared: self.clone(),
             source,
             number,
             plan: Arc::clone(plan),
             format: format.clone(),
             wanted,
-            decoder: None,
-            is_new,
-        })
+            decoders: Mutex::default(),
+        });
+        Some(SharedReader { member, is_new })
     }
 
     fn lock(&self) -> MutexGuard<'_, Kept> {
@@ -212,15 +306,129 @@ impl SharedReads {
 
 /// The part of one job in [`SharedReads`].
 pub struct SharedReader {
+    member: Arc<Member>,
+    /// True until the job has read for the first time.
+    is_new: bool,
+}
+
+/// The part of a [`SharedReader`] that all tasks of its job use.
+struct Member {
     shared: SharedReads,
     source: u64,
     number: u64,
     plan: Arc<Plan>,
     format: Format,
     wanted: Wanted,
-    decoder: Option<ColumnDecoder>,
-    /// True until the job has read for the first time.
-    is_new: bool,
+    /// The decoders that no task uses now. They keep the layouts that they have learned.
+    decoders: Mutex<Vec<ColumnDecoder>>,
+}
+
+/// Reads and decodes in two steps, so that the next chunk can be read in between.
+pub(crate) struct ChunkReader {
+    member: Option<Arc<Member>>,
+    chunk_bytes: usize,
+}
+
+/// The outcome of the first step.
+pub(crate) struct Undecoded {
+    chunk: Chunk,
+    entry: Option<(Entry, Vec<usize>)>,
+}
+
+impl Undecoded {
+    pub fn chunk(&self) -> &Chunk {
+        &self.chunk
+    }
+}
+
+impl ChunkReader {
+    pub async fn open(
+        &self,
+        log: &dyn JobLog,
+        partition: i32,
+        offset: i64,
+        now_ms: i64,
+    ) -> Result<Undecoded, LogError> {
+        let bytes_max = self.chunk_bytes;
+        let Some(member) = &self.member else {
+            let chunk = log.read(offset, bytes_max).await?;
+            return Ok(Undecoded { chunk, entry: None });
+        };
+        let reading = member.open(log, (partition, offset), bytes_max, now_ms);
+        reading.await
+    }
+
+    pub async fn decode(&self, read: Undecoded) -> (Chunk, Option<JobColumns>) {
+        match &self.member {
+            Some(member) => member.decode(read).await,
+            None => (read.chunk, None),
+        }
+    }
+}
+
+impl Member {
+    async fn open(
+        &self,
+        log: &dyn JobLog,
+        (partition, offset): (i32, i64),
+        bytes_max: usize,
+        now_ms: i64,
+    ) -> Result<Undecoded, LogError> {
+        let found = match offset < log.start_offset() {
+            // Deleted records must not come back.
+            true => None,
+            false => self
+                .shared
+                .lock()
+                .entry_for(self, partition, offset, now_ms),
+        };
+        let Some((entry, _)) = &found else {
+            let chunk = log.read(offset, bytes_max).await?;
+            return Ok(Undecoded { chunk, entry: None });
+        };
+        let read = || log.read(offset, bytes_max);
+        let read = entry.cells.chunk.get_or_init(read).await.clone();
+        let mut kept = self.shared.lock();
+        match &read {
+            Ok(chunk) if chunk.next_offset > offset => {
+                let bytes = chunk.slices.iter().map(|slice| slice.len()).sum();
+                kept.weigh(entry.number, chunk.next_offset, bytes);
+                // The last records may wait for a lookup, and are then read again.
+                if !self.plan.has_broadcast_joins() {
+                    kept.note_position(self, partition, chunk.next_offset);
+                }
+                kept.keep_bounds(now_ms);
+            }
+            _ => kept.remove(entry.number),
+        }
+        let entry = found;
+        read.map(|chunk| Undecoded { chunk, entry })
+    }
+
+    async fn decode(&self, Undecoded { chunk, entry }: Undecoded) -> (Chunk, Option<JobColumns>) {
+        let Some((entry, places)) = entry else {
+            return (chunk, None);
+        };
+        let decoding = entry.cells.columns.get_or_init(|| async {
+            let spare = self.decoders().pop();
+            let spare = spare.filter(|decoder| *decoder.wanted() == entry.wanted);
+            let mut decoder = spare.unwrap_or_else(|| {
+                ColumnDecoder::new(&self.format, Arc::clone(&entry.wanted), &self.plan.schemas)
+            });
+            let columns = Arc::new(decoder.decode(&chunk.slices));
+            self.decoders().push(decoder);
+            let mut kept = self.shared.lock();
+            kept.weigh(entry.number, chunk.next_offset, columns.bytes());
+            kept.keep_size();
+            columns
+        });
+        let columns = Arc::clone(decoding.await);
+        (chunk, Some(JobColumns { columns, places }))
+    }
+
+    fn decoders(&self) -> MutexGuard<'_, Vec<ColumnDecoder>> {
+        self.decoders.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 impl SharedReader {
@@ -232,51 +440,19 @@ impl SharedReader {
         bytes_max: usize,
         now_ms: i64,
     ) -> Result<(Chunk, Option<JobColumns>), LogError> {
+        let member = &*self.member;
         if std::mem::take(&mut self.is_new) && log.stable_offset() - offset >= BACKLOG_RECORDS_MIN {
-            self.shared.lock().note_position(self, partition, offset);
+            (member.shared.lock()).note_position(member, partition, offset);
             self.await_company().await;
         }
-        let found = match offset < log.start_offset() {
-            // Deleted records must not come back.
-            true => None,
-            false => self
-                .shared
-                .lock()
-                .entry_for(self, partition, offset, now_ms),
-        };
-        let Some((entry, places)) = found else {
-            return Ok((log.read(offset, bytes_max).await?, None));
-        };
-        let reading = entry.read.get_or_init(|| async {
-            let chunk = log.read(offset, bytes_max).await?;
-            self.decoder
-                .take_if(|decoder| *decoder.wanted() != entry.wanted);
-            let decoder = self.decoder.get_or_insert_with(|| {
-                ColumnDecoder::new(&self.format, Arc::clone(&entry.wanted), &self.plan.schemas)
-            });
-            let columns = Arc::new(decoder.decode(&chunk.slices));
-            Ok((chunk, columns))
-        });
-        let read = reading.await.clone();
-        let mut kept = self.shared.lock();
-        match &read {
-            Ok((chunk, columns)) if chunk.next_offset > offset => {
-                kept.complete(entry.number, chunk.next_offset, columns.bytes());
-                // The last records may wait for a lookup, and are then read again.
-                if !self.plan.has_broadcast_joins() {
-                    kept.note_position(self, partition, chunk.next_offset);
-                }
-                kept.keep_bounds(now_ms);
-            }
-            _ => kept.remove(entry.number),
-        }
-        read.map(|(chunk, columns)| (chunk, Some(JobColumns { columns, places })))
+        let read = member.open(log, (partition, offset), bytes_max, now_ms);
+        Ok(member.decode(read.await?).await)
     }
 
     /// Waits while more jobs join. Jobs that are applied together start one after the other, and
     /// each would otherwise decode again what the earlier ones have read by then.
-    async fn await_company(&mut self) {
-        let (shared, source) = (&self.shared, self.source);
+    async fn await_company(&self) {
+        let (shared, source) = (&self.member.shared, self.member.source);
         let readers = || {
             shared
                 .lock()
@@ -295,12 +471,13 @@ impl SharedReader {
 
     /// Ends the reader a little later, unless its job joins again. So the others go on decoding for
     /// a job that has its home on another broker, between two of its requests.
-    pub fn linger(mut self) {
-        self.decoder = None;
-        if let Some(source) = self.shared.lock().sources.get_mut(&self.source) {
+    pub fn linger(self) {
+        let member = &*self.member;
+        member.decoders().clear();
+        if let Some(source) = member.shared.lock().sources.get_mut(&member.source) {
             source
                 .lingering
-                .insert(self.number, self.plan.topic.clone());
+                .insert(member.number, member.plan.topic.clone());
         }
         tokio::spawn(async move {
             tokio::time::sleep(LINGER_TIME).await;
@@ -310,11 +487,11 @@ impl SharedReader {
 
     /// Call this now and then, so that old chunks also go while nobody reads.
     pub fn expire(&self, now_ms: i64) {
-        self.shared.lock().keep_bounds(now_ms);
+        self.member.shared.lock().keep_bounds(now_ms);
     }
 }
 
-impl Drop for SharedReader {
+impl Drop for Member {
     fn drop(&mut self) {
         let mut kept = self.shared.lock();
         let Some(source) = kept.sources.get_mut(&self.source) else {
@@ -351,7 +528,7 @@ impl Kept {
     /// Finds or adds an entry that has the offset and the reader's fields, with their places.
     fn entry_for(
         &mut self,
-        reader: &SharedReader,
+        reader: &Member,
         partition: i32,
         offset: i64,
         now_ms: i64,
@@ -375,7 +552,7 @@ impl Kept {
         let entry = Entry {
             number: self.next_number(),
             wanted,
-            read: Arc::default(),
+            cells: Arc::default(),
             end_offset: offset.saturating_add(1),
             bytes: 0,
         };
@@ -384,17 +561,18 @@ impl Kept {
         Some((entry, places))
     }
 
-    fn complete(&mut self, number: u64, end_offset: i64, bytes: usize) {
+    /// Notes the size of an entry, which grows when it is decoded.
+    fn weigh(&mut self, number: u64, end_offset: i64, bytes: usize) {
         if let Some((place, _)) = self.ages.get(&number)
             && let Some(entry) = self.entries.get_mut(place)
-            && entry.bytes == 0
         {
-            (entry.end_offset, entry.bytes) = (end_offset, bytes + ENTRY_BYTES);
-            self.bytes += entry.bytes;
+            let more = (bytes + ENTRY_BYTES).saturating_sub(entry.bytes);
+            (entry.end_offset, entry.bytes) = (end_offset, entry.bytes + more);
+            self.bytes += more;
         }
     }
 
-    fn note_position(&mut self, reader: &SharedReader, partition: i32, offset: i64) {
+    fn note_position(&mut self, reader: &Member, partition: i32, offset: i64) {
         if let Some(source) = self.sources.get_mut(&reader.source)
             && let Some((_, positions)) = source.readers.get_mut(&reader.number)
             && positions.insert(partition, offset) != Some(offset)
@@ -422,7 +600,16 @@ impl Kept {
 
     fn keep_bounds(&mut self, now_ms: i64) {
         while let Some((number, (_, at_ms))) = self.ages.first_key_value()
-            && (self.bytes > self.bytes_max || now_ms.abs_diff(*at_ms) > KEPT_MS_MAX)
+            && now_ms.abs_diff(*at_ms) > KEPT_MS_MAX
+        {
+            self.remove(*number);
+        }
+        self.keep_size();
+    }
+
+    fn keep_size(&mut self) {
+        while let Some(number) = self.ages.keys().next()
+            && self.bytes > self.bytes_max
         {
             self.remove(*number);
         }
@@ -547,6 +734,24 @@ mod tests {
         [first, second].into_iter().for_each(SharedReader::linger);
         tokio::time::sleep(2 * LINGER_TIME).await;
         assert!(shared.lock().sources.is_empty());
+    }
+
+    #[test]
+    fn jobs_with_a_backlog_share_the_threads_and_the_memory() {
+        let shared = SharedReads::new(64 << 20);
+        shared.lock().sizes.threads = 4;
+        let plan = Arc::clone(&join(&shared, 1, "json", "a").member.plan);
+        let readers = shared.join_all([Uuid::nil()].into_iter(), &plan);
+        let share = |others: usize, chunk_mib: usize| {
+            let _others = Vec::from_iter((0..others).map(|_| readers.begin_backlog()));
+            let share = readers.begin_backlog().share(chunk_mib << 20);
+            (share.stretches, share.digest_chunks)
+        };
+        assert_eq!(share(0, 1), (8, 8));
+        assert_eq!(share(1, 1), (4, 8));
+        assert_eq!(share(3, 1).0, 0, "each job has one thread");
+        assert_eq!(share(0, 20), (3, 1));
+        assert_eq!(share(0, 65).0, 0);
     }
 
     #[tokio::test]

@@ -33,7 +33,7 @@ impl Lives {
     pub(super) fn start_all(brokers: &Arc<MemoryBrokers>, world: &World) -> Lives {
         let began = tokio::time::Instant::now();
         let config = JobsConfig {
-            reads: Default::default(),
+            reads: crate::SharedReads::in_small_chunks(),
             broker_id: 0,
             flush_interval_ms: 20,
             delegated_records_min: 3,
@@ -130,7 +130,7 @@ impl Lives {
 
     pub(super) fn start(&mut self, id: i32) {
         let config = JobsConfig {
-            reads: Default::default(),
+            reads: crate::SharedReads::in_small_chunks(),
             broker_id: id,
             ..self.config.clone()
         };

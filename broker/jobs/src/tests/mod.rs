@@ -3,6 +3,7 @@
 
 mod accounts;
 mod alerts;
+mod backlogs;
 mod brokers;
 mod flows;
 mod history;
@@ -164,7 +165,7 @@ impl World {
             let began = tokio::time::Instant::now();
             let began_ms = self.time_ms;
             let config = JobsConfig {
-                reads: Default::default(),
+                reads: crate::SharedReads::in_small_chunks(),
                 broker_id: 1,
                 flush_interval_ms: 20,
                 delegated_records_min: 3,
@@ -179,7 +180,7 @@ impl World {
             let cluster = Arc::clone(&self.cluster);
             if self.has_rival {
                 let config = JobsConfig {
-                    reads: Default::default(),
+                    reads: crate::SharedReads::in_small_chunks(),
                     broker_id: 2,
                     ..config.clone()
                 };

@@ -68,7 +68,7 @@ impl World {
             self.cluster
                 .set_append_clock("events", Some(Arc::clone(&clock)));
             let config = JobsConfig {
-                reads: Default::default(),
+                reads: crate::SharedReads::in_small_chunks(),
                 broker_id: 1,
                 flush_interval_ms: 1_000,
                 delegated_records_min: 3,

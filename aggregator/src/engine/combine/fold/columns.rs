@@ -240,6 +240,13 @@ impl Combiner<Plan> {
                 &pane,
                 latest,
             );
+            if self.leftovers.is_some() && pane.span.start() < fold.earliest_ms {
+                let times = readings.times[records.clone()]
+                    .iter()
+                    .zip(&outcomes[..count]);
+                let counting = times.filter(|(_, outcome)| **outcome == Outcome::Counts);
+                fold.earliest_ms = counting.fold(fold.earliest_ms, |it, (time, _)| it.min(*time));
+            }
             run.add(records.start as u32, &outcomes[..count], node);
             records.start += count;
         }
@@ -327,6 +334,7 @@ impl Combiner<Plan> {
                 };
                 self.pending.extend_session(row, pane.span);
                 fold.meter.count(time);
+                fold.earliest_ms = fold.earliest_ms.min(time);
                 run.records.push((at as u32, row.0));
             }
             self.observe(fold, time);

@@ -109,6 +109,7 @@ impl Combiner<Plan> {
         };
         if waits {
             fold.meter.count(event_time);
+            fold.earliest_ms = fold.earliest_ms.min(event_time);
         }
         let (key, payload) = bytes.split_at(key_bytes);
         let position = Position {

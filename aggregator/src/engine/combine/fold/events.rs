@@ -112,6 +112,9 @@ impl<J: Job> Combiner<J> {
         if waits && event_time <= watermark && self.leaves_over(record, fold.state.watermark) {
             return;
         }
+        if waits {
+            fold.earliest_ms = fold.earliest_ms.min(event_time);
+        }
         let is_behind = |judged_at| waits && (event_time <= judged_at || fold.always_whole);
         self.send_event(
             fold, record, partition, watermark, event_time, payload, is_behind,

@@ -85,6 +85,7 @@ impl Combiner<Plan> {
             earliest_ms = earliest_ms.min(time);
             if waits {
                 fold.meter.count(time);
+                fold.earliest_ms = fold.earliest_ms.min(time);
             }
             if outcome == Outcome::Counts {
                 records.push((at as u32, ROOT));

@@ -1,5 +1,6 @@
 //! Folding: turns each record into a part of a row, a late candidate or a dead letter.
 
+pub mod ahead;
 pub(super) mod bypass;
 mod columns;
 mod event_columns;
@@ -65,6 +66,9 @@ struct Fold<J> {
     /// Memory for the key of an event.
     key: String,
     meter: DisorderMeter,
+    /// In a digester: the least event time that was taken as on time, and that a higher watermark
+    /// would have made late.
+    earliest_ms: i64,
 }
 
 /// Windows of other event times could lie outside of what 64 bits hold.
@@ -161,6 +165,7 @@ impl<J: Job> Combiner<J> {
             end_offset: self.end_offset(source_partition),
             times,
             key: String::new(),
+            earliest_ms: self.counting.earliest_ms.unwrap_or(i64::MAX),
         })
     }
 
@@ -253,6 +258,7 @@ impl<J: Job> Combiner<J> {
 
     fn end_fold(&mut self, fold: &Fold<J>, now_ms: i64) {
         let tally = self.settle();
+        self.counting.earliest_ms = Some(fold.earliest_ms).filter(|time| *time < i64::MAX);
         if let Some(source) = self.sources.get_mut(&fold.source_partition) {
             source.tally.add(&tally);
             source.tally.disorder.add(&fold.meter.disorder);
@@ -421,6 +427,7 @@ impl<J: Job> Combiner<J> {
         let Some(row) = row else {
             return;
         };
+        fold.earliest_ms = fold.earliest_ms.min(event_time);
         let is_large = is_large(record) || fold.job.argument_bytes(scratch) > SMALL_RECORD_BYTES;
         self.pending.note_times([(row, event_time)]);
         self.pending.update(row, is_large, |row| {

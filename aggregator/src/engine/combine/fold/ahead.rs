@@ -1,0 +1,175 @@
+//! [Digests](crate::engine::combine::digest) of records that the combiner has not reached yet, so
+//! that several threads can fold one source partition.
+//!
+//! Such a digest cannot know the watermark at its first record, and starts from an earlier one. It
+//! could therefore take a late record as on time. So it notes the least event time that it has
+//! folded, and the combiner refuses it unless that time is on time by the true watermark.
+
+use std::sync::Arc;
+
+use super::may_meet_closed_session;
+use crate::compiled::flow::split_source;
+use crate::compiled::job::Job;
+use crate::compiled::plan::Plan;
+use crate::engine::combine::digest::{Digest, Digester};
+use crate::engine::combine::{CombineError, Combiner};
+use crate::windowing::watermark::WATERMARK_MIN;
+
+/// Makes a [`DigestAhead`].
+pub struct DigesterAhead {
+    digester: Digester<Plan>,
+    partition: i32,
+    from_offset: Option<i64>,
+    extent: Extent,
+}
+
+/// A digest of consecutive records of one source partition.
+#[derive(Debug)]
+pub struct DigestAhead {
+    digest: Digest,
+    partition: i32,
+    from_offset: Option<i64>,
+    extent: Extent,
+    has_leftovers: bool,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Extent {
+    /// See `Fold::earliest_ms`.
+    earliest_ms: Option<i64>,
+    newest_ms: i64,
+    /// The partial rows; events do not count.
+    rows: usize,
+}
+
+impl DigesterAhead {
+    /// Like [`Digester::read`], for the records from `offset` on. Each call continues the last.
+    pub fn read<T>(
+        &mut self,
+        offset: i64,
+        read: impl FnOnce(&mut Combiner<Plan>) -> Result<T, CombineError>,
+    ) -> Result<T, CombineError> {
+        let (partition, extent) = (self.partition, &mut self.extent);
+        self.from_offset.get_or_insert(offset);
+        self.digester.read(partition, |combiner| {
+            combiner.skip_to(partition, offset)?;
+            let outcome = read(combiner);
+            let source = combiner.sources.get(&partition);
+            *extent = Extent {
+                earliest_ms: combiner.counting.earliest_ms,
+                newest_ms: source.map_or(WATERMARK_MIN, |source| source.newest_ms),
+                rows: combiner.all_pending().map(|rows| rows.len()).sum(),
+            };
+            outcome
+        })
+    }
+
+    pub fn finish(self) -> DigestAhead {
+        DigestAhead {
+            has_leftovers: self.digester.has_leftovers(),
+            digest: self.digester.finish(),
+            partition: self.partition,
+            from_offset: self.from_offset,
+            extent: self.extent,
+        }
+    }
+}
+
+impl DigestAhead {
+    /// True if some records are late or unreadable.
+    pub fn has_leftovers(&self) -> bool {
+        self.has_leftovers
+    }
+
+    /// False if the job would have had less work without this digest. The combiner folds more
+    /// records into each row than a digest can, and each further row is work for merge.
+    pub fn saves_work(&self) -> bool {
+        const FREE_ROWS: u64 = 1_024;
+        const RECORDS_PER_ROW_MIN: u64 = 16;
+        let rows_max = FREE_ROWS + self.digest.records() / RECORDS_PER_ROW_MIN;
+        self.digest.saves_work() && self.extent.rows as u64 <= rows_max
+    }
+}
+
+impl Combiner<Plan> {
+    /// False if the events or rows of a record depend on the records before it.
+    pub fn may_digest_ahead(&self, partition: i32) -> bool {
+        let (plan, input) = (&*self.job, split_source(partition).0);
+        let time = plan.inputs().get(input).and_then(|(_, time)| *time);
+        let scan = plan.tree().and_then(|tree| tree.scans.get(input));
+        self.may_delegate(partition)
+            && plan.lookup_depth(partition) == 0
+            && plan.rules.is_none()
+            && !plan.has_periodic_watermarks()
+            && time.is_some_and(|time| !time.follows_clock())
+            && scan.is_some_and(|scan| !scan.is_changelog())
+    }
+
+    /// True if the records of a partition are pre-aggregated, and not sent as events.
+    pub fn pre_aggregates(&self, partition: i32) -> bool {
+        let input = split_source(partition).0;
+        let is_joined = (self.job.tree()).is_some_and(|tree| tree.broadcast(input).is_some());
+        self.job.folding(input).is_some() || is_joined && self.does_lookups()
+    }
+
+    /// `None` unless [`Combiner::may_digest_ahead`].
+    pub fn digester_ahead(&self, partition: i32) -> Option<DigesterAhead> {
+        self.may_digest_ahead(partition).then(|| DigesterAhead {
+            digester: Digester::new(Arc::clone(&self.job), self.digest_start(&[partition])),
+            partition,
+            from_offset: None,
+            extent: Extent {
+                earliest_ms: None,
+                newest_ms: WATERMARK_MIN,
+                rows: 0,
+            },
+        })
+    }
+
+    /// Takes a digest as if it read the records. Returns false, and changes nothing, if they are
+    /// not the next ones, or if one that the digest has folded may be late.
+    pub fn add_digest_ahead(
+        &mut self,
+        ahead: DigestAhead,
+        now_ms: i64,
+    ) -> Result<bool, CombineError> {
+        let (partition, extent) = (ahead.partition, ahead.extent);
+        if self.next_offset(partition) != ahead.from_offset || !self.may_digest_ahead(partition) {
+            return Ok(false);
+        }
+        let Some(mut fold) = self.begin_fold(partition, now_ms) else {
+            return Ok(false);
+        };
+        if let Some(time) = extent.earliest_ms {
+            let watermark = self.watermark.max(self.internal_watermark_max);
+            let watermark = watermark.max(fold.state.watermark);
+            let late_at = self.job.late_at(watermark);
+            let has_panes = self.job.folding(split_source(partition).0).is_some();
+            let pane = has_panes.then(|| fold.pane_at(time));
+            let (may_be_late, is_disorder) = match pane {
+                None => (time <= watermark, true),
+                Some(None) => (true, true),
+                Some(Some(pane)) if fold.sessions.is_some() => {
+                    (may_meet_closed_session(&pane, late_at), true)
+                }
+                Some(Some(pane)) => (
+                    pane.first.is_closed_at(late_at),
+                    pane.span.end() <= fold.meter.newest_ms,
+                ),
+            };
+            if may_be_late {
+                return Ok(false);
+            }
+            if is_disorder {
+                fold.meter.count(time);
+            }
+        }
+        let start = self.digest_start(&[partition]);
+        let is_taken = self.add_digest(&start, ahead.digest, now_ms)?;
+        if let Some(source) = self.sources.get_mut(&partition).filter(|_| is_taken) {
+            source.tally.disorder.add(&fold.meter.disorder);
+            source.newest_ms = source.newest_ms.max(extent.newest_ms);
+        }
+        Ok(is_taken)
+    }
+}

@@ -1,0 +1,225 @@
+//! Decides which stretches of a backlog other threads [read ahead](crate::source::read_ahead), and
+//! takes their results.
+//!
+//! A partition has a backlog if a full chunk ends before the log does, so a job that keeps up with its
+//! stream reads by itself. Stretches are digested while that saves work. Otherwise they are only
+//! decoded, which is right for any job.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use streamgauge_aggregator::flow::split_source;
+use tokio::time::Instant;
+
+use super::{Running, combine_error};
+use crate::error::JobError;
+use crate::partitions::log::{Chunk, JobLog, LogError};
+use crate::source::losses::Exposure;
+use crate::source::read_ahead::{Digesting, Origin, Stretch, Stretches, bytes_of, more_from};
+use crate::source::shared_reads::{Backlog, JobColumns};
+
+/// After a digest that has not saved work, stretches are only decoded for this long.
+const REST: Duration = Duration::from_secs(1);
+/// Stretches are dropped if the job takes none of them for this long. They keep memory and files.
+const UNUSED_TIME_MAX: Duration = Duration::from_secs(2);
+
+#[derive(Default)]
+pub(super) struct ReadAhead {
+    partitions: BTreeMap<i32, Partition>,
+    /// Set while the job reads a backlog, with the time of its last read.
+    backlog: Option<(Backlog, Instant)>,
+    /// The memory of a recent chunk.
+    chunk_bytes: usize,
+    /// True if the last digest has saved work. Until then there is one at a time.
+    has_gained: bool,
+    rests_until: Option<Instant>,
+}
+
+/// A source partition with a backlog.
+struct Partition {
+    /// The first offset that the combine task has not taken.
+    offset: i64,
+    /// With the time at which they were begun, or one of them was taken.
+    stretches: Option<(Stretches, Instant)>,
+}
+
+impl Partition {
+    fn stretches(&self) -> Option<&Stretches> {
+        self.stretches.as_ref().map(|(stretches, _)| stretches)
+    }
+
+    fn count(&self) -> usize {
+        self.stretches().map_or(0, Stretches::count)
+    }
+}
+
+impl ReadAhead {
+    /// Call this now and then.
+    pub fn expire(&mut self) {
+        let is_old = |at: &Instant| at.elapsed() >= UNUSED_TIME_MAX;
+        self.backlog.take_if(|(_, at)| is_old(at));
+        self.partitions.retain(|_, partition| {
+            let stretches = partition.stretches.as_ref();
+            self.backlog.is_some() && !stretches.is_some_and(|(_, at)| is_old(at))
+        });
+    }
+
+    /// Takes the stretch at an offset, if there is one and it is wanted.
+    async fn take(
+        &mut self,
+        (source, offset): (i32, i64),
+        log: &dyn JobLog,
+        is_wanted: fn(&Stretch) -> bool,
+    ) -> Option<Stretch> {
+        let partition = self.partitions.get_mut(&source)?;
+        let (stretches, at) = partition.stretches.as_mut()?;
+        let mut first = None;
+        if partition.offset == offset {
+            first = Some(stretches.first().await);
+        }
+        // Deleted records must not come back.
+        let Some(first) = first.filter(|it| it.is_some() && offset >= log.start_offset()) else {
+            self.partitions.remove(&source);
+            return None;
+        };
+        *at = Instant::now();
+        first.take_if(|first| is_wanted(first))
+    }
+}
+
+impl Running<'_> {
+    /// Adds the digest of a partition's next records. Returns false if they are still to be read.
+    pub(super) async fn add_digest_ahead(
+        &mut self,
+        log: &dyn JobLog,
+        source: i32,
+        now_ms: i64,
+    ) -> Result<bool, JobError> {
+        let offset = self.combiner.next_offset(source).unwrap_or(0);
+        let is_digest = |it: &Stretch| matches!(it, Stretch::Digested(_));
+        let taken = self.ahead.take((source, offset), log, is_digest).await;
+        let Some(Stretch::Digested(digested)) = taken else {
+            return Ok(false);
+        };
+        // Partitions take turns chunk by chunk. Longer turns would change which records are late.
+        let is_aligned = digested.chunks == 1 || self.task.sources.len() == 1;
+        let is_fit = is_aligned || !digested.digest.has_leftovers();
+        let saves_work = digested.digest.saves_work();
+        // A record with an unknown schema is read here; see `has_doubtful_dead_letters`.
+        self.task.plan.schemas.forget_unknown();
+        let is_taken = is_fit
+            && (self.combiner)
+                .add_digest_ahead(digested.digest, now_ms)
+                .map_err(combine_error)?;
+        self.dirty |= is_taken;
+        let (ahead, is_passed) = (&mut self.ahead, is_taken && digested.is_whole);
+        ahead.has_gained = is_passed && saves_work;
+        if !ahead.has_gained {
+            ahead.rests_until = Some(Instant::now() + REST);
+        }
+        ahead.chunk_bytes = digested.chunk_bytes;
+        self.read_ahead(source, digested.more_from.filter(|_| is_passed));
+        Ok(is_taken)
+    }
+
+    /// Like `Readers::read`, but takes a chunk that was read ahead.
+    pub(super) async fn read_chunk(
+        &mut self,
+        log: &dyn JobLog,
+        source: i32,
+        offset: i64,
+        now_ms: i64,
+    ) -> Result<(Chunk, Option<JobColumns>), LogError> {
+        let read = match self.ahead.take((source, offset), log, |_| true).await {
+            Some(Stretch::Decoded(from, read)) if from == offset => read,
+            _ => {
+                self.ahead.partitions.remove(&source);
+                self.task.readers.read(log, source, offset, now_ms).await?
+            }
+        };
+        self.ahead.chunk_bytes = bytes_of(&read);
+        let end_offset = self.combiner.end_offset(source);
+        let has_backlog = self.ahead.partitions.contains_key(&source)
+            || self.task.readers.is_full_size(self.ahead.chunk_bytes);
+        let more_from = more_from(&read.0, offset, end_offset);
+        self.read_ahead(source, more_from.filter(|_| has_backlog));
+        Ok(read)
+    }
+
+    /// Starts as many stretches as the job may have. `more_from` is the offset of the backlog that
+    /// is left in the partition which was just read.
+    fn read_ahead(&mut self, source: i32, more_from: Option<i64>) {
+        let is_remote = self.delegation.has_worker(source) && self.combiner.may_delegate(source);
+        let ahead = &mut self.ahead;
+        let known = ahead.partitions.remove(&source);
+        if let Some(offset) = more_from.filter(|_| !is_remote) {
+            let stretches = known.and_then(|it| it.stretches);
+            let stretches = stretches.filter(|(stretches, _)| stretches.count() > 0);
+            (ahead.partitions).insert(source, Partition { offset, stretches });
+        }
+        let backlog = ahead.backlog.take().map(|(backlog, _)| backlog);
+        if ahead.partitions.is_empty() {
+            return;
+        }
+        let backlog = backlog.unwrap_or_else(|| self.task.readers.begin_backlog());
+        let share = backlog.share(ahead.chunk_bytes);
+        ahead.backlog = Some((backlog, Instant::now()));
+        let begun: usize = ahead.partitions.values().map(Partition::count).sum();
+        for _ in begun..share.stretches {
+            // The partition that was just read has its next turn last.
+            let rank = |(at, it): (&i32, &Partition)| (it.count(), *at == source);
+            let partitions = self.ahead.partitions.iter();
+            let least = partitions.clone().map(rank).min();
+            let next = partitions.filter(|it| Some(rank(*it)) == least);
+            let next = Vec::from_iter(next.map(|(at, _)| *at));
+            let Some(next) = self.combiner.pick(&next) else {
+                return;
+            };
+            self.begin_stretch(next, share.digest_chunks);
+        }
+    }
+
+    fn begin_stretch(&mut self, source: i32, digest_chunks: usize) -> Option<()> {
+        let (digesting, task) = (self.digesting(source, digest_chunks), &*self.task);
+        let log = task.sources.get(&source)?;
+        let partition = self.ahead.partitions.get_mut(&source)?;
+        let (stretches, _) = partition.stretches.get_or_insert_with(|| {
+            let origin = Origin {
+                job: task.job.clone(),
+                log: Arc::clone(log),
+                reader: task.readers.of(source),
+                source,
+                end_offset: self.combiner.end_offset(source),
+            };
+            (Stretches::new(origin, partition.offset), Instant::now())
+        });
+        stretches.extend(digesting);
+        Some(())
+    }
+
+    /// `None` if the next stretch of a partition is only to be decoded.
+    fn digesting(&self, source: i32, digest_chunks: usize) -> Option<Digesting> {
+        let ahead = &self.ahead;
+        let mut begun = ahead.partitions.values().filter_map(Partition::stretches);
+        if ahead.rests_until.is_some_and(|it| Instant::now() < it)
+            || !ahead.has_gained && begun.any(Stretches::has_digest)
+        {
+            return None;
+        }
+        let pre_aggregates = self.combiner.pre_aggregates(source);
+        // A digest of many chunks keeps more windows open at once.
+        if pre_aggregates && self.may_reach_limit() {
+            return None;
+        }
+        let digester = self.combiner.digester_ahead(source)?;
+        let (task, input) = (&*self.task, split_source(source).0);
+        let topic = *task.plan.source_topics().get(input)?;
+        let topic_id = task.spec.inputs.get(input)?.topic.topic_id;
+        Some(Digesting {
+            digester,
+            chunks_max: if pre_aggregates { digest_chunks } else { 1 },
+            exposure: Exposure::of(&*task.job.cluster, topic, topic_id),
+        })
+    }
+}

@@ -1,0 +1,234 @@
+//! Reads, decodes and folds the next *stretches* of a backlog on other tasks.
+//!
+//! The tasks of a partition read their chunks in turn, each from where the one before has ended.
+//! So the chunks are those that the combine task would read, and jobs still share them. All else
+//! runs in parallel. A stretch that is dropped costs only time.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use futures_util::future::{self, BoxFuture, FutureExt};
+use streamgauge_aggregator::combine::ahead::{DigestAhead, DigesterAhead};
+use streamgauge_aggregator::combine::{CombineError, Combiner};
+use streamgauge_aggregator::flow::split_source;
+use streamgauge_aggregator::plan::Plan;
+use streamgauge_protocol::batch::BatchIter;
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
+
+use super::losses::Exposure;
+use super::shared_reads::{ChunkReader, JobColumns, Undecoded};
+use crate::partitions::log::{Chunk, JobLog};
+use crate::spec::JobContext;
+
+/// The work of one task.
+pub enum Stretch {
+    /// A chunk that was read from this offset.
+    Decoded(i64, (Chunk, Option<JobColumns>)),
+    Digested(Box<Digested>),
+}
+
+pub struct Digested {
+    pub digest: DigestAhead,
+    pub chunks: usize,
+    /// The memory of the largest chunk.
+    pub chunk_bytes: usize,
+    /// False if the digest ends before the stretch does.
+    pub is_whole: bool,
+    /// The offset of the next stretch, unless this one has reached the end of the log.
+    pub more_from: Option<i64>,
+}
+
+/// Asks for a digest of up to so many chunks.
+pub struct Digesting {
+    pub digester: DigesterAhead,
+    pub chunks_max: usize,
+    pub exposure: Exposure,
+}
+
+/// The partition that stretches are read from.
+pub struct Origin {
+    pub job: JobContext,
+    pub log: Arc<dyn JobLog>,
+    pub reader: ChunkReader,
+    pub source: i32,
+    /// The offset at which the job's scope ends.
+    pub end_offset: i64,
+}
+
+/// Consecutive stretches of one partition. Dropping this ends their tasks.
+pub struct Stretches {
+    origin: Arc<Origin>,
+    tasks: VecDeque<Task>,
+    /// The first stretch, once its task has ended.
+    first: Option<Stretch>,
+    /// Where the last stretch ends; `None` at the end of the log.
+    end: Start,
+}
+
+type Start = BoxFuture<'static, Option<i64>>;
+
+struct Task {
+    handle: JoinHandle<Option<Stretch>>,
+    is_digest: bool,
+}
+
+impl Drop for Task {
+    fn drop(&mut self) {
+        self.handle.abort();
+    }
+}
+
+impl Stretches {
+    pub fn new(origin: Origin, offset: i64) -> Stretches {
+        Stretches {
+            origin: Arc::new(origin),
+            tasks: VecDeque::new(),
+            first: None,
+            end: future::ready(Some(offset)).boxed(),
+        }
+    }
+
+    pub fn count(&self) -> usize {
+        self.tasks.len() + usize::from(self.first.is_some())
+    }
+
+    pub fn has_digest(&self) -> bool {
+        self.tasks.iter().any(|task| task.is_digest)
+    }
+
+    /// Starts a task for one more stretch. Without `digesting`, it decodes one chunk.
+    pub fn extend(&mut self, digesting: Option<Digesting>) {
+        let (ended, end) = oneshot::channel();
+        let start = std::mem::replace(&mut self.end, end.map(Result::ok).boxed());
+        let (origin, is_digest) = (Arc::clone(&self.origin), digesting.is_some());
+        let handle = tokio::spawn(async move {
+            let chunks_max = digesting.as_ref().map_or(1, |it| it.chunks_max);
+            let (mut chunks, more_from) = origin.read(start.await?, chunks_max).await;
+            match more_from {
+                Some(offset) => _ = ended.send(offset),
+                None => drop(ended),
+            }
+            let Some(digesting) = digesting.filter(|_| !chunks.is_empty()) else {
+                let (offset, chunk) = chunks.pop()?;
+                return Some(Stretch::Decoded(offset, origin.reader.decode(chunk).await));
+            };
+            let digested = origin.digest(digesting, chunks, more_from).await;
+            Some(Stretch::Digested(Box::new(digested)))
+        });
+        self.tasks.push_back(Task { handle, is_digest });
+    }
+
+    /// Waits for the first stretch. `None` if the log ends before it, or cannot be read.
+    pub async fn first(&mut self) -> &mut Option<Stretch> {
+        if self.first.is_none()
+            && let Some(mut task) = self.tasks.pop_front()
+        {
+            // After a panic, the combine task reads the same records, and reports it.
+            self.first = (&mut task.handle).await.ok().flatten();
+        }
+        &mut self.first
+    }
+}
+
+impl Origin {
+    /// Returns each chunk with its offset, and the offset after them if more records wait there.
+    async fn read(&self, mut offset: i64, count: usize) -> (Vec<(i64, Undecoded)>, Option<i64>) {
+        let mut chunks = Vec::with_capacity(count);
+        while chunks.len() < count {
+            let (partition, now_ms) = (split_source(self.source).1, (self.job.config.clock)());
+            let reading = self.reader.open(&*self.log, partition, offset, now_ms);
+            let Ok(read) = reading.await else {
+                return (chunks, None);
+            };
+            let next = more_from(read.chunk(), offset, self.end_offset);
+            chunks.push((offset, read));
+            match next {
+                Some(next) => offset = next,
+                None => return (chunks, None),
+            }
+        }
+        (chunks, Some(offset))
+    }
+
+    async fn digest(
+        &self,
+        digesting: Digesting,
+        chunks: Vec<(i64, Undecoded)>,
+        more_from: Option<i64>,
+    ) -> Digested {
+        let (job, source, mut digester) = (&self.job, self.source, digesting.digester);
+        let activity = job.cluster.crash_detector().activity(&job.plan.topic, 0);
+        let (count, mut chunk_bytes, mut is_whole) = (chunks.len(), 0, true);
+        for (offset, chunk) in chunks {
+            let partition = split_source(source).1;
+            let lost = (digesting.exposure).lost(&*job.cluster, partition, chunk.chunk(), offset);
+            // The combine task decides whether the job needed removed records.
+            is_whole = lost.await.is_empty();
+            if !is_whole {
+                break;
+            }
+            let (read, now_ms) = (self.reader.decode(chunk).await, (job.config.clock)());
+            chunk_bytes = chunk_bytes.max(bytes_of(&read));
+            let added = activity.during("combine", source, offset, || {
+                digester.read(offset, |it| add_chunk(it, source, offset, &read, now_ms))
+            });
+            // After an error, the combine task reads the batch in pieces, or reports it.
+            is_whole = matches!(added, Ok(true));
+            if !is_whole {
+                break;
+            }
+            tokio::task::yield_now().await;
+        }
+        Digested {
+            digest: digester.finish(),
+            chunks: count,
+            chunk_bytes,
+            is_whole,
+            more_from,
+        }
+    }
+}
+
+/// The offset after a chunk, if more records were waiting there when it was read.
+pub fn more_from(chunk: &Chunk, offset: i64, end_offset: i64) -> Option<i64> {
+    let next = chunk.read_to(offset);
+    (offset < next && next < chunk.stable_offset.min(end_offset)).then_some(next)
+}
+
+/// The memory of a chunk and its columns.
+pub fn bytes_of((chunk, decoded): &(Chunk, Option<JobColumns>)) -> usize {
+    let of_columns = decoded.as_ref().map(|it| it.columns.bytes());
+    of_columns.unwrap_or_else(|| chunk.slices.iter().map(|slice| slice.len()).sum())
+}
+
+/// Adds a chunk that was read from `offset` to a digester's combiner. Returns false if that has
+/// stopped before the end.
+fn add_chunk(
+    combiner: &mut Combiner<Plan>,
+    source: i32,
+    offset: i64,
+    (chunk, decoded): &(Chunk, Option<JobColumns>),
+    now_ms: i64,
+) -> Result<bool, CombineError> {
+    let mut slices = &chunk.slices[..];
+    if let Some(JobColumns { columns, places }) = decoded {
+        let added = combiner.add_columns(source, columns, places, now_ms)?;
+        if !added.complete {
+            return Ok(false);
+        }
+        slices = columns.rest();
+    }
+    for batch in slices.iter().cloned().flat_map(BatchIter::new) {
+        let (_, batch) = batch.map_err(|error| CombineError::Batch {
+            partition: source,
+            base_offset: offset,
+            error,
+        })?;
+        if !combiner.add_batch(source, &batch, now_ms)?.complete {
+            return Ok(false);
+        }
+    }
+    combiner.skip_to(source, chunk.read_to(offset))?;
+    Ok(true)
+}
