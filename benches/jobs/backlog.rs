@@ -1,20 +1,22 @@
 //! Jobs over events that are in the topic already.
 
 use std::net::SocketAddr;
-use std::time::Instant;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use streamgauge_benches::cluster::Cluster;
 use streamgauge_benches::flink::{Flink, MEASURABLE_SECONDS_MIN};
 use streamgauge_benches::nexmark::jobs::{each, status};
 use streamgauge_benches::nexmark::rows;
-use streamgauge_benches::server::{Column, Peer, Server, settle};
+use streamgauge_benches::server::{Column, Peer, Server, cpu_seconds_of, settle};
 
 use crate::events::{CLOSING_MS, PLAIN, START_MS, Stream, TOPIC, VARIED};
 use crate::jobs::{
     BY_SHOP, Job, POLL_INTERVAL, REVENUE, Running, TIME_MAX, TWELVE, count, create, time_of,
 };
-use crate::{Bench, Subject};
+use crate::loads::named;
+use crate::{Bench, Subject, topics};
 
 const SPEED: &str = "M records per CPU s";
 
@@ -48,6 +50,50 @@ pub async fn twelve_jobs(bench: &mut Bench) {
         bench.add("twelve jobs, CPU s per M records", costs[1]);
         bench.add("twelve against one", costs[1] / costs[0]);
     }
+}
+
+/// The cores that jobs with default settings use for a backlog.
+pub async fn cores(bench: &mut Bench) {
+    let events = (0..bench.events).map(|number| VARIED.event(number));
+    let passed = events.filter(|event| event.cents < 25_000).count() as i64;
+    for (source, partitions) in [("one partition", 1), ("four partitions", 4)] {
+        let server = filled_server(bench, VARIED, partitions).await;
+        let (broker, count) = (server.address(), bench.events as u64);
+        for round in 0..bench.repeats {
+            let (running, cores) = cores_during(&server, async {
+                let running = Running::start(broker, &[BY_SHOP], round, &time_of(VARIED), 1).await;
+                running.finish(count).await;
+                running
+            })
+            .await;
+            running.delete().await;
+            bench.add(&format!("a window over {source}, cores"), cores);
+            let topic = format!("filter_{round}");
+            let filtering = topics::run(broker, named("filter").sql, &topic, passed);
+            let ((), cores) = cores_during(&server, filtering).await;
+            topics::delete(broker, &topic).await;
+            bench.add(&format!("a filter over {source}, cores"), cores);
+        }
+    }
+}
+
+/// The broker's CPU time per second, without the first and the last tenth of it.
+async fn cores_during<T>(server: &Server, work: impl Future<Output = T>) -> (T, f64) {
+    let (process_id, (stop, stopped)) = (server.process_id(), mpsc::channel::<()>());
+    let sampling = std::thread::spawn(move || {
+        let mut samples = vec![(Instant::now(), cpu_seconds_of(process_id))];
+        while stopped.recv_timeout(Duration::from_millis(5)) == Err(RecvTimeoutError::Timeout) {
+            samples.push((Instant::now(), cpu_seconds_of(process_id)));
+        }
+        samples
+    });
+    let outcome = work.await;
+    drop(stop);
+    let samples = sampling.join().expect("the broker is running");
+    let (first, last) = (samples[0].1, samples[samples.len() - 1].1);
+    let [from, to] = [0.1, 0.9]
+        .map(|part| samples[samples.partition_point(|it| it.1 - first < part * (last - first))]);
+    (outcome, (to.1 - from.1) / (to.0 - from.0).as_secs_f64())
 }
 
 pub async fn many_groups(bench: &mut Bench) {

@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{BufWriter, Write};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -35,11 +36,16 @@ pub async fn compare(bench: &mut Bench, load: &Load) {
         let topic = format!("{}_{round}", load.name);
         let count = answers[0].1.lines().count() as i64;
         let before = server.cpu_seconds();
-        topics::run(server.address(), load.sql, &topic, 1, count).await;
+        topics::run(server.address(), load.sql, &topic, count).await;
         let seconds = server.cpu_seconds() - before;
         bench.add("CPU s", seconds);
         let faster = answers[0].0.min(answers[1].0);
         bench.add("against the faster engine", seconds / faster);
+        let is_internal = |name: &str| name.starts_with("__aggregation") && name.ends_with(&topic);
+        let is_source = |name: &str| load.inputs.iter().any(|input| input.topic == name);
+        let internal = topics::bytes(server.address(), is_internal);
+        let share = internal / topics::bytes(server.address(), is_source);
+        bench.add("internal bytes, per cent of the sources'", 100.0 * share);
         if bench.subject == Subject::Streamgauge {
             for (engine, (seconds, _)) in ENGINES.iter().zip(&answers) {
                 bench.add(&format!("{engine}, CPU s"), *seconds);
@@ -47,21 +53,21 @@ pub async fn compare(bench: &mut Bench, load: &Load) {
         }
         if round == 0 {
             for (engine, (_, lines)) in ENGINES.iter().zip(&answers) {
-                check(&server, &topic, engine, lines).await;
+                check(server.address(), &topic, engine, lines).await;
             }
         }
         topics::delete(server.address(), &topic).await;
         if let Some(mut flink) = bench.flink(round) {
             let seconds = in_flink(&mut flink, &server, load, bench.events).await;
             bench.add_for(Subject::Flink, "CPU s", seconds);
-            check(&server, "flink", ENGINES[0], &answers[0].1).await;
+            check(server.address(), "flink", ENGINES[0], &answers[0].1).await;
         }
     }
 }
 
 /// Checks that a topic has the rows that an engine has written as JSON lines.
-async fn check(server: &Server, topic: &str, engine: &str, lines: &str) {
-    let mut found = rows::read(server, topic, 0).await;
+pub async fn check(broker: SocketAddr, topic: &str, engine: &str, lines: &str) {
+    let mut found = rows::read_from(broker, topic, 0).await;
     // Flink's results have the time at which they were written, if they have no event time.
     found.retain(|record| topic == "flink" || record.timestamp < CLOSING_MS);
     let wanted = lines
@@ -126,7 +132,7 @@ async fn in_flink(flink: &mut Flink, server: &Server, load: &Load, events: usize
     run("flink", CLOSING_MS).await - run("flink_start", START_MS + 1).await
 }
 
-fn declare(flink: &mut Flink, server: &Server, input: &Input, until_ms: i64) {
+pub fn declare(flink: &mut Flink, server: &Server, input: &Input, until_ms: i64) {
     let fields = input.columns.split(", ").filter_map(|column| {
         Some(match column.split_once(' ')? {
             ("ts", _) => return None,

@@ -181,10 +181,20 @@ pub async fn connect(broker: SocketAddr) -> Client {
 }
 
 pub async fn create(broker: SocketAddr, name: &str, partitions: i32, configs: &[(&str, &str)]) {
+    create_with(broker, name, Some(partitions), configs).await;
+}
+
+/// Without `partitions`, the topic gets the default number.
+pub async fn create_with(
+    broker: SocketAddr,
+    name: &str,
+    partitions: Option<i32>,
+    configs: &[(&str, &str)],
+) {
     let configs = configs.iter().chain(&[("retention.ms", "-1")]);
     let topic = NewTopic {
         name: name.to_owned(),
-        partitions: Some(partitions),
+        partitions,
         replication_factor: None,
         configs: configs
             .map(|(name, value)| (name.to_string(), value.to_string()))

@@ -51,7 +51,22 @@ const OF_MANY_SHOPS: Input = Input {
     ..EVENTS
 };
 
-static LOADS: [Load; 9] = [
+const AUDITS: Input = Input {
+    topic: "audits",
+    columns: "shop String, team Int64, ts Int64",
+    size: Size::Every(10),
+    value: |number, time_ms| {
+        let (shop, team) = (mix(number) % TAKING_TURNS.shops as u64, mix(!number) % 100);
+        format!(r#"{{"id":{number},"shop":"u-{shop}","team":{team},"ts":{time_ms}}}"#).into_bytes()
+    },
+};
+
+const IN_TURN: Input = Input {
+    value: |number, time_ms| TAKING_TURNS.json(number, time_ms),
+    ..EVENTS
+};
+
+static LOADS: [Load; 10] = [
     Load {
         name: "sums",
         inputs: &[EVENTS],
@@ -109,21 +124,7 @@ static LOADS: [Load; 9] = [
     },
     Load {
         name: "interval",
-        inputs: &[
-            Input {
-                value: |number, time_ms| TAKING_TURNS.json(number, time_ms),
-                ..EVENTS
-            },
-            Input {
-                topic: "audits",
-                columns: "shop String, ts Int64",
-                size: Size::Every(10),
-                value: |number, time_ms| {
-                    let shop = mix(number) % TAKING_TURNS.shops as u64;
-                    format!(r#"{{"id":{number},"shop":"u-{shop}","ts":{time_ms}}}"#).into_bytes()
-                },
-            },
-        ],
+        inputs: &[IN_TURN, AUDITS],
         sql: "SELECT a.shop, count(*) AS n, sum(e.amount) AS total FROM audits a JOIN events e \
               ON a.shop = e.shop AND e.ts BETWEEN a.ts - INTERVAL '30' SECOND AND a.ts \
               GROUP BY TUMBLE(a.ts, INTERVAL '1' MINUTE), a.shop",
@@ -133,6 +134,18 @@ static LOADS: [Load; 9] = [
                     UNION ALL SELECT *, ts - ts % 30000 - 30000 FROM audits) a \
                     ON a.shop = e.shop AND a.period = e.ts - e.ts % 30000 \
                     WHERE e.ts BETWEEN a.ts - 30000 AND a.ts GROUP BY a.ts - a.ts % 60000, a.shop",
+    },
+    Load {
+        name: "rekeyed",
+        inputs: &[IN_TURN, AUDITS],
+        sql: "SELECT a.team, count(*) AS n, sum(e.amount) AS total FROM audits a JOIN events e \
+              ON a.shop = e.shop AND e.ts BETWEEN a.ts - INTERVAL '30' SECOND AND a.ts \
+              GROUP BY TUMBLE(a.ts, INTERVAL '1' MINUTE), a.team",
+        batch_sql: "SELECT a.team AS team, count(*) AS n, sum(e.amount) AS total FROM events e \
+                    JOIN (SELECT *, ts - ts % 30000 AS period FROM audits \
+                    UNION ALL SELECT *, ts - ts % 30000 - 30000 FROM audits) a \
+                    ON a.shop = e.shop AND a.period = e.ts - e.ts % 30000 \
+                    WHERE e.ts BETWEEN a.ts - 30000 AND a.ts GROUP BY a.ts - a.ts % 60000, a.team",
     },
     Load {
         name: "top",

@@ -6,6 +6,7 @@ mod costs;
 mod engines;
 mod events;
 mod jobs;
+mod keys;
 mod live;
 mod loads;
 mod scaling;
@@ -19,7 +20,9 @@ use streamgauge_benches::table::{cell, spread};
 
 const PARTS: &str = "tumbling,iso,groups,twelve,live,latency,brokers,\
                      sums,logs,filter,lookup,interval,top,deduplication,running,pattern,\
-                     lookup-brokers,interval-brokers,pattern-brokers,state,costs,history";
+                     rekeyed,lookup-brokers,deduplication-brokers,running-brokers,rekeyed-brokers,\
+                     interval-brokers,pattern-brokers,state,costs,history,\
+                     cores,keys,resume,pauses,cold,rocksdb";
 
 /// A column of the results.
 #[derive(Clone, Copy, PartialEq)]
@@ -61,7 +64,8 @@ async fn main() {
         .split(',')
     {
         bench.run(part, Subject::Streamgauge).await;
-        if bench.baseline.is_some() && !part.ends_with("brokers") {
+        let needs_disk = ["keys", "cold", "rocksdb"].contains(&part);
+        if bench.baseline.is_some() && !part.ends_with("brokers") && !needs_disk {
             bench.run(part, Subject::Baseline).await;
         }
         for (row, figures) in bench.rows.drain(..) {
@@ -85,6 +89,12 @@ impl Bench {
             "costs" => costs::against_a_window(self).await,
             "history" => costs::of_history(self).await,
             "state" => scaling::state(self).await,
+            "cores" => backlog::cores(self).await,
+            "keys" => keys::beyond_memory(self).await,
+            "resume" => keys::resume(self).await,
+            "pauses" => keys::pauses(self).await,
+            "cold" => keys::cold(self).await,
+            "rocksdb" => keys::beside_rocksdb(self).await,
             _ => match part.strip_suffix("-brokers") {
                 Some(load) => scaling::three_brokers(self, loads::named(load)).await,
                 None => engines::compare(self, loads::named(part)).await,
@@ -93,11 +103,15 @@ impl Bench {
     }
 
     fn server(&self) -> Server {
+        self.server_with(&[])
+    }
+
+    fn server_with(&self, settings: &[String]) -> Server {
         let binary = self
             .baseline
             .as_deref()
             .filter(|_| self.subject == Subject::Baseline);
-        let settings = ["log.retention.ms=-1".to_owned()];
+        let settings = [&["log.retention.ms=-1".to_owned()], settings].concat();
         Server::start_binary(Peer::Streamgauge, binary, &settings).expect("a broker")
     }
 

@@ -5,7 +5,7 @@ use streamgauge_benches::nexmark::jobs::each;
 use streamgauge_benches::server::{Column, Peer, settle};
 
 use crate::backlog::{leaders_of, merges_at};
-use crate::engines::{in_engine, write_file};
+use crate::engines::{check, in_engine, write_file};
 use crate::events::CLOSING_MS;
 use crate::jobs::create;
 use crate::loads::{Input, Load, Size, named};
@@ -13,7 +13,7 @@ use crate::{Bench, topics};
 
 const PARTITIONS: i32 = 3;
 
-/// Each broker leads one partition of each topic, and has a replica of the others.
+/// Each broker leads one partition of each source, and has a replica of the others.
 pub async fn three_brokers(bench: &mut Bench, load: &Load) {
     let server = bench.server();
     let cluster = Cluster::start(Peer::Streamgauge).expect("three brokers");
@@ -22,16 +22,20 @@ pub async fn three_brokers(bench: &mut Bench, load: &Load) {
         topics::fill(&leaders_of(&cluster, input.topic), input, bench.events);
         write_file(&server, input, bench.events);
     }
-    let count = in_engine(&server, load, "DuckDB").1.lines().count() as i64;
+    let (_, wanted) = in_engine(&server, load, "DuckDB");
+    let count = wanted.lines().count() as i64;
     settle();
     for round in 0..bench.repeats {
         let (topic, before) = (
             format!("{}_{round}", load.name),
             cluster.cpu_seconds_of_each(),
         );
-        topics::run(cluster.address(1), load.sql, &topic, PARTITIONS, count).await;
+        topics::run(cluster.address(1), load.sql, &topic, count).await;
         let after = cluster.cpu_seconds_of_each().into_iter();
         let mut costs = Vec::from_iter(after.zip(before).map(|(after, before)| after - before));
+        if round == 0 {
+            check(cluster.address(1), &topic, "DuckDB", &wanted).await;
+        }
         topics::delete(cluster.address(1), &topic).await;
         costs.sort_by(|left, right| right.total_cmp(left));
         for (rank, cost) in ["busiest", "second", "third"].iter().zip(&costs) {

@@ -7,9 +7,11 @@ use serde_json::json;
 use streamgauge::client::{Consumer, ConsumerOptions, TopicPartition};
 use streamgauge_benches::load::produce_request;
 use streamgauge_protocol::batch::BatchBuilder;
+use streamgauge_protocol::messages::DescribeLogDirsRequest;
+use streamgauge_tests::cluster::ask;
 
 use crate::events::{self, CLOSING_MS, EVENTS_PER_BATCH, IN_FLIGHT};
-use crate::jobs::{POLL_INTERVAL, TIME_MAX, connect, create};
+use crate::jobs::{POLL_INTERVAL, TIME_MAX, connect, create_with};
 use crate::loads::{Input, Size};
 
 pub const BOUND: &str = "max_out_of_orderness: 1s,";
@@ -45,32 +47,42 @@ pub fn fill(leaders: &[SocketAddr], input: &Input, events: usize) {
 }
 
 /// `bound` is [`BOUND`] or empty.
-pub async fn start(broker: SocketAddr, (sql, bound): (&str, &str), topic: &str, partitions: i32) {
-    let declaration = format!(
-        "topic: {topic}\npartitions: {partitions}\nsql: {}\n\
-         time: {{ field: ts, unit: ms, {bound} idle_timeout: 1h }}\n",
+pub fn declaration((sql, bound): (&str, &str), topic: &str) -> String {
+    format!(
+        "topic: {topic}\nsql: {}\ntime: {{ field: ts, unit: ms, {bound} idle_timeout: 1h }}\n",
         json!(sql)
-    );
-    create(broker, topic, partitions, &[("aggregation", &declaration)]).await;
+    )
 }
 
-/// Starts a job, and waits until it has written `count` results.
-pub async fn run(broker: SocketAddr, sql: &str, topic: &str, partitions: i32, count: i64) {
+pub async fn declare(broker: SocketAddr, declaration: &str, topic: &str, partitions: Option<i32>) {
+    create_with(broker, topic, partitions, &[("aggregation", declaration)]).await;
+}
+
+pub async fn start(broker: SocketAddr, job: (&str, &str), topic: &str, partitions: i32) {
+    let declaration = format!("{}partitions: {partitions}\n", declaration(job, topic));
+    declare(broker, &declaration, topic, Some(partitions)).await;
+}
+
+/// Starts a job with default settings, and waits until it has written `count` results. Its derived
+/// topic has one partition.
+pub async fn run(broker: SocketAddr, sql: &str, topic: &str, count: i64) {
     let mut consumer = Consumer::new(connect(broker).await, ConsumerOptions::default());
-    let begun = Instant::now();
-    start(broker, (sql, BOUND), topic, partitions).await;
-    loop {
-        let mut written = 0;
-        for partition in 0..partitions {
-            let partition = TopicPartition::new(topic, partition);
-            written += consumer.end_offset(&partition).await.expect("an offset");
-        }
-        if written >= count {
-            return;
-        }
+    let (begun, partition) = (Instant::now(), TopicPartition::new(topic, 0));
+    declare(broker, &declaration((sql, BOUND), topic), topic, None).await;
+    while consumer.end_offset(&partition).await.expect("an offset") < count {
         assert!(begun.elapsed() < TIME_MAX, "{topic} lacks results");
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+/// The size of the logs of the topics with such names.
+pub fn bytes(broker: SocketAddr, is_counted: impl Fn(&str) -> bool) -> f64 {
+    let request = DescribeLogDirsRequest::default().with_topics(None);
+    let answer = ask(broker, "bench", TIME_MAX, 2, &request).expect("the sizes of the logs");
+    let topics = answer.results.iter().flat_map(|it| &it.topics);
+    let topics = topics.filter(|topic| is_counted(&topic.name));
+    let partitions = topics.flat_map(|topic| &topic.partitions);
+    partitions.map(|it| it.partition_size as f64).sum()
 }
 
 pub async fn delete(broker: SocketAddr, topic: &str) {

@@ -27,9 +27,21 @@ pub struct Flink {
 impl Flink {
     /// `None` if there is no Java.
     pub fn start() -> Option<Flink> {
+        Flink::start_with(&[])
+    }
+
+    /// The same with state in RocksDB, which gets this much memory.
+    pub fn with_rocksdb(memory_bytes: u64) -> Option<Flink> {
+        let memory = format!("{memory_bytes}b");
+        let backend = ["state.backend.type", "rocksdb"];
+        Flink::start_with(&[backend, ["taskmanager.memory.managed.size", &memory]])
+    }
+
+    fn start_with(settings: &[[&str; 2]]) -> Option<Flink> {
         let mut java = fetch::flink()?;
         java.args(JVM_OPTIONS)
             .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/src/Statements.java"));
+        java.args(settings.as_flattened());
         java.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut process = spawn(java);
         let said = BufReader::new(process.stdout.take().expect("piped")).lines();
@@ -64,6 +76,26 @@ impl Flink {
              'properties.batch.size' = '262144', 'properties.linger.ms' = '100') AS {select}",
             Flink::options(server, topic)
         ));
+        self.cpu_seconds() - before
+    }
+
+    /// The same for a query that updates its rows, which have these columns and this key.
+    pub fn run_upserts(
+        &mut self,
+        server: &Server,
+        select: &str,
+        topic: &str,
+        (columns, key): (&str, &str),
+    ) -> f64 {
+        self.execute(&format!(
+            "CREATE TABLE {topic} ({columns}, PRIMARY KEY ({key}) NOT ENFORCED) WITH (\
+             'connector' = 'upsert-kafka', 'key.format' = 'raw', 'value.format' = 'json', \
+             'properties.bootstrap.servers' = '{}', 'topic' = '{topic}', \
+             'properties.batch.size' = '262144', 'properties.linger.ms' = '100')",
+            server.address()
+        ));
+        let before = self.cpu_seconds();
+        self.execute(&format!("INSERT INTO {topic} {select}"));
         self.cpu_seconds() - before
     }
 

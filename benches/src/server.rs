@@ -4,6 +4,7 @@ use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use streamgauge_tests::broker::{self, Broker, Program, empty_directory, program, streamgauge};
 use streamgauge_tests::fetch::kafka_jars;
@@ -139,7 +140,9 @@ impl Server {
                 (broker::Peer::Kafka, Box::new(kafka_java))
             }
         };
-        let directory = empty_directory("benches", peer.name());
+        static STARTED: AtomicUsize = AtomicUsize::new(0);
+        let number = STARTED.fetch_add(1, Ordering::Relaxed);
+        let directory = empty_directory("benches", &format!("{}-{number}", peer.name()));
         let broker = Broker::start_in(directory, kind, program, settings);
         Some(Server { peer, broker })
     }

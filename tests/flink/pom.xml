@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- What to fetch: Apache Flink with its SQL planner, formats, CEP and Kafka connector. -->
+<!-- What to fetch: Apache Flink with its SQL planner, formats, CEP, RocksDB and Kafka connector. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>streamgauge</groupId>
@@ -69,6 +69,11 @@
     <dependency>
       <groupId>org.apache.flink</groupId>
       <artifactId>flink-cep</artifactId>
+      <version>${flink.version}</version>
+    </dependency>
+    <dependency>
+      <groupId>org.apache.flink</groupId>
+      <artifactId>flink-statebackend-rocksdb</artifactId>
       <version>${flink.version}</version>
     </dependency>
     <dependency>

@@ -4,11 +4,17 @@ pub mod events;
 pub mod jobs;
 pub mod rows;
 
+use std::net::SocketAddr;
+
 use streamgauge::client::{Client, ClientOptions};
 
 use crate::server::Server;
 
 async fn connect(server: &Server) -> Client {
-    let client = Client::connect(ClientOptions::new(&server.address().to_string())).await;
+    connect_to(server.address()).await
+}
+
+async fn connect_to(broker: SocketAddr) -> Client {
+    let client = Client::connect(ClientOptions::new(&broker.to_string())).await;
     client.expect("a connection")
 }

@@ -1,13 +1,14 @@
 //! Reads the results of a query, and compares them.
 
 use std::collections::HashMap;
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use streamgauge::client::{ConsumedRecord, Consumer, ConsumerOptions, StartOffset};
 use streamgauge_aggregator::plan::Plan;
 
-use super::connect;
+use super::connect_to;
 use super::events::END_MS;
 use super::jobs::declarations;
 use crate::server::Server;
@@ -17,7 +18,12 @@ const POLL_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// All records that a topic has, once at least `count_min` were written to it.
 pub async fn read(server: &Server, topic: &str, count_min: i64) -> Vec<ConsumedRecord> {
-    let mut consumer = Consumer::new(connect(server).await, ConsumerOptions::default());
+    read_from(server.address(), topic, count_min).await
+}
+
+/// The same through any broker of a cluster.
+pub async fn read_from(broker: SocketAddr, topic: &str, count_min: i64) -> Vec<ConsumedRecord> {
+    let mut consumer = Consumer::new(connect_to(broker).await, ConsumerOptions::default());
     consumer
         .assign_topic(topic, StartOffset::Earliest)
         .await
