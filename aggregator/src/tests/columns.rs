@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use proptest::prelude::*;
 use proptest::sample::select;
-use streamgauge_protocol::batch::{BatchBuilder, BatchIter};
+use streamgauge_protocol::batch::{BatchBuilder, BatchIter, Header};
 use streamgauge_protocol::compression::Compression;
 
 use crate::compiled::flow::source_id;
@@ -50,9 +50,11 @@ const CONDITIONS: &[&str] = &[
     "o.x IS NOT NULL", "v BETWEEN 1 AND w", "w NOT BETWEEN 0.5 AND 2", "k LIKE '%e%'",
     "v / w > 1", "_key = 'a'", "b IS NOT TRUE", "t IS NOT NULL",
     "k = '2026-01-01'", "k ILIKE 'A'", "json_value(o, '$.x') IS NULL",
+    "v - w * 2 < 0.5", "w % 3 = 1",
 ];
 #[rustfmt::skip]
 const GROUPS: &[&str] = &[
+    "v * 0.5 + w", "(v - w) / 7", "v % w", "v * w",
     "k", "k", "v", "b", "o.x", "o[1]", "_key", "upper(k)", "v > w", "cast(v as double)", "v / 3",
     "k || _topic || _key", "_offset % 2 + _partition + _timestamp % 2",
     "CASE WHEN b THEN k WHEN v > 1 THEN 'a rather long literal' END",
@@ -62,7 +64,7 @@ const GROUPS: &[&str] = &[
 const AGGREGATES: &[&str] = &[
     "count(*)", "sum(v)", "avg(v)", "min(w)", "max(k)", "count(o)", "count(k)", "sum(v * w)",
     "sum(cast(w as double))", "count(distinct k)", "last_value(k)", "max_by(_key, v)",
-    "min_by(v, k)",
+    "min_by(v, k)", "count(distinct v)", "approx_percentile(w, 0.5)", "top_k(k, 2)",
     "count(v + w)", "stddev_pop(w)", "count_if(b)", "median(v)", "sum(cardinality(o))",
 ];
 const WINDOWS: &[&str] = &[
@@ -272,7 +274,12 @@ impl Records {
                 Some(b"a key of many bytes"),
             ][self.below(4)];
             let value = Some(self.value(time_ms)).filter(|_| self.below(50) > 0);
-            batch.push(time_ms, key, value.as_deref().map(str::as_bytes), &[]);
+            let headers = [Header {
+                key: "h",
+                value: key,
+            }];
+            let headers = &headers[..usize::from(self.below(10) == 0)];
+            batch.push(time_ms, key, value.as_deref().map(str::as_bytes), headers);
         }
         self.offsets[partition] = base_offset + batch.records_count() as i64;
         batch.build().unwrap()

@@ -12,6 +12,7 @@ use crate::formats::decode::reading::Reading;
 use crate::query::event_time::EventTime;
 use crate::query::expression::{Column, Expression};
 use crate::types::bounds::check_row;
+use crate::types::codec::{put_bytes, put_optional_bytes};
 use crate::types::value::{Value, write_json_string};
 
 /// All that combine needs to send the records of a block as events.
@@ -36,7 +37,7 @@ enum Payload<'c> {
 struct Object<'c> {
     /// Each column with the text before it.
     members: Vec<(String, Column<'c>)>,
-    text: String,
+    text: Vec<u8>,
 }
 
 impl Input {
@@ -201,6 +202,7 @@ impl<'c> Events<'c> {
         &mut self,
         at: usize,
         record: impl FnOnce() -> RecordRef<'r>,
+        record_key: impl FnOnce() -> Option<&'r [u8]>,
         earliest_ms: i64,
         out: &mut Vec<u8>,
     ) -> Option<Reading> {
@@ -227,12 +229,22 @@ impl<'c> Events<'c> {
             Payload::Result(None) if self.block.heads[at].has_faults => return None,
             Payload::Result(value) => {
                 let value = value.as_mut().map(|value| value.write(at, heaps));
-                let record = record();
-                if key.is_none() && self.is_by_record_key {
-                    out.extend_from_slice(record.key.unwrap_or_default());
+                let has_own_key = key.is_some();
+                let key = match key {
+                    None => record_key(),
+                    own => own,
+                };
+                if !has_own_key && self.is_by_record_key {
+                    out.extend_from_slice(key.unwrap_or_default());
                     key_bytes = out.len();
                 }
-                put_result(&record, key, value, out).ok()?;
+                match value.filter(|_| !self.block.heads[at].has_headers) {
+                    Some(value) => {
+                        put_optional_bytes(out, key);
+                        put_bytes(out, value);
+                    }
+                    None => put_result(&record(), key, value, out).ok()?,
+                }
             }
         }
         check_row(out.len()).ok()?;
@@ -255,21 +267,19 @@ impl<'c> Object<'c> {
         });
         Object {
             members: members.collect(),
-            text: String::new(),
+            text: Vec::new(),
         }
     }
 
     #[inline]
     fn write(&mut self, at: usize, heaps: &Heaps<'_>) -> &[u8] {
         self.text.clear();
-        self.text.push('{');
+        self.text.push(b'{');
         for (before, cells) in &self.members {
-            self.text.push_str(before);
-            if let Some(value) = heaps.value(&cells[at]) {
-                value.write_json(&mut self.text);
-            }
+            self.text.extend_from_slice(before.as_bytes());
+            heaps.write_json(&cells[at], &mut self.text);
         }
-        self.text.push('}');
-        self.text.as_bytes()
+        self.text.push(b'}');
+        &self.text
     }
 }

@@ -361,6 +361,28 @@ impl PendingRows {
         }
     }
 
+    /// Like [`PendingRows::change`], for one of the accumulators of a row.
+    #[inline]
+    pub(super) fn change_own(
+        &mut self,
+        (row, own): (RowIndex, usize),
+        is_large: bool,
+        add: impl FnOnce(&mut Accumulator),
+    ) {
+        let accumulator = &mut self.accumulators[row.0 as usize * self.layout.own.len() + own];
+        let is_weighed = is_large || self.grows;
+        let weigh = |accumulator: &Accumulator| match accumulator {
+            Accumulator::Tally(tally) => tally.heap_bytes(),
+            _ if is_weighed => accumulator.heap_bytes(),
+            _ => 0,
+        };
+        let before = weigh(accumulator);
+        add(accumulator);
+        if is_weighed {
+            self.heap_bytes = (self.heap_bytes + weigh(accumulator)).saturating_sub(before);
+        }
+    }
+
     /// How many rows there are: the place in order of whatever arrives now.
     pub fn len(&self) -> usize {
         self.rows.len()

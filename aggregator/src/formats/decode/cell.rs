@@ -9,6 +9,7 @@ use std::borrow::Cow;
 
 use super::Field;
 use crate::types::decimal::Decimal;
+use crate::types::value::json::{needs_no_escapes, spell_number};
 use crate::types::value::{Value, nearest_double, without_trailing_zeros};
 
 const SHORT_BYTES_MAX: usize = 15;
@@ -139,6 +140,19 @@ impl Cell {
         };
         let (mantissa, scale) = without_trailing_zeros(mantissa, scale);
         Cell::of_number(mantissa, scale)
+    }
+
+    /// Like [`Value::encode_short`].
+    #[inline]
+    pub fn encode_short(&self) -> Option<(u128, usize)> {
+        match self.kind() {
+            NUMBER if self.extra() == 0 => Value::Int(self.bits() as i64).encode_short(),
+            length @ 0..=10 => {
+                let bytes = 6 | u128::from(length) << 8 | self.bits() << 40;
+                Some((bytes, 5 + usize::from(length)))
+            }
+            _ => None,
+        }
     }
 
     #[inline]
@@ -316,6 +330,25 @@ impl<'c> Heaps<'c> {
     #[inline]
     pub fn text<'h>(&'h self, cell: &'h Cell) -> Option<&'h [u8]> {
         self.of(cell).text(cell)
+    }
+
+    /// Like [`Value::write_json`]. The cell must have a value.
+    #[inline]
+    pub fn write_json(&self, cell: &Cell, out: &mut Vec<u8>) {
+        if let Some((mantissa, scale)) = cell.number() {
+            return spell_number(mantissa, scale, |text| out.extend_from_slice(text));
+        }
+        match self.text(cell).filter(|text| needs_no_escapes(text)) {
+            Some(text) => {
+                out.push(b'"');
+                out.extend_from_slice(text);
+                out.push(b'"');
+            }
+            None => {
+                let json = self.value(cell).map(|value| value.to_json());
+                out.extend_from_slice(json.unwrap_or_default().as_bytes());
+            }
+        }
     }
 
     /// Like [`Value::encode_typed`]. The cell must have a value.

@@ -92,7 +92,13 @@ pub(crate) struct Head {
     pub is_large: bool,
     /// See [`Row::has_faults`].
     pub has_faults: bool,
+    pub has_headers: bool,
+    /// The start of the key in the bytes of its batch, and its length.
+    key: (u32, u32),
 }
+
+/// The start of a key that is null.
+const NO_KEY: u32 = u32::MAX;
 
 /// Some neighbouring records, as one job sees them.
 pub(crate) struct Block<'c> {
@@ -170,6 +176,19 @@ impl Columns {
                 };
                 last = Some(record);
             }
+        }
+    }
+
+    /// Like [`Columns::cursor`] for the keys alone, which need no parsing.
+    #[inline]
+    pub(crate) fn keys<'c>(&'c self) -> impl FnMut(usize) -> Option<&'c [u8]> {
+        let mut batches = &self.batches[..];
+        move |at| {
+            let (start, length) = Some(self.heads[at].key).filter(|it| it.0 != NO_KEY)?;
+            while batches[0].0 <= at {
+                batches = &batches[1..];
+            }
+            Some(&batches[0].1.as_bytes()[start as usize..][..length as usize])
         }
     }
 
@@ -344,6 +363,11 @@ impl ColumnDecoder {
                 is_decoded: true,
                 is_large: is_large(&record),
                 has_faults: false,
+                has_headers: record.headers.declared_count() > 0,
+                key: record.key.map_or((NO_KEY, 0), |key| {
+                    let start = key.as_ptr().addr() - batch.as_ptr().addr();
+                    (start as u32, key.len() as u32)
+                }),
             });
             let mut cells = Cells {
                 cells: columns.cells.get_mut(at..).unwrap_or_default(),

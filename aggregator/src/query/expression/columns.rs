@@ -1,13 +1,13 @@
 //! Evaluation over a block of records at once.
 //!
-//! Comparisons and logic over fields and literals are loops over columns. Any other expression is
-//! evaluated as usual, over a row that is filled from the columns. A cell is either what
-//! `evaluate.rs` gives for the record, or no value.
+//! Comparisons, logic and simple arithmetic over fields and literals are loops over columns. Any
+//! other expression is evaluated as usual, over a row that is filled from the columns. A cell is
+//! either what `evaluate.rs` gives for the record, or no value.
 
 use std::borrow::Cow;
 
 use super::evaluate::{Comparing, EQUAL, compare};
-use super::{CastTarget, Comparison, Expression, Node, TimeForm};
+use super::{Arithmetic, CastTarget, Comparison, Expression, Node, TimeForm};
 use crate::formats::decode::cell::{Cell, Heaps};
 use crate::formats::decode::columns::{Block, Outcome};
 use crate::formats::decode::{Field, Row};
@@ -140,6 +140,19 @@ fn values<'c>(node: &Node, block: &mut Block<'c>) -> Option<Column<'c>> {
             }
             cells
         }
+        Node::Arithmetic(operator, left, right) => {
+            let (left, right) = (values(left, block)?, values(right, block)?);
+            let mut cells = vec![Cell::UNDECIDED; left.len()];
+            let operands = left.iter().zip(&*right).zip(&block.outcomes);
+            for (cell, ((left, right), outcome)) in cells.iter_mut().zip(operands) {
+                match computed(*operator, left, right) {
+                    Some(result) => *cell = result,
+                    None if *outcome == Outcome::Counts => return None,
+                    None => {}
+                }
+            }
+            cells.into()
+        }
         Node::Case {
             operand: None,
             branches,
@@ -164,6 +177,30 @@ fn values<'c>(node: &Node, block: &mut Block<'c>) -> Option<Column<'c>> {
             truths.map(|truth| CELLS[usize::from(truth & 3)]).collect()
         }
     })
+}
+
+/// `None` unless the operands and the result are NULL or short exact numbers.
+#[inline]
+fn computed(operator: Arithmetic, left: &Cell, right: &Cell) -> Option<Cell> {
+    const SCALE_MAX: u32 = 18;
+    let (Some((left, of_left)), Some((right, of_right))) = (left.number(), right.number()) else {
+        let is_simple = |cell: &Cell| *cell == Cell::NULL || cell.number().is_some();
+        return (is_simple(left) && is_simple(right)).then_some(Cell::NULL);
+    };
+    let scale = of_left.max(of_right);
+    let aligned = || {
+        let scaled = |number: i64, own| number.checked_mul(10i64.checked_pow(scale - own)?);
+        scaled(left, of_left).zip(scaled(right, of_right))
+    };
+    let (mantissa, scale) = match operator {
+        Arithmetic::Add => (aligned().and_then(|it| it.0.checked_add(it.1))?, scale),
+        Arithmetic::Subtract => (aligned().and_then(|it| it.0.checked_sub(it.1))?, scale),
+        Arithmetic::Multiply => (left.checked_mul(right)?, of_left + of_right),
+        Arithmetic::Modulo if scale == 0 => (left.checked_rem(right)?, 0),
+        Arithmetic::DivideIntegers if scale == 0 => (left.checked_div(right)?, 0),
+        _ => return None,
+    };
+    (scale <= SCALE_MAX).then(|| Cell::of_number(mantissa, scale))
 }
 
 /// `None` if the node needs rows.

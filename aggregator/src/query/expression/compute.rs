@@ -22,7 +22,8 @@ pub(super) fn arithmetic<'r>(
             Arithmetic::Subtract => left.checked_sub(*right),
             Arithmetic::Multiply => left.checked_mul(*right),
             Arithmetic::DivideIntegers => left.checked_div(*right),
-            Arithmetic::Divide | Arithmetic::Modulo => None,
+            Arithmetic::Modulo => left.checked_rem(*right),
+            Arithmetic::Divide => None,
         };
         if let Some(result) = result {
             return Ok(Value::Int(result));

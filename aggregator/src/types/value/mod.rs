@@ -19,6 +19,7 @@
 //! Tags 8 to 11 belong to `flow/tuple.rs`. Those from 12 on come only from expressions that need
 //! metadata.version 31.
 
+pub(crate) mod json;
 mod spelling;
 
 use std::borrow::Cow;
@@ -447,33 +448,19 @@ impl PartialEq for Value<'_> {
 
 impl Eq for Value<'_> {}
 
-/// Appends `mantissa / 10^scale` as [`Decimal`] shows it, in a fraction of the time.
-fn write_number(mantissa: i64, mut scale: u32, out: &mut String) {
-    let mut rest = mantissa.unsigned_abs();
-    while scale > 0 && rest.is_multiple_of(10) {
-        (rest, scale) = (rest / 10, scale - 1);
-    }
-    let mut digits = [0; super::decimal::DECIMAL_DIGITS_MAX as usize + 1];
-    let mut count = 0;
-    while rest > 0 {
-        digits[count] = (rest % 10) as u8;
-        (rest, count) = (rest / 10, count + 1);
-    }
-    if mantissa < 0 {
-        out.push('-');
-    }
-    let scale = scale as usize;
-    for place in (0..count.max(scale + 1)).rev() {
-        if place + 1 == scale {
-            out.push('.');
-        }
-        out.push(char::from(b'0' | digits[place] & 0xf));
-    }
+fn write_number(mantissa: i64, scale: u32, out: &mut String) {
+    json::spell_number(mantissa, scale, |text| {
+        out.push_str(std::str::from_utf8(text).unwrap_or_default());
+    });
 }
 
 /// Appends `text` as a quoted JSON string.
 pub fn write_json_string(text: &str, out: &mut String) {
     out.push('"');
+    if json::needs_no_escapes(text.as_bytes()) {
+        out.push_str(text);
+        return out.push('"');
+    }
     let mut clean_from = 0;
     for (at, byte) in text.bytes().enumerate() {
         let escape = match byte {

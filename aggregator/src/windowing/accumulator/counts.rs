@@ -35,14 +35,15 @@ impl Counts {
         }
     }
 
+    #[inline]
     pub fn len(&self) -> usize {
         self.table.len()
     }
 
     #[inline]
     pub fn add(&mut self, value: &Value<'_>) {
-        if let Some((bytes, length)) = value.encode_short() {
-            return self.count_short(bytes | (length as u128) << 120, 1);
+        if let Some(short) = value.encode_short() {
+            return self.add_short(short);
         }
         let start = self.long.len();
         value.encode(&mut self.long);
@@ -53,6 +54,12 @@ impl Counts {
             }
             None => self.count_last(start, 1),
         }
+    }
+
+    /// Takes what [`Value::encode_short`] gives.
+    #[inline]
+    pub fn add_short(&mut self, (bytes, length): (u128, usize)) {
+        self.count_short(bytes | (length as u128) << 120, 1);
     }
 
     pub fn add_encoded(&mut self, value: &[u8], times: u64) {

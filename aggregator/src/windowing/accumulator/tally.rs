@@ -66,6 +66,19 @@ impl Tally {
         self.drop_rare();
     }
 
+    /// Like [`Tally::add`] for the outcome of [`Value::encode_short`]. Returns false, and does
+    /// nothing, if the function would convert the value.
+    #[inline]
+    pub(crate) fn add_short(&mut self, short: (u128, usize), is_number: bool) -> bool {
+        let is_as_it_is = !matches!(self.function, AggregateFunction::ApproxPercentile(_))
+            && (is_number || !self.function.needs_numbers());
+        if is_as_it_is {
+            self.counts.add_short(short);
+            self.drop_rare();
+        }
+        is_as_it_is
+    }
+
     pub fn merge(&mut self, other: &Tally) {
         for (bytes, times) in other.counts.iter() {
             self.counts.add_encoded(bytes, times);
@@ -188,7 +201,10 @@ impl Tally {
 
     fn percentile(&self, share: Share) -> Value<'static> {
         let mut values = self.values();
-        values.sort_unstable_by(|left, right| left.0.total_cmp(&right.0));
+        values.sort_unstable_by(|left, right| match (&left.0, &right.0) {
+            (Value::Int(left), Value::Int(right)) => left.cmp(right),
+            (left, right) => left.total_cmp(right),
+        });
         let add = |sum: u64, (_, times): &(Value<'_>, u64)| sum.saturating_add(*times);
         let count = values.iter().fold(0, add);
         let (rank, towards_next) = share.rank(count);
@@ -215,6 +231,7 @@ impl Tally {
         decoded.collect()
     }
 
+    #[inline]
     pub fn heap_bytes(&self) -> usize {
         size_of::<Tally>() + self.counts.heap_bytes()
     }

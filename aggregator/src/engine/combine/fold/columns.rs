@@ -17,8 +17,8 @@ use crate::engine::combine::{Added, CombineError, Combiner};
 use crate::formats::decode::cell::{Cell, TEXT_BYTES_MAX};
 use crate::formats::decode::columns::{Columns, Outcome};
 use crate::types::value::Value;
-use crate::windowing::accumulator::Position;
 use crate::windowing::accumulator::summary::Summary;
+use crate::windowing::accumulator::{Accumulator, Position};
 use crate::windowing::partial::RowTime;
 use crate::windowing::window::{Pane, SessionWindows};
 
@@ -221,8 +221,12 @@ impl Combiner<Plan> {
             let span = usual.start.max(pane.span.start())..usual.end.min(pane.span.end());
             let (follows_clock, mut state) = (fold.job.event_time.follows_clock(), fold.state);
             let outcomes = &readings.block.outcomes[records.clone()];
-            let mut count = 0;
-            for (time, outcome) in readings.times[records.clone()].iter_mut().zip(outcomes) {
+            let times = &mut readings.times[records.clone()];
+            let mut count = match follows_clock {
+                true => 0,
+                false => whole_strides(times, outcomes, &span, &mut latest),
+            };
+            for (time, outcome) in times.iter_mut().zip(outcomes).skip(count) {
                 if follows_clock {
                     *time = state.watermark.saturating_add(1).max(*time);
                     state.observe(*time, fold.bound_ms);
@@ -374,28 +378,60 @@ impl Combiner<Plan> {
                 });
             }
         }
-        if arguments.own.is_empty() {
-            return;
-        }
-        for (at, row) in records {
-            let head = &block.heads[at];
-            let position = Position {
-                event_time: readings.times[at],
-                partition,
-                offset: head.offset,
-            };
-            self.pending.change(row, head.is_large, |row| {
-                for (accumulator, (cells, by)) in row.own.iter_mut().zip(&arguments.own) {
+        for (own, (cells, by)) in arguments.own.iter().enumerate() {
+            for (at, row) in records.clone() {
+                let (head, cell) = (&block.heads[at], &cells[at]);
+                let add = |accumulator: &mut Accumulator| {
+                    if let Accumulator::Tally(tally) = accumulator
+                        && let Some(short) = cell.encode_short()
+                        && tally.add_short(short, cell.number().is_some())
+                    {
+                        return;
+                    }
+                    let position = Position {
+                        event_time: readings.times[at],
+                        partition,
+                        offset: head.offset,
+                    };
                     let by = if by[at] == Cell::NULL {
                         &Value::Null
                     } else {
                         &value(&by[at])
                     };
-                    accumulator.add_at(&value(&cells[at]), by, position);
-                }
-            });
+                    accumulator.add_at(&value(cell), by, position);
+                };
+                self.pending.change_own((row, own), head.is_large, add);
+            }
         }
     }
+}
+
+/// Counts the leading records that are decided and in `span`, in strides that need no branch for
+/// each record. Raises `latest` to their times.
+#[inline]
+fn whole_strides(
+    times: &[i64],
+    outcomes: &[Outcome],
+    span: &Range<i64>,
+    latest: &mut i64,
+) -> usize {
+    const STRIDE: usize = if cfg!(test) { 2 } else { 16 };
+    let (length, mut count) = (span.end.saturating_sub(span.start).max(0) as u64, 0);
+    for (times, outcomes) in times
+        .chunks_exact(STRIDE)
+        .zip(outcomes.chunks_exact(STRIDE))
+    {
+        // A time before the span is far behind it here.
+        let distances = times.iter().map(|it| it.wrapping_sub(span.start) as u64);
+        let furthest = distances.fold(0, u64::max);
+        let undecided = outcomes.iter().map(|it| *it == Outcome::Undecided);
+        if furthest >= length || undecided.fold(false, |any, it| any | it) {
+            break;
+        }
+        *latest = (*latest).max(span.start + furthest as i64);
+        count += STRIDE;
+    }
+    count
 }
 
 impl Run {

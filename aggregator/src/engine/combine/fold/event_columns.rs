@@ -24,7 +24,7 @@ impl Combiner<Plan> {
         let plan = Arc::clone(&self.job);
         let (input, _) = split_source(fold.source_partition);
         let unread = columns.positions(fold.next_offset..fold.end_offset);
-        let mut record_at = columns.cursor();
+        let (mut record_at, mut key_at) = (columns.cursor(), columns.keys());
         let mut scratch = Plan::next_scratch(std::mem::take(&mut self.scratch));
         let (waits, mut out) = (fold.waits(), Vec::new());
         let way = (plan.tree.as_deref()).and_then(|tree| Some((tree, tree.broadcast(input)?)));
@@ -48,7 +48,8 @@ impl Combiner<Plan> {
                 }
                 out.clear();
                 let earliest_ms = fold.state.watermark.saturating_add(1);
-                match events.read(at, || record_at(start + at), earliest_ms, &mut out) {
+                let (record, key) = (|| record_at(start + at), || key_at(start + at));
+                match events.read(at, record, key, earliest_ms, &mut out) {
                     Some(reading)
                         if self.add_if_usual(fold, head.offset, &reading, waits, &out) => {}
                     Some(reading) => {

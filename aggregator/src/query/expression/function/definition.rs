@@ -253,6 +253,13 @@ impl Function {
         own.into_iter().chain(self.aliases.iter().copied())
     }
 
+    /// Like a search in [`Function::names`], in any letter case, but mostly ends at one byte.
+    pub(super) fn is_named(&self, name: &str) -> bool {
+        let initial = |text: &str| text.bytes().next().map(|it| it.to_ascii_lowercase());
+        (initial(self.usage) == initial(name) || !self.aliases.is_empty())
+            && self.names().any(|known| known.eq_ignore_ascii_case(name))
+    }
+
     pub(super) fn arity(&self) -> RangeInclusive<usize> {
         let count = self.parameters.len();
         let most = if self.repeated > 0 {

@@ -184,10 +184,7 @@ impl Function {
 
     /// The overloads of a name, in any letter case.
     pub(crate) fn named(name: &str) -> impl Iterator<Item = &'static Function> {
-        Function::all().filter(move |function| {
-            let mut names = function.names();
-            names.any(|known| known.eq_ignore_ascii_case(name))
-        })
+        Function::all().filter(move |function| function.is_named(name))
     }
 
     /// The numbers of arguments that the overloads of a name accept. `None` for an unknown name.
