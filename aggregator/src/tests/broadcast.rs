@@ -18,7 +18,8 @@ use crate::engine::combine::tally::{Tallies, Tally};
 use crate::engine::combine::{Combiner, CombinerConfig};
 use crate::engine::merge::{Merger, MergerConfig, Outputs};
 use crate::formats::decode::columns::ColumnDecoder;
-use crate::validation::check::compile;
+use crate::tools::explain::explain;
+use crate::validation::check::{compile, parse};
 
 /// The records have their times relative to this.
 const BASE_MS: i64 = 1_760_000_000_000;
@@ -503,6 +504,20 @@ impl Pair {
         (self.rigs.iter_mut()).for_each(|rig| _ = rig.catch_up(&self.topics, false));
         assert_eq!(self.rigs[0].seen(), self.rigs[1].seen());
     }
+}
+
+#[test]
+fn explain_names_the_tables_that_combine_looks_up() {
+    let is_shown = |query: &str| {
+        let text = format!("{HEAD}{query}");
+        let lines = explain(&parse(&text).unwrap(), &compile("out", &text).unwrap());
+        lines.contains("looks up    t, in a copy")
+    };
+    assert!(is_shown(&format!("{BY_KEY}{WINDOWS}")));
+    assert!(!is_shown(&format!("{BY_KEY}window: {{ session: 1s }}")));
+    assert!(!is_shown(&format!("{BY_KEY}forget_after: 1h")));
+    let (joined, _) = BY_KEY.split_once("group_by").unwrap();
+    assert!(!is_shown(&format!("{joined}select: [t.name]")));
 }
 
 #[test]
