@@ -181,12 +181,17 @@ impl EventTime {
             } => {
                 let is_in_ms = *unit == Some(Unit::Ms) || *reading == TimeReading::default();
                 let cells = expression.values(block);
-                // Mostly all times are of one simple kind, and then need no loop with branches.
-                let is_plausible = |cell: &Cell| matches!(cell.number(), Some((time, 0)) if PLAUSIBLE_MS.contains(&time));
-                if cells.iter().all(|cell| cell.instant().is_some())
-                    || is_in_ms && cells.iter().all(is_plausible)
-                {
-                    return cells.iter().map(|cell| cell.bits() as i64).collect();
+                // Mostly all times are of a simple kind, and then need no loop with branches.
+                let mut are_simple = true;
+                let times = Vec::from_iter(cells.iter().map(|cell| {
+                    let time = cell.bits() as i64;
+                    let is_number = *cell == Cell::of_number(time, 0);
+                    let is_plausible = is_in_ms & is_number & PLAUSIBLE_MS.contains(&time);
+                    are_simple &= is_plausible | cell.instant().is_some();
+                    time
+                }));
+                if are_simple {
+                    return times;
                 }
                 let times = cells.iter().zip(block.heads).map(|(cell, head)| {
                     cell.instant()

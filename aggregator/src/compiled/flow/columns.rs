@@ -171,9 +171,10 @@ fn as_in_events<'c>(cells: &Column<'c>, block: &mut Block<'_>) -> Column<'c> {
         let is_long_decimal = || matches!(heaps.value(cell), Some(Value::Decimal(_)));
         cell.is_whole() || cell.is_text() || *cell != Cell::UNDECIDED && !is_long_decimal()
     });
-    match cells.iter().all(|cell| cell.normalized() == *cell) {
-        true => cells.clone(),
-        false => cells.iter().map(Cell::normalized).collect(),
+    let has_fraction = |cell: &Cell| matches!(cell.number(), Some((_, 1..)));
+    match cells.iter().any(has_fraction) {
+        true => cells.iter().map(Cell::normalized).collect(),
+        false => cells.clone(),
     }
 }
 
@@ -194,6 +195,11 @@ impl<'c> Events<'c> {
             *time = earliest_ms;
         }
         times
+    }
+
+    /// The event times, unless they follow a clock.
+    pub fn own_times(&self) -> Option<&[i64]> {
+        (!self.follows_clock).then_some(&self.times[..])
     }
 
     /// Like `Job::read`. `None` if the record must be read by itself; `out` may then have anything.

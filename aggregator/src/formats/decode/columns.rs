@@ -79,6 +79,7 @@ pub struct Columns {
     pub(crate) batches: Vec<(usize, BatchRecords)>,
     /// The offset after the last of these batches.
     pub(crate) end_offset: i64,
+    is_all_decoded: bool,
     rest: Vec<Bytes>,
     bytes: usize,
 }
@@ -216,7 +217,10 @@ impl Columns {
                 &[]
             },
             heaps: Heaps::new(&self.heap),
-            outcomes: outcomes.collect(),
+            outcomes: match self.is_all_decoded {
+                true => vec![Outcome::Counts; heads.len()],
+                false => outcomes.collect(),
+            },
         }
     }
 
@@ -291,6 +295,7 @@ impl ColumnDecoder {
             heap: Heap::default(),
             batches: Vec::with_capacity(batches.len()),
             end_offset: i64::MIN,
+            is_all_decoded: true,
             rest: Vec::new(),
             bytes: 0,
         };
@@ -399,6 +404,7 @@ impl ColumnDecoder {
                 cells.note(slot, field);
             }
             columns.heads[at].is_decoded = decoded.is_ok();
+            columns.is_all_decoded &= decoded.is_ok();
             columns.heads[at].has_faults = row.has_faults;
         }
         Some(())

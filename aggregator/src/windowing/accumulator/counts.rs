@@ -71,6 +71,15 @@ impl Counts {
         self.count_last(start, times);
     }
 
+    pub fn merge(&mut self, other: &Counts) {
+        for entry in &other.table {
+            match entry.key {
+                [.., LONG] => self.add_encoded(entry.value(&other.long), entry.times),
+                key => self.count_short(u128::from_le_bytes(key), entry.times),
+            }
+        }
+    }
+
     /// The values with their counts. The order differs from process to process.
     pub fn iter(&self) -> impl Iterator<Item = (&[u8], u64)> {
         let entries = self.table.iter();
@@ -151,12 +160,16 @@ impl Entry {
 
 #[inline]
 fn short_key(value: &[u8]) -> Option<u128> {
-    let mut key = [0; 16];
-    key[..SHORT_BYTES_MAX]
-        .get_mut(..value.len())?
-        .copy_from_slice(value);
-    key[SHORT_BYTES_MAX] = value.len() as u8;
-    Some(u128::from_le_bytes(key))
+    let length = Some(value.len()).filter(|length| *length <= SHORT_BYTES_MAX)?;
+    // Two loads that overlap take less time than a copy of a varying length.
+    let bytes = match value.first_chunk().zip(value.last_chunk()) {
+        Some((first, last)) => {
+            let [first, last] = [first, last].map(|it| u128::from(u64::from_le_bytes(*it)));
+            first | last << (8 * (length - 8))
+        }
+        None => (value.iter().rev()).fold(0, |all, byte| all << 8 | u128::from(*byte)),
+    };
+    Some(bytes | (length as u128) << 120)
 }
 
 #[cfg(test)]

@@ -80,9 +80,7 @@ impl Tally {
     }
 
     pub fn merge(&mut self, other: &Tally) {
-        for (bytes, times) in other.counts.iter() {
-            self.counts.add_encoded(bytes, times);
-        }
+        self.counts.merge(&other.counts);
         self.drop_rare();
     }
 

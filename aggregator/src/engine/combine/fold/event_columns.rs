@@ -5,13 +5,16 @@ use std::sync::Arc;
 
 use super::Fold;
 use super::columns::BLOCK_RECORDS;
-use crate::compiled::flow::split_source;
+use crate::compiled::flow::{Events, split_source};
 use crate::compiled::job::Job;
 use crate::compiled::plan::Plan;
 use crate::engine::combine::Combiner;
-use crate::formats::decode::columns::Columns;
+use crate::formats::decode::columns::{Columns, Outcome};
 use crate::formats::decode::reading::Reading;
 use crate::windowing::accumulator::Position;
+
+/// So many records are checked together. Each has a bit in a `u64`.
+const STRIDE: usize = if cfg!(test) { 4 } else { 64 };
 
 impl Combiner<Plan> {
     /// Returns false if the combiner had to stop before the end.
@@ -39,12 +42,28 @@ impl Combiner<Plan> {
             let mut joined = way.and_then(|way| self.join_block(source, way, &events, earliest_ms));
             // The records from `noted` up to `at` were read from the columns.
             let (mut noted, mut at) = (0, 0);
+            let mut next_stride = if waits || way.is_some() {
+                usize::MAX
+            } else {
+                0
+            };
             while let Some(head) = events.block.heads.get(at).filter(|_| !self.is_full()) {
                 if let Some(((_, way), joined)) = way.zip(joined.as_mut())
                     && let taken @ 1.. = self.add_joined(fold, way, (&events, joined), at)
                 {
                     at += taken;
                     continue;
+                }
+                if at >= next_stride {
+                    next_stride = at + STRIDE;
+                    let read = |events: &mut Events<'_>, at: usize, out: &mut Vec<u8>| {
+                        let (record, key) = (|| record_at(start + at), || key_at(start + at));
+                        events.read(at, record, key, i64::MIN, out)
+                    };
+                    if let taken @ 1.. = self.add_stride(fold, &mut events, at, &mut out, read) {
+                        at += taken;
+                        continue;
+                    }
                 }
                 out.clear();
                 let earliest_ms = fold.state.watermark.saturating_add(1);
@@ -77,6 +96,77 @@ impl Combiner<Plan> {
         }
         self.scratch = Plan::next_scratch(scratch);
         true
+    }
+
+    /// Sends the leading records of a stride, if all of it is usual, and returns their number. No
+    /// record may be late for the job. A filtered record costs no branch here.
+    #[inline]
+    fn add_stride<'c>(
+        &mut self,
+        fold: &mut Fold<Plan>,
+        events: &mut Events<'c>,
+        from: usize,
+        out: &mut Vec<u8>,
+        mut read: impl FnMut(&mut Events<'c>, usize, &mut Vec<u8>) -> Option<Reading>,
+    ) -> usize {
+        let (heads, usual) = (events.block.heads, fold.usual_times());
+        let mut end = heads.len().min(from + STRIDE);
+        let (mut counting, mut is_usual) = (0u64, heads[from].offset >= fold.covered_max);
+        let Some(times) = events.own_times() else {
+            return 0;
+        };
+        let records = times[from..end]
+            .iter()
+            .zip(&events.block.outcomes[from..end]);
+        for (bit, (time, outcome)) in records.enumerate() {
+            counting |= u64::from(*outcome == Outcome::Counts) << bit;
+            is_usual &= (*outcome != Outcome::Undecided) & usual.contains(time);
+        }
+        if !is_usual {
+            return 0;
+        }
+        let mut sent = 0;
+        while counting != 0 {
+            let at = from + counting.trailing_zeros() as usize;
+            counting &= counting - 1;
+            out.clear();
+            let Some(Reading::Event {
+                event_time,
+                key_bytes,
+            }) = read(events, at, out)
+            else {
+                end = at;
+                break;
+            };
+            if at > from {
+                fold.next_offset = heads[at - 1].offset + 1;
+            }
+            let (key, payload) = out.split_at(key_bytes);
+            let position = Position {
+                event_time,
+                partition: fold.source_partition,
+                offset: heads[at].offset,
+            };
+            let partition = self.partition_of_event(fold, key, payload);
+            self.send_on_time(fold, partition, position, payload);
+            sent += 1;
+            if self.is_full() {
+                end = at + 1;
+                break;
+            }
+        }
+        let times = &events.own_times().unwrap_or_default()[from..end];
+        let Some(&latest) = times.iter().max() else {
+            return 0;
+        };
+        self.observe(fold, latest);
+        fold.meter.advance(latest, || {
+            heads[from + times.iter().position(|it| *it == latest).unwrap_or(0)].offset
+        });
+        fold.next_offset = heads[end - 1].offset + 1;
+        self.counters.records_in += times.len() as u64;
+        self.counters.filtered += times.len() as u64 - sent;
+        times.len()
     }
 
     /// Like `add_reading`, but without the record. Returns false, and does nothing, if the record
