@@ -22,7 +22,7 @@ mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use serde_json::Value;
@@ -68,6 +68,8 @@ pub(super) struct World {
     pub(super) policy: CheckpointPolicy,
     /// True if a second broker runs the job as well.
     has_rival: bool,
+    /// The statuses of the last such broker.
+    rival: Mutex<Arc<StatusRegistry>>,
     registry: Arc<schemas::MemoryRegistry>,
 }
 
@@ -81,8 +83,8 @@ impl World {
             _ => DECLARATION.to_owned(),
         };
         cluster.create("sums", derived, Some(&declaration));
-        // One history in five has all state in memory, as below level 32.
-        if let Some(cache_bytes) = [Some(0), Some(2_000), Some(0), None].get(seed as usize % 5) {
+        // Two histories in five have all state in memory, as below level 32.
+        if let Some(cache_bytes) = [Some(0), Some(2_000), None].get(seed as usize % 5) {
             cluster.allow_runs(*cache_bytes);
         }
         World {
@@ -95,6 +97,7 @@ impl World {
                 interval_ms: 5000,
             },
             has_rival: false,
+            rival: Mutex::default(),
             registry: Arc::default(),
         }
     }
@@ -185,6 +188,7 @@ impl World {
                     ..config.clone()
                 };
                 let statuses = Arc::new(StatusRegistry::default());
+                *self.rival.lock().unwrap() = Arc::clone(&statuses);
                 let (cluster, stopped) = (Arc::clone(&cluster), stopped.clone());
                 tokio::spawn(supervise(cluster, config, statuses, stopped));
             }

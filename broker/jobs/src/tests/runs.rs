@@ -149,7 +149,9 @@ impl Drop for Seed {
 fn results_are_exact_through_kills_rivals_damage_and_full_disks() {
     let topics = ["firsts", "totals"];
     let mut met = BTreeMap::from([("cannot be read", 0), ("another broker", 0), ("full", 0)]);
-    for seed in seeds() {
+    // A quick run has time for twelve histories.
+    let count = std::env::var_os("JOBS_SEEDS").map_or(12, |_| usize::MAX);
+    for seed in seeds().take(count) {
         let totals = format!(
             "{TOTALS}\n{}",
             ["", "forget_after: 1d"][seed as usize / 4 % 2]
@@ -159,7 +161,7 @@ fn results_are_exact_through_kills_rivals_damage_and_full_disks() {
         let cluster = Arc::clone(&world.cluster);
         let _seed = Seed(seed);
         // With a short interval, rivals cut the log without regard for each other.
-        world.policy.interval_ms = if seed % 4 < 2 { 100 } else { 5_000 };
+        world.policy.interval_ms = if seed % 4 < 2 { 1 } else { 5_000 };
         for life in 0..7 {
             let random = &mut world.random;
             let batches = Vec::from_iter((0..6).map(|_| {
@@ -178,7 +180,7 @@ fn results_are_exact_through_kills_rivals_damage_and_full_disks() {
             cluster.crash.arm_failure(random.below(200) as i64);
             world.has_rival = random.below(2) == 0;
             let stops = random.below(4) == 0;
-            let (cluster, met) = (&cluster, &mut met);
+            let (cluster, met, rival) = (&cluster, &mut met, &world.rival);
             world.live(|statuses, stop, supervisor| async move {
                 let living = async {
                     for (number, keys) in (0..).zip(batches) {
@@ -199,7 +201,8 @@ fn results_are_exact_through_kills_rivals_damage_and_full_disks() {
                     () = cluster.crash.reached.notified(), if life > seed % 3 => {}
                     () = living => {}
                 }
-                for failure in statuses.all().into_iter().flat_map(|job| job.last_failure) {
+                let jobs = [statuses.all(), rival.lock().unwrap().all()].concat();
+                for failure in jobs.into_iter().flat_map(|job| job.last_failure) {
                     for (cause, count) in met.iter_mut() {
                         *count += usize::from(failure.reason.contains(cause));
                     }
@@ -212,7 +215,7 @@ fn results_are_exact_through_kills_rivals_damage_and_full_disks() {
         finish(&world, &topics);
     }
     println!("{met:?}");
-    assert!(seeds().count() < 20 || met.values().all(|count| *count > 0));
+    assert!(seeds().count() < 12 || met.values().all(|count| *count > 0));
 }
 
 #[test]
