@@ -3,6 +3,7 @@
 
 use std::fs;
 use std::ops::Range;
+use std::os::unix::fs::FileExt;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -59,16 +60,54 @@ fn ten_million_keys_are_exact_through_twenty_kills() {
     );
 }
 
-/// Each round brings new keys, and a quarter as many earlier ones, and ends with a kill.
-fn hold(keys: u64, kills: u64, memory_bytes: u64) {
+#[test]
+fn a_replica_with_damaged_state_is_replaced_and_the_results_are_exact() {
+    const KEYS: u64 = 30_000;
+    let cluster = start("cluster-damaged-state", 1 << 20);
+    produce(&cluster, 0..KEYS, 0);
+    wait_for_lag(&cluster, 0);
+    let victim = cluster.leader("__aggregation-firsts", 0);
+    let file = format!("__aggregation-firsts-0/{:020}.log", 0);
+    let file = cluster.data_dir(victim).join(file);
+    let bytes = fs::read(&file).expect("the first segment");
+    let segment = fs::File::options()
+        .write(true)
+        .open(&file)
+        .expect("it opens");
+    let mut position = 0;
+    for (_, batch) in BatchIter::new(Bytes::from(bytes)).map_while(Result::ok) {
+        // A key of 15 bytes that begins with "run".
+        if batch.windows(4).take(80).any(|it| it == b"\x1erun") {
+            for at in (200..batch.len()).step_by(1_000) {
+                let written = segment.write_all_at(&[batch[at] ^ 1], (position + at) as u64);
+                written.expect("a changed byte");
+            }
+        }
+        position += batch.len();
+    }
+    produce(&cluster, 0..KEYS, 1);
+    wait_for_lag(&cluster, 0);
+    check(&cluster, KEYS);
+    let log = cluster
+        .scratch_dir()
+        .join(format!("broker-{victim}/broker.log"));
+    let log = fs::read_to_string(log).expect("the broker's log");
+    assert!(log.contains("is corrupt at position"), "{log}");
+    cluster.wait_until_in_sync("__aggregation-firsts", TIME_MAX);
+}
+
+fn start(name: &str, memory_bytes: u64) -> Cluster {
     let memory = format!("streamgauge.aggregation.memory.max.bytes={memory_bytes}");
-    let settings = [
-        &*memory,
-        "streamgauge.aggregation.disk.max.bytes=20000000000",
-    ];
-    let mut cluster = Cluster::start_prepared("cluster-large-state", &settings, |_, _| ());
+    let disk = "streamgauge.aggregation.disk.max.bytes=20000000000";
+    let cluster = Cluster::start_prepared(name, &[&memory, disk], |_, _| ());
     cluster.create_topic("events", PARTITIONS);
     say(&cluster, &["apply", "-f", "-"], JOBS).expect("apply");
+    cluster
+}
+
+/// Each round brings new keys, and a quarter as many earlier ones, and ends with a kill.
+fn hold(keys: u64, kills: u64, memory_bytes: u64) {
+    let mut cluster = start("cluster-large-state", memory_bytes);
     let (began, mut random, mut anonymous_max) = (Instant::now(), Random::new(keys), 0);
     for round in 0..kills {
         let new = keys * round / kills..keys * (round + 1) / kills;

@@ -217,7 +217,8 @@ impl BrokerLimits {
     pub fn supersedes(self, earlier: BrokerLimits) -> bool {
         (self.of_partition, self.of_all_jobs) != (earlier.of_partition, earlier.of_all_jobs)
             || self.share > earlier.share
-            || (earlier.disk.is_full() && self.disk != earlier.disk)
+            || self.disk.of_all_jobs != earlier.disk.of_all_jobs
+            || (earlier.disk.is_full() && !self.disk.is_full())
     }
 }
 
@@ -260,8 +261,7 @@ fn full_disk(internal_partition: i32, size: StateSize, disk: DiskUse) -> String 
     format!(
         "limit reached: the state of partition {internal_partition} takes {} bytes on disk, for {} \
          groups, and {AGGREGATION_DISK_BYTES_MAX} is {}; that is for all jobs of the broker \
-         together, so raise it or delete another job, and the job goes on at once; with \
-         forget_after, it also goes on when its keys have expired",
+         together, so raise it or delete another job, and the job goes on at once",
         disk.bytes, size.groups, disk.of_all_jobs
     )
 }

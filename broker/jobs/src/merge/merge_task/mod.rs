@@ -169,13 +169,16 @@ impl Running {
             }
             settings.borrow_and_update();
             self.task.log.wake(&notify);
+            let was_behind = self.is_behind_with_runs();
             let has_applied = self.apply_available().await?;
             self.update_limits();
             if !has_applied {
                 self.change_rules()?;
                 self.fit_cache();
             }
-            let progressed = self.maintain_runs()? || has_applied;
+            let has_flushed = self.maintain_runs()?;
+            let progressed =
+                has_applied || has_flushed || (was_behind && !self.is_behind_with_runs());
             // A handover that follows the answer must find the version's gaps.
             if let Some(ledger) = self.bookkeeper.take_change() {
                 let status = &self.task.links.status;
