@@ -36,6 +36,7 @@ for bug in "${bugs[@]}"; do
   case $bug in
     jobs/run-*) target=(-p streamgauge-jobs --lib) filter=tests::runs::results_are ;;
     jobs/stages-*) target=(-p streamgauge-jobs --lib) filter=tests::stages ;;
+    jobs/ahead-*) target=(-p streamgauge-jobs --lib) filter=tests::backlogs ;;
     jobs/lookup-*) target=(-p streamgauge-jobs --lib) filter=tests::lookups ;;
     jobs/in-place-*) target=(-p streamgauge-jobs --lib) filter=tests::in_place ;;
     jobs/*) target=(-p streamgauge-jobs --lib) filter=tests::trees ;;

@@ -2,13 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use super::brokers::seeds;
 use super::{WINDOW_MS, World};
 
 /// In one partition, it follows from the records alone which of them are late.
 #[test]
 fn the_same_records_of_a_backlog_are_late_as_if_it_were_read_in_order() {
-    for seed in (0..40).step_by(2) {
-        let mut world = World::new(seed, 1, 1 + seed as usize % 3);
+    for seed in seeds() {
+        println!("JOBS_SEED={seed}");
+        let mut world = World::new(2 * seed, 1, 1 + seed as usize % 3);
         let (mut late, mut offset, mut newest_ms) = (BTreeSet::new(), 0, 0);
         for _ in 0..150 {
             let times_ms = Vec::from_iter((0..4).map(|_| {
