@@ -18,8 +18,8 @@ use crate::windowing::accumulator::Position;
 pub(super) struct Partners {
     /// In the order of their positions.
     sides: [VecDeque<Entry>; 2],
-    /// No row of the side is later. Most new rows thus need not read the others, which are rarely in
-    /// the processor's cache.
+    /// No row of the side is later. Most new rows thus need not read the others, which are rarely
+    /// in the processor's cache.
     last_times: [i64; 2],
     /// The deadline is that of the first row to pad, or earlier.
     timers: Timers,

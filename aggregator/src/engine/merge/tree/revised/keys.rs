@@ -134,8 +134,8 @@ impl LatestKeys {
         })
     }
 
-    /// Drops the records that have expired at `time`. `kept_until` gives a later time for a row that
-    /// is still in use. See [`Store::expire_some`].
+    /// Drops the records that have expired at `time`. `kept_until` gives a later time for a row
+    /// that is still in use. See [`Store::expire_some`].
     pub fn forget(&mut self, time: i64, kept_until: impl Fn(&Inserted) -> Option<i64>) -> bool {
         self.store.expire_some(time, |_, Records(records)| {
             records.retain(|record| {
