@@ -189,6 +189,20 @@ fn over_holds_ten_times_its_memory() {
 }
 
 #[test]
+fn a_state_that_just_fits_is_not_flushed() {
+    let (text, log) = log_of(1_000, &format!("sql: {TOTALS}"));
+    let mut expected = Job::in_memory(&text);
+    expected.apply(&log[..5]).unwrap();
+    let bytes = expected.merger.state_size().bytes;
+    for (cache_bytes, is_flushed) in [(bytes + bytes / 20, false), (bytes - bytes / 20, true)] {
+        let mut job = Job::on_disk(&text);
+        job.merger.set_cache_bytes_max(cache_bytes);
+        job.apply(&log[..5]).unwrap();
+        assert_eq!(job.merger.state_bytes().disk > 0, is_flushed);
+    }
+}
+
+#[test]
 fn declared_limits_count_the_state_on_disk() {
     for limit in ["state_per_partition: 5MiB", "groups_per_partition: 4000"] {
         let (text, log) = log_of(5_000, &format!("limits: {{ {limit} }}\nsql: {TOTALS}"));

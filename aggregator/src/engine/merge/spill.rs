@@ -26,6 +26,8 @@ pub(crate) struct Spill {
     runs: Option<LiveRuns>,
     /// See [`Merger::set_cache_bytes_max`].
     cache_bytes_max: Option<usize>,
+    /// True if the cache has been too small since the last flush.
+    has_overflowed: bool,
     /// True if earlier snapshots have cells that no later one would remove.
     pub needs_base: bool,
 }
@@ -136,7 +138,9 @@ impl<J: Job> Merger<J> {
         self.operator.caches(&mut |cache| cache.evict(usize::MAX));
         let all = self.operator.cached();
         let unchanged = all.hot_bytes - all.changed_bytes;
-        let excess = (all.hot_bytes.saturating_sub(self.cache_bytes_max())).min(unchanged);
+        let excess = all.hot_bytes.saturating_sub(self.cache_bytes_max());
+        self.spill.has_overflowed |= excess > 0;
+        let excess = excess.min(unchanged);
         if excess == 0 {
             return;
         }
@@ -156,7 +160,7 @@ impl<J: Job> Merger<J> {
             return false;
         }
         let bytes_max = self.cache_bytes_max();
-        let is_full = cached.hot_bytes >= bytes_max - bytes_max / 8;
+        let is_full = self.spill.has_overflowed || cached.hot_bytes > bytes_max;
         cached.changed_cells >= FLUSH_CELLS_MAX || is_full && cached.changed_bytes > bytes_max / 2
     }
 
@@ -170,6 +174,7 @@ impl<J: Job> Merger<J> {
         };
         let is_written = runs.flush(&mut |visit| self.operator.caches(visit), bytes_max);
         self.evict();
+        self.spill.has_overflowed = false;
         is_written
     }
 
