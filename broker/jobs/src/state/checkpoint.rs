@@ -65,6 +65,8 @@ pub struct Checkpoints {
     applied_bytes: usize,
     run_bytes: usize,
     need: Need,
+    /// What the last checkpoint had to flush.
+    flushed_bytes: usize,
     last_bytes: usize,
     last_at_ms: i64,
     /// `None` until there is a checkpoint.
@@ -124,6 +126,7 @@ impl Checkpoints {
             log,
             applied_bytes: 0,
             run_bytes: 0,
+            flushed_bytes: 0,
             need: Need::None,
             unread: BTreeSet::new(),
             rival: None,
@@ -155,6 +158,11 @@ impl Checkpoints {
         if let Some(chain) = &mut self.chain {
             chain.later_bytes += bytes;
         }
+    }
+
+    /// Notes the size of the runs that were flushed for the checkpoint that begins.
+    pub fn note_flushed(&mut self, bytes: usize) {
+        self.flushed_bytes = bytes;
     }
 
     /// Notes a checkpoint in the log. `is_live` unless it is from before this task.
@@ -203,7 +211,10 @@ impl Checkpoints {
         // one is slower to replay, since its cache is empty then.
         let is_large = disk_bytes / 4 > self.policy.applied_bytes as u64;
         let bytes = self.policy.applied_bytes / if is_large { 2 } else { 1 };
-        self.is_due_after(bytes, now_ms)
+        // A few rows may change many large cells, which each checkpoint then writes whole.
+        let usual_bytes = self.policy.applied_bytes.saturating_mul(2);
+        let excess = self.flushed_bytes.saturating_sub(usual_bytes);
+        self.is_due_after(bytes.max(excess.saturating_mul(2)), now_ms)
     }
 
     fn is_due_after(&self, bytes: usize, now_ms: i64) -> bool {
@@ -373,5 +384,24 @@ mod tests {
         assert!(checkpoints.is_due(51, 1_000));
         checkpoints.note_applied(50);
         assert!(checkpoints.is_due(usize::MAX, 0));
+    }
+
+    #[test]
+    fn state_in_runs_waits_for_more_of_the_log_only_if_checkpoints_flush_much() {
+        let policy = CheckpointPolicy {
+            applied_bytes: 10,
+            interval_ms: 1_000,
+            state_bytes_max: 100,
+        };
+        let mut checkpoints = Checkpoints::new(policy, Arc::new(MemoryLog::default()), None, 0);
+        checkpoints.note_applied(10);
+        checkpoints.note_flushed(20);
+        assert!(checkpoints.is_due_with_runs(u64::MAX, 0));
+        checkpoints.note_flushed(1_020);
+        checkpoints.note_run(5_000);
+        checkpoints.note_applied(1_989);
+        assert!(!checkpoints.is_due_with_runs(5_000, 0));
+        checkpoints.note_applied(1);
+        assert!(checkpoints.is_due_with_runs(5_000, 0));
     }
 }

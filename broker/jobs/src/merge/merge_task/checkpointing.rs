@@ -152,6 +152,7 @@ impl Running {
     pub(super) async fn begin_checkpoint(&mut self) -> Result<(), JobError> {
         self.outputs.drain().await?;
         // The snapshot would flush all changed cells at once.
+        let flushed_before = self.runs.flushed_bytes;
         while self.flush()? {
             while self.awaits_commits() {
                 let written = self.runs.writer.next().await?;
@@ -183,6 +184,7 @@ impl Running {
             runs: None,
         };
         let runs = self.merger.uses_runs().then(|| self.runs.live().to_vec());
+        (self.checkpoints).note_flushed(self.runs.flushed_bytes - flushed_before);
         self.checkpoints.begin(meta, runs, now_ms);
         Ok(())
     }

@@ -41,6 +41,8 @@ const REPLICA_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct Runs {
     pub reader: Arc<RunReader>,
     pub writer: RunWriter,
+    /// The size of all runs that this task has flushed.
+    pub flushed_bytes: usize,
     /// True once the merger was offered runs. One that has only windows does without.
     is_offered: bool,
     /// The first chunks of a flushed run.
@@ -65,6 +67,7 @@ impl Runs {
         Runs {
             writer: RunWriter::new(log, Arc::clone(&reader), clock),
             reader,
+            flushed_bytes: 0,
             is_offered: false,
             chunks: Vec::new(),
             live: Vec::new(),
@@ -192,6 +195,7 @@ impl Running {
         self.check_reads()?;
         while let Some(chunk) = self.merger.next_run_chunk() {
             let (run, is_last) = (chunk.run, chunk.is_last);
+            self.runs.flushed_bytes += chunk.bytes.len();
             self.runs.chunks.push(chunk);
             if is_last {
                 let chunks = std::mem::take(&mut self.runs.chunks);
@@ -266,12 +270,13 @@ impl Running {
             return;
         }
         if self.runs.rewrite.is_none() && self.wants_rewrite() {
-            // It can begin only after the others, so no more of those begin.
-            if self.runs.writer.compactions() > 0 {
+            if self.runs.writer.compactions() == 0 {
+                self.runs.rewrite = self.begin_compaction(CompactionScope::All);
+                self.runs.has_garbage &= self.runs.rewrite.is_none();
+            } else if self.runs.live.len() < RUNS_MAX / 2 {
+                // It can begin only after the others, so no more begin until runs pile up.
                 return;
             }
-            self.runs.rewrite = self.begin_compaction(CompactionScope::All);
-            self.runs.has_garbage &= self.runs.rewrite.is_none();
         }
         while self.runs.writer.compactions() < COMPACTIONS_MAX
             && self.begin_compaction(CompactionScope::Due).is_some()
