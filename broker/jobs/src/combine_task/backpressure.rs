@@ -1,7 +1,4 @@
-//! Stops combine while any stage of the job is behind.
-//!
-//! A merge task never waits for a later stage, whose log takes all that it sends. Only combine
-//! waits, so the stages cannot block each other.
+//! Stops combine while any stage of the job is behind. `merge/throttle` stops the earlier stages.
 
 use std::sync::atomic::Ordering;
 

@@ -22,6 +22,7 @@ use crate::combine_task::CombineTask;
 use crate::error::JobError;
 use crate::merge::merge_links::{MergeHandle, MergeLinks, MergeSetup, written_states};
 use crate::merge::opening::{JobLogs, Opening, later_stages};
+use crate::merge::throttle::throttle;
 use crate::partitions::cluster::{JobCluster, TopicInfo};
 use crate::partitions::log::JobLog;
 use crate::remote::merge_place::MergePlace;
@@ -233,6 +234,10 @@ async fn start(
         false => stop.clone(),
     };
     let merges = start_merges(&mut tasks, job, &setup, &logs, &links, found, &merges_stop)?;
+    if let Some(layout) = plan.layout().filter(|_| !later.is_empty()) {
+        let all = logs.internals.iter().cloned().zip(merges.clone()).collect();
+        tasks.spawn(throttle(layout.clone(), all, links.clone(), stop.clone()));
+    }
     let (combining, combined) = oneshot::channel();
     if plan.holds_back_backlogs() {
         let release = release_rows(merges.clone(), combined, stop.clone(), stop_merges);

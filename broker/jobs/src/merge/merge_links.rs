@@ -65,6 +65,8 @@ pub struct MergeLinks {
     pub times: Arc<WriterTimes>,
     /// Rises when a batch in the live part of the log is refused, so that combine starts anew.
     pub refusals: watch::Sender<u64>,
+    /// The tasks of lower internal partitions wait for a later stage; see [`super::throttle`].
+    pub held_below: watch::Sender<i32>,
     /// Notified when any of these may have changed.
     pub published: Arc<Notify>,
 }
@@ -200,6 +202,7 @@ impl MergeLinks {
             times: Arc::new(WriterTimes::new(spec, plan, Arc::clone(&derived_times))),
             derived_times,
             refusals: watch::channel(0).0,
+            held_below: watch::channel(0).0,
             published: Arc::default(),
         }
     }
@@ -211,6 +214,11 @@ impl MergeLinks {
                 own.is_some_and(|own| std::mem::replace(own, time) != time)
             });
         }
+    }
+
+    pub fn hold_below(&self, partition: i32) {
+        let changes = |held: &mut i32| std::mem::replace(held, partition) != partition;
+        self.held_below.send_if_modified(changes);
     }
 
     pub fn note_refusal(&self) {

@@ -5,4 +5,5 @@ pub mod merge_links;
 pub mod merge_task;
 pub mod opening;
 pub mod output;
+pub mod throttle;
 pub mod writer_times;

@@ -178,12 +178,14 @@ impl MergePlace {
             if held.is_none() {
                 self.await_change().await;
             }
+            let held_below = *self.links.held_below.borrow();
             match self
                 .ask(
                     broker,
                     MergeRequest::News {
                         id,
                         is_held: held.is_some(),
+                        held_below,
                     },
                 )
                 .await

@@ -276,6 +276,35 @@ fn a_later_stage_at_its_limit_shows_as_lag_and_goes_on_when_the_limit_is_raised(
 }
 
 #[test]
+fn a_stage_that_is_far_behind_holds_back_the_one_before_it() {
+    let query = &STAGED[1];
+    let mut world = world_of(0, &query.declaration());
+    world.policy = Default::default();
+    let cluster = &world.cluster;
+    world.live(|statuses, _, _| async move {
+        sleep(Duration::from_secs(1)).await;
+        let internals = cluster.partitions(&internal_topic("out"));
+        internals.last().unwrap().slow_down();
+        let mut lag_max = 0;
+        for v in 0..200 {
+            send(
+                cluster,
+                "events",
+                v % 2,
+                BASE_MS + 10 * v as i64,
+                0,
+                Some(v),
+            );
+            sleep(Duration::from_millis(25)).await;
+            lag_max = lag_max.max(statuses.job("out").unwrap().merges[&0].lag);
+        }
+        assert!(lag_max > 10, "{lag_max}");
+        close(cluster);
+        wait_until(|| query.results(cluster) == ["[0,200]"], &statuses).await;
+    });
+}
+
+#[test]
 fn the_clock_ends_the_windows_of_all_stages_and_an_idle_job_appends_nothing() {
     let query = &WINDOWS[0];
     let mut world = world_of(0, &query.declaration().replace("1h", "1s"));

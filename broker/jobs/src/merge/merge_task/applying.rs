@@ -61,6 +61,9 @@ impl Running {
                 false => Ok(false),
             };
         }
+        if self.is_held_back() {
+            return Ok(false);
+        }
         if self.skip_runs(end) {
             return Ok(true);
         }
@@ -120,6 +123,11 @@ impl Running {
         Ok(true)
     }
 
+    /// True while a later stage is far behind.
+    pub(super) fn is_held_back(&self) -> bool {
+        self.task.internal_partition < *self.task.links.held_below.borrow()
+    }
+
     fn take_fence(&mut self, fence: &Fence) -> Result<(), JobError> {
         if fence.epoch <= self.fence.epoch {
             return Ok(());
@@ -145,6 +153,7 @@ impl Running {
     /// checkpoint must be sent first, or if the state is full.
     pub(super) fn send_more(&mut self) -> Result<bool, JobError> {
         if self.outputs.is_full()
+            || self.is_held_back()
             || self.is_behind_with_runs()
             || self.merger.snapshot_bytes() >= CHECKPOINT_BYTES_MAX
         {

@@ -231,7 +231,7 @@ impl Running {
             } else if self.runs.writer.is_flushing() {
                 let written = self.runs.writer.next().await?;
                 self.take_run(written)?;
-            } else if self.is_interrupted || self.runs.is_obstructed() {
+            } else if self.is_interrupted || self.is_held_back() || self.runs.is_obstructed() {
                 // No checkpoint can begin within a batch. The next task replays it.
                 return self.write_checkpoint().await;
             } else {

@@ -163,6 +163,7 @@ impl Running {
         let notify = Arc::new(Notify::new());
         let mut stop = self.task.stop.clone();
         let mut settings = self.task.cluster.changes();
+        let mut held_below = self.task.links.held_below.subscribe();
         loop {
             if *stop.borrow_and_update() {
                 return self.finish().await;
@@ -232,6 +233,7 @@ impl Running {
                 () = std::future::ready(()), if progressed => {}
                 () = notify.notified() => {}
                 Ok(()) = settings.changed() => {}
+                Ok(()) = held_below.changed() => {}
                 () = tokio::time::sleep(BUDGET_INTERVAL), if follows_others => {}
                 () = tokio::time::sleep(due), if self.checkpoints.is_wanted() && !self.checkpoints.is_writing() => {}
             }

@@ -30,9 +30,19 @@ pub const HELD: Duration = Duration::from_secs(1);
 #[derive(Debug, Serialize, Deserialize)]
 pub enum MergeRequest {
     Start(Box<MergeSetup>),
-    News { id: u64, is_held: bool },
-    State { id: u64 },
-    Stop { id: u64 },
+    News {
+        id: u64,
+        is_held: bool,
+        /// See [`MergeLinks::held_below`].
+        #[serde(default)]
+        held_below: i32,
+    },
+    State {
+        id: u64,
+    },
+    Stop {
+        id: u64,
+    },
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -101,7 +111,12 @@ pub(super) async fn answer(host: &Host, request: MergeRequest) -> Result<MergeAn
     guest.asked.notify_one();
     let answering = async {
         match request {
-            MergeRequest::News { is_held, .. } => {
+            MergeRequest::News {
+                is_held,
+                held_below,
+                ..
+            } => {
+                guest.links.hold_below(held_below);
                 if is_held {
                     drop(tokio::time::timeout(HELD, guest.links.published.notified()).await);
                 }

@@ -1,0 +1,49 @@
+//! Holds back the merge tasks in front of a stage that is far behind. Combine stops much earlier,
+//! but a join can make any amount of exchanges from one batch, which would fill the disk.
+//!
+//! A task applies its log whatever its senders do, and the last stage is never held back. So the
+//! stages cannot block each other.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use streamgauge_aggregator::layout::Layout;
+use tokio::sync::watch;
+
+use super::merge_links::{MergeHandle, MergeLinks};
+use crate::error::JobError;
+use crate::partitions::log::JobLog;
+use crate::status::JobStatus;
+
+/// Earlier stages wait while a task is this many records behind, each of about 32 KiB at most.
+const LAG_MAX: i64 = if cfg!(test) { 256 } else { 16_384 };
+const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Sets [`MergeLinks::held_below`] until it is told to stop. `tasks` are by internal partition.
+pub async fn throttle(
+    layout: Layout,
+    tasks: Vec<(Arc<dyn JobLog>, MergeHandle)>,
+    links: MergeLinks,
+    mut stop: watch::Receiver<bool>,
+) -> Result<(), JobError> {
+    let is_behind = |partition: &i32| {
+        let Some((log, merge)) = tasks.get(partition.unsigned_abs() as usize) else {
+            return false;
+        };
+        // A task at its limit needs the batches in which it looks for relief.
+        let examined = |job: &mut JobStatus| job.merges.get(partition)?.progress.examined_to;
+        let examined = links.status.update(examined).unwrap_or(0);
+        let position = merge.applied.load(Ordering::Acquire).max(examined);
+        log.high_watermark().saturating_sub(position) > LAG_MAX
+    };
+    loop {
+        let last = (layout.sources()..layout.partitions()).rfind(is_behind);
+        links.hold_below(last.map_or(0, |it| layout.range(layout.stage_of(it)).start));
+        tokio::select! {
+            biased;
+            _ = stop.wait_for(|stop| *stop) => return Ok(()),
+            () = tokio::time::sleep(LOOK_INTERVAL) => {}
+        }
+    }
+}
