@@ -262,6 +262,18 @@ fn a_record_from_the_future_does_not_expire_a_total_that_gets_a_ttl() {
 }
 
 #[test]
+fn the_keys_of_a_history_expire_by_its_time_field() {
+    let total = "from: { topic: s }\ntime: { field: t, unit: ms, max_out_of_orderness: 0s }\n\
+                 group_by: [k]\naggregate: { n: count(*) }\n";
+    let mut job = Running::new(total, false);
+    job.send(NOW_MS, 1, Some(json!({ "k": 1, "t": 1_000 })));
+    job.change(&format!("{total}forget_after: 5s"));
+    assert_eq!(job.rows(), [json!({ "k": 1, "n": 1 })]);
+    job.send(NOW_MS, 2, Some(json!({ "k": 2, "t": 20_000 })));
+    assert_eq!(job.rows(), [json!({ "k": 2, "n": 1 })]);
+}
+
+#[test]
 fn only_changes_that_the_state_suffices_for_are_made_in_place() {
     let note = |old: &str, from: &str, to: &str| {
         let [old, new] = [old, &old.replace(from, to)].map(|it| format!("topic: t\n{it}"));

@@ -7,8 +7,10 @@ use super::aggregate::CHANGED;
 use super::operator::{EXPIRED_TO, HEAD};
 use super::order::Ordered;
 use super::{State, TreeOperator};
+use crate::compiled::flow::Input;
 use crate::compiled::tree::{Aggregate, Kind, Tree};
 use crate::engine::merge::store::{Timers, put_time, read_time};
+use crate::query::event_time::EventTime;
 use crate::types::codec::{CodecError, Reader, put_bytes, put_signed, put_unsigned};
 use crate::types::value::Value;
 use crate::windowing::accumulator::retractable::Retractable;
@@ -32,6 +34,9 @@ pub struct Converter {
     /// See [`Tree::predecessors`].
     predecessors: Vec<Option<usize>>,
     has_new_columns: bool,
+    /// Bounds the time of a group. A lone total has stored record timestamps, which may be far ahead
+    /// of the event time that its TTL goes by.
+    latest_max: i64,
     times: Times,
 }
 
@@ -72,8 +77,17 @@ impl Converter {
             Some(Owner { number, nodes })
         });
         let lines = |tree: &Tree| tree.running_total().map(|it| it.aggregation.result_lines());
+        let has_time_field = |it: &Input| matches!(it.event_time, EventTime::Field { .. });
+        let changes_clock = old.is_lone_aggregate()
+            && !new.is_lone_aggregate()
+            && new.inputs.iter().any(has_time_field);
         Converter {
             owners: owners.collect(),
+            latest_max: if changes_clock {
+                times.latest
+            } else {
+                i64::MAX
+            },
             predecessors: new.predecessors(&old),
             has_new_columns: lines(&old) != lines(&new),
             old,
@@ -194,6 +208,7 @@ impl Converter {
         out: &mut Vec<u8>,
     ) -> Result<(), CodecError> {
         let (rows, latest, since) = (reader.unsigned()?, reader.signed()?, reader.signed()?);
+        let latest = latest.min(self.latest_max);
         let (results, is_shown) = (reader.unsigned()?, reader.byte()?);
         let mut timers = Timers::decode(reader)?;
         timers.expiry = expiry(latest);
