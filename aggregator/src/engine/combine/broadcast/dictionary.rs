@@ -22,61 +22,100 @@ pub(super) struct Dictionary {
 }
 
 #[derive(Debug)]
+#[repr(align(32))]
 struct Entry {
     /// A short text is as in its [`Cell`].
     key: [u8; 16],
-    number: u32,
+    known: Known,
+}
+
+/// What an entry has of its key.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Known {
+    pub number: u32,
+    /// The row that the key finds from this time on. That saves most lookups a cache miss.
+    pub row: u32,
+    pub from: i64,
 }
 
 impl Dictionary {
+    pub fn len(&self) -> usize {
+        self.entries.len()
+    }
+
     pub fn bytes(&self) -> usize {
         self.entries.allocation_size() + self.long.capacity()
     }
 
     /// The cell must be a short text.
     #[inline]
-    pub fn find_text(&self, text: &Cell) -> Option<u32> {
-        self.find_short(text.bits())
-    }
-
-    #[inline]
-    fn find_short(&self, key: u128) -> Option<u32> {
+    pub fn find_text(&self, text: &Cell) -> Option<Known> {
+        let key = text.bits();
         let is_same = |entry: &Entry| u128::from_le_bytes(entry.key) == key;
         let found = self.entries.find(self.hasher.hash_one(key), is_same);
-        found.map(|entry| entry.number)
+        found.map(|entry| entry.known)
     }
 
-    pub fn find(&self, key: &[u8]) -> Option<u32> {
-        if let Some(short) = short(key) {
-            return self.find_short(short);
-        }
-        let is_same = |entry: &Entry| {
-            let place = u128::from_le_bytes(entry.key) >> 64;
-            let (start, length) = (place as u32 as usize, (place >> 32) as usize & 0xff_ffff);
-            entry.key[15] == LONG && self.long.get(start..start + length) == Some(key)
-        };
-        let found = self.entries.find(self.hasher.hash_one(key), is_same);
-        found.map(|entry| entry.number)
+    pub fn find(&self, key: &[u8]) -> Option<Known> {
+        let short = short(key);
+        let is_same = |entry: &Entry| entry.has(key, short, &self.long);
+        let found = self.entries.find(self.hash(key, short), is_same);
+        found.map(|entry| entry.known)
     }
 
-    /// Finds or adds a key of less than 16 MiB.
-    pub fn number(&mut self, key: &[u8]) -> u32 {
-        if let Some(number) = self.find(key) {
-            return number;
-        }
-        let key = short(key).unwrap_or_else(|| {
-            let (hash, start) = (self.hasher.hash_one(key), self.long.len() as u128);
-            self.long.extend_from_slice(key);
-            u128::from(hash) | start << 64 | (key.len() as u128) << 96 | u128::from(LONG) << 120
-        });
-        let hash = |entry: &Entry| match u128::from_le_bytes(entry.key) {
+    /// Finds or adds a key of less than 16 MiB. A new one finds no row at any time.
+    pub fn entry(&mut self, key: &[u8]) -> &mut Known {
+        let short = short(key);
+        let (hash, number) = (self.hash(key, short), self.entries.len() as u32);
+        let (long, hasher) = (&mut self.long, &self.hasher);
+        let hash_again = |entry: &Entry| match u128::from_le_bytes(entry.key) {
             key if entry.key[15] == LONG => key as u64,
-            key => self.hasher.hash_one(key),
+            key => hasher.hash_one(key),
         };
-        let (key, number) = (key.to_le_bytes(), self.entries.len() as u32);
-        let entry = Entry { key, number };
-        self.entries.insert_unique(hash(&entry), entry, hash);
-        number
+        let is_same = |entry: &Entry| entry.has(key, short, long);
+        let found = self.entries.entry(hash, is_same, hash_again);
+        let entry = found.or_insert_with(|| {
+            let key = short.unwrap_or_else(|| {
+                let place = long.len() as u128 | (key.len() as u128) << 32;
+                long.extend_from_slice(key);
+                u128::from(hash) | place << 64 | u128::from(LONG) << 120
+            });
+            Entry {
+                key: key.to_le_bytes(),
+                known: Known {
+                    number,
+                    row: 0,
+                    from: i64::MAX,
+                },
+            }
+        });
+        &mut entry.into_mut().known
+    }
+
+    pub fn all_mut(&mut self) -> impl Iterator<Item = &mut Known> {
+        self.entries.iter_mut().map(|entry| &mut entry.known)
+    }
+
+    fn hash(&self, key: &[u8], short: Option<u128>) -> u64 {
+        match short {
+            Some(short) => self.hasher.hash_one(short),
+            None => self.hasher.hash_one(key),
+        }
+    }
+}
+
+impl Entry {
+    #[inline]
+    fn has(&self, key: &[u8], short: Option<u128>, long: &[u8]) -> bool {
+        let own = u128::from_le_bytes(self.key);
+        if let Some(short) = short {
+            return own == short;
+        }
+        let (start, length) = (
+            (own >> 64) as u32 as usize,
+            (own >> 96) as usize & 0xff_ffff,
+        );
+        self.key[15] == LONG && long.get(start..start + length) == Some(key)
     }
 }
 

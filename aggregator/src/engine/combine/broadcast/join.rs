@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
+use super::dictionary::Known;
 use super::rows::{Found, Rows};
 use super::tables::Table;
 use crate::compiled::flow::{Conditions, Events, JoinKey, put_as_text};
@@ -199,18 +200,22 @@ impl<'c> Joining<'c> {
             }
         }
         if self.values.is_empty() {
-            let routes = values.iter().map(|value| rows.route((*value)?));
+            self.values = values.iter().map(|it| Some((*it)?.number)).collect();
+            let routes = self.values.iter().map(|value| rows.route((*value)?));
             self.routes = routes.collect();
-            self.values = values;
         }
         let slots = node.slots.iter().flatten();
         let columns = slots.map(|slot| std::mem::take(&mut self.block.fields[*slot]));
         columns.collect()
     }
 
-    /// The number of each record's value in the table. The second list has `Some` for the records
+    /// The entry of each record's value in the table. The second list has `Some` for the records
     /// that count and whose key is not NULL.
-    fn find_values(&mut self, key: &JoinKey, rows: &Rows) -> (Vec<Option<u32>>, Vec<Option<bool>>) {
+    fn find_values(
+        &mut self,
+        key: &JoinKey,
+        rows: &Rows,
+    ) -> (Vec<Option<Known>>, Vec<Option<bool>>) {
         let parts = Vec::from_iter(key.0.iter().map(|(expression, is_text)| {
             let cells = expression.values(&mut self.block);
             self.block.require(&cells, |cell, _| cell.is_exact());

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 
 use smallvec::SmallVec;
 
-use super::dictionary::Dictionary;
+use super::dictionary::{Dictionary, Known};
 use super::summary::TableSummary;
 use crate::compiled::flow::tuple::load_column;
 use crate::formats::decode::Field;
@@ -20,6 +20,10 @@ const HOLDERS_MAX: usize = 8;
 const SHIFTED_MAX: usize = 1_024;
 /// Old versions are dropped after at least so many new ones.
 const PRUNED_MIN: usize = if cfg!(test) { 4 } else { 4_096 };
+
+/// Up to so many different short rows are stored only once, which keeps them in the CPU's cache.
+const SHARED_ROWS_MAX: usize = if cfg!(test) { 4 } else { 4_096 };
+const SHARED_BYTES_MAX: usize = 256;
 
 /// In place of a row: the version fails a filter, or has no value to be found by.
 const HIDDEN: u32 = u32::MAX - 1;
@@ -38,6 +42,8 @@ pub(super) struct Rows {
     cells: Vec<Cell>,
     pub heap: Heap,
     row_count: u32,
+    /// The rows that several versions may have, by their columns.
+    shared: Dictionary,
     /// The number of versions, now and after old ones were last dropped.
     versions: usize,
     pruned_to: usize,
@@ -118,6 +124,7 @@ impl Rows {
             cells: Vec::new(),
             heap: Heap::default(),
             row_count: 0,
+            shared: Dictionary::default(),
             versions: 0,
             pruned_to: 0,
             sure_from: i64::MIN,
@@ -135,7 +142,7 @@ impl Rows {
             index.values.bytes() + index.holders.capacity() * size_of::<SmallVec<[u32; 4]>>()
         });
         let spilled = self.versions.saturating_sub(self.keys.len());
-        (self.numbers.bytes() + self.heap.bytes() + of_index)
+        (self.numbers.bytes() + self.shared.bytes() + self.heap.bytes() + of_index)
             + self.keys.capacity() * (size_of::<Key>() + size_of::<AtomicU16>())
             + self.cells.capacity() * size_of::<Cell>()
             + spilled * 2 * size_of::<Version>()
@@ -148,7 +155,7 @@ impl Rows {
 
     /// Returns false if no lookup is sure any more.
     pub fn put(&mut self, change: &Change<'_>, deleted_ms: &mut i64) -> bool {
-        let (time, number) = (change.time, self.numbers.number(change.key));
+        let (time, number) = (change.time, self.numbers.entry(change.key).number);
         if number as usize == self.keys.len() {
             self.keys.push(Key {
                 versions: SmallVec::new(),
@@ -199,21 +206,16 @@ impl Rows {
         self.versions += key.versions.len();
         self.doubts += usize::from(key.sure_from == i64::MAX);
         self.doubts -= usize::from(was_in_doubt);
+        if self.index.is_none() {
+            key.note_latest(self.numbers.entry(change.key));
+        }
         is_sure
     }
 
     fn add_content(&mut self, key: u32, time: i64, content: Content<'_>) -> Version {
         let (mut row, mut value) = (HIDDEN, key);
-        if let Content::Row(mut columns, found_by) = content {
-            (row, self.row_count) = (self.row_count, self.row_count + 1);
-            for _ in 0..self.width {
-                let mut field = Field::Object;
-                self.cells
-                    .push(match (load_column(&mut columns, &mut field), &field) {
-                        (Some(_), Field::Value(value)) => self.heap.put_value(value),
-                        _ => Cell::UNDECIDED,
-                    });
-            }
+        if let Content::Row(columns, found_by) = content {
+            row = self.add_row(columns);
             if let Some(index) = &mut self.index {
                 value = index.add(found_by, key);
             }
@@ -223,6 +225,28 @@ impl Rows {
         let values = (self.index.as_ref()).map_or(self.keys.len(), |it| it.holders.len());
         self.routes.resize_with(values, AtomicU16::default);
         Version { time, row, value }
+    }
+
+    fn add_row(&mut self, mut columns: &[u8]) -> u32 {
+        let row = self.row_count;
+        if columns.len() <= SHARED_BYTES_MAX {
+            if let Some(known) = self.shared.find(columns) {
+                return known.row;
+            }
+            if self.shared.len() < SHARED_ROWS_MAX {
+                self.shared.entry(columns).row = row;
+            }
+        }
+        for _ in 0..self.width {
+            let mut field = Field::Object;
+            let cell = match (load_column(&mut columns, &mut field), &field) {
+                (Some(_), Field::Value(value)) => self.heap.put_value(value),
+                _ => Cell::UNDECIDED,
+            };
+            self.cells.push(cell);
+        }
+        self.row_count += 1;
+        row
     }
 
     /// Now and then drops the versions that were replaced by this time.
@@ -252,7 +276,12 @@ impl Rows {
                 (version.row, self.row_count) = (self.row_count, self.row_count + 1);
             }
         }
-        self.pruned_to = self.versions;
+        if self.index.is_none() {
+            for known in self.numbers.all_mut() {
+                self.keys[known.number as usize].note_latest(known);
+            }
+        }
+        (self.pruned_to, self.shared) = (self.versions, Dictionary::default());
         self.sure_from = self.sure_from.max(watermark);
     }
 
@@ -276,11 +305,13 @@ impl Rows {
 
     /// `value` is from [`Rows::values`].
     #[inline]
-    pub fn find(&self, value: Option<u32>, time: i64, has_gaps: bool) -> Found {
+    pub fn find(&self, value: Option<Known>, time: i64, has_gaps: bool) -> Found {
         let value = match value {
             _ if time < self.sure_from => return Found::Unsure,
             None => return Found::Nothing,
-            Some(value) => value,
+            Some(known) if time < known.from || known.from == i64::MAX => known.number,
+            Some(known) if known.row < HIDDEN => return Found::Row(known.row),
+            Some(_) => return Found::Nothing,
         };
         let Some(index) = &self.index else {
             return self.find_in(value, value, time, has_gaps);
@@ -340,7 +371,7 @@ impl Rows {
 
 impl Index {
     fn add(&mut self, value: &[u8], key: u32) -> u32 {
-        let number = self.values.number(value);
+        let number = self.values.entry(value).number;
         if number as usize == self.holders.len() {
             self.holders.push(SmallVec::new());
         }
@@ -353,6 +384,12 @@ impl Index {
 }
 
 impl Key {
+    fn note_latest(&self, known: &mut Known) {
+        if let Some(last) = self.versions.last() {
+            (known.row, known.from) = (last.row, last.time.max(self.sure_from));
+        }
+    }
+
     /// The position of the first version after this time.
     fn after(&self, time: i64) -> usize {
         self.versions.partition_point(|it| it.time <= time)
