@@ -95,7 +95,9 @@ impl LiveRuns {
         let mut writer = Writer::new(self.new_id(), self.backing.source());
         let mut cells_left = FLUSH_CELLS_MAX;
         caches(&mut |cache| {
+            let changed_bytes = cache.usage().changed_bytes;
             let mut flush = Flush::new(cache.cold(), &mut writer, bytes_max, &mut cells_left);
+            flush.reserve(changed_bytes);
             cache.flush(&mut flush);
             flush.finish();
         });

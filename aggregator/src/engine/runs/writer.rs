@@ -71,6 +71,12 @@ impl Writer {
         entry.encode(&mut self.block, |out| out.extend_from_slice(value));
     }
 
+    /// Makes room for these sections, with their checksums, indexes and filters.
+    pub fn reserve(&mut self, sections: &[&Unsorted]) {
+        let room = |it: &&Unsorted| it.bytes.len() + it.bytes.len() / 32 + 2 * it.entries.len();
+        self.out.reserve(sections.iter().map(room).sum());
+    }
+
     /// Adds a whole section.
     pub fn add_all(&mut self, section: SectionId, unsorted: Unsorted) {
         let Unsorted { bytes, mut entries } = unsorted;
@@ -78,8 +84,6 @@ impl Writer {
         entries.sort_unstable_by(|(order, span), (other, other_span)| {
             (order.cmp(other)).then_with(|| key(span).cmp(key(other_span)))
         });
-        self.out
-            .reserve(bytes.len() + bytes.len() / 64 + 2 * entries.len());
         for some in entries.chunks(32) {
             // The cache misses overlap in this short loop.
             for (_, span) in some {
@@ -203,6 +207,10 @@ impl Unsorted {
         let start = self.bytes.len();
         entry.encode(&mut self.bytes, value);
         self.entries.push((entry.order, start..self.bytes.len()));
+    }
+
+    pub fn reserve(&mut self, bytes: usize) {
+        self.bytes.reserve_exact(bytes);
     }
 
     pub fn bytes(&self) -> usize {

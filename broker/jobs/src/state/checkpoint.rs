@@ -25,6 +25,10 @@ use crate::partitions::log::{JobLog, LogError};
 /// How many chunks (of 256 KiB) may be unanswered at once.
 const IN_FLIGHT_MAX: usize = 8;
 
+/// So many rows are replayed in under a second: with a small state, and with a large one.
+const REPLAYED_ROWS: u64 = 500_000;
+const REPLAYED_ROWS_IF_LARGE: u64 = 200_000;
+
 /// When checkpoints are made.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CheckpointPolicy {
@@ -209,12 +213,32 @@ impl Checkpoints {
     pub fn is_due_with_runs(&self, disk_bytes: u64, now_ms: i64) -> bool {
         // A small state changes the same cells again and again, so each flush costs extra. A large
         // one is slower to replay, since its cache is empty then.
-        let is_large = disk_bytes / 4 > self.policy.applied_bytes as u64;
-        let bytes = self.policy.applied_bytes / if is_large { 2 } else { 1 };
+        let bytes = self.policy.applied_bytes / if self.is_large(disk_bytes) { 2 } else { 1 };
         // A few rows may change many large cells, which each checkpoint then writes whole.
         let usual_bytes = self.policy.applied_bytes.saturating_mul(2);
         let excess = self.flushed_bytes.saturating_sub(usual_bytes);
         self.is_due_after(bytes.max(excess.saturating_mul(2)), now_ms)
+    }
+
+    /// False while the `rows` since the last checkpoint are quick to replay, and the cells that
+    /// they have changed are larger than they are. Many wide rows of a join then expire unwritten.
+    pub fn is_worth_a_flush(
+        &self,
+        rows: u64,
+        changed_bytes: usize,
+        disk_bytes: u64,
+        now_ms: i64,
+    ) -> bool {
+        let rows_max = match self.is_large(disk_bytes) {
+            true => REPLAYED_ROWS_IF_LARGE,
+            false => REPLAYED_ROWS,
+        };
+        let bytes = changed_bytes.min(self.policy.state_bytes_max);
+        rows >= rows_max || self.is_due_after(bytes, now_ms)
+    }
+
+    fn is_large(&self, disk_bytes: u64) -> bool {
+        disk_bytes / 4 > self.policy.applied_bytes as u64
     }
 
     fn is_due_after(&self, bytes: usize, now_ms: i64) -> bool {
@@ -403,5 +427,23 @@ mod tests {
         assert!(!checkpoints.is_due_with_runs(5_000, 0));
         checkpoints.note_applied(1);
         assert!(checkpoints.is_due_with_runs(5_000, 0));
+    }
+
+    #[test]
+    fn few_wide_rows_wait_for_more_of_the_log_before_they_are_flushed() {
+        let policy = CheckpointPolicy {
+            applied_bytes: 10,
+            interval_ms: 1_000,
+            state_bytes_max: 100,
+        };
+        let mut checkpoints = Checkpoints::new(policy, Arc::new(MemoryLog::default()), None, 0);
+        checkpoints.note_applied(50);
+        assert!(checkpoints.is_worth_a_flush(1, 50, 0, 0));
+        assert!(!checkpoints.is_worth_a_flush(REPLAYED_ROWS - 1, 51, 0, 0));
+        assert!(checkpoints.is_worth_a_flush(REPLAYED_ROWS, 51, 0, 0));
+        assert!(checkpoints.is_worth_a_flush(REPLAYED_ROWS_IF_LARGE, 51, 5_000, 0));
+        assert!(checkpoints.is_worth_a_flush(1, 51, 0, 1_000));
+        checkpoints.note_applied(50);
+        assert!(checkpoints.is_worth_a_flush(1, usize::MAX, 0, 0));
     }
 }

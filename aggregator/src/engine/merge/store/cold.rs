@@ -385,6 +385,12 @@ impl<'f> Flush<'f> {
         }
     }
 
+    /// Makes room for cells that take so much memory. A growing buffer would be copied.
+    pub(crate) fn reserve(&mut self, bytes: usize) {
+        let room = self.bytes_max.saturating_sub(self.writer.bytes());
+        self.cells.reserve(bytes.min(room));
+    }
+
     pub(crate) fn is_full(&self) -> bool {
         let own = self.cells.bytes() + self.timers[0].bytes() + self.timers[1].bytes();
         *self.cells_left == 0 || self.writer.bytes() + own >= self.bytes_max
@@ -436,6 +442,8 @@ impl<'f> Flush<'f> {
 
     pub(crate) fn finish(self) {
         let backing = &self.backing;
+        let [deadlines, expiries] = &self.timers;
+        self.writer.reserve(&[&self.cells, deadlines, expiries]);
         self.writer
             .add_all(backing.section(Kind::Cells), self.cells);
         for (kind, timers) in TimerKind::BOTH.into_iter().zip(self.timers) {

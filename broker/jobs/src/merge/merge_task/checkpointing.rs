@@ -109,6 +109,7 @@ impl Running {
         // The merger's own plan may be that of earlier alert rules.
         merger.set_limits(task.limits);
         Ok(Running {
+            checkpointed_rows: merger.counters().rows,
             fence,
             result_bytes_max: usize::MAX,
             live_from: task.log.stable_offset(),
@@ -140,7 +141,11 @@ impl Running {
     pub(super) fn is_checkpoint_due(&self) -> bool {
         let (bytes, now_ms) = (self.merger.state_bytes(), (self.task.clock)());
         let is_due = match bytes.disk > 0 || bytes.changed > 0 {
-            true => self.checkpoints.is_due_with_runs(bytes.disk, now_ms),
+            true => {
+                let rows = (self.merger.counters().rows).saturating_sub(self.checkpointed_rows);
+                self.checkpoints.is_due_with_runs(bytes.disk, now_ms)
+                    && (self.checkpoints).is_worth_a_flush(rows, bytes.changed, bytes.disk, now_ms)
+            }
             false => (self.checkpoints).is_due(self.merger.state_size().bytes, now_ms),
         };
         // Batches are applied between the flushes of a large cache.
@@ -186,6 +191,7 @@ impl Running {
         let runs = self.merger.uses_runs().then(|| self.runs.live().to_vec());
         (self.checkpoints).note_flushed(self.runs.flushed_bytes - flushed_before);
         self.checkpoints.begin(meta, runs, now_ms);
+        self.checkpointed_rows = self.merger.counters().rows;
         Ok(())
     }
 

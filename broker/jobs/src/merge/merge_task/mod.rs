@@ -98,6 +98,8 @@ struct Running {
     /// These two are as of the last [`Running::update_limits`].
     cache_bytes_max: usize,
     disk: DiskUse,
+    /// The rows that the merger had counted at the last checkpoint.
+    checkpointed_rows: u64,
     restored_at: Instant,
     /// See [`Share::awaits_restores`].
     awaits_restores: bool,
