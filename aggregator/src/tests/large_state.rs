@@ -234,18 +234,15 @@ fn totals() {
 #[test]
 fn totals_that_a_backlog_holds_back() {
     let mut log = Log::new(TOTALS);
+    log.rows(0, KEYS, 0);
     log.is_backlog = true;
     (0..2).for_each(|_| log.rows(0, KEYS, 0));
-    assert_eq!(log.check().results.len(), KEYS);
+    assert_eq!(log.check().results.len(), 2 * KEYS);
 }
 
 #[test]
-fn with_a_layout_a_backlog_holds_back_only_so_many_new_groups() {
-    let plan = Log::new(TOTALS).plan;
-    let mut log = Log::of(
-        plan.with_layout(&plan.layout_for(1, false, 1).unwrap())
-            .unwrap(),
-    );
+fn a_backlog_holds_back_only_so_many_new_groups() {
+    let mut log = Log::new(TOTALS);
     log.is_backlog = true;
     (0..2).for_each(|_| log.rows(0, KEYS, 0));
     assert_eq!(log.check().results.len(), 3 * 300 + KEYS);

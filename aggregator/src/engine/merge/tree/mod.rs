@@ -252,13 +252,7 @@ impl TreeOperator {
                     Box::new(latest::Latest::new(*ends_with_window))
                 }
                 Kind::Aggregate(it) if totals::Totals::serves(it) => {
-                    // A version without a layout replays as it was written.
-                    let is_bounded = !is_paced && job.stages().is_some();
-                    Box::new(totals::Totals::new(
-                        it,
-                        tree.is_lone_aggregate(),
-                        is_bounded,
-                    ))
+                    Box::new(totals::Totals::new(it, tree.is_lone_aggregate(), !is_paced))
                 }
                 Kind::Aggregate(it) => {
                     match it.windows.as_ref().filter(|_| !it.takes_retractions) {
