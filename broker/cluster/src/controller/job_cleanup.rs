@@ -50,6 +50,8 @@ fn implied(configs: &ConfigMap) -> Vec<(&'static str, String)> {
     if let Some(retention_ms) = retention_ms {
         let segment_ms = (retention_ms / SEGMENTS_PER_RETENTION).min(SEGMENT_MS_MAX);
         implied.extend([
+            // The broker's `log.retention.bytes` would delete valid rows.
+            ("retention.bytes", "-1".to_owned()),
             ("retention.ms", retention_ms.to_string()),
             ("segment.ms", segment_ms.to_string()),
             (RETENTION_CLOCK, NEWEST.to_owned()),
@@ -90,8 +92,11 @@ mod tests {
             let mut configs = ConfigMap::new();
             for (ttl, expected) in [
                 ("", "compact"),
-                ("forget_after: 2m", "compact,delete newest 300000 75000"),
-                ("forget_after: 1h", "compact,delete newest 7260000 1815000"),
+                ("forget_after: 2m", "compact,delete -1 newest 300000 75000"),
+                (
+                    "forget_after: 1h",
+                    "compact,delete -1 newest 7260000 1815000",
+                ),
                 ("", "compact"),
             ] {
                 configs = applied(&configs, &format!("{query}{ttl}"));
@@ -116,7 +121,7 @@ mod tests {
         for (name, value, expected) in [
             (CLEANUP_POLICY, "compact", "compact"),
             (CLEANUP_POLICY, "delete", "delete"),
-            ("retention.ms", "5", "compact,delete newest 5 1815000"),
+            ("retention.ms", "5", "compact,delete -1 newest 5 1815000"),
             (RETENTION_CLOCK, "record", "compact record"),
         ] {
             let declared = format!("1h\nconfigs: {{ {name}: {value} }}");
