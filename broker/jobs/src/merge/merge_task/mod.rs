@@ -199,7 +199,9 @@ impl Running {
             }
             let now_ms = (self.task.clock)();
             let due_in = self.checkpoints.due_at_ms() - now_ms;
-            let due = Duration::from_millis(due_in.max(1).unsigned_abs());
+            // No checkpoint begins within a batch, which may wait for a limit or a later stage.
+            let least_ms = if self.merger.is_done() { 1 } else { 100 };
+            let due = Duration::from_millis(due_in.max(least_ms).unsigned_abs());
             let follows_others = self.pause.is_some()
                 || self.is_interrupted
                 || self.awaits_restores
