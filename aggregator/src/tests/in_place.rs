@@ -227,8 +227,8 @@ proptest! {
         for (k, step_ms) in records {
             time_ms += step_ms;
             job.add(time_ms, k, 1);
-            if job.rig.outputs.results.drain(..).count() > 0 {
-                written_ms[k as usize] = time_ms;
+            for result in job.rig.outputs.results.drain(..) {
+                written_ms[k as usize] = result.timestamp.min(time_ms);
             }
             prop_assert!(written_ms[k as usize] > time_ms - 10_000);
         }

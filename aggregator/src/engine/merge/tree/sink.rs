@@ -93,6 +93,10 @@ impl Stage for Sink {
         });
         pending.is_rewritten |= is_rewrite_due(self.rewrite_ms, head.time(), position.event_time);
         if !head.is_retraction() {
+            // Retention also goes by timestamps, so a rewritten row takes that of its retraction.
+            if pending.is_rewritten && pending.before.as_ref() == Some(&value) {
+                position.event_time = position.event_time.max(pending.position.event_time);
+            }
             (pending.value, pending.position) = (Some(value), position);
         } else if pending.value.as_ref().is_none_or(|newer| *newer == value) {
             // Under a key that the job declares, the new row may come before the old one goes.
