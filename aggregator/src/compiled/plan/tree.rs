@@ -120,8 +120,8 @@ impl Plan {
     }
 
     /// The part of [`Plan::state_text`] that no change in place may touch: all but the TTLs and the
-    /// columns of a running total. It is the same for flat and nested queries. Of a total's declared
-    /// source columns, only those count that `other` has too.
+    /// columns of a running total. It is the same for flat and nested queries. Of a total's
+    /// declared source columns, only those count that `other` has too.
     pub(crate) fn fixed_text(&self, declaration: &Declaration, other: &Plan) -> Option<String> {
         let tree = self.tree.as_ref()?;
         let mut logical = LogicalPlan::clone(tree.logical.as_ref()?);

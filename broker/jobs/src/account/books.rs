@@ -35,7 +35,7 @@ pub struct Books {
     pub gaps: Arc<JobGaps>,
 }
 
-/// Earlier ledgers of a task of the first stage. Its records wait until they have passed all stages.
+/// Earlier ledgers of a task of the first stage. Its records wait until they pass all stages.
 #[derive(Debug, Default)]
 struct Passing {
     passed: Ledger,

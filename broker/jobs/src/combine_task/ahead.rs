@@ -1,9 +1,9 @@
 //! Decides which stretches of a backlog other threads [read ahead](crate::source::read_ahead), and
 //! takes their results.
 //!
-//! A partition has a backlog if a full chunk ends before the log does, so a job that keeps up with its
-//! stream reads by itself. Stretches are digested while that saves work. Otherwise they are only
-//! decoded, which is right for any job.
+//! A partition has a backlog if a full chunk ends before the log does, so a job that keeps up with
+//! its stream reads by itself. Stretches are digested while that saves work. Otherwise they are
+//! only decoded, which is right for any job.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! Feeds the broadcast joins of a combiner: restores its tables, and looks ahead at the ends of busy
-//! streams. The aggregator's `combine/broadcast` says why the results are those of merge.
+//! Feeds the broadcast joins of a combiner: restores its tables, and looks ahead at the ends of
+//! busy streams. The aggregator's `combine/broadcast` says why the results are those of merge.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 //! In merge, a row meets the versions that arrive until the watermark passes it. So the runtime
 //! looks ahead at the ends of the streams. Once the tables have been read after that, the records
 //! before those ends are *admitted*, and the watermark that the ends will give is the *horizon*. An
-//! admitted record up to the horizon gets the row that merge would give it had the job read at once.
+//! admitted record up to the horizon gets the row that merge would give it if it were read at once.
 //!
 //! The latest records of a live stream are beyond the horizon. They wait in their topic until it
 //! has passed them, unless a result would wait with them: they are read, and go to merge, when the

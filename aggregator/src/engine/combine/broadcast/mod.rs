@@ -99,7 +99,7 @@ impl Plan {
 
 impl Combiner<Plan> {
     /// What a [`TableLoader`] must read for a combiner whose sources were just assigned. `stored`
-    /// has the summaries in merge's ledgers, by source partition. A table that has none is left out.
+    /// has the summaries in merge's ledgers, by source partition. A table without one is left out.
     pub fn stored_tables(
         &self,
         start_offset: impl Fn(i32) -> i64,

@@ -1,8 +1,8 @@
 //! The versions of a table as cells. A lookup gives the row that `merge/table.rs` would give for a
 //! record that is on time, or says that it is not sure.
 //!
-//! Merge forgets a deleted key when the watermark passes the deletion. So where versions come out of
-//! order around a deletion, its answer depends on when they came, and this copy gives none.
+//! Merge forgets a deleted key when the watermark passes the deletion. So where versions come out
+//! of order around a deletion, its answer depends on when they came, and this copy gives none.
 
 use std::sync::atomic::{AtomicU16, Ordering};
 
