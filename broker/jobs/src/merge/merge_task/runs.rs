@@ -71,7 +71,8 @@ impl Runs {
             is_offered: false,
             chunks: Vec::new(),
             live: Vec::new(),
-            has_changed: true,
+            // Compactions begin after the first flush or checkpoint, so the replay goes first.
+            has_changed: false,
             rewrite: None,
             has_garbage: true,
             lacks_bytes: None,
