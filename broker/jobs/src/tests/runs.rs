@@ -148,7 +148,7 @@ impl Drop for Seed {
 #[test]
 fn results_are_exact_through_kills_rivals_damage_and_full_disks() {
     let topics = ["firsts", "totals"];
-    let mut met = BTreeMap::from([("cannot be read", 0), ("another broker", 0), ("full", 0)]);
+    let mut met = BTreeMap::from([("cannot be read", 0), ("full", 0)]);
     // A quick run has time for twelve histories.
     let count = std::env::var_os("JOBS_SEEDS").map_or(12, |_| usize::MAX);
     for seed in seeds().take(count) {
@@ -216,6 +216,28 @@ fn results_are_exact_through_kills_rivals_damage_and_full_disks() {
     }
     println!("{met:?}");
     assert!(seeds().count() < 12 || met.values().all(|count| *count > 0));
+}
+
+/// Run ids and hashes are random, so a history meets a rival's cut only by chance.
+#[test]
+fn a_job_whose_runs_are_cut_off_restores_and_passes_no_key_twice() {
+    let world = world(1, 1, &[("firsts", FIRSTS)]);
+    let cluster = &world.cluster;
+    cluster.allow_runs(Some(0));
+    world.live(|statuses, _, _| async move {
+        trickle(cluster, 0, 0..100).await;
+        wait_until_read(cluster, &statuses, &["firsts"]).await;
+        let log = cluster.partition(&internal_topic("firsts"), 0);
+        let last = *run_chunks(&log).last().unwrap();
+        log.delete_records(last + 1).await.unwrap();
+        send(cluster, 0, 100, 0..100);
+        // Unlike a rival, the test has left no checkpoint to go on from.
+        for part in ["another broker", "records were deleted"] {
+            let reason = || job(&statuses, "firsts").reason.unwrap_or_default();
+            wait_until(|| reason().contains(part), &statuses).await;
+        }
+    });
+    assert_eq!(count(cluster, "firsts"), 100);
 }
 
 #[test]
