@@ -57,6 +57,15 @@ pub(super) fn fits_layout_of(old: &str, new: &str) -> bool {
     layout_of(old).and_then(fits).unwrap_or(true)
 }
 
+/// [`Plan::shares_derived_partitions`] of the version with this text.
+pub(crate) fn shares_partitions(text: &str) -> bool {
+    let plan = layout_of(text).and_then(|layout| {
+        let plan = Plan::compile(&parse(text).ok()?).ok()?;
+        plan.with_layout(&layout).ok()
+    });
+    plan.is_some_and(|plan| plan.shares_derived_partitions())
+}
+
 fn with(layout: Option<BoundLayout>, text: &str) -> String {
     let bindings = Bindings::of(text);
     match bindings.layout == layout {
@@ -155,6 +164,17 @@ mod tests {
         }
         assert_eq!(parse(&yaml("2")).unwrap().required_level(), 32);
         assert!(parse(&script("2")).unwrap().required_level() < 32);
+    }
+
+    #[test]
+    fn a_topic_remembers_that_an_earlier_version_had_several_writers() {
+        use crate::engine::version::{Begin, Version, Versions};
+        for sources in [1, 6] {
+            let mut versions = Versions::first(lay_out(TOTALS, 1, |_| Some(sources)), 1);
+            let next = Version::new(TOTALS.to_owned(), 1, None, Begin::Pending);
+            versions.add(next, None).unwrap();
+            assert_eq!(versions.had_several_writers(), sources > 1);
+        }
     }
 
     #[test]

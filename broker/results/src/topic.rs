@@ -171,7 +171,9 @@ impl ResultTopic {
     ) -> Result<i64, LogError> {
         let first_later = log.offset_at(until).await?;
         // A task may be any length of time behind the others that write to its partition.
-        if self.derived.versions.has_recomputed || self.plan.shares_derived_partitions() {
+        let versions = &self.derived.versions;
+        let is_shared = versions.had_several_writers() || self.plan.shares_derived_partitions();
+        if versions.has_recomputed || is_shared {
             let end = log.offset_at(i64::MAX).await?;
             return Ok(end.min(
                 first_later.saturating_add(RECOMPUTED_MAX / i64::from(self.derived.partitions)),

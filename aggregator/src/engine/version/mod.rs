@@ -36,6 +36,7 @@ use crate::compiled::plan::Plan;
 use crate::compiled::upserts::Upserts;
 use crate::query::declaration::planner::{self, as_stored};
 use crate::types::timestamp::timestamp_text;
+use crate::validation::parallelism::shares_partitions;
 
 pub use cut::{Cut, Offsets, Standing, cut, flow_reach_ms, is_cut_by_time};
 pub use migration::Migration;
@@ -64,6 +65,9 @@ pub struct Versions {
     /// The numbers of past resets, each with the time from which it has recomputed. Both ascend.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     resets: Vec<(u32, i64)>,
+    /// See [`Versions::had_several_writers`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    had_several_writers: bool,
 }
 
 /// One version of a job.
@@ -305,6 +309,7 @@ impl Versions {
             has_recomputed: false,
             has_changed_keys: false,
             resets: Vec::new(),
+            had_several_writers: false,
         }
     }
 
@@ -319,6 +324,12 @@ impl Versions {
     /// True if no other version has work left, and none has handed over to this one.
     pub fn is_only(&self, number: u32) -> bool {
         matches!(&self.list[..], [only] if only.number == number && !matches!(only.begin, Begin::Cut(_)))
+    }
+
+    /// True if several tasks of an earlier version have written to one derived partition. Their
+    /// results stay there, in no order of time.
+    pub fn had_several_writers(&self) -> bool {
+        self.had_several_writers
     }
 
     pub fn newest_mut(&mut self) -> Option<&mut Version> {
@@ -383,6 +394,7 @@ impl Versions {
         self.list.drain(..self.list.len() - 1);
         (self.has_recomputed, self.has_changed_keys) = (false, false);
         self.resets.clear();
+        self.had_several_writers = false;
         if self.list[0].begin == Begin::Pending {
             self.list[0].begin = Begin::Declared;
         }
@@ -453,6 +465,8 @@ impl Versions {
             );
         }
         self.has_recomputed |= is_reset;
+        let mut earlier = self.list.iter();
+        self.had_several_writers |= earlier.any(|old| shares_partitions(&old.declaration));
         self.last_number += 1;
         new.number = self.last_number;
         new.epoch = 1;

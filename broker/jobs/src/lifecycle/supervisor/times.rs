@@ -57,9 +57,10 @@ impl Supervisor {
         let internal = self.internal_of(source);
         let is_unsorted = |plan: &Plan| plan.is_stateless() || plan.passes_history_unsorted();
         // Tasks that write to the same partition may be any length of time apart.
-        let shared = self
-            .plan(source)
-            .filter(|it| it.shares_derived_partitions());
+        let derived = self.cluster.derived_topic(source);
+        let was_shared = derived.is_some_and(|it| it.versions.had_several_writers());
+        let shared = self.plan(source);
+        let shared = shared.filter(|it| was_shared || it.shares_derived_partitions());
         if let (None, Some(made_by), Some(internal)) = (disorder_ms, shared, internal)
             && !made_by.writes_upserts()
         {

@@ -203,6 +203,7 @@ impl Running {
         batch: &Bytes,
         tallies: Option<Tallies>,
     ) -> Result<bool, JobError> {
+        let refused_before = self.merger.counters().batches_refused;
         let is_new = header.last_offset() >= self.merger.next_offset();
         let outputs = match self.work(|merger| merger.apply_batch(batch)) {
             Ok(outputs) => outputs,
@@ -217,6 +218,15 @@ impl Running {
             // An exchange has no tallies, but its rows may turn out late or unreadable.
             let of_exchange = self.task.is_later_stage.then(Tallies::default);
             self.bookkeeper.begin(tallies.or(of_exchange));
+        }
+        if self.merger.counters().batches_refused > refused_before
+            && header.base_offset >= self.live_from
+            && let Some((sender, item)) = self.merger.exchange_gap()
+        {
+            logging::info!(
+                topic = %self.task.plan.topic, internal_partition = self.task.internal_partition, sender, item,
+                "a stage waits until an earlier one sends a lost exchange again"
+            );
         }
         if let Some(refusal) = &outputs.refused
             && header.base_offset >= self.live_from
