@@ -39,7 +39,10 @@ pub(super) struct LiveRuns {
 }
 
 /// The stores of a manifest, by number.
-pub(super) struct Heads<'m>(BTreeMap<u32, (&'m [u8], [Vec<(RunId, Order)>; 2])>);
+pub(super) struct Heads<'m>(BTreeMap<u32, (&'m [u8], TimerPlaces)>);
+
+/// For each kind of timer, how far each run's timers have been read.
+type TimerPlaces = [Vec<(RunId, Order)>; 2];
 
 impl LiveRuns {
     pub fn new(source: Arc<dyn RunSource>, seed: u128) -> LiveRuns {
@@ -143,7 +146,7 @@ impl LiveRuns {
     fn announce(
         &mut self,
         caches: Caches<'_>,
-        mut added: impl FnMut(&mut dyn Cache) -> [Vec<(RunId, Order)>; 2],
+        mut added: impl FnMut(&mut dyn Cache) -> TimerPlaces,
     ) {
         self.index_bytes = self.runs.iter().map(|run| run.index_bytes()).sum();
         caches(&mut |cache| {

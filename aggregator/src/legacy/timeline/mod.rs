@@ -54,6 +54,7 @@ pub(super) struct Timeline {
 }
 
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "a job has only a few")]
 enum Stage {
     /// The entry, or the place where a pattern waits for what outer joins pass on late.
     Queue(Queue<Waiting>),
