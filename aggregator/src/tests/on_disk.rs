@@ -6,10 +6,12 @@ use bytes::Bytes;
 
 use super::flows::gather;
 use crate::compiled::plan::Plan;
+use crate::compiled::tree::Kind;
 use crate::engine::merge::operator::Extent;
 use crate::engine::merge::{Merger, MergerConfig, Outputs};
 use crate::engine::runs::{CompactionScope, MemoryRuns};
 use crate::engine::snapshot::tests::snapshot;
+use crate::windowing::window::WindowAssigner;
 
 /// Small enough for blocks that span chunks.
 const CHUNK_BYTES: usize = 200;
@@ -72,9 +74,15 @@ impl OnDisk {
         outputs.bytes = expected.bytes;
         assert_eq!(outputs, *expected, "with state on disk");
         self.checkpoint();
+        // A session that has grown stays listed under its former end until then, or a restore.
+        let mut nodes = other.job.tree.iter().flat_map(|tree| &tree.nodes);
+        let has_sessions = nodes.any(|node| match &node.kind {
+            Kind::Aggregate(it) => matches!(it.windows, Some(WindowAssigner::Session(_))),
+            _ => false,
+        });
         let seen = |it: &Merger<Plan>| {
-            let times = (it.next_due(), it.next_final(), it.holds_back_rows());
-            let size = it.state_size();
+            let due = (!has_sessions).then(|| (it.next_due(), it.next_final()));
+            let (size, times) = (it.state_size(), (due, it.holds_back_rows()));
             (size.groups, size.bytes, it.change_faults(), times)
         };
         assert_eq!(seen(&self.merger), seen(other), "with state on disk");

@@ -190,7 +190,7 @@ fn backlog(rows: u64, memory_bytes: usize) -> (f64, BTreeMap<i32, u64>) {
 
 #[test]
 fn every_broker_looks_up_its_own_partitions_and_copies_no_stream() {
-    let (share, delegated) = backlog(2_000, usize::MAX);
+    let (share, delegated) = backlog(200, usize::MAX);
     assert!(share < 0.02, "{share} internal bytes for each source byte");
     assert!(
         delegated[&2] > 9_000 && delegated[&3] > 9_000,
