@@ -266,11 +266,24 @@ fn the_keys_of_a_history_expire_by_its_time_field() {
     let total = "from: { topic: s }\ntime: { field: t, unit: ms, max_out_of_orderness: 0s }\n\
                  group_by: [k]\naggregate: { n: count(*) }\n";
     let mut job = Running::new(total, false);
-    job.send(NOW_MS, 1, Some(json!({ "k": 1, "t": 1_000 })));
+    let (then_ms, now_ms) = (1_700_000_000_000_i64, 1_710_000_000_000);
+    job.rig.now_ms = now_ms;
+    job.send(now_ms, 1, Some(json!({ "k": 1, "t": then_ms })));
     job.change(&format!("{total}forget_after: 5s"));
     assert_eq!(job.rows(), [json!({ "k": 1, "n": 1 })]);
-    job.send(NOW_MS, 2, Some(json!({ "k": 2, "t": 20_000 })));
+    job.send(now_ms, 2, Some(json!({ "k": 2, "t": then_ms + 20_000 })));
     assert_eq!(job.rows(), [json!({ "k": 2, "n": 1 })]);
+}
+
+#[test]
+fn an_old_row_gets_the_time_of_its_key_when_retention_begins() {
+    let mut job = Running::new(&with_ttl(QUERIES[2], None), false);
+    job.add(1_000, 1, 9);
+    job.add(100_000, 1, 1);
+    job.change(&with_ttl(QUERIES[2], Some(10)));
+    let last = job.rig.outputs.results.last().unwrap();
+    assert_eq!(last.timestamp, 100_000);
+    assert_eq!(job.rows(), [json!({ "k": 1, "v": 9 })]);
 }
 
 #[test]

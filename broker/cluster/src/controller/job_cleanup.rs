@@ -41,7 +41,14 @@ fn implied(configs: &ConfigMap) -> Vec<(&'static str, String)> {
         return Vec::new();
     };
     let allows = |name: &str, value: &str| configs.get(name).is_none_or(|own| own == value);
-    let retention_ms = (plan.result_retention_ms()).filter(|_| allows(RETENTION_CLOCK, NEWEST));
+    // A user's own bounds have no effect on a compacted topic, and must not begin to delete rows.
+    let keeps_valid_rows = |needed_ms: &i64| {
+        let own_ms = configs.get("retention.ms").and_then(|it| it.parse().ok());
+        own_ms.is_none_or(|ms: i64| ms < 0 || ms >= *needed_ms)
+            && allows("retention.bytes", "-1")
+            && allows(RETENTION_CLOCK, NEWEST)
+    };
+    let retention_ms = plan.result_retention_ms().filter(keeps_valid_rows);
     let mut implied = match retention_ms {
         Some(_) if !allows(CLEANUP_POLICY, COMPACT_AND_DELETE) => return Vec::new(),
         None if plan.maintains_table() => vec![(CLEANUP_POLICY, "compact".to_owned())],
@@ -121,7 +128,13 @@ mod tests {
         for (name, value, expected) in [
             (CLEANUP_POLICY, "compact", "compact"),
             (CLEANUP_POLICY, "delete", "delete"),
-            ("retention.ms", "5", "compact,delete -1 newest 5 1815000"),
+            ("retention.ms", "5", "compact 5"),
+            ("retention.bytes", "5", "compact 5"),
+            (
+                "retention.ms",
+                "9000000",
+                "compact,delete -1 newest 9000000 1815000",
+            ),
             (RETENTION_CLOCK, "record", "compact record"),
         ] {
             let declared = format!("1h\nconfigs: {{ {name}: {value} }}");

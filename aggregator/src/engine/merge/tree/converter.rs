@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::aggregate::CHANGED;
 use super::operator::{EXPIRED_TO, HEAD};
-use super::order::Ordered;
+use super::rank::REWRITTEN;
 use super::{State, TreeOperator};
 use crate::compiled::flow::Input;
 use crate::compiled::tree::{Aggregate, Kind, Tree};
@@ -172,12 +172,9 @@ impl Converter {
                 let rewrites =
                     self.new.rewrite_ms.is_some() && self.new.reaches_results(after.parent);
                 timers.expiry = expiry(latest);
-                timers.deadline = timers.deadline.or(rewrites.then_some(i64::MIN));
+                timers.deadline = rewrites.then_some(REWRITTEN).or(timers.deadline);
                 put_signed(out, latest);
                 timers.encode(out);
-                if rewrites {
-                    forget_shown_rows(reader, out)?;
-                }
             }
             (Kind::Over(_), _) => {
                 let (latest, _expiry) = (reader.signed()?, read_time(reader)?);
@@ -246,20 +243,6 @@ impl Converter {
         kept.iter().for_each(|state| state.encode(out));
         Ok(())
     }
-}
-
-/// Copies the rows of a rank's partition, as if none had been emitted. Its old results may be older
-/// than the new retention time.
-fn forget_shown_rows(reader: &mut Reader<'_>, out: &mut Vec<u8>) -> Result<(), CodecError> {
-    let count = reader.count()?;
-    put_unsigned(out, count as u64);
-    for _ in 0..count {
-        Ordered::decode(reader)?.encode(out);
-    }
-    // A rank with a TTL keeps no rows behind its first ones.
-    let (rest, shown) = (0, 0);
-    out.extend([rest, shown]);
-    reader.exact(reader.remaining()).map(drop)
 }
 
 /// The earliest time of the rows of a join's key.

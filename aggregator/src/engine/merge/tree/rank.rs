@@ -14,6 +14,9 @@ use crate::query::logical::{Firing, RankFunction};
 use crate::types::codec::{CodecError, Reader, put_bool, put_signed, put_unsigned};
 use crate::types::value::Value;
 
+/// The deadline of a partition whose results may be older than a new retention time.
+pub(super) const REWRITTEN: i64 = i64::MIN + 1;
+
 #[derive(Debug)]
 pub(super) struct RankStage {
     rank: Arc<Rank>,
@@ -88,11 +91,7 @@ impl Stage for RankStage {
                 }
             }
             if is_rewrite_due(self.rewrite_ms.and(time_to_live_ms), partition.latest, time) {
-                for (row, place) in &partition.shown {
-                    let retraction = Head::retraction(row.position, time);
-                    put(retraction, row, *place, context.out);
-                    put(Head::insert(row.position), row, *place, context.out);
-                }
+                partition.rewrite(time, context.out);
             }
             partition.latest = partition.latest.max(time);
             partition.timers = match is_continuous {
@@ -122,8 +121,13 @@ impl Stage for RankStage {
             .deadline()
             .is_some_and(|deadline| deadline <= due_at)
         {
-            self.partitions
-                .fire(|_, partition| partition.emit(rank, context.out));
+            self.partitions.fire(|_, partition| {
+                let is_rewritten = partition.timers.deadline == Some(REWRITTEN);
+                partition.emit(rank, context.out);
+                if is_rewritten && rank.firing == Firing::Continuous {
+                    partition.rewrite(partition.latest, context.out);
+                }
+            });
             return true;
         }
         // One at a time, so that the retractions of many partitions do not pile up in the inbox.
@@ -152,6 +156,14 @@ impl Stage for RankStage {
 }
 
 impl Partition {
+    /// Has the sink write the shown rows again, if they are from an earlier period than `time`.
+    fn rewrite(&self, time: i64, out: &mut Changes) {
+        for (row, place) in &self.shown {
+            put(Head::retraction(row.position, time), row, *place, out);
+            put(Head::insert(row.position), row, *place, out);
+        }
+    }
+
     /// True if a row with these keys can never be within the limit, so that it changes nothing.
     fn excludes(&self, rank: &Rank, row: &Ordered) -> bool {
         let last = rank.limit.checked_sub(1).and_then(|at| self.top.get(at));
