@@ -107,6 +107,7 @@ run_ignored() {
   else
     skip ignored "Kafka's log tool needs Java 17 and Maven"
   fi
+  step large-state cargo test --workspace --test cluster -- --ignored ten_million_keys
 }
 
 # With the examples, the program's dependencies have the features that the tests give them.

@@ -4,12 +4,10 @@ use std::sync::Arc;
 
 use streamgauge_aggregator::merge::MergerConfig;
 
+pub use crate::clock::Clock;
 use crate::source::schemas::SchemaRegistry;
 use crate::source::shared_reads::SharedReads;
 use crate::state::checkpoint::CheckpointPolicy;
-
-/// Milliseconds since the epoch.
-pub type Clock = Arc<dyn Fn() -> i64 + Send + Sync>;
 
 /// Settings of the runtime.
 #[derive(Clone)]

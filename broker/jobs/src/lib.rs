@@ -49,6 +49,8 @@ mod partitions;
 
 mod safeguards;
 
+mod clock;
+
 #[cfg(test)]
 mod tests;
 

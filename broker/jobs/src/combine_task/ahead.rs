@@ -1,4 +1,4 @@
-//! Decides which stretches of a backlog other threads [read ahead](crate::source::read_ahead), and
+//! Decides which stretches of a backlog other threads [read ahead](super::read_ahead), and
 //! takes their results.
 //!
 //! A partition has a backlog if a full chunk ends before the log does, so a job that keeps up with
@@ -12,11 +12,11 @@ use std::time::Duration;
 use streamgauge_aggregator::flow::split_source;
 use tokio::time::Instant;
 
+use super::read_ahead::{Digesting, Origin, Stretch, Stretches, bytes_of, more_from};
 use super::{Running, combine_error};
 use crate::error::JobError;
 use crate::partitions::log::{Chunk, JobLog, LogError};
 use crate::source::losses::Exposure;
-use crate::source::read_ahead::{Digesting, Origin, Stretch, Stretches, bytes_of, more_from};
 use crate::source::shared_reads::{Backlog, JobColumns};
 
 /// After a digest that has not saved work, stretches are only decoded for this long.

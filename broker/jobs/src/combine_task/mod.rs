@@ -6,6 +6,7 @@ mod backpressure;
 mod history;
 mod lookups;
 mod progress;
+mod read_ahead;
 mod reading;
 mod sending;
 mod time;

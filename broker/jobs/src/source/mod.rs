@@ -4,7 +4,6 @@
 mod holes;
 pub(crate) mod losses;
 pub(crate) mod mirrors;
-pub(crate) mod read_ahead;
 pub(crate) mod rewind;
 pub mod schemas;
 pub mod shared_reads;

@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 
 use super::internal::{RunPlace, run_chunk_batch};
 use super::run_reader::RunReader;
-use crate::config::Clock;
+use crate::clock::Clock;
 use crate::error::JobError;
 use crate::partitions::log::JobLog;
 use crate::partitions::parts::blocking;

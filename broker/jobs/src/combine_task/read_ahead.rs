@@ -16,9 +16,9 @@ use streamgauge_protocol::batch::BatchIter;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
-use super::losses::Exposure;
-use super::shared_reads::{ChunkReader, JobColumns, Undecoded};
 use crate::partitions::log::{Chunk, JobLog};
+use crate::source::losses::Exposure;
+use crate::source::shared_reads::{ChunkReader, JobColumns, Undecoded};
 use crate::spec::JobContext;
 
 /// The work of one task.
