@@ -283,7 +283,7 @@ fn an_old_row_gets_the_time_of_its_key_when_retention_begins() {
     job.change(&with_ttl(QUERIES[2], Some(10)));
     let last = job.rig.outputs.results.last().unwrap();
     assert_eq!(last.timestamp, 100_000);
-    assert_eq!(job.rows(), [json!({ "k": 1, "v": 9 })]);
+    assert_eq!(job.rows(), [json!({ "k": 1, "rank": 1, "v": 9 })]);
 }
 
 #[test]
