@@ -27,6 +27,17 @@ join:
 select: [a.t]
 ";
 
+/// A join that makes a group of each pair, in a window that stays open and so in memory.
+const WINDOW_OF_PAIRS: &str = "\
+from: { topic: in, as: a }
+time: { field: t, unit: ms, idle_timeout: 1h }
+join: [{ topic: in, as: b, on: a.k = b.k, within: 1m }]
+group_by: [x: a.t, y: b.t]
+window: { tumbling: 1h }
+aggregate: { n: count(*) }
+parallelism: 1
+";
+
 fn start(name: &str, settings: &[&str]) -> Option<Broker> {
     let is_ours = !only_streamgauge("derived topics");
     let broker = is_ours.then(|| Broker::start_with(name, settings))?;
@@ -76,10 +87,10 @@ fn wait_for(broker: &Broker, job: &str, wanted: &str) -> String {
 #[test]
 fn the_largest_job_waits_at_the_brokers_budget_and_the_others_go_on() {
     let setting = "streamgauge.aggregation.memory.max.bytes";
-    let Some(mut broker) = start("budget", &[&format!("{setting}=30000000")]) else {
+    let Some(mut broker) = start("budget", &[&format!("{setting}=10000000")]) else {
         return;
     };
-    apply(&broker, "pairs", JOINS).expect_success("apply");
+    apply(&broker, "pairs", WINDOW_OF_PAIRS).expect_success("apply");
     produce(&broker, 2_000);
     for _ in 0..2 {
         let described = wait_for(&broker, "pairs", "limit reached");
