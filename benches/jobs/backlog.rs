@@ -114,7 +114,7 @@ pub async fn many_groups(bench: &mut Bench) {
 
         let (before, mib_before) = (server.cpu_seconds(), server.anonymous_mib());
         let running = Running::start(broker, &[REVENUE], round, &time_of(stream), 1).await;
-        let merges = merges_at(&server, &topic, watermark_ms).await;
+        let merges = merges_at(server.address(), &topic, watermark_ms).await;
         let folding = server.cpu_seconds() - before;
         let sum = |name| each(&merges, name).flatten().sum::<i64>() as f64;
         assert_eq!(sum("groups"), groups);
@@ -125,7 +125,7 @@ pub async fn many_groups(bench: &mut Bench) {
         server.kill();
         let begun = Instant::now();
         server.start_again();
-        merges_at(&server, &topic, watermark_ms).await;
+        merges_at(server.address(), &topic, watermark_ms).await;
         bench.add("restart, s", begun.elapsed().as_secs_f64());
         let before = server.cpu_seconds();
         bench.add("restart, CPU s", before);
@@ -143,10 +143,10 @@ pub async fn many_groups(bench: &mut Bench) {
 }
 
 /// The status of a job's merge tasks, once they have reached a watermark.
-pub async fn merges_at(server: &Server, topic: &str, watermark_ms: i64) -> Value {
+pub async fn merges_at(broker: SocketAddr, topic: &str, watermark_ms: i64) -> Value {
     let begun = Instant::now();
     loop {
-        let mut status = status(server, topic);
+        let mut status = status(broker, topic);
         if each(&status["merges"], "watermark_ms").min().flatten() >= Some(watermark_ms) {
             return status["merges"].take();
         }

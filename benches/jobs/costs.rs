@@ -122,7 +122,7 @@ async fn cost(server: &Server, topic: &str, job: (&str, &str)) -> Cost {
     let mut consumer = Consumer::new(connect(server.address()).await, ConsumerOptions::default());
     let before = server.cpu_seconds();
     topics::start(server.address(), job, topic, PARTITIONS).await;
-    let merges = merges_at(server, topic, CLOSING_MS - 1_001).await;
+    let merges = merges_at(server.address(), topic, CLOSING_MS - 1_001).await;
     let mut results = -1;
     loop {
         let mut written = 0;

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use serde_json::Value;
+use streamgauge_aggregator::declaration::Declaration;
 use streamgauge_benches::flink::Flink;
 use streamgauge_benches::nexmark::rows;
 use streamgauge_benches::server::{Server, settle};
@@ -53,27 +54,33 @@ pub async fn compare(bench: &mut Bench, load: &Load) {
         }
         if round == 0 {
             for (engine, (_, lines)) in ENGINES.iter().zip(&answers) {
-                check(server.address(), &topic, engine, lines).await;
+                check(server.address(), load, &topic, engine, lines).await;
             }
         }
         topics::delete(server.address(), &topic).await;
         if let Some(mut flink) = bench.flink(round) {
             let seconds = in_flink(&mut flink, &server, load, bench.events).await;
             bench.add_for(Subject::Flink, "CPU s", seconds);
-            check(server.address(), "flink", ENGINES[0], &answers[0].1).await;
+            check(server.address(), load, "flink", ENGINES[0], &answers[0].1).await;
         }
     }
 }
 
 /// Checks that a topic has the rows that an engine has written as JSON lines.
-pub async fn check(broker: SocketAddr, topic: &str, engine: &str, lines: &str) {
-    let mut found = rows::read_from(broker, topic, 0).await;
+pub async fn check(broker: SocketAddr, load: &Load, topic: &str, engine: &str, lines: &str) {
+    let records = rows::read_from(broker, topic, 0).await;
+    let declaration = topics::declaration((load.sql, topics::BOUND), topic);
+    let jobs = Declaration::parse_all(&declaration, topic).expect("a valid job");
+    let mut found = match topic {
+        "flink" => Vec::from_iter(&records),
+        _ => rows::last_of(&jobs[0], &records),
+    };
     // Flink's results have the time at which they were written, if they have no event time.
     found.retain(|record| topic == "flink" || record.timestamp < CLOSING_MS);
     let wanted = lines
         .lines()
         .map(|line| line.parse::<Value>().expect("JSON"));
-    let compared = rows::compare(found.iter().map(rows::value), wanted);
+    let compared = rows::compare(found.into_iter().map(rows::value), wanted);
     compared.unwrap_or_else(|error| panic!("{topic} against {engine}: {error}"));
 }
 

@@ -31,10 +31,14 @@ pub async fn three_brokers(bench: &mut Bench, load: &Load) {
             cluster.cpu_seconds_of_each(),
         );
         topics::run(cluster.address(1), load.sql, &topic, count).await;
+        // Over several partitions, a deduplication by time also writes rows that it then replaces.
+        if load.name == "deduplication" {
+            merges_at(cluster.address(1), &topic, CLOSING_MS - 1_001).await;
+        }
         let after = cluster.cpu_seconds_of_each().into_iter();
         let mut costs = Vec::from_iter(after.zip(before).map(|(after, before)| after - before));
         if round == 0 {
-            check(cluster.address(1), &topic, "DuckDB", &wanted).await;
+            check(cluster.address(1), load, &topic, "DuckDB", &wanted).await;
         }
         topics::delete(cluster.address(1), &topic).await;
         costs.sort_by(|left, right| right.total_cmp(left));
@@ -89,7 +93,7 @@ async fn keep(bench: &Bench, load: &Load, sql: &str, count: usize) -> [f64; 3] {
     settle();
     let (seconds, mib) = (server.cpu_seconds(), server.anonymous_mib());
     topics::start(server.address(), (sql, topics::BOUND), load.name, 1).await;
-    let merges = merges_at(&server, load.name, CLOSING_MS - 1_001).await;
+    let merges = merges_at(server.address(), load.name, CLOSING_MS - 1_001).await;
     [
         server.cpu_seconds() - seconds,
         each(&merges, "state_bytes").flatten().sum::<i64>() as f64,

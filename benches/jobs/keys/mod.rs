@@ -76,7 +76,7 @@ async fn new_keys(users: &mut Users, topic: &str) -> Cost {
     let note = |_| mib = (server.anonymous_mib() - mib_before).max(mib);
     users.await_results(topic, users.keys(), note).await;
     let seconds = server.cpu_seconds() - before;
-    let merges = merges_at(server, topic, users.watermark_ms()).await;
+    let merges = merges_at(server.address(), topic, users.watermark_ms()).await;
     users.check_end(topic).await;
     topics::delete(server.address(), topic).await;
     users.server.kill();
@@ -160,7 +160,7 @@ pub async fn cold(bench: &mut Bench) {
             let (before, begun) = (users.server.cpu_seconds(), Instant::now());
             let read_before = page_cache::bytes_read(&users.server);
             users.update(updates);
-            merges_at(&users.server, "totals", users.watermark_ms()).await;
+            merges_at(users.server.address(), "totals", users.watermark_ms()).await;
             let (seconds, time) = (users.server.cpu_seconds() - before, begun.elapsed());
             let read = page_cache::bytes_read(&users.server) - read_before;
             drop(eviction);

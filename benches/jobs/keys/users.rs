@@ -135,7 +135,7 @@ impl Users {
 
     /// Waits until the job has read all records, and its topic has stopped growing.
     pub async fn await_quiet(&self, topic: &str) {
-        merges_at(&self.server, topic, self.watermark_ms()).await;
+        merges_at(self.server.address(), topic, self.watermark_ms()).await;
         let (mut consumer, mut last) = (self.consumer().await, -1);
         loop {
             let written = end_of(&mut consumer, topic).await;

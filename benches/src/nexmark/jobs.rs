@@ -1,5 +1,6 @@
 //! Runs the declarations of `nexmark/queries` in a broker.
 
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -31,7 +32,7 @@ pub fn declarations(query: &str) -> Vec<Declaration> {
 
 pub fn start(server: &Server, query: &str) {
     let path = file(&format!("queries/{query}.yaml"));
-    command(server, &["apply", "-f", &path.to_string_lossy()]);
+    command(server.address(), &["apply", "-f", &path.to_string_lossy()]);
 }
 
 /// Waits until a query has reported everything about the events. Returns the number of its records.
@@ -62,7 +63,7 @@ pub async fn delete(server: &Server, query: &str) {
 async fn finished_status(server: &Server, topic: &str) -> Value {
     let deadline = Instant::now() + TIME_MAX;
     loop {
-        let status = status(server, topic);
+        let status = status(server.address(), topic);
         if each(&status["merges"], "watermark_ms").min().flatten() >= Some(END_MS) {
             return status;
         }
@@ -71,8 +72,8 @@ async fn finished_status(server: &Server, topic: &str) -> Value {
     }
 }
 
-pub fn status(server: &Server, topic: &str) -> Value {
-    let status = command(server, &["job", "describe", topic, "--format", "json"]);
+pub fn status(broker: SocketAddr, topic: &str) -> Value {
+    let status = command(broker, &["job", "describe", topic, "--format", "json"]);
     serde_json::from_str(&status).expect("JSON")
 }
 
@@ -82,11 +83,11 @@ pub fn each(partitions: &Value, name: &str) -> impl Iterator<Item = Option<i64>>
     partitions.map(move |(_, partition)| partition[name].as_i64())
 }
 
-fn command(server: &Server, arguments: &[&str]) -> String {
+fn command(broker: SocketAddr, arguments: &[&str]) -> String {
     let mut command = streamgauge();
     command
         .args(arguments)
         .arg("--bootstrap-server")
-        .arg(server.address().to_string());
+        .arg(broker.to_string());
     run(command, TIME_MAX).expect_success(&arguments.join(" "))
 }

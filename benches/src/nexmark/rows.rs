@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use streamgauge::client::{ConsumedRecord, Consumer, ConsumerOptions, StartOffset};
+use streamgauge_aggregator::declaration::Declaration;
 use streamgauge_aggregator::plan::Plan;
 
 use super::connect_to;
@@ -51,13 +52,18 @@ pub async fn read_from(broker: SocketAddr, topic: &str, count_min: i64) -> Vec<C
 /// last values of the keys.
 pub fn of_events(query: &str, records: &[ConsumedRecord]) -> Vec<Value> {
     let job = declarations(query).pop().expect("a job");
-    let mut records = Vec::from_iter(records);
-    if Plan::compile(&job).expect("no mistakes").writes_upserts() {
-        let last = records.into_iter().map(|record| (&record.key, record));
-        records = HashMap::<_, _>::from_iter(last).into_values().collect();
-    }
+    let mut records = last_of(&job, records);
     records.retain(|record| record.timestamp < END_MS && record.value.is_some());
     records.into_iter().map(value).collect()
+}
+
+/// The records that no later upsert of the job has replaced.
+pub fn last_of<'r>(job: &Declaration, records: &'r [ConsumedRecord]) -> Vec<&'r ConsumedRecord> {
+    if !Plan::compile(job).expect("no mistakes").writes_upserts() {
+        return Vec::from_iter(records);
+    }
+    let last = records.iter().map(|record| (&record.key, record));
+    HashMap::<_, _>::from_iter(last).into_values().collect()
 }
 
 pub fn value(record: &ConsumedRecord) -> Value {
