@@ -129,7 +129,7 @@ fn a_job_that_is_at_work_whenever_its_broker_dies_is_paused() {
         let is_alone = jobs["copy"]["working"]
             .as_object()
             .is_none_or(|it| it.is_empty());
-        (tasks.keys().any(|task| task.starts_with("merge 0 ")) && is_alone).then_some(())
+        (tasks.keys().any(|task| task.starts_with("merge ")) && is_alone).then_some(())
     };
     for _ in 0..10 {
         let is_paused = || {
