@@ -58,7 +58,6 @@ fi
 if [ "${1-}" = --check ]; then exit $((${#missing[@]} > 0)); fi
 
 source tests/steps.sh
-if $all; then STEP_TIME_MAX=60m; fi
 # Tests run in another directory.
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 program=${STREAMGAUGE_BIN:-$target/debug/streamgauge}

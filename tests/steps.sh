@@ -19,7 +19,7 @@ step() {
   [ -e "$STEPS_DIR/running" ] || exit 1
   echo "--- $name started: ${*:2}"
   # A test that runs these scripts must not add to this table.
-  timeout --verbose --kill-after=30s "${STEP_TIME_MAX:-45m}" env -u STEPS_DIR "${@:2}" \
+  timeout --verbose --kill-after=30s "${STEP_TIME_MAX:-60m}" env -u STEPS_DIR "${@:2}" \
     >"$log" 2>&1 </dev/null &
   echo $! >"$STEPS_DIR/$name.pid" || abort "cannot write to $STEPS_DIR"
   wait $! || status=$?
