@@ -140,7 +140,8 @@ fn hold(keys: u64, kills: u64, memory_bytes: u64) {
         let job = describe(&cluster, topic).expect("the job's status");
         for merge in job["merges"].as_object().expect("merge tasks").values() {
             state_bytes += merge["state_bytes"].as_u64().expect("a size");
-            disk_bytes += merge["storage"]["disk_bytes"].as_u64().expect("runs");
+            // The task that gathers the results of a deduplication has no runs.
+            disk_bytes += merge["storage"]["disk_bytes"].as_u64().unwrap_or(0);
         }
     }
     let log_bytes = internal_bytes(&cluster);
