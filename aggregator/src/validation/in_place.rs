@@ -1,5 +1,5 @@
-//! Changes in place: a job whose results depend on all earlier records has no cutover, but its state
-//! can be converted for other TTLs, and for other columns of a running total.
+//! Changes in place: a job whose results depend on all earlier records has no cutover, but its
+//! state can be converted for other TTLs, and for other columns of a running total.
 //!
 //! The version stays, and gets the binding `changed`. Merge converts its state at the next fence in
 //! its log, and compiles earlier declarations for the batches before that.

@@ -27,7 +27,7 @@ pub(crate) struct Broadcast {
     /// The inputs that are the tables of these lookups.
     pub tables: Vec<usize>,
     pub aggregate: usize,
-    /// Its expressions read the slots of the aggregate's node.
+    /// The pre-aggregation, whose expressions read the slots of the aggregate's node.
     pub partials: Partials,
     /// True if a row meets the versions that arrive until the watermark passes its time.
     pub awaits_versions: bool,

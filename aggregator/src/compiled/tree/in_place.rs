@@ -1,5 +1,5 @@
-//! Which state of a tree can go on in another one, whose query differs in its TTLs or in the columns
-//! of its last aggregation.
+//! Which state of a tree can go on in another one, whose query differs in its TTLs or in the
+//! columns of its last aggregation.
 
 use std::mem::discriminant;
 
@@ -61,8 +61,8 @@ impl Tree {
             && !(after.aggregation).restarts_column(&before.aggregation, &self.predecessors(old))
     }
 
-    /// For each aggregate of the running total: its position in `old`, unless it is new. The time of
-    /// a lone aggregate's results does not count.
+    /// For each aggregate of the running total: its position in `old`, unless it is new. The time
+    /// of a lone aggregate's results does not count.
     pub(crate) fn predecessors(&self, old: &Tree) -> Vec<Option<usize>> {
         let Some((before, after)) = old.running_total().zip(self.running_total()) else {
             return Vec::new();

@@ -214,8 +214,8 @@ impl<J: Job> Merger<J> {
         };
     }
 
-    /// With a TTL, the ceiling has room for a key of each new row in each node. An interrupted batch
-    /// could never be drained, because no later one is read meanwhile.
+    /// With a TTL, the ceiling has room for a key of each new row in each node. An interrupted
+    /// batch could never be drained, because no later one is read meanwhile.
     fn room_for_keys(&self, added_bytes: usize) -> Amount {
         let tree = self.job.tree();
         let tree = tree.filter(|it| it.times_to_live_ms().next().is_some());

@@ -1,7 +1,7 @@
 //! State on disk, as the runtime sees it: flushes, compactions and the size of the cache.
 //!
-//! The merger evicts unchanged cells by itself, after each portion of work. The runtime decides when
-//! to flush and to compact, and stores the chunks. No output depends on any of these times.
+//! The merger evicts unchanged cells by itself, after each portion of work. The runtime decides
+//! when to flush and to compact, and stores the chunks. No output depends on any of these times.
 
 use std::sync::Arc;
 
@@ -194,8 +194,8 @@ impl<J: Job> Merger<J> {
         (self.spill.runs.as_ref()).map_or_else(Vec::new, LiveRuns::infos)
     }
 
-    /// `None` if there is nothing to compact. Several compactions may run at once: a later one takes
-    /// only newer runs.
+    /// `None` if there is nothing to compact. Several compactions may run at once: a later one
+    /// takes only newer runs.
     pub fn begin_compaction(&mut self, scope: CompactionScope) -> Option<Compaction> {
         let cells = self.operator.cached().cells;
         self.spill.runs.as_mut()?.begin_compaction(scope, cells)

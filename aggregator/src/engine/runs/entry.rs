@@ -35,7 +35,8 @@ pub(crate) struct Entry<'a> {
     pub key: &'a [u8],
     /// False for a tombstone.
     pub is_live: bool,
-    /// False if no older run has a live entry for this one to replace. A tombstone is then needless.
+    /// False if no older run has a live entry for this one to replace. A tombstone is then
+    /// needless.
     pub replaces: bool,
 }
 

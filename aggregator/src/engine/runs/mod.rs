@@ -14,7 +14,7 @@
 //! flags      1: not a tombstone    2: an older run may have a live entry that this one replaces
 //! index      blocks: count, each: first rank u64 LE, length unsigned
 //!            | for cells: a split block Bloom filter of the ranks, in lines of 8 u32 LE | checksum
-//! checksum   u32 LE: the CRC-32C of the block or index, xor a hash of its run's id and its position
+//! checksum   u32 LE: the CRC-32C of the block or index, xor a hash of its run's id and position
 //! directory  id u64 LE | chunk size unsigned | length unsigned | sections: count, each:
 //!            store unsigned, kind u8, entries unsigned, partitions: count, each: first rank u64 LE,
 //!            position unsigned, length of the blocks unsigned, length of the index unsigned

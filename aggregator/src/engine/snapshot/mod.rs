@@ -163,9 +163,9 @@ impl<J: Job> Merger<J> {
         Ok(merger)
     }
 
-    /// Like [`Merger::restore`] and [`Merger::use_runs`], and also for snapshots that list runs. The
-    /// source must serve those of the last one. This reads only their first timers, and the merger
-    /// has a [`Merger::run_error`] if that fails.
+    /// Like [`Merger::restore`] and [`Merger::use_runs`], and also for snapshots that list runs.
+    /// The source must serve those of the last one. This reads only their first timers, and the
+    /// merger has a [`Merger::run_error`] if that fails.
     pub fn restore_with_runs<C: IntoIterator<Item = Bytes>>(
         job: Arc<J>,
         internal_partition: i32,

@@ -1,4 +1,5 @@
-//! When a log has expired deletions. A log without new records has no other reason for a compaction.
+//! When a log has expired deletions. A log without new records has no other reason for a
+//! compaction.
 
 use std::sync::{MutexGuard, PoisonError};
 

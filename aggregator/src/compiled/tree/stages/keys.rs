@@ -17,7 +17,7 @@ pub(super) enum Term {
     },
 }
 
-/// One of the [`key_parts`] of a node.
+/// A part of a node's key; see [`key_parts`].
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Leaf {
     pub node: usize,

@@ -32,9 +32,9 @@ pub(crate) use route::Route;
 pub struct Stages {
     pub(crate) layout: Layout,
     pub(crate) tree: Arc<Tree>,
-    /// One for each node.
+    /// The place of each node among the stages.
     pub(crate) places: Vec<Place>,
-    /// One for each scan.
+    /// The route of each scan's events.
     scans: Vec<Route>,
     pub(crate) exchanges: Vec<Exchange>,
     /// See [`crate::compiled::plan::Plan::writes_own_partition`].
@@ -153,7 +153,7 @@ impl Stages {
         self.gather.is_some() && self.places[node].stage + 1 == self.layout.stages.len()
     }
 
-    /// What the senders do for a node.
+    /// The work that senders do for a node in front of its exchange.
     pub(crate) fn local(&self, node: usize) -> Local {
         match &self.tree.nodes[node].kind {
             Kind::Aggregate(it) if !it.takes_retractions => {

@@ -1,8 +1,8 @@
 //! The part of a store that lies in [runs](crate::engine::runs), and what the merger needs of the
 //! cache in front of it.
 //!
-//! A read cannot fail for its caller. It finds nothing and *poisons* the merger, which then discards
-//! the outputs of the portion.
+//! A read cannot fail for its caller. It finds nothing and *poisons* the merger, which then
+//! discards the outputs of the portion.
 
 use std::iter::Sum;
 use std::ops::Add;

@@ -138,8 +138,8 @@ impl<C: Cell> Store<C> {
         all.map(|(key, hash)| self.get_hashed(hash, key)).collect()
     }
 
-    /// Prepares for the use of these keys without waiting for the disk. Returns those of their cells
-    /// that are in memory.
+    /// Prepares for the use of these keys without waiting for the disk. Returns those of their
+    /// cells that are in memory.
     pub fn prefetch(&self, keys: &[&[u8]]) -> Vec<&C> {
         let all = keys.iter().zip(self.fetch(keys));
         let ids = all.filter_map(|(key, hash)| self.hot.find(hash, key));

@@ -34,8 +34,8 @@ pub struct Converter {
     /// See [`Tree::predecessors`].
     predecessors: Vec<Option<usize>>,
     has_new_columns: bool,
-    /// Bounds the time of a group. A lone total has stored record timestamps, which may be far ahead
-    /// of the event time that its TTL goes by.
+    /// Bounds the time of a group. A lone total has stored record timestamps, which may be far
+    /// ahead of the event time that its TTL goes by.
     latest_max: i64,
     times: Times,
 }
