@@ -121,7 +121,7 @@ step build-suites cargo build --workspace --keep-going --test '*'
 work &
 work &
 if $all; then
-  step cargo-test env JOBS_SEEDS=60 cargo test --workspace --no-fail-fast
+  step cargo-test env JOBS_SEEDS=60 SPELLINGS_FULL=1 cargo test --workspace --no-fail-fast
   simulate
   wait
   run_ignored &

@@ -24,8 +24,8 @@ const TABLES: [(&str, &str); 3] = [
 ];
 
 /// The queries whose declared statement Flink gets as it is.
-const SAME_TEXT: [&str; 11] = [
-    "q0", "q1", "q2", "q3", "q8", "q10", "q11", "q20", "q21", "q22", "rising",
+const SAME_TEXT: [&str; 13] = [
+    "q0", "q1", "q2", "q3", "q5", "q7", "q8", "q10", "q11", "q20", "q21", "q22", "rising",
 ];
 
 /// The query for Flink; `None` if it runs in the broker alone.

@@ -1,5 +1,7 @@
 //! Compares the CPU time of a grouped sum with `streamgauge sql` to that of DuckDB on one thread,
-//! which reads the same JSON from a file.
+//! which reads the same JSON from a file. With `BENCH_CLICKBENCH`, runs `clickbench.py` instead.
+
+mod joins;
 
 use std::fs::{self, File};
 use std::io::{BufWriter, Write};
@@ -30,6 +32,9 @@ print(json.dumps([rows, time.process_time() - started]))
 fn main() {
     let repeats: usize =
         std::env::var("BENCH_REPEATS").map_or(3, |text| text.parse().expect("a number"));
+    if std::env::var("BENCH_PART").as_deref() == Ok("joins") {
+        return joins::measure(repeats);
+    }
     let requirements =
         Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/queries/requirements.txt");
     let python = python_with("queries-python", &requirements, "DuckDB").expect("Python 3");
@@ -42,6 +47,18 @@ fn main() {
         run(command, TIME_MAX).expect_success(arguments[0])
     };
     let path = server.data_dir().with_file_name("orders.json");
+    if let Some(suite) = std::env::var_os("BENCH_CLICKBENCH") {
+        let mut script = Command::new(&python);
+        script.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/query/clickbench.py"));
+        script
+            .arg(streamgauge().get_program())
+            .arg(server.address().to_string());
+        script
+            .arg(server.process_id().to_string())
+            .arg(&path)
+            .arg(suite);
+        return print!("{}", run(script, TIME_MAX * 6).expect_success("ClickBench"));
+    }
     let mut file = BufWriter::new(File::create(&path).expect("a file can be created"));
     let mut lines = (0..RECORDS).flat_map(|index| [order(index), b"\n".to_vec()]);
     let written = lines
@@ -92,6 +109,8 @@ fn main() {
         cell(broker),
         cell(duckdb)
     );
+    drop(server);
+    joins::measure(repeats);
 }
 
 /// The user and system time of the child processes that have ended.

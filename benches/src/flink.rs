@@ -32,9 +32,20 @@ impl Flink {
 
     /// The same with state in RocksDB, which gets this much memory.
     pub fn with_rocksdb(memory_bytes: u64) -> Option<Flink> {
-        let memory = format!("{memory_bytes}b");
-        let backend = ["state.backend.type", "rocksdb"];
-        Flink::start_with(&[backend, ["taskmanager.memory.managed.size", &memory]])
+        let [memory, memtable] = [memory_bytes, memory_bytes / 4].map(|it| format!("{it}b"));
+        Flink::start_with(&[
+            ["state.backend.type", "rocksdb"],
+            ["taskmanager.memory.managed.size", &memory],
+            // A memtable of the default size exceeds a small budget at its first write, so RocksDB
+            // would flush after every record.
+            ["state.backend.rocksdb.writebuffer.size", &memtable],
+            // These two spare it most reads for keys that a file lacks.
+            ["state.backend.rocksdb.use-bloom-filter", "true"],
+            [
+                "state.backend.rocksdb.memory.partitioned-index-filters",
+                "true",
+            ],
+        ])
     }
 
     fn start_with(settings: &[[&str; 2]]) -> Option<Flink> {

@@ -3,7 +3,7 @@
 use std::io;
 
 use bytes::Bytes;
-use streamgauge_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader};
+use streamgauge_protocol::batch::{BATCH_HEADER_BYTES, BATCH_PREFIX_BYTES, BatchHeader};
 
 use crate::segment::{Segment, Source};
 
@@ -12,6 +12,9 @@ const READ_BYTES: usize = 256 * 1024;
 
 /// The first read of a frame whose size is not known yet. Small frames need no second one.
 const GUESSED_BYTES: usize = 4096;
+
+/// From this size on, a system call for each header is cheaper than mapping the frames.
+const LARGE_BYTES: usize = 16 * 1024;
 
 /// The bytes of the frame at a position.
 pub fn frame_at(segment: &Segment, position: u64) -> io::Result<Bytes> {
@@ -36,6 +39,8 @@ pub struct Frames<'a> {
     chunk_position: u64,
     read_bytes: usize,
     source: Source,
+    /// True if [`Frames::next_header`] has just passed a large frame.
+    follows_large: bool,
 }
 
 /// A frame of a segment's file.
@@ -50,6 +55,10 @@ pub struct Frame {
 impl Frame {
     pub fn size(&self) -> usize {
         self.header.size_in_bytes()
+    }
+
+    pub fn prefix(&self) -> &[u8] {
+        &self.chunk[self.from..self.from + BATCH_PREFIX_BYTES]
     }
 
     pub fn bytes(&self) -> Bytes {
@@ -101,15 +110,20 @@ impl<'a> Frames<'a> {
             chunk_position: position,
             read_bytes: read_bytes.clamp(BATCH_HEADER_BYTES, READ_BYTES),
             source: Source::Disk,
+            follows_large: false,
         }
+    }
+
+    pub fn position(&self) -> u64 {
+        self.position
     }
 
     pub fn from(self, source: Source) -> Self {
         Self { source, ..self }
     }
 
-    /// The next frame, `None` at the end. The bytes were checked when they were written and when
-    /// the log was opened, so a frame that cannot be parsed is damage.
+    /// The next frame, `None` at the end. The bytes were checked when they were written, so a frame
+    /// that cannot be parsed is damage.
     pub fn next(&mut self) -> io::Result<Option<Frame>> {
         if self.position >= self.segment.end() {
             return Ok(None);
@@ -133,6 +147,36 @@ impl<'a> Frames<'a> {
         let size = self.rest().and_then(frame_size).ok_or_else(unreadable)?;
         self.load(size)?;
         self.in_chunk().map(Some).ok_or_else(unreadable)
+    }
+
+    /// Like [`Self::next`], but only a control batch is certain to have [`Frame::bytes`].
+    pub fn next_header(&mut self) -> io::Result<Option<Frame>> {
+        let frame = match self.follows_large.then(|| self.skip_large()).flatten() {
+            Some(frame) => Some(frame),
+            None => self.next()?,
+        };
+        self.follows_large = frame.as_ref().is_some_and(|it| it.size() >= LARGE_BYTES);
+        Ok(frame)
+    }
+
+    /// Reads only the header of the next frame, if that is large. [`Self::next`] reports errors.
+    fn skip_large(&mut self) -> Option<Frame> {
+        let (position, end) = (self.position, self.segment.end());
+        let mut head = vec![0; BATCH_HEADER_BYTES];
+        let file = self.segment.file().ok().filter(|_| position < end)?;
+        file.read_at(position, &mut head).ok()?;
+        let header = BatchHeader::parse(&head).ok()?;
+        let size = header.size_in_bytes();
+        if size < LARGE_BYTES || position + size as u64 > end || header.is_control() {
+            return None;
+        }
+        self.position += size as u64;
+        Some(Frame {
+            position,
+            header,
+            chunk: head.into(),
+            from: 0,
+        })
     }
 
     /// Reads at most about so many bytes at once from here on.

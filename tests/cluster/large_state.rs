@@ -99,7 +99,9 @@ fn a_replica_with_damaged_state_is_replaced_and_the_results_are_exact() {
 fn start(name: &str, memory_bytes: u64) -> Cluster {
     let memory = format!("streamgauge.aggregation.memory.max.bytes={memory_bytes}");
     let disk = "streamgauge.aggregation.disk.max.bytes=20000000000";
-    let cluster = Cluster::start_prepared(name, &[&memory, disk], |_, _| ());
+    // The records are old, and a slow run lasts until the first retention check.
+    let settings = [&*memory, disk, "log.retention.ms=-1"];
+    let cluster = Cluster::start_prepared(name, &settings, |_, _| ());
     cluster.create_topic("events", PARTITIONS);
     say(&cluster, &["apply", "-f", "-"], JOBS).expect("apply");
     cluster
@@ -109,6 +111,7 @@ fn start(name: &str, memory_bytes: u64) -> Cluster {
 fn hold(keys: u64, kills: u64, memory_bytes: u64) {
     let mut cluster = start("cluster-large-state", memory_bytes);
     let (began, mut random, mut anonymous_max) = (Instant::now(), Random::new(keys), 0);
+    let mut log_bytes_max = 0;
     for round in 0..kills {
         let new = keys * round / kills..keys * (round + 1) / kills;
         // The kill meets the jobs at work, and with little more than one round behind.
@@ -117,6 +120,7 @@ fn hold(keys: u64, kills: u64, memory_bytes: u64) {
         for id in NODES {
             let bytes = status_bytes(cluster.process_id(id), "RssAnon:");
             anonymous_max = anonymous_max.max(bytes);
+            log_bytes_max = log_bytes_max.max(internal_bytes(&cluster, id));
         }
         let victim = match random.below(3) {
             0 => cluster.leader("__aggregation-totals", 0),
@@ -135,20 +139,24 @@ fn hold(keys: u64, kills: u64, memory_bytes: u64) {
     wait_for_lag(&cluster, 0);
     check(&cluster, keys);
 
-    let (mut state_bytes, mut disk_bytes) = (0, 0);
+    let (mut state_bytes, mut disk_bytes, mut tasks) = (0, 0, 0);
     for topic in ["totals", "firsts"] {
         let job = describe(&cluster, topic).expect("the job's status");
         for merge in job["merges"].as_object().expect("merge tasks").values() {
+            tasks += 1;
             state_bytes += merge["state_bytes"].as_u64().expect("a size");
             // The task that gathers the results of a deduplication has no runs.
             disk_bytes += merge["storage"]["disk_bytes"].as_u64().unwrap_or(0);
         }
     }
-    let log_bytes = internal_bytes(&cluster);
+    let log_bytes = NODES.map(|id| internal_bytes(&cluster, id));
     println!(
-        "state: {state_bytes} bytes, {disk_bytes} on disk in logs of {log_bytes}; memory for \
-         jobs: {memory_bytes}; most anonymous memory of a broker: {anonymous_max}"
+        "state: {state_bytes} bytes, {disk_bytes} on disk in logs of {log_bytes:?}, and of \
+         {log_bytes_max} before; memory for jobs: {memory_bytes}; most anonymous memory of a \
+         broker: {anonymous_max}"
     );
+    let log_bytes_max = log_bytes.into_iter().fold(log_bytes_max, u64::max);
+    assert!(log_bytes_max <= 4 * disk_bytes + tasks * (256 << 20));
     assert!(state_bytes > 10 * memory_bytes && disk_bytes > memory_bytes);
     assert!(anonymous_max < 2 * memory_bytes + (500 << 20));
 }
@@ -305,10 +313,10 @@ fn number_after(text: &[u8], name: &[u8]) -> u32 {
     digits.fold(0, |number, digit| number * 10 + u32::from(digit - b'0'))
 }
 
-/// The size of the internal topics on broker 1.
-fn internal_bytes(cluster: &Cluster) -> u64 {
+/// The size of the internal topics on a broker.
+fn internal_bytes(cluster: &Cluster, broker: i32) -> u64 {
     let entries = |path| fs::read_dir(path).into_iter().flatten().flatten();
-    let replicas = entries(cluster.data_dir(1)).filter(|it| {
+    let replicas = entries(cluster.data_dir(broker)).filter(|it| {
         it.file_name()
             .to_string_lossy()
             .starts_with("__aggregation")

@@ -212,6 +212,32 @@ fn a_broker_that_is_cut_off_sends_clients_to_the_others() {
     }
 }
 
+/// Clients discard stale metadata by its leader epoch, and forget their own epoch on -1.
+#[test]
+fn a_partition_without_a_leader_has_the_epoch_of_an_earlier_one() {
+    const TOPIC: &str = "leaderless";
+    let mut cluster = Cluster::start("cluster-leaderless");
+    cluster.create_topic(TOPIC, 3);
+    cluster.wait_until_in_sync(TOPIC, Duration::from_secs(30));
+    let epochs = |cluster: &Cluster, has_leader: bool| {
+        let all = poll(Duration::from_secs(30), || {
+            let told = cluster.metadata(1, Some(TOPIC))?.topics.pop()?.partitions;
+            let fits = told.iter().all(|it| (it.leader_id.0 >= 0) == has_leader);
+            (fits && told.len() == 3).then(|| Vec::from_iter(told.iter().map(|it| it.leader_epoch)))
+        });
+        all.expect("the leaders change")
+    };
+    cluster.cut_off(1, Cut::BothWays);
+    let without = epochs(&cluster, false);
+    cluster.heal();
+    let with = epochs(&cluster, true);
+    let mut pairs = without.iter().zip(&with);
+    assert!(
+        pairs.all(|(without, with)| (0..=*with).contains(without)),
+        "{without:?} without leaders, then {with:?}"
+    );
+}
+
 /// Afterwards every topic exists on all brokers and can be written to.
 #[test]
 fn a_topic_is_made_although_the_controller_dies() {

@@ -58,7 +58,37 @@ fn random_joins_and_patterns_give_the_results_of_apache_flink() {
 
 #[test]
 fn random_nested_queries_and_their_exports_give_the_results_of_apache_flink() {
-    beside_flink("flink-trees", trees::compare);
+    beside_flink("flink-trees", async |seeds, bootstrap, flink| {
+        trees::compare(seeds, trees::NESTED, bootstrap, flink).await
+    });
+}
+
+#[test]
+fn subqueries_and_their_exports_give_the_results_of_apache_flink() {
+    beside_flink("flink-subqueries", async |seeds, bootstrap, flink| {
+        trees::compare(seeds, trees::SUBQUERIES, bootstrap, flink).await
+    });
+}
+
+#[test]
+fn set_operations_limits_and_running_totals_give_the_results_of_apache_flink() {
+    beside_flink("flink-revising", async |seeds, bootstrap, flink| {
+        trees::compare(seeds, trees::REVISING, bootstrap, flink).await
+    });
+}
+
+#[test]
+fn exported_zones_lists_and_statistics_give_the_results_of_their_jobs() {
+    beside_flink("flink-functions", async |seeds, bootstrap, flink| {
+        trees::compare(seeds, trees::FUNCTIONS, bootstrap, flink).await
+    });
+}
+
+#[test]
+fn exported_arrays_replacements_and_extremes_give_the_results_of_their_jobs() {
+    beside_flink("flink-arrays", async |seeds, bootstrap, flink| {
+        trees::compare(seeds, trees::ARRAYS, bootstrap, flink).await
+    });
 }
 
 #[test]
@@ -174,9 +204,8 @@ async fn compare(
         let mut random = Random::new(seed);
         let mut job = Job::random(seed, &mut random);
         if sql == Sql::Exported {
-            // An export refuses early results, `min_by` and `max_by`.
+            // An export refuses early results.
             job.has_early_results = false;
-            job.columns.retain(|it| !it.declared.contains("_by("));
         }
         let stream = Stream::random(&job, &mut random);
         create_topics(&job, bootstrap).await;

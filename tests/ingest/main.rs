@@ -1,9 +1,10 @@
-//! Records that arrive without a Kafka client: over HTTP, and from files.
+//! Records that arrive without a Kafka client: over HTTP and gRPC, and from files.
 
 mod cluster;
 mod files;
 mod http;
 mod otlp;
+mod prometheus;
 
 use std::net::SocketAddr;
 use std::process::Command;

@@ -1,11 +1,11 @@
-//! OTLP over HTTP, from OpenTelemetry's own SDKs.
+//! OTLP over HTTP and gRPC, from OpenTelemetry's own SDKs.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
 use serde_json::json;
-use streamgauge_tests::broker::{Broker, only_streamgauge};
+use streamgauge_tests::broker::{Broker, free_port, only_streamgauge};
 use streamgauge_tests::fetch::{node_packages, python_with};
 use streamgauge_tests::process::{poll, run_with_input};
 
@@ -29,13 +29,24 @@ aggregate: { orders: increase(value) }
 ";
 
 fn start(name: &str) -> Option<Broker> {
+    start_with(name, &[])
+}
+
+fn start_with(name: &str, more: &[&str]) -> Option<Broker> {
     let settings = [
         "streamgauge.ingest.otlp.logs.topic=logs",
         "streamgauge.ingest.otlp.metrics.topic=metrics",
         "streamgauge.ingest.otlp.traces.topic=spans",
         "num.partitions=1",
     ];
-    (!only_streamgauge("OTLP")).then(|| Broker::start_with(name, &settings))
+    (!only_streamgauge("OTLP")).then(|| Broker::start_with(name, &[&settings, more].concat()))
+}
+
+/// An address for gRPC, and its setting.
+fn grpc_listener() -> (String, String) {
+    let address = format!("127.0.0.1:{}", free_port());
+    let setting = format!("streamgauge.ingest.otlp.grpc.listeners={address}");
+    (address, setting)
 }
 
 fn python(script: &str) -> Option<Command> {
@@ -48,7 +59,14 @@ fn python(script: &str) -> Option<Command> {
 
 fn export(broker: &Broker, mut client: Command, arguments: &[&str]) {
     client.arg(format!("http://{}", broker.http_address()));
-    client.args(arguments).env("no_proxy", "*");
+    client.args(arguments);
+    run_quietly(client);
+}
+
+fn run_quietly(mut client: Command) {
+    client.env("no_proxy", "127.0.0.1");
+    // gRPC's own log has entries that depend on timing. The exporters still report their failures.
+    client.env("GRPC_VERBOSITY", "NONE");
     let exported = run(client, TIME_MAX);
     assert_eq!(exported.stderr, "");
     exported.expect_success("the exporter");
@@ -66,9 +84,17 @@ fn take(record: &mut Value, field: &str) -> String {
     value.unwrap().as_str().unwrap().to_owned()
 }
 
-fn check_sdk(name: &str, client: Command, arguments: &[&str]) {
-    let Some(broker) = start(name) else { return };
-    export(&broker, client, arguments);
+fn check_sdk(name: &str, mut client: Command, protocol: &str) {
+    let (grpc, setting) = grpc_listener();
+    let Some(broker) = start_with(&format!("{name}-{protocol}"), &[&setting]) else {
+        return;
+    };
+    let address = match protocol {
+        "grpc" => grpc,
+        _ => broker.http_address().to_string(),
+    };
+    client.args([&format!("http://{address}"), protocol]);
+    run_quietly(client);
     let of_cart = |mut record: Value| {
         record["service"] = json!("cart");
         record["scope"] = json!("shop");
@@ -120,9 +146,45 @@ fn check_sdk(name: &str, client: Command, arguments: &[&str]) {
 
 #[test]
 fn pythons_sdk_exports_all_signals() {
-    if let Some(python) = python("sdk.py") {
-        check_sdk("otlp-python", python, &[]);
+    for protocol in ["http", "grpc"] {
+        if let Some(python) = python("sdk.py") {
+            check_sdk("otlp-python", python, protocol);
+        }
     }
+}
+
+#[test]
+fn grpc_calls_end_with_the_status_codes_of_the_specification() {
+    let Some(mut python) = python("calls.py").filter(|_| !only_streamgauge("OTLP")) else {
+        return;
+    };
+    let (grpc, setting) = grpc_listener();
+    let settings = [
+        &setting,
+        "streamgauge.ingest.otlp.logs.topic=logs",
+        "streamgauge.ingest.otlp.metrics.topic=metrics",
+        "streamgauge.ingest.body.max.bytes=2000000",
+        "streamgauge.ingest.decompressed.max.bytes=4000000",
+        "auto.create.topics.enable=false",
+    ];
+    let broker = Broker::start_with("otlp-calls", &settings);
+    cli(&broker.bootstrap(), "topic create logs --partitions 1");
+    python.args([&grpc, &broker.http_address().to_string()]);
+    run_quietly(python);
+    let stored = flat(&broker, "logs", 42).into_iter();
+    let sizes = Vec::from_iter(stored.map(|log| log["body"].as_str().unwrap().len()));
+    assert_eq!(sizes, [&[1; 2][..], &[300_000; 40]].concat());
+    let metrics = send(broker.http_address(), "GET", "/metrics", &[], b"")
+        .1
+        .body;
+    for (status, count) in [(200, 22), (413, 2)] {
+        let line = format!("{{api=\"otlp_logs_grpc\",status=\"{status}\"}} {count}\n");
+        assert!(metrics.contains(&line), "{line}{metrics}");
+    }
+
+    let (status, answer) = post(grpc.parse().unwrap(), "/v1/logs", &[], "{}");
+    assert_eq!(status, 400);
+    assert!(answer.to_string().contains("PROTOCOL=grpc"), "{answer}");
 }
 
 /// Each process of the sender starts its counters at zero, and reports after each amount.
@@ -179,15 +241,15 @@ fn cumulative_counters_add_up_through_restarts_of_the_sender_and_the_broker() {
 }
 
 #[test]
-fn nodes_sdk_exports_all_signals_in_both_encodings() {
+fn nodes_sdk_exports_all_signals_in_all_protocols() {
     let Some(modules) = node_packages("otlp-node", "ingest/node/package.json") else {
         return;
     };
-    for encoding in ["http", "proto"] {
+    for protocol in ["http", "proto", "grpc"] {
         let mut node = Command::new("node");
         node.env("NODE_PATH", &modules);
         node.arg(format!("{HERE}/node/sdk.js"));
-        check_sdk(&format!("otlp-node-{encoding}"), node, &[encoding]);
+        check_sdk("otlp-node", node, protocol);
     }
 }
 

@@ -1,12 +1,10 @@
-"""Usage: sdk.py URL. Exports a trace, a log record and metrics with OpenTelemetry's SDK."""
+"""Usage: sdk.py URL http|grpc. Exports a trace, a log record and metrics with the SDK."""
 
+import os
 import sys
+from importlib import import_module
 
 from opentelemetry._logs import SeverityNumber
-from opentelemetry.exporter.otlp.proto.http import Compression
-from opentelemetry.exporter.otlp.proto.http._log_exporter import OTLPLogExporter
-from opentelemetry.exporter.otlp.proto.http.metric_exporter import OTLPMetricExporter
-from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExporter
 from opentelemetry.sdk._logs import LoggerProvider
 from opentelemetry.sdk._logs.export import BatchLogRecordProcessor
 from opentelemetry.sdk.metrics import MeterProvider
@@ -17,11 +15,13 @@ from opentelemetry.sdk.trace.export import BatchSpanProcessor
 from opentelemetry.trace import SpanKind, StatusCode, set_span_in_context
 
 NOON_NS = 1_767_268_800 * 10**9
-url = sys.argv[1]
+os.environ["OTEL_EXPORTER_OTLP_ENDPOINT"] = sys.argv[1]
+os.environ["OTEL_EXPORTER_OTLP_TRACES_COMPRESSION"] = "gzip"
+package = f"opentelemetry.exporter.otlp.proto.{sys.argv[2]}"
 resource = Resource({"service.name": "cart"})
 
 traces = TracerProvider(resource=resource)
-exporter = OTLPSpanExporter(f"{url}/v1/traces", compression=Compression.Gzip)
+exporter = import_module(f"{package}.trace_exporter").OTLPSpanExporter()
 traces.add_span_processor(BatchSpanProcessor(exporter))
 tracer = traces.get_tracer("shop")
 request = tracer.start_span("GET /cart", kind=SpanKind.SERVER, start_time=NOON_NS)
@@ -34,7 +34,8 @@ query.end(NOON_NS + 3 * 10**6)
 request.end(NOON_NS + 12_500_000)
 
 logs = LoggerProvider(resource=resource)
-logs.add_log_record_processor(BatchLogRecordProcessor(OTLPLogExporter(f"{url}/v1/logs")))
+exporter = import_module(f"{package}._log_exporter").OTLPLogExporter()
+logs.add_log_record_processor(BatchLogRecordProcessor(exporter))
 logs.get_logger("shop").emit(
     timestamp=NOON_NS,
     context=context,
@@ -43,7 +44,8 @@ logs.get_logger("shop").emit(
     attributes={"order": -7},
 )
 
-reader = PeriodicExportingMetricReader(OTLPMetricExporter(f"{url}/v1/metrics"))
+exporter = import_module(f"{package}.metric_exporter").OTLPMetricExporter()
+reader = PeriodicExportingMetricReader(exporter)
 metrics = MeterProvider(resource=resource, metric_readers=[reader])
 meter = metrics.get_meter("shop")
 meter.create_counter("orders").add(3, {"shop": "amber"})

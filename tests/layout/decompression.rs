@@ -3,13 +3,17 @@
 use crate::{files, read, root};
 
 /// The files that decompress by themselves, each with what bounds their memory.
-const EXCEPTIONS: [(&str, &str); 14] = [
+const EXCEPTIONS: [(&str, &str); 15] = [
     ("aggregator/src/engine/combine/digest.rs", "uncompressed"),
     (
         "aggregator/src/engine/combine/mod.rs",
         "8 MiB for each thread",
     ),
     ("aggregator/src/engine/merge/budget.rs", "an internal topic"),
+    (
+        "aggregator/src/engine/merge/exchange/mod.rs",
+        "an internal topic",
+    ),
     (
         "aggregator/src/engine/merge/lookahead.rs",
         "an internal topic",

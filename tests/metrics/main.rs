@@ -1,9 +1,11 @@
-//! The broker's metrics, as Prometheus sees them, and its alert rules, as Prometheus has them.
+//! The broker's metrics, as Prometheus sees them, and its alert rules and PromQL, as Prometheus has
+//! them.
 
 mod clients;
 mod cluster;
 mod dashboard;
 mod prometheus;
+mod promql;
 mod rules;
 mod server;
 

@@ -103,6 +103,29 @@ fn rules_and_alerts_are_told_as_prometheus_does() {
             broker.log_tail()
         );
     }
+    for path in [
+        "/api/v1/query?query=ALERTS",
+        "/api/v1/query?query=present_over_time(ALERTS%7Balertstate=%22firing%22%7D%5B5m%5D)",
+        "/api/v1/label/alertname/values?match[]=ALERTS",
+        "/api/v1/labels?match[]=ALERTS",
+    ] {
+        let series = |mut answer: Value| {
+            let mut data = answer["data"].take();
+            if let Some(Value::Array(series)) = data.get_mut("result") {
+                series.iter_mut().for_each(|it| it["value"][0] = json!(0));
+                series.sort_by_key(|it| it["metric"]["alertname"].to_string());
+            }
+            data
+        };
+        let (mut theirs, mut ours) = (Value::Null, Value::Null);
+        let same = poll(TIME_MAX, || {
+            theirs = series(prometheus.get(path));
+            ours = series(get_json(broker.http_address(), path));
+            let has_alerts = ["alertname", "Known"].map(|it| ours.to_string().contains(it));
+            (has_alerts.contains(&true) && theirs == ours).then_some(())
+        });
+        assert!(same.is_some(), "{path}: {theirs:#}\nand not {ours:#}");
+    }
     // What clients draw is a query that the broker can answer.
     let known = get_json(broker.http_address(), "/api/v1/rules?rule_name[]=Never");
     let query = &known["data"]["groups"][0]["rules"][0]["query"];

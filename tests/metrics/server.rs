@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -10,7 +10,7 @@ use std::time::Duration;
 use serde_json::Value;
 use streamgauge_tests::broker::{Broker, free_port};
 use streamgauge_tests::http::get_json;
-use streamgauge_tests::process::{poll, spawn};
+use streamgauge_tests::process::{poll, run, spawn};
 
 const TIME_MAX: Duration = Duration::from_secs(30);
 const SCRAPE_CONFIG: &str = include_str!("../../examples/prometheus.yml");
@@ -25,13 +25,27 @@ impl Prometheus {
     /// Starts a server that reads the metrics of a broker each second, with the configuration of
     /// `examples/`, and waits until it answers. `more` are settings, in YAML.
     pub fn start(package: &Path, broker: &Broker, more: &str) -> Prometheus {
-        let directory = broker.scratch_dir();
-        let port = free_port();
         let config = SCRAPE_CONFIG
             .replace("scrape_interval: 15s", "scrape_interval: 1s")
             .replace("127.0.0.1:9644", &broker.http_address().to_string());
+        Prometheus::run(package, broker.scratch_dir(), &(config + more), &[])
+    }
+
+    /// Starts a server that has these samples, in the OpenMetrics format, and scrapes nothing.
+    pub fn with_samples(package: &Path, directory: &Path, text: &str, flag: &str) -> Prometheus {
+        let file = directory.join("samples.txt");
+        fs::write(&file, text).expect("the samples can be written");
+        let mut promtool = Command::new(package.join("usr/bin/promtool"));
+        promtool.args(["tsdb", "create-blocks-from", "openmetrics"]);
+        promtool.arg(file).arg(directory.join("tsdb"));
+        run(promtool, TIME_MAX).expect_success("loading the samples");
+        Prometheus::run(package, directory, "", &[flag])
+    }
+
+    fn run(package: &Path, directory: &Path, config: &str, flags: &[&str]) -> Prometheus {
+        let port = free_port();
         let file = directory.join("prometheus.yml");
-        fs::write(&file, config + more).expect("the configuration can be written");
+        fs::write(&file, config).expect("the configuration can be written");
         let mut prometheus = Command::new(package.join("usr/bin/prometheus"));
         prometheus
             .arg(format!("--config.file={}", file.display()))
@@ -40,6 +54,7 @@ impl Prometheus {
                 directory.join("tsdb").display()
             ))
             .arg(format!("--web.listen-address=127.0.0.1:{port}"))
+            .args(flags)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::null());
@@ -59,8 +74,12 @@ impl Prometheus {
         asked.is_ok() && answer.contains(" 200 ")
     }
 
+    pub fn address(&self) -> SocketAddr {
+        ([127, 0, 0, 1], self.port).into()
+    }
+
     pub fn get(&self, path: &str) -> Value {
-        get_json(([127, 0, 0, 1], self.port).into(), path)
+        get_json(self.address(), path)
     }
 
     /// The labels and values of an instant query.

@@ -114,5 +114,10 @@ pub fn promql() -> Vec<Vec<u8>> {
         "-(1e3 + 0x1f) ^ 2 % .5 > bool NaN # a comment",
         r#"{__name__="a:b", "ü"!~`(?i)é`, c="\x41\u00e9\101"}"#,
         "avg(rate(orders_count[5m])) by (shop) == Inf",
+        "topk(5, sum_over_time(orders_revenue[1d] @ end() offset -1w)) or vector(0)",
+        "max_over_time((a unless ignoring (b) c)[1h:5m] @ 1.5) atan2 deriv(d[300:] @ start())",
+        r#"label_replace(a, "b", "${1}x$2", "c", "(.*):(\\d+)") * on (b) group_left (e) ALERTS"#,
+        r#"histogram_quantile(0.99, count_values without (a) ("le", round(b, 0.1))) > hour()"#,
+        r#"sort_by_label(label_join(a, "b", "-", "c", "d"), "b") and absent(e{f="g"})"#,
     ])
 }

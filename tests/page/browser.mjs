@@ -173,6 +173,8 @@ const checks = {
       await until(page, says, ['.detail', new RegExp(`${job}From.*The job is up to date`)]);
       await shoot(page, `table-job-${job}`);
     }
+    await page.goto(`${address}#/jobs/stock-levels`);
+    await until(page, says, ['.advice', /The job runs in 2 tasks\./]);
     const phone = await open([390, 844], {}, '#/topics/stock-levels');
     await until(phone, says, ['.rows', /1 row\./]);
     await looksWell(phone, 'a table on a phone');

@@ -166,6 +166,7 @@ from: { topic: moves }
 group_by: [item]
 aggregate: { stock: sum(n) }
 having: stock <> 0
+parallelism: 2
 ---
 topic: stock-alerts
 from: { topic: stock-levels }

@@ -283,7 +283,11 @@ fn late_records_come_with_their_bound_and_the_command_that_counts_them() {
         "{said}"
     );
     user.run(&advised_command(&said), "");
-    let said = user.until_said(&describe, "processed: 303");
+    // Until the recomputation takes over, this describes the old version, which has processed all.
+    let is_recomputed = |said: &str| said.contains("late records: 0\n");
+    let said = user.until(&describe, "", |said| {
+        is_recomputed(said) && said.contains("processed: 303")
+    });
     assert!(!said.contains("too late"), "{said}");
 }
 

@@ -281,15 +281,40 @@ fn grafana_gets_what_it_asks_for() {
         (&json!([start, "1"]), &json!([end, "10"]))
     );
 
-    let (status, refused) = shop.get("/api/v1/query?query=rate(x%5B5m%5D)");
-    assert_eq!((status, &refused["errorType"]), (400, &json!("bad_data")));
-    assert!(
-        refused["error"]
-            .as_str()
-            .unwrap()
-            .contains("rate is not supported"),
-        "{refused}"
+    // A stat panel: the best shop's revenue.
+    let query = "query=topk(1,sum_over_time(orders_per_minute_revenue%5B1d%5D))";
+    let best = ok(shop.post("/api/v1/query", &format!("{query}&time={end}")));
+    let amber = json!([{ "metric": { "shop": "amber" }, "value": [end, "275"] }]);
+    assert_eq!(best["result"], amber);
+    let text = ok(shop.post("/api/v1/query", "query='a\"b'&time=4"));
+    assert_eq!(
+        text,
+        json!({ "resultType": "string", "result": [4, "a\"b"] })
     );
+
+    let (_, rate) = shop.post("/api/v1/query", "query=rate(orders_per_minute_orders[5m])");
+    let warning = rate["warnings"][0].as_str().unwrap_or_default();
+    assert!(warning.contains("use sum_over_time"), "{rate}");
+
+    let endless = "query=quantile_over_time(0.5,vector(time())[5d:1s])[5d:1s]&timeout=0.1";
+    for (route, form, status, kind) in [
+        ("query", "query=rate(x)", 400, "bad_data"),
+        (
+            "query_range",
+            "query=x[5m]&start=1&end=1&step=1",
+            400,
+            "bad_data",
+        ),
+        ("query", "query=x[1y:1s]", 422, "execution"),
+        ("query", endless, 503, "timeout"),
+    ] {
+        let (found, refused) = shop.post(&format!("/api/v1/{route}"), form);
+        assert_eq!(
+            (found, &refused["errorType"]),
+            (status, &json!(kind)),
+            "{form}"
+        );
+    }
 }
 
 #[test]

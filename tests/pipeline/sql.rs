@@ -61,13 +61,15 @@ fn a_statement_on_the_command_line_gives_results() {
             "--topic",
             "x",
             "-e",
-            &format!("{STATEMENT} LIMIT 1"),
+            &format!("{STATEMENT} LIMIT x"),
         ],
         "",
     );
     assert!(!refused.status.success());
     assert!(
-        refused.stderr.contains("-e:1:168: LIMIT needs ORDER BY"),
+        refused
+            .stderr
+            .contains("-e:1:168: LIMIT takes a whole number"),
         "{}",
         refused.stderr
     );

@@ -35,6 +35,54 @@ fn random_queries_equal_those_of_duckdb() {
 }
 
 #[test]
+fn duckdb_reads_parquet_with_its_types() {
+    script("parquet.py", &Broker::start("queries-parquet"), "events");
+}
+
+#[test]
+fn a_query_has_the_current_time_and_a_zone_and_a_job_explains_their_fate() {
+    let broker = Broker::start("queries-clock");
+    let bootstrap = broker.bootstrap();
+    fill(&bootstrap, "orders", "1", 30);
+    let sql = |arguments: &[&str]| try_on(&bootstrap, &[&["sql"], arguments].concat(), "");
+    let recent = "SELECT count(*) FROM orders WHERE _timestamp > now() - INTERVAL '1 day'";
+    assert_eq!(sql(&[recent]).expect_success("now"), "{\"count\":30}\n");
+
+    let days = "SELECT date_trunc('day', `time`) AS d, count(*) AS n FROM orders GROUP BY 1";
+    let rows = sql(&["--time-zone", "Asia/Tokyo", days]).expect_success("a zone");
+    assert_eq!(rows, "{\"d\":\"2023-11-15T00:00:00.000+09:00\",\"n\":30}\n");
+
+    let job = sql(&["--time-zone", "Asia/Tokyo", "--job", "n", recent]);
+    assert!(
+        job.stderr
+            .contains("leaves out the filter _timestamp > now()"),
+        "{}",
+        job.stderr
+    );
+    let job = job.expect_success("--job");
+    assert!(
+        job.contains("'Asia/Tokyo'; SELECT") && !job.contains("WHERE"),
+        "{job}"
+    );
+    on(&bootstrap, &["apply", "-f", "-"], &job);
+
+    for (arguments, error) in [
+        (&["--follow", recent][..], "not a job or --follow"),
+        (
+            &["--time-zone", "Tokyo", days],
+            "did you mean 'Asia/Tokyo'?",
+        ),
+        (
+            &["--follow", "-o", "parquet", days],
+            "needs a query that ends",
+        ),
+    ] {
+        let stderr = sql(arguments).stderr;
+        assert!(stderr.contains(error), "{stderr}");
+    }
+}
+
+#[test]
 fn queries_work_against_apache_kafka() {
     if java().is_none() {
         return;

@@ -121,6 +121,26 @@ fn lines_envelopes_and_lists_have_fields_and_earlier_queries_still_work() {
 }
 
 #[test]
+fn a_job_of_a_query_declares_a_bound_only_if_it_waits_for_event_time() {
+    let (_broker, bootstrap) = start("queries-timeless");
+    on(&bootstrap, &["produce", "e"], "{\"k\":1}\n");
+    for (sql, has_bound) in [
+        ("SELECT k FROM e ORDER BY k DESC LIMIT 3", false),
+        ("SELECT DISTINCT k FROM e", false),
+        ("SELECT a.k FROM e a JOIN e b ON a.k = b.k", false),
+        ("SELECT k, count(*) FROM e GROUP BY ROLLUP (k)", false),
+        ("SELECT lag(k) OVER (ORDER BY _timestamp) FROM e", true),
+    ] {
+        let declaration = on(&bootstrap, &["sql", sql, "--job", "kept"], "");
+        assert_eq!(
+            declaration.contains("max_out_of_orderness"),
+            has_bound,
+            "{sql}"
+        );
+    }
+}
+
+#[test]
 fn a_job_of_a_query_over_unordered_history_declares_no_bound() {
     let (_broker, bootstrap) = start("queries-unordered");
     for (topic, minutes, has_bound) in [("up", [1, 3, 5], true), ("down", [5, 3, 1], false)] {

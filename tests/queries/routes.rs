@@ -48,6 +48,23 @@ fn comes_to(address: SocketAddr, sql: &str, rows: &Value) {
 }
 
 #[test]
+fn a_request_can_name_a_time_zone() {
+    let broker = Broker::start_peer(Peer::Streamgauge, "queries-zone", &[]);
+    fill(&broker.bootstrap(), "orders", "1", 3);
+    let sql = "SELECT max(hour(`time`)) FROM orders WHERE `time` < now()";
+    let ask = |zone| {
+        post(
+            broker.http_address(),
+            "/api/queries",
+            &json!({ "sql": sql, "time_zone": zone }),
+        )
+    };
+    assert_eq!(ask("UTC").1["rows"], json!([[22]]));
+    assert_eq!(ask("Asia/Tokyo").1["rows"], json!([[7]]));
+    assert_eq!(ask("Mars/Olympus").0, 400);
+}
+
+#[test]
 fn a_saved_query_gives_the_rows_of_its_preview() {
     let broker = Broker::start_peer(Peer::Streamgauge, "queries-saved", &[]);
     let address = broker.http_address();

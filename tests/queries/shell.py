@@ -40,3 +40,11 @@ session(
     ]
 )
 session([("\x1b[A\r", "count\r\n10\r\n"), PROMPT])
+session(
+    [
+        ("SET TIME ZONE 'Asia/Tokyo';\r", "\n"),
+        PROMPT,
+        (f"SELECT max(hour(`time`)) AS h FROM {topic};\r", "h\r\n7\r\n"),
+        PROMPT,
+    ]
+)

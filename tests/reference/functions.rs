@@ -1,7 +1,7 @@
 //! The tables of `functions.md`, from those of the expression compiler.
 
 use streamgauge_aggregator::expression::{
-    FunctionReference, Signature, aggregate_functions, scalar_function_reference,
+    FunctionReference, Signature, aggregate_functions, function_synonyms, scalar_function_reference,
 };
 
 use crate::markdown::{code, codes, table};
@@ -14,6 +14,8 @@ fn the_page_lists_every_function() {
     let mut sections: Vec<_> = of_sections
         .map(|functions| (functions[0].section, scalar_table(functions)))
         .collect();
+    let synonyms = function_synonyms().map(|(usage, meaning)| [code(usage), code(meaning)]);
+    sections.push(("synonyms", table(["Function", "Stands for"], synonyms)));
     let not_exported = functions.iter().filter(|function| !function.is_exported);
     let not_exported = not_exported.map(|function| format!("- {}\n", code(function.usage)));
     sections.push(("not-exported", not_exported.collect()));

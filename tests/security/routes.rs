@@ -16,12 +16,13 @@ const REFERENCE: [&str; 2] = [
 ];
 
 /// The routes that the tables name in other words, and routes that do not exist yet.
-const MORE_CHANGES: [&str; 9] = [
+const MORE_CHANGES: [&str; 10] = [
     "POST /topics/TOPIC",
     "POST /topics/TOPIC/partitions/0",
     "POST /v1/logs",
     "POST /v1/traces",
     "POST /v1/metrics",
+    "POST /api/v1/write",
     "POST /api/jobs/TOPIC/resume",
     "POST /api/new",
     "PATCH /api/topics/TOPIC",
@@ -39,11 +40,12 @@ const READS_BY_POST: [&str; 8] = [
     "POST /compatibility/subjects/S/versions/V",
 ];
 
-const SETTINGS: [&str; 4] = [
+const SETTINGS: [&str; 5] = [
     "http.login.required=false",
     "streamgauge.ingest.otlp.logs.topic=orders",
     "streamgauge.ingest.otlp.traces.topic=orders",
     "streamgauge.ingest.otlp.metrics.topic=orders",
+    "streamgauge.ingest.prometheus.topic=orders",
 ];
 
 fn changes() -> BTreeSet<&'static str> {
@@ -59,7 +61,10 @@ fn changes() -> BTreeSet<&'static str> {
 fn assert_read_only(address: SocketAddr, login: &str, status: u16, reason: &str) {
     let is_refused = |route: &&str| {
         let (method, path) = route.split_once(' ').unwrap();
-        let headers = [login, "Content-Type: application/json"];
+        let headers = match path {
+            "/api/v1/write" => [login, "Content-Type: application/x-protobuf"],
+            _ => [login, "Content-Type: application/json"],
+        };
         let (found, answer) = send(address, method, path, &headers, b"{}");
         found == status && answer.body.contains(reason)
     };

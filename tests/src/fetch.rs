@@ -176,6 +176,29 @@ pub fn go_program(name: &str, source: &Path) -> Option<PathBuf> {
     Some(directory.join(name))
 }
 
+/// Prometheus 3, which Debian lacks. It is built from its Go module, without optimization and
+/// without the plugins for service discovery.
+pub fn prometheus_3() -> Option<PathBuf> {
+    const MODULE: &str = "github.com/prometheus/prometheus@v0.308.1";
+    if !on_path("go") {
+        return missing("Go", "Prometheus 3");
+    }
+    let directory = cached_as("prometheus-3", MODULE.as_bytes(), |into| {
+        fs::create_dir_all(into).expect("the cache directory can be made");
+        let script = r#"
+            source=$(go mod download -json "$1" | sed -n 's/.*"Dir": "\(.*\)",/\1/p')
+            cp -r --no-preserve=mode "$source" source
+            rm source/plugins/plugins.go
+            go build -C source -trimpath -buildvcs=false -gcflags='all=-N -l' -ldflags='-s -w' \
+              -o ../prometheus ./cmd/prometheus
+            rm -r source"#;
+        let mut build = Command::new("sh");
+        build.args(["-ec", script, "sh", MODULE]).current_dir(into);
+        run(build, 3 * FETCH_TIME_MAX).expect_success("building Prometheus 3");
+    });
+    Some(directory.join("prometheus"))
+}
+
 /// The Chromium browser, which must come from a system package.
 pub fn chromium() -> Option<PathBuf> {
     let names = ["chromium", "chromium-browser", "google-chrome"];

@@ -17,6 +17,9 @@ pub struct Layout {
     pub targets: i32,
     /// The number of partitions of each stage. They follow one another in the internal topic.
     pub stages: Vec<i32>,
+    /// True for the stages of a rollup. Its text alone would have those of a plain window.
+    #[serde(default)]
+    pub is_rollup: bool,
 }
 
 impl Layout {
@@ -26,6 +29,7 @@ impl Layout {
             is_declared,
             targets,
             stages,
+            is_rollup: false,
         }
     }
 

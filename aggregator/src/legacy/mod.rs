@@ -6,6 +6,7 @@
 //! | `timeline` | the same jobs, for their state |
 //! | `temporal.rs` | the lookups in that planner's trees |
 //! | `debezium.rs` | the scans of Debezium's events in those trees |
+//! | `subquery.rs`, `correlation.rs`, `lateral.rs` | the subqueries in that planner's SQL |
 //! | `first_release` | the batches and snapshots that the first release has left in internal topics |
 //!
 //! **Why it stays.** A replay must number its outputs as the release that wrote the log did, and

@@ -8,8 +8,8 @@ pub mod yaml;
 use crate::query::declaration::{Dashboard, Declaration};
 use crate::types::diagnostic::Diagnostic;
 pub(crate) use read::AdHocJob;
-pub use sql::ScanBounds;
 pub(crate) use sql::{AdHocStatement, OrderKey};
+pub use sql::{Environment, ScanBounds};
 
 /// Everything that a file declares.
 #[derive(Clone, Debug, Default)]

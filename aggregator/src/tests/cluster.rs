@@ -17,10 +17,14 @@ use crate::engine::snapshot::tests::snapshot;
 pub struct Cluster {
     plan: Arc<Plan>,
     random: Random,
+    /// False if no merger is restored, and each batch arrives once.
+    has_faults: bool,
     /// Set if the state is on disk, with an empty cache.
     runs: Option<Arc<MemoryRuns>>,
     pub mergers: Vec<Merger<Plan>>,
     logs: Vec<Vec<Vec<Bytes>>>,
+    /// For each partition: the offset up to which it has been applied, also before a restore.
+    reached: Vec<i64>,
     /// For each partition: a snapshot of everything, and those of the changes since.
     snapshots: Vec<Vec<Vec<Bytes>>>,
     /// By partition, kind and sequence number.
@@ -32,13 +36,24 @@ pub struct Cluster {
 
 impl Cluster {
     pub fn new(plan: &Arc<Plan>, seed: u64) -> Cluster {
+        Cluster::of(plan, seed, true)
+    }
+
+    /// For a run that only gives the expected results.
+    pub fn without_faults(plan: &Arc<Plan>) -> Cluster {
+        Cluster::of(plan, 0, false)
+    }
+
+    fn of(plan: &Arc<Plan>, seed: u64, has_faults: bool) -> Cluster {
         let count = plan.layout().unwrap().partitions() as usize;
         let mut cluster = Cluster {
             plan: Arc::clone(plan),
             random: Random(seed),
+            has_faults,
             runs: (seed % 4 == 1).then(|| Arc::new(MemoryRuns::new(200))),
             mergers: Vec::new(),
             logs: vec![Vec::new(); count],
+            reached: vec![0; count],
             snapshots: vec![Vec::new(); count],
             written: BTreeMap::new(),
             writers: BTreeMap::new(),
@@ -72,6 +87,29 @@ impl Cluster {
         self.take_turns(i64::MAX);
     }
 
+    /// Converts the first stage at the end of its logs. The later ones meet their fences in front
+    /// of the exchanges that they have not applied yet.
+    pub fn change_plan(&mut self, plan: &Arc<Plan>) {
+        self.plan = Arc::clone(plan);
+        for at in 0..self.mergers.len() {
+            let fence = match (at as i32) < plan.layout().unwrap().sources() {
+                true => self.logs[at].len() as i64,
+                false => self.reached[at],
+            };
+            while self.mergers[at].next_offset() < fence {
+                self.apply(at);
+            }
+            self.mergers[at].change_plan(Arc::clone(plan), 0);
+            while !self.mergers[at].is_done() {
+                let outputs = self.mergers[at].go_on().unwrap();
+                self.write(at, outputs);
+                self.spill(at);
+            }
+            self.snapshots[at].clear();
+            self.save(at);
+        }
+    }
+
     fn take_turns(&mut self, turns: i64) {
         for _ in 0..turns {
             let is_behind =
@@ -83,6 +121,7 @@ impl Cluster {
             let at = behind[self.random.below(behind.len() as i64) as usize];
             self.apply(at);
             match self.random.below(16) {
+                _ if !self.has_faults => {}
                 0..3 => self.save(at),
                 3 => self.mergers[at] = self.restore(at),
                 _ => {}
@@ -92,6 +131,7 @@ impl Cluster {
 
     fn apply(&mut self, at: usize) {
         let offset = self.mergers[at].next_offset();
+        self.reached[at] = self.reached[at].max(offset + 1);
         let records = self.logs[at][offset as usize].clone();
         let values = Vec::from_iter(records.iter().map(|record| &record[..]));
         let mut next = Some(self.mergers[at].apply(offset, offset + 1, &values).unwrap());
@@ -101,6 +141,7 @@ impl Cluster {
                 let (to, records) = (batch.internal_partition, batch.records);
                 let (first, rest) = records.split_at(1);
                 match self.random.below(8) {
+                    _ if !self.has_faults => {}
                     0 if !rest.is_empty() => self.append(to, rest.to_vec()),
                     1 => self.append(to, first.to_vec()),
                     _ => {}

@@ -252,6 +252,25 @@ fn a_longer_ttl_ignores_the_retractions_of_rows_that_have_expired() {
 }
 
 #[test]
+fn the_stored_rows_of_a_join_keep_their_fields_and_have_null_in_new_ones() {
+    let declared = |aggregates: &str| {
+        format!(
+            "{FROM}join: [{{ topic: o, on: s.k = o.k, within: unbounded }}]\n\
+             group_by: [s.k]\naggregate: {{ {aggregates} }}"
+        )
+    };
+    let mut job = Running::new(&declared("hi: max(s.x), a: sum(s.v), b: sum(o.v)"), false);
+    job.send(1_000, 1, Some(json!({ "k": 1, "v": 1, "w": 10, "x": 5 })));
+    job.change(&declared(
+        "c: sum(o.w), b: sum(o.v), d: count(s.w), a: sum(s.v)",
+    ));
+    job.send(2_000, 1, Some(json!({ "k": 1, "v": 2, "w": 100, "x": 5 })));
+    // Of the four pairs, two have the new record on the left, and two on the right.
+    let expected = json!({ "k": 1, "a": 6, "b": 6, "c": 200, "d": 2 });
+    assert_eq!(job.rows(), [expected]);
+}
+
+#[test]
 fn a_record_from_the_future_does_not_expire_a_total_that_gets_a_ttl() {
     let mut job = Running::new(&total(0, &[0], None), false);
     job.add(NOW_MS, 1, 1);
@@ -297,6 +316,9 @@ fn only_changes_that_the_state_suffices_for_are_made_in_place() {
     let of_changes = plain.replace("topic: s", "topic: s, changelog: upsert");
     let joined = format!("{FROM}join: [{{ topic: o, on: s.k = o.k, within: unbounded }}]\n");
     let joined = format!("{joined}group_by: [s.k]\naggregate: {{ n: COUNT(*) }}");
+    let looked_up = joined.replace("topic: o", "table: o");
+    let looked_up = looked_up.replace(", within: unbounded", "");
+    let of_offsets = joined.replace("COUNT(*)", "MAX(s._offset)");
     let windowed = format!("{plain}window: {{ tumbling: 1m }}");
     for (old, from, to) in [
         (&plain, "[k]", "[k, v]"),
@@ -306,7 +328,8 @@ fn only_changes_that_the_state_suffices_for_are_made_in_place() {
         (&plain, "topic: s", "topic: o"),
         (&plain, "group_by", "partitions: 2\ngroup_by"),
         (&of_changes, "COUNT(*)", "COUNT(*), c: COUNT(k)"),
-        (&joined, "COUNT(*)", "COUNT(*), s: SUM(o.v)"),
+        (&looked_up, "COUNT(*)", "COUNT(*), s: SUM(o.v)"),
+        (&of_offsets, "n: MAX(s._offset)", "m: MAX(s._partition)"),
         (&windowed, "COUNT(*)", "COUNT(*), s: SUM(v)"),
         (&total(2, &[2], None), "v INT", "v DOUBLE"),
     ] {
@@ -321,6 +344,8 @@ fn only_changes_that_the_state_suffices_for_are_made_in_place() {
         (&plain, "group_by", "having: n > 1\ngroup_by", "every row"),
         (&of_changes, "(*)", "(*), m: n * 2", "state; every row"),
         (&joined, "group_by", "forget_after: 1d\ngroup_by", "at once"),
+        (&joined, "(*)", "(*), s: SUM(o.v)", "so far lack o.v, and"),
+        (&looked_up, "(*)", "(*), x: SUM(s.v)", "; x starts empty"),
         (&wider, " w INT,", "", "continues with its state"),
     ] {
         let note = note(old, from, to).unwrap_or_default();

@@ -14,6 +14,8 @@ use crate::engine::combine::{Combiner, CombinerConfig};
 use crate::engine::merge::ResultRecord;
 use crate::types::timestamp::timestamp_text;
 use crate::validation::check::compile;
+use crate::validation::in_place::{changed_text, obstacle};
+use crate::validation::parallelism::lay_out;
 use crate::windowing::watermark::END_OF_TIME;
 
 const NOW_MS: i64 = 1_000_000;
@@ -176,6 +178,241 @@ fn stages_stay_exact_when_combine_fails_in_the_middle_of_a_flush() {
     }
 }
 
+/// Queries whose every result depends on the order of the rows of other keys.
+fn ordered_queries() -> [String; 4] {
+    let firsts =
+        "(SELECT * FROM a QUALIFY ROW_NUMBER() OVER (PARTITION BY k ORDER BY PROCTIME()) = 1)";
+    let timed = "(SELECT id, shop, LAG(id) OVER (PARTITION BY k ORDER BY _timestamp) AS s FROM a)";
+    let by_shop = "OVER (PARTITION BY shop ORDER BY PROCTIME())";
+    [
+        format!("SELECT id, LAG(id) {by_shop} AS p FROM {firsts}"),
+        format!("SELECT id, s, LAG(id) {by_shop} AS p FROM {timed}"),
+        format!("SELECT id, LAG(id) OVER (ORDER BY PROCTIME()) AS p FROM {firsts}"),
+        format!(
+            "SELECT shop, COUNT(*) AS n FROM {firsts} \
+             GROUP BY shop, SESSION(_timestamp, INTERVAL '0.004' SECOND)"
+        ),
+    ]
+}
+
+/// Sends 200 records that are up to 12 ms out of order, and calls `flush` between them at random.
+fn send_disordered(job: &mut Job, records: u64, mut flush: impl FnMut(&mut Job)) {
+    let mut random = Random(records);
+    for id in 0..200 {
+        let (k, shop) = (random.below(300), random.below(3));
+        let value = format!(r#"{{"id":{id},"k":{k},"shop":{shop}}}"#);
+        job.send(0, 20 + id - random.below(12), None, Some(value));
+        if random.below(15) == 0 {
+            flush(job);
+        }
+    }
+}
+
+/// Returns the results and the late records of [`send_disordered`].
+fn run_disordered(mut job: Job, records: u64, flush: impl FnMut(&mut Job)) -> Vec<String> {
+    send_disordered(&mut job, records, flush);
+    let results = job.end().iter().map(|it| format!("{:?}", it.value));
+    let mut lines = Vec::from_iter(results);
+    let late = job.cluster.outputs.late.iter();
+    lines.extend(late.map(|it| format!("late {:?} at {}", it.record, it.watermark)));
+    lines.sort();
+    lines
+}
+
+#[test]
+fn rows_of_other_keys_have_one_order_among_stragglers_in_large_flushes() {
+    for sql in ordered_queries() {
+        let mut plan = plan(
+            &sql,
+            "time: { max_out_of_orderness: 2ms }\nallowed_lateness: 3ms",
+        );
+        plan.late_topic = Some("late".into());
+        for seed in 0..4 {
+            let [single, sharded] = [1, 3].map(|parallelism| {
+                let job = Job::new(&plan, parallelism, seed);
+                assert_eq!(job.plan.layout().unwrap().sources(), parallelism, "{sql}");
+                run_disordered(job, seed, |job| _ = job.flush())
+            });
+            assert!(single.len() > 20, "{sql}");
+            assert_eq!(single, sharded, "{seed}: {sql}");
+        }
+    }
+}
+
+#[test]
+fn rows_of_other_keys_keep_their_order_when_combine_fails_in_the_middle_of_flushes() {
+    for sql in ordered_queries() {
+        let plan = plan(&sql, "time: { max_out_of_orderness: 12ms }");
+        for seed in 0..4 {
+            let single = run_disordered(Job::new(&plan, 1, 0), seed, |job| _ = job.flush());
+            let mut random = Random(seed);
+            let sharded = run_disordered(Job::new(&plan, 3, seed), seed, |job| {
+                match random.below(2) {
+                    0 => job.crash(&mut random),
+                    _ => _ = job.flush(),
+                }
+            });
+            assert_eq!(single, sharded, "{seed}: {sql}");
+        }
+    }
+}
+
+/// The watermark waits while a flush is incomplete, so a straggler may still find its session open.
+#[test]
+fn a_straggler_is_in_one_session_or_late_when_combine_fails_in_the_middle_of_flushes() {
+    let sql = ordered_queries()[3].replace(" AS n", " AS n, ARRAY_AGG(id) AS ids");
+    let mut plan = plan(&sql, "time: { max_out_of_orderness: 2ms }");
+    plan.late_topic = Some("late".into());
+    for seed in 0..4 {
+        let [single, sharded] = [1, 3].map(|parallelism| {
+            let (mut job, mut random) = (Job::new(&plan, parallelism, seed), Random(seed));
+            send_disordered(&mut job, seed, |job| match random.below(2) {
+                0 if parallelism > 1 => job.crash(&mut random),
+                _ => _ = job.flush(),
+            });
+            let values = job.end().iter().filter_map(|it| it.value.as_deref());
+            let mut ids = Vec::new();
+            for value in values {
+                let session: serde_json::Value = serde_json::from_slice(value).unwrap();
+                let own = session["ids"].as_array().unwrap();
+                assert_eq!(session["n"], own.len());
+                ids.extend(own.iter().map(|id| id.as_i64().unwrap()));
+            }
+            let late = &job.cluster.outputs.late;
+            assert!(!late.is_empty(), "{seed}");
+            ids.extend(late.iter().map(|it| it.record.offset));
+            ids.sort_unstable();
+            ids
+        });
+        assert!(single.is_sorted_by(|one, next| one < next));
+        assert_eq!(single, sharded, "{seed}");
+    }
+}
+
+#[test]
+fn ordered_rows_wait_for_no_further_record_after_combine_has_failed() {
+    let plan = plan(&ordered_queries()[0], "");
+    for seed in 0..16 {
+        let (mut job, mut random) = (Job::new(&plan, 3, seed), Random(seed));
+        job.send_orders(0..6);
+        job.flush();
+        job.send_orders(6..12);
+        for _ in 0..3 {
+            job.crash(&mut random);
+        }
+        assert_eq!(job.settle().len(), 12, "{seed}");
+    }
+}
+
+#[test]
+fn the_latest_row_of_a_declared_key_is_its_result_until_that_is_retracted() {
+    let sql = "CREATE TABLE t (shop INT PRIMARY KEY NOT ENFORCED, k INT); INSERT INTO t \
+               SELECT shop, k FROM a \
+               QUALIFY ROW_NUMBER() OVER (PARTITION BY k ORDER BY PROCTIME() DESC) = 1";
+    for (fields, parallelism) in [("", 4), ("forget_after: 1s", 1), ("forget_after: 1s", 4)] {
+        let mut job = Job::new(&plan(sql, fields), parallelism, 0);
+        assert_eq!(job.plan.layout().unwrap().sources(), parallelism);
+        let mut move_to = |time: i64, k: i64, shop: i64| {
+            job.send(0, time, None, Some(format!(r#"{{"k":{k},"shop":{shop}}}"#)));
+            let rows = table(job.settle()).into_values();
+            Vec::from_iter(
+                rows.filter(|it| it["shop"] == 0)
+                    .map(|it| it["k"].to_string()),
+            )
+        };
+        for k in 0..6 {
+            assert_eq!(move_to(10 + k, k, 0), [k.to_string()]);
+        }
+        assert_eq!(move_to(5, 6, 0), ["5"], "an earlier row");
+        assert_eq!(move_to(20, 2, 1), ["5"], "a hidden row leaves");
+        assert_eq!(move_to(21, 5, 1), ["4"], "the result leaves");
+        let moves = (0..7).map(|k| format!(r#"{{"k":{k},"shop":1}}"#));
+        moves.rev().for_each(|it| job.send(0, 30, None, Some(it)));
+        assert_eq!(table(job.settle()).len(), 1, "all rows leave in one flush");
+        if !fields.is_empty() {
+            job.send(0, 5_000, None, Some(r#"{"k":9,"shop":1}"#.into()));
+            job.settle();
+            let groups = job.cluster.mergers.iter().map(|it| it.state_size().groups);
+            assert_eq!(groups.sum::<usize>(), 2, "one row, and its key in the sink");
+        }
+    }
+}
+
+#[test]
+fn partials_between_stages_survive_a_change_of_their_aggregates() {
+    let first = "FROM (SELECT * FROM a QUALIFY ROW_NUMBER() OVER \
+                 (PARTITION BY id ORDER BY PROCTIME()) = 1) a";
+    let declared = |columns: &str, from: &str, groups: &str| {
+        let sql = format!("SELECT {columns} {from} {groups}");
+        format!("topic: t\nsql: {}\n", serde_json::json!(sql))
+    };
+    for (from, groups, added) in [
+        (JOINED, "GROUP BY a.shop", "a.id"),
+        (JOINED, "", "b.shop"),
+        (first, "GROUP BY a.shop", "a.k"),
+    ] {
+        let old = declared(
+            "COUNT(*) AS n, MIN(a.id) AS lo, SUM(a.id) AS s",
+            from,
+            groups,
+        );
+        let old = lay_out(&old, 2, |_| Some(3));
+        let columns = format!("SUM(a.id) AS s, COUNT({added}) AS c, COUNT(*) AS n");
+        let new = changed_text("t", &old, &declared(&columns, from, groups), 2).unwrap();
+        let mut expected = None;
+        for seed in 0..8 {
+            let mut job = Job::new(
+                &compile("t", &old).unwrap(),
+                1 + 2 * seed.min(1),
+                seed as u64,
+            );
+            let layout = job.plan.layout().unwrap().clone();
+            assert_eq!(layout.stages.len() > 1, seed > 0);
+            for start in (0..80).step_by(8) {
+                job.send_orders(start..start + 8);
+                job.combiner.send_all_covers();
+                job.flush();
+                if start == 32 {
+                    let plan = compile("t", &new).unwrap().with_layout(&layout);
+                    job.plan = Arc::new(plan.unwrap());
+                    job.cluster.change_plan(&job.plan);
+                    job.combiner = Job::combiner(&job.plan, &job.cluster);
+                }
+            }
+            let rows = table(job.settle());
+            for row in rows.values() {
+                let [c, n] = ["c", "n"].map(|it| row[it].as_i64().unwrap());
+                assert!(0 < c && c < n && row.get("lo").is_none(), "{row}");
+            }
+            assert_eq!(*expected.get_or_insert(rows.clone()), rows, "{seed}: {new}");
+        }
+    }
+    let old = declared("COUNT(*) AS n, MAX(a.id) AS hi", JOINED, "GROUP BY a.shop");
+    let bound = lay_out(&old, 2, |_| Some(3));
+    let ordered = old.replace("AS hi", "AS hi, APPROX_TOP_K(a.id, 2) AS x");
+    let reason = obstacle("t", &bound, &ordered, 2).unwrap_or_default();
+    assert!(reason.contains("the rows between its stages"), "{reason}");
+}
+
+#[test]
+fn a_layout_that_the_query_no_longer_has_is_refused_with_a_remedy() {
+    let sql = format!("SELECT a.shop, COUNT(*) AS n {JOINED} GROUP BY a.shop");
+    let layout = plan(&sql, "").layout_for(3, false, 2).unwrap();
+    let other = plan("SELECT shop, COUNT(*) AS n FROM a GROUP BY shop", "");
+    assert_eq!(
+        other.with_layout(&layout).err().unwrap(),
+        "the job was started with stages of [3, 3] partitions, but its query now needs [3]; \
+         reset the job"
+    );
+    let old = lay_out(&format!("topic: t\nsql: {sql}\n"), 2, |_| Some(3));
+    let new = format!("topic: t\nsql: {sql}\nforget_after: 1h\n");
+    assert_eq!(obstacle("t", &old, &new, 2), None);
+    // No change in place alters a layout, so this one is as if another planner had chosen it.
+    let other = old.replace("[3,3]", "[3,3,2]");
+    let reason = obstacle("t", &other, &new, 2);
+    assert_eq!(reason, Some("the new query needs other stages"), "{other}");
+}
+
 #[test]
 fn an_idle_job_sends_nothing() {
     let sql = format!("SELECT a.shop, COUNT(*) AS n {JOINED} GROUP BY a.shop");
@@ -192,6 +429,31 @@ fn an_idle_job_sends_nothing() {
             .iter()
             .all(|it| it.exchange_bytes() == 0)
     );
+}
+
+#[test]
+fn the_barriers_of_a_flush_without_records_do_not_multiply_from_stage_to_stage() {
+    let counts = |from: String, _| format!("(SELECT COUNT(*) AS k FROM {from} GROUP BY k)");
+    let sql = format!("SELECT * FROM {}", (0..5).fold("a".to_owned(), counts));
+    let mut job = Job::new(&plan(&sql, ""), 3, 0);
+    assert!(job.plan.layout().unwrap().stages.len() >= 5);
+    job.send_orders(0..12);
+    job.settle();
+    let sent = |job: &Job| {
+        let channels = job.cluster.mergers.iter().flat_map(|it| it.exchange_sent());
+        Vec::from_iter(channels.map(|(_, count)| count))
+    };
+    let (before, later_ms) = (sent(&job), NOW_MS + 3_600_000);
+    job.combiner.caught_up(source_id(0, 0), NOW_MS).unwrap();
+    job.combiner.caught_up(source_id(0, 0), later_ms).unwrap();
+    for batch in job.combiner.flush(later_ms) {
+        job.cluster.append(batch.internal_partition, batch.records);
+    }
+    job.cluster.work(true);
+    assert!(job.cluster.mergers.iter().all(|it| it.are_sources_idle()));
+    let added = sent(&job).into_iter().zip(before).map(|it| it.0 - it.1);
+    let most = added.max().unwrap();
+    assert!((1..=6).contains(&most), "{most}");
 }
 
 #[test]
@@ -251,6 +513,46 @@ fn senders_aggregate_and_rank_their_rows_first() {
             job.exchanged()
         );
     }
+}
+
+#[test]
+fn a_top_n_of_all_records_is_ranked_by_each_task_first_and_survives_crashes() {
+    let sql = "SELECT id, k FROM a ORDER BY k DESC LIMIT 3";
+    for (seed, fields) in (0..8).zip(["", "forget_after: 1h"].into_iter().cycle()) {
+        let [single, mut sharded] = [1, 3].map(|parallelism| {
+            let mut job = Job::new(&plan(sql, fields), parallelism, seed);
+            job.send_orders(0..300);
+            job.crash(&mut Random(seed));
+            job.send_orders(300..600);
+            job.settle();
+            job
+        });
+        let expected = table(&single.cluster.outputs.results);
+        assert_eq!(expected.len(), 3);
+        assert_eq!(table(sharded.settle()), expected, "{seed}");
+        assert!(sharded.exchanged() < 200, "{}", sharded.exchanged());
+        let shares = sharded.cluster.mergers[..3].iter();
+        let shares = Vec::from_iter(shares.map(|it| it.counters().rows));
+        assert!(shares.iter().all(|it| *it > 150), "{shares:?}");
+        assert_eq!(shares.iter().sum::<u64>(), 600);
+    }
+}
+
+#[test]
+fn a_row_that_a_sender_leaves_out_still_extends_the_life_of_a_top_n() {
+    let plan = plan("SELECT id FROM a ORDER BY id LIMIT 2", "forget_after: 1s");
+    let [single, sharded] = [1, 3].map(|parallelism| {
+        let mut job = Job::new(&plan, parallelism, 0);
+        for id in 0..120 {
+            job.send(0, id * 100, None, Some(format!(r#"{{"id":{id}}}"#)));
+            if id % 60 == 59 {
+                job.flush();
+            }
+        }
+        table(job.settle())
+    });
+    assert_eq!(single.len(), 2);
+    assert_eq!(single, sharded);
 }
 
 #[test]
@@ -353,6 +655,102 @@ fn each_partition_of_a_table_knows_when_an_earlier_version_may_have_existed() {
                 "{on} {first:?}"
             );
         }
+    }
+}
+
+#[test]
+fn only_the_keys_after_a_gap_in_change_events_may_have_had_earlier_versions() {
+    let events = [
+        ("debezium", r#"{"op":"c","after":ROW}"#),
+        ("maxwell", r#"{"type":"insert","data":ROW}"#),
+    ];
+    for ((dialect, event), seed) in events
+        .into_iter()
+        .flat_map(|it| [0, 1, 2].map(|seed| (it, seed)))
+    {
+        let sql = format!(
+            "CREATE TABLE r (k INT PRIMARY KEY NOT ENFORCED, t TIMESTAMP_LTZ(3)) \
+             WITH ('format' = '{dialect}-json'); \
+             SELECT a.k FROM a JOIN r FOR SYSTEM_TIME AS OF a.t ON a.k = r.k"
+        );
+        let mut job = Job::new(&plan(&sql, ""), 1 + 3 * seed.min(1), seed as u64);
+        assert_eq!(job.plan.layout().unwrap().stages.len() > 2, seed > 0);
+        let row = |k: i64, time| serde_json::json!({"k": k, "t": timestamp_text(time)}).to_string();
+        for k in 0..16 {
+            let value = event.replace("ROW", &row(k, 500));
+            job.logs[1].push((k + k / 10, 500, Some(k.to_string()), Some(value)));
+        }
+        job.read(1, 0);
+        job.combiner.caught_up(source_id(1, 0), NOW_MS).unwrap();
+        (0..16).for_each(|k| job.send(0, 100, None, Some(row(k, 100))));
+        assert_eq!(job.end().len(), 6, "{dialect} {seed}");
+    }
+}
+
+#[test]
+fn large_values_follow_their_keys_when_combine_fails_in_the_middle_of_a_flush() {
+    let sql = "CREATE TABLE r (k INT PRIMARY KEY NOT ENFORCED, body STRING, t TIMESTAMP_LTZ(3)) \
+               WITH ('format' = 'debezium-json'); \
+               SELECT a.k, r.body FROM a JOIN r FOR SYSTEM_TIME AS OF a.t ON a.k = r.k";
+    let event = |before: Option<i64>, k: i64, body: &str, time| {
+        let after = serde_json::json!({"k": k, "body": body, "t": timestamp_text(time)});
+        let before = before.map(|k| serde_json::json!({ "k": k }));
+        let op = if before.is_some() { "u" } else { "c" };
+        Some(serde_json::json!({"op": op, "before": before, "after": after}).to_string())
+    };
+    for seed in 0..4 {
+        let (mut job, mut random) = (Job::new(&plan(sql, ""), 4, seed), Random(seed));
+        let mut keys = Vec::from_iter(0..12);
+        for k in 0..12 {
+            job.send(1, 0, None, event(None, k, &format!("b{k}"), 0));
+        }
+        let tables = job.plan.layout().unwrap().range(1);
+        job.settle();
+        assert!(
+            tables
+                .filter(|at| job.cluster.mergers[*at as usize].state_size().groups > 0)
+                .count()
+                > 2
+        );
+        // Each row in turn takes the key that the one before it has left.
+        let (mut free, mut expected) = (12, Vec::new());
+        for time in 1..40 {
+            let row = random.below(12) as usize;
+            std::mem::swap(&mut keys[row], &mut free);
+            let moved = event(Some(free), keys[row], "__debezium_unavailable_value", time);
+            job.send(1, time, None, moved);
+            let left = serde_json::json!({"k": keys[row], "t": timestamp_text(time)});
+            job.send(0, time, None, Some(left.to_string()));
+            expected.push(format!(r#"{{"k":{},"body":"b{row}"}}"#, keys[row]));
+            match random.below(8) {
+                0 => job.crash(&mut random),
+                1 => _ = job.flush(),
+                _ => {}
+            }
+        }
+        let values = job.end().iter().filter_map(|it| it.value.as_deref());
+        let mut found = Vec::from_iter(values.map(|it| String::from_utf8_lossy(it).into_owned()));
+        found.sort();
+        expected.sort();
+        assert_eq!(found, expected, "{seed}");
+    }
+}
+
+#[test]
+fn a_lookup_by_processing_time_waits_for_the_versions_of_a_flush_that_was_cut_short() {
+    let sql = "CREATE TABLE r (k INT PRIMARY KEY NOT ENFORCED) WITH ('format' = 'debezium-json'); \
+               SELECT a.k FROM a JOIN r FOR SYSTEM_TIME AS OF PROCTIME() AS r ON a.k = r.k";
+    for seed in 0..4 {
+        let (mut job, mut random) = (Job::new(&plan(sql, ""), 3, seed), Random(seed));
+        for k in 0..12 {
+            let row = serde_json::json!({ "k": k });
+            let event = serde_json::json!({"op": "c", "after": row});
+            job.send(1, k, None, Some(event.to_string()));
+            job.send(0, k, None, Some(row.to_string()));
+            job.crash(&mut random);
+            job.flush();
+        }
+        assert_eq!(job.end().len(), 12, "{seed}");
     }
 }
 

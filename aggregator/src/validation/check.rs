@@ -9,10 +9,12 @@ pub use super::changelog::source_warnings;
 use super::changelog::upserts_of;
 pub use super::growth::state_warnings;
 use super::parallelism::fits_layout_of;
+use super::parsed::Parsed;
 use crate::compiled::plan::Plan;
 pub use crate::compiled::plan::alerts::compile_rules;
 use crate::compiled::plan::alerts::compile_rules_over;
 use crate::query::declaration::{Declaration, bindings, legacy, planner};
+use crate::query::expression::Typing;
 use crate::types::diagnostic::Diagnostic;
 
 /// Stands for the file name in the mistakes of a declaration:
@@ -347,6 +349,15 @@ pub fn source_topic(text: &str) -> Option<String> {
 
 /// Reads the config `aggregation`.
 pub fn parse(text: &str) -> Result<Declaration, CompileFailure> {
+    static PARSED: Parsed = Parsed::new();
+    // Parsing compiles expressions, and a collection of their effects must not depend on the cache.
+    match Typing::is_collecting() {
+        true => parse_one(text),
+        false => PARSED.get_or_parse(text, || parse_one(text)),
+    }
+}
+
+fn parse_one(text: &str) -> Result<Declaration, CompileFailure> {
     let mut declarations =
         Declaration::parse_all(text, FILE_NAME).map_err(|mistakes| in_lines(&mistakes))?;
     match (declarations.pop(), declarations.len()) {
@@ -375,6 +386,14 @@ mod tests {
             "s" => SourceTopic::Plain,
             _ => SourceTopic::Missing,
         })
+    }
+
+    #[test]
+    fn the_effects_of_types_are_collected_also_for_a_text_that_was_parsed_before() {
+        let text = "topic: t\nsql: CREATE TABLE s (n INT); SELECT n / 2 AS half FROM s\n";
+        parse(text).unwrap();
+        let (_, typing) = Typing::collect(|| parse(text).unwrap());
+        assert!(typing.differs_from(&Typing::default()));
     }
 
     #[test]

@@ -7,7 +7,7 @@ use crate::compiled::plan::Plan;
 use crate::compiled::tree::{Aggregate, Edge, Kind, Over, OverCall, Tree};
 use crate::query::declaration::bindings::Bindings;
 use crate::query::declaration::{Declaration, Limits, Text};
-use crate::query::logical::{Firing, Frame, JoinBound};
+use crate::query::logical::{Firing, JoinBound};
 use crate::types::diagnostic::Diagnostic;
 use crate::windowing::accumulator::AggregateFunction;
 
@@ -22,6 +22,8 @@ enum Growth<'p> {
     /// The rows below a top-N that a retraction may bring up.
     RetractableRows,
     Frames,
+    /// The rows of an OVER that revises its results. A TTL does not end those of an active key.
+    OrderedRows,
     JoinedRows,
     PartialMatches,
     Changelog(&'p str),
@@ -91,14 +93,17 @@ fn of_operator(kind: &Kind, takes_table: bool) -> Vec<Growth<'static>> {
         Kind::Rank(rank) if rank.firing == Firing::Continuous && !takes_table => {
             let has_keys = !rank.partition_by.is_empty();
             vec![match rank.takes_retractions {
-                // Without an order, it only gives a key to the rows of unbounded state below it.
-                true => (!rank.order_by.is_empty(), Growth::RetractableRows),
+                true => (!rank.materializes_upserts(), Growth::RetractableRows),
                 false => (has_keys && rank.time_to_live_ms.is_none(), Growth::Rankings),
             }]
         }
         Kind::FirstSeen(seen) => {
             let has_keys = !seen.by.is_empty();
             vec![(has_keys && seen.within_ms.is_none(), Growth::SeenKeys)]
+        }
+        Kind::Over(over) if over.firing.is_some() => {
+            let is_endless = over.firing == Some(Firing::Continuous) && !takes_table;
+            vec![(is_endless, Growth::OrderedRows)]
         }
         Kind::Over(over) => {
             let has_keys = !over.partition_by.is_empty();
@@ -120,6 +125,7 @@ fn of_operator(kind: &Kind, takes_table: bool) -> Vec<Growth<'static>> {
         | Kind::Unnest(_)
         | Kind::Windows(_)
         | Kind::Sort(_)
+        | Kind::Fill(_)
         | Kind::Interleave
         | Kind::Sink { .. } => Vec::new(),
     };
@@ -133,6 +139,7 @@ fn takes_table(tree: &Tree, node: usize, side: usize) -> bool {
     let is_table = |at: usize, kind: &Kind| match kind {
         Kind::Latest { ends_with_window } => !ends_with_window,
         Kind::Rank(rank) => rank.firing == Firing::Continuous,
+        Kind::Over(over) => over.firing == Some(Firing::Continuous),
         Kind::Calc(_) | Kind::Unnest(_) => takes_table(tree, at, 0),
         Kind::Join(join) => {
             join.bound == JoinBound::None && (0..2).all(|side| takes_table(tree, at, side))
@@ -158,10 +165,8 @@ fn aggregate_keeps_values(aggregate: &Aggregate) -> bool {
 fn over_keeps_values(over: &Over) -> bool {
     over.calls.iter().any(|call| match call {
         OverCall::Aggregate {
-            function,
-            frame: Frame::Rows(None) | Frame::Range(None),
-            ..
-        } => keeps_values(*function),
+            function, frame, ..
+        } => frame.start.is_none() && keeps_values(*function),
         _ => false,
     })
 }
@@ -179,7 +184,7 @@ fn keeps_values(function: AggregateFunction) -> bool {
             | Collect
             | Increase
             | Rate
-    )
+    ) || function.multiset().is_some()
 }
 
 impl Growth<'_> {
@@ -190,7 +195,7 @@ impl Growth<'_> {
     /// The limit to declare if the input is known to be small.
     fn limit(self) -> &'static str {
         match self {
-            Growth::Values | Growth::RetractableRows => Limits::STATE,
+            Growth::Values | Growth::RetractableRows | Growth::OrderedRows => Limits::STATE,
             _ => Limits::GROUPS,
         }
     }
@@ -249,6 +254,12 @@ impl Growth<'_> {
                 "OVER",
                 "the last rows of every PARTITION BY key".to_owned(),
                 ttl,
+            ),
+            Growth::OrderedRows => (
+                "sql",
+                "OVER in another order than time",
+                "all rows of each active PARTITION BY key".to_owned(),
+                "order by the event time, or partition by a window",
             ),
             Growth::JoinedRows => (
                 "join",

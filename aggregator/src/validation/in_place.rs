@@ -6,9 +6,8 @@
 
 use super::binding::with_retention;
 use super::check::{check_handover, compile, parse};
-use super::parallelism::layout_of;
 use crate::compiled::plan::Plan;
-use crate::compiled::tree::{Kind, Tree};
+use crate::compiled::tree::{Kind, Node, Tree};
 use crate::query::declaration::bindings::Bindings;
 use crate::query::declaration::legacy;
 use crate::query::declaration::window::duration_text;
@@ -16,6 +15,21 @@ use crate::query::declaration::window::duration_text;
 /// The text to store if the version with the text `old` can go on under `new`. The topic has so
 /// many partitions.
 pub fn changed_text(topic: &str, old: &str, new: &str, partitions: i32) -> Option<String> {
+    change(topic, old, new, partitions)?.ok()
+}
+
+/// Why the state cannot be kept, if only TTLs or the columns of a running total differ.
+pub fn obstacle(topic: &str, old: &str, new: &str, partitions: i32) -> Option<&'static str> {
+    change(topic, old, new, partitions)?.err()
+}
+
+/// `None` for any other kind of change.
+fn change(
+    topic: &str,
+    old: &str,
+    new: &str,
+    partitions: i32,
+) -> Option<Result<String, &'static str>> {
     let bindings = Bindings {
         changed: true,
         ..Bindings::of(old)
@@ -28,22 +42,36 @@ pub fn changed_text(topic: &str, old: &str, new: &str, partitions: i32) -> Optio
         && check_handover(topic, old, &text).is_err()
         && new_job.partitions <= Some(partitions)
         && old_job.topic_patterns() == new_job.topic_patterns()
-        && before.fixed_text(&old_job, &after)? == after.fixed_text(&new_job, &before)?
-        && new_tree.can_continue(old_tree);
-    // Rows between two stages pass no fence, so they must keep their form.
-    let keeps_exchanges = layout_of(old).is_none_or(|layout| layout.stages.len() == 1)
-        || exchanged(old_tree) == exchanged(new_tree);
-    (is_possible && keeps_exchanges && after.laid_out(&text).is_ok()).then_some(text)
+        && before.fixed_text(&old_job, &after)? == after.fixed_text(&new_job, &before)?;
+    if !is_possible {
+        return None;
+    }
+    if let Err(reason) = new_tree.continue_from(old_tree) {
+        return Some(Err(reason));
+    }
+    let Ok(after) = after.laid_out(&text) else {
+        return Some(Err("the new query needs other stages"));
+    };
+    Some(match keeps_exchanges(&before.laid_out(old).ok()?, &after) {
+        true => Ok(text),
+        false => Err("the rows between its stages would have other fields"),
+    })
 }
 
-/// What decides the form of the rows between stages.
-fn exchanged(tree: &Tree) -> impl PartialEq {
-    let total = tree.running_total();
-    let columns = tree.nodes.iter().map(|node| (&node.names, &node.slots));
-    (
-        total.map(|it| &it.aggregation.aggregate_texts),
-        Vec::from_iter(columns),
-    )
+/// Rows between two stages pass no fence, so they must keep their columns. The partials of a
+/// running total name their aggregates, and may change.
+fn keeps_exchanges(old: &Plan, new: &Plan) -> bool {
+    let Some((old, new)) = old.stages.as_ref().zip(new.stages.as_ref()) else {
+        return true;
+    };
+    let (before, after) = (&old.tree.nodes, &new.tree.nodes);
+    let is_alike =
+        |(one, other): (&Node, &Node)| (&one.names, &one.slots) == (&other.names, &other.slots);
+    old.layout.stages.len() == 1
+        || before.len() == after.len()
+            && before.iter().zip(after).all(is_alike)
+            && old.orders.reordered().eq(new.orders.reordered())
+        || old.exchanges_only_totals() && new.exchanges_only_totals()
 }
 
 /// The text `new`, which was bound anew, for the version that goes on from `old`.
@@ -122,6 +150,12 @@ pub fn describe(topic: &str, old: &str, new: &str, partitions: i32) -> Option<St
                 "{} {verb} empty, from the first record that the job has not read yet (to cover \
                  earlier records, recompute all columns with --from)",
                 added.join(", ")
+            ));
+        }
+        let missing = new.missing_fields(old).join(", ");
+        if !missing.is_empty() {
+            notes.push(format!(
+                "the rows that the join has stored so far lack {missing}, and count with NULL there"
             ));
         }
         if before.aggregation.result_lines() != after.aggregation.result_lines() {

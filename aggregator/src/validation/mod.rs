@@ -8,3 +8,4 @@ pub mod cycle;
 mod growth;
 pub mod in_place;
 pub mod parallelism;
+mod parsed;

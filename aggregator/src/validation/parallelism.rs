@@ -5,6 +5,7 @@
 use super::check::parse;
 use crate::compiled::layout::Layout;
 use crate::compiled::plan::Plan;
+use crate::compiled::upserts::Upserts;
 use crate::query::declaration::bindings::{Bindings, BoundLayout};
 
 /// The greatest parallelism of a job that declares none.
@@ -13,18 +14,48 @@ const DEFAULT_MAX: i32 = 16;
 /// The text with the layout for a version that begins now, and writes to `targets` derived
 /// partitions. `partitions_of` looks up a source topic.
 pub fn lay_out(text: &str, targets: i32, partitions_of: impl Fn(&str) -> Option<i32>) -> String {
-    let layout = choose(text, targets, partitions_of).map(|layout| BoundLayout {
+    lay_out_over(text, None, targets, partitions_of)
+}
+
+/// [`lay_out`] for a version that takes the records of its source as these upserts.
+pub fn lay_out_over(
+    text: &str,
+    upserts: Option<Upserts>,
+    targets: i32,
+    partitions_of: impl Fn(&str) -> Option<i32>,
+) -> String {
+    let layout = choose(text, upserts, targets, partitions_of).map(|layout| BoundLayout {
         parallelism: layout.parallelism,
         is_declared: layout.is_declared,
         targets: layout.targets,
         stages: layout.stages,
+        is_rollup: layout.is_rollup,
     });
     with(layout, text)
 }
 
-fn choose(text: &str, targets: i32, partitions_of: impl Fn(&str) -> Option<i32>) -> Option<Layout> {
+/// [`lay_out`] for a version that nobody has asked for. A script's parallelism had no effect in
+/// earlier releases, so the text stays as it is if that would change the order of the results.
+pub fn lay_out_in_order(
+    text: &str,
+    targets: i32,
+    partitions_of: impl Fn(&str) -> Option<i32>,
+) -> String {
+    let laid_out = lay_out(text, targets, partitions_of);
+    match shares_partitions(&laid_out) {
+        true => text.to_owned(),
+        false => laid_out,
+    }
+}
+
+fn choose(
+    text: &str,
+    upserts: Option<Upserts>,
+    targets: i32,
+    partitions_of: impl Fn(&str) -> Option<i32>,
+) -> Option<Layout> {
     let job = parse(text).ok().filter(|job| job.rules.is_empty())?;
-    let plan = Plan::compile(&job).ok()?;
+    let plan = Plan::compile(&job).ok()?.with_upserts(upserts);
     if let Some(declared) = job.parallelism {
         return plan.layout_for(declared, true, targets);
     }
@@ -77,19 +108,20 @@ fn with(layout: Option<BoundLayout>, text: &str) -> String {
 /// The layout among the bindings of a text.
 pub fn layout_of(text: &str) -> Option<Layout> {
     let bound = Bindings::of(text).layout?;
-    Some(Layout::new(
-        bound.parallelism,
-        bound.is_declared,
-        bound.targets,
-        bound.stages,
-    ))
+    Some(Layout {
+        parallelism: bound.parallelism,
+        is_declared: bound.is_declared,
+        targets: bound.targets,
+        stages: bound.stages,
+        is_rollup: bound.is_rollup,
+    })
 }
 
 impl Plan {
     /// The plan by which a version runs. `text` is the stored declaration from which this one was
-    /// compiled. A job that takes the revisions of its source has no stages.
+    /// compiled. A layout counts only if it was chosen for the way in which the plan reads upserts.
     pub fn laid_out(self, text: &str) -> Result<Plan, String> {
-        match layout_of(text).filter(|_| self.latest.is_none()) {
+        match layout_of(text).filter(|it| it.is_rollup == self.is_rollup()) {
             Some(layout) => self.with_layout(&layout),
             None => Ok(self),
         }
@@ -98,14 +130,35 @@ impl Plan {
     /// The parallelism that `text` declares, if a new version would have other stages by it than
     /// this plan, which is [laid out](Plan::laid_out) and has that many internal partitions.
     pub fn pending_parallelism(&self, text: &str, targets: i32, partitions: i32) -> Option<i32> {
-        let job = parse(text).ok().filter(|_| self.latest.is_none())?;
-        let declared = job.parallelism?;
-        let wanted = choose(text, targets, |_| None)?.stages;
+        let declared = parse(text).ok()?.parallelism?;
+        let wanted = self.next_layout(text, targets, None)?.stages;
         let is_met = match self.layout() {
             Some(layout) => layout.stages == wanted,
             None => wanted == [partitions],
         };
         (!is_met).then_some(declared)
+    }
+
+    /// The default parallelism of a new version, if this plan has no layout and fewer tasks than
+    /// that would have. `sources` is the greatest number of partitions among its sources.
+    pub fn unused_parallelism(
+        &self,
+        text: &str,
+        targets: i32,
+        sources: Option<i32>,
+        partitions: i32,
+    ) -> Option<i32> {
+        if self.layout().is_some() {
+            return None;
+        }
+        let wanted = self.next_layout(text, targets, sources)?;
+        let has_more = wanted.stages.iter().any(|tasks| *tasks > partitions);
+        has_more.then_some(wanted.parallelism)
+    }
+
+    fn next_layout(&self, text: &str, targets: i32, sources: Option<i32>) -> Option<Layout> {
+        let upserts = self.latest.as_ref().map(|latest| latest.upserts);
+        choose(text, upserts, targets, |_| sources)
     }
 }
 
@@ -175,6 +228,62 @@ mod tests {
             versions.add(next, None).unwrap();
             assert_eq!(versions.had_several_writers(), sources > 1);
         }
+    }
+
+    #[test]
+    fn a_rollup_has_stages_of_its_own() {
+        let upserts = Some(Upserts {
+            key: crate::compiled::upserts::UpsertKey::KeyAndTimestamp,
+            lag_ms: Some(0),
+        });
+        let stages = |bound: &str, upserts| {
+            let plan = compile("t", bound).unwrap().with_upserts(upserts);
+            let plan = plan.laid_out(bound).unwrap();
+            plan.layout().map(|layout| layout.stages.clone())
+        };
+        let windows = format!("{TOTALS}window: {{ tumbling: 1m }}\n");
+        let declared = format!("{windows}parallelism: 2\n");
+        for (text, targets, expected) in [
+            (&windows, 1, vec![6, 6, 1]),
+            (&windows, 6, vec![6, 6]),
+            (&declared, 1, vec![2, 2]),
+            (&windows.replace("group_by: [k]\n", ""), 1, vec![6, 1]),
+            (&windows.replace("tumbling", "session"), 1, vec![6, 1]),
+            (&declared.replace("tumbling", "session"), 1, vec![2]),
+        ] {
+            let bound = lay_out_over(text, upserts, targets, |_| Some(6));
+            assert_eq!(stages(&bound, upserts), Some(expected), "{text}");
+            assert_eq!(stages(&bound, None), None);
+            assert!(fits_layout_of(&bound, text));
+        }
+        assert_eq!(stages(&lay_out(&declared, 1, |_| None), upserts), None);
+    }
+
+    #[test]
+    fn a_version_without_a_layout_knows_the_parallelism_of_the_next() {
+        let unused = |text: &str, sources, partitions| {
+            let plan = compile("t", text).unwrap().laid_out(text).unwrap();
+            plan.unused_parallelism(text, 1, Some(sources), partitions)
+        };
+        assert_eq!(unused(TOTALS, 6, 1), Some(6));
+        assert_eq!(unused(TOTALS, 1, 1), None);
+        assert_eq!(unused(&format!("{TOTALS}parallelism: 1\n"), 6, 1), None);
+        assert_eq!(unused(&lay_out(TOTALS, 1, |_| Some(2)), 6, 2), None);
+        assert_eq!(unused(&planner::marked(TOTALS), 6, 1), None);
+    }
+
+    #[test]
+    fn a_job_that_moves_by_itself_keeps_the_order_of_its_results() {
+        let join = "SELECT a.k, COUNT(*) AS n FROM a JOIN b ON a.k = b.k \
+                    AND b._timestamp BETWEEN a._timestamp AND a._timestamp + INTERVAL '1' MINUTE \
+                    GROUP BY a.k, TUMBLE(a._timestamp, INTERVAL '1' MINUTE)";
+        let stages = |settings: &str| {
+            let text = format!("topic: t\nsql: {settings}{join}");
+            assert!(layout_of(&lay_out(&text, 1, |_| Some(6))).is_some());
+            layout_of(&lay_out_in_order(&text, 1, |_| Some(6))).map(|it| it.stages)
+        };
+        assert_eq!(stages(""), Some(vec![6, 1]));
+        assert_eq!(stages("SET 'parallelism.default' = '4'; "), None);
     }
 
     #[test]

@@ -231,3 +231,46 @@ fn a_merger_that_cannot_read_a_run_gives_no_results_and_no_snapshot() {
     job.merger.begin_snapshot(Extent::Everything);
     assert_eq!(job.merger.next_chunk(), None);
 }
+
+/// The key's rows cannot be evicted, and each checkpoint writes them all.
+#[test]
+fn a_join_with_one_hot_key_waits_within_its_memory() {
+    const BUDGET_BYTES: usize = 30 * MIB;
+    let text = "topic: t\ntime: record\nforget_after: 1d\nsql: SELECT a.s, b.n \
+                FROM (SELECT * FROM s WHERE n >= 0) AS a \
+                JOIN (SELECT * FROM s WHERE n < 0) AS b ON a.k = b.k";
+    for (width, rows) in [(1, 300_000), (1_000, 30_000)] {
+        let plan = Arc::new(compile("t", text).unwrap());
+        let (mut combiner, mut log) = (Combiner::new(plan, CombinerConfig::new(1, 1)), Vec::new());
+        combiner.assign_source(0, 0, 0, START_MS);
+        let value = format!(r#"{{"k":1,"n":1,"s":"{}"}}"#, "x".repeat(width));
+        for first in (0..rows).step_by(rows as usize / 30) {
+            let mut batch = BatchBuilder::new().base_offset(first);
+            for at in first..first + rows / 30 {
+                batch.push(START_MS + at, None, Some(value.as_bytes()), &[]);
+            }
+            let added = combiner.add_batch(0, &batch.build().unwrap(), START_MS);
+            assert!(added.unwrap().complete);
+            log.extend(combiner.flush(START_MS).into_iter().map(|it| it.records));
+        }
+        let (job, peak_bytes) = peak_of(|| {
+            let mut job = Job::on_disk(text);
+            job.merger.set_memory_bytes_max(BUDGET_BYTES);
+            for batch in log.chunks(1) {
+                if let Err(error) = job.apply(batch) {
+                    assert!(matches!(error, MergeError::StateFull { .. }), "{error}");
+                    return job;
+                }
+                job.merger.begin_snapshot(Extent::Everything);
+                while job.merger.next_chunk().is_some() {}
+                job.store_runs();
+            }
+            panic!("the key has outgrown the budget");
+        });
+        let counted = job.merger.state_bytes().pinned;
+        println!("width {width}: {counted} bytes counted, {peak_bytes} at the peak");
+        assert!(counted <= BUDGET_BYTES + BUDGET_BYTES / 4, "{counted}");
+        // The two copies of a key's first 8 MiB are not counted.
+        assert!(peak_bytes <= counted + 20 * MIB, "{peak_bytes}");
+    }
+}

@@ -30,12 +30,22 @@ fn hostile_statements_are_refused_within_bounds() {
     let keys = "a.b, ".repeat(9_000);
     for (statement, reason) in [
         ("(".repeat(60_000), "expected one query"),
-        (format!("SELECT {}", "a,".repeat(30_000)), "expected FROM"),
+        (
+            format!("SELECT {}", "a,".repeat(30_000)),
+            "more than 100 columns",
+        ),
         (count("(".repeat(30_000)), "nested more than"),
         (count("NOT ".repeat(10_000)), "longer than 4096 bytes"),
         (
             format!("SELECT COUNT(*) AS n FROM s GROUP BY {keys}{window}"),
             "more than 100 columns",
+        ),
+        (
+            format!(
+                "SELECT {}1 FROM s GROUP BY CUBE (a, b, c, d, e, f)",
+                "GROUPING(a)+".repeat(2_000)
+            ),
+            "once they are written out",
         ),
         ("x".repeat(100_000), "longer than 65536 bytes"),
     ] {

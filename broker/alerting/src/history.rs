@@ -1,6 +1,6 @@
 //! When alerts fired, as far as the alert topics and memory have it.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use super::alert::{AlertId, Change, State};
@@ -42,6 +42,8 @@ struct Entry {
     id: AlertId,
     topic: String,
     change: Arc<Change>,
+    /// True if the change ends a span.
+    is_end: bool,
 }
 
 /// The latest changes of all alerts, in the order in which they were read.
@@ -52,6 +54,8 @@ pub struct History {
     bytes: usize,
     /// The phases of alerts that go on.
     phases: BTreeMap<AlertId, Phase>,
+    /// The time up to which changes were dropped or never read.
+    missing_until: Option<i64>,
 }
 
 /// A stretch of time in which an alert was pending or firing. Times are in milliseconds since the
@@ -76,6 +80,11 @@ impl History {
             Phase::Over => self.phases.remove(&id),
             phase => self.phases.insert(id, phase),
         };
+        let fired_ms = change.fired_at.map_or(i64::MAX, |time| time.milliseconds());
+        let began_earlier = phase == Phase::Over || fired_ms < change.window_end.milliseconds();
+        if before.is_none() && began_earlier && self.missing_until.is_some() {
+            self.note_missing_until(change);
+        }
         if before.unwrap_or(Phase::Over) == phase {
             return;
         }
@@ -84,12 +93,30 @@ impl History {
             && let Some(oldest) = self.entries.pop_front()
         {
             self.bytes -= footprint::bytes(&oldest.change);
+            self.note_missing_until(&oldest.change);
         }
         self.entries.push_back(Entry {
             id,
             topic: topic.to_owned(),
             change: Arc::clone(change),
+            is_end: before.is_some(),
         });
+    }
+
+    /// Notes that changes before this one are unknown.
+    pub(crate) fn note_missing_until(&mut self, change: &Change) {
+        let time_ms = change.window_end.milliseconds();
+        self.missing_until = self.missing_until.max(Some(time_ms));
+    }
+
+    /// The time before which spans that have ended may be missing, if the history was cut.
+    pub fn complete_from(&self) -> Option<i64> {
+        let missing_until = self.missing_until?;
+        let mut seen = BTreeSet::new();
+        let entries = self.entries.iter();
+        let without_start = entries.filter(|entry| seen.insert(entry.id) && entry.is_end);
+        let ends = without_start.map(|entry| entry.change.window_end.milliseconds());
+        Some(ends.fold(missing_until, i64::max))
     }
 
     /// The spans that touch the time from `from` to `to`, by topic and name of the alert, in the
@@ -166,6 +193,35 @@ mod tests {
         assert_eq!(spans(0, 9), [pending, amber, elm]);
         assert_eq!(spans(8, 9), [elm]);
         assert_eq!(spans(4, 5), [amber]);
+    }
+
+    #[test]
+    fn a_cut_history_is_complete_from_the_end_of_the_last_span_that_it_lacks() {
+        let mut history = History::default();
+        note(&mut history, "elm", State::Firing, 0);
+        for minute in [1, 3] {
+            note(&mut history, "amber", State::Firing, minute);
+            note(&mut history, "amber", State::Resolved, minute + 1);
+        }
+        assert_eq!(history.complete_from(), None);
+        note(&mut history, "amber", State::Firing, 5);
+        assert_eq!(history.complete_from(), Some(0));
+        note(&mut history, "amber", State::Resolved, 6);
+        assert_eq!(history.complete_from(), Some(2 * 60_000));
+        note(&mut history, "elm", State::Resolved, 7);
+        assert_eq!(history.complete_from(), Some(7 * 60_000));
+        // The start of this one was never read.
+        note(&mut history, "birch", State::Resolved, 8);
+        assert_eq!(history.complete_from(), Some(8 * 60_000));
+        // The condition of a new alert has held since the start of its window.
+        let pending = Change {
+            since: Time::new(8 * 60_000),
+            window_end: Time::new(9 * 60_000),
+            fired_at: None,
+            ..change("cedar", State::Pending)
+        };
+        history.note("alerts", &Arc::new(pending));
+        assert_eq!(history.complete_from(), Some(8 * 60_000));
     }
 
     #[test]

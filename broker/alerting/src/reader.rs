@@ -74,6 +74,8 @@ struct Source {
     next_offset: i64,
     /// The notifier has everything before this offset.
     known_offset: i64,
+    /// True until the first change is read, if older ones were left out.
+    is_cut: bool,
 }
 
 /// Runs as long as the notifier does.
@@ -180,11 +182,13 @@ impl Reader {
         let of_history = log.stable_offset() - i64::try_from(CHANGES_MAX).unwrap_or(i64::MAX);
         let of_history = of_history.max(start);
         let known_offset = self.positions.get(&place).copied().unwrap_or(of_history);
+        let next_offset = known_offset.clamp(start, of_history);
         let source = Source {
             topic: topic.to_owned(),
             log,
-            next_offset: known_offset.clamp(start, of_history),
+            next_offset,
             known_offset,
+            is_cut: next_offset > start,
         };
         self.sources.insert(place, source);
         true
@@ -220,6 +224,9 @@ impl Reader {
             {
                 let mut history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
                 for (_, change) in &changes {
+                    if std::mem::take(&mut source.is_cut) {
+                        history.note_missing_until(change);
+                    }
                     history.note(&source.topic, &Arc::new(change.clone()));
                 }
             }

@@ -79,7 +79,7 @@ fn on_security(config: &BrokerConfig) -> Vec<String> {
                 sends_secrets && secured.tls.is_none(),
             )
         });
-    let http = config.http_listeners.iter();
+    let http = (config.http_listeners.iter()).chain(&config.ingest.otlp_grpc_listeners);
     let http = http.map(|listener| {
         (
             listener,

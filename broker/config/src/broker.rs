@@ -174,8 +174,8 @@ impl BrokerConfig {
         u64::try_from(value.as_integer()?).ok()
     }
 
-    /// The limit on the state that jobs keep on disk, unless it was changed at run time; `None` if
-    /// it follows from the disk's size.
+    /// The limit on the size of the jobs' internal logs, unless it was changed at run time; `None`
+    /// if it follows from the disk's size.
     pub fn aggregation_disk_bytes_max(&self) -> Option<u64> {
         let name = "streamgauge.aggregation.disk.max.bytes";
         u64::try_from(self.settings.value(name)?.as_integer()?).ok()
@@ -247,9 +247,11 @@ impl BrokerConfig {
         let advertised_listeners = read.advertised(&listeners, &protocols, hostname);
         read.check_ports(&listeners);
         read.check_bounds();
-        let http_listeners = read.http_listeners();
+        let http_listeners = read.http_listeners("http.listeners");
+        let ingest = read.ingest();
+        let with_grpc = [&http_listeners[..], &ingest.otlp_grpc_listeners].concat();
         let config = Self {
-            security: read.security(&listeners, &protocols, &http_listeners),
+            security: read.security(&listeners, &protocols, &with_grpc),
             node_id: read.number("node.id"),
             cluster_id: read.text("cluster.id"),
             broker_rack: read.text("broker.rack"),
@@ -258,7 +260,7 @@ impl BrokerConfig {
             http_listeners,
             http_port_may_change: settings.get("http.listeners").is_none(),
             http_allowed_hosts: read.list("http.allowed.hosts"),
-            ingest: read.ingest(),
+            ingest,
             query: read.query(),
             metrics_partitions: read.bool("streamgauge.metrics.partitions"),
             telemetry_max_bytes: read.number("telemetry.max.bytes"),
@@ -532,8 +534,7 @@ impl Reader<'_> {
     }
 
     /// The addresses for HTTP, written as `host:port`, `http://host:port` or `https://host:port`.
-    fn http_listeners(&mut self) -> Vec<Listener> {
-        let name = "http.listeners";
+    pub(super) fn http_listeners(&mut self, name: &str) -> Vec<Listener> {
         let mut listeners = Vec::new();
         for element in self.list(name) {
             let has_scheme = element.starts_with("http://") || element.starts_with("https://");

@@ -153,8 +153,8 @@ pub static BROKER_DEFINITIONS: &[Definition] = &[
          broker picks a free one."),
     unset("http.login.required", Boolean, Any,
         "Whether the HTTP port requires authentication. By default, it does if all Kafka \
-         listeners require authentication, or if any of them does and the HTTP port is reachable \
-         beyond loopback."),
+         listeners require authentication, or if any of them does and the HTTP port or a gRPC \
+         listener is reachable beyond loopback."),
     unset("http.viewers", String, Any,
         "Users with read-only access to everything in the web UI and the HTTP API, as \
          User:NAME;User:NAME."),
@@ -361,9 +361,10 @@ pub static BROKER_DEFINITIONS: &[Definition] = &[
         "The maximum time for which a job buffers partial aggregates before the final \
          aggregation. The end of a window flushes them immediately."),
     setting(AGGREGATION_DISK_BYTES_MAX, Long, "-1", AtLeast(-1),
-        "The maximum state on disk of all jobs that this broker runs. Past it, the largest job \
-         waits. Each replica's log takes up to four times the state. -1 means an eighth of the \
-         disk, divided by the number of brokers up to 3. Can be changed at run time."),
+        "The disk space for the internal topics of all jobs on this broker. A running job counts \
+         with four times its state on disk for each replica, and a paused one with the size of its \
+         logs. Past it, the largest job waits. Each replica of a running job can take about \
+         250 MiB more. -1 means half of the disk. Can be changed at run time."),
     setting(AGGREGATION_MEMORY_BYTES_MAX, Long, "-1", AtLeast(-1),
         "The memory for the state of all jobs on this broker together. State on disk is cached in \
          it. If the state that must stay in memory exceeds it, the largest job waits. -1 means a \
@@ -402,13 +403,19 @@ pub static BROKER_DEFINITIONS: &[Definition] = &[
     setting("streamgauge.ingest.decompressed.max.bytes", Int, "67108864", AtLeast(1024),
         "The maximum size of such a body after decompression. Its records can take twice as much."),
     setting("streamgauge.ingest.enable", Boolean, "true", Any,
-        "Whether the HTTP port accepts records, at /topics/TOPIC and the OTLP routes."),
+        "Whether the broker accepts records at /topics/TOPIC, over OTLP and by remote write."),
+    setting("streamgauge.ingest.otlp.grpc.listeners", List, "", Any,
+        "The addresses for OTLP over gRPC, as host:port or https://host:port; exporters expect \
+         port 4317. They have the TLS and authentication settings of the HTTP port."),
     unset("streamgauge.ingest.otlp.logs.topic", String, NotEmpty,
         "The topic for OpenTelemetry logs. Setting it enables POST /v1/logs."),
     unset("streamgauge.ingest.otlp.metrics.topic", String, NotEmpty,
         "The topic for OpenTelemetry metrics. Setting it enables POST /v1/metrics."),
     unset("streamgauge.ingest.otlp.traces.topic", String, NotEmpty,
         "The topic for OpenTelemetry spans. Setting it enables POST /v1/traces."),
+    unset("streamgauge.ingest.prometheus.topic", String, NotEmpty,
+        "The topic for samples from Prometheus' remote write. Setting it enables \
+         POST /api/v1/write."),
     unset("streamgauge.jwks.proxy.url", Password, Any,
         "The HTTP proxy for sasl.oauthbearer.jwks.endpoint.url, as http://user:password@host:port. \
          The credentials are optional."),

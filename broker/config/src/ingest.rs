@@ -1,8 +1,9 @@
 //! The settings of the HTTP routes that write records.
 
-use super::broker::Reader;
+use super::broker::{Listener, Reader};
 
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct IngestConfig {
     pub is_enabled: bool,
     pub body_bytes_max: usize,
@@ -11,10 +12,14 @@ pub struct IngestConfig {
     pub otlp_logs_topic: Option<String>,
     pub otlp_metrics_topic: Option<String>,
     pub otlp_traces_topic: Option<String>,
+    /// Addresses for OTLP over gRPC. They share the security settings of the HTTP listeners.
+    pub otlp_grpc_listeners: Vec<Listener>,
+    /// Remote write is disabled without a topic.
+    pub prometheus_topic: Option<String>,
 }
 
 impl Reader<'_> {
-    pub(super) fn ingest(&self) -> IngestConfig {
+    pub(super) fn ingest(&mut self) -> IngestConfig {
         IngestConfig {
             is_enabled: self.bool("streamgauge.ingest.enable"),
             body_bytes_max: self.number("streamgauge.ingest.body.max.bytes"),
@@ -22,6 +27,8 @@ impl Reader<'_> {
             otlp_logs_topic: self.text("streamgauge.ingest.otlp.logs.topic"),
             otlp_metrics_topic: self.text("streamgauge.ingest.otlp.metrics.topic"),
             otlp_traces_topic: self.text("streamgauge.ingest.otlp.traces.topic"),
+            otlp_grpc_listeners: self.http_listeners("streamgauge.ingest.otlp.grpc.listeners"),
+            prometheus_topic: self.text("streamgauge.ingest.prometheus.topic"),
         }
     }
 }

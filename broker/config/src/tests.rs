@@ -473,4 +473,7 @@ fn public_ports_are_secured_or_warned_of() {
     let mixed = "listeners: PLAINTEXT://localhost:1,SASL_PLAINTEXT://:2\nhttp.listeners: 0.0.0.0:3";
     assert!(load(mixed).unwrap().security.http_login_required);
     assert!(advice(mixed).starts_with("HTTP://0.0.0.0:3 has no TLS"));
+    let grpc = mixed.replace("http.listeners", "streamgauge.ingest.otlp.grpc.listeners");
+    assert!(load(&grpc).unwrap().security.http_login_required);
+    assert!(advice(&grpc).starts_with("HTTP://0.0.0.0:3 has no TLS"));
 }

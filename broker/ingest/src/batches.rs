@@ -115,7 +115,12 @@ impl<'a> Batcher<'a> {
     /// Counts a rejected record towards the limit of all batches, which thus also bounds the work
     /// that a request can cause without storing anything.
     pub fn count_discarded(&mut self, bytes: usize) -> Result<(), Error> {
-        self.bytes += bytes.min(self.destination.rules.batch_bytes_max);
+        self.count_memory(bytes.min(self.destination.rules.batch_bytes_max))
+    }
+
+    /// Counts memory that a conversion is about to take besides its batches.
+    pub fn count_memory(&mut self, bytes: usize) -> Result<(), Error> {
+        self.bytes += bytes;
         self.check_size(0)
     }
 

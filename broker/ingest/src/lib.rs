@@ -1,10 +1,13 @@
 //! Converts the body of an HTTP request to record batches. No sockets, clocks or metadata.
 //!
 //! A body is converted completely before anything is appended, so an invalid one writes nothing.
-//! Only OTLP can accept a part of a request, with [`decode_partially`].
+//! Only OTLP and Prometheus' remote write can accept a part of a request, with
+//! [`decode_partially`] and [`decode_remote_write`].
 //!
 //! No format is parsed into a tree: the memory of a conversion is that of the decompressed body
 //! and of its batches, and both have a limit.
+
+pub mod prometheus;
 
 mod json_lines;
 pub mod otlp;
@@ -131,6 +134,24 @@ pub fn decode_with_headers(
         }
     }
     Ok((batcher.finish()?, rejected))
+}
+
+/// Converts a request of Prometheus' remote write, which is one Snappy block. Leaves out the
+/// samples that cannot be stored, and reports them.
+pub fn decode_remote_write(
+    body: &[u8],
+    version: prometheus::Version,
+    destination: &Destination,
+    decompressed_bytes_max: usize,
+) -> Result<(Batches, prometheus::Accepted, Option<otlp::Rejected>), Error> {
+    if body.starts_with(b"\xff\x06\0\0sNaPpY") {
+        let reason = "the body is in Snappy's framed format; send the block format";
+        return Err(Error::Invalid(reason.to_owned()));
+    }
+    let request = decompressed(body, Some(Compression::Snappy), decompressed_bytes_max)?;
+    let mut batcher = Batcher::new(destination, &[], decompressed_bytes_max * EXPANSION_MAX);
+    let (accepted, rejected) = prometheus::read(&request, version, &mut batcher)?;
+    Ok((batcher.finish()?, accepted, rejected))
 }
 
 /// The codec whose magic number begins the bytes. No text and no OTLP message begins with one.

@@ -8,7 +8,7 @@ use streamgauge_protocol::partitioner::partition_for_key;
 use super::otlp::{Encoding, Signal};
 use super::*;
 
-const NOW_MS: i64 = 1_767_268_800_000;
+pub(crate) const NOW_MS: i64 = 1_767_268_800_000;
 const LIMIT: usize = 1 << 20;
 const LINES: Format = Format::JsonLines {
     key: None,
@@ -24,7 +24,7 @@ struct Stored {
     value: Option<String>,
 }
 
-fn topic() -> Destination {
+pub(crate) fn topic() -> Destination {
     Destination {
         partition_count: 4,
         partition: 2,

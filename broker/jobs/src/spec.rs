@@ -6,12 +6,13 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use streamgauge_aggregator::declaration::Limits;
 use streamgauge_aggregator::declaration::planner::if_any_as_stored;
-use streamgauge_aggregator::plan::{EventTime, Plan};
+use streamgauge_aggregator::plan::Plan;
 use streamgauge_aggregator::version::{Duty, Gate, Version};
 use streamgauge_replica::topics::aggregation_topic;
 
 use crate::config::JobsConfig;
 use crate::partitions::cluster::{JobCluster, TopicInfo};
+use crate::status::reset_advice;
 
 /// How long the other tasks of a job may take to end once one has ended.
 pub const STOP_TIME_MAX: Duration = Duration::from_secs(10);
@@ -61,17 +62,6 @@ impl JobSpec {
 /// The remedy for a job that cannot go on from its state.
 pub(crate) fn begin_anew(spec: &JobSpec, plan: &Plan) -> String {
     reset_advice(&spec.name, plan)
-}
-
-/// Like [`begin_anew`], for a job that has no [`JobSpec`] yet.
-pub(crate) fn reset_advice(name: &str, plan: &Plan) -> String {
-    let from = match (&plan.rules, &plan.event_time) {
-        // Alert rules cannot be reset.
-        (Some(_), _) => return format!("to begin anew, delete topic '{name}' and apply it again"),
-        (None, EventTime::Processing) => "latest",
-        (None, _) => "earliest",
-    };
-    format!("to begin anew: streamgauge job reset {name} --from {from}")
 }
 
 /// A compiled job with the broker on which it runs.

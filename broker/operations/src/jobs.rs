@@ -9,6 +9,7 @@ use streamgauge_aggregator::version::{Position, is_cut_by_time};
 use streamgauge_client::admin::NewTopic;
 use streamgauge_client::{Client, ClientError};
 use streamgauge_cluster::cluster::job_versions::FORCE;
+use streamgauge_cluster::controller::levels::{Format, METADATA_VERSION};
 use streamgauge_config::{
     AGGREGATION, AGGREGATION_PAUSED, AGGREGATION_PAUSED_REASON, AGGREGATION_RESET,
 };
@@ -96,7 +97,14 @@ impl Change {
             let parts = parts_for_new_version(topic, old, &declaration.text, partitions);
             let may_hand_over = !parts.is_empty() && from.is_none();
             let in_place = in_place::describe(topic, old, &declaration.text, partitions);
-            let in_place = in_place.filter(|_| may_hand_over);
+            let mut in_place = in_place.filter(|_| may_hand_over);
+            // Below this level, the broker has accepted the change only if the job has not run yet.
+            if in_place.is_some()
+                && client.feature_level(METADATA_VERSION).await?
+                    < Some(Format::ChangesInPlace.level())
+            {
+                in_place = None;
+            }
             change.hands_over = may_hand_over && in_place.is_none();
             change.consequence =
                 in_place.or_else(|| Some(consequence(old, declaration, &parts, from)));
@@ -140,11 +148,14 @@ fn consequence(old: &str, new: &Declaration, parts: &[String], from: Option<&Pos
         return reset_text(from, clears_topic);
     }
     if parts.is_empty() {
-        let has_other_start = parse(old).is_ok_and(|old| old.from.start != new.from.start);
-        let hint = if has_other_start {
-            "; from.start counts only for a new job, use --from"
-        } else {
-            ""
+        let hint = match parse(old) {
+            Ok(old) if old.from.start != new.from.start => {
+                "; from.start counts only for a new job, use --from"
+            }
+            Ok(old) if old.parallelism != new.parallelism => {
+                "; it keeps its tasks, since parallelism counts only for a new version, use --from"
+            }
+            _ => "",
         };
         return format!("the job continues with its state{hint}");
     }

@@ -43,7 +43,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use topic::ResultTopic;
-use watched::{Contents, Watched};
+use watched::{Contents, Refreshed, Watched};
 
 /// The memory that all tables together may take.
 const BYTES_MAX: usize = 256 << 20;
@@ -58,6 +58,8 @@ const FORGET_REPLAYED_AFTER: Duration = Duration::from_secs(600);
 const SWEEP_INTERVAL: Duration = Duration::from_secs(20);
 /// So many pages are read from logs at a time; others wait.
 const LISTINGS_MAX: usize = 4;
+/// So many PromQL queries run at a time; others wait.
+const QUERIES_MAX: usize = 4;
 
 /// Why results cannot be had.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -91,6 +93,7 @@ pub struct Results {
     topics: Mutex<HashMap<String, Compiled>>,
     tables: Arc<Mutex<Tables>>,
     listings: Semaphore,
+    queries: Semaphore,
     /// [`BYTES_MAX`], except in tests.
     bytes_max: usize,
 }
@@ -127,6 +130,7 @@ impl Results {
             topics: Mutex::default(),
             tables: Arc::default(),
             listings: Semaphore::new(LISTINGS_MAX),
+            queries: Semaphore::new(QUERIES_MAX),
             bytes_max: BYTES_MAX,
         }
     }
@@ -178,11 +182,21 @@ impl Results {
         now_ms: i64,
         take: impl FnOnce(&Contents) -> T,
     ) -> Result<T, ResultsError> {
+        let refreshed = self.refresh(topic, after_ms, until_ms, now_ms).await?;
+        Ok(refreshed.take(take))
+    }
+
+    async fn refresh(
+        &self,
+        topic: &Arc<ResultTopic>,
+        after_ms: i64,
+        until_ms: i64,
+        now_ms: i64,
+    ) -> Result<Refreshed, ResultsError> {
         let (watched, after_ms) = self.table(topic, after_ms, until_ms, now_ms);
         let bytes_max = self.bytes_max / lock(&self.tables).known.len().max(TABLES_MIN);
-        watched
-            .read(&*self.cluster, after_ms, now_ms, bytes_max, take)
-            .await
+        let refreshing = watched.refresh(&*self.cluster, after_ms, now_ms, bytes_max);
+        refreshing.await
     }
 
     /// The table for a stretch of time, and the time after which it has everything.

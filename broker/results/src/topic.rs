@@ -67,8 +67,9 @@ impl ResultTopic {
                 mistakes,
             },
         })?;
-        let laid_out = plan.clone().laid_out(&derived.versions.front().declaration);
-        let plan = laid_out.unwrap_or(plan);
+        let front = derived.versions.front();
+        let reading = plan.clone().with_upserts(front.upserts());
+        let plan = reading.laid_out(&front.declaration).unwrap_or(plan);
         if plan.writes_records() && !plan.writes_rows() {
             return Err(ResultsError::HasRecords(derived.name));
         }

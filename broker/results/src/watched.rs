@@ -4,6 +4,7 @@
 //! question, and those who ask a moment later find it done. A question may be given up at any time:
 //! the next one goes on from there.
 
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use streamgauge_aggregator::plan::{ResultReader, StoredResult};
 use streamgauge_jobs::cluster::JobCluster;
 use streamgauge_jobs::log::LogError;
 use streamgauge_jobs::reader::PartitionReader;
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 use super::ResultsError;
@@ -39,9 +40,17 @@ pub(super) struct Watched {
     logs: Vec<PartitionReader>,
     /// Results end at or before this time; `None` follows the end of the topic.
     until: Option<i64>,
-    /// Held by whoever reads news.
-    turn: Semaphore,
+    /// Held by whoever uses the state, so that no task blocks on its mutex.
+    turn: Arc<Semaphore>,
     state: Mutex<State>,
+    /// [`Contents::complete_after`] after the latest request.
+    reach_ms: AtomicI64,
+}
+
+/// Contents that stay as they are until they are taken.
+pub(super) struct Refreshed {
+    watched: Arc<Watched>,
+    _turn: Option<OwnedSemaphorePermit>,
 }
 
 struct State {
@@ -54,6 +63,8 @@ struct State {
     now_ms: i64,
     records_read: usize,
     wishes: Wishes,
+    /// The end of the window whose groups did not all fit.
+    overfull_end: Option<i64>,
 }
 
 /// Where a partition is read.
@@ -122,7 +133,8 @@ impl Watched {
         Watched {
             logs: topic.logs(cluster),
             until,
-            turn: Semaphore::new(1),
+            turn: Arc::new(Semaphore::new(1)),
+            reach_ms: AtomicI64::new(i64::MAX),
             state: Mutex::new(State {
                 reader: ResultReader::new(&topic.plan),
                 contents: Contents::new(&topic, i64::MAX),
@@ -135,6 +147,7 @@ impl Watched {
                     now_ms: 0,
                     before_ms: 0,
                 },
+                overfull_end: None,
             }),
             topic,
         }
@@ -152,24 +165,22 @@ impl Watched {
         self.topic.is_table()
     }
 
-    /// True if everything that ends after this time is there.
+    /// True if the latest request found everything that ends after this time.
     pub(super) fn reaches(&self, after_ms: i64) -> bool {
-        let state = self.lock();
-        !state.places.is_empty() && state.contents.complete_after <= after_ms
+        self.reach_ms.load(Ordering::Relaxed) <= after_ms
     }
 
-    /// Reads what is new, then passes on the contents. They go back to `after_ms` unless that is
-    /// too much, and take about `bytes_max` bytes at most.
-    pub(super) async fn read<T>(
-        &self,
+    /// Reads what is new. The contents then go back to `after_ms` unless that is too much, and take
+    /// about `bytes_max` bytes at most.
+    pub(super) async fn refresh(
+        self: Arc<Self>,
         cluster: &dyn JobCluster,
         after_ms: i64,
         now_ms: i64,
         bytes_max: usize,
-        take: impl FnOnce(&Contents) -> T,
-    ) -> Result<T, ResultsError> {
-        let turn = self.turn.acquire().await;
-        if !self.reaches(after_ms) && !self.lock().contents.is_cut {
+    ) -> Result<Refreshed, ResultsError> {
+        let turn = Arc::clone(&self.turn).acquire_owned().await.ok();
+        if self.lock().must_begin(after_ms) {
             // Somebody else may want a little more of what is followed. The past has its bounds.
             let more_ms = match self.until {
                 None => now_ms.saturating_sub(after_ms).max(0) / 8,
@@ -186,12 +197,16 @@ impl Watched {
             state.contents.progress = progress;
             state.refreshed_at = Some(Instant::now());
         }
-        drop(turn);
         let mut state = self.lock();
         if self.until.is_none() {
             state.forget_unwanted(after_ms, now_ms);
         }
-        Ok(take(&state.contents))
+        (self.reach_ms).store(state.contents.complete_after, Ordering::Relaxed);
+        drop(state);
+        Ok(Refreshed {
+            watched: self,
+            _turn: turn,
+        })
     }
 
     /// Starts anew, with what ends after `after_ms`.
@@ -216,6 +231,7 @@ impl Watched {
         let mut state = self.lock();
         state.places = places.into_iter().map(|(place, _)| place).collect();
         state.refreshed_at = None;
+        state.overfull_end = None;
         state.contents = Contents {
             is_cut,
             ..Contents::new(&self.topic, after_ms)
@@ -271,7 +287,7 @@ impl Watched {
                         state.take_changes(&chunk.slices, offset, self.until, bytes_max)?;
                     } else {
                         state.take(at, &chunk.slices, self.until)?;
-                        state.contents.fit(bytes_max);
+                        state.overfull_end = state.contents.fit(bytes_max).or(state.overfull_end);
                     }
                     chunk.next_offset
                 }
@@ -299,7 +315,19 @@ impl Watched {
     }
 }
 
+impl Refreshed {
+    pub(super) fn take<T>(self, take: impl FnOnce(&Contents) -> T) -> T {
+        take(&self.watched.lock().contents)
+    }
+}
+
 impl State {
+    /// True if older results must be read, and may fit.
+    fn must_begin(&self, after_ms: i64) -> bool {
+        let lacks_results = self.places.is_empty() || self.contents.complete_after > after_ms;
+        lacks_results && !self.contents.is_cut
+    }
+
     fn begin_request(&mut self, now_ms: i64) {
         (self.now_ms, self.records_read) = (now_ms, 0);
     }
@@ -332,7 +360,7 @@ impl State {
         slices: &[bytes::Bytes],
         until: Option<i64>,
     ) -> Result<(), LogError> {
-        let contents = &mut self.contents;
+        let (contents, overfull_end) = (&mut self.contents, &mut self.overfull_end);
         let mut place = self.places.get_mut(at);
         let mut group = String::new();
         read_results(&mut self.reader, slices, |result| {
@@ -342,6 +370,11 @@ impl State {
                 contents.complete_after = contents.complete_after.max(result.window_end);
             }
             if until.is_none_or(|until| result.window_end <= until) {
+                // A later window may have fewer groups, and takes the memory of the overfull one.
+                if let Some(end) = overfull_end.take_if(|end| *end < result.window_end) {
+                    contents.forget_until(end);
+                    (contents.is_cut, contents.lacks_groups) = (true, false);
+                }
                 contents.take(result, &mut group);
             }
         })
@@ -356,6 +389,10 @@ impl State {
         // Each time costs as much as a look at all groups.
         if unwanted_ms > wanted_ms / 4 {
             self.contents.forget_until(kept_after);
+            // What is missing now may well fit, and is read again on request.
+            self.contents.is_cut = false;
+            let forgotten = self.overfull_end.take_if(|end| *end <= kept_after);
+            self.contents.lacks_groups &= forgotten.is_none();
         }
     }
 }
@@ -434,18 +471,19 @@ impl Contents {
     }
 
     /// Gives up the oldest windows if the contents take too much memory, and new groups if even the
-    /// last window takes too much.
-    fn fit(&mut self, bytes_max: usize) {
+    /// last window takes too much. In that case, returns its end.
+    fn fit(&mut self, bytes_max: usize) -> Option<i64> {
         while self.table.bytes() > bytes_max
             && let Some((first, last)) = self.table.extent()
         {
             if first == last {
                 self.lacks_groups = true;
-                return;
+                return Some(last);
             }
             self.is_cut = true;
             self.forget_until(first + (last - first) / 4);
         }
+        None
     }
 }
 

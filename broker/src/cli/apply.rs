@@ -233,19 +233,24 @@ pub(super) async fn apply(
 ) -> Result<Applied, ClientError> {
     let topic = &declaration.topic;
     let change = Change::plan(client, declaration, from, force).await?;
-    if let Some(consequence) = &change.consequence {
-        eprintln!("{topic}: {}", advice.complete(topic, consequence, from));
-        let replaces_results = change.hands_over || from.is_some();
-        let notes = life::dependent_notes(client, topic, |dependents| {
+    let replaces_results = change.hands_over || from.is_some();
+    let mut notes = Vec::new();
+    if change.consequence.is_some() {
+        let looking = life::dependent_notes(client, topic, |dependents| {
             dependents.on_change(declaration, all, replaces_results)
         });
-        life::print_notes(topic, &notes.await);
+        notes = looking.await;
     }
     let before = match change.hands_over && !dry_run {
         true => life::newest_version(client, topic).await,
         false => None,
     };
     let applied = change.apply(client, dry_run).await?;
+    // Only now, because the controller may refuse what it has just validated.
+    if let Some(consequence) = &change.consequence {
+        eprintln!("{topic}: {}", advice.complete(topic, consequence, from));
+        life::print_notes(topic, &notes);
+    }
     if let Some(before) = before {
         life::tell_of_handover(client, topic, &before).await;
     }

@@ -6,6 +6,7 @@ use std::fmt::Write;
 use clap::{Args, Subcommand};
 use serde_json::Value;
 use streamgauge_aggregator::remedy::cause;
+use streamgauge_config::AGGREGATION_DISK_BYTES_MAX;
 use streamgauge_jobs::limits::{Usage, usages};
 use streamgauge_jobs::status::{Account, JobState, JobStatus, JobSummary, SourceStatus};
 use streamgauge_web::monitoring::Listed;
@@ -231,10 +232,14 @@ fn description(job: &JobStatus) -> String {
                 used,
                 limit,
             } = usage;
-            line(
-                name,
-                &format!("{limit}, of which partition {partition} takes {used}"),
-            );
+            let text = match name {
+                // This is a share of the setting, not its value.
+                AGGREGATION_DISK_BYTES_MAX => format!(
+                    "leaves {limit} for the state of partition {partition}, which takes {used}"
+                ),
+                _ => format!("{limit}, of which partition {partition} takes {used}"),
+            };
+            line(name, &text);
         }
         line("results", &summary.results.to_string());
         let left_out = [

@@ -12,7 +12,6 @@
 
 use bytes::Bytes;
 
-use super::builder::assemble_block;
 use super::header::{BATCH_HEADER_BYTES, BatchHeader, TimestampType};
 use super::{BatchError, RecordError};
 use crate::compression::{self, Compression};
@@ -56,11 +55,6 @@ impl BatchRecords {
 
     pub(super) fn new(header: BatchHeader, records: Bytes) -> BatchRecords {
         BatchRecords { header, records }
-    }
-
-    /// Copies the records into an uncompressed batch.
-    pub fn to_batch(&self) -> Result<Bytes, BatchError> {
-        assemble_block(self.header, Compression::None, &self.records)
     }
 
     pub fn header(&self) -> &BatchHeader {
@@ -150,6 +144,7 @@ pub struct Headers<'a> {
 
 impl Headers<'_> {
     /// How many headers the record says it has. (The iterator's `count` would parse them.)
+    #[inline]
     pub fn declared_count(&self) -> usize {
         self.left.max(0) as usize
     }

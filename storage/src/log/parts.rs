@@ -77,8 +77,12 @@ impl PartReader {
         }
     }
 
-    /// The bytes of the segments that end at or before `offset`. Reads no file.
+    /// The bytes of the segments that end at or before `offset`. The active one counts only for an
+    /// offset past the log's end. Reads no file.
     pub fn bytes_before(&self, offset: i64) -> u64 {
+        if offset > self.reader.log_end_offset() {
+            return self.reader.size_in_bytes();
+        }
         let segments = self.reader.shared.segments.load();
         let before = segments.iter().take(segment_at(&segments, offset));
         before.map(|segment| segment.end()).sum()
@@ -202,6 +206,7 @@ mod tests {
         }
         assert!(parts.head(end).is_err());
         let (before, size) = (parts.bytes_before(60), reader.size_in_bytes());
+        assert!(parts.bytes_before(end) < size && parts.bytes_before(end + 1) == size);
         log.set_log_start_offset(60).unwrap();
         log.expire(0, end).unwrap();
         assert!(before > 0 && reader.size_in_bytes() == size - before);

@@ -157,7 +157,7 @@ impl Log {
             };
             let mut frames = Frames::new(segment, u64::from(position), usize::MAX);
             let mut next_offset = None;
-            while let Some(frame) = frames.next().map_err(failed)? {
+            while let Some(frame) = frames.next_header().map_err(failed)? {
                 let (base_offset, end) = (frame.header.base_offset, frame.header.next_offset());
                 // Offsets must be checked here, since a log that was closed cleanly has not been
                 // scanned.

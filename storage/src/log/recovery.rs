@@ -7,7 +7,8 @@
 //! scanned otherwise. A frame counts if its checksum is right, its offset follows and its term does
 //! not fall. A torn tail is cut off only past the recovery point, up to which the file is known to
 //! have been synced; damage before that point cannot come from a crash. (Bytes that were never
-//! synced may survive in any order, so whole frames after the damage prove nothing.)
+//! synced may survive in any order, so whole frames after the damage prove nothing.) Far before
+//! that point, only the headers are scanned: readers verify the rest, as in a sealed segment.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -35,6 +36,9 @@ use crate::segment_index::SparseIndex;
 
 /// Bytes that are read at once when checking whether a tail is nothing but zeros.
 const TAIL_READ_BYTES: usize = 256 * 1024;
+
+/// Checksums are verified from so many bytes before the recovery point on.
+const VERIFIED_BYTES: u64 = if cfg!(test) { 1 << 20 } else { 64 << 20 };
 
 /// The findings of opening a log.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
@@ -485,14 +489,23 @@ impl Opening<'_> {
         let mut next_offset = base;
         let mut walk = Frames::new(&whole, 0, usize::MAX);
         loop {
-            let frame = match walk.next() {
+            let is_verified = walk.position() + VERIFIED_BYTES >= synced;
+            let next = match is_verified {
+                true => walk.next(),
+                false => walk.next_header(),
+            };
+            let frame = match next {
                 Ok(Some(frame)) => frame,
                 Ok(None) => break,
                 Err(error) if is_torn(&error) => break,
                 Err(error) => return Err(failed(error)),
             };
             let header = frame.header;
-            let bytes = frame.bytes();
+            let is_intact = || {
+                header
+                    .verify_crc(&frame.bytes()[BATCH_PREFIX_BYTES..])
+                    .is_ok()
+            };
             let term = Term::from_leader_epoch(header.partition_leader_epoch);
             let index = RaftIndex(first_index.0 + entry_count(&found.places) as u64);
             let known_term = self.recovery_point.epochs.term_of(index);
@@ -500,15 +513,13 @@ impl Opening<'_> {
                 && header.next_offset() >= next_offset
                 && term >= last_term
                 && (frame.position >= synced || known_term.is_none_or(|known| known == term))
-                && header
-                    .verify_crc(bytes.get(BATCH_PREFIX_BYTES..).unwrap_or_default())
-                    .is_ok();
+                && (!is_verified || is_intact());
             if !counts {
                 break;
             }
             let appended = frame_of(frame.position, &header);
-            let prefix = bytes.get(..BATCH_PREFIX_BYTES).unwrap_or_default();
-            push_place(&mut found.places, &appended, base, crc32fast::hash(prefix));
+            let prefix_crc = crc32fast::hash(frame.prefix());
+            push_place(&mut found.places, &appended, base, prefix_crc);
             epochs.observe(term, index, header.base_offset);
             if !header.is_internal() {
                 found.first_timestamp.get_or_insert(appended.max_timestamp);

@@ -96,6 +96,42 @@ fn read_offsets(log: &Log, offset: i64, bytes_max: usize, limit: i64) -> Vec<(i6
 }
 
 #[test]
+fn a_long_segment_is_verified_near_its_recovery_point_and_by_readers_before() {
+    let config = LogConfig::default;
+    let path = directory().join("00000000000000000000.log");
+    // No damage, damage in the third batch, and in the last.
+    for damaged in [None, Some(2), Some(59)] {
+        let ((sim, disk), start) = (sim(), LogStart::of_new_partition());
+        let mut log =
+            Log::create(Arc::clone(&disk), &directory(), config(), start, "id", 0).unwrap();
+        let (mut written, mut middles) = (Vec::new(), Vec::new());
+        for number in 0..60 {
+            let before = log.reader().size_in_bytes();
+            written.push(append(
+                &mut log,
+                1,
+                [3_000, 3_000, 3_000, 0, 1, 3_000][number % 6],
+            ));
+            middles.push((before + log.reader().size_in_bytes()) as usize / 2);
+        }
+        sync(&mut log);
+        let end = log.next_offset();
+        drop(log);
+        if let Some(number) = damaged {
+            sim.flip_bit(&path, 8 * middles[number]);
+        }
+        let (log, report) = Log::open(disk, &directory(), config(), 0).unwrap();
+        assert_eq!(report.corruption.is_some(), damaged == Some(59));
+        if damaged == Some(2) {
+            assert!(log.reader().checking().read(6_000, 1, end, true).is_err());
+        } else if damaged.is_none() {
+            assert_eq!(all_entries(&log), written);
+            assert!(log.recover_producers(end, 0).is_ok());
+        }
+    }
+}
+
+#[test]
 fn a_sealed_frame_that_cannot_be_parsed_is_damage_when_producers_are_recovered() {
     let (sim, disk) = sim();
     let mut log = create(&disk, &directory());

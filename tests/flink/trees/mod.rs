@@ -1,10 +1,14 @@
 //! Random scripts with nested queries and revisions. The broker and Flink run the same script, and
-//! Flink also runs its export. All three must end with the same rows. Of the queries in
-//! `rewritten.rs`, Flink runs only the export.
+//! Flink also runs its export. All three must end with the same rows. Of the queries that Flink
+//! cannot run as they are written, it runs only the export.
 
+mod arrays;
+mod functions;
 mod queries;
 mod records;
+mod revising;
 mod rewritten;
+mod subqueries;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -21,55 +25,100 @@ use queries::Query;
 
 const TIME_MAX: Duration = Duration::from_secs(10);
 const POLL_WAIT_MAX: Duration = Duration::from_millis(50);
-const TABLES: [&str; 5] = ["l", "r", "both", "upserts", "events"];
+const DECLARATIONS_AT_ONCE: usize = 4;
+const TABLES: [&str; 6] = ["l", "r", "both", "upserts", "events", "nights"];
 
 type Row = Vec<String>;
 
+type Shape = fn(&mut Random) -> Query;
+
+/// The generators of the queries of a seed.
+pub struct Queries {
+    /// Flink runs these as they are written, and their exports.
+    written: fn(u64, &mut Random) -> Vec<Query>,
+    exported: fn(u64, &mut Random) -> Vec<Query>,
+}
+
+pub const NESTED: Queries = Queries {
+    written: |seed, random| vec![queries::random(seed, random)],
+    exported: |seed, random| Vec::from_iter(rewritten::random(seed, random)),
+};
+
+pub const SUBQUERIES: Queries = Queries {
+    written: |seed, random| share_of(seed, &subqueries::OF_FLINK, random),
+    exported: |seed, random| share_of(seed, &subqueries::OTHERS, random),
+};
+
+pub const REVISING: Queries = Queries {
+    written: |seed, random| share_of(seed, &revising::OF_FLINK, random),
+    exported: |seed, random| share_of(seed, &revising::OTHERS, random),
+};
+
+pub const FUNCTIONS: Queries = Queries {
+    written: |_, _| Vec::new(),
+    exported: |seed, random| share_of(seed, &functions::SHAPES, random),
+};
+
+pub const ARRAYS: Queries = Queries {
+    written: |_, _| Vec::new(),
+    exported: |seed, random| share_of(seed, &arrays::SHAPES, random),
+};
+
+/// The default seeds have each shape once.
+fn share_of(seed: u64, shapes: &[Shape], random: &mut Random) -> Vec<Query> {
+    let own = shapes.iter().skip((seed % crate::SEEDS) as usize);
+    Vec::from_iter(
+        own.step_by(crate::SEEDS as usize)
+            .map(|shape| shape(random)),
+    )
+}
+
 /// Runs the queries of some seeds. Prints the differences, and returns the seeds that have any.
-pub async fn compare(seeds: Range<u64>, bootstrap: &str, flink: &mut Flink) -> Vec<u64> {
+pub async fn compare(
+    seeds: Range<u64>,
+    queries: Queries,
+    bootstrap: &str,
+    flink: &mut Flink,
+) -> Vec<u64> {
     let (mut runs, mut statements, mut declarations) = (Vec::new(), Vec::new(), Vec::new());
     for seed in seeds {
         let random = &mut Random::new(seed);
-        let query = queries::random(seed, random);
+        let written = (queries.written)(seed, random);
         records::write(seed, random, bootstrap).await;
-        let tables = tables(&query, seed, bootstrap);
-        let select = named(&query.sql, seed);
-        let script = script_of(&query, seed, bootstrap);
-        let mut forms = vec![(format!("sql_{seed}"), script.clone())];
-        forms.extend(query.yaml.iter().map(|yaml| {
-            let time = format!(
-                "time: {{ max_out_of_orderness: {}s }}",
-                records::DISORDER_S + 1
-            );
-            (
-                format!("yaml_{seed}"),
-                format!("{time}\n{}", named(yaml, seed)),
-            )
-        }));
-        declarations.extend(
-            forms
-                .iter()
-                .map(|(topic, fields)| declaration(topic, fields)),
-        );
-        statements.extend(tables.iter().map(|table| bounded(table)));
-        statements.push(sink(&query, seed, bootstrap));
-        statements.push(format!("INSERT INTO flink_{seed} {select}"));
-        let exported = declaration(&format!("exported_{seed}"), &script);
-        statements.extend(crate::export(&exported, &[""; 0], bootstrap));
-        forms.push((format!("exported_{seed}"), select));
-        runs.push((seed, query, format!("flink_{seed}"), forms));
-
-        let Some(query) = rewritten::random(seed, random) else {
-            continue;
-        };
-        let script = script_of(&query, seed, bootstrap);
-        let (own, exported) = (format!("rewritten_{seed}"), format!("exported_only_{seed}"));
-        declarations.push(declaration(&own, &script));
-        let of_export = declaration(&exported, &script);
-        statements.extend(crate::export(&of_export, &[""; 0], bootstrap));
-        runs.push((seed, query, exported, vec![(own, script)]));
+        let exported = (queries.exported)(seed, random);
+        for (number, query) in written.into_iter().enumerate() {
+            let [sql, yaml, flink, exported] =
+                ["sql", "yaml", "flink", "exported"].map(|it| format!("{it}_{seed}_{number}"));
+            let (select, script) = (named(&query.sql, seed), script_of(&query, seed, bootstrap));
+            let mut forms = vec![(sql, script.clone())];
+            forms.extend(query.yaml.as_ref().map(|fields| {
+                let disorder_s = records::DISORDER_S + 1;
+                let time = format!("time: {{ max_out_of_orderness: {disorder_s}s }}");
+                (yaml, format!("{time}\n{}", named(fields, seed)))
+            }));
+            declarations.extend(forms.iter().map(|(topic, it)| declaration(topic, it)));
+            statements.extend(tables(&query, seed, bootstrap).iter().map(|it| bounded(it)));
+            statements.push(sink(&query, &flink, bootstrap));
+            statements.push(format!("INSERT INTO {flink} {select}"));
+            statements.extend(export(&exported, &script, bootstrap));
+            records::create_topics(&[flink.clone(), exported.clone()], bootstrap).await;
+            forms.push((exported, select));
+            runs.push((seed, query, flink, forms));
+        }
+        for (number, query) in exported.into_iter().enumerate() {
+            let [own, exported] =
+                ["rewritten", "exported_only"].map(|it| format!("{it}_{seed}_{number}"));
+            let script = script_of(&query, seed, bootstrap);
+            declarations.push(declaration(&own, &script));
+            statements.extend(export(&exported, &script, bootstrap));
+            records::create_topics(std::slice::from_ref(&exported), bootstrap).await;
+            runs.push((seed, query, exported, vec![(own, script)]));
+        }
     }
-    crate::apply(&declarations, bootstrap);
+    // Each job starts on its records at once, which slows the creation of the next.
+    for some in declarations.chunks(DECLARATIONS_AT_ONCE) {
+        crate::apply(some, bootstrap);
+    }
     flink.start_job(&statements);
     flink.wait();
     let mut failed = Vec::new();
@@ -96,6 +145,16 @@ pub async fn compare(seeds: Range<u64>, bootstrap: &str, flink: &mut Flink) -> V
         }
     }
     failed
+}
+
+/// The statements of an export. They must leave the settings of Flink's session as they were.
+fn export(topic: &str, script: &str, bootstrap: &str) -> Vec<String> {
+    let mut statements = crate::export(&declaration(topic, script), &[""; 0], bootstrap);
+    statements.retain(|statement| !statement.starts_with("SET 'table.exec.state.ttl'"));
+    if statements.iter().any(|it| it.starts_with("ZONE ")) {
+        statements.push("ZONE UTC".to_owned());
+    }
+    statements
 }
 
 fn only(own: &[Row], other: &[Row]) -> Value {
@@ -147,6 +206,12 @@ fn tables(query: &Query, seed: u64, bootstrap: &str) -> Vec<String> {
         };
         let kafka = format!("{options}, 'scan.startup.mode' = 'earliest-offset'");
         let (columns, options) = match name {
+            "nights" => {
+                return format!(
+                    "CREATE TABLE nights_{seed} (id BIGINT, note STRING, t TIMESTAMP(3), \
+                     WATERMARK FOR t AS t - INTERVAL '6' HOUR) WITH ({kafka})"
+                );
+            }
             "events" => (of_table, kafka.replace("'json'", "'debezium-json'")),
             "upserts" => {
                 let options = options.replace("'format'", "'key.format' = 'raw', 'value.format'");
@@ -167,16 +232,16 @@ fn tables(query: &Query, seed: u64, bootstrap: &str) -> Vec<String> {
 fn bounded(table: &str) -> String {
     let options =
         "'scan.bounded.mode' = 'latest-offset', 'scan.watermark.emit.strategy' = 'on-event'";
+    let table = table.replace("CREATE TABLE", "CREATE TABLE IF NOT EXISTS");
     table.replace(" WITH (", &format!(" WITH ({options}, "))
 }
 
 /// Debezium's format takes any revisions, and needs no key.
-fn sink(query: &Query, seed: u64, bootstrap: &str) -> String {
+fn sink(query: &Query, topic: &str, bootstrap: &str) -> String {
     let columns = Vec::from_iter((0..query.columns).map(|at| format!("c{at} BIGINT")));
-    let options =
-        connector(&format!("flink_{seed}"), bootstrap).replace("'json'", "'debezium-json'");
+    let options = connector(topic, bootstrap).replace("'json'", "'debezium-json'");
     format!(
-        "CREATE TABLE flink_{seed} ({}) WITH ({options})",
+        "CREATE TABLE {topic} ({}) WITH ({options})",
         columns.join(", ")
     )
 }

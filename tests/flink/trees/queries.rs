@@ -4,7 +4,7 @@ use streamgauge_tests::random::Random;
 
 /// The streams without their closing records.
 pub const L: &str = "(SELECT * FROM {l} WHERE id > 0)";
-const R: &str = "(SELECT * FROM {r} WHERE id > 0)";
+pub const R: &str = "(SELECT * FROM {r} WHERE id > 0)";
 const AGGREGATES: [&str; 7] = [
     "COUNT(*)",
     "SUM(v)",
@@ -27,7 +27,7 @@ pub struct Query {
 }
 
 pub fn random(seed: u64, random: &mut Random) -> Query {
-    let shapes: [fn(&mut Random) -> Query; 12] = [
+    let shapes: [fn(&mut Random) -> Query; 14] = [
         *random.one_of(&[totals, totals_of_totals]),
         *random.one_of(&[top_records, top_totals]),
         bounded_join,
@@ -40,6 +40,8 @@ pub fn random(seed: u64, random: &mut Random) -> Query {
         changing_source,
         unbounded_join,
         windows_of_windows,
+        grouping_sets,
+        constant_rows,
     ];
     shapes[seed as usize % shapes.len()](random)
 }
@@ -188,6 +190,36 @@ fn unnest(random: &mut Random) -> Query {
     match random.one_in(2) {
         true => select(&["id", "v"], &format!("FROM {from}")),
         false => grouped(from, random),
+    }
+}
+
+fn grouping_sets(random: &mut Random) -> Query {
+    let sets = random.one_of(&[
+        "ROLLUP (k, v)",
+        "CUBE (k, v)",
+        "GROUPING SETS ((k, v), (v), ())",
+    ]);
+    let rest = match random.one_in(2) {
+        true => format!("FROM {} GROUP BY {sets}", random.one_of(&[L, "{upserts}"])),
+        false => format!(
+            "FROM {} WHERE id > 0 GROUP BY window_start, window_end, {sets}",
+            windows(random)
+        ),
+    };
+    select(&["v", "GROUPING(k, v)", "SUM(id)", "COUNT(v)"], &rest)
+}
+
+fn constant_rows(random: &mut Random) -> Query {
+    let kind = random.one_of(&["INNER", "LEFT"]);
+    let on = random.one_of(&["l.v = c.low", "l.v BETWEEN c.low AND c.high"]);
+    let rows = "(VALUES (1, 3, 10), (3, 6, 20), (3, 3, 30)) AS c (low, high, weight)";
+    let from = format!("FROM {L} AS l {kind} JOIN {rows} ON {on}");
+    match random.one_in(2) {
+        true => select(&["l.id", "c.weight"], &from),
+        false => select(
+            &["c.low", "SUM(c.weight)"],
+            &format!("{from} GROUP BY c.low"),
+        ),
     }
 }
 

@@ -1,4 +1,5 @@
-//! The topics of a seed: two streams, and the changes of one table in two formats.
+//! The topics of a seed: two streams, the changes of one table in two formats, and a stream
+//! through the nights in which the clocks of Europe change.
 
 use std::collections::BTreeMap;
 
@@ -21,29 +22,28 @@ struct Record {
 }
 
 /// Each topic has one partition: with more, the order of equal times would depend on timing.
-pub async fn write(seed: u64, random: &mut Random, bootstrap: &str) {
+pub async fn create_topics(names: &[String], bootstrap: &str) {
     let mut client = crate::connect(bootstrap).await;
-    for name in [
-        "l",
-        "r",
-        "upserts",
-        "events",
-        "flink",
-        "exported",
-        "exported_only",
-    ] {
+    for name in names {
         let topic = NewTopic {
-            name: format!("{name}_{seed}"),
+            name: name.clone(),
             partitions: Some(1),
             ..NewTopic::default()
         };
         client.create_topic(&topic, false).await.expect("a topic");
     }
+}
+
+pub async fn write(seed: u64, random: &mut Random, bootstrap: &str) {
+    let sources = ["l", "r", "upserts", "events", "nights"].map(|name| format!("{name}_{seed}"));
+    create_topics(&sources, bootstrap).await;
     let mut records = stream("l", 200, random, |id, random| {
         id - random.below(DISORDER_S as u64 + 1) as i64
     });
     records.extend(stream("r", 50, random, |id, _| id * 4));
     records.extend(changes(random));
+    records.extend(nights(&mut Random::new(seed)));
+    let client = crate::connect(bootstrap).await;
     let mut producer = Producer::new(client, ProducerOptions::default());
     for Record {
         topic,
@@ -62,7 +62,7 @@ pub async fn write(seed: u64, random: &mut Random, bootstrap: &str) {
         };
         producer.send(&record).await.expect("a record is taken");
         // Many batches make for many revisions.
-        if random.one_in(25) {
+        if topic != "nights" && random.one_in(25) {
             producer.flush().await.expect("a batch is written");
         }
     }
@@ -124,5 +124,30 @@ fn changes(random: &mut Random) -> Vec<Record> {
         records.extend(event.map(|event| record("events", Some(event))));
         records.push(record("upserts", after));
     }
+    records
+}
+
+/// `t` and `note` are times with and without an offset, and some are skipped or repeated in Berlin.
+fn nights(random: &mut Random) -> Vec<Record> {
+    const DAYS: [&str; 4] = ["2023-10-28", "2023-10-29", "2024-03-30", "2024-03-31"];
+    const SENT_MS: i64 = 1_720_000_000_000;
+    let record = |value| Record {
+        topic: "nights",
+        time_ms: SENT_MS,
+        key: None,
+        value: Some(value),
+    };
+    let mut records = Vec::from_iter((0..DAYS.len() * 48).map(|at| {
+        let [t, note] = [(); 2].map(|()| {
+            let (day, hour) = (DAYS[at / 48], at % 48 / 2);
+            let (minute, ms) = (random.below(60), random.below(1_000));
+            match at % 2 {
+                0 => format!("{day} {hour:02}:{minute:02}:07.{ms:03}"),
+                _ => format!("{day}T{hour:02}:{minute:02}:07.{ms:03}Z"),
+            }
+        });
+        record(json!({ "id": at + 1, "t": t, "note": note }))
+    }));
+    records.push(record(json!({ "id": -1, "t": "2024-06-01T00:00:00.000Z" })));
     records
 }

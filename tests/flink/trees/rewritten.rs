@@ -9,7 +9,7 @@ use super::queries::{L, Query, select, windows};
 /// `docs/jobs/flink.md`.
 const SESSIONS: &str =
     "TABLE(SESSION(TABLE {l} PARTITION BY k, DESCRIPTOR(t), INTERVAL '6.5' SECOND))";
-const PER_WINDOW: &str = "GROUP BY window_start, window_end, k";
+pub const PER_WINDOW: &str = "GROUP BY window_start, window_end, k";
 const COUNTERS: [&str; 4] = [
     "increase(id) FILTER (WHERE v > 2)",
     "increase(v - 4)",
@@ -38,11 +38,11 @@ pub fn random(seed: u64, random: &mut Random) -> Option<Query> {
         return None;
     }
     let number = seed / 12 * QUERIES_PER_DOZEN + seed % 12;
-    let [one, other] = match number / 12 % 2 {
+    let [one, other] = match number / 15 % 2 {
         0 => ["RANK", "DENSE_RANK"],
         _ => ["DENSE_RANK", "RANK"],
     };
-    Some(match number % 12 {
+    Some(match number % 15 {
         0 => counters_per_window(random),
         1 => ordered_per_window(random),
         2 => counter_totals(random),
@@ -54,11 +54,51 @@ pub fn random(seed: u64, random: &mut Random) -> Option<Query> {
         8 => ordered_totals(random),
         9 => ordered_revisions(random),
         10 => ranked_records(one, random),
-        _ => ranked_per_window(other, random),
+        11 => ranked_per_window(other, random),
+        12 => leads(random),
+        13 => baselines(random),
+        _ => asof_join(random),
     })
 }
 
-fn any_windows(random: &mut Random) -> &'static str {
+/// The times of `r` differ, so one row is the nearest.
+fn asof_join(random: &mut Random) -> Query {
+    let kind = random.one_of(&["", "LEFT"]);
+    let join = format!("{{l}} AS l ASOF {kind} JOIN {{r}} AS r ON l.k = r.k AND l.t >= r.t");
+    select(&["l.id", "r.id"], &format!("FROM {join} WHERE l.id > 0"))
+}
+
+/// In Flink, rows of equal times share their LAG. The times of `r` differ.
+fn leads(random: &mut Random) -> Query {
+    let window = format!(
+        "OVER ({} ORDER BY t)",
+        random.one_of(&["", "PARTITION BY k"])
+    );
+    let calls = ["LEAD(v)", "LEAD(id, 3, 0)", "SUM(v)"].map(|call| format!("{call} {window}"));
+    select(
+        &["id", "k", &calls[0], &calls[1], &calls[2]],
+        "FROM {r} WHERE id > 0",
+    )
+}
+
+fn baselines(random: &mut Random) -> Query {
+    let order = format!("{} ORDER BY t", random.one_of(&["", "PARTITION BY k"]));
+    let rows = "ROWS BETWEEN 4 PRECEDING AND 2 PRECEDING";
+    let range = "RANGE BETWEEN INTERVAL '30' SECOND PRECEDING AND INTERVAL '4' SECOND PRECEDING";
+    let calls = [
+        ("MAX(v)", rows),
+        ("COUNT(*)", rows),
+        ("SUM(v)", range),
+        ("AVG(v)", range),
+    ];
+    let calls = calls.map(|(call, frame)| format!("{call} OVER ({order} {frame})"));
+    select(
+        &["id", &calls[0], &calls[1], &calls[2], &calls[3]],
+        "FROM {r} WHERE id > 0",
+    )
+}
+
+pub fn any_windows(random: &mut Random) -> &'static str {
     match random.one_in(4) {
         true => SESSIONS,
         false => windows(random),

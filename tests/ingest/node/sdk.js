@@ -1,4 +1,4 @@
-// Usage: node sdk.js URL http|proto. Exports what sdk.py does; `http` is the JSON encoding.
+// Usage: node sdk.js URL http|proto|grpc. Exports what sdk.py does; `http` is the JSON encoding.
 const { ROOT_CONTEXT, SpanKind, SpanStatusCode, trace } = require('@opentelemetry/api');
 const { resourceFromAttributes } = require('@opentelemetry/resources');
 const { BatchLogRecordProcessor, LoggerProvider } = require('@opentelemetry/sdk-logs');
@@ -10,10 +10,11 @@ const { OTLPLogExporter } = require(`@opentelemetry/exporter-logs-otlp-${encodin
 const { OTLPMetricExporter } = require(`@opentelemetry/exporter-metrics-otlp-${encoding}`);
 const { OTLPTraceExporter } = require(`@opentelemetry/exporter-trace-otlp-${encoding}`);
 
+const to = (signal) => (encoding === 'grpc' ? url : `${url}/v1/${signal}`);
 const afterNoon = (ms) => [1767268800, ms * 1e6];
 const resource = resourceFromAttributes({ 'service.name': 'cart' });
 
-const spans = new OTLPTraceExporter({ url: `${url}/v1/traces`, compression: 'gzip' });
+const spans = new OTLPTraceExporter({ url: to('traces'), compression: 'gzip' });
 const spanProcessors = [new BatchSpanProcessor(spans)];
 const traces = new BasicTracerProvider({ resource, spanProcessors });
 const tracer = traces.getTracer('shop');
@@ -26,7 +27,7 @@ query.addEvent('retry', { after: 0.5 }, afterNoon(2));
 query.end(afterNoon(3));
 request.end(afterNoon(12.5));
 
-const records = new OTLPLogExporter({ url: `${url}/v1/logs` });
+const records = new OTLPLogExporter({ url: to('logs') });
 const processors = [new BatchLogRecordProcessor({ exporter: records })];
 const logs = new LoggerProvider({ resource, processors });
 logs.getLogger('shop').emit({
@@ -37,7 +38,7 @@ logs.getLogger('shop').emit({
   attributes: { order: -7 },
 });
 
-const exporter = new OTLPMetricExporter({ url: `${url}/v1/metrics` });
+const exporter = new OTLPMetricExporter({ url: to('metrics') });
 const readers = [new PeriodicExportingMetricReader({ exporter })];
 const metrics = new MeterProvider({ resource, readers });
 const meter = metrics.getMeter('shop');

@@ -19,7 +19,7 @@ mod baseline;
 pub mod bounds;
 pub mod change;
 mod columns;
-mod hash;
+pub(crate) mod hash;
 mod history;
 mod judge;
 mod record;

@@ -2,6 +2,7 @@
 
 use super::{EventTime, Plan};
 use crate::compiled::flow::split_source;
+use crate::compiled::job::Job;
 use crate::compiled::tree::Kind;
 use crate::formats::decode::PathStep;
 use crate::formats::format::Format;
@@ -38,6 +39,17 @@ impl Plan {
             && !scans.any(|scan| scan.waits || scan.partials.is_some())
     }
 
+    /// True if a record can be late, or wait for earlier ones, by its event time.
+    pub fn waits_for_event_time(&self) -> bool {
+        let waits = match &self.tree {
+            Some(tree) => {
+                tree.scans.iter().any(|it| it.waits) || tree.outermost_windows().is_some()
+            }
+            None => self.sends_events() || !self.writes_records() && !self.writes_table(),
+        };
+        waits && !self.event_time.follows_clock()
+    }
+
     /// False if the job has no results while its watermark stands still.
     pub fn writes_before_watermark(&self) -> bool {
         self.writes_upserts() || !self.frees_state_by_watermark()
@@ -52,6 +64,7 @@ impl Plan {
                 Kind::Latest { ends_with_window } => *ends_with_window,
                 Kind::Aggregate(it) => it.windows.is_some() || it.time_to_live_ms.is_some(),
                 Kind::Rank(it) => it.time_to_live_ms.is_some(),
+                Kind::Over(it) if it.firing.is_some() => it.time_to_live_ms.is_some(),
                 Kind::FirstSeen(it) => it.within_ms.is_some(),
                 Kind::Join(it) => it.bound != JoinBound::None || it.kept_ms.is_some(),
                 _ => true,

@@ -53,7 +53,16 @@ impl Plan {
                 decoder: Decoder::new(&self.source.format, projection, &self.schemas),
             })
         });
+        if self.latest.is_some() {
+            // Only now can the plan be laid out.
+            self.stages = None;
+        }
         self
+    }
+
+    /// True for windows over upserts.
+    pub(crate) fn is_rollup(&self) -> bool {
+        self.latest.is_some() && !self.is_stateless()
     }
 }
 

@@ -372,8 +372,8 @@ impl Plan {
     }
 
     /// True if combine knows the partition of a record's results. Otherwise the job has a single
-    /// internal partition, unless it [is copartitioned](Plan::is_copartitioned). A rollup is not: a
-    /// revision may move a row to another group, and a tombstone does not name the group.
+    /// internal partition, unless it [is copartitioned](Plan::is_copartitioned) or has a layout. A
+    /// rollup is not: a revision may move a row to another group, which a tombstone does not name.
     pub fn is_partitioned(&self) -> bool {
         match &self.flow {
             Some(flow) => flow.is_partitioned(),

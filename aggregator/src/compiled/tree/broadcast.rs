@@ -1,15 +1,27 @@
-//! Finds the lookups that combine can do itself: those on the way from a stream to an aggregate.
-//! `engine/combine/broadcast` does them.
+//! Finds the lookups that combine can do itself: those that a stream meets before any other
+//! operator with state. `engine/combine/broadcast` does them.
 //!
-//! The tree keeps all its nodes. Such an aggregate takes tagged partials beside its rows.
+//! The tree keeps all its nodes. An aggregate behind such lookups takes tagged partials beside its
+//! rows. Any other operator gets *joined events*, which pass the lookups unchanged:
+//!
+//! ```text
+//! joined event   u8 = 255 | the row that the last step emits
+//! ```
 
 use std::borrow::Cow;
 
 use super::scan::Changes;
-use super::{Join, Kind, Loaded, Node, Output, Partials, Scan, TableOrigin, Tree, View};
+use super::stages::depends_on_order;
+use super::{
+    Aggregate, Calc, Edge, Join, Kind, Loaded, Node, Output, Partials, Scan, Stages, TableOrigin,
+    Tree, View,
+};
 use crate::query::logical::Firing;
 use crate::types::bounds::check_row;
 use crate::windowing::accumulator::Position;
+
+/// The first byte of a joined event. No column begins with it.
+pub(crate) const JOINED_EVENT: u8 = 255;
 
 /// The source partition of the event in which combine tells merge how many rows it has joined.
 ///
@@ -18,7 +30,7 @@ use crate::windowing::accumulator::Position;
 /// ```
 pub(crate) const BROADCAST_COUNTS: i32 = i32::MIN;
 
-/// The way from a scan to an aggregate.
+/// The way from a scan through its lookups.
 #[derive(Debug)]
 pub(crate) struct Broadcast {
     pub scan: usize,
@@ -26,11 +38,45 @@ pub(crate) struct Broadcast {
     pub steps: Vec<usize>,
     /// The inputs that are the tables of these lookups.
     pub tables: Vec<usize>,
-    pub aggregate: usize,
-    /// The pre-aggregation, whose expressions read the slots of the aggregate's node.
-    pub partials: Partials,
+    /// The input at the end of the way.
+    pub consumer: Edge,
+    /// Set if the consumer takes a pre-aggregation, whose expressions read the consumer's slots.
+    pub partials: Option<Partials>,
     /// True if a row meets the versions that arrive until the watermark passes its time.
     pub awaits_versions: bool,
+}
+
+impl Broadcast {
+    /// The steps that a joined event has taken. They end at the first exchange, because the event
+    /// goes to the partition of its record.
+    pub fn joined_steps(&self, stages: Option<&Stages>) -> &[usize] {
+        let Some(stages) = stages else {
+            return &self.steps;
+        };
+        let first = stages.places[stages.tree.scans[self.scan].parent.node].stage;
+        let steps = self.steps.iter();
+        let in_stage = steps.take_while(|at| stages.places[**at].stage == first);
+        &self.steps[..in_stage.count()]
+    }
+}
+
+impl Aggregate {
+    /// True if its rows can be pre-aggregated, as far as its input and its windows decide that.
+    pub fn has_panes(&self) -> bool {
+        !self.takes_retractions
+            && match &self.windows {
+                Some(windows) => !windows.is_session(),
+                None => self.firing == Firing::Continuous,
+            }
+    }
+}
+
+impl Calc {
+    /// False if it only copies columns, so that they need not be decoded.
+    pub fn reads_values(&self) -> bool {
+        let is_copy = |output| matches!(output, &Output::Column(_));
+        !(self.filter.is_empty() && self.time.is_empty() && self.outputs.iter().all(is_copy))
+    }
 }
 
 impl Tree {
@@ -56,48 +102,64 @@ impl Tree {
 
     fn find_broadcast(&self, number: usize) -> Option<Broadcast> {
         let (scan, input) = (&self.scans[number], &self.inputs[number]);
-        if scan.wanted(input).is_none() || self.is_in_table(Some(scan.parent)) {
+        if scan.is_changelog() || input.is_table || self.is_in_table(Some(scan.parent)) {
             return None;
         }
-        let (mut steps, mut tables, mut is_sorted) = (Vec::new(), Vec::new(), false);
+        let (mut steps, mut tables) = (Vec::new(), Vec::new());
+        let (mut is_sorted, mut awaits_versions) = (false, false);
+        let mut has_columns = scan.wanted(input).is_some();
         for edge in self.edges_from(Some(scan.parent)) {
             let node = &self.nodes[edge.node];
-            if edge.side != 0 || node.delay_ms != 0 || node.is_over_results {
-                return None;
-            }
+            let is_plain = edge.side == 0 && node.delay_ms == 0 && !node.is_over_results;
             match &node.kind {
-                Kind::Sort(keys) if keys.is_empty() => is_sorted = true,
-                Kind::Calc(calc) if calc.time.is_empty() && calc.outputs.iter().all(has_cells) => {
-                    steps.push(edge.node);
+                Kind::Sort(keys) if is_plain && keys.is_empty() => {
+                    is_sorted = true;
+                    continue;
                 }
-                Kind::Join(join) => {
-                    tables.push(self.table_of(edge.node, join)?);
+                Kind::Calc(calc) if is_plain && calc.time.is_empty() => {
+                    has_columns &= calc.outputs.iter().all(has_cells);
                     steps.push(edge.node);
+                    continue;
                 }
-                Kind::Aggregate(it) if !it.takes_retractions && !tables.is_empty() => {
-                    let takes_any_order = match &it.windows {
-                        Some(windows) => !windows.is_session(),
-                        None => it.firing == Firing::Continuous && it.time_to_live_ms.is_none(),
-                    };
-                    let tag = self.tagged.iter().position(|at| *at == edge.node)?;
-                    return takes_any_order.then_some(Broadcast {
-                        scan: number,
-                        steps,
-                        tables,
-                        aggregate: edge.node,
-                        partials: Partials {
-                            aggregation: it.aggregation.clone(),
-                            windows: it.windows.clone(),
-                            tag: Some(u8::try_from(tag).ok()?),
-                        },
+                Kind::Join(join) if is_plain => {
+                    if let Some(table) = self.table_of(edge.node, join) {
                         // A clock passes a record's time at once.
-                        awaits_versions: is_sorted && !input.event_time.follows_clock(),
-                    });
+                        awaits_versions = is_sorted && !input.event_time.follows_clock();
+                        tables.push(table);
+                        steps.push(edge.node);
+                        continue;
+                    }
                 }
-                _ => return None,
+                _ => {}
             }
+            let partials = self.partials_for(edge.node);
+            return (!tables.is_empty()).then_some(Broadcast {
+                scan: number,
+                steps,
+                tables,
+                consumer: edge,
+                partials: partials.filter(|_| is_plain && has_columns),
+                awaits_versions,
+            });
         }
         None
+    }
+
+    /// `None` unless the node is an aggregate that takes joined rows in any order. With a TTL, a
+    /// row that does not wait for the watermark could keep a group from expiring.
+    fn partials_for(&self, node: usize) -> Option<Partials> {
+        let Kind::Aggregate(it) = &self.nodes[node].kind else {
+            return None;
+        };
+        let tag = self.tagged.iter().position(|at| *at == node)?;
+        let tag = u8::try_from(tag).ok()?;
+        let expires = it.windows.is_none() && it.time_to_live_ms.is_some();
+        let is_ordered = it.aggregation.functions.iter().any(depends_on_order);
+        (it.has_panes() && !expires && !is_ordered).then(|| Partials {
+            aggregation: it.aggregation.clone(),
+            windows: it.windows.clone(),
+            tag: Some(tag),
+        })
     }
 
     /// The input of a lookup's table, if that is one topic whose records are the versions.

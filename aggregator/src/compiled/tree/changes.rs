@@ -9,6 +9,8 @@
 //!            1 patch     text
 //!            2 delete    the new identity, optional bytes
 //!            3 truncate
+//!            4 inherit
+//!            5 await     the next identity, optional bytes
 //! ```
 
 use std::borrow::Cow;
@@ -86,6 +88,11 @@ pub(crate) enum Action<'a> {
         /// Set if an update has changed the primary key.
         new_identity: Option<&'a [u8]>,
     },
+    /// Comes from another merge task. The row is a move; see `merge/tree/change_table/moves.rs`.
+    Inherit,
+    /// Comes from a sequencer, and stands for a move that a peer will send. `onward` is the
+    /// identity whose task awaits this row next.
+    Await { onward: Option<&'a [u8]> },
     /// An upsert's deletion, which need not match a row.
     Tombstone,
     #[default]
@@ -98,7 +105,15 @@ impl<'a> Change<'a> {
         if self.is_per_table { self.table } else { &[] }
     }
 
-    fn encode(&self, out: &mut Vec<u8>) {
+    /// The identity to which a delete of Debezium passes the large values of its row.
+    pub fn moves_to(&self) -> Option<&'a [u8]> {
+        match self.action {
+            Action::Delete { new_identity } if !self.is_per_table => new_identity,
+            _ => None,
+        }
+    }
+
+    pub fn encode(&self, out: &mut Vec<u8>) {
         put_bool(out, self.time.is_some());
         let numbers = self.time.iter().chain(&self.order);
         numbers.for_each(|number| put_signed(out, *number));
@@ -131,6 +146,11 @@ impl<'a> Change<'a> {
             }
             Action::Tombstone => unreachable!("upserts have their own encoding"),
             Action::Truncate => out.push(3),
+            Action::Inherit => out.push(4),
+            Action::Await { onward } => {
+                out.push(5);
+                put_optional_bytes(out, *onward);
+            }
         }
     }
 
@@ -160,6 +180,10 @@ impl<'a> Change<'a> {
                     new_identity: reader.optional_bytes()?,
                 },
                 3 => Action::Truncate,
+                4 => Action::Inherit,
+                5 => Action::Await {
+                    onward: reader.optional_bytes()?,
+                },
                 other => return Err(reader.unknown(other.into())),
             },
         })

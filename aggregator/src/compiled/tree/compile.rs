@@ -165,6 +165,7 @@ impl<'c> Compiler<'c> {
             Operator::Project(project) => self.project(input(), project, wanted, need),
             Operator::Unnest(unnest) => self.unnest(relation, unnest, wanted, need),
             Operator::Windows(window) => self.windows(relation, window, wanted, need),
+            Operator::Timed(time) => self.timed(input(), time, wanted),
             Operator::Union => self.union(relation, wanted, need),
             Operator::Join(join)
                 if join.bound.is_temporal() && self.tree.join_windows.is_some() =>
@@ -177,6 +178,7 @@ impl<'c> Compiler<'c> {
             Operator::Rank(rank) => self.rank(input(), rank, wanted, need),
             Operator::FirstSeen(distinct) => self.first_seen(input(), distinct, wanted, need),
             Operator::Over(over) => self.over(input(), over, wanted, need),
+            Operator::Fill(fill) => self.fill(input(), fill, wanted),
             Operator::Sort(keys) => self.sort(input(), keys, wanted, need),
         };
         for node in &mut self.tree.nodes[first_node..] {

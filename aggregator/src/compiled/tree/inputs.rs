@@ -7,8 +7,8 @@ use super::{Edge, Kind, Lateness, Output, Scan};
 use crate::compiled::flow::{Input, is_in_key};
 use crate::formats::decode::change::KeyDecoder;
 use crate::formats::decode::naming::{Metadata, Naming, Origin};
-use crate::formats::decode::{Decoder, Projection};
-use crate::formats::format::Format;
+use crate::formats::decode::{Decoder, PathStep, Projection};
+use crate::formats::format::{Format, LineFormat};
 use crate::formats::source::Source;
 use crate::query::declaration::bindings::Bindings;
 use crate::query::declaration::{Clock, Time};
@@ -85,6 +85,15 @@ impl Compiler<'_> {
                 ..Naming::of_table(Some(&relation.name), &scan.schema)
             });
             let filter = filter.and_then(|it| self.condition(it, &mut projection));
+            // Reading them shows whether a record has them after all.
+            let has_fixed_fields = match source.format {
+                Format::Lines(lines) => !matches!(lines, LineFormat::Logfmt | LineFormat::Influx),
+                Format::Csv(_) | Format::Plain(_) => true,
+                _ => false,
+            };
+            for name in scan.absent_fields.iter().filter(|_| !has_fixed_fields) {
+                projection.slot(&[PathStep::Field(name.clone())]);
+            }
             let later_filter = need.later_filter.as_ref();
             let later_filter = later_filter.and_then(|it| it.compile(&mut projection).ok());
             let partials = (need.partials.as_ref()).map(|it| self.partials(it, &mut projection));
@@ -167,6 +176,7 @@ impl Compiler<'_> {
                 has_table_watermark: need.awaits_versions && scan.watermark_column.is_some(),
                 has_optional_time: scan.has_optional_time,
                 outer_names: scan.outer_names.clone(),
+                absent_fields: scan.absent_fields.clone(),
                 order_error: scan.order_error().filter(|_| !self.tree.has_legacy_planner),
                 parent: Edge::default(),
                 discovered,

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use sqlparser::ast::BinaryOperator;
+
 use super::compile::{Compiler, Need, Slots, Stream, Wanted, position_among};
 use super::lookup::Shape;
 use super::{Calc, Join, Kind, Lateness, Output};
@@ -35,7 +37,9 @@ impl Compiler<'_> {
                         .into(),
                 )
             }
-            Origin::RowKey if join.bound.is_temporal() && !left.updates() => {
+            Origin::RowKey
+                if join.bound.is_temporal() && !left.updates() || relation.applies_subquery() =>
+            {
                 slots.column((0, Origin::RowKey))
             }
             Origin::RowKey => Output::object([
@@ -47,6 +51,7 @@ impl Compiler<'_> {
         let outputs: Vec<Output> = outputs.collect();
         let (keys, residual) =
             condition.unwrap_or_else(|| self.join_condition(join, width, &mut slots));
+        let nearest = self.sort_keys(&mut slots, &nearest_last(join).unwrap_or_default());
         self.tree.required.raise(slots.0.required);
         let is_new = !self.tree.has_legacy_planner;
         let shape = (is_new && join.bound.is_temporal()).then(|| Shape::of(right, join.bound));
@@ -87,6 +92,7 @@ impl Compiler<'_> {
             bound: join.bound,
             keys,
             residual,
+            nearest,
             time_of: join.time_of,
             updates: relation.updates(),
             is_interleaved,
@@ -168,6 +174,7 @@ impl Compiler<'_> {
         };
         match join.bound {
             JoinBound::None => (both(Need::default()), self.time_to_live_ms(), 0),
+            JoinBound::Nearest => (both(Need::default()), None, 0),
             JoinBound::Window => (both(Need::of(Lateness::After(0))), Some(0), 0),
             JoinBound::Interval {
                 before_ms,
@@ -199,6 +206,18 @@ impl Compiler<'_> {
             JoinBound::AsOfProcessingTime => ([need, table], Some(0), 0),
         }
     }
+}
+
+/// See [`Join::nearest`].
+fn nearest_last(join: &logical::Join) -> Option<Vec<logical::SortKey>> {
+    let parts = (join.bound == JoinBound::Nearest).then(|| join.on.conjuncts())?;
+    let (operator, sides) = parts.last()?.compared()?;
+    let looks_ahead = matches!(operator, BinaryOperator::Lt | BinaryOperator::LtEq);
+    Some(
+        sides
+            .map(|it| logical::SortKey::new(it, looks_ahead))
+            .into(),
+    )
 }
 
 impl JoinBound {

@@ -16,12 +16,14 @@ mod changes;
 mod compile;
 #[path = "../../legacy/debezium.rs"]
 mod debezium;
+mod fill;
 mod in_place;
 mod inputs;
 mod join;
 mod lateness;
 mod lookup;
 mod output;
+mod over;
 mod partials;
 mod results;
 mod row;
@@ -33,6 +35,7 @@ mod stateful;
 mod stateless;
 mod times;
 mod ttl;
+mod unnest;
 
 use std::sync::Arc;
 
@@ -43,24 +46,36 @@ use crate::formats::decode::PathStep;
 use crate::formats::encode::ColumnType;
 use crate::query::declaration::{JoinKind, Text};
 use crate::query::expression::Expression;
-use crate::query::logical::{Firing, Frame, JoinBound, LogicalPlan, RankFunction, RecordField};
+use crate::query::logical::{Firing, JoinBound, LogicalPlan, RankFunction, RecordField};
 use crate::types::required::Required;
 use crate::windowing::accumulator::AggregateFunction;
 use crate::windowing::window::WindowAssigner;
-pub(crate) use broadcast::{BROADCAST_COUNTS, Broadcast};
+pub(crate) use broadcast::{BROADCAST_COUNTS, Broadcast, JOINED_EVENT};
 pub(crate) use changes::{Action, Change};
+pub(crate) use fill::Fill;
+pub(crate) use in_place::ColumnMap;
 pub(crate) use lateness::Lateness;
 pub(crate) use lookup::{Lookup, Origin as TableOrigin, View};
 pub(crate) use output::Output;
+pub(crate) use over::{FirstKey, Over, OverCall};
 pub(crate) use partials::Partials;
 pub(crate) use row::Loaded;
 pub(crate) use scan::{Scan, Upsert};
 pub(crate) use shuffle::Shuffle;
 pub use stages::Stages;
-pub(crate) use stages::{Local, Route};
+pub(crate) use stages::{Local, Peers, Reorder, Route, Sorting, column_at, hash_bytes};
+pub(crate) use unnest::Elements;
 
 /// How many windows may hold the same row if it is copied into each.
 pub(crate) const OVERLAP_MAX: i64 = 1_000;
+
+/// Begins the reason for an unreadable row after which a query that ends has no valid result.
+pub(crate) const FAILS_QUERY: &str = "the query fails: ";
+
+/// See [`FAILS_QUERY`].
+pub(crate) fn fails_query(reason: &str) -> String {
+    format!("{FAILS_QUERY}{reason}")
+}
 
 /// See the top of this file.
 #[derive(Debug)]
@@ -159,6 +174,7 @@ pub(crate) enum Kind {
     /// Passes the rows of a join's two sides on to it, in the order of their times.
     Interleave,
     Over(Arc<Over>),
+    Fill(Arc<Fill>),
     Join(Arc<Join>),
     Match(Arc<Match>),
     /// Its rows are the value and the key of a result.
@@ -179,7 +195,7 @@ pub(crate) struct Calc {
 /// Adds a column for each of `names`, or one for the element, and then the element's position.
 #[derive(Debug)]
 pub(crate) struct Unnest {
-    pub list: Output,
+    pub elements: Elements,
     pub names: Vec<String>,
     pub is_outer: bool,
     /// The number of columns that are passed on.
@@ -203,7 +219,11 @@ pub(crate) struct Aggregate {
     pub firing: Firing,
     pub takes_retractions: bool,
     pub takes_partials: bool,
+    /// True if it reads a column that has no [name](Node::names), such as a record's offset.
+    pub reads_metadata: bool,
     pub is_root: bool,
+    /// The keys of the groups that have a row even without input.
+    pub totals: Vec<Vec<u8>>,
     pub time_to_live_ms: Option<i64>,
 }
 
@@ -247,47 +267,6 @@ pub(crate) struct FirstSeen {
     pub within_ms: Option<i64>,
 }
 
-/// Adds a column for each call.
-#[derive(Debug)]
-pub(crate) struct Over {
-    pub partition_by: Vec<Output>,
-    pub calls: Vec<OverCall>,
-    pub time_to_live_ms: Option<i64>,
-}
-
-impl Over {
-    /// How long a partition is kept after its last row; `None` for ever.
-    pub fn kept_ms(&self) -> Option<i64> {
-        let ranges = self.calls.iter().map(|call| match call {
-            OverCall::Aggregate {
-                frame: Frame::Range(range_ms),
-                ..
-            } => *range_ms,
-            _ => None,
-        });
-        let longest = ranges
-            .collect::<Option<Vec<_>>>()
-            .and_then(|all| all.into_iter().max());
-        longest.or(self.time_to_live_ms)
-    }
-}
-
-#[derive(Debug)]
-pub(crate) enum OverCall {
-    Aggregate {
-        function: AggregateFunction,
-        argument: Option<Expression>,
-        by: Option<Expression>,
-        frame: Frame,
-    },
-    Lag {
-        value: Output,
-        offset: usize,
-        default: Option<Output>,
-    },
-    Number(RankFunction),
-}
-
 /// Its rows have the columns of the left side, and then those of the right one.
 #[derive(Debug)]
 pub(crate) struct Join {
@@ -295,6 +274,9 @@ pub(crate) struct Join {
     pub bound: JoinBound,
     pub keys: [JoinKey; 2],
     pub residual: Conditions,
+    /// With [`JoinBound::Nearest`]: the operand of each side, as a key that sorts the nearest
+    /// right row last.
+    pub nearest: Vec<SortKey>,
     pub time_of: Option<usize>,
     /// True if the join may take back a row that it has emitted without a partner.
     pub updates: bool,
@@ -318,6 +300,13 @@ pub(crate) struct Match {
     pub lines: Vec<String>,
     /// The parts of a match that become the columns of its row, after its key.
     pub paths: Vec<Vec<PathStep>>,
+}
+
+impl Rank {
+    /// True if it only gives a declared key to the rows of unbounded state below it.
+    pub(crate) fn materializes_upserts(&self) -> bool {
+        self.order_by.is_empty() && self.prefers_later
+    }
 }
 
 impl Tree {

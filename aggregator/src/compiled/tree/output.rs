@@ -7,6 +7,7 @@ use crate::compiled::flow::{failed_in, write_object};
 use crate::formats::decode::{Field, PathStep, children, text_at};
 use crate::query::expression::{Expression, unescaped, value_of};
 use crate::types::bounds::check_row;
+use crate::types::timestamp::TimeReading;
 use crate::types::value::{Value, write_json_string};
 use crate::windowing::accumulator::Position;
 
@@ -26,12 +27,16 @@ pub(crate) enum Output {
         rest: Vec<Output>,
         members: Vec<(String, Output)>,
     },
+    /// A named member that only hides the one in `rest`.
+    Omitted,
     /// An object of expressions, in which fields keep their spelling.
     Record(Vec<(String, Expression)>),
     /// The first of these columns that can be the key of a record.
     FirstKey(Vec<usize>),
     /// The latest of the times in these columns.
     Latest(Vec<usize>),
+    /// A value as a timestamp, read as a time field is.
+    Instant(Box<Output>),
     /// The event time, in milliseconds.
     Time,
     Partition,
@@ -118,7 +123,7 @@ impl Output {
     ) -> Result<Value<'r>, String> {
         Ok(match self {
             Output::Column(slot) => match row.row.field(*slot) {
-                Field::NoContainer(kind) if row.checks_paths => {
+                Field::NoContainer(kind) if row.has_current_planner => {
                     let reason = format!("select: the path leads through {kind}");
                     row.row
                         .tolerate(&reason)
@@ -132,6 +137,7 @@ impl Output {
                 expression.evaluate(&row.row).map_err(failed_in(name))?
             }
             Output::Constant(value) => value.reborrow(),
+            Output::Omitted => Value::Null,
             Output::Part(whole, path) => match whole.value(row, position)? {
                 Value::Object(Cow::Borrowed(json)) | Value::List(Cow::Borrowed(json)) => {
                     text_at(json, path).map_or(Value::Null, value_of)
@@ -152,6 +158,10 @@ impl Output {
                 key.unwrap_or(Value::Null)
             }
             Output::Latest(slots) => row.latest_time(slots).map_or(Value::Null, Value::Timestamp),
+            Output::Instant(value) => {
+                let value = value.value(row, position)?;
+                Value::Timestamp(TimeReading::default().read(&value, position.event_time)?)
+            }
             Output::Time => Value::Int(position.event_time),
             Output::Partition => Value::Int(position.partition.into()),
             Output::Offset => Value::Int(position.offset),
@@ -197,6 +207,9 @@ impl Output {
             }
         }
         for (name, value) in members {
+            if matches!(value, Output::Omitted) {
+                continue;
+            }
             separate(out);
             write_json_string(name, out);
             out.push(':');
@@ -218,7 +231,11 @@ impl Output {
         for output in all {
             match output.in_place(row) {
                 Some(value) => value.encode(key),
-                None => output.value(row, position)?.encode(key),
+                None => {
+                    let value = output.value(row, position)?;
+                    let canonical = row.has_current_planner.then(|| value.canonical());
+                    canonical.flatten().as_ref().unwrap_or(&value).encode(key);
+                }
             }
             check_row(key.len())?;
         }

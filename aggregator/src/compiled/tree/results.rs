@@ -60,7 +60,8 @@ impl Compiler<'_> {
     fn can_select(&self, plan: &LogicalPlan, project: &Project, scan: &logical::Scan) -> bool {
         let is_selected = |name: &String| project.columns.iter().any(|it| it.name == *name);
         let is_json = scan.sources.iter().all(|it| it.format == Format::Json);
-        let has_one_form = project.rest.is_empty() || project.columns.is_empty() && is_json;
+        let is_record = project.columns.is_empty() && project.omitted.is_empty();
+        let has_one_form = project.rest.is_empty() || is_record && is_json;
         self.tree.is_flat
             || !self.tree.has_legacy_planner
                 && scan.changelog == ChangelogMode::Append

@@ -16,9 +16,9 @@ pub(crate) struct Loaded<'a> {
     pub row: Row<'a>,
     /// The row that was loaded last.
     pub bytes: &'a [u8],
-    /// False if a path that leads through a value of another kind gives NULL, as with the legacy
-    /// planner.
-    pub checks_paths: bool,
+    /// With the legacy planner, a path that leads through a value of another kind gives NULL, and
+    /// arrays and objects keep their spelling in keys.
+    pub has_current_planner: bool,
     /// By slot: the encoding, and the JSON of an object or an array.
     columns: Vec<(&'a [u8], &'a str)>,
 }
@@ -32,7 +32,7 @@ impl<'a> Loaded<'a> {
         Loaded {
             row,
             bytes: &[],
-            checks_paths: false,
+            has_current_planner: false,
             columns: vec![(NULL, ""); slots],
         }
     }

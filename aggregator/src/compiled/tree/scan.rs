@@ -6,7 +6,8 @@
 //! of a changelog   until the end, each: flags u8 | bytes: key bytes, then the row if any
 //! of ordered ones  one such upsert | the record's timestamp signed
 //! of change events see `changes.rs`
-//! flags            1 has a row; for a lookup: 2 its time is a substitute, 4 it fails the filter
+//! flags            1 has a row; for a lookup: 2 its time is a substitute, 4 it fails the filter,
+//!                  8 another partition has the original, 16 its change follows a gap
 //! ```
 
 use std::borrow::Cow;
@@ -18,7 +19,7 @@ use super::{Edge, Lateness, Loaded, Partials, Tree, View};
 use crate::compiled::flow::{
     Events, Input, Scratch, Selection, failed_in, put_result, split_source, write_object,
 };
-use crate::formats::decode::change::KeyDecoder;
+use crate::formats::decode::change::{Dialect, KeyDecoder};
 use crate::formats::decode::columns::{Block, Wanted};
 use crate::formats::decode::reading::Reading;
 use crate::formats::decode::rows::Unread;
@@ -32,6 +33,8 @@ use crate::types::codec::{self, CodecError, put_bytes, put_signed, put_written};
 const HAS_ROW: u8 = 1;
 const HAS_SUBSTITUTE_TIME: u8 = 2;
 const IS_EXCLUDED: u8 = 4;
+const IS_COPY: u8 = 8;
+const FOLLOWS_GAP: u8 = 16;
 
 const NO_KEY: &str = "the record has no key, which a table of upserts needs";
 pub(super) const NO_BEFORE: &str = "the Debezium event names no row: declare a PRIMARY KEY, give \
@@ -66,6 +69,8 @@ pub(crate) struct Scan {
     /// True if a record whose time field holds no time goes by its timestamp.
     pub has_optional_time: bool,
     pub outer_names: Option<OuterNames>,
+    /// See [`crate::query::logical::Scan::absent_fields`].
+    pub absent_fields: Vec<String>,
     pub parent: Edge,
     /// The position of the topic among those that patterns have discovered.
     pub discovered: Option<usize>,
@@ -109,11 +114,35 @@ impl<'a> Upsert<'a> {
         event
     }
 
+    /// Gives an event of [`Upsert::encode`] the mark of [`Upsert::follows_gap`].
+    pub fn mark_gap(event: &mut [u8]) {
+        if let Some(flags) = event.first_mut() {
+            *flags |= FOLLOWS_GAP;
+        }
+    }
+
+    /// True for the version of a change event that was read after any gap in its topic.
+    pub fn follows_gap(&self) -> bool {
+        self.flags & FOLLOWS_GAP != 0
+    }
+
     /// An event that makes the same change to the versions of a key, but that no lookup finds.
     pub fn without_row(&self, key: &[u8]) -> Vec<u8> {
         let mut event = Upsert::encode(key, None);
         event[0] = self.flags & !HAS_ROW | (u8::from(self.has_row()) * IS_EXCLUDED);
         event
+    }
+
+    /// The same event for another partition of a replicated table.
+    pub fn copy(&self) -> Vec<u8> {
+        let mut event = vec![self.flags | IS_COPY];
+        put_bytes(&mut event, self.bytes);
+        event
+    }
+
+    /// True if another partition reports what is wrong with the row.
+    pub fn is_copy(&self) -> bool {
+        self.flags & IS_COPY != 0
     }
 
     pub fn has_row(&self) -> bool {
@@ -290,6 +319,11 @@ impl Scan {
     /// True if one event may change the rows of several keys.
     pub fn has_change_events(&self) -> bool {
         matches!(self.changes, Changes::Events(_))
+    }
+
+    /// True if a change may leave out the large values that its row keeps.
+    pub(super) fn has_placeholders(&self) -> bool {
+        matches!(&self.changes, Changes::Events(it) if it.dialect == Dialect::Debezium)
     }
 
     /// True if its events are [`Change`]s.

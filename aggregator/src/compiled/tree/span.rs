@@ -13,7 +13,8 @@ impl Tree {
             Kind::Aggregate(aggregate) => aggregate.firing == Firing::Continuous,
             Kind::Rank(rank) => rank.firing == Firing::Continuous,
             Kind::Join(join) => join.bound == JoinBound::None,
-            Kind::FirstSeen(_) | Kind::Over(_) => true,
+            Kind::Over(over) => over.firing.is_none_or(|it| it == Firing::Continuous),
+            Kind::FirstSeen(_) => true,
             _ => false,
         })
     }
@@ -24,6 +25,7 @@ impl Tree {
         let times_to_live = self.stream_kinds().filter_map(|kind| match kind {
             Kind::Aggregate(aggregate) => aggregate.time_to_live_ms,
             Kind::Rank(rank) => rank.time_to_live_ms,
+            Kind::Over(over) => over.firing.and(over.time_to_live_ms),
             Kind::Join(join) if join.bound == JoinBound::None => join.kept_ms,
             _ => None,
         });

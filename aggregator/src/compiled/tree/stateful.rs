@@ -1,9 +1,9 @@
-//! Compiles the operators that keep rows. `join.rs` has the joins.
+//! Compiles the operators that keep rows. `join.rs` has the joins, and `over.rs` OVER.
 
 use std::sync::Arc;
 
 use super::compile::{Compiler, Need, Slots, Stream, Wanted, position_among};
-use super::{Aggregate, FirstSeen, Kind, Lateness, Match, Output, Over, OverCall, Rank, SortKey};
+use super::{Aggregate, FirstSeen, Kind, Lateness, Match, Output, OverCall, Rank, SortKey};
 use crate::compiled::flow::FlowCompiler;
 use crate::compiled::flow::pattern::Pattern;
 use crate::compiled::plan::Aggregation;
@@ -32,6 +32,19 @@ impl Kind {
     }
 }
 
+/// See [`Aggregate::totals`].
+fn total_keys(declared: &logical::Aggregate) -> Vec<Vec<u8>> {
+    let Some((_, others)) = declared.group_by.split_last() else {
+        return vec![Vec::new()];
+    };
+    Vec::from_iter(declared.totals.iter().map(|last| {
+        let mut key = Vec::new();
+        others.iter().for_each(|_| Value::Null.encode(&mut key));
+        Value::Int(*last).encode(&mut key);
+        key
+    }))
+}
+
 impl Need {
     pub fn of(lateness: Lateness) -> Need {
         Need {
@@ -42,7 +55,7 @@ impl Need {
     }
 
     /// For an operator that fires in this way, and otherwise keeps the times of its rows.
-    fn unless_per_window(self, firing: Firing) -> Need {
+    pub fn unless_per_window(self, firing: Firing) -> Need {
         match firing {
             Firing::Continuous => self,
             Firing::PerWindow | Firing::Final => Need::of(Lateness::After(0)),
@@ -113,7 +126,9 @@ impl Compiler<'_> {
             firing: declared.firing,
             takes_retractions,
             takes_partials,
+            reads_metadata: slots.names().iter().any(String::is_empty),
             is_root,
+            totals: total_keys(declared),
             time_to_live_ms: self.time_to_live_ms(),
         };
         (
@@ -250,18 +265,24 @@ impl Compiler<'_> {
         wanted: &[Wanted],
         need: Need,
     ) -> Stream {
+        // Only an opening row is the first of rows that are revised. It comes once, without a key.
+        let is_opening_row = input.updates();
         let mut slots = self.slots_over(input);
         let outputs =
             wanted.iter().map(
                 |column| match position_among(column, distinct.column.as_deref()) {
                     Some(_) => Output::Constant(Value::Int(1)),
+                    None if is_opening_row && column.1 == Origin::RawKey => {
+                        Output::Constant(Value::Null)
+                    }
                     None => slots.column(column.clone()),
                 },
             );
         let outputs = outputs.collect();
+        let time_to_live_ms = self.time_to_live_ms().filter(|_| !is_opening_row);
         let compiled = FirstSeen {
             by: self.key(&mut slots, &distinct.by),
-            within_ms: distinct.within_ms.or(self.time_to_live_ms()),
+            within_ms: distinct.within_ms.or(time_to_live_ms),
         };
         let rows = self.relation(input, &slots.wanted(), need);
         let rows = self.add(Kind::FirstSeen(Arc::new(compiled)), slots.names(), rows);
@@ -290,69 +311,6 @@ impl Compiler<'_> {
         let rows = self.at_record_time(input, &slots.wanted(), need);
         let rows = self.add(Kind::Sort(Arc::new(keys)), slots.names(), rows);
         self.calc(rows, &slots, 0, outputs)
-    }
-
-    pub fn over(
-        &mut self,
-        input: &Relation,
-        over: &logical::Over,
-        wanted: &[Wanted],
-        need: Need,
-    ) -> Stream {
-        let mut slots = self.slots_over(input);
-        let outputs = wanted.iter().map(|column| {
-            match position_among(column, over.calls.iter().map(|(name, _)| name.as_str())) {
-                Some(at) => Output::Added(at),
-                None => slots.column(column.clone()),
-            }
-        });
-        let outputs = outputs.collect();
-        let calls = over
-            .calls
-            .iter()
-            .map(|(_, call)| self.over_call(&mut slots, call));
-        let compiled = Over {
-            calls: calls.collect(),
-            partition_by: self.key(&mut slots, &over.partition_by),
-            time_to_live_ms: self.time_to_live_ms(),
-        };
-        let need = match input.operator {
-            logical::Operator::Sort(_) => Need::default(),
-            _ => need,
-        };
-        let rows = self.relation(input, &slots.wanted(), need);
-        let rows = self.add(Kind::Over(Arc::new(compiled)), slots.names(), rows);
-        self.calc(rows, &slots, over.calls.len(), outputs)
-    }
-
-    fn over_call(&mut self, slots: &mut Slots, call: &logical::OverCall) -> OverCall {
-        match call {
-            logical::OverCall::Aggregate { call, frame } => {
-                let compiled = call.compile_aggregate(&mut slots.0);
-                let Some(compiled) = self.take(call, "select", compiled) else {
-                    return OverCall::Number(RankFunction::RowNumber);
-                };
-                OverCall::Aggregate {
-                    function: compiled.function,
-                    argument: compiled.argument,
-                    by: compiled.by,
-                    frame: *frame,
-                }
-            }
-            logical::OverCall::Lag {
-                value,
-                offset,
-                default,
-            } => {
-                let (value, default) = self.lagged(slots, value, default.as_ref());
-                OverCall::Lag {
-                    value,
-                    offset: *offset,
-                    default,
-                }
-            }
-            logical::OverCall::Number(function) => OverCall::Number(*function),
-        }
     }
 
     pub fn pattern(
@@ -416,12 +374,12 @@ impl Compiler<'_> {
         self.calc_over(rows, names, outputs)
     }
 
-    fn members(&mut self, slots: &mut Slots, columns: &[NamedScalar]) -> Vec<(String, Output)> {
+    pub fn members(&mut self, slots: &mut Slots, columns: &[NamedScalar]) -> Vec<(String, Output)> {
         let names = columns.iter().map(|column| column.name.clone());
         names.zip(self.key(slots, columns)).collect()
     }
 
-    fn key(&mut self, slots: &mut Slots, columns: &[NamedScalar]) -> Vec<Output> {
+    pub fn key(&mut self, slots: &mut Slots, columns: &[NamedScalar]) -> Vec<Output> {
         let parts = columns.iter().map(|NamedScalar { name, expression }| {
             let field = format!("select.{name}");
             self.converted(slots, &field, name, expression, Expression::into_key)
@@ -429,7 +387,7 @@ impl Compiler<'_> {
         parts.collect()
     }
 
-    fn sort_keys(&mut self, slots: &mut Slots, keys: &[logical::SortKey]) -> Vec<SortKey> {
+    pub fn sort_keys(&mut self, slots: &mut Slots, keys: &[logical::SortKey]) -> Vec<SortKey> {
         let compiled = keys.iter().map(|key| {
             let mut expression = None;
             let convert = |it: Expression, projection: &mut Projection| {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::compile::{Compiler, Need, Slots, Stream, Wanted, position_among};
-use super::{Calc, Kind, Lateness, OVERLAP_MAX, Output, Unnest, Unnested, Windows};
+use super::{Calc, Elements, Kind, Lateness, OVERLAP_MAX, Output, Unnest, Unnested, Windows};
 use crate::formats::decode::naming::{FlowColumn, Origin};
 use crate::formats::decode::{PathStep, path_text};
 use crate::query::declaration::{Text, Window};
@@ -80,7 +80,9 @@ impl Compiler<'_> {
         let of_rest =
             |slots: &mut Slots, rest: usize| slots.column((rest, Origin::Path(path.to_vec())));
         let Some((first, below)) = path.split_first() else {
-            if let ([], [only]) = (&project.columns[..], &project.rest[..]) {
+            if let ([], [only]) = (&project.columns[..], &project.rest[..])
+                && project.omitted.is_empty()
+            {
                 return of_rest(slots, *only);
             }
             let rest = project
@@ -88,11 +90,15 @@ impl Compiler<'_> {
                 .iter()
                 .map(|rest| of_rest(slots, *rest))
                 .collect();
+            let omitted = project
+                .omitted
+                .iter()
+                .map(|it| (it.clone(), Output::Omitted));
             let members = project.columns.iter();
             let members = members.map(|column| (column.name.clone(), self.column(slots, column)));
             return Output::Object {
                 rest,
-                members: members.collect(),
+                members: members.chain(omitted).collect(),
             };
         };
         let mut columns = project.columns.iter();
@@ -100,6 +106,11 @@ impl Compiler<'_> {
             columns.find(|it| matches!(first, PathStep::Field(name) if *name == it.name))
         else {
             return match project.rest.as_slice() {
+                _ if project.omits(path) => {
+                    let reason = format!("* EXCEPT has left out '{}'", path_text(path));
+                    self.refuse(&input.place, "select", reason);
+                    Output::Constant(Value::Null)
+                }
                 [] => of_rest(slots, 0),
                 [only] => of_rest(slots, *only),
                 _ => {
@@ -156,12 +167,13 @@ impl Compiler<'_> {
         let outputs = outputs.collect();
         let kept = Slots(slots.0.clone());
         let compiled = Unnest {
-            list: self.output(&mut slots, "unnest", &unnest.list),
+            elements: self.elements(unnest, &mut slots),
             names: unnest.columns.clone(),
             is_outer: unnest.is_outer,
             kept: kept.wanted().len(),
         };
-        let rows = self.relation(input, &slots.wanted(), need);
+        let waits = need.waits || matches!(compiled.elements, Elements::Watermark);
+        let rows = self.relation(input, &slots.wanted(), Need { waits, ..need });
         let rows = self.add(Kind::Unnest(Arc::new(compiled)), slots.names(), rows);
         self.calc(rows, &kept, unnest.columns.len().max(1) + 1, outputs)
     }

@@ -1,6 +1,6 @@
 //! The state TTLs of a tree, and the state and the results that they end.
 
-use super::{Edge, Kind, Loaded, Output, Tree};
+use super::{Edge, JOINED_EVENT, Kind, Loaded, Output, Stages, Tree};
 use crate::compiled::flow::split_source;
 use crate::query::logical::{Firing, JoinBound};
 use crate::windowing::accumulator::Position;
@@ -62,10 +62,20 @@ impl Tree {
         longest_ms
     }
 
-    /// The input that takes an event as a row. `None` for the upserts of a changelog.
-    pub(crate) fn input_of(&self, position: Position) -> Option<Edge> {
-        let scan = self.scans.get(split_source(position.partition).0);
-        scan.filter(|it| !it.is_changelog()).map(|it| it.parent)
+    /// The input that takes an event as a row, and its columns. There is no such input for the
+    /// upserts of a changelog.
+    pub(crate) fn row_of<'e>(
+        &self,
+        (position, payload): (Position, &'e [u8]),
+        stages: Option<&Stages>,
+    ) -> (Option<Edge>, &'e [u8]) {
+        let input = split_source(position.partition).0;
+        let last_step = (self.broadcast(input)).and_then(|way| way.joined_steps(stages).last());
+        if let (Some(last), [JOINED_EVENT, columns @ ..]) = (last_step, payload) {
+            return (self.nodes[*last].parent, columns);
+        }
+        let scan = self.scans.get(input).filter(|it| !it.is_changelog());
+        (scan.map(|it| it.parent), payload)
     }
 
     /// Writes the key under which the operator at an input stores a row. Returns false if it has no
@@ -82,6 +92,7 @@ impl Tree {
             return false;
         };
         let mut row = Loaded::new(node.names.len(), self.nulls_bad_values);
+        row.has_current_planner = !self.has_legacy_planner;
         row.load(&node.slots[edge.side], columns);
         key.clear();
         let outputs = match &node.kind {

@@ -1,18 +1,26 @@
 //! Flushing: when an internal partition gets a batch, and what merge knows afterwards.
 
-use super::{Combiner, SourceCover};
+use std::collections::BTreeSet;
+
+use super::{Combiner, Internal, SourceCover};
+use crate::compiled::alert::hash::{HASH_START, hash_text};
 use crate::compiled::job::Job;
 use crate::windowing::emission::Emission;
-use crate::windowing::partial::{Cover, PartialBatch, PartialHeader};
+use crate::windowing::partial::{Cover, Flush, Marks, PartialBatch, PartialHeader};
 use crate::windowing::watermark::{SourceWatermark, WATERMARK_MIN, job_watermark};
 use crate::windowing::window::WindowAssigner;
 
 impl<J: Job> Combiner<J> {
     /// A later stage waits for the barriers of all its senders. So in a job with several stages,
-    /// all internal partitions get a batch with the same requests, or none does.
+    /// all internal partitions get a batch with the same requests, or none does. So do those of a
+    /// rollup, where an upsert and its removal elsewhere must meet the same watermark.
     pub(super) fn flush_internals(&mut self, is_backlog: bool, now_ms: i64) -> Vec<PartialBatch> {
-        let (indexes, has_stages) = (0..self.internals.len(), self.has_later_stages());
-        if has_stages {
+        let is_rollup = self.job.stages().is_some_and(|it| it.layout.is_rollup);
+        let (indexes, is_joint) = (
+            0..self.internals.len(),
+            is_rollup || self.has_later_stages(),
+        );
+        if is_joint {
             let all = || self.internals.iter();
             let awaited = all().filter_map(|it| it.awaited).min();
             let have_changed = all().any(|it| it.open_panes.have_changed);
@@ -22,15 +30,31 @@ impl<J: Job> Combiner<J> {
                 internal.open_panes.have_changed = have_changed;
             }
         }
+        self.flushes += 1;
+        self.share_judged_times();
         let mut flush =
             |index, is_forced| self.flush_internal(index, is_backlog, is_forced, now_ms);
         let mut batches = Vec::from_iter(indexes.map(|index| flush(index, false)));
-        if has_stages && batches.iter().any(Option::is_some) {
+        if is_joint && batches.iter().any(Option::is_some) {
             for (index, batch) in batches.iter_mut().enumerate() {
                 *batch = batch.take().or_else(|| flush(index, true));
             }
         }
         batches.into_iter().flatten().collect()
+    }
+
+    /// Has each internal partition report at the watermarks at which any of them does. After a
+    /// crash, one may be ahead of this combiner, and the others must not follow it.
+    fn share_judged_times(&mut self) {
+        let all = self.internals.iter().flat_map(|it| &it.judged_times);
+        let times = all.flatten().copied().filter(|it| *it <= self.watermark);
+        let times = BTreeSet::from_iter(times);
+        for internal in &mut self.internals {
+            if let Some(own) = &mut internal.judged_times {
+                own.clear();
+            }
+            times.iter().for_each(|time| internal.note_judged(*time));
+        }
     }
 
     fn has_later_stages(&self) -> bool {
@@ -184,7 +208,13 @@ impl<J: Job> Combiner<J> {
         }
         self.internal_watermark_max = self.internal_watermark_max.max(internal.watermark);
         let mut builder = std::mem::take(&mut internal.builder);
-        builder.is_backlog = is_backlog;
+        // Two combiners give their flushes the same id only if these have the same effect.
+        let flush = internal.take_flush(|| {
+            let states = self.sources.values().map(|it| it.state);
+            let states = Vec::from_iter(states.map(|it| (it.watermark, it.idle)));
+            format!("{} {now_ms} {is_backlog} {states:?}", self.flushes)
+        });
+        builder.marks = Marks { is_backlog, flush };
         for cover in covers.iter().filter(|cover| cover.idle) {
             if let Some(source) = self.sources.get_mut(&cover.source_partition) {
                 source.unconfirmed = true;
@@ -200,6 +230,26 @@ impl<J: Job> Combiner<J> {
             covers,
         };
         Some(builder.finish(index as i32, header))
+    }
+}
+
+impl Internal {
+    /// Notes that the next batch has a record which has arrived behind this watermark.
+    pub(super) fn note_judged(&mut self, watermark: i64) {
+        self.judged_at = self.judged_at.max(watermark);
+        if let Some(times) = &mut self.judged_times {
+            times.insert(watermark);
+        }
+    }
+
+    /// `name` gives a text that is the same for all batches of the flush.
+    fn take_flush(&mut self, name: impl FnOnce() -> String) -> Option<Flush> {
+        let judged_at = Vec::from_iter(std::mem::take(self.judged_times.as_mut()?));
+        let ends = Vec::from_iter(self.sent.iter().map(|(at, it)| (at, it.to_offset)));
+        Some(Flush {
+            id: hash_text(HASH_START, &format!("{} {ends:?}", name())),
+            judged_at,
+        })
     }
 }
 

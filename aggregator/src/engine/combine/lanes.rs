@@ -102,7 +102,7 @@ impl<J: Job> Combiner<J> {
                     internal.open_panes.add(pane);
                 }
                 if let RowTime::At(time) = time {
-                    internal.judged_at = internal.judged_at.max(time);
+                    internal.note_judged(time);
                 }
                 internal.open_panes.have_changed |= is_tagged;
                 internal.has_data = true;

@@ -212,7 +212,11 @@ pub struct Combiner<J: Job> {
     pub(crate) bypass_left: usize,
     lanes: Lanes,
     announced: Announced,
+    /// True if a rollup with sessions has sent a straggler since the last flush.
+    has_straggling_upserts: bool,
     encoded_bytes: usize,
+    /// The number of flushes so far, with those that have sent nothing.
+    flushes: u64,
     backlog: Backlog,
     history: History,
     /// Set once the combiner has tables to look up.
@@ -286,7 +290,8 @@ struct Internal {
     watermark: i64,
     builder: PartialBatchBuilder,
     has_data: bool,
-    /// True if the last batch may have had the mark of a backlog.
+    /// True if the last batch may have had the mark of a backlog, or if a stage may wait for the
+    /// rest of its flush. Merge then holds rows back until the next one.
     is_holding_back: bool,
     open_panes: OpenPanes,
     sent_at_ms: Option<i64>,
@@ -294,6 +299,8 @@ struct Internal {
     early_at_ms: Option<i64>,
     /// The latest watermark that rows and candidates name at which they arrived.
     judged_at: i64,
+    /// All such watermarks of the next batch, if the job aligns its barriers.
+    judged_times: Option<BTreeSet<i64>>,
     /// Merge was told to report the windows that are over at this time.
     told_to_report: i64,
     /// See [`Combiner::note_awaited`].
@@ -312,6 +319,10 @@ impl<J: Job> Combiner<J> {
         let internals = (0..config.internal_partition_count).map(|_| Internal {
             watermark: WATERMARK_MIN,
             judged_at: WATERMARK_MIN,
+            judged_times: job
+                .stages()
+                .filter(|it| it.aligns(1))
+                .map(|_| BTreeSet::new()),
             told_to_report: WATERMARK_MIN,
             open_panes: OpenPanes::new(job.forget_after_ms()),
             ..Internal::default()
@@ -326,6 +337,8 @@ impl<J: Job> Combiner<J> {
             bypass_left: 0,
             lanes: Lanes::default(),
             announced: Announced::new(),
+            has_straggling_upserts: false,
+            flushes: 0,
             backlog: Backlog::default(),
             history: History::default(),
             broadcasting: None,
@@ -379,7 +392,8 @@ impl<J: Job> Combiner<J> {
             .and_then(|index| self.internals.get_mut(index))
             .ok_or(CombineError::UnknownInternalPartition(internal_partition))?;
         internal.sent = covers.into_iter().collect();
-        internal.is_holding_back = marks_backlogs && !internal.sent.is_empty();
+        let may_hold_back = marks_backlogs || internal.judged_times.is_some();
+        internal.is_holding_back = may_hold_back && !internal.sent.is_empty();
         internal.watermark = internal.watermark.max(watermark);
         for span in open_panes {
             if let Some(pane) = self.assigner.pane_at(span.start()) {
@@ -677,6 +691,7 @@ impl<J: Job> Combiner<J> {
             self.advance_watermark_of_job();
         }
         let is_backlog = self.is_in_backlog(now_ms);
+        self.has_straggling_upserts = false;
         self.flush_internals(is_backlog, now_ms)
     }
 

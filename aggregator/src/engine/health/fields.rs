@@ -60,6 +60,27 @@ pub(crate) fn missing_outer_name(plan: &Plan, observed: &Observed) -> Option<War
     warnings.find(|warning| warning.text.contains(OUTER_NAME))
 }
 
+/// The error for a name that was taken for another table's, if a record outside the sample has it.
+pub(crate) fn unexpected_field(plan: &Plan, observed: &Observed) -> Option<String> {
+    let mut inputs = (plan.decoders().into_iter().zip(&observed.seen)).enumerate();
+    inputs.find_map(|(input, (decoder, seen))| {
+        let mut found = paths(decoder).filter(|(slot, _)| seen.get(*slot) == Some(&true));
+        let name = path_text(found.find(|(_, path)| is_absent(plan, input, path))?.1);
+        Some(format!(
+            "`{name}` is ambiguous: some records of '{}' have it, though not the newest; \
+             write its table before it",
+            plan.inputs().get(input)?.0.topic
+        ))
+    })
+}
+
+/// True if a field is read only to make sure that no record has it.
+fn is_absent(plan: &Plan, input: usize, path: &[PathStep]) -> bool {
+    let scan = plan.tree.as_ref().and_then(|tree| tree.scans.get(input));
+    matches!((scan, path), (Some(scan), [PathStep::Field(name)])
+        if scan.absent_fields.contains(name))
+}
+
 /// True if the job reads this field, and no record has it.
 pub(super) fn is_missing(plan: &Plan, observed: &Observed, name: &str) -> bool {
     let inputs = 0..plan.inputs().len();
@@ -119,7 +140,8 @@ fn missing_in(plan: &Plan, observed: &Observed, input: usize) -> Vec<Missing> {
     let is_missing = |slot: usize| {
         seen.get(slot) != Some(&true) && !optional.contains(&slot) && !is_in_key(slot)
     };
-    let paths = paths(decoder).filter(|(slot, _)| is_missing(*slot));
+    let paths =
+        paths(decoder).filter(|(slot, path)| is_missing(*slot) && !is_absent(plan, input, path));
     let missing = paths.map(|(_, path)| {
         let names = Vec::from_iter(names_in(path));
         Missing {

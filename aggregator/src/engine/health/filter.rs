@@ -69,7 +69,8 @@ fn on_where(plan: &Plan, observed: &Observed, site: &Site<'_>, count: u64) -> Op
 fn never_true(conjuncts: &[&Expression]) -> Option<String> {
     let text = Vec::from_iter(conjuncts.iter().map(|part| part.text())).join(" AND ");
     // The planner writes such conditions itself, for NOT EXISTS and the like.
-    if text.is_empty() || text.contains("$subquery") {
+    let own = ["$subquery", "$value", "$outer", "$limit"];
+    if text.is_empty() || own.iter().any(|name| text.contains(name)) {
         return None;
     }
     // The planner's names for the results of calls, such as "$1", mean nothing to the user.

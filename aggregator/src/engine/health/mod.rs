@@ -37,7 +37,7 @@ pub(crate) use bounds::misused as misused_bound;
 pub use conditions::Conditions;
 pub use counters::of_mixed_series;
 pub use counts::{Counts, count_text, of_change_faults, of_counts, of_failures, on_no_results};
-pub(crate) use fields::missing_outer_name;
+pub(crate) use fields::{missing_outer_name, unexpected_field};
 pub use late::on_late_records;
 pub use recent::{Fates, Progress, Recent, Sight};
 pub(crate) use shape::{SampleField, fields_of};

@@ -144,6 +144,9 @@ impl<'p> Site<'p> {
                 }
             }
             Kind::Over(over) => {
+                if let Some((keys, _)) = &over.order_by {
+                    site.add_order(keys);
+                }
                 for call in &over.calls {
                     if let OverCall::Aggregate {
                         function,

@@ -342,6 +342,7 @@ pub(super) fn times_as_keys(plan: &Plan, observed: &Observed) -> Vec<Warning> {
     for site in sites(plan) {
         for (name, sides) in &site.keys {
             let fields = sides.iter().filter(|side| side.field_slot().is_some());
+            let fields = fields.filter(|field| !field.declared_type().is_integer());
             let values = Vec::from_iter(fields.flat_map(|field| {
                 let values = sample_values(plan, observed, site.place, &field.node).into_iter();
                 values.filter(|it| it.instant().is_some()).take(TIMES_MAX)

@@ -60,6 +60,9 @@ impl Merger<Plan> {
             and_open: converter.has_new_columns() && matches!(plan.emission, Emission::Every(_)),
         };
         let old = self.replace_operator(Box::new(after));
+        if let Some((exchange, stages)) = self.exchange.as_mut().zip(plan.stages()) {
+            exchange.change_stages(stages);
+        }
         self.job = plan;
         // The limits count the same keys afterwards, but perhaps more bytes for each.
         self.lift_ceiling();

@@ -1,10 +1,14 @@
 //! Folds single records into rows for the job's windows, as combine does with the records of other
 //! jobs.
 
+use std::hash::BuildHasher;
+use std::ops::Range;
+
 use foldhash::fast::RandomState;
-use indexmap::IndexMap;
+use hashbrown::HashTable;
 
 use crate::compiled::flow::{Grouping, failed_in};
+use crate::engine::merge::groups::{FETCHED_MAX, Fetched};
 use crate::engine::merge::operator::{Added, Operator};
 use crate::formats::decode::Row;
 use crate::types::bounds::check_row;
@@ -18,12 +22,24 @@ use crate::windowing::window::Window;
 const ROWS_MAX: usize = 4096;
 /// Or about so many bytes.
 const BYTES_MAX: usize = 2 << 20;
+/// A run of encoded rows ends at this size.
+const RUN_BYTES_MAX: usize = 64 << 10;
+/// An empty fold keeps this much memory for keys, and as much for accumulators.
+const KEPT_BYTES_MAX: usize = 64 << 10;
 
-/// The rows that the windows do not have yet.
+/// The rows that the windows do not have yet. A new row needs no allocation of its own.
 #[derive(Debug, Default)]
 pub(super) struct Fold {
-    /// By the group and, after it, the start of the pane.
-    rows: IndexMap<Vec<u8>, Folded, RandomState>,
+    // The hasher's seed affects only the place in memory.
+    hasher: RandomState,
+    /// Positions in `rows`.
+    table: HashTable<usize>,
+    /// In the order of their first records.
+    rows: Vec<Folded>,
+    /// The keys of all rows: each is the group and, after it, the start of the pane.
+    keys: Vec<u8>,
+    /// The accumulators of all rows, which have the same number of them.
+    accumulators: Vec<Accumulator>,
     /// Approximate memory of the rows' keys and accumulators.
     bytes: usize,
     /// The pane of the last record, which is mostly that of the next one.
@@ -37,8 +53,10 @@ struct Folded {
     pane: Window,
     /// The latest time of its records.
     latest: i64,
+    hash: u64,
+    /// In [`Fold::keys`].
+    key: Range<usize>,
     group_bytes: usize,
-    accumulators: Vec<Accumulator>,
 }
 
 impl Fold {
@@ -67,23 +85,26 @@ impl Fold {
         let group_bytes = self.key.len();
         check_row(group_bytes + grouping.arguments.read(row, &mut self.computed)?)?;
         put_signed(&mut self.key, pane.start());
-        let at = self.rows.get_index_of(&self.key).unwrap_or_else(|| {
-            let new = Folded {
+        let (hash, functions) = (self.hasher.hash_one(&self.key), &grouping.functions);
+        let is_it = |at: &usize| self.keys[self.rows[*at].key.clone()] == self.key[..];
+        let known = self.table.find(hash, is_it).copied();
+        let at = known.unwrap_or(self.rows.len());
+        if known.is_none() {
+            let start = self.keys.len();
+            self.keys.extend_from_slice(&self.key);
+            self.rows.push(Folded {
                 pane,
                 latest: time,
+                hash,
+                key: start..self.keys.len(),
                 group_bytes,
-                accumulators: grouping
-                    .functions
-                    .iter()
-                    .copied()
-                    .map(Accumulator::new)
-                    .collect(),
-            };
-            self.bytes += self.key.len() + size_of_val(&*new.accumulators);
-            self.rows.insert_full(self.key.clone(), new).0
-        });
+            });
+            (self.accumulators).extend(functions.iter().copied().map(Accumulator::new));
+            self.table.insert_unique(hash, at, |at| self.rows[*at].hash);
+            self.bytes += self.key.len() + functions.len() * size_of::<Accumulator>();
+        }
         self.rows[at].latest = self.rows[at].latest.max(time);
-        let accumulators = &mut self.rows[at].accumulators;
+        let accumulators = &mut self.accumulators[at * functions.len()..][..functions.len()];
         let weigh = |all: &[Accumulator]| all.iter().map(Accumulator::heap_bytes).sum::<usize>();
         let before = weigh(accumulators);
         grouping
@@ -99,8 +120,10 @@ impl Fold {
 
     /// Hands all rows to the windows that are open at `late_at`.
     pub fn flush(&mut self, windows: &mut dyn Operator, late_at: i64) {
-        let closed = self.flush_if_open(windows, late_at);
-        debug_assert_eq!(closed, None, "late rows are refused before they are folded");
+        self.drain_runs(true, |rows| {
+            let late = windows.add_all(rows, late_at);
+            debug_assert_eq!(late, Ok(0), "late rows are refused before they are folded");
+        });
     }
 
     /// Like [`Fold::flush`]. Returns the last window of a row whose windows were all closed.
@@ -118,19 +141,42 @@ impl Fold {
 
     /// Takes out all rows. Without windows, a row's pane is the instant of its latest record.
     pub fn drain(&mut self, has_windows: bool, mut take: impl FnMut(RowBytes<'_>)) {
-        self.bytes = 0;
-        let mut accumulators = Vec::new();
-        for (key, row) in self.rows.drain(..) {
-            accumulators.clear();
-            encode_all(&row.accumulators, &mut accumulators);
-            let instant = Window::new(row.latest, row.latest.saturating_add(1));
-            take(RowBytes {
-                time: RowTime::First,
-                order: 0,
-                pane: instant.filter(|_| !has_windows).unwrap_or(row.pane),
-                group: &key[..row.group_bytes],
-                accumulators: &accumulators,
+        self.drain_runs(has_windows, |rows| rows.iter().copied().for_each(&mut take));
+    }
+
+    /// Like [`Fold::drain`], a few dozen rows at a time, so that their cache misses can overlap.
+    fn drain_runs(&mut self, has_windows: bool, mut take: impl FnMut(&[RowBytes<'_>])) {
+        let Some(width) = self.accumulators.len().checked_div(self.rows.len()) else {
+            return;
+        };
+        let (mut encoded, mut next) = (Vec::new(), 0);
+        while next < self.rows.len() {
+            let (first, mut ranges) = (next, Fetched::new());
+            encoded.clear();
+            while next < self.rows.len().min(first + FETCHED_MAX) && encoded.len() < RUN_BYTES_MAX {
+                let start = encoded.len();
+                encode_all(&self.accumulators[next * width..][..width], &mut encoded);
+                ranges.push(start..encoded.len());
+                next += 1;
+            }
+            let rows = self.rows[first..].iter().zip(ranges).map(|(row, range)| {
+                let instant = Window::new(row.latest, row.latest.saturating_add(1));
+                RowBytes {
+                    time: RowTime::First,
+                    order: 0,
+                    pane: instant.filter(|_| !has_windows).unwrap_or(row.pane),
+                    group: &self.keys[row.key.start..][..row.group_bytes],
+                    accumulators: &encoded[range],
+                }
             });
+            take(&Fetched::from_iter(rows));
         }
+        self.table.clear();
+        self.rows.clear();
+        self.keys.clear();
+        self.keys.shrink_to(KEPT_BYTES_MAX);
+        self.accumulators.clear();
+        (self.accumulators).shrink_to(KEPT_BYTES_MAX / size_of::<Accumulator>());
+        self.bytes = 0;
     }
 }

@@ -8,6 +8,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::BuildHasher;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use foldhash::fast::RandomState;
@@ -16,7 +17,7 @@ use streamgauge_protocol::batch::BatchRecords;
 use super::exchange::{Item, Record, is_exchange_record, items};
 use super::{Merger, decode_batch};
 use crate::compiled::job::Job;
-use crate::compiled::tree::{Edge, Tree};
+use crate::compiled::tree::{Edge, Stages, Tree};
 use crate::types::codec::CodecError;
 use crate::windowing::accumulator::Position;
 use crate::windowing::partial::{Cover, Event, Partial, PartialHeader, RowBytes};
@@ -42,6 +43,7 @@ pub struct Lookahead {
     /// A key is sampled if its hash has none of these bits.
     mask: u64,
     hasher: RandomState,
+    stages: Option<Arc<Stages>>,
 }
 
 impl<J: Job> Merger<J> {
@@ -61,6 +63,7 @@ impl<J: Job> Merger<J> {
             keys_max: wanted >> shift,
             mask: (1 << shift) - 1,
             hasher: RandomState::default(),
+            stages: self.job.stages().cloned(),
         })
     }
 
@@ -132,17 +135,21 @@ impl Lookahead {
                     let (node, side) = (row.node, row.side);
                     self.add_columns(tree, Some(Edge { node, side }), (row.position, row.columns));
                 }
-                Item::Partial(_, row) => self.add_row(&row),
+                Item::Partial(_, row) | Item::Labelled(row) => self.add_row(&row),
                 Item::Event(event) => self.add_event(tree, &event),
-                Item::Whole(_) | Item::Barrier(_) => {}
+                Item::Whole(_)
+                | Item::Source(..)
+                | Item::SubstituteTime { .. }
+                | Item::Barrier(_) => {}
             }
         }
         Ok(())
     }
 
     fn add_event(&mut self, tree: &Tree, event: &Event<'_>) {
-        let input = tree.input_of(event.position);
-        self.add_columns(tree, input, (event.position, event.payload));
+        let row = (event.position, event.payload);
+        let (input, columns) = tree.row_of(row, self.stages.as_deref());
+        self.add_columns(tree, input, (event.position, columns));
     }
 
     fn add_columns(&mut self, tree: &Tree, input: Option<Edge>, row: (Position, &[u8])) {

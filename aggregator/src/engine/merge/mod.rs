@@ -97,7 +97,7 @@ use crate::types::levels::LevelError;
 use crate::windowing::accumulator::row::RowLayout;
 use crate::windowing::accumulator::{AggregateFunction, empty_row, encode_all};
 use crate::windowing::partial::{
-    Cover, DeadLetter, Partial, PartialHeader, RowBytes, RowTime, SourceRecord,
+    Cover, DeadLetter, Marks, Partial, PartialHeader, RowBytes, RowTime, SourceRecord,
     decode_marked_header, decode_partial,
 };
 use crate::windowing::watermark::{SourceWatermark, WATERMARK_MIN, job_watermark, least_active};
@@ -349,7 +349,11 @@ impl<J: Job> Merger<J> {
             ),
         };
         let operator: Box<dyn Operator> = match (job.latest(), job.flow()) {
-            (Some(latest), _) => Box::new(LatestOperator::new(&*job, latest.upserts)),
+            (Some(latest), _) => Box::new(LatestOperator::new(
+                &*job,
+                latest.upserts,
+                internal_partition,
+            )),
             (None, Some(flow)) => Box::new(Timeline::new(Arc::clone(flow), operator)),
             (None, None) => operator,
         };
@@ -432,7 +436,7 @@ impl<J: Job> Merger<J> {
         if legacy::is_batch(values) {
             return self.apply_legacy(base_offset, end_offset, values);
         }
-        let (header, is_backlog, partials) = decode_batch(values).map_err(corrupt)?;
+        let (header, marks, partials) = decode_batch(values).map_err(corrupt)?;
         if let Some(refusal) = self.refusal(&header) {
             self.next_offset = end_offset;
             self.counters.batches_refused += 1;
@@ -446,7 +450,7 @@ impl<J: Job> Merger<J> {
 
         let size_before = self.operator.size();
         self.take_covers(&header);
-        self.operator.set_backlog(is_backlog);
+        self.operator.set_backlog(marks.is_backlog);
         let mut outputs = Outputs::default();
         let others = self.least_of_other_combiners(header.combiner_id);
         let mut timed = Vec::new();
@@ -501,6 +505,10 @@ impl<J: Job> Merger<J> {
             groups: timed.len(),
         };
         self.begin_steps(size_before, waiting);
+        for time in marks.flush.iter().flat_map(|flush| &flush.judged_at) {
+            let time = others.min(*time);
+            timed.push(((time, 0, 0), Step::Advance(time)));
+        }
         timed.sort_by_key(|(order, _)| *order);
         for ((time, ..), step) in timed {
             self.steps.extend([Step::Advance(time), step]);
@@ -511,7 +519,7 @@ impl<J: Job> Merger<J> {
             and_open: header.reports_open,
         };
         self.steps.push_back(Step::Report(due));
-        self.end_with_barrier(due, is_backlog);
+        self.end_with_barrier(due, &marks);
         self.counters.batches += 1;
         self.next_offset = end_offset;
         self.take_steps(&mut outputs)?;
@@ -602,6 +610,13 @@ impl<J: Job> Merger<J> {
     /// The size of the windows' state.
     pub fn state_size(&self) -> StateSize {
         self.operator.size()
+    }
+
+    /// The part of that which is in tables that each task of their lookup keeps whole.
+    pub fn replicated_table_bytes(&self) -> usize {
+        let places = self.job.stages().into_iter().flat_map(|it| &it.places);
+        let lookups = places.enumerate().filter(|(_, place)| place.is_replicated);
+        lookups.map(|(at, _)| self.operator.bytes_of_node(at)).sum()
     }
 
     /// Sets the size above which a result is a dead letter. This changes the outputs, so a replay
@@ -773,14 +788,14 @@ fn windows_operator(
 }
 
 /// Decodes the header and every record after it, so that a batch is known to be whole before
-/// anything changes. The flag is the mark of a backlog.
+/// anything changes.
 fn decode_batch<'a>(
     values: &[&'a [u8]],
-) -> Result<(PartialHeader, bool, Vec<Partial<'a>>), CodecError> {
+) -> Result<(PartialHeader, Marks, Vec<Partial<'a>>), CodecError> {
     let (first, rest) = values.split_first().ok_or(CodecError::Truncated {
         what: "partial batch",
     })?;
-    let (header, is_backlog) = decode_marked_header(first)?;
+    let (header, marks) = decode_marked_header(first)?;
     if header.records as usize != rest.len() {
         let detail = format!(
             "{} records where the header says {}",
@@ -796,7 +811,7 @@ fn decode_batch<'a>(
         .iter()
         .map(|value| decode_partial(value))
         .collect::<Result<_, _>>()?;
-    Ok((header, is_backlog, partials))
+    Ok((header, marks, partials))
 }
 
 #[cfg(test)]

@@ -63,6 +63,10 @@ pub trait Operator: Debug + Send {
     /// may replace need not be reported then.
     fn set_backlog(&mut self, _is_backlog: bool) {}
 
+    /// For a query that ends: aggregates, ranks and outer joins emit their rows only once, at the
+    /// end of the input, if a join would otherwise pair all its rows again at each revision.
+    fn defer_to_end(&mut self) {}
+
     /// True if changed rows wait for the end of a backlog.
     fn holds_back_rows(&self) -> bool {
         false
@@ -92,6 +96,12 @@ pub trait Operator: Debug + Send {
     fn add_observed(&self, _observed: &mut Observed) {}
 
     fn size(&self) -> StateSize;
+
+    /// The part of [`Operator::size`] that is in the store of a tree's node.
+    #[doc(hidden)]
+    fn bytes_of_node(&self, _node: usize) -> usize {
+        0
+    }
 
     /// For the node with the most keys under a TTL: their number, and how far `late_at` must pass
     /// the time of a key for it to expire.
@@ -234,6 +244,12 @@ pub trait Reporter {
 
     /// Tells of a result with a counter that seems to be several series.
     fn mixed_series(&mut self) {}
+
+    /// The source record of a straggler that an operator may still find late.
+    #[doc(hidden)]
+    fn undecided(&self, _position: Position) -> Option<SourceRecord> {
+        None
+    }
 
     /// Takes the rows for later stages; `None` if the job has one stage.
     #[doc(hidden)]

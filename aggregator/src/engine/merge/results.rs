@@ -82,13 +82,35 @@ impl<J: Job> Results<'_, J> {
     }
 
     fn write(&mut self, group_key: &str, key: Bytes, window: Window, value: Option<Bytes>) {
-        let (target, sequence) = self.number(Some(group_key.as_bytes()));
+        let (group_key, timestamp) = (group_key.as_bytes(), window.max_timestamp());
+        let is_sent = (self.exchange.as_mut()).is_some_and(|it| {
+            it.send_result(
+                group_key,
+                (&key[..], value.as_deref()),
+                no_source(timestamp),
+            )
+        });
+        if !is_sent {
+            self.write_own(group_key, key, timestamp, value);
+        }
+    }
+
+    /// Writes the result of a window to the derived partition of its group.
+    #[inline]
+    pub fn write_own(
+        &mut self,
+        group_key: &[u8],
+        key: Bytes,
+        timestamp: i64,
+        value: Option<Bytes>,
+    ) {
+        let (target, sequence) = self.number(Some(group_key));
         self.outputs.bytes += value.as_ref().map_or(0, Bytes::len);
         self.outputs.results.push(ResultRecord {
             key: Some(key),
             value,
             headers: Vec::new(),
-            timestamp: window.max_timestamp(),
+            timestamp,
             target,
             sequence,
         });
@@ -165,6 +187,10 @@ impl<J: Job> Reporter for Results<'_, J> {
         reports >= self.results_max
             || self.outputs.is_full(self.results_max)
             || (self.exchange.as_ref()).is_some_and(|it| it.outbox.bytes() >= Outputs::BYTES_MAX)
+    }
+
+    fn undecided(&self, position: Position) -> Option<SourceRecord> {
+        self.undecided.get(&position).cloned()
     }
 
     fn outbox(&mut self) -> Option<&mut Outbox> {

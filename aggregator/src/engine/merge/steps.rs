@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::conversion::Conversion;
-use super::exchange::Barrier;
+use super::exchange::{Barrier, WindowResult};
 use super::operator::{Added, Due};
 use super::{LateRecord, MergeError, Merger, Outputs};
 use crate::compiled::job::Job;
@@ -32,6 +32,8 @@ pub(crate) enum Step {
     Reach(i64),
     /// Tells the later stages that a report is complete.
     Barrier(Barrier),
+    /// Writes a result that the stage before has made.
+    Result(WindowResult),
     /// The rest of a change of the alert rules.
     Rules,
     Convert(Box<Conversion>),
@@ -157,6 +159,14 @@ impl<J: Job> Merger<J> {
                     if let Some(exchange) = &mut self.exchange {
                         exchange.send_barrier(barrier, self.watermark);
                     }
+                    if barrier.flush.is_some() {
+                        self.undecided.clear();
+                    }
+                    Ok(())
+                }
+                Step::Result(it) => {
+                    let (_, mut results) = self.reporting(outputs);
+                    results.write_own(&it.group_key, it.key, it.timestamp, it.value);
                     Ok(())
                 }
                 Step::Rules => {
@@ -322,7 +332,10 @@ impl<J: Job> Merger<J> {
         let is_done = operator.report(due, late_at, &mut results);
         if is_done {
             self.reported_to = self.reported_to.max(due.over_at);
-            self.undecided.clear();
+            // The rows of an incomplete round may still wait to be put in order.
+            if !self.exchange.as_ref().is_some_and(|it| it.aligns()) {
+                self.undecided.clear();
+            }
         }
         is_done
     }

@@ -22,6 +22,8 @@ const ENTRIES_PER_CELL_MAX: u64 = 3;
 pub enum CompactionScope {
     /// Those that the policy chooses, if any.
     Due,
+    /// The same among the newest runs that have at most so many bytes together.
+    DueWithin(u64),
     /// All that are committed, even a single one.
     All,
 }
@@ -31,18 +33,27 @@ pub(crate) fn choose(runs: &[Arc<Run>], scope: CompactionScope, cells: u64) -> &
     let uncommitted = runs.iter().position(|it| it.uncommitted_bytes() > 0);
     let runs = &runs[..uncommitted.unwrap_or(runs.len())];
     let busy = runs.iter().rposition(|it| it.is_compacting.load(Relaxed));
+    let free = &runs[busy.map_or(0, |at| at + 1)..];
     let entries = (runs.iter()).fold(0, |sum, it| it.cells().saturating_add(sum));
     let is_mostly_dead = runs.len() > 1 && entries >= cells.saturating_mul(ENTRIES_PER_CELL_MAX);
     match (scope, busy) {
         (CompactionScope::All, None) => runs,
         (CompactionScope::All, Some(_)) => &[],
         (CompactionScope::Due, None) if is_mostly_dead => runs,
-        (CompactionScope::Due, _) => {
-            let free = &runs[busy.map_or(0, |at| at + 1)..];
-            let sizes = Vec::from_iter(free.iter().map(|it| it.bytes));
-            &free[first_of_tier(&sizes).unwrap_or(free.len())..]
-        }
+        (CompactionScope::Due, _) => tier(free, u64::MAX),
+        (CompactionScope::DueWithin(bytes_max), _) => tier(free, bytes_max),
     }
+}
+
+fn tier(runs: &[Arc<Run>], bytes_max: u64) -> &[Arc<Run>] {
+    let (mut runs, mut bytes) = (runs, runs.iter().map(|it| it.bytes).sum::<u64>());
+    while let [oldest, newer @ ..] = runs
+        && bytes > bytes_max
+    {
+        (runs, bytes) = (newer, bytes - oldest.bytes);
+    }
+    let sizes = Vec::from_iter(runs.iter().map(|it| it.bytes));
+    &runs[first_of_tier(&sizes).unwrap_or(runs.len())..]
 }
 
 /// The oldest run that is to be merged with all newer ones.

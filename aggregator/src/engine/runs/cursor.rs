@@ -1,6 +1,7 @@
 //! Reads a section in order: of one run, or merged from several.
 
 use std::cmp::Ordering;
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -12,6 +13,10 @@ use super::{RunError, RunId};
 
 /// The blocks that a scan reads at once.
 const SCAN_BLOCKS: usize = 32;
+
+/// A value of more chunks is kept in memory only while it is the first entry's newest version.
+/// Otherwise a merge would hold a hot key's cell once for each run.
+const KEPT_CHUNKS_MAX: usize = 4;
 
 /// A place in a section of one run.
 #[derive(Debug)]
@@ -27,6 +32,16 @@ pub(crate) struct Cursor {
     block_position: u64,
     head: Parsed,
     is_head_first: bool,
+    /// Set while `block` lacks the value of its last entry.
+    dropped: Option<Box<Dropped>>,
+}
+
+#[derive(Debug)]
+struct Dropped {
+    /// Where the entry begins in its block.
+    start: usize,
+    entry: Parsed,
+    block: Range<u64>,
 }
 
 impl Cursor {
@@ -59,6 +74,7 @@ impl Cursor {
             block_position: 0,
             head: Parsed::default(),
             is_head_first: false,
+            dropped: None,
         };
         while cursor.advance()? {
             if cursor.order() >= from {
@@ -93,12 +109,50 @@ impl Cursor {
             at = 0;
         }
         self.is_head_first = at == 0;
-        let parsed = Parsed::at(&self.block, at);
-        self.head = parsed.map_err(|error| self.run.damaged(self.block_position, error))?;
+        self.head = match &self.dropped {
+            Some(dropped) if dropped.start == at => dropped.entry.clone(),
+            _ => self.parse(at)?,
+        };
         Ok(true)
     }
 
+    #[inline(always)]
+    fn parse(&self, at: usize) -> Result<Parsed, RunError> {
+        Parsed::at(&self.block, at).map_err(|error| self.run.damaged(self.block_position, error))
+    }
+
+    /// A large value ends its block, which lies in this range.
+    fn drop_large_value(&mut self, block: Range<u64>) -> Result<(), RunError> {
+        let bytes_max = KEPT_CHUNKS_MAX * self.run.chunk_bytes as usize;
+        let mut start = 0;
+        while self.block.len() - start > bytes_max {
+            let entry = self.parse(start)?;
+            if entry.value.end == self.block.len() && entry.value.len() > bytes_max {
+                self.block = Bytes::copy_from_slice(&self.block[..entry.value.start]);
+                self.dropped = Some(Box::new(Dropped {
+                    start,
+                    entry,
+                    block,
+                }));
+                break;
+            }
+            start = entry.value.end;
+        }
+        Ok(())
+    }
+
+    /// Reads the block again, if it lacks the value of the entry at the cursor.
+    #[inline]
+    fn load_value(&mut self) -> Result<(), RunError> {
+        if let Some(dropped) = self.dropped.take_if(|it| it.entry.value == self.head.value) {
+            let bytes = self.run.read(dropped.block)?;
+            self.block = self.run.checked(self.block_position, bytes)?;
+        }
+        Ok(())
+    }
+
     fn next_block(&mut self) -> Result<bool, RunError> {
+        (self.block, self.dropped) = (Bytes::new(), None);
         let partitions = &self.run.sections[self.section].partitions;
         while let Some(partition) = partitions.get(self.next.0) {
             let bounds = &self.run.index(partition)?.bounds[self.next.1..];
@@ -115,6 +169,7 @@ impl Cursor {
             let block = self.ahead.split_to((end - start) as usize);
             (self.block, self.block_position) = (self.run.checked(start, block)?, start);
             self.next.1 += 1;
+            self.drop_large_value(start..end)?;
             return Ok(true);
         }
         Ok(false)
@@ -131,7 +186,7 @@ pub(crate) struct Merged {
 }
 
 impl Merged {
-    /// The oldest run comes first.
+    /// For sections of timers. The oldest run comes first.
     pub fn new(cursors: Vec<Cursor>) -> Merged {
         let mut merged = Merged {
             cursors,
@@ -146,7 +201,9 @@ impl Merged {
         let cursors = runs
             .iter()
             .filter_map(|run| Cursor::open(run, id, (0, 0), SCAN_BLOCKS).transpose());
-        Ok(Merged::new(cursors.collect::<Result<_, _>>()?))
+        let mut merged = Merged::new(cursors.collect::<Result<_, _>>()?);
+        merged.load_value()?;
+        Ok(merged)
     }
 
     /// Those that have entries left.
@@ -184,18 +241,30 @@ impl Merged {
     /// After an error, no entry is left.
     #[inline]
     pub fn advance(&mut self) -> Result<(), RunError> {
+        let outcome = self.advance_cursors();
+        if outcome.is_err() {
+            *self = Merged::default();
+        }
+        outcome
+    }
+
+    #[inline]
+    fn advance_cursors(&mut self) -> Result<(), RunError> {
         while let Some(at) = self.first.pop() {
-            match self.cursors[at].advance() {
-                Ok(true) => {}
-                Ok(false) => _ = self.cursors.remove(at),
-                Err(error) => {
-                    *self = Merged::default();
-                    return Err(error);
-                }
+            if !self.cursors[at].advance()? {
+                self.cursors.remove(at);
             }
         }
         self.find_first();
-        Ok(())
+        self.load_value()
+    }
+
+    #[inline]
+    fn load_value(&mut self) -> Result<(), RunError> {
+        match self.first.last() {
+            Some(newest) => self.cursors[*newest].load_value(),
+            None => Ok(()),
+        }
     }
 
     pub fn skip_tombstones(&mut self) -> Result<(), RunError> {

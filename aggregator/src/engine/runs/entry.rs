@@ -43,16 +43,22 @@ pub(crate) struct Entry<'a> {
 impl Entry<'_> {
     #[inline]
     pub(super) fn encode(&self, out: &mut Vec<u8>, value: impl FnOnce(&mut Vec<u8>)) {
+        self.encode_head(out);
+        put_written(out, value);
+    }
+
+    /// All but the value and its length.
+    #[inline]
+    pub(super) fn encode_head(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.order.0.to_le_bytes());
         out.push((u8::from(self.is_live) * IS_LIVE) | (u8::from(self.replaces) * REPLACES));
         put_unsigned(out, self.order.1);
         put_bytes(out, self.key);
-        put_written(out, value);
     }
 }
 
 /// Where the parts of an entry are in its block.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Parsed {
     pub order: Order,
     flags: u8,

@@ -9,7 +9,21 @@ pub(super) struct Filter(Vec<Line>);
 
 #[derive(Debug, Clone, Copy, Default)]
 #[repr(align(32))]
-struct Line([u32; 8]);
+pub(super) struct Line([u32; 8]);
+
+impl Line {
+    #[inline]
+    pub fn may_have(&self, rank: u64) -> bool {
+        let words = self.0.iter().zip(bits_of(rank));
+        words.fold(0, |missing, (word, bit)| missing | (bit & !word)) == 0
+    }
+
+    /// Reads the line into the processor's cache.
+    #[inline]
+    pub fn fetch(&self) {
+        std::hint::black_box(self.0[0]);
+    }
+}
 
 impl Filter {
     pub fn of(ranks: &[u64]) -> Filter {
@@ -26,10 +40,12 @@ impl Filter {
 
     #[inline]
     pub fn may_have(&self, rank: u64) -> bool {
-        self.0.get(self.line_of(rank)).is_some_and(|line| {
-            let words = line.0.iter().zip(bits_of(rank));
-            words.fold(0, |missing, (word, bit)| missing | (bit & !word)) == 0
-        })
+        self.line(rank).is_some_and(|line| line.may_have(rank))
+    }
+
+    #[inline]
+    pub fn line(&self, rank: u64) -> Option<&Line> {
+        self.0.get(self.line_of(rank))
     }
 
     /// Uses the low bits, because the ranks of a partition agree in their high ones.

@@ -155,32 +155,47 @@ impl Run {
         Ok(None)
     }
 
-    /// Hints at the block that [`Run::get`] would read. Returns false if there is none.
-    pub fn read_ahead(&self, section: usize, rank: u64) -> Result<bool, RunError> {
-        let Some(block) = self.locate(section, rank)? else {
-            return Ok(false);
-        };
-        if self.memory().is_none() {
+    /// Removes and returns the ranks that pass the filter. The cache misses of all probes overlap.
+    pub fn take_likely(&self, section: usize, ranks: &mut Vec<u64>) -> Result<Vec<u64>, RunError> {
+        let mut lines = Vec::with_capacity(ranks.len());
+        for &rank in ranks.iter() {
+            let index = self.index_of(section, rank)?;
+            lines.push(index.and_then(|index| index.filter.line(rank)));
+        }
+        lines.iter().flatten().for_each(|line| line.fetch());
+        let mut lines = lines.into_iter();
+        let passes = |rank: &mut u64| lines.next().flatten().is_some_and(|it| it.may_have(*rank));
+        Ok(ranks.extract_if(.., passes).collect())
+    }
+
+    /// Hints at the block that [`Run::get`] would read.
+    pub fn read_ahead(&self, section: usize, rank: u64) -> Result<(), RunError> {
+        if let Some(block) = self.locate(section, rank)?
+            && self.memory().is_none()
+        {
             for (chunk, range) in self.pieces(block) {
                 self.source.read_ahead(self.id, chunk, range);
             }
         }
-        Ok(true)
+        Ok(())
     }
 
     /// The only block that may have cells with this rank.
     #[inline]
     fn locate(&self, section: usize, rank: u64) -> Result<Option<Range<u64>>, RunError> {
-        let last_up_to = |ranks: &[u64]| ranks.partition_point(|it| *it <= rank).checked_sub(1);
-        let section = &self.sections[section];
-        let Some(partition) = last_up_to(&section.first_ranks) else {
+        let index = self.index_of(section, rank)?;
+        let Some(index) = index.filter(|index| index.filter.may_have(rank)) else {
             return Ok(None);
         };
-        let index = self.index(&section.partitions[partition])?;
-        if !index.filter.may_have(rank) {
-            return Ok(None);
-        }
-        Ok(last_up_to(&index.first_ranks).map(|at| index.bounds[at]..index.bounds[at + 1]))
+        Ok(last_up_to(&index.first_ranks, rank).map(|at| index.bounds[at]..index.bounds[at + 1]))
+    }
+
+    /// The index of the only partition that may have cells with this rank.
+    #[inline]
+    fn index_of(&self, section: usize, rank: u64) -> Result<Option<&Index>, RunError> {
+        let section = &self.sections[section];
+        let partition = last_up_to(&section.first_ranks, rank);
+        (partition.map(|at| self.index(&section.partitions[at]))).transpose()
     }
 
     #[inline]
@@ -218,6 +233,7 @@ impl Run {
             if bytes.len() as u64 == range.end - range.start {
                 return Ok(bytes);
             }
+            joined.reserve_exact((range.end - range.start) as usize - joined.len());
             joined.extend_from_slice(&bytes);
         }
         Ok(joined.into())
@@ -357,6 +373,11 @@ impl Index {
             filter: Filter::decode(reader.exact(reader.remaining())?),
         })
     }
+}
+
+#[inline]
+fn last_up_to(first_ranks: &[u64], rank: u64) -> Option<usize> {
+    first_ranks.partition_point(|it| *it <= rank).checked_sub(1)
 }
 
 /// Depends on the place too, so that an intact block of another run or position is refused.

@@ -97,3 +97,19 @@ fn the_policy_bounds_both_the_runs_and_the_rewrites() {
         assert!(rewritten <= 6 * sizes.iter().sum::<u64>(), "{rewritten}");
     }
 }
+
+#[test]
+fn a_merge_gives_each_large_value_whole_between_small_ones() {
+    let runs = Arc::new(MemoryRuns::new(64));
+    let cell = |rank: u64, length| (rank, vec![rank as u8; length]);
+    let older = [cell(1, 300), cell(2, 3), cell(3, 900), cell(5, 400)];
+    let newer = [cell(1, 300), cell(3, 900), cell(4, 2), cell(6, 500)];
+    let inputs = [(1, &older), (2, &newer)].map(|(id, cells)| Arc::new(write(id, &runs, cells)));
+    let (mut merged, mut found) = (Merged::scan(&inputs, CELLS).unwrap(), Vec::new());
+    while let Some((entry, value)) = merged.first() {
+        found.push((entry.order.0, value.to_vec()));
+        merged.advance().unwrap();
+    }
+    let expected = std::collections::BTreeSet::from_iter(older.into_iter().chain(newer));
+    assert_eq!(found, Vec::from_iter(expected));
+}

@@ -11,6 +11,7 @@ use super::entry::{Entry, Order, key_of};
 use super::filter::Filter;
 use super::run::{CHECKSUM_BYTES, Index, Kind, Partition, Run, Section, SectionId, checksum};
 use super::{RunChunk, RunId, RunSource};
+use crate::types::codec::put_unsigned;
 
 const BLOCKS_PER_CHUNK: usize = 128;
 const BLOCK_BYTES_MIN: usize = 64;
@@ -24,7 +25,10 @@ pub(crate) struct Writer {
     /// The end of the stream, which has not been taken as chunks.
     out: BytesMut,
     chunks_taken: u32,
-    block: Vec<u8>,
+    /// The size of the open block, with which `out` ends.
+    open_bytes: usize,
+    /// Memory that is reused from entry to entry.
+    scratch: Vec<u8>,
     last_rank: u64,
     /// The index of the open partition, with the open block.
     first_ranks: Vec<u64>,
@@ -49,7 +53,8 @@ impl Writer {
             block_bytes: (chunk_bytes / BLOCKS_PER_CHUNK).max(BLOCK_BYTES_MIN),
             out: BytesMut::new(),
             chunks_taken: 0,
-            block: Vec::new(),
+            open_bytes: 0,
+            scratch: Vec::new(),
             last_rank: 0,
             first_ranks: Vec::new(),
             bounds: Vec::new(),
@@ -68,7 +73,27 @@ impl Writer {
 
     pub(super) fn add(&mut self, section: SectionId, entry: &Entry<'_>, value: &[u8]) {
         self.begin_entry(section, entry.order.0);
-        entry.encode(&mut self.block, |out| out.extend_from_slice(value));
+        // The entries after a large value must not make the buffer double.
+        self.out.reserve(value.len() + value.len() / 16);
+        self.append_encoded(|head| {
+            entry.encode_head(head);
+            put_unsigned(head, value.len() as u64);
+        });
+        self.append(value);
+    }
+
+    #[inline]
+    fn append(&mut self, bytes: &[u8]) {
+        self.out.extend_from_slice(bytes);
+        self.open_bytes += bytes.len();
+    }
+
+    #[inline]
+    fn append_encoded(&mut self, encode: impl FnOnce(&mut Vec<u8>)) {
+        self.scratch.clear();
+        encode(&mut self.scratch);
+        self.out.extend_from_slice(&self.scratch);
+        self.open_bytes += self.scratch.len();
     }
 
     /// Makes room for these sections, with their checksums, indexes and filters.
@@ -81,9 +106,13 @@ impl Writer {
     pub fn add_all(&mut self, section: SectionId, unsorted: Unsorted) {
         let Unsorted { bytes, mut entries } = unsorted;
         let key = |span: &Range<usize>| key_of(&bytes[span.clone()]);
-        entries.sort_unstable_by(|(order, span), (other, other_span)| {
-            (order.cmp(other)).then_with(|| key(span).cmp(key(other_span)))
+        // A comparison without branches is much faster, and ties are rare.
+        entries.sort_unstable_by_key(|((rank, serial), _)| {
+            (u128::from(*rank) << 64) | u128::from(*serial)
         });
+        for tied in entries.chunk_by_mut(|one, other| one.0 == other.0) {
+            tied.sort_unstable_by(|(_, span), (_, other)| key(span).cmp(key(other)));
+        }
         for some in entries.chunks(32) {
             // The cache misses overlap in this short loop.
             for (_, span) in some {
@@ -91,7 +120,7 @@ impl Writer {
             }
             for ((rank, _), span) in some {
                 self.begin_entry(section, *rank);
-                self.block.extend_from_slice(&bytes[span.clone()]);
+                self.append(&bytes[span.clone()]);
             }
         }
     }
@@ -102,13 +131,13 @@ impl Writer {
         if self.run.sections.last().is_none_or(|last| last.id != id) {
             self.end_partition();
             self.run.sections.push(Section::new(id));
-        } else if self.block.len() >= self.block_bytes && !(is_cell && rank == self.last_rank) {
+        } else if self.open_bytes >= self.block_bytes && !(is_cell && rank == self.last_rank) {
             self.end_block();
             if self.run.bytes - self.bounds[0] >= CHUNKS_PER_PARTITION * self.run.chunk_bytes {
                 self.end_partition();
             }
         }
-        if self.block.is_empty() {
+        if self.open_bytes == 0 {
             self.first_ranks.push(rank);
             self.bounds.push(self.run.bytes);
         }
@@ -121,17 +150,16 @@ impl Writer {
         self.last_rank = rank;
     }
 
-    /// Appends `self.block` with its checksum.
+    /// Appends the checksum of the open block.
     fn end_block(&mut self) {
-        if self.block.is_empty() {
+        let length = take(&mut self.open_bytes);
+        if length == 0 {
             return;
         }
-        let checksum = checksum(self.run.id, self.run.bytes, &self.block);
-        self.out.reserve(self.block.len() + CHECKSUM_BYTES);
-        self.out.extend_from_slice(&self.block);
+        let block = &self.out[self.out.len() - length..];
+        let checksum = checksum(self.run.id, self.run.bytes, block);
         self.out.extend_from_slice(&checksum);
-        self.run.bytes += (self.block.len() + CHECKSUM_BYTES) as u64;
-        self.block.clear();
+        self.run.bytes += (length + CHECKSUM_BYTES) as u64;
     }
 
     /// Call this after the last entry too.
@@ -151,7 +179,7 @@ impl Writer {
         for list in [&mut self.first_ranks, &mut self.bounds, &mut self.ranks] {
             list.clear();
         }
-        index.encode(&mut self.block);
+        self.append_encoded(|out| index.encode(out));
         self.end_block();
         if let Some(section) = self.run.sections.last_mut() {
             section.first_ranks.push(first_rank);
@@ -166,7 +194,7 @@ impl Writer {
     /// True if there is a chunk that is certain not to be the last.
     #[inline]
     pub(super) fn has_chunk(&self) -> bool {
-        self.out.len() as u64 > self.run.chunk_bytes
+        (self.out.len() - self.open_bytes) as u64 > self.run.chunk_bytes
     }
 
     /// Call this if [`Writer::has_chunk`], or after the last partition has ended.

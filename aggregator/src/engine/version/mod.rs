@@ -36,7 +36,7 @@ use crate::compiled::plan::Plan;
 use crate::compiled::upserts::Upserts;
 use crate::query::declaration::planner::{self, as_stored};
 use crate::types::timestamp::timestamp_text;
-use crate::validation::parallelism::shares_partitions;
+use crate::validation::parallelism::{shares_partitions, with_layout_of};
 
 pub use cut::{Cut, Offsets, Standing, cut, flow_reach_ms, is_cut_by_time};
 pub use migration::Migration;
@@ -407,7 +407,8 @@ impl Versions {
         let is_moved = |old: &Version| {
             old.number + 1 == number
                 && planner::is_legacy(&old.declaration)
-                && planner::unmarked(&old.declaration) == version.declaration
+                && with_layout_of(&version.declaration, &planner::unmarked(&old.declaration))
+                    == version.declaration
         };
         let cause = match self.list.iter().any(is_moved) {
             true => ", to move the job to the current planner",

@@ -44,6 +44,8 @@ impl Cell {
     pub const TRUE: Cell = Cell::of_bool(true);
     /// An error, or something that cells cannot hold. The record itself must be read.
     pub const UNDECIDED: Cell = Cell::new(UNDECIDED, 0, 0);
+    /// In the row of a table: the short text by which the row was found.
+    pub const LOOKUP_KEY: Cell = Cell::new(UNDECIDED, 1, 0);
 
     #[inline]
     const fn new(kind: u8, payload: u64, extra: u32) -> Cell {
@@ -58,6 +60,15 @@ impl Cell {
     #[inline]
     pub const fn of_number(mantissa: i64, scale: u32) -> Cell {
         Cell::new(NUMBER, mantissa as u64, scale)
+    }
+
+    /// `None` if the text is too long.
+    #[inline]
+    pub fn of_short_text(text: &[u8]) -> Option<Cell> {
+        let mut cell = Cell::new(text.len() as u8, 0, 0);
+        let place = cell.0[..SHORT_BYTES_MAX].get_mut(..text.len())?;
+        place.copy_from_slice(text);
+        Some(cell)
     }
 
     /// See [`Field::Instant`].
@@ -196,9 +207,7 @@ impl Heap {
     }
 
     fn put_any_text(&mut self, text: &[u8]) -> Cell {
-        if text.len() <= SHORT_BYTES_MAX {
-            let mut cell = Cell::new(text.len() as u8, 0, 0);
-            cell.0[..text.len()].copy_from_slice(text);
+        if let Some(cell) = Cell::of_short_text(text) {
             return cell;
         }
         if text.len() > TEXT_BYTES_MAX {

@@ -273,10 +273,47 @@ impl ColumnDecoder {
         &self.wanted
     }
 
+    /// The cells of a record, and its memory with them.
+    fn record_size(&self) -> (usize, usize) {
+        let width = self.wanted.paths.len() + usize::from(self.wanted.has_key);
+        (width, size_of::<Head>() + width * size_of::<Cell>())
+    }
+
+    /// Has room for so many records, or for as many as fit.
+    fn empty_columns(&self, records: usize, batches: usize) -> Columns {
+        let (width, record_bytes) = self.record_size();
+        let capacity = records.min(BYTES_MAX / record_bytes);
+        Columns {
+            wanted: Arc::clone(&self.wanted),
+            heads: Vec::with_capacity(capacity),
+            cells: vec![Cell::NULL; capacity * width],
+            capacity,
+            heap: Heap::default(),
+            batches: Vec::with_capacity(batches),
+            end_offset: i64::MIN,
+            is_all_decoded: true,
+            rest: Vec::new(),
+            bytes: 0,
+        }
+    }
+
+    /// For records that are open already; [`Columns::bytes`] counts nothing. `None` if they are no
+    /// data, are damaged, or are too much.
+    pub(crate) fn decode_piece(&mut self, piece: &BatchRecords) -> Option<Columns> {
+        let header = piece.header();
+        let count = usize::try_from(header.records_count).ok()?;
+        let mut columns = self.empty_columns(count, 1);
+        if header.is_internal() || header.is_control() || count > columns.capacity {
+            return None;
+        }
+        self.add_opened(piece, &mut columns)?;
+        columns.end_offset = header.last_offset() + 1;
+        columns.read_times();
+        Some(columns)
+    }
+
     /// Each slice has whole batches.
     pub fn decode(&mut self, slices: &[Bytes]) -> Columns {
-        let width = self.wanted.paths.len() + usize::from(self.wanted.has_key);
-        let record_bytes = size_of::<Head>() + width * size_of::<Cell>();
         let batches = slices
             .iter()
             .flat_map(|slice| BatchIter::new(slice.clone()));
@@ -284,21 +321,8 @@ impl ColumnDecoder {
         let declared = batches
             .iter()
             .map(|(header, _)| header.records_count.max(0) as usize);
-        let capacity = declared
-            .fold(0, usize::saturating_add)
-            .min(BYTES_MAX / record_bytes);
-        let mut columns = Columns {
-            wanted: Arc::clone(&self.wanted),
-            heads: Vec::with_capacity(capacity),
-            cells: vec![Cell::NULL; capacity * width],
-            capacity,
-            heap: Heap::default(),
-            batches: Vec::with_capacity(batches.len()),
-            end_offset: i64::MIN,
-            is_all_decoded: true,
-            rest: Vec::new(),
-            bytes: 0,
-        };
+        let declared = declared.fold(0, usize::saturating_add);
+        let mut columns = self.empty_columns(declared, batches.len());
         let mut decoded_bytes = 0;
         for (header, batch) in &batches {
             let before = columns.heads.len();
@@ -315,7 +339,7 @@ impl ColumnDecoder {
             decoded_bytes = decoded_bytes.saturating_sub(slice.len());
             columns.bytes += slice.len();
         }
-        columns.bytes += capacity * record_bytes
+        columns.bytes += columns.capacity * self.record_size().1
             + columns.heap.bytes()
             + batches.len() * size_of::<BatchRecords>();
         columns.read_times();
@@ -338,16 +362,22 @@ impl ColumnDecoder {
             }
             let room = BYTES_MAX.saturating_sub(columns.bytes);
             let records = BatchRecords::open(batch, room.min(WHOLE_BYTES_MAX)).ok()?;
-            let mut row = std::mem::take(&mut self.row).reuse();
-            let added = self.add_records(&records, &mut row, columns);
-            self.row = row.reuse();
-            added?;
-            if header.compression().ok()? != Compression::None {
+            let is_copied = header.compression().ok()? != Compression::None;
+            self.add_opened(&records, columns)?;
+            if is_copied {
                 columns.bytes += records.as_bytes().len();
             }
-            columns.batches.push((columns.heads.len(), records));
         }
         columns.end_offset = header.last_offset() + 1;
+        Some(())
+    }
+
+    fn add_opened(&mut self, records: &BatchRecords, columns: &mut Columns) -> Option<()> {
+        let mut row = std::mem::take(&mut self.row).reuse();
+        let added = self.add_records(records, &mut row, columns);
+        self.row = row.reuse();
+        added?;
+        columns.batches.push((columns.heads.len(), records.clone()));
         Some(())
     }
 

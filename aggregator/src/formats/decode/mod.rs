@@ -323,10 +323,15 @@ impl<'a> Row<'a> {
 
     /// The values that [`Row::errors_are_null`] has made NULL since the last call: their number,
     /// and the reason for the first.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn take_failures(&self) -> Option<(u64, String)> {
         let count = Some(self.failures.0.take()).filter(|count| *count > 0)?;
-        Some((count, self.failures.1.lock().ok()?.take()?))
+        Some((count, self.take_first_failure()?))
+    }
+
+    #[cold]
+    fn take_first_failure(&self) -> Option<String> {
+        self.failures.1.lock().ok()?.take()
     }
 
     /// Counts a value of the wrong type if it is to be NULL. Returns false if it is an error.

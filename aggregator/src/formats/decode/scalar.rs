@@ -81,7 +81,13 @@ pub(super) fn scalar<'a>(bytes: &'a [u8], keep: impl FnOnce(Scalar<'a>)) -> Read
             keep(Scalar::Text { from, length });
             length + 2
         }),
-        _ => unquoted(ahead(bytes, &mut None), keep),
+        _ => match long_integer(ahead(bytes, &mut None)) {
+            Some((mantissa, length)) => {
+                keep(Scalar::Number { mantissa, scale: 0 });
+                Some(length)
+            }
+            None => unquoted(ahead(bytes, &mut None), keep),
+        },
     };
     length
         .and_then(|length| bytes.get(length..))
@@ -221,6 +227,18 @@ fn number<'a>(bytes: &Ahead, is_negative: bool, keep: impl FnOnce(Scalar<'a>)) -
     Some(end)
 }
 
+/// An `i64` of 19 digits, such as an id or a time in nanoseconds, and its length.
+fn long_integer(bytes: &Ahead) -> Option<(i64, usize)> {
+    let from = usize::from(bytes[0] == b'-');
+    let part = |at: usize, count: usize| {
+        eight_digits(bytes, from + at).and_then(|it| (it.1 == count).then_some(it.0))
+    };
+    let first = part(0, 8)? * POWERS[8] + part(8, 8)?;
+    let number = first.checked_mul(1000)?.checked_add(part(16, 3)?)?;
+    let is_plain = bytes[from] != b'0' && !matches!(bytes[from + 19], b'.' | b'e' | b'E');
+    is_plain.then_some((if from == 0 { number } else { -number }, from + 19))
+}
+
 /// With so many digits a mantissa fits an `i64`.
 const DIGITS_MAX: usize = 18;
 
@@ -300,6 +318,29 @@ mod tests {
                 serde_json::from_slice::<String>(&text).is_ok(),
                 "{byte} at {at}"
             );
+        }
+    }
+
+    #[test]
+    fn a_long_number_is_read_if_it_is_a_plain_i64() {
+        for (text, expected) in [
+            ("9223372036854775807", Some(i64::MAX)),
+            ("-9223372036854775807", Some(-i64::MAX)),
+            ("9223372036854775808", None),
+            ("9999999999999999999", None),
+            ("10000000000000000000", None),
+            ("0223372036854775807", None),
+            ("1000000000000000000.5", None),
+            ("1000000000000000000e1", None),
+        ] {
+            let mut kept = None;
+            let read = scalar(text.as_bytes(), |it| kept = Some(it.value()));
+            assert_eq!(
+                matches!(read, Read::Value([])),
+                expected.is_some(),
+                "{text}"
+            );
+            assert_eq!(kept, expected.map(Value::Int), "{text}");
         }
     }
 

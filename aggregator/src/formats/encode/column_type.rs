@@ -6,8 +6,8 @@
 use serde_json::{Value as Json, json};
 
 use crate::types::decimal::DECIMAL_DIGITS_MAX;
-use crate::windowing::accumulator::AggregateFunction;
 use crate::windowing::accumulator::combined::Combination;
+use crate::windowing::accumulator::{AggregateFunction, MultisetFunction, Statistic};
 
 /// All but the first two may be null.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,6 +54,14 @@ impl ColumnType {
             | Percentile(_) | ApproxPercentile(_) => ColumnType::Double,
             Min | Max | FirstValue | LastValue | MinBy | MaxBy | Collect => ColumnType::Any,
             ArrayAgg { .. } | ListBy { .. } | Combined(Combination::Array) => ColumnType::List,
+            Combined(Combination::Bivariate(Statistic::Count)) => ColumnType::Long,
+            Combined(Combination::Bivariate(_)) => ColumnType::Double,
+            Combined(Combination::Multiset(function)) => match function {
+                MultisetFunction::Text { .. } => ColumnType::String,
+                MultisetFunction::Array { .. } => ColumnType::List,
+                _ if function.picks() => ColumnType::Any,
+                _ => ColumnType::Long,
+            },
             Combined(_) => ColumnType::String,
             TopK { .. } | ApproxTopK { .. } => ColumnType::Ranking,
         }

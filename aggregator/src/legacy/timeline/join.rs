@@ -192,6 +192,7 @@ impl Table<Setting> {
             columns: change.columns,
             found_by: (has_value == Ok(true)).then_some(&value[..]),
             follows_gap: event.follows_gap,
+            may_lack_earlier: false,
             has_substitute_time: change.has_substitute_time,
         });
         has_value.map(drop)

@@ -346,7 +346,7 @@ impl Reader<'_> {
             .unwrap_or(0);
         let emit = self.emit(&mapping).unwrap_or_default();
         let empty = self.choice(&mapping, "empty", &[("zero", true)]);
-        let reports_empty = empty.unwrap_or(false);
+        let reports_empty = empty.unwrap_or(query.settings.reports_empty);
         let forget_after = self.duration(&mapping, "forget_after", false);
         let is_table = query.select.is_none() && window.is_none();
         let may_forget =

@@ -10,6 +10,7 @@ use crate::query::logical::{
     Relation, Scalar, ScanTime, SortKey, Top,
 };
 use crate::types::regexp::RegexBudget;
+use crate::types::required::Required;
 
 const CHANGELOGS: [(&str, ChangelogMode); 5] = [
     ("append", ChangelogMode::Append),
@@ -94,6 +95,7 @@ impl Reader<'_> {
         mut plan: LogicalPlan,
         settings: Settings,
     ) -> Query {
+        (self.required).raise(Required::Level32.when(settings.needs_level_32));
         for warning in &settings.warnings {
             let place = Text {
                 line: warning.line,
@@ -237,6 +239,7 @@ impl Reader<'_> {
             None => Time::default(),
         };
         time.field.take_if(|_| !has("field"));
+        time.time_zone = time.time_zone.or(settings.time_zone.clone());
         if !has("max_out_of_orderness") {
             time.max_out_of_orderness_ms =
                 root.scans().map(|scan| scan.out_of_orderness_ms).max()?;
@@ -314,6 +317,23 @@ impl Reader<'_> {
                 let remedy = "raise it with kafka-features";
                 return Err(PlanError::new(&plan.root.place, reason, remedy));
             }
+            let revises =
+                |it: &&Relation| matches!(&it.operator, Operator::Over(it) if it.firing.is_some());
+            let revising = plan.root.all().into_iter().find(revises);
+            if let Some(over) = revising.filter(|_| self.has_legacy_planner) {
+                let reason = "OVER in another order than time needs metadata.version 32";
+                return Err(PlanError::new(
+                    &over.place,
+                    reason,
+                    "raise it with kafka-features",
+                ));
+            }
+            if let Some(row) = job.forget_after_ms.and(plan.root.stored_constants()) {
+                let reason = "the state TTL would end these constant rows, and the join with them";
+                let remedy =
+                    "write them after JOIN or LEFT JOIN, put them into a topic, or set no TTL";
+                return Err(PlanError::new(&row.place, reason, remedy));
+            }
             check_inputs(&plan).map(|()| plan)
         });
         match checked {
@@ -380,7 +400,7 @@ fn keeps_keys_for_ever(relation: &Relation) -> bool {
         Operator::Rank(rank) => rank.firing == Firing::Continuous,
         Operator::Join(join) => join.bound == JoinBound::None,
         Operator::FirstSeen(distinct) => distinct.within_ms.is_none(),
-        Operator::Over(_) => true,
+        Operator::Over(over) => over.firing.is_none_or(|it| it == Firing::Continuous),
         _ => false,
     }
 }

@@ -2,10 +2,11 @@
 
 use super::duration::DURATION_MS_MAX;
 use super::{Kind, Mapping, Node, Reader};
+use crate::parser::sql::similar_time_zone;
 use crate::query::declaration::window::OVERLAP_MAX;
 use crate::query::declaration::{Window, WindowKind};
-use crate::types::diagnostic::did_you_mean;
-use crate::windowing::window::{Length, time_zone_name, time_zone_names};
+
+use crate::windowing::window::{Length, time_zone_name};
 
 /// The kinds of windows, each with its fields.
 const KINDS: [(&str, &[&str]); 4] = [
@@ -85,18 +86,7 @@ impl Reader<'_> {
         if let Some(name) = time_zone_name(&text.text) {
             return Ok(Some(name));
         }
-        let names = time_zone_names();
-        let found = text.text.replace(' ', "_");
-        let is_city = |name: &&String| {
-            let city = name.rsplit('/').next();
-            city.is_some_and(|city| city.eq_ignore_ascii_case(&found))
-        };
-        let city = names.iter().find(is_city);
-        let suggestion = match city {
-            Some(name) => Some(format!("did you mean '{name}'?")),
-            None => did_you_mean(&found, names.iter().map(String::as_str)),
-        };
-        let suggestion = suggestion.unwrap_or("write a name such as Europe/Berlin".to_owned());
+        let suggestion = similar_time_zone(&text.text);
         let reason = format!("'{}' is no time zone", text.text);
         self.mistake(&text, &mapping.path("time_zone"), reason, Some(suggestion));
         Err(())

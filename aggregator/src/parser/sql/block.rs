@@ -9,7 +9,10 @@ use sqlparser::tokenizer::Token;
 use super::Refusal;
 use super::clauses::{Clauses, Grouping};
 use super::condition::{conjuncts, cut};
+use super::exclusion::exclude;
+use super::group_keys::has_grouping;
 use super::grouping::{Grouped, has_aggregate};
+use super::limit::Limit;
 use super::over::{self, Windowed};
 use super::plain::Missing;
 use super::query::{Definition, Lowering, Target, distinct, rename};
@@ -18,14 +21,12 @@ use super::sources::Spelling;
 use super::term::{Term, scalar_of, split, text_of};
 use super::window::{TableFunction, WINDOW_COLUMNS};
 use crate::query::declaration::COLUMNS_MAX;
-use crate::query::logical::{
-    Firing, NamedScalar, Operator, Project, Rank, RankFunction, Relation, SortKey, TimeUse,
-};
+use crate::query::logical::{NamedScalar, Operator, Project, Relation, TimeUse};
 
 /// A column of SELECT.
 enum Selected<'t> {
-    /// `*`, with the name of a table if one stands before it.
-    All(&'t Term, Option<&'t str>),
+    /// `*`, and the name of a table if one stands before it.
+    All(&'t Term, Option<&'t Term>),
     One(Item<'t>),
 }
 
@@ -45,6 +46,12 @@ impl Lowering {
         known: &[Definition<'_>],
         target: Target<'_>,
     ) -> Result<Relation, Refusal> {
+        if let Some(relation) = self.with_gaps_filled(clauses, known, target)? {
+            return Ok(relation);
+        }
+        if let Some(relation) = self.with_row_function(clauses, known, target)? {
+            return Ok(relation);
+        }
         let mut spelling = Spelling::of(&clauses.from, self.is_flat);
         let function = self.aggregated_function(clauses, &spelling);
         let has_joins = !clauses.from.joins.is_empty();
@@ -60,11 +67,16 @@ impl Lowering {
         };
         let terms = split(clauses.selected)
             .into_iter()
+            // One column too many is enough for the error.
+            .take(COLUMNS_MAX + 1)
             .map(|terms| match terms {
                 [.., star] if star.token == Token::Mul => Ok(terms.to_vec()),
                 _ => over_groups(&spelling.merged.with_alias(terms, clauses.select)),
             });
-        let terms = terms.collect::<Result<Vec<_>, _>>()?;
+        let mut terms = terms.collect::<Result<Vec<_>, _>>()?;
+        if clauses.grouping.is_some() && !clauses.from.joins.iter().any(|it| it.merges_columns()) {
+            terms = self.with_columns_of_stars(terms, &relation);
+        }
         let selected = selected(&terms, clauses.select)?;
         let items = Vec::from_iter(selected.iter().filter_map(Selected::item));
         let normal = |terms: Option<&[Term]>| spelling.normal(terms.unwrap_or_default());
@@ -88,24 +100,35 @@ impl Lowering {
                 .as_ref()
                 .map_or(clauses.select, |grouping| grouping.word);
             let grouping = clauses.grouping.as_ref();
+            if let Some(Selected::All(star, _)) = selected.iter().find(|it| it.item().is_none()) {
+                return Err(star
+                    .refuse("* cannot stand beside aggregates")
+                    .suggest("name the columns"));
+            }
             let by = over_groups(grouping.map_or(&[], |it| it.by))?;
-            let having = over_groups(grouping.and_then(|it| it.having).unwrap_or_default())?;
-            let grouped = Grouped::read(&by, function.as_ref(), word)?;
+            let sets = self.grouping_sets(&by, &items, &relation, word)?;
+            let by = (sets.as_ref()).map_or(by, |it| it.keys.join(&word.sign(Token::Comma)));
+            let mut having = over_groups(grouping.and_then(|it| it.having).unwrap_or_default())?;
+            let is_respelled =
+                self.spell_as_keys(expressions.all().chain([&mut having]), &by, &relation);
+            let grouped = Grouped::read(&by, sets, function.as_ref(), word)?;
             // Below a join, the table function has asked for its time already.
             if let Some(window) = grouped
                 .window
                 .as_ref()
                 .filter(|_| function.is_none() || !has_joins)
             {
-                spelling.go_by(&mut relation, &window.time, TimeUse::Exact)?;
+                let is_joined = matches!(&window.time[..], [name] if name.is("_time"));
+                match self.is_bounded && !self.is_flat && !is_joined {
+                    true => relation.go_by_any(&scalar_of(&window.time))?,
+                    false => _ = spelling.go_by(&mut relation, &window.time, TimeUse::Exact)?,
+                }
             }
-            let groups = Vec::from_iter(split(&by).into_iter().map(scalar_of));
-            let is_per_window = grouped.window.is_none() && relation.is_per_window(groups.iter());
-            if let Some(Selected::All(star, _)) = selected.iter().find(|it| it.item().is_none()) {
-                return Err(star
-                    .refuse("* cannot stand beside aggregates")
-                    .suggest("name the columns"));
-            }
+            let needs_projection = grouped.is_per_window(&relation)
+                || grouped.has_several_sets()
+                || is_respelled
+                || (has_grouping(clauses.selected) || has_grouping(&having))
+                    && !self.has_legacy_planner;
             // Results have a column of this name. Only a legacy declaration may replace it.
             let is_taken = |name: &String| name == "revision" && !self.is_flat;
             let is_reserved = match target.names {
@@ -113,7 +136,7 @@ impl Lowering {
                 names => names.iter().any(is_taken),
             };
             if target.takes_results
-                && !is_per_window
+                && !needs_projection
                 && !is_reserved
                 && !clauses.has_steps_after_grouping()
             {
@@ -125,6 +148,7 @@ impl Lowering {
                     clauses.select,
                 ) {
                     Err(refusal) if refusal.needs_projection || !target.names.is_empty() => {}
+                    Ok(_) if self.selects_only_groups(&items, &having, &relation) => {}
                     // The projection reports the error, unless its columns get other names.
                     Ok(_)
                         if select::has_clash(&items)
@@ -135,17 +159,9 @@ impl Lowering {
                 }
             }
             let having = with_aliases_unless_grouped(&having, &items, &by)?;
-            relation = aggregated(
-                relation,
-                grouped,
-                is_per_window,
-                &having,
-                &items,
-                &mut expressions,
-                word,
-            )?;
+            relation = aggregated(relation, grouped, &having, &items, &mut expressions, word)?;
         }
-        relation = finish(relation, clauses, &spelling, &selected, expressions)?;
+        relation = finish(self, relation, clauses, &spelling, &selected, expressions)?;
         if !target.names.is_empty() {
             rename(&mut relation, target.names, "the list of its columns")?;
         }
@@ -172,6 +188,13 @@ impl Lowering {
     }
 }
 
+impl Expressions {
+    fn all(&mut self) -> impl Iterator<Item = &mut Vec<Term>> {
+        let clauses = [&mut self.windows, &mut self.qualify, &mut self.order_by];
+        self.items.iter_mut().chain(clauses)
+    }
+}
+
 impl<'t> Selected<'t> {
     fn item(&self) -> Option<Item<'t>> {
         match self {
@@ -188,7 +211,7 @@ fn selected<'t>(columns: &'t [Vec<Term>], select: &Term) -> Result<Vec<Selected<
     let column = |(position, terms): (usize, &'t Vec<Term>)| match terms.as_slice() {
         [star] if star.token == Token::Mul => Ok(Selected::All(star, None)),
         [table, dot, star] if dot.token == Token::Period && star.token == Token::Mul => {
-            Ok(Selected::All(table, table.name()))
+            Ok(Selected::All(star, Some(table)))
         }
         terms => select::item(terms, position, select).map(Selected::One),
     };
@@ -254,35 +277,22 @@ fn results(
 fn aggregated(
     input: Relation,
     mut grouped: Grouped,
-    is_per_window: bool,
     having: &[Term],
     items: &[Item<'_>],
     expressions: &mut Expressions,
     word: &Term,
 ) -> Result<Relation, Refusal> {
     grouped.name_groups(items);
-    let Expressions {
-        items,
-        windows,
-        qualify,
-        order_by,
-    } = expressions;
-    for terms in items.iter_mut().chain([windows, qualify, order_by]) {
+    for terms in expressions.all() {
         *terms = grouped.hoist(terms)?;
     }
     let having = grouped.hoist(having)?;
-    let mut aggregate = grouped.into_subquery(word)?;
-    if is_per_window {
-        aggregate.firing = Firing::PerWindow;
-    }
-    Ok(filtered(
-        input.then(Operator::Aggregate(aggregate), &word.place()),
-        &having,
-    ))
+    Ok(filtered(grouped.into_subquery(input, word)?, &having))
 }
 
 /// Lowers everything after HAVING.
 fn finish(
+    lowering: &Lowering,
     mut relation: Relation,
     clauses: &Clauses<'_>,
     spelling: &Spelling<'_>,
@@ -290,20 +300,29 @@ fn finish(
     expressions: Expressions,
 ) -> Result<Relation, Refusal> {
     let (place, mut project) = (clauses.select.place(), Project::default());
-    let mut windowed = Windowed::new(&expressions.windows)?;
+    let mut windowed = Windowed::new(&expressions.windows, lowering)?;
     let mut items = expressions.items.iter();
     for column in selected {
         match column {
-            Selected::All(term, name) => {
-                let name = name.filter(|_| !clauses.from.joins.is_empty());
-                let all = relation.star(name, &term.place()).map(|all| match name {
-                    Some(_) => all,
-                    None => spelling.merged.star(all, term),
-                });
-                add_all(
-                    &mut project,
-                    all.ok_or_else(|| term.refuse(format!("FROM has no table {}", term.text())))?,
-                );
+            Selected::All(star, table) => {
+                let term = table.unwrap_or(*star);
+                let name = table.and_then(Term::name);
+                let all = match name.filter(|_| !clauses.from.joins.is_empty()) {
+                    Some(_) => relation.star(name, &term.place()),
+                    None => spelling.star(&relation, term),
+                };
+                let mut all =
+                    all.ok_or_else(|| term.refuse(format!("FROM has no table {}", term.text())))?;
+                exclude(&mut all, star, &relation)?;
+                if !project.rest.is_empty()
+                    && !all.rest.is_empty()
+                    && project.omitted != all.omitted
+                {
+                    let reason =
+                        "the stars over topics without a schema must leave out the same names";
+                    return Err(star.refuse(reason).suggest("name the columns of one topic"));
+                }
+                add_all(&mut project, all);
             }
             Selected::One(item) => project.columns.push(NamedScalar {
                 name: match item.alias {
@@ -316,6 +335,11 @@ fn finish(
     }
     let qualify = windowed.extract(&expressions.qualify)?;
     let mut order_by = over::sort_keys(&windowed.extract(&expressions.order_by)?)?;
+    let items = selected
+        .iter()
+        .filter_map(Selected::item)
+        .zip(&expressions.items);
+    windowed.resolve_aliases(items.map(|(item, terms)| Item { terms, ..item }), &relation)?;
     relation = filtered(windowed.apply(relation)?, &qualify);
     if clauses.is_distinct {
         relation = distinct(
@@ -325,16 +349,18 @@ fn finish(
         project = relation.star(None, &place).unwrap_or_default();
         order_by = over::sort_keys(clauses.order_by.unwrap_or_default())?;
     }
-    for key in &mut order_by {
-        let position = key.expression.text.parse::<usize>().ok();
-        if let Some(column) = position.and_then(|at| project.columns.get(at.checked_sub(1)?)) {
-            key.expression = column.expression.clone();
-        }
-    }
-    Ok(ordered(relation, order_by, clauses.limit)?.then(Operator::Project(project), &place))
+    let limit = Limit {
+        rows: clauses.limit,
+        offset: clauses.offset,
+    };
+    let relation = lowering.ordered(relation, order_by, limit, &project)?;
+    Ok(relation.then(Operator::Project(project), &place))
 }
 
 fn add_all(project: &mut Project, all: Project) {
+    if !all.rest.is_empty() {
+        project.omitted = all.omitted;
+    }
     project.rest.extend(all.rest);
     for mut column in all.columns {
         column.name = free_name(project, &column.name);
@@ -348,50 +374,6 @@ fn free_name(project: &Project, name: &str) -> String {
     let mut names = std::iter::once(name.to_owned()).chain(numbered);
     let is_free = |name: &String| project.columns.iter().all(|other| other.name != *name);
     names.find(is_free).unwrap_or_default()
-}
-
-fn ordered(
-    relation: Relation,
-    mut keys: Vec<SortKey>,
-    limit: Option<&Term>,
-) -> Result<Relation, Refusal> {
-    match (limit, keys.first()) {
-        (None, None) => Ok(relation),
-        (Some(limit), None) => Err(limit
-            .refuse("LIMIT needs ORDER BY")
-            .suggest("say which rows come first")),
-        (Some(limit), Some(_)) => {
-            let rank = Rank {
-                partition_by: Vec::new(),
-                order_by: keys,
-                function: RankFunction::RowNumber,
-                limit: Some(
-                    limit
-                        .text()
-                        .parse()
-                        .map_err(|_| limit.refuse("LIMIT takes a whole number"))?,
-                ),
-                column: "$limit".to_owned(),
-                firing: Firing::Continuous,
-            };
-            Ok(relation.ranked(rank, &limit.place()))
-        }
-        (None, Some(first))
-            if first.is_descending
-                || relation.updates() && relation.role_of(&first.expression).is_none() =>
-        {
-            let reason = "a stream can be sorted only by its time, ascending";
-            let refusal = Refusal::at(&first.expression, reason);
-            Err(refusal.suggest("add LIMIT 10 for the first ten rows at any time"))
-        }
-        (None, Some(_)) => {
-            let mut sorted = relation.in_order_of(&keys.remove(0).expression, "ORDER BY")?;
-            if let Operator::Sort(then) = &mut sorted.operator {
-                *then = keys;
-            }
-            Ok(sorted)
-        }
-    }
 }
 
 /// Applies a condition. Where it bounds a rank, the rank keeps no other rows.

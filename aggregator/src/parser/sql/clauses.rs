@@ -4,6 +4,7 @@ use sqlparser::tokenizer::Token;
 
 use super::Refusal;
 use super::from::FromClause;
+use super::limit::Limit;
 use super::subquery::{has_select, misplaced};
 use super::term::{Term, closing, split};
 use crate::query::expression::EXPRESSION_DEPTH_MAX;
@@ -24,6 +25,7 @@ pub(super) struct Clauses<'t> {
     pub(super) order_by: Option<&'t [Term]>,
     /// The number after LIMIT, or after FETCH FIRST.
     pub(super) limit: Option<&'t Term>,
+    pub(super) offset: Option<&'t Term>,
 }
 
 #[derive(Clone)]
@@ -94,12 +96,9 @@ impl<'t> Clauses<'t> {
         }
         let is_distinct = cursor.take("DISTINCT");
         cursor.take("ALL");
-        let selected = cursor.clause("SELECT")?;
+        let selected = cursor.expressions("SELECT", &CLAUSES)?;
         let from = FromClause::read(&mut cursor)?;
-        let predicate = cursor
-            .take("WHERE")
-            .then(|| cursor.scan("WHERE", &CLAUSES, true))
-            .transpose()?;
+        let predicate = cursor.optional_expressions("WHERE")?;
         let mut grouping = None;
         if let Some(word) = cursor
             .peek()
@@ -108,11 +107,15 @@ impl<'t> Clauses<'t> {
             let mut by: &[Term] = &[];
             if cursor.take("GROUP") {
                 cursor.expect("BY")?;
-                by = cursor.clause("GROUP BY")?;
+                by = cursor.expressions("GROUP BY", &CLAUSES)?;
             }
-            let having = cursor.optional("HAVING")?;
+            let having = cursor.optional_expressions("HAVING")?;
             grouping = Some(Grouping { word, by, having });
         }
+        let windows = cursor.optional_expressions("WINDOW")?;
+        let qualify = cursor.optional_expressions("QUALIFY")?;
+        let order_by = cursor.optional_expressions("ORDER BY")?;
+        let Limit { rows, offset } = Limit::read(&mut cursor)?;
         let clauses = Clauses {
             select: first,
             selected,
@@ -120,24 +123,51 @@ impl<'t> Clauses<'t> {
             predicate,
             grouping,
             is_distinct,
-            windows: cursor.optional("WINDOW")?,
-            qualify: cursor.optional("QUALIFY")?,
-            order_by: cursor.optional("ORDER BY")?,
-            limit: cursor.limit()?,
+            windows,
+            qualify,
+            order_by,
+            limit: rows,
+            offset,
         };
         cursor
             .peek()
             .map_or(Ok(clauses), |term| Err(unsupported(term)))
     }
 
-    /// True if WHERE has a subquery.
+    /// The clauses that can have subqueries, beginning with the condition of each join. The flag
+    /// is true for a condition.
+    pub(super) fn expressions_mut(&mut self) -> Vec<(&mut &'t [Term], bool)> {
+        let mut all = Vec::from_iter(self.from.joins.iter_mut().map(|it| (&mut it.on, true)));
+        all.push((&mut self.selected, false));
+        if let Some(Grouping { by, having, .. }) = &mut self.grouping {
+            all.push((by, false));
+            all.extend(having.as_mut().map(|terms| (terms, true)));
+        }
+        let conditions = self.predicate.iter_mut().chain(&mut self.qualify);
+        all.extend(conditions.map(|terms| (terms, true)));
+        let lists = self.windows.iter_mut().chain(&mut self.order_by);
+        all.extend(lists.map(|terms| (terms, false)));
+        all
+    }
+
+    /// The first clause beside WHERE that has a subquery.
+    pub(super) fn subquery_beside_where(&self) -> Option<&'t [Term]> {
+        let mut others = Clauses {
+            predicate: None,
+            ..self.clone()
+        };
+        let all = others.expressions_mut().into_iter();
+        all.map(|(terms, _)| *terms).find(|terms| has_select(terms))
+    }
+
+    /// True if an expression has a subquery.
     pub(super) fn has_subquery(&self) -> bool {
-        self.predicate.is_some_and(has_select)
+        self.predicate.is_some_and(has_select) || self.subquery_beside_where().is_some()
     }
 
     pub(super) fn has_steps_after_grouping(&self) -> bool {
         let has_clause = self.windows.or(self.qualify).or(self.order_by).is_some();
-        has_clause || self.is_distinct || self.limit.is_some() || self.has_over()
+        has_clause || self.is_distinct || self.limit.or(self.offset).is_some() || self.has_over()
     }
 
     pub(super) fn has_over(&self) -> bool {
@@ -146,7 +176,7 @@ impl<'t> Clauses<'t> {
 }
 
 /// True if OVER follows a call. Otherwise it is the name of a field.
-fn has_over(terms: &[Term]) -> bool {
+pub(super) fn has_over(terms: &[Term]) -> bool {
     let is_over = |three: &[Term]| {
         three[1].is("OVER")
             && (three[0].token == Token::RParen || three[0].is("NULLS"))
@@ -269,6 +299,21 @@ impl<'t> Cursor<'t> {
         self.scan(name, ends, false)
     }
 
+    /// Like [`Cursor::until`], for expressions that may have subqueries.
+    pub(super) fn expressions(&mut self, name: &str, ends: &[&str]) -> Result<&'t [Term], Refusal> {
+        self.scan(name, ends, true)
+    }
+
+    /// Like [`Cursor::optional`], for such expressions.
+    pub(super) fn optional_expressions(
+        &mut self,
+        name: &str,
+    ) -> Result<Option<&'t [Term]>, Refusal> {
+        self.take(name)
+            .then(|| self.expressions(name, &CLAUSES))
+            .transpose()
+    }
+
     fn scan(
         &mut self,
         name: &str,
@@ -342,9 +387,6 @@ pub(super) fn unsupported(term: &Term) -> Refusal {
         return term.refuse(format!("unexpected {}", term.text()));
     }
     match name.as_str() {
-        "NATURAL" => term
-            .refuse("NATURAL is not supported")
-            .suggest("name the columns with USING"),
         "USING" => term.refuse("USING takes a list of columns after JOIN and its table"),
         "SUBSET" => term.refuse("SUBSET is not supported"),
         "MATCH_RECOGNIZE" => term

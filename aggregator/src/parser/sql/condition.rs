@@ -32,6 +32,17 @@ pub(super) fn conjuncts(terms: &[Term]) -> Vec<&[Term]> {
     }
 }
 
+/// The parts of a condition that OR connects.
+pub(super) fn disjuncts(terms: &[Term]) -> Vec<&[Term]> {
+    let (mut rest, mut parts) = (without_parentheses(terms), Vec::new());
+    while let Some((part, _, after)) = cut(rest, &["OR"]) {
+        parts.push(part);
+        rest = after;
+    }
+    parts.push(rest);
+    parts
+}
+
 /// Connects conditions with AND.
 pub(super) fn conjunction(parts: &[&[Term]]) -> Vec<Term> {
     let mut terms = Vec::new();

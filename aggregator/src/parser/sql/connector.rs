@@ -5,7 +5,7 @@
 use super::Refusal;
 use super::table::{Content, TableDefinition};
 use crate::formats::decode::PathStep;
-use crate::formats::decode::naming::{Origin, Schema};
+use crate::formats::decode::naming::{Metadata, Origin, Schema};
 use crate::formats::format::{Csv, CsvType, FORMATS, Format, Plain, ResultFormat};
 use crate::formats::source::{BadValues, Source, Start};
 use crate::parser::regex_format::regex_format;
@@ -223,8 +223,11 @@ impl TableDefinition {
             ..source.clone()
         }));
         if let Some((column, delay_ms)) = &self.watermark {
-            let path = Origin::Path(vec![PathStep::Field(column.text.clone())]);
-            scan.time = scan.time_of(&ColumnRef::Of(0, path), column);
+            let origin = match self.watermark_on_timestamp() {
+                Some(_) => Origin::Own(Metadata::Timestamp),
+                None => Origin::Path(vec![PathStep::Field(column.text.clone())]),
+            };
+            scan.time = scan.time_of(&ColumnRef::Of(0, origin), column);
             (scan.watermark_column, scan.out_of_orderness_ms) =
                 (Some(column.text.clone()), *delay_ms);
             scan.has_periodic_watermarks =

@@ -4,10 +4,13 @@ use sqlparser::tokenizer::Token;
 
 use super::Refusal;
 use super::clauses::{AFTER_TABLE, CLAUSES, Cursor, unsupported};
+use super::condition::cut;
+use super::forms::{ASOF_JOINS, is_asof};
 use super::select::is_path;
 use super::term::{Term, closing, split};
 use super::window::{TableFunction, table_function};
-use crate::query::declaration::{JOINS_MAX, JoinKind};
+use crate::query::declaration::{INPUTS_MAX, JoinKind};
+use crate::query::logical::{self, Elements, Scalar};
 
 /// The words with which a join begins.
 const JOINS: [&str; 8] = [
@@ -25,6 +28,8 @@ pub(super) struct FromClause<'t> {
     pub(super) recognize: Option<Recognize<'t>>,
     /// The first alias that is rather the kind of the join after it, as in `a ASOF JOIN b`.
     pub(super) other_join: Option<&'t Term>,
+    /// The parenthesis before the first table, as in `(a JOIN b ON …) JOIN c ON …`.
+    pub(super) open: Option<&'t Term>,
 }
 
 #[derive(Clone, Default)]
@@ -41,6 +46,7 @@ pub(super) struct Table<'t> {
     /// The terms between the parentheses.
     pub(super) subquery: Option<&'t [Term]>,
     pub(super) unnest: Option<Unnest<'t>>,
+    pub(super) generated: Option<Generated<'t>>,
     /// True if the subquery may read the tables before it.
     pub(super) is_lateral: bool,
     pub(super) hint: Option<&'t Term>,
@@ -48,10 +54,21 @@ pub(super) struct Table<'t> {
     pub(super) columns: Vec<String>,
 }
 
+/// A table that the query makes itself.
+#[derive(Clone, Copy)]
+pub(super) enum Generated<'t> {
+    /// That of a SELECT without FROM.
+    OneRow,
+    /// The name of the function, and its arguments.
+    Series(&'t Term, &'t [Term]),
+}
+
 #[derive(Clone)]
 pub(super) struct Unnest<'t> {
     pub(super) list: &'t [Term],
     pub(super) has_ordinality: bool,
+    /// True if `list` is rather the time column of `CURRENT_WATERMARK`.
+    pub(super) is_watermark: bool,
 }
 
 #[derive(Clone)]
@@ -63,6 +80,9 @@ pub(super) struct JoinClause<'t> {
     /// Empty after a comma and after CROSS JOIN.
     pub(super) on: &'t [Term],
     pub(super) using: Vec<String>,
+    pub(super) is_natural: bool,
+    /// Set for an ASOF JOIN. It is empty if ON or USING has the inequality.
+    pub(super) match_condition: Option<&'t [Term]>,
 }
 
 #[derive(Clone)]
@@ -82,27 +102,100 @@ impl Table<'_> {
     }
 }
 
+impl JoinClause<'_> {
+    /// True for USING and NATURAL.
+    pub(super) fn merges_columns(&self) -> bool {
+        self.is_natural || !self.using.is_empty()
+    }
+}
+
+impl Unnest<'_> {
+    /// The operator of a table, without its join.
+    pub(super) fn lowered(&self, list: Scalar, table: &Table<'_>) -> logical::Unnest {
+        let mut columns = table.columns.clone();
+        let ordinality =
+            (self.has_ordinality).then(|| columns.pop().unwrap_or_else(|| "ordinality".to_owned()));
+        if columns.is_empty() {
+            columns.push(table.alias.clone());
+        }
+        logical::Unnest {
+            elements: match self.is_watermark {
+                true => Elements::Watermark,
+                false => Elements::List(list),
+            },
+            columns,
+            ordinality,
+            is_outer: false,
+        }
+    }
+}
+
 impl<'t> FromClause<'t> {
     pub(super) fn read(cursor: &mut Cursor<'t>) -> Result<FromClause<'t>, Refusal> {
+        let has_star = cursor.terms[..cursor.at]
+            .last()
+            .is_some_and(|it| it.token == Token::Mul);
+        if !cursor.is_at("FROM") && !has_star {
+            let table = Table {
+                generated: Some(Generated::OneRow),
+                ..Table::default()
+            };
+            return Ok(FromClause {
+                table,
+                joins: Vec::new(),
+                recognize: None,
+                other_join: None,
+                open: None,
+            });
+        }
         let from = cursor.expect("FROM")?;
-        let table = cursor.table(from)?;
-        if let Some([time, ..]) = table.as_of {
-            return Err(time.refuse("FOR SYSTEM_TIME belongs to the table after JOIN"));
-        }
-        let recognize = cursor.recognize()?;
-        let mut joins = Vec::new();
-        while let Some(word) = cursor.peek().filter(|_| cursor.is_at_any(&JOINS)) {
-            if joins.len() == JOINS_MAX {
-                return Err(word.refuse(format!("there are more than {JOINS_MAX} joins")));
+        FromClause::read_tables(cursor, from, 0)
+    }
+
+    /// `depth` counts the parentheses around them.
+    fn read_tables(
+        cursor: &mut Cursor<'t>,
+        from: &Term,
+        depth: usize,
+    ) -> Result<FromClause<'t>, Refusal> {
+        let is_join =
+            |terms: &&[Term]| cut(terms, &["JOIN"]).is_some() && cut(terms, &["SELECT"]).is_none();
+        let inner = cursor.clone().parenthesised().ok().filter(is_join);
+        let mut read = match inner.filter(|_| depth < INPUTS_MAX) {
+            Some(terms) => {
+                let (open, mut inner) = (cursor.peek(), Cursor::new(terms));
+                let read = FromClause::read_tables(&mut inner, from, depth + 1)?;
+                if let Some(term) = inner.peek() {
+                    return Err(unsupported(term));
+                }
+                cursor.at += terms.len() + 2;
+                FromClause { open, ..read }
             }
-            joins.push(cursor.join(word)?);
+            None => {
+                let table = cursor.table(from)?;
+                if let Some([time, ..]) = table.as_of {
+                    return Err(time.refuse("FOR SYSTEM_TIME belongs to the table after JOIN"));
+                }
+                FromClause {
+                    table,
+                    joins: Vec::new(),
+                    recognize: cursor.recognize()?,
+                    other_join: None,
+                    open: None,
+                }
+            }
+        };
+        while let Some(word) = cursor
+            .peek()
+            .filter(|it| is_asof(it) || cursor.is_at_any(&JOINS))
+        {
+            if read.joins.len() + 1 == INPUTS_MAX {
+                return Err(word.refuse(format!("FROM has more than {INPUTS_MAX} tables")));
+            }
+            read.joins.push(cursor.join(word)?);
         }
-        Ok(FromClause {
-            table,
-            joins,
-            recognize,
-            other_join: cursor.other_join,
-        })
+        read.other_join = read.other_join.or(cursor.other_join);
+        Ok(read)
     }
 
     /// The first table, and then the joined ones.
@@ -125,8 +218,10 @@ impl<'t> Cursor<'t> {
 
     fn join(&mut self, word: &'t Term) -> Result<JoinClause<'t>, Refusal> {
         let has_on = !self.take(",") && !self.take("CROSS JOIN");
-        let mut kind = JoinKind::Inner;
+        let (mut kind, mut has_asof) = (JoinKind::Inner, false);
+        let is_natural = has_on && self.take("NATURAL");
         if has_on {
+            has_asof = self.take_asof();
             let outer = [
                 ("LEFT", JoinKind::Left),
                 ("RIGHT", JoinKind::Right),
@@ -141,17 +236,25 @@ impl<'t> Cursor<'t> {
             } else {
                 "OUTER"
             });
+            has_asof |= self.take_asof();
             self.expect("JOIN")?;
         }
         let table = self.table(word)?;
+        let mut match_condition = has_asof.then_some(&[][..]);
+        // This is Snowflake's spelling, in which the join is outer and ON is optional.
+        if has_asof && self.take("MATCH_CONDITION") {
+            (kind, match_condition) = (JoinKind::Left, Some(self.parenthesised()?));
+        }
+        let has_on = has_on && !is_natural;
+        let needs_on = match_condition.is_none_or(<[Term]>::is_empty);
         let mut on: &[Term] = &[];
         let mut using = Vec::new();
         if has_on && self.is_at("USING (") {
             self.at += 1;
             using = self.names()?;
-        } else if has_on {
+        } else if has_on && (needs_on || self.is_at("ON")) {
             self.expect("ON")?;
-            on = self.until("ON", &[&CLAUSES[..], &JOINS].concat())?;
+            on = self.expressions("ON", &[&CLAUSES[..], &JOINS, &ASOF_JOINS].concat())?;
         }
         Ok(JoinClause {
             word,
@@ -159,7 +262,13 @@ impl<'t> Cursor<'t> {
             table,
             on,
             using,
+            is_natural,
+            match_condition,
         })
+    }
+
+    fn take_asof(&mut self) -> bool {
+        self.peek().is_some_and(is_asof) && self.take("ASOF")
     }
 
     fn table(&mut self, before: &Term) -> Result<Table<'t>, Refusal> {
@@ -171,6 +280,14 @@ impl<'t> Cursor<'t> {
                 Table {
                     is_lateral: true,
                     ..self.subquery(word)?
+                }
+            }
+            Some(name) if self.is_at("GENERATE_SERIES (") || self.is_at("RANGE (") => {
+                self.at += 1;
+                Table {
+                    alias: name.text().to_ascii_lowercase(),
+                    generated: Some(Generated::Series(name, self.parenthesised()?)),
+                    ..Table::default()
                 }
             }
             _ => self.topic(before)?,
@@ -231,6 +348,7 @@ impl<'t> Cursor<'t> {
             unnest: Some(Unnest {
                 list,
                 has_ordinality,
+                is_watermark: false,
             }),
             ..Table::default()
         })
@@ -300,7 +418,8 @@ impl<'t> Cursor<'t> {
         };
         let name = term
             .name()
-            .filter(|_| !term.is_any(&CLAUSES) && !term.is_any(&AFTER_TABLE));
+            .filter(|_| !term.is_any(&CLAUSES) && !term.is_any(&AFTER_TABLE))
+            .filter(|_| has_as || !self.is_at("MATCH_CONDITION ("));
         if has_as && name.is_none() {
             return Err(unsupported(term));
         }

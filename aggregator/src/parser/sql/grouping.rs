@@ -3,13 +3,15 @@
 use sqlparser::tokenizer::Token;
 
 use super::Refusal;
+use super::grouping_sets::GroupingSets;
+use super::over::is_over;
 use super::select::{self, Item, Names, aggregate_end, call_end, path_name, stands_at};
-use super::term::{self, Term, split, text_of};
+use super::term::{self, Term, scalar_of, split, text_of};
 use super::window::{
     Kind, TableFunction, WINDOW_COLUMNS, WindowCall, auxiliary, declared, group_window,
 };
 use crate::query::declaration::COLUMNS_MAX;
-use crate::query::logical::{Aggregate, Firing, NamedScalar, Scalar};
+use crate::query::logical::{Aggregate, Firing, NamedScalar, Operator, Relation, Scalar};
 
 /// The groups and the window of a statement.
 #[derive(Clone, Debug)]
@@ -21,12 +23,15 @@ pub(super) struct Grouped {
     has_window_columns: bool,
     /// The aggregates that [`Grouped::hoist`] has found.
     hoisted: Vec<NamedScalar>,
+    /// `None` with the legacy planner.
+    sets: Option<GroupingSets>,
 }
 
 impl Grouped {
     /// `function` is the table function in FROM, if it is to be the window of the aggregation.
     pub(super) fn read(
         by: &[Term],
+        sets: Option<GroupingSets>,
         function: Option<&TableFunction>,
         clause: &Term,
     ) -> Result<Grouped, Refusal> {
@@ -40,7 +45,21 @@ impl Grouped {
             offset_ms: function.map_or(0, |function| function.offset_ms),
             has_window_columns: function.is_some(),
             hoisted: Vec::new(),
+            sets,
         })
+    }
+
+    pub(super) fn has_several_sets(&self) -> bool {
+        self.sets.as_ref().is_some_and(GroupingSets::has_several)
+    }
+
+    /// True if it has no window of its own, but groups each result by that of the input's rows.
+    pub(super) fn is_per_window(&self, input: &Relation) -> bool {
+        let keys = match &self.sets {
+            Some(sets) => Vec::from_iter(sets.common_keys().map(scalar_of)),
+            None => Vec::from_iter(self.groups.iter().map(|group| scalar_of(&group.terms))),
+        };
+        self.window.is_none() && input.is_per_window(keys.iter())
     }
 
     pub(super) fn names(&self) -> Names<'_> {
@@ -101,7 +120,7 @@ impl Grouped {
                 .map_or(Firing::Continuous, |_| Firing::PerWindow),
             window: window.transpose()?,
             columns,
-            having: None,
+            ..Aggregate::default()
         })
     }
 
@@ -137,16 +156,21 @@ impl Grouped {
     pub(super) fn hoist(&mut self, terms: &[Term]) -> Result<Vec<Term>, Refusal> {
         let (mut written, mut at) = (Vec::new(), 0);
         while let Some(term) = terms.get(at) {
+            let grouping = self.sets.as_mut().map(|sets| sets.grouping(terms, at));
+            if let Some((value, end)) = grouping.transpose()?.flatten() {
+                written.extend(value);
+                at = end;
+                continue;
+            }
             let bound =
                 call_end(terms, at).map(|end| auxiliary(&terms[at..end], self.window.as_ref()));
-            let is_over = |end: &usize| terms.get(*end).is_some_and(|term| term.is("OVER"));
             let groups = self
                 .groups
                 .iter()
                 .filter(|group| stands_at(&group.terms, terms, at));
             let (name, end) = if let Some(column) = bound.transpose()?.flatten() {
                 (column.to_owned(), call_end(terms, at).unwrap_or(at + 1))
-            } else if let Some(end) = aggregate_end(terms, at).filter(|end| !is_over(end)) {
+            } else if let Some(end) = aggregate_end(terms, at).filter(|end| !is_over(terms, *end)) {
                 let expression = self.names().over_records(&terms[at..end])?;
                 let name = expression.text.clone();
                 if self.hoisted.iter().all(|column| column.name != name) {
@@ -173,12 +197,24 @@ impl Grouped {
     }
 
     /// The aggregation below the expressions that have been hoisted.
-    pub(super) fn into_subquery(mut self, select: &Term) -> Result<Aggregate, Refusal> {
+    pub(super) fn into_subquery(
+        mut self,
+        input: Relation,
+        word: &Term,
+    ) -> Result<Relation, Refusal> {
         let mut columns = std::mem::take(&mut self.hoisted);
         if columns.is_empty() {
-            columns.push(row_count(select));
+            columns.push(row_count(word));
         }
-        self.aggregate(columns)
+        let mut aggregate = self.aggregate(columns)?;
+        if self.is_per_window(&input) {
+            aggregate.firing = Firing::PerWindow;
+        }
+        let groups = Vec::from_iter(self.groups.iter().map(|group| &group.terms[..]));
+        match &self.sets {
+            Some(sets) => sets.aggregated(input, aggregate, &groups, word),
+            None => Ok(input.then(Operator::Aggregate(aggregate), &word.place())),
+        }
     }
 }
 
@@ -190,8 +226,7 @@ pub(super) fn row_count(place: &Term) -> NamedScalar {
 /// True if an expression has an aggregate that is no window function.
 pub(super) fn has_aggregate(terms: &[Term]) -> bool {
     let ends = (0..terms.len()).filter_map(|at| aggregate_end(terms, at));
-    ends.into_iter()
-        .any(|end| terms.get(end).is_none_or(|term| !term.is("OVER")))
+    ends.into_iter().any(|end| !is_over(terms, end))
 }
 
 /// A column of GROUP BY.

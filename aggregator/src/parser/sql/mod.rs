@@ -15,24 +15,44 @@
 //! understands, and each part that a job cannot do would have to be looked for and refused.
 
 mod adhoc;
+mod apply;
+mod asof;
 mod block;
 mod catalog;
 mod clauses;
 mod column_type;
+mod column_words;
 mod condition;
 mod connector;
+#[path = "../../legacy/correlation.rs"]
 mod correlation;
+mod dialect;
+mod environment;
+mod exclusion;
+mod forms;
+mod frame;
 mod from;
+mod gaps;
+mod generated;
+mod group_keys;
 mod grouping;
+mod grouping_sets;
 mod hint;
 mod interval;
+mod join_order;
+#[path = "../../legacy/lateral.rs"]
 mod lateral;
+#[path = "../../legacy/subquery.rs"]
+mod legacy_subquery;
+mod limit;
+mod names;
 mod outer_names;
 mod over;
 mod plain;
 mod pushdown;
 mod query;
 mod recognize;
+mod row_functions;
 mod script;
 mod select;
 mod sets;
@@ -43,18 +63,21 @@ mod table;
 mod term;
 mod using;
 mod window;
+mod zone;
 
 use crate::query::declaration::Text;
 use crate::query::expression::SharedRegexBudget;
 use crate::query::logical::flat::Flat;
 use crate::query::logical::{LogicalPlan, PlanError};
 pub(crate) use adhoc::{AdHocStatement, OrderKey};
+pub use environment::Environment;
 use plain::Plain;
 pub use pushdown::ScanBounds;
 use query::Lowering;
 use script::Script;
 pub(super) use settings::Settings;
 use term::{Term, text_of};
+pub(super) use zone::similar_time_zone;
 
 /// The longest interval of a join or a pattern: 100 years.
 const REACH_MS_MAX: i64 = 36_525 * 86_400_000;
@@ -116,21 +139,29 @@ pub(super) fn read(
     topic: Option<&str>,
     has_legacy_planner: bool,
 ) -> Result<Read, Refusal> {
-    let terms = term::read(sql)?;
-    lower(&Script::read(&terms, sql)?, topic, has_legacy_planner)
-}
-
-fn lower(
-    script: &Script<'_>,
-    topic: Option<&str>,
-    has_legacy_planner: bool,
-) -> Result<Read, Refusal> {
-    // Planning compiles some expressions, which must not use up the budget of the declaration.
-    let _budget = SharedRegexBudget::begin();
-    if let Some(option) = script.option_of_lines().filter(|_| has_legacy_planner) {
-        return Err(connector::needs_level_32(option));
+    let mut terms = term::read(sql)?;
+    if !has_legacy_planner {
+        terms = zone::applied(&dialect::respelled(&terms), None, true)?;
+        terms = forms::prepared(terms, false)?;
     }
     let lowering = Lowering::new(has_legacy_planner);
+    let mut read = lower(&Script::read(&terms, sql)?, topic, &lowering)?;
+    if let Read::Nested(planned) = &mut read {
+        planned.1.needs_level_32 =
+            terms.iter().any(forms::is_asof) || planned.1.time_zone.is_some();
+    }
+    Ok(read)
+}
+
+fn lower(script: &Script<'_>, topic: Option<&str>, lowering: &Lowering) -> Result<Read, Refusal> {
+    // Planning compiles some expressions, which must not use up the budget of the declaration.
+    let _budget = SharedRegexBudget::begin();
+    if let Some(option) = script
+        .option_of_lines()
+        .filter(|_| lowering.has_legacy_planner)
+    {
+        return Err(connector::needs_level_32(option));
+    }
     let clauses = script.only_select()?;
     if let Some(Plain {
         has_generated_names,
@@ -143,13 +174,16 @@ fn lower(
             has_generated_names,
         });
     }
-    let planned = script.plan(topic, &lowering)?;
+    let planned = script.plan(topic, lowering)?;
     Ok(Read::Nested(Box::new(planned)))
 }
 
 /// The topics that a script inserts into, each once.
 pub(super) fn targets(sql: &Text) -> Result<Vec<String>, Refusal> {
-    Script::read(&term::read(sql)?, sql)?.targets()
+    // A stored script of the legacy planner may set a zone that is none.
+    let terms = term::read(sql)?;
+    let terms = zone::applied(&terms, None, true).unwrap_or(terms);
+    Script::read(&terms, sql)?.targets()
 }
 
 /// Kafka's topic names may have dots, so `shop.orders` without quotes names one topic.

@@ -1,19 +1,9 @@
 //! Unqualified names in a subquery, which may mean a column of the outer query.
 //!
-//! SQL looks for a name in the subquery's tables first. Declared tables decide that. A topic
-//! without a schema may have any field, so the name is taken as its own, and only its records can
-//! show otherwise: see [`OuterNames`].
+//! A topic without a schema may have any field, so `names.rs` takes such a name as the subquery's
+//! own, and only its records can show otherwise: see [`OuterNames`].
 
-use sqlparser::tokenizer::Token;
-
-use super::Refusal;
-use super::clauses::Clauses;
-use super::condition::conjuncts;
-use super::correlation::Correlation;
-use super::query::{Definition, Lowering};
-use super::sources::Spelling;
-use super::subquery::leading_query;
-use super::term::{Term, paths, scalar_of};
+use super::term::{Term, paths};
 use crate::formats::decode::naming::InputName;
 use crate::query::logical::{OuterNames, Relation};
 
@@ -43,80 +33,10 @@ pub(super) fn note(inner: &mut Relation, query: &[Term], outer: &Relation) {
     });
 }
 
-/// Writes the name of its table before each column of `outer` in the subqueries of a condition.
-pub(super) fn qualify(condition: &[Term], outer: &Relation, known: &[Definition<'_>]) -> Vec<Term> {
-    let (mut written, mut rest) = (Vec::<Term>::new(), condition);
-    while let [first, after @ ..] = rest {
-        let Some((query, after)) = leading_query(rest) else {
-            written.push(first.clone());
-            rest = after;
-            continue;
-        };
-        let owners = owners(query, outer, known).unwrap_or_default();
-        for term in &rest[..rest.len() - after.len()] {
-            match owners.iter().find(|(name, _)| std::ptr::eq(*name, term)) {
-                Some((_, table)) => {
-                    let rest = [term.sign(Token::Period), term.clone()].map(Term::attached);
-                    written.extend([term.named(table)].into_iter().chain(rest));
-                }
-                None => written.push(term.clone()),
-            }
-        }
-        rest = after;
-    }
-    written
-}
-
-/// The names in a subquery's WHERE that only an outer table has, each with that table. `None` if
-/// the subquery may have any name, or has an error, which is reported when it is lowered.
-fn owners<'t>(
-    query: &'t [Term],
-    outer: &Relation,
-    known: &[Definition<'_>],
-) -> Option<Vec<(&'t Term, String)>> {
-    let scope = outer.scope();
-    let tables = Vec::from_iter(scope.iter().map(|input| input.name.as_str()));
-    let clauses = Correlation::read(query, &tables).ok()?.1?;
-    let own = tables_of(&clauses, known).ok()?.scope();
-    let is_taken = |name: &str| {
-        // Every record has `_key` and the like.
-        name.starts_with('_')
-            || tables.contains(&name)
-            || own.iter().any(|it| is_open(it) || declares(it, name))
-            || clauses.from.tables().any(|it| it.names().contains(&name))
-    };
-    let columns = conjuncts(clauses.predicate?).into_iter().flat_map(columns);
-    let owned = columns.filter_map(|term| {
-        let name = term.name().filter(|name| !is_taken(name))?;
-        let mut named = scope.iter().filter(|input| !input.name.is_empty());
-        Some((term, named.find(|it| declares(it, name))?.name.clone()))
-    });
-    Some(owned.collect())
-}
-
-/// The FROM of a subquery.
-fn tables_of(clauses: &Clauses<'_>, known: &[Definition<'_>]) -> Result<Relation, Refusal> {
-    let unfiltered = Clauses {
-        predicate: None,
-        ..clauses.clone()
-    };
-    let mut spelling = Spelling::of(&clauses.from, false);
-    // The legacy planner does not come here, so nested subqueries are not lowered ever more often.
-    Lowering::new(true).from(&unfiltered, &mut spelling, false, known)
-}
-
 fn declares(input: &InputName, name: &str) -> bool {
     input.schema.columns.iter().any(|column| column == name)
 }
 
 fn is_open(input: &InputName) -> bool {
     !input.schema.is_closed && !input.schema.needs_name
-}
-
-/// The terms with which the columns of an expression begin.
-fn columns(terms: &[Term]) -> Vec<&Term> {
-    let columns = scalar_of(terms).columns();
-    let places = Vec::from_iter(columns.iter().map(|column| (column.line, column.column)));
-    let is_header = |term: &Term| term.is("header");
-    Vec::from_iter((terms.iter()).filter(|term| places.contains(&term.at()) && !is_header(term)))
 }

@@ -1,31 +1,40 @@
 //! Window functions: the calls that OVER follows, and the clause WINDOW.
 
-use sqlparser::tokenizer::Token;
-
 use super::Refusal;
-use super::clauses::{Cursor, unsupported};
-use super::interval::interval;
-use super::select::{call_end, path_name};
-use super::term::{Term, are_equal, arguments, scalar_of, split, text_of};
-use crate::query::expression::is_aggregate;
+use super::block::with_aliases;
+use super::clauses::{Cursor, has_over, unsupported};
+use super::frame;
+use super::query::Lowering;
+use super::select::{Item, call_end, path_name};
+use super::term::{Term, are_equal, arguments, scalar_of, split};
+use crate::query::expression::{WINDOW_FUNCTIONS, is_aggregate};
 use crate::query::logical::{
-    Firing, Frame, NamedScalar, Operator, Over, OverCall, Rank, RankFunction, Relation, Role,
-    SortKey, TimeUse,
+    Distribution, Firing, Frame, FrameUnit, NamedScalar, Nth, Operator, Over, OverCall, Rank,
+    RankFunction, Relation, Role, SortKey, TimeUse,
 };
-
-/// The most rows before the current one that a frame or LAG reaches.
-const ROWS_MAX: usize = 1_000_000;
-
-/// The window functions of a SELECT.
-pub(super) struct Windowed {
-    /// Those of the clause WINDOW.
-    named: Vec<(String, Specification)>,
-    /// Each with the name of its column.
-    calls: Vec<(String, Vec<Term>, Specification)>,
-}
+use crate::types::diagnostic::did_you_mean;
+use crate::types::timestamp::interval::has_fixed_length;
 
 /// The most different window functions of one SELECT.
 const CALLS_MAX: usize = 64;
+/// The name under which `gaps.rs` calls [`OverCall::Interpolate`].
+pub(super) const INTERPOLATE: &str = "$interpolate";
+
+/// The window functions of a SELECT.
+pub(super) struct Windowed {
+    lowering: Lowering,
+    /// Those of the clause WINDOW.
+    named: Vec<(String, Specification)>,
+    calls: Vec<Call>,
+}
+
+struct Call {
+    column: String,
+    /// Without IGNORE NULLS or RESPECT NULLS, which become `ignores_nulls`.
+    terms: Vec<Term>,
+    ignores_nulls: Option<bool>,
+    window: Specification,
+}
 
 /// What stands between the parentheses after OVER.
 #[derive(Clone)]
@@ -35,9 +44,16 @@ struct Specification {
     frame: Frame,
 }
 
+/// True if the call that ends before this position is that of a window function.
+pub(super) fn is_over(terms: &[Term], end: usize) -> bool {
+    let rest = Cursor::new(terms.get(end..).unwrap_or_default());
+    rest.is_at_any(&["OVER", "IGNORE NULLS OVER", "RESPECT NULLS OVER"])
+}
+
 impl Windowed {
-    pub(super) fn new(clause: &[Term]) -> Result<Windowed, Refusal> {
+    pub(super) fn new(clause: &[Term], lowering: &Lowering) -> Result<Windowed, Refusal> {
         let mut windowed = Windowed {
+            lowering: lowering.clone(),
             named: Vec::new(),
             calls: Vec::new(),
         };
@@ -46,9 +62,8 @@ impl Windowed {
             cursor.at += 1;
             cursor.expect("AS")?;
             let specification = windowed.specification(cursor.parenthesised()?)?;
-            windowed
-                .named
-                .push((name.name().unwrap_or_default().to_owned(), specification));
+            let name = name.name().unwrap_or_default().to_owned();
+            windowed.named.push((name, specification));
             cursor.take(",");
         }
         Ok(windowed)
@@ -58,35 +73,17 @@ impl Windowed {
     pub(super) fn extract(&mut self, terms: &[Term]) -> Result<Vec<Term>, Refusal> {
         let (mut written, mut cursor) = (Vec::new(), Cursor::new(terms));
         while let Some(term) = cursor.peek() {
-            let (start, end) = (cursor.at, call_end(terms, cursor.at));
-            cursor.at = end.unwrap_or(start);
-            if let Some(ignore) = cursor.peek().filter(|_| cursor.is_at("IGNORE NULLS OVER")) {
-                let refusal = ignore.refuse("IGNORE NULLS is not supported");
-                return Err(refusal.suggest("FIRST_VALUE and LAST_VALUE skip NULL without it"));
-            }
-            let Some(end) =
-                end.filter(|_| cursor.take("OVER") || cursor.take("RESPECT NULLS OVER"))
-            else {
+            let start = cursor.at;
+            let Some(end) = call_end(terms, start).filter(|end| is_over(terms, *end)) else {
                 written.push(term.clone());
-                cursor.at = start + 1;
+                cursor.at += 1;
                 continue;
             };
-            let specification = match cursor.is_at("(") {
-                true => self.specification(cursor.parenthesised()?)?,
-                false => self.specification(std::slice::from_ref(cursor.next("a window")?))?,
-            };
-            let call = &terms[start..end];
-            let is_same = |(_, other, of_other): &(String, Vec<Term>, Specification)| {
-                are_equal(other, call)
-                    && of_other.has_rows_of(&specification)
-                    && of_other.frame == specification.frame
-            };
-            let at = self.calls.iter().position(is_same).unwrap_or_else(|| {
-                self.calls.push((
-                    format!("${}", self.calls.len() + 1),
-                    call.to_vec(),
-                    specification,
-                ));
+            cursor.at = end;
+            let call = self.call(&terms[start..end], &mut cursor)?;
+            let known = self.calls.iter().position(|it| it.is_same(&call));
+            let at = known.unwrap_or_else(|| {
+                self.calls.push(call);
                 self.calls.len() - 1
             });
             if at >= CALLS_MAX {
@@ -95,127 +92,200 @@ impl Windowed {
                     .refuse(reason)
                     .suggest("divide the query into several jobs"));
             }
-            written.push(term.named(&self.calls[at].0));
+            written.push(term.named(&self.calls[at].column));
         }
         Ok(written)
     }
 
+    /// Reads what follows the arguments of a window function.
+    fn call(&self, terms: &[Term], cursor: &mut Cursor<'_>) -> Result<Call, Refusal> {
+        let (mut terms, mut ignores_nulls) = (terms.to_vec(), None);
+        // DuckDB and BigQuery have the words inside the parentheses.
+        let is_treatment = |it: &[Term]| it[0].is_any(&["IGNORE", "RESPECT"]) && it[1].is("NULLS");
+        if let Some(at) = terms.windows(2).position(is_treatment) {
+            let place = terms[at].place();
+            (self.lowering).require_level_32(&place, "IGNORE NULLS or RESPECT NULLS here")?;
+            ignores_nulls = Some(terms[at].is("IGNORE"));
+            terms.drain(at..at + 2);
+        }
+        if cursor.take("IGNORE NULLS") {
+            (self.lowering).require_level_32(&terms[0].place(), "IGNORE NULLS")?;
+            ignores_nulls = Some(true);
+        } else if cursor.take("RESPECT NULLS") && !self.lowering.has_legacy_planner {
+            // The legacy planner has always passed over these words.
+            ignores_nulls = Some(false);
+        }
+        cursor.expect("OVER")?;
+        let window = match cursor.is_at("(") {
+            true => self.specification(cursor.parenthesised()?)?,
+            false => self.specification(std::slice::from_ref(cursor.next("a window")?))?,
+        };
+        Ok(Call {
+            column: format!("${}", self.calls.len() + 1),
+            terms,
+            ignores_nulls,
+            window,
+        })
+    }
+
     fn specification(&self, terms: &[Term]) -> Result<Specification, Refusal> {
-        const PARTS: [&str; 9] = [
-            "ORDER BY",
-            "ROWS BETWEEN",
-            "RANGE BETWEEN",
-            "ROWS UNBOUNDED",
-            "RANGE UNBOUNDED",
-            "RANGE INTERVAL",
-            "ROWS CURRENT",
-            "RANGE CURRENT",
-            "GROUPS BETWEEN",
-        ];
-        // `ROWS 5 PRECEDING` has no two keywords in a row.
-        let is_short_frame =
-            |pair: &[Term]| pair[0].is("ROWS") && matches!(pair[1].token, Token::Number(..));
-        let (head, short) = terms.split_at(
-            terms
-                .windows(2)
-                .position(is_short_frame)
-                .unwrap_or(terms.len()),
-        );
+        let (head, frame) = frame::split_off(terms);
         let mut cursor = Cursor::new(head);
         let mut found = Specification {
             partition_by: Vec::new(),
             order_by: Vec::new(),
-            frame: Frame::Range(None),
+            frame: Frame::DEFAULT,
         };
-        if let Some(name) = cursor
-            .peek()
-            .filter(|_| !cursor.is_at("PARTITION BY") && !cursor.is_at_any(&PARTS))
+        if let Some(name) = cursor.peek()
+            && !cursor.is_at_any(&["PARTITION BY", "ORDER BY"])
         {
-            let known = self
-                .named
-                .iter()
-                .find(|(known, _)| name.name() == Some(known));
+            let known = self.named.iter().find(|it| name.name() == Some(&it.0));
             let refusal = || name.refuse(format!("WINDOW defines no '{}'", name.text()));
             (found, cursor.at) = (known.ok_or_else(refusal)?.1.clone(), 1);
         }
         if cursor.take("PARTITION BY") {
-            found.partition_by = cursor.until("PARTITION BY", &PARTS)?.to_vec();
+            found.partition_by = cursor.until("PARTITION BY", &["ORDER BY"])?.to_vec();
         }
         if cursor.take("ORDER BY") {
-            found.order_by = cursor.until("ORDER BY", &PARTS)?.to_vec();
+            found.order_by = cursor.until("ORDER BY", &["PARTITION BY"])?.to_vec();
         }
-        let rest = [cursor.rest(), short].concat();
-        if !rest.is_empty() {
-            found.frame = frame(&rest)?;
+        if let Some(term) = cursor.peek() {
+            return Err(unsupported(term));
+        }
+        if !frame.is_empty() {
+            found.frame = self.lowering.frame(frame)?;
         }
         Ok(found)
     }
 
-    /// Adds the columns that [`Windowed::extract`] has named.
-    pub(super) fn apply(mut self, mut relation: Relation) -> Result<Relation, Refusal> {
-        // A rank may drop rows, which the other functions must have seen.
-        self.calls
-            .sort_by_key(|(_, call, _)| rank_function(call).is_some());
-        while let Some((name, call, specification)) = self.calls.first().cloned() {
-            let place = call[0].place();
-            let partition_by = partitions(&specification.partition_by, &call[0])?;
-            let order_by = sort_keys(&specification.order_by)?;
-            if order_by.is_empty() {
-                let refusal = call[0].refuse("OVER needs ORDER BY");
-                return Err(
-                    refusal.suggest("add ORDER BY with the time column, or with what is ranked")
-                );
-            }
-            if let Some(function) = rank_function(&call) {
-                let firing = Firing::Continuous;
-                let rank = Rank {
-                    partition_by,
-                    order_by,
-                    function,
-                    limit: None,
-                    column: name,
-                    firing,
-                };
-                relation = relation.ranked(rank, &place);
-                self.calls.remove(0);
-                continue;
-            }
-            let [
-                SortKey {
-                    expression: time,
-                    is_descending: false,
-                    ..
-                },
-            ] = order_by.as_slice()
-            else {
-                let refusal = Refusal::at(
-                    &order_by[0].expression,
-                    "OVER takes only the time column, ascending",
-                );
-                return Err(refusal
-                    .suggest("rows of one time are taken in the order of partitions and offsets"));
+    /// In a query that ends, lets the calls read the columns of SELECT by their aliases. A name
+    /// must be known to be no column of the input, as it is after GROUP BY.
+    pub(super) fn resolve_aliases<'t>(
+        &mut self,
+        items: impl Iterator<Item = Item<'t>>,
+        input: &Relation,
+    ) -> Result<(), Refusal> {
+        let scope = input.scope();
+        if !self.lowering.is_bounded || scope.iter().any(|it| !it.schema.is_closed) {
+            return Ok(());
+        }
+        let is_free = |item: &Item<'_>| {
+            let mut columns = scope.iter().flat_map(|it| &it.schema.columns);
+            let is_keyword = |it: &Term| {
+                it.is_any(&["FIRST", "LAST", "MONTH", "YEAR"]) || has_fixed_length(it.text())
             };
-            let is_by_arrival = relation.role_of(time) == Some(Role::ProcessingTime);
-            let own = self.calls.extract_if(.., |(_, call, other)| {
-                rank_function(call).is_none() && other.has_rows_of(&specification)
-            });
-            let mut calls = Vec::new();
-            for (name, call, Specification { mut frame, .. }) in own {
-                match frame {
-                    Frame::Range(None) if is_by_arrival => frame = Frame::Rows(None),
-                    Frame::Range(Some(_)) => _ = relation.go_by(time, TimeUse::Order)?,
-                    _ => {}
-                }
-                calls.push((name, over_call(&call, frame)?));
+            !has_over(item.terms)
+                && !item.alias.is_some_and(is_keyword)
+                && columns.all(|name| *name != item.any_name())
+        };
+        let items = Vec::from_iter(items.filter(is_free));
+        for call in &mut self.calls {
+            let window = &mut call.window;
+            for terms in [&mut window.partition_by, &mut window.order_by] {
+                *terms = with_aliases(terms, &items)?;
             }
-            let over = Operator::Over(Over {
-                partition_by,
-                calls,
+            let (name, rest) = call.terms.split_at(1);
+            call.terms = [name, &with_aliases(rest, &items)?].concat();
+        }
+        Ok(())
+    }
+
+    /// Adds the columns that [`Windowed::extract`] has named.
+    pub(super) fn apply(self, mut relation: Relation) -> Result<Relation, Refusal> {
+        let (lowering, mut calls) = (self.lowering, Vec::new());
+        for call in self.calls {
+            calls.push((call.lowered(&lowering)?, call));
+        }
+        // A rank may drop rows, which the other functions must have seen. On a stream, LEAD changes
+        // the times of the rows, by which the others go.
+        let step = |call: &OverCall| match call {
+            OverCall::Lag { offset: ..0, .. } if !lowering.is_bounded => 2,
+            OverCall::Number(_) => 1,
+            _ => 0,
+        };
+        // An interval converts the key of ORDER BY to a time.
+        let converts =
+            |call: &OverCall| lowering.is_bounded && call.frame().is_some_and(Frame::has_interval);
+        calls.sort_by_key(|(call, _)| step(call));
+        while !calls.is_empty() {
+            let (first, written) = calls.remove(0);
+            let is_top = !lowering.is_bounded && matches!(first, OverCall::Number(_));
+            let alike = calls.extract_if(.., |(call, other)| {
+                let is_alike = (step(call), converts(call)) == (step(&first), converts(&first));
+                !is_top && is_alike && other.window.has_rows_of(&written.window)
             });
-            relation = relation.in_order_of(time, "OVER")?.then(over, &place);
+            let mut own = Vec::from_iter(alike.map(|(call, other)| (other.column, call)));
+            own.insert(0, (written.column.clone(), first));
+            let name = &written.terms[0];
+            let partition_by = partitions(&written.window.partition_by, name)?;
+            let over = Over::new(
+                partition_by,
+                Some(sort_keys(&written.window.order_by)?),
+                own,
+            );
+            relation = match lowering.is_bounded {
+                true => relation.then(Operator::Over(over), &name.place()),
+                false => on_stream(relation, over, name, &lowering)?,
+            };
         }
         Ok(relation)
     }
+}
+
+/// Plans window functions in a job, where they have one ascending key or are ranks with a limit.
+fn on_stream(
+    mut relation: Relation,
+    mut over: Over,
+    name: &Term,
+    lowering: &Lowering,
+) -> Result<Relation, Refusal> {
+    let (order_by, place) = (over.order_by.take().unwrap_or_default(), name.place());
+    let Some(key) = order_by.first() else {
+        let refusal = name.refuse("OVER needs ORDER BY in a job or with --follow");
+        return Err(refusal.suggest(
+            "add ORDER BY with the time column, or with what is ranked; for the total of a \
+             partition, join a GROUP BY",
+        ));
+    };
+    let has_one_key = !key.is_descending && order_by.len() == 1;
+    // Any field of a topic may hold times, so a sign says that it is meant as a number.
+    if has_one_key && key.expression.text.starts_with(['+', '-']) && !lowering.has_legacy_planner {
+        return Ok(relation.with_over_by_number(over, key.clone(), &place)?);
+    }
+    if let [(column, OverCall::Number(function))] = over.calls.as_slice() {
+        let rank = Rank {
+            partition_by: over.partition_by,
+            order_by,
+            function: *function,
+            limit: None,
+            column: column.clone(),
+            firing: Firing::Continuous,
+        };
+        return Ok(relation.ranked(rank, &place));
+    }
+    let time = &key.expression;
+    if !has_one_key {
+        let reason = "OVER takes only one key, ascending, in a job or with --follow";
+        return Err(Refusal::at(time, reason).suggest(
+            "rows with equal keys are in the order of partitions and offsets; negate a number \
+             to reverse its order",
+        ));
+    }
+    let is_by_arrival = relation.role_of(time) == Some(Role::ProcessingTime);
+    for (_, call) in &mut over.calls {
+        let OverCall::Aggregate { frame, .. } = call else {
+            continue;
+        };
+        match frame.unit {
+            FrameUnit::Range if !frame.is_cumulative() => {
+                _ = relation.go_by(time, TimeUse::Order)?
+            }
+            FrameUnit::Range if is_by_arrival => frame.unit = FrameUnit::Rows,
+            _ => {}
+        }
+    }
+    let firing = relation.firing_per(&over.partition_by);
+    Ok(relation.with_over(over, key.clone(), firing, &place)?)
 }
 
 impl Specification {
@@ -225,81 +295,141 @@ impl Specification {
     }
 }
 
-fn frame(terms: &[Term]) -> Result<Frame, Refusal> {
-    let mut cursor = Cursor::new(terms);
-    let unit = cursor.next("ROWS or RANGE")?;
-    if !unit.is_any(&["ROWS", "RANGE"]) {
-        return Err(unsupported(unit));
+impl Call {
+    fn is_same(&self, other: &Call) -> bool {
+        are_equal(&self.terms, &other.terms)
+            && self.ignores_nulls == other.ignores_nulls
+            && self.window.has_rows_of(&other.window)
+            && self.window.frame == other.window.frame
     }
-    let has_end = cursor.take("BETWEEN");
-    let start = match cursor.take("CURRENT ROW") {
-        true => None,
-        false => Some(cursor.until("the frame", &["PRECEDING", "FOLLOWING"])?),
+
+    fn lowered(&self, lowering: &Lowering) -> Result<OverCall, Refusal> {
+        let call = self.function(lowering)?;
+        let (name, order_by) = (&self.terms[0], &self.window.order_by);
+        let has_distance = |frame: Frame| frame.has_interval() || frame.has_number();
+        if call.frame().is_some_and(has_distance) && ordered_terms(order_by)?.len() != 1 {
+            let refusal = name.refuse("RANGE with a distance needs exactly one key in ORDER BY");
+            return Err(refusal.suggest("order by the column that is measured, or write ROWS"));
+        }
+        let (construct, remedy) = match &call {
+            OverCall::Distribution(_) => (
+                name.text().to_ascii_uppercase(),
+                "compare with PERCENTILE of a window, or keep the first rows with RANK() … <= 10",
+            ),
+            OverCall::Nth(..) if name.is("NTH_VALUE") => (
+                "NTH_VALUE".to_owned(),
+                "use LAG(x, n) for an earlier row, or FIRST_VALUE",
+            ),
+            OverCall::Nth(..) => (
+                "RESPECT NULLS".to_owned(),
+                "leave it out to skip NULL, or use LAG or COALESCE",
+            ),
+            OverCall::Lag {
+                offset: ..0,
+                skips_nulls: true,
+                ..
+            } => (
+                "IGNORE NULLS in LEAD".to_owned(),
+                "leave those rows out with WHERE, or use LAG, which gives the later row the same step",
+            ),
+            OverCall::Interpolate(_) => ("interpolate".to_owned(), "leave it out"),
+            _ => return Ok(call),
+        };
+        lowering.require_bounded(&name.place(), &construct, remedy)?;
+        Ok(call)
+    }
+
+    fn function(&self, lowering: &Lowering) -> Result<OverCall, Refusal> {
+        let (name, frame) = (&self.terms[0], self.window.frame);
+        let function = name.name().unwrap_or_default().to_ascii_lowercase();
+        let is_end = matches!(&*function, "first_value" | "last_value");
+        let skips_nulls = self.ignores_nulls.unwrap_or(is_end);
+        let keeps_nulls = self.ignores_nulls == Some(false);
+        // Unlike the aggregate, the row of a frame can also have an object.
+        let picks_row = is_end && lowering.is_bounded && arguments(&self.terms).is_some();
+        if is_aggregate(&function) && !keeps_nulls && !picks_row {
+            let call = scalar_of(&self.terms);
+            return Ok(OverCall::Aggregate { call, frame });
+        }
+        if is_aggregate(&function) && !is_end {
+            let refusal = name.refuse(format!("{function} cannot have RESPECT NULLS"));
+            return Err(refusal.suggest("aggregates skip NULL; replace it with COALESCE"));
+        }
+        let Some(inner) = arguments(&self.terms) else {
+            return Err(name.refuse("FILTER needs an aggregate that skips NULL"));
+        };
+        let mut given = split(inner);
+        given.retain(|_| !inner.is_empty());
+        let from_one = |terms: &[Term]| {
+            let count = usize::try_from(lowering.row_count(terms, name)?).ok();
+            let count = count.filter(|count| *count > 0);
+            count.ok_or_else(|| name.refuse(format!("{function} counts from 1")))
+        };
+        let nth = |value: &[Term], index| {
+            let nth = Nth {
+                index,
+                skips_nulls,
+                frame,
+            };
+            OverCall::Nth(scalar_of(value), nth)
+        };
+        Ok(match (&*function, given.as_slice()) {
+            _ if given.iter().any(|it| it.is_empty()) => return Err(usage(name, &function)),
+            ("row_number", []) => OverCall::Number(RankFunction::RowNumber),
+            ("rank", []) => OverCall::Number(RankFunction::Rank),
+            ("dense_rank", []) => OverCall::Number(RankFunction::DenseRank),
+            ("percent_rank", []) => OverCall::Distribution(Distribution::PercentRank),
+            ("cume_dist", []) => OverCall::Distribution(Distribution::CumeDist),
+            ("ntile", [count]) => OverCall::Distribution(Distribution::Ntile(from_one(count)?)),
+            ("first_value", [value]) => nth(value, Some(0)),
+            ("last_value", [value]) => nth(value, None),
+            ("nth_value", [value, place]) => nth(value, Some(from_one(place)? - 1)),
+            (INTERPOLATE, [value]) => OverCall::Interpolate(scalar_of(value)),
+            ("lag" | "lead", [value, rest @ ..]) if rest.len() <= 2 => {
+                let (sign, distance) = match rest.first() {
+                    Some([minus, count @ ..]) if minus.text() == "-" => {
+                        (-1, lowering.row_count(count, name)?)
+                    }
+                    Some(count) => (1, lowering.row_count(count, name)?),
+                    None => (1, 1),
+                };
+                let direction = if function == "lead" { -1 } else { 1 };
+                if sign < 0 || direction < 0 {
+                    lowering.require_level_32(&name.place(), "LEAD")?;
+                }
+                OverCall::Lag {
+                    value: scalar_of(value),
+                    offset: direction * sign * distance,
+                    default: rest.get(1).map(|terms| scalar_of(terms)),
+                    skips_nulls,
+                }
+            }
+            _ => return Err(usage(name, &function)),
+        })
+    }
+}
+
+/// The error for wrong arguments, or for a function that is not known.
+fn usage(name: &Term, function: &str) -> Refusal {
+    let it = function.to_ascii_uppercase();
+    let forms = match function {
+        "lag" | "lead" => format!("{it}(x), {it}(x, rows) or {it}(x, rows, default)"),
+        "first_value" | "last_value" => format!("{it}(x)"),
+        "nth_value" => format!("{it}(x, n)"),
+        "ntile" => format!("{it}(buckets)"),
+        _ if WINDOW_FUNCTIONS.contains(&function) => format!("{it}()"),
+        _ => {
+            let known = || {
+                format!(
+                    "known are the aggregates, and {}",
+                    WINDOW_FUNCTIONS.join(", ")
+                )
+            };
+            let refusal = name.refuse(format!("{it}(…) OVER is not supported"));
+            return refusal.suggest(did_you_mean(function, WINDOW_FUNCTIONS).unwrap_or_else(known));
+        }
     };
-    let is_past = start.is_none() || cursor.take("PRECEDING");
-    if !is_past || has_end && !cursor.take("AND CURRENT ROW") || cursor.peek().is_some() {
-        let refusal = cursor
-            .peek()
-            .unwrap_or(unit)
-            .refuse("a frame must end at the current row");
-        return Err(refusal.suggest("write ROWS BETWEEN 9 PRECEDING AND CURRENT ROW or the like"));
-    }
-    Ok(match (unit.is("ROWS"), start) {
-        (true, Some([word])) if word.is("UNBOUNDED") => Frame::Rows(None),
-        (false, Some([word])) if word.is("UNBOUNDED") => Frame::Range(None),
-        (true, start) => Frame::Rows(Some(start.map_or(Ok(0), |terms| rows(terms, unit))?)),
-        (false, start) => Frame::Range(Some(
-            start.map_or(Ok(0), |terms| interval(terms, unit))?.max(0),
-        )),
-    })
-}
-
-fn rows(terms: &[Term], before: &Term) -> Result<usize, Refusal> {
-    let count = text_of(terms)
-        .text
-        .parse()
-        .ok()
-        .filter(|count| *count <= ROWS_MAX);
-    let place = terms.first().unwrap_or(before);
-    count.ok_or_else(|| place.refuse(format!("expected a number of rows from 0 to {ROWS_MAX}")))
-}
-
-fn rank_function(call: &[Term]) -> Option<RankFunction> {
-    let all = [
-        RankFunction::RowNumber,
-        RankFunction::Rank,
-        RankFunction::DenseRank,
-    ];
-    let has_no_arguments = arguments(call).is_some_and(<[Term]>::is_empty);
-    all.into_iter()
-        .find(|function| call[0].is(function.name()) && has_no_arguments)
-}
-
-fn over_call(call: &[Term], frame: Frame) -> Result<OverCall, Refusal> {
-    let name = &call[0];
-    if name.name().is_some_and(is_aggregate) {
-        return Ok(OverCall::Aggregate {
-            call: scalar_of(call),
-            frame,
-        });
-    }
-    if !name.is("LAG") {
-        let refusal = name.refuse(format!(
-            "{}(…) OVER is not supported",
-            name.text().to_ascii_uppercase()
-        ));
-        return Err(
-            refusal.suggest("known are the aggregates, LAG, ROW_NUMBER(), RANK() and DENSE_RANK()")
-        );
-    }
-    match split(arguments(call).unwrap_or_default()).as_slice() {
-        [value, rest @ ..] if !value.is_empty() && rest.len() <= 2 => Ok(OverCall::Lag {
-            value: scalar_of(value),
-            offset: rest.first().map_or(Ok(1), |terms| rows(terms, name))?,
-            default: rest.get(1).map(|terms| scalar_of(terms)),
-        }),
-        _ => Err(name.refuse("LAG is written LAG(x), LAG(x, rows) or LAG(x, rows, default)")),
-    }
+    name.refuse(format!("{it} is written {forms}"))
 }
 
 /// The columns of PARTITION BY, with the names that they have in the keys of results.

@@ -30,6 +30,9 @@ impl Plain {
         if clauses.has_steps_after_grouping() || clauses.has_subquery() || !has_only_topics(from) {
             return None;
         }
+        if clauses.selected.iter().any(|it| !it.excluded().is_empty()) {
+            return None;
+        }
         let spelling = Spelling::of(from, true);
         let selected = spelling.normal(clauses.selected);
         let items = match select::is_star(clauses.selected, spelling.names_of_only_table()) {
@@ -60,7 +63,7 @@ fn has_only_topics(from: &FromClause<'_>) -> bool {
             && (table.filter.is_none() || from.recognize.is_some())
     };
     from.tables().all(is_topic)
-        && from.joins.iter().all(|join| join.using.is_empty())
+        && (from.joins.iter()).all(|join| !join.merges_columns() && join.match_condition.is_none())
         && (from.recognize.is_none() || from.joins.is_empty())
 }
 

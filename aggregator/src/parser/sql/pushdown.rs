@@ -5,9 +5,8 @@ use std::ops::RangeInclusive;
 
 use super::clauses::Clauses;
 use super::condition::{conjuncts, cut};
-use super::term::{Term, normalised, split};
+use super::term::{Term, normalised, scalar_of, split};
 use super::window::Kind;
-use crate::types::timestamp::read_timestamp;
 
 const ALL: RangeInclusive<i64> = i64::MIN..=i64::MAX;
 
@@ -106,11 +105,8 @@ pub(super) fn scan_bounds(clauses: &Clauses<'_>) -> ScanBounds {
 
 fn literal(terms: &[Term], is_time: bool) -> Option<i64> {
     match terms {
-        [text] if is_time && text.string().is_some() => read_timestamp(text.string()?),
-        [word, text] if is_time && word.is_any(&["TIMESTAMP", "DATE"]) => {
-            read_timestamp(text.string()?)
-        }
-        [number] => number.text().parse().ok(),
+        [number] if number.string().is_none() => number.text().parse().ok(),
+        [first, ..] if is_time => scalar_of(terms).constant_time(first.zone()),
         _ => None,
     }
 }

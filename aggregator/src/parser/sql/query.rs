@@ -9,13 +9,16 @@ use super::Refusal;
 use super::catalog::Namespace;
 use super::clauses::{Clauses, Cursor};
 use super::grouping::row_count;
+use super::subquery::Subqueries;
 use super::table::TableDefinition;
 use super::term::{Term, closing};
 use crate::query::declaration::Text;
-use crate::query::logical::{Aggregate, Distinct, OPERATORS_MAX, Operator, Relation};
+use crate::query::logical::{Aggregate, Distinct, OPERATORS_MAX, Operator, PlanError, Relation};
 
 /// The deepest nesting of subqueries and views.
-const DEPTH_MAX: usize = 24;
+pub(super) const DEPTH_MAX: usize = 24;
+/// The most operators of a query that ends. It has no checkpoints, which number them by a byte.
+const BOUNDED_OPERATORS_MAX: usize = 250;
 
 /// What a name in FROM stands for, unless it is that of a topic.
 #[derive(Clone)]
@@ -46,15 +49,20 @@ pub(super) struct Target<'n> {
     pub(super) first: Option<&'n Clauses<'n>>,
 }
 
-#[derive(Clone, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Lowering {
     depth: usize,
     /// The tables and SELECTs so far.
     parts: usize,
+    pub(super) subqueries: Subqueries,
     /// True if the plan is of use only as a flat query. See `plain.rs`.
     pub(super) is_flat: bool,
     /// See [`crate::query::declaration::Declaration::has_legacy_planner`].
     pub(super) has_legacy_planner: bool,
+    /// True in a query that ends. False in a job, and in a query that follows its topics.
+    pub(super) is_bounded: bool,
+    /// True in a query that follows its topics.
+    pub(super) is_followed: bool,
 }
 
 impl Lowering {
@@ -65,9 +73,40 @@ impl Lowering {
         }
     }
 
+    pub(super) fn ad_hoc(is_bounded: bool) -> Lowering {
+        Lowering {
+            is_bounded,
+            is_followed: !is_bounded,
+            ..Lowering::default()
+        }
+    }
+
+    /// Refuses a construct unless the query ends. `remedy` says what a job can have in its place.
+    pub(super) fn require_bounded(
+        &self,
+        place: &Text,
+        construct: &str,
+        remedy: &str,
+    ) -> Result<(), Refusal> {
+        match self.is_bounded {
+            true => Ok(()),
+            false => Err(PlanError::unbounded(place, construct, remedy).into()),
+        }
+    }
+
+    /// Refuses a construct with the legacy planner, so that a job with it requires level 32.
+    pub(super) fn require_level_32(&self, place: &Text, construct: &str) -> Result<(), Refusal> {
+        let reason = || format!("{construct} needs metadata.version 32");
+        match self.has_legacy_planner {
+            true => Err(Refusal::at(place, reason()).suggest("raise it with kafka-features")),
+            false => Ok(()),
+        }
+    }
+
     pub(super) fn for_flat(&self) -> Lowering {
         Lowering {
             is_flat: true,
+            is_bounded: self.is_bounded,
             ..Lowering::new(self.has_legacy_planner)
         }
     }
@@ -120,10 +159,23 @@ impl Lowering {
     /// Counts a part of the plan, before it is made.
     pub(super) fn count(&mut self, place: &Term) -> Result<(), Refusal> {
         self.parts += 1;
-        match self.parts <= OPERATORS_MAX {
-            true => Ok(()),
-            false => Err(too_large(&place.place())),
+        self.check_count(self.parts, &place.place())
+    }
+
+    pub(super) fn check_size(&self, relation: &Relation, place: &Text) -> Result<(), Refusal> {
+        self.check_count(relation.all().len(), place)
+    }
+
+    fn check_count(&self, operators: usize, place: &Text) -> Result<(), Refusal> {
+        let most = match self.is_bounded {
+            true => BOUNDED_OPERATORS_MAX,
+            false => OPERATORS_MAX,
+        };
+        if operators <= most {
+            return Ok(());
         }
+        let reason = format!("the query has more than {most} operators, with each use of a view");
+        Err(Refusal::at(place, reason).suggest("declare a part of it as a topic of its own"))
     }
 
     pub(super) fn operand(
@@ -145,6 +197,11 @@ impl Lowering {
                 )),
             };
         }
+        if let [word, rows @ ..] = terms
+            && word.is("VALUES")
+        {
+            return self.values(word, rows, known, target);
+        }
         let is_read =
             |it: &&Clauses<'_>| terms.first().is_some_and(|term| ptr::eq(term, it.select));
         let clauses = match target.first.filter(is_read) {
@@ -154,25 +211,19 @@ impl Lowering {
         if let Some(place) = clauses
             .order_by
             .and_then(<[Term]>::first)
-            .or(clauses.limit)
+            .or(clauses.limit.or(clauses.offset))
             .filter(|_| is_in_union)
         {
-            let refusal = place.refuse("ORDER BY and LIMIT are not supported in a union");
-            return Err(refusal.suggest("write the union, or this part of it, as a subquery"));
+            let refusal = place.refuse("ORDER BY and LIMIT cannot stand within a union");
+            return Err(refusal.suggest("write this part of it in parentheses"));
         }
         self.count(clauses.select)?;
-        self.block(&clauses, known, target)
+        self.select(&clauses, known, target)
     }
 }
 
-pub(super) fn too_large(place: &Text) -> Refusal {
-    let reason =
-        format!("the query has more than {OPERATORS_MAX} operators, with each use of a view");
-    Refusal::at(place, reason).suggest("declare a part of it as a topic of its own")
-}
-
 /// Reads the queries after WITH.
-fn with<'t>(cursor: &mut Cursor<'t>) -> Result<Vec<Definition<'t>>, Refusal> {
+pub(super) fn with<'t>(cursor: &mut Cursor<'t>) -> Result<Vec<Definition<'t>>, Refusal> {
     let mut definitions = Vec::new();
     loop {
         let name = cursor.next("the name of a query")?;

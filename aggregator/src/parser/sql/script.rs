@@ -5,15 +5,13 @@ use sqlparser::tokenizer::Token;
 use super::catalog::{self, Namespace};
 use super::clauses::{Clauses, Cursor, unsupported};
 use super::connector::Sink;
-use super::query::{Definition, Lowering, Named, Target, too_large, unite};
+use super::query::{Definition, Lowering, Named, Target, unite};
 use super::settings::Settings;
 use super::table::{self, TableDefinition};
 use super::term::{Term, paths, split_at};
-use super::{Refusal, sets, text_of_topic};
+use super::{Refusal, gaps, sets, text_of_topic};
 use crate::query::declaration::Text;
-use crate::query::logical::{
-    Firing, LogicalPlan, OPERATORS_MAX, Operator, Relation, WINDOW_COLUMNS,
-};
+use crate::query::logical::{Firing, LogicalPlan, Operator, Relation, WINDOW_COLUMNS};
 
 /// See the top of this file.
 #[derive(Default)]
@@ -42,7 +40,9 @@ struct Query<'t> {
 
 impl<'t> Script<'t> {
     pub(super) fn read(terms: &'t [Term], sql: &Text) -> Result<Script<'t>, Refusal> {
+        gaps::refuse_other_spellings(terms)?;
         let mut script = Script::default();
+        script.settings.time_zone = terms.first().and_then(Term::zone).map(str::to_owned);
         let statements = split_at(terms, |term| term.token == Token::SemiColon);
         for statement in statements
             .iter()
@@ -108,7 +108,7 @@ impl<'t> Script<'t> {
         if cursor.take("INSERT INTO") {
             return self.insert(cursor);
         }
-        if cursor.is_at_any(&["SELECT", "WITH", "("]) {
+        if cursor.is_at_any(&["SELECT", "WITH", "VALUES", "("]) {
             return self.add_query(cursor, None, Vec::new());
         }
         let first = cursor.next("a statement")?;
@@ -288,7 +288,12 @@ impl<'t> Script<'t> {
             query.terms[0].is("SELECT")
                 && split_at(query.terms, |term| term.is_any(&sets::OPERATORS)).len() == 1
         };
-        let query = self.queries.first().filter(is_single);
+        // Only a plan has settings.
+        let query = self
+            .queries
+            .first()
+            .filter(is_single)
+            .filter(|_| self.settings.time_zone.is_none());
         let query = query.filter(|query| !self.has_several_statements() && query.target.is_none());
         let clauses = |it: &Query<'t>| it.first.clone().map_or_else(|| Clauses::read(it.terms), Ok);
         query.map(clauses).transpose()
@@ -357,6 +362,7 @@ impl<'t> Script<'t> {
             let advice = "a declaration is one job: set 'topic' to its target, or apply the script as a .sql file";
             return Err(self.queries[0].terms[0].refuse(reason).suggest(advice));
         };
+        settings.reports_empty = !lowering.is_bounded && gaps::has_gapfill(first.terms);
         let sink = first
             .target
             .as_ref()
@@ -420,16 +426,25 @@ impl<'t> Script<'t> {
             root = root.then(Operator::Project(all), &place);
         }
         root.settle()?;
+        initial.supply_constants(&mut root)?;
         let target = queries.first().and_then(|query| query.target.as_ref());
         let types = target.into_iter().flat_map(TableDefinition::physical);
         let types = Vec::from_iter(types.map(|(name, kind)| (name.clone(), kind.clone())));
         if !types.is_empty() && !root.cast_to(&types, initial.has_legacy_planner) && takes_results {
             return self.lower(initial, queries, false, warnings);
         }
-        match root.all().len() <= OPERATORS_MAX {
-            true => Ok(root),
-            false => Err(too_large(&place)),
-        }
+        initial.check_size(&root, &place).map(|()| root)
+    }
+
+    /// Each with the definitions that it sees.
+    pub(super) fn queries_and_views(&self) -> Vec<(&'t [Term], &[Definition<'t>])> {
+        let views = self.definitions.iter().enumerate();
+        let views = views.filter_map(|(at, (_, named))| match named {
+            Named::View { query, .. } => Some((*query, at)),
+            _ => None,
+        });
+        let all = views.chain(self.queries.iter().map(|it| (it.terms, it.known)));
+        Vec::from_iter(all.map(|(terms, known)| (terms, &self.definitions[..known])))
     }
 
     /// See [`TableDefinition::option_of_lines`].

@@ -161,14 +161,26 @@ fn is_bare_alias(terms: &[Term], alias: &Term) -> bool {
     let Some(before) = terms.last() else {
         return false;
     };
+    // The last word of `WITH TIME ZONE`, and the one after `AT TIME ZONE`, belong to the value.
+    let is_zone = |word: &Term, time: &Term, zone: &Term| {
+        word.is_any(&["WITH", "WITHOUT", "AT"]) && time.is("TIME") && zone.is("ZONE")
+    };
+    if matches!(terms, [.., word, time] if is_zone(word, time, alias))
+        || matches!(terms, [.., word, time, zone] if word.is("AT") && is_zone(word, time, zone))
+    {
+        return false;
+    }
     let ends_value = match &before.token {
         // The name of a window follows OVER.
-        Token::Word(_) if matches!(terms, [.., call, over] if over.is("OVER") && call.closes()) => {
+        Token::Word(_) if matches!(terms, [.., call, over] if over.is("OVER") && (call.closes() || call.is("NULLS"))) => {
             false
         }
         Token::Word(_) => !before.is_any(&OPERATORS),
-        // A unit follows the value of an interval.
-        Token::SingleQuotedString(_) => !matches!(terms, [.., word, _] if word.is("INTERVAL")),
+        // A unit follows the value of an interval, unless that names its units.
+        Token::SingleQuotedString(text) => {
+            text.contains(char::is_alphabetic)
+                || !matches!(terms, [.., word, _] if word.is("INTERVAL"))
+        }
         Token::Number(..) => true,
         _ => before.closes(),
     };
@@ -364,8 +376,9 @@ pub(super) fn stands_at(part: &[Term], terms: &[Term], at: usize) -> bool {
             && after.is_none_or(|term| !continues.contains(&term.token));
     }
     // In `2 * a + b`, there is no `a + b`.
-    before.is_none_or(|term| term.token == Token::Comma || term.opens())
-        && after.is_none_or(|term| term.token == Token::Comma || term.closes())
+    const AFTER_KEY: [&str; 7] = ["ORDER", "ASC", "DESC", "NULLS", "ROWS", "RANGE", "GROUPS"];
+    before.is_none_or(|term| term.token == Token::Comma || term.opens() || term.is("BY"))
+        && after.is_none_or(|it| it.token == Token::Comma || it.closes() || it.is_any(&AFTER_KEY))
 }
 
 /// True for a field, a path, or a call: no operator around it can take a part of it away.

@@ -5,10 +5,13 @@
 use sqlparser::ast::BinaryOperator;
 
 use super::Refusal;
-use super::clauses::Cursor;
+use super::clauses::{Cursor, unsupported};
+use super::condition::cut;
+use super::limit::Limit;
+use super::over::sort_keys;
 use super::query::{Definition, Lowering, Target, distinct, rename, unite};
 use super::term::{Term, split_at};
-use crate::query::logical::{Aggregate, NamedScalar, Operator, Project, Relation, Scalar};
+use crate::query::logical::{Aggregate, NamedScalar, Operator, RankFunction, Relation, Scalar};
 
 pub(super) const OPERATORS: [&str; 3] = ["UNION", "EXCEPT", "INTERSECT"];
 
@@ -26,6 +29,19 @@ impl Lowering {
         known: &[Definition<'_>],
         target: Target<'_>,
     ) -> Result<Relation, Refusal> {
+        let tail = cut(terms, &["ORDER", "LIMIT", "OFFSET", "FETCH"]);
+        if let Some((body @ [first, ..], word, after)) = tail
+            && (first.opens() || first.is("VALUES") || cut(body, &OPERATORS).is_some())
+            && cut(after, &OPERATORS).is_none()
+        {
+            self.require_level_32(&word.place(), "ORDER BY or LIMIT after a set operation")?;
+            let rows = self.set_operations(body, known, Target::default())?;
+            let mut rows = self.ordered_result(rows, &terms[body.len()..])?;
+            if !target.names.is_empty() {
+                rename(&mut rows, target.names, "the list of its columns")?;
+            }
+            return Ok(rows);
+        }
         let operands = operands(terms)?;
         let (Some(first), [_, _, ..]) = (terms.first(), operands.as_slice()) else {
             return self.operand(terms, known, target, false);
@@ -37,9 +53,20 @@ impl Lowering {
         let mut intersected: Vec<(Operand<'_>, Relation)> = Vec::new();
         for operand in operands {
             let relation = self.operand(operand.terms, known, target, true)?;
+            let keeps_duplicates = operand.keeps_duplicates;
+            if let Some(word) = operand
+                .operator
+                .filter(|it| keeps_duplicates && !it.is("UNION"))
+            {
+                let construct = format!("{} ALL", word.text().to_ascii_uppercase());
+                self.require_level_32(&word.place(), &construct)?;
+            }
             let word = operand.operator.filter(|word| word.is("INTERSECT"));
             let entry = match word.and_then(|word| Some((word, intersected.pop()?))) {
-                Some((word, (before, left))) => (before, compared(left, relation, word)?),
+                Some((word, (before, left))) => (
+                    before,
+                    compared(self, left, relation, word, keeps_duplicates)?,
+                ),
                 None => (operand, relation),
             };
             intersected.push(entry);
@@ -48,7 +75,14 @@ impl Lowering {
         for (operand, relation) in intersected {
             match operand.operator {
                 Some(word) if word.is("EXCEPT") => {
-                    all = vec![compared(unite(all, &word.place())?, relation, word)?];
+                    let left = unite(all, &word.place())?;
+                    all = vec![compared(
+                        self,
+                        left,
+                        relation,
+                        word,
+                        operand.keeps_duplicates,
+                    )?];
                 }
                 Some(word) if !operand.keeps_duplicates => {
                     all.push(relation);
@@ -58,6 +92,19 @@ impl Lowering {
             }
         }
         unite(all, &first.place())
+    }
+
+    /// Applies the ORDER BY, LIMIT and OFFSET after a query, which name the columns of its result.
+    fn ordered_result(&self, rows: Relation, tail: &[Term]) -> Result<Relation, Refusal> {
+        let (mut cursor, place) = (Cursor::new(tail), rows.place.clone());
+        let keys = sort_keys(cursor.optional("ORDER BY")?.unwrap_or_default())?;
+        let limit = Limit::read(&mut cursor)?;
+        if let Some(term) = cursor.peek() {
+            return Err(unsupported(term));
+        }
+        let all = rows.star(None, &place).unwrap_or_default();
+        let rows = self.ordered(rows, keys, limit, &all)?;
+        Ok(rows.then(Operator::Project(all), &place))
     }
 }
 
@@ -74,10 +121,6 @@ fn operands(terms: &[Term]) -> Result<Vec<Operand<'_>>, Refusal> {
             if cursor.peek().is_none() {
                 return Err(word.refuse(format!("{name} needs a SELECT on each side")));
             }
-            if keeps_duplicates && !word.is("UNION") {
-                let refusal = word.refuse(format!("{name} ALL is not supported"));
-                return Err(refusal.suggest("leave out ALL to get each row once"));
-            }
         }
         operands.push(Operand {
             operator,
@@ -88,8 +131,15 @@ fn operands(terms: &[Term]) -> Result<Vec<Operand<'_>>, Refusal> {
     Ok(operands)
 }
 
-/// `left EXCEPT right` or `left INTERSECT right`, as `word` says.
-fn compared(left: Relation, mut right: Relation, word: &Term) -> Result<Relation, Refusal> {
+/// `left EXCEPT right` or `left INTERSECT right`, as `word` says. With ALL, the copies of a row
+/// are numbered, so that each counts as a row of its own.
+fn compared(
+    lowering: &Lowering,
+    left: Relation,
+    mut right: Relation,
+    word: &Term,
+    keeps_duplicates: bool,
+) -> Result<Relation, Refusal> {
     let place = word.place();
     let all = left.star(None, &place).unwrap_or_default();
     if !all.rest.is_empty() {
@@ -103,17 +153,20 @@ fn compared(left: Relation, mut right: Relation, word: &Term) -> Result<Relation
     let of_sides = |name: &str, function: &str| {
         NamedScalar::new(name, Scalar::call(&place, function, &[column("$side")]))
     };
-    let sides = [(left, 0), (right, 1)].map(|(side, number)| {
+    let mut keys = all.columns.clone();
+    keys.extend(keeps_duplicates.then(|| NamedScalar::new("$copy", column("$copy"))));
+    let mut sides = Vec::new();
+    for (side, number) in [(left, 0), (right, 1)] {
+        let (rows, function) = (all.columns.clone(), RankFunction::RowNumber);
+        let side = match (keeps_duplicates, lowering.is_bounded) {
+            (false, _) => side,
+            (true, true) => side.numbered(rows, Vec::new(), function, "$copy", &place),
+            (true, false) => side.with_copies_numbered(rows, "$copy", &place)?,
+        };
         let number = NamedScalar::new("$side", Scalar::number(&place, number));
-        let columns = [all.columns.clone(), vec![number]].concat();
-        side.then(
-            Operator::Project(Project {
-                columns,
-                rest: Vec::new(),
-            }),
-            &place,
-        )
-    });
+        let columns = [keys.clone(), vec![number]].concat();
+        sides.push(side.with_only(columns, &place));
+    }
     let mut columns = vec![of_sides("$last", "MAX")];
     let condition = if word.is("EXCEPT") {
         column("$last").binary(BinaryOperator::Eq, &Scalar::number(&place, 0))
@@ -122,11 +175,11 @@ fn compared(left: Relation, mut right: Relation, word: &Term) -> Result<Relation
         column("$first").binary(BinaryOperator::Lt, &column("$last"))
     };
     let aggregate = Aggregate {
-        group_by: all.columns.clone(),
+        group_by: keys,
         columns,
         ..Aggregate::default()
     };
-    Ok(unite(sides.into(), &place)?
+    Ok(unite(sides, &place)?
         .then(Operator::Aggregate(aggregate), &place)
         .filtered(Some(condition))
         .then(Operator::Project(all), &place))

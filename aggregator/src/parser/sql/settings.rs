@@ -21,6 +21,12 @@ pub(in crate::parser) struct Settings {
     pub(in crate::parser) time_to_live: Option<Text>,
     pub(in crate::parser) idle_timeout: Option<Text>,
     pub(in crate::parser) parallelism: Option<i32>,
+    /// `None` is UTC.
+    pub(in crate::parser) time_zone: Option<String>,
+    /// True if the query fills gaps, which a job does as with `empty: zero`.
+    pub(in crate::parser) reports_empty: bool,
+    /// True if the legacy planner may accept the script, but with another meaning.
+    pub(in crate::parser) needs_level_32: bool,
     pub(in crate::parser) warnings: Vec<Refusal>,
 }
 
@@ -47,7 +53,8 @@ impl Settings {
             PARALLELISM => self.set_parallelism(&value),
             "table.local-time-zone" | "sql.local-time-zone" if value.text == "UTC" => {}
             "table.local-time-zone" | "sql.local-time-zone" => {
-                let refusal = Refusal::at(&value, "times in SQL are in UTC");
+                // The current planner has taken this statement out of the script.
+                let refusal = Refusal::at(&value, "a time zone needs metadata.version 32");
                 return Err(refusal.suggest("write CONVERT_TZ(t, 'Europe/Berlin', 'UTC')"));
             }
             other => self
@@ -80,7 +87,7 @@ fn assignments(terms: &[Term]) -> Result<Vec<(Text, Text)>, Refusal> {
     }
 }
 
-fn unquoted(terms: &[Term]) -> Text {
+pub(super) fn unquoted(terms: &[Term]) -> Text {
     let text = text_of(terms);
     match terms {
         [only] => text.with_text(only.string().unwrap_or(only.text()).to_owned()),

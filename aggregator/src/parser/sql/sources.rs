@@ -6,17 +6,21 @@ use super::block::{filtered, limit_ranks};
 use super::clauses::Clauses;
 use super::condition::{conjunction, conjuncts, cut, time_range};
 use super::from::{FromClause, JoinClause, Table};
+use super::join_order::{factored, put_constants_second, reorder};
 use super::plain::{Missing, Topics, go_by_field};
 use super::query::{Definition, Lowering, Named, Target, rename};
+use super::subquery::{has_parameter, has_select};
 use super::table::TableDefinition;
 use super::term::{Term, normalised, qualified, scalar_of};
 use super::using::Merged;
 use super::window::{Kind, declared, has_window_column};
-use super::{Refusal, catalog, recognize, subquery, text_of_topic};
+use super::{Refusal, catalog, legacy_subquery, recognize, text_of_topic};
 use crate::formats::decode::naming::PROCTIME;
 use crate::formats::source::Start;
-use crate::query::declaration::JoinKind;
-use crate::query::logical::{Join, JoinBound, Operator, Relation, Role, Scalar, TimeUse, Unnest};
+use crate::query::declaration::{JOINS_MAX, JoinKind};
+use crate::query::logical::{
+    Join, JoinBound, Operator, Project, Relation, Role, Scalar, TimeUse, Unnest,
+};
 
 /// How the expressions of a SELECT are spelled: without the name of its table, if it has only one.
 pub(super) struct Spelling<'t> {
@@ -25,6 +29,8 @@ pub(super) struct Spelling<'t> {
     pub(super) merged: Merged,
     /// Set if the plan is for a flat query.
     topics: Option<Topics<'t>>,
+    /// The names of the tables as FROM lists them, if they are joined in another order.
+    listed: Vec<String>,
 }
 
 impl<'t> Spelling<'t> {
@@ -37,6 +43,7 @@ impl<'t> Spelling<'t> {
             only_table,
             merged: Merged::default(),
             topics: is_flat.then_some(Topics(from)),
+            listed: Vec::new(),
         }
     }
 
@@ -47,6 +54,20 @@ impl<'t> Spelling<'t> {
 
     pub(super) fn normal(&self, terms: &[Term]) -> Vec<Term> {
         self.merged.resolved(self.without_merged(terms))
+    }
+
+    /// The columns of `*`, in the order of FROM.
+    pub(super) fn star(&self, relation: &Relation, star: &Term) -> Option<Project> {
+        let mut all = match self.listed.is_empty() {
+            true => relation.star(None, &star.place())?,
+            false => Project::default(),
+        };
+        for name in &self.listed {
+            let own = relation.star(Some(name), &star.place())?;
+            all.columns.extend(own.columns);
+            all.rest.extend(own.rest);
+        }
+        Some(self.merged.star(all, star))
     }
 
     /// Leaves the columns of USING as they are written.
@@ -111,6 +132,17 @@ impl Lowering {
         if let Some(word) = from.other_join.filter(|_| !self.has_legacy_planner) {
             return Err(other_join(word));
         }
+        if let Some(open) = from.open {
+            self.require_level_32(&open.place(), "a join in parentheses")?;
+        }
+        if let Some(join) = from.joins.get(JOINS_MAX) {
+            let construct = format!("a FROM with more than {JOINS_MAX} joins");
+            self.require_level_32(&join.word.place(), &construct)?;
+            // The fields of a declaration cannot hold them.
+            if self.is_flat {
+                return Err(Refusal::default());
+            }
+        }
         let mut first = self.table(&from.table, clauses.select, is_aggregated, known)?;
         if let Some(recognize) = &from.recognize {
             let (found, time) = recognize::pattern(recognize, &from.table)?;
@@ -129,7 +161,8 @@ impl Lowering {
             {
                 return Err(word.refuse(format!("the column '{name}' is named twice")));
             }
-            let mut joined = match table.subquery.filter(|_| table.is_lateral) {
+            let is_lateral = table.is_lateral && self.has_legacy_planner;
+            let mut joined = match table.subquery.filter(|_| is_lateral) {
                 _ if table.unnest.is_some() => None,
                 Some(terms) => {
                     let (mut relation, on) =
@@ -141,16 +174,35 @@ impl Lowering {
                 None => Some((self.table(table, word, false, known)?, Vec::new())),
             };
             if let Some((relation, on)) = &mut joined {
-                on.extend(spelling.merged.add(join, &scope)?);
+                on.extend(spelling.merged.add(join, &scope, &relation.scope())?);
                 scope.extend(relation.scope());
+            }
+            if join.is_natural {
+                self.require_level_32(&word.place(), "NATURAL JOIN")?;
             }
             tables.push(joined);
         }
-        let (predicate, nested) = subquery::separate(clauses.predicate.unwrap_or_default());
-        let predicate = spelling.normal(&predicate);
+        let predicate = clauses.predicate.unwrap_or_default();
+        let (predicate, nested) = match self.has_legacy_planner {
+            true => legacy_subquery::separate(predicate),
+            false => (predicate.to_vec(), Vec::new()),
+        };
+        let mut predicate = spelling.normal(&predicate);
+        if self.finds_keys() && (!tables.is_empty() || has_parameter(&predicate)) {
+            predicate = factored(&predicate);
+        }
         let (relation, predicate) = match tables.is_empty() {
             true => (first, predicate),
-            false => joined(first, from, tables, &predicate, spelling, self)?,
+            false => {
+                let mut from = from.clone();
+                if self.finds_keys() {
+                    let swap = || put_constants_second(&mut first, &mut from, &mut tables);
+                    let swapped = (!self.is_bounded).then(swap).flatten();
+                    let listed = reorder(&first, &mut from, &mut tables, &predicate);
+                    spelling.listed = swapped.unwrap_or(listed);
+                }
+                joined(first, &from, tables, &predicate, spelling, self)?
+            }
         };
         let is_grouped = clauses.grouping.is_some();
         let missing = if is_grouped {
@@ -171,7 +223,12 @@ impl Lowering {
         for condition in nested {
             relation = self.nested_condition(relation, condition, spelling, known)?;
         }
-        Ok(relation)
+        self.apply_subqueries(relation)
+    }
+
+    /// True if `join_order.rs` applies.
+    fn finds_keys(&self) -> bool {
+        !self.has_legacy_planner && !self.is_flat
     }
 
     fn table(
@@ -182,18 +239,16 @@ impl Lowering {
         known: &[Definition<'_>],
     ) -> Result<Relation, Refusal> {
         self.count(before)?;
-        if table.unnest.is_some() {
-            let refusal = before.refuse("UNNEST must follow the table with the array");
-            return Err(refusal.suggest("write FROM orders CROSS JOIN UNNEST(items) AS item"));
-        }
+        let generated = self.generated(table, before, known)?;
         // In a plain statement, a subquery is `SELECT *` from a topic.
         let subquery = table.subquery.filter(|_| !self.is_flat);
-        let mut relation = match (subquery, table.topic.as_slice()) {
-            (Some(query), _) => self.query(query, known, Target::default())?,
-            (None, query @ [open, ..]) if open.token == Token::LParen => {
+        let mut relation = match (generated, subquery, table.topic.as_slice()) {
+            (Some(generated), ..) => generated,
+            (_, Some(query), _) => self.query(query, known, Target::default())?,
+            (_, None, query @ [open, ..]) if open.token == Token::LParen => {
                 self.query(query, known, Target::default())?
             }
-            (None, name) => self.named(name, table.hint, known)?,
+            (_, None, name) => self.named(name, table.hint, known)?,
         };
         relation.name.clone_from(&table.alias);
         if let Some(filter) = table.filter.filter(|_| subquery.is_none()) {
@@ -216,13 +271,14 @@ impl Lowering {
             }
             let time = normalised(&function.window.time, &table.names());
             match self.is_flat {
-                true => go_by_field(&mut relation, 0, &time)?,
-                false => relation.go_by(&scalar_of(&time), TimeUse::Exact)?,
-            };
+                true => _ = go_by_field(&mut relation, 0, &time)?,
+                false if self.is_bounded => relation.go_by_any(&scalar_of(&time))?,
+                false => _ = relation.go_by(&scalar_of(&time), TimeUse::Exact)?,
+            }
             let windows = Operator::Windows(declared(&function.window, function.offset_ms)?);
             relation = relation.then(windows, &function.window.name.place());
         }
-        if !table.columns.is_empty() {
+        if !table.columns.is_empty() && table.unnest.is_none() {
             let place = relation.place.clone();
             let all = relation.star(None, &place).unwrap_or_default();
             relation = relation.then(Operator::Project(all), &place);
@@ -267,6 +323,9 @@ impl Lowering {
         {
             return Err(super::connector::needs_level_32(option));
         }
+        if let Some(place) = table.watermark_on_timestamp() {
+            self.require_level_32(place, "a WATERMARK for the record timestamp")?;
+        }
         let scan = table.scan()?;
         Ok(Relation::scan(scan, &name.text, &name))
     }
@@ -274,16 +333,13 @@ impl Lowering {
 
 fn other_join(word: &Term) -> Refusal {
     let name = word.text().to_ascii_uppercase();
-    let remedy = match name.as_str() {
-        "ASOF" => "join a table or a view FOR SYSTEM_TIME AS OF",
-        _ => "known are INNER, LEFT, RIGHT, FULL and CROSS JOIN",
-    };
+    let remedy = "known are INNER, LEFT, RIGHT, FULL, CROSS and ASOF JOIN";
     let refusal = word.refuse(format!("{name} JOIN is not supported"));
     refusal.suggest(format!("{remedy}; an alias of this name needs AS"))
 }
 
 /// A table after JOIN, and the parts that USING or a LATERAL subquery adds to the condition.
-type Joined = (Relation, Vec<Vec<Term>>);
+pub(super) type Joined = (Relation, Vec<Vec<Term>>);
 
 /// Joins the tables, and returns the rest of WHERE. Each part of it goes as far down as it can
 /// without changing the result. In a flat query, that is no further than the condition of a join.
@@ -312,6 +368,8 @@ fn joined(
     let with_inputs = |part| match spelling.topics.map(|topics| topics.read_by(part)) {
         Some(inputs) if inputs.len() > 1 => (part, inputs),
         Some(_) => (part, Vec::new()),
+        // The outer columns of a subquery belong to none of its tables.
+        None if has_parameter(part) => (part, Vec::new()),
         None => (part, all.inputs_of(&scalar_of(part)).unwrap_or_default()),
     };
     let mut filters = Vec::from_iter(conjuncts(predicate).into_iter().map(with_inputs));
@@ -329,9 +387,18 @@ fn joined(
             relation = unnested(relation, clause, spelling)?;
             continue;
         };
-        let on = spelling.normal(clause.on);
+        let mut on = spelling.normal(clause.on);
+        if lowering.finds_keys() {
+            on = factored(&on);
+        }
         let mut parts = conjuncts(&on);
         parts.extend(correlation.iter().map(Vec::as_slice));
+        if let Some(condition) = clause.match_condition {
+            let condition = spelling.normal(condition);
+            let parts = [conjuncts(&condition), parts].concat();
+            relation = lowering.asof_join(relation, right, clause, &parts)?;
+            continue;
+        }
         if !clause.kind.keeps_right() {
             let is_of_right = |part: &&[Term]| all.inputs_of(&scalar_of(part)) == Ok(vec![number]);
             limit_ranks(
@@ -370,7 +437,13 @@ fn joined(
             }
             _ => {
                 let join = pair(relation, right, clause, JoinBound::None, &on(&parts)?);
-                bounded(join, &parts, spelling)
+                match parts
+                    .iter()
+                    .any(|part| has_parameter(part) || has_select(part))
+                {
+                    true => join,
+                    false => lowering.with_constants(bounded(join, &parts, spelling))?,
+                }
             }
         };
         check_windows(&relation, &from.table, clause)?;
@@ -509,17 +582,17 @@ fn read_as_table(relation: &mut Relation) {
 }
 
 fn unnested(
-    input: Relation,
+    mut input: Relation,
     clause: &JoinClause<'_>,
     spelling: &Spelling<'_>,
 ) -> Result<Relation, Refusal> {
     let table = &clause.table;
-    let (list, has_ordinality) = table
-        .unnest
-        .as_ref()
-        .map_or((&[][..], false), |it| (it.list, it.has_ordinality));
+    let Some(written) = &table.unnest else {
+        return Ok(input);
+    };
     if clause.kind.keeps_right()
-        || !clause.using.is_empty()
+        || clause.match_condition.is_some()
+        || clause.merges_columns()
         || clause.on.iter().any(|term| !term.is("TRUE"))
     {
         let refusal = clause
@@ -529,17 +602,15 @@ fn unnested(
             "write CROSS JOIN UNNEST(…), or LEFT JOIN UNNEST(…) ON TRUE, and then WHERE",
         ));
     }
-    let mut columns = table.columns.clone();
-    let ordinality =
-        has_ordinality.then(|| columns.pop().unwrap_or_else(|| "ordinality".to_owned()));
-    if columns.is_empty() {
-        columns.push(table.alias.clone());
+    let list = scalar_of(&spelling.normal(written.list));
+    if written.is_watermark {
+        input.settle()?;
+        input.require_append(&list, "CURRENT_WATERMARK")?;
+        input.go_by(&list, TimeUse::Exact)?;
     }
     let unnest = Unnest {
-        list: scalar_of(&spelling.normal(list)),
-        columns,
-        ordinality,
         is_outer: clause.kind.keeps_left(),
+        ..written.lowered(list, table)
     };
     let mut relation = input.then(Operator::Unnest(unnest), &clause.word.place());
     relation.name.clone_from(&table.alias);

@@ -1,400 +1,380 @@
-//! Lowers the subqueries of WHERE to regular joins, in which each row has at most one partner.
+//! Takes the subqueries out of the expressions of a SELECT.
 //!
-//! | Condition          | Join  | Right side                    | Then keeps         |
-//! |--------------------|-------|-------------------------------|--------------------|
-//! | IN, EXISTS         | inner | the distinct values and keys  |                    |
-//! | NOT IN, NOT EXISTS | left  | the same                      | the unmatched rows |
-//! | a scalar subquery  | left  | its aggregates, for each key  | where it is true   |
-//!
-//! The keys are those of `correlation.rs`. The joined columns begin with `$`, so `*` omits them.
+//! Each is lowered by itself, with parameters in place of its outer columns. A call of those
+//! columns takes its place, so the SELECT is lowered like any other: `x IN (SELECT … o.id)` becomes
+//! `$select0(x, o.id)`. `apply.rs` then replaces each call by a join.
+
+use std::ptr;
 
 use sqlparser::ast::BinaryOperator;
 use sqlparser::tokenizer::Token;
 
-use super::Refusal;
-use super::condition::{conjunction, conjuncts, cut, is_operand, without_parentheses};
-use super::correlation::Correlation;
-use super::grouping::has_aggregate;
-use super::outer_names;
-use super::query::{Definition, Lowering, Target, distinct, rename};
-use super::select::{self, aggregate_end};
-use super::sources::Spelling;
-use super::term::{Term, closing, paths, scalar_of, split};
-use crate::query::declaration::JoinKind;
-use crate::query::logical::{Join, JoinBound, NamedScalar, Operator, Project, Relation, Scalar};
+use super::clauses::Clauses;
+use super::condition::{conjunction, conjuncts, cut, disjuncts, is_operand, without_parentheses};
+use super::from::Table;
+use super::query::{Definition, Lowering, Target};
+use super::term::{Term, are_equal, closing, paths, split};
+use super::{Refusal, names, sets};
+use crate::query::expression::{OUTER_VALUE, SUBQUERY_CALL};
+use crate::query::logical::{Relation, Scalar};
 
-/// The aggregates that are 0 for no rows. The others are NULL.
-const COUNTS: [&str; 3] = ["COUNT", "COUNT_IF", "APPROX_COUNT_DISTINCT"];
-
-/// `[NOT] EXISTS (query)`, or `values [NOT] IN (query)`.
-struct Membership<'t> {
-    word: &'t Term,
-    /// Empty for EXISTS.
-    values: Vec<&'t [Term]>,
-    query: &'t [Term],
-    is_negated: bool,
+/// The subqueries of a statement. A call has the position of its subquery.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Subqueries {
+    pub(super) all: Vec<Subquery>,
+    /// The parameters and the joined inputs so far. Each has its number in its name.
+    parameters: usize,
+    pub(super) partners: usize,
 }
 
-/// The outer query, to which subqueries are joined.
+#[derive(Clone, Debug)]
+pub(super) struct Subquery {
+    pub(super) test: Test,
+    /// `None` for a LATERAL subquery, which is the right input of its join.
+    pub(super) rows: Option<Relation>,
+    /// The names of the call's last arguments.
+    pub(super) parameters: Vec<String>,
+    /// The query as it is written, and the parenthesis before it.
+    pub(super) query: Vec<Term>,
+    pub(super) open: Term,
+    /// The calls that have been joined: the text of each, the joined input, and the value.
+    pub(super) joined: Vec<(String, String, Scalar)>,
+}
+
+/// The test that an expression applies to the rows of a subquery.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum Test {
+    Value,
+    Exists,
+    /// `operand operator ANY (…)`. IN and ALL are written with it. The values of the operand are
+    /// the first arguments of the call.
+    Any {
+        operator: BinaryOperator,
+        /// True where NULL has the same effect as FALSE.
+        is_filter: bool,
+    },
+}
+
+/// The SELECT whose subqueries are being taken out.
 struct Outer<'o> {
-    relation: Relation,
-    spelling: &'o Spelling<'o>,
-    tables: &'o [&'o str],
+    tables: Vec<&'o Table<'o>>,
     known: &'o [Definition<'o>],
-}
-
-/// Divides WHERE into a condition without subqueries, and the conjuncts that have one.
-pub(super) fn separate(predicate: &[Term]) -> (Vec<Term>, Vec<&[Term]>) {
-    if !has_select(predicate) {
-        return (predicate.to_vec(), Vec::new());
-    }
-    let (nested, plain): (Vec<_>, Vec<_>) = conjuncts(predicate)
-        .into_iter()
-        .partition(|part| has_select(part));
-    (conjunction(&plain), nested)
-}
-
-pub(super) fn has_select(terms: &[Term]) -> bool {
-    paths(terms).any(|path| matches!(path, [word] if word.is("SELECT")))
-}
-
-pub(super) fn misplaced(place: &Term) -> Refusal {
-    let refusal = place.refuse("a subquery can stand only in FROM and in the WHERE of a SELECT");
-    refusal.suggest("join it in FROM")
+    /// The numbers of its subqueries so far.
+    numbers: Vec<usize>,
 }
 
 impl Lowering {
-    /// Applies a conjunct of WHERE that has subqueries.
-    pub(super) fn nested_condition(
+    /// Like [`Lowering::block`], for a SELECT that may have subqueries.
+    pub(super) fn select(
         &mut self,
-        relation: Relation,
-        condition: &[Term],
-        spelling: &Spelling<'_>,
+        clauses: &Clauses<'_>,
         known: &[Definition<'_>],
+        target: Target<'_>,
     ) -> Result<Relation, Refusal> {
-        let condition = &match self.has_legacy_planner {
-            true => condition.to_vec(),
-            false => outer_names::qualify(condition, &relation, known),
-        };
-        let scope = relation.scope();
-        let tables = Vec::from_iter(scope.iter().map(|input| input.name.as_str()));
-        let outer = Outer {
-            relation,
-            spelling,
-            tables: &tables,
+        if let Some([term, ..]) = clauses.subquery_beside_where() {
+            self.require_level_32(&term.place(), "a subquery outside of FROM and WHERE")?;
+        }
+        let has_lateral = clauses.from.tables().any(|table| table.is_lateral);
+        if self.has_legacy_planner || !(clauses.has_subquery() || has_lateral) {
+            return self.block(clauses, known, target);
+        }
+        let mut outer = Outer {
+            tables: clauses.from.tables().collect(),
             known,
+            numbers: Vec::new(),
         };
-        match Membership::read(condition) {
-            Some(membership) => self.membership(outer, &membership),
-            None => self.scalars(outer, condition),
+        let mut written = Vec::new();
+        for (terms, is_filter) in clauses.clone().expressions_mut() {
+            written.push(self.with_calls(terms, is_filter, &mut outer)?);
         }
-    }
-
-    fn membership(
-        &mut self,
-        mut outer: Outer<'_>,
-        test: &Membership<'_>,
-    ) -> Result<Relation, Refusal> {
-        let word = test.word;
-        let (correlation, members) = self.members(&outer, test)?;
-        let (right, columns) = outer.hidden(distinct(members, word)?, word)?;
-        let (values, keys) = columns.split_at(test.values.len().max(1).min(columns.len()));
-        let mut on = outer.correlated(&correlation, keys);
-        on.extend(
-            values
-                .iter()
-                .zip(&test.values)
-                .map(|(column, value)| outer.equality(column, value)),
-        );
-        if !test.is_negated {
-            return Ok(outer.join(right, JoinKind::Inner, &on, word).relation);
-        }
-        outer = outer.without_partner(right, &on, values, word);
-        let value = match test.values.as_slice() {
-            [] => return Ok(outer.relation),
-            [value] => outer.scalar(value),
-            _ => {
-                return Err(word
-                    .refuse("NOT IN takes a subquery of one column")
-                    .suggest("write NOT EXISTS"));
+        let mut laterals = Vec::new();
+        for (at, join) in clauses.from.joins.iter().enumerate().rev() {
+            outer.tables.truncate(at + 1);
+            if let Some(query) = join.table.subquery.filter(|_| join.table.is_lateral) {
+                // The conditions of the joins are the first expressions.
+                laterals.push((
+                    at,
+                    self.lateral_call(query, join.word, &mut written[at], &outer),
+                ));
             }
-        };
-        // NOT IN is not true either if the subquery has a NULL, or has any row for a NULL.
-        let (_, members) = self.members(&outer, test)?;
-        let mut project = members.star(None, &word.place()).unwrap_or_default();
-        if let Some(member) = project.columns.first_mut() {
-            member.expression = member.expression.is_null();
         }
-        let nulls = members.then(Operator::Project(project), &word.place());
-        let (right, columns) = outer.hidden(distinct(nulls, word)?, word)?;
-        let (is_null, keys) = columns.split_at(columns.len().min(1));
-        let mut on = outer.correlated(&correlation, keys);
-        on.push(scalar_of(is_null).binary(BinaryOperator::Or, &value.is_null()));
-        Ok(outer.without_partner(right, &on, is_null, word).relation)
+        let mut rewritten = clauses.clone();
+        for ((terms, _), new) in rewritten.expressions_mut().into_iter().zip(&written) {
+            *terms = new;
+        }
+        for (at, query) in &laterals {
+            rewritten.from.joins[*at].table.subquery = Some(query);
+        }
+        // The aggregation at the root of a job cannot have a join above it.
+        let grouping = clauses.grouping.as_ref();
+        let after_groups = [Some(clauses.selected), grouping.and_then(|it| it.having)];
+        let target = Target {
+            takes_results: target.takes_results
+                && !after_groups.into_iter().flatten().any(has_select),
+            ..target
+        };
+        let relation = self.block(&rewritten, known, target)?;
+        self.apply_subqueries(relation)
     }
 
-    /// The rows of the subquery: its values, or a constant for EXISTS, and then its keys.
-    fn members<'t>(
+    /// Returns the query with parameters, and adds its call to the condition of its join.
+    fn lateral_call(
         &mut self,
+        query: &[Term],
+        word: &Term,
+        on: &mut Vec<Term>,
         outer: &Outer<'_>,
-        test: &Membership<'t>,
-    ) -> Result<(Correlation<'t>, Relation), Refusal> {
-        let (word, place) = (test.word, test.word.place());
-        let (correlation, clauses) = Correlation::read(test.query, outer.tables)?;
-        // Grouped by the keys, such an aggregation would lack its row for a key without input.
-        if let Some(clauses) = clauses.as_ref().filter(|_| !correlation.is_empty())
-            && (clauses.grouping.as_ref())
-                .map_or(has_aggregate(clauses.selected), |it| it.by.is_empty())
-        {
-            let refusal = word.refuse("this subquery of IN or EXISTS needs GROUP BY to aggregate");
-            return Err(refusal.suggest("compare its value, as in (SELECT COUNT(*) …) > 1"));
-        }
-        let constant = [word.replaced("TRUE")];
-        let mut relation = match clauses.filter(|_| !correlation.is_empty()) {
-            Some(clauses) => {
-                let columns = if test.values.is_empty() {
-                    &constant
-                } else {
-                    clauses.selected
-                };
-                self.decorrelated(&clauses, &correlation, &[columns], outer.known)?
-            }
-            None if test.values.is_empty() => {
-                let columns = vec![NamedScalar::new("", Scalar::truth(&place))];
-                let project = Operator::Project(Project {
-                    columns,
-                    rest: Vec::new(),
-                });
-                self.query(test.query, outer.known, Target::default())?
-                    .then(project, &place)
-            }
-            None => self.query(test.query, outer.known, Target::default())?,
-        };
-        let (wanted, keys) = (test.values.len().max(1), correlation.keys.len());
-        let count = width(&relation).saturating_sub(keys);
-        if count != wanted {
-            let reason =
-                format!("IN compares {wanted} values, but its subquery names {count} columns");
-            return Err(word.refuse(reason));
-        }
-        let names = Vec::from_iter((0..wanted + keys).map(|at| format!("column{at}")));
-        rename(&mut relation, &names, "IN")?;
-        outer_names::note(&mut relation, test.query, &outer.relation);
-        Ok((correlation, relation))
+    ) -> Vec<Term> {
+        let (arguments, found) = names::outer_values(query, &outer.tables, outer.known);
+        let (parameters, written) = self.with_parameters(query, arguments.len(), &found);
+        let name = format!("{SUBQUERY_CALL}{}", self.subqueries.all.len());
+        *on = conjunction(&[&word.call(&name, &arguments), on]);
+        self.subqueries.all.push(Subquery {
+            test: Test::Value,
+            rows: None,
+            parameters,
+            query: query.to_vec(),
+            open: word.clone(),
+            joined: Vec::new(),
+        });
+        written
     }
 
-    /// Joins the aggregates of each scalar subquery, and computes its value from them. So the value
-    /// is also right where the subquery has no rows.
-    fn scalars(&mut self, mut outer: Outer<'_>, condition: &[Term]) -> Result<Relation, Refusal> {
-        let (mut written, mut rest) = (Vec::<Term>::new(), condition);
-        while let [term, after @ ..] = rest {
-            let Some((query, after)) = leading_query(rest) else {
-                if term.is("SELECT") && written.last().is_none_or(|it| it.token != Token::Period) {
-                    return Err(no_aggregate(term));
-                }
-                written.push(term.clone());
+    /// `is_filter` says that the terms are a condition that keeps rows.
+    fn with_calls(
+        &mut self,
+        terms: &[Term],
+        is_filter: bool,
+        outer: &mut Outer<'_>,
+    ) -> Result<Vec<Term>, Refusal> {
+        let filters = if is_filter {
+            filters(terms)
+        } else {
+            Vec::new()
+        };
+        let (mut written, mut rest) = (Vec::<Term>::new(), terms);
+        while let [open, after @ ..] = rest {
+            let Some((query, after)) = leading_query(written.last(), rest) else {
+                written.push(open.clone());
                 rest = after;
                 continue;
             };
-            if let Some(word) = written
-                .last()
-                .filter(|it| it.is_any(&["IN", "EXISTS", "ANY", "SOME", "ALL"]))
-            {
-                let name = word.text().to_ascii_uppercase();
-                let refusal = word.refuse(format!("{name} with a subquery is not supported here"));
-                return Err(refusal.suggest(
-                    "IN and EXISTS must be conditions that AND connects to the rest of WHERE",
-                ));
-            }
-            let (correlation, clauses) = Correlation::read(query, outer.tables)?;
-            let clauses = clauses.filter(|it| {
-                it.grouping.is_none() && has_aggregate(it.selected) && split(it.selected).len() == 1
+            let is_filter = filters.iter().any(|it| ptr::eq(*it, open));
+            let (test, is_negated, mut arguments) = take_test(&mut written, is_filter)?;
+            let (values, found) = names::outer_values(query, &outer.tables, outer.known);
+            // GROUP BY finds its expressions in SELECT by their spelling.
+            let same = outer.numbers.iter().copied().find(|number| {
+                let known = &self.subqueries.all[*number];
+                known.test == test && are_equal(&known.query, query)
             });
-            let clauses = clauses.ok_or_else(|| no_aggregate(term))?;
-            let value = select::item(clauses.selected, 0, term)?.terms;
-            let pieces = pieces(value);
-            let calls = Vec::from_iter(pieces.iter().copied().filter(|piece| piece.len() > 1));
-            let mut aggregates = self.decorrelated(&clauses, &correlation, &calls, outer.known)?;
-            outer_names::note(&mut aggregates, query, &outer.relation);
-            let (right, columns) = outer.hidden(aggregates, term)?;
-            let (results, keys) = columns.split_at(calls.len().min(columns.len()));
-            let mut on = outer.correlated(&correlation, keys);
-            let is_compared = is_comparison(&written, after);
-            written.extend(parenthesised(&over_results(&pieces, results), term));
-            if is_null_without_rows(&pieces) && is_compared {
-                on.push(outer.scalar(&[&written, after].concat()));
-                return Ok(outer.join(right, JoinKind::Inner, &on, term).relation);
-            }
-            outer = outer.join(right, JoinKind::Left, &on, term);
+            let number = match same {
+                Some(number) => number,
+                None => {
+                    let (parameters, terms) = self.with_parameters(query, values.len(), &found);
+                    let terms = without_order(&terms, test == Test::Exists);
+                    let mut rows = self.query(terms, outer.known, Target::default())?;
+                    rows.settle()?;
+                    self.subqueries.all.push(Subquery {
+                        test,
+                        rows: Some(rows),
+                        parameters,
+                        query: query.to_vec(),
+                        open: open.clone(),
+                        joined: Vec::new(),
+                    });
+                    outer.numbers.push(self.subqueries.all.len() - 1);
+                    self.subqueries.all.len() - 1
+                }
+            };
+            arguments.extend(values);
+            written.extend(is_negated.then(|| open.sign(Token::LParen)));
+            written.extend(is_negated.then(|| open.replaced("NOT")));
+            written.extend(open.call(&format!("{SUBQUERY_CALL}{number}"), &arguments));
+            written.extend(is_negated.then(|| open.sign(Token::RParen)));
             rest = after;
         }
-        let condition = outer.scalar(&written);
-        Ok(outer.relation.filtered(Some(condition)))
+        Ok(written)
+    }
+
+    /// Names so many parameters, and puts them in the place of the outer values in a query.
+    fn with_parameters(
+        &mut self,
+        query: &[Term],
+        count: usize,
+        found: &[names::OuterValue],
+    ) -> (Vec<String>, Vec<Term>) {
+        let parameters = Vec::from_iter((0..count).map(|_| self.parameter_name()));
+        let (mut written, mut at) = (Vec::new(), 0);
+        for value in found {
+            written.extend_from_slice(&query[at..value.terms.start]);
+            written.push(query[value.terms.start].named(&parameters[value.number]));
+            at = value.terms.end;
+        }
+        written.extend_from_slice(&query[at..]);
+        (parameters, written)
+    }
+
+    pub(super) fn parameter_name(&mut self) -> String {
+        self.subqueries.parameters += 1;
+        format!("{OUTER_VALUE}{}", self.subqueries.parameters)
     }
 }
 
-impl<'t> Membership<'t> {
-    fn read(condition: &'t [Term]) -> Option<Membership<'t>> {
-        let (mut condition, mut is_negated) = (without_parentheses(condition), false);
-        while let [not, rest @ ..] = condition
-            && not.is("NOT")
-        {
-            (condition, is_negated) = (without_parentheses(rest), !is_negated);
+/// Takes the words before a subquery that say what is asked of it. Also returns whether the answer
+/// is negated, and the values of the operand.
+fn take_test(
+    written: &mut Vec<Term>,
+    is_filter: bool,
+) -> Result<(Test, bool, Vec<Vec<Term>>), Refusal> {
+    let (words, operator, is_negated) = match written.as_slice() {
+        [.., word] if word.is("EXISTS") => {
+            written.pop();
+            return Ok((Test::Exists, false, Vec::new()));
         }
-        let (mut left, word, right) = cut(condition, &["IN", "EXISTS"])?;
-        let (query, []) = leading_query(right)? else {
-            return None;
-        };
-        if let [rest @ .., not] = left
-            && not.is("NOT")
-        {
-            (left, is_negated) = (rest, !is_negated);
+        [.., word] if word.is("ARRAY") => {
+            let refusal = word.refuse("ARRAY(SELECT …) is not supported");
+            return Err(refusal.suggest("write (SELECT ARRAY_AGG(…) FROM …)"));
         }
-        let values = match left {
-            [] if word.is("EXISTS") => Vec::new(),
-            _ if word.is("IN") && is_operand(left) && !has_select(left) => {
-                split(without_parentheses(left))
+        [.., not, word] if not.is("NOT") && word.is("IN") => (2, BinaryOperator::Eq, true),
+        [.., word] if word.is("IN") => (1, BinaryOperator::Eq, false),
+        [.., sign, word] if word.is_any(&["ANY", "SOME", "ALL"]) => {
+            // `x > ALL (…)` is `NOT x <= ANY (…)`.
+            match (operators(sign), word.is("ALL")) {
+                (Some((operator, _)), false) => (2, operator, false),
+                (Some((_, opposite)), true) => (2, opposite, true),
+                (None, _) => return Ok((Test::Value, false, Vec::new())),
             }
-            _ => return None,
-        };
-        Some(Membership {
-            word,
-            values,
-            query,
-            is_negated,
-        })
+        }
+        _ => return Ok((Test::Value, false, Vec::new())),
+    };
+    let end = written.len() - words;
+    let (start, word) = (operand_start(&written[..end]), &written[end]);
+    if matches!(&written[..start], [.., name, _] if name.is("POSITION")) && words == 1 {
+        return Ok((Test::Value, false, Vec::new()));
+    }
+    let values = split(without_parentheses(&written[start..end]));
+    if values.iter().any(|value| value.is_empty()) {
+        return Err(word.refuse(format!("expected a value before {}", word.text())));
+    }
+    if values.len() > 1 && operator != BinaryOperator::Eq {
+        let refusal = word.refuse("several values are compared with a subquery only by IN");
+        return Err(refusal.suggest("write EXISTS, with the comparisons in its WHERE"));
+    }
+    let values = Vec::from_iter(values.into_iter().map(<[Term]>::to_vec));
+    written.truncate(start);
+    let test = Test::Any {
+        operator,
+        is_filter,
+    };
+    Ok((test, is_negated, values))
+}
+
+/// The comparison of a sign, and its opposite.
+fn operators(sign: &Term) -> Option<(BinaryOperator, BinaryOperator)> {
+    use BinaryOperator::{Eq, Gt, GtEq, Lt, LtEq, NotEq};
+    Some(match sign.token {
+        Token::Eq => (Eq, NotEq),
+        Token::Neq => (NotEq, Eq),
+        Token::Lt => (Lt, GtEq),
+        Token::LtEq => (LtEq, Gt),
+        Token::Gt => (Gt, LtEq),
+        Token::GtEq => (GtEq, Lt),
+        _ => return None,
+    })
+}
+
+/// Where the left side of a comparison begins that ends with these terms.
+fn operand_start(terms: &[Term]) -> usize {
+    const LOOSER: [&str; 12] = [
+        "AND", "OR", "NOT", "CASE", "WHEN", "THEN", "ELSE", "DISTINCT", "ALL", "BY", "WHERE",
+        "FROM",
+    ];
+    let mut depth = 0_usize;
+    for (at, term) in terms.iter().enumerate().rev() {
+        let before = terms[..at].last();
+        if before.is_some_and(|it| it.token == Token::Period || it.is("IS")) {
+            continue;
+        }
+        if term.closes() || term.is("END") {
+            depth += 1;
+        } else if depth > 0 {
+            depth -= usize::from(term.opens() || term.is("CASE"));
+        } else if term.opens() || term.token == Token::Comma || term.is_any(&LOOSER) {
+            return at + 1;
+        }
+    }
+    0
+}
+
+/// The parentheses after each IN that has only AND and OR above it.
+fn filters(condition: &[Term]) -> Vec<&Term> {
+    let mut found = Vec::new();
+    for part in conjuncts(condition) {
+        let branches = disjuncts(part);
+        if branches.len() > 1 {
+            found.extend(branches.into_iter().flat_map(filters));
+        } else if let Some((left, _, list)) = cut(without_parentheses(part), &["IN"])
+            && is_operand(left)
+            && closing(list, 0).is_some_and(|close| close + 1 == list.len())
+        {
+            found.extend(list.first());
+        }
+    }
+    found
+}
+
+/// A query without the clauses that cannot change what an expression asks of it.
+fn without_order(mut query: &[Term], is_of_exists: bool) -> &[Term] {
+    if let Some((body, _, [number])) = cut(query, &["LIMIT"]).filter(|_| is_of_exists)
+        && number.text().parse::<usize>().is_ok_and(|rows| rows > 0)
+    {
+        query = body;
+    }
+    let chooses_rows = cut(query, &["LIMIT", "OFFSET", "FETCH"]).is_some();
+    match cut(query, &["ORDER"]) {
+        Some((body, ..)) if !chooses_rows => body,
+        _ => query,
     }
 }
 
-impl Outer<'_> {
-    /// Gives the columns of a subquery names that no expression of the outer query has.
-    fn hidden(&self, mut right: Relation, word: &Term) -> Result<(Relation, Vec<Term>), Refusal> {
-        right.name = format!("$subquery{}", self.relation.scope().len());
-        let names = Vec::from_iter((0..width(&right)).map(|at| format!("{}_{at}", right.name)));
-        rename(&mut right, &names, "the subquery")?;
-        Ok((right, names.iter().map(|name| word.named(name)).collect()))
-    }
+/// True if the terms have a subquery, or the call in its place.
+pub(super) fn has_select(terms: &[Term]) -> bool {
+    let is_call = |word: &Term| !word.is_quoted() && word.text().starts_with(SUBQUERY_CALL);
+    paths(terms).any(|path| matches!(path, [word] if word.is("SELECT") || is_call(word)))
+        || (0..terms.len()).any(|at| terms[at].opens() && is_values(&terms[at + 1..]))
+}
 
-    /// The conditions that the subquery had on the outer tables. `keys` are its key columns.
-    fn correlated(&self, correlation: &Correlation<'_>, keys: &[Term]) -> Vec<Scalar> {
-        let keys = keys.iter().zip(&correlation.keys);
-        let equalities = keys.map(|(column, (_, value))| self.equality(column, value));
-        let others = correlation.outer.iter().map(|part| self.scalar(part));
-        equalities.chain(others).collect()
-    }
+/// True if the terms read a column of an outer query.
+pub(super) fn has_parameter(terms: &[Term]) -> bool {
+    let mut names = terms.iter().filter_map(Term::name);
+    names.any(|name| name.starts_with(OUTER_VALUE))
+}
 
-    fn equality(&self, column: &Term, value: &[Term]) -> Scalar {
-        let column = scalar_of(std::slice::from_ref(column));
-        self.scalar(value).binary(BinaryOperator::Eq, &column)
-    }
-
-    /// An expression over the outer tables.
-    fn scalar(&self, terms: &[Term]) -> Scalar {
-        scalar_of(&self.spelling.normal(terms))
-    }
-
-    fn join(mut self, right: Relation, kind: JoinKind, on: &[Scalar], word: &Term) -> Self {
-        let on = Scalar::all(on).unwrap_or_else(|| Scalar::truth(&word.place()));
-        let join = Join {
-            kind,
-            on,
-            bound: JoinBound::None,
-            time_of: None,
-        };
-        self.relation = self.relation.then(Operator::Join(join), &word.place());
-        self.relation.inputs.push(right);
-        self
-    }
-
-    /// An anti join. The first of `columns` is never NULL in a partner.
-    fn without_partner(
-        self,
-        right: Relation,
-        on: &[Scalar],
-        columns: &[Term],
-        word: &Term,
-    ) -> Self {
-        let partner = scalar_of(columns.get(..1).unwrap_or_default());
-        let mut outer = self.join(right, JoinKind::Left, on, word);
-        outer.relation = outer.relation.filtered(Some(partner.is_null()));
-        outer
-    }
+pub(super) fn misplaced(place: &Term) -> Refusal {
+    let refusal = place.refuse("a subquery cannot stand here");
+    refusal.suggest("write it in parentheses in an expression, or join it in FROM")
 }
 
 /// If the terms begin with a query in parentheses: that query, and the terms after it.
-pub(super) fn leading_query(terms: &[Term]) -> Option<(&[Term], &[Term])> {
-    let [open, first, ..] = terms else {
-        return None;
-    };
-    if open.token != Token::LParen || !first.is_any(&["SELECT", "WITH"]) {
-        return None;
-    }
+pub(super) fn leading_query<'t>(
+    before: Option<&Term>,
+    terms: &'t [Term],
+) -> Option<(&'t [Term], &'t [Term])> {
+    terms.first().filter(|open| open.token == Token::LParen)?;
     let close = closing(terms, 0)?;
-    Some((terms.get(1..close)?, terms.get(close + 1..)?))
-}
-
-/// True if a value between these terms is one side of a comparison, which NULL cannot satisfy.
-fn is_comparison(before: &[Term], after: &[Term]) -> bool {
-    let (([other @ .., sign], []) | ([], [sign, other @ ..])) = (before, after) else {
-        return false;
+    let (query, after) = (terms.get(1..close)?, terms.get(close + 1..)?);
+    // Elsewhere, parentheses around those of a query may belong to a call.
+    let is_tested = before.is_some_and(|it| it.is_any(&["IN", "EXISTS", "ANY", "SOME", "ALL"]));
+    let inner = match is_tested {
+        true => without_parentheses(query),
+        false => query,
     };
-    ["=", "<>", "!=", "<", "<=", ">", ">="].contains(&sign.text())
-        && is_operand(other)
-        && !has_select(other)
+    let is_query = inner.first()?.is_any(&["SELECT", "WITH"])
+        || is_values(inner)
+        || inner.first()?.opens() && cut(inner, &sets::OPERATORS).is_some();
+    is_query.then_some((inner, after))
 }
 
-/// Divides an expression into the calls of aggregates, and single other terms.
-fn pieces(mut terms: &[Term]) -> Vec<&[Term]> {
-    let mut pieces = Vec::new();
-    while let Some((piece, rest)) = terms.split_at_checked(aggregate_end(terms, 0).unwrap_or(1)) {
-        pieces.push(piece);
-        terms = rest;
-    }
-    pieces
-}
-
-fn is_null_without_rows(pieces: &[&[Term]]) -> bool {
-    matches!(pieces, [[name, ..]] if !name.is_any(&COUNTS))
-}
-
-/// The expression of these pieces, with a column in place of each aggregate.
-fn over_results(pieces: &[&[Term]], results: &[Term]) -> Vec<Term> {
-    let mut results = results.iter();
-    let terms = pieces.iter().filter_map(|piece| match piece {
-        [name, _, ..] if name.is_any(&COUNTS) => {
-            let zero = name.sign(Token::Number("0".to_owned(), false));
-            let count = results.next()?.clone();
-            Some(name.call("COALESCE", &[vec![count], vec![zero]]))
-        }
-        [_, _, ..] => Some(vec![results.next()?.clone()]),
-        other => Some(other.to_vec()),
-    });
-    terms.flatten().collect()
-}
-
-fn parenthesised(terms: &[Term], place: &Term) -> Vec<Term> {
-    match terms {
-        [_] => terms.iter().map(Term::spaced).collect(),
-        _ => [
-            &[place.sign(Token::LParen)],
-            terms,
-            &[place.sign(Token::RParen)],
-        ]
-        .concat(),
-    }
-}
-
-/// The number of named columns.
-fn width(relation: &Relation) -> usize {
-    relation
-        .scope()
-        .iter()
-        .map(|input| input.schema.columns.len())
-        .sum()
-}
-
-fn no_aggregate(place: &Term) -> Refusal {
-    let refusal =
-        place.refuse("a scalar subquery must select one aggregate value, without GROUP BY");
-    refusal.suggest("use an aggregate such as MAX, or write IN or a join")
+fn is_values(terms: &[Term]) -> bool {
+    matches!(terms, [word, open, ..] if word.is("VALUES") && open.token == Token::LParen)
 }

@@ -221,10 +221,20 @@ impl TableDefinition {
             ));
         }
         self.check_columns(&self.primary_key, &self.name)?;
-        if let Some((column, _)) = &self.watermark {
+        if let Some((column, _)) = &self.watermark
+            && self.watermark_on_timestamp().is_none()
+        {
             self.check_columns(std::slice::from_ref(&column.text), column)?;
         }
         self.check_options()
+    }
+
+    /// The place of a WATERMARK for the record timestamp, unless the table declares that name.
+    pub(super) fn watermark_on_timestamp(&self) -> Option<&Text> {
+        let (column, _) = self.watermark.as_ref()?;
+        let is_meant = ["$rowtime", "_timestamp"].contains(&column.text.as_str());
+        let is_declared = self.columns.iter().any(|it| it.name == column.text);
+        (is_meant && !is_declared && !self.columns.is_empty()).then_some(column)
     }
 
     pub(super) fn check_columns(&self, names: &[String], place: &Text) -> Result<(), Refusal> {
@@ -366,7 +376,11 @@ fn watermark(cursor: &mut Cursor<'_>) -> Result<(Text, i64), Refusal> {
             )));
         }
     };
-    Ok((text_of_topic(std::slice::from_ref(column)), delay_ms))
+    let name = match column.token {
+        Token::Placeholder(_) => column.place(),
+        _ => text_of_topic(std::slice::from_ref(column)),
+    };
+    Ok((name, delay_ms))
 }
 
 /// Reads `'name' = 'value', …`.

@@ -1,5 +1,7 @@
 //! The words and signs of a statement, each with its place in the file, and texts made of them.
 
+use std::sync::Arc;
+
 use sqlparser::dialect::GenericDialect;
 use sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer, Whitespace};
 
@@ -22,6 +24,10 @@ pub(super) struct Term {
     is_spaced: bool,
     line: usize,
     column: usize,
+    /// The time zone of its statement, unless that is UTC.
+    zone: Option<Arc<str>>,
+    /// The columns that a star leaves out. The pointer is thin, since each token has one.
+    excluded: Option<Arc<Vec<Vec<Term>>>>,
 }
 
 impl Term {
@@ -57,6 +63,14 @@ impl Term {
 
     pub(super) fn text(&self) -> &str {
         &self.text
+    }
+
+    pub(super) fn zone(&self) -> Option<&str> {
+        self.zone.as_deref()
+    }
+
+    pub(super) fn set_zone(&mut self, zone: Option<Arc<str>>) {
+        self.zone = zone;
     }
 
     /// The same term with white space before it.
@@ -129,8 +143,32 @@ impl Term {
         Term {
             text: token.to_string(),
             token,
+            excluded: None,
             ..self.spaced()
         }
+    }
+
+    /// A string literal at this term's place.
+    pub(super) fn literal(&self, text: &str) -> Term {
+        Term {
+            token: Token::SingleQuotedString(text.to_owned()),
+            text: format!("'{}'", text.replace('\'', "''")),
+            ..self.spaced()
+        }
+    }
+
+    /// One term for this star and the `EXCEPT (…)` after it, which names these columns.
+    pub(super) fn excluding(&self, clause: &[Term], columns: &[&[Term]]) -> Term {
+        Term {
+            text: format!("* {}", text_of(clause).text),
+            excluded: Some(Arc::new(columns.iter().map(|it| it.to_vec()).collect())),
+            ..self.clone()
+        }
+    }
+
+    /// The columns that a star leaves out.
+    pub(super) fn excluded(&self) -> &[Vec<Term>] {
+        self.excluded.as_deref().map_or(&[], Vec::as_slice)
     }
 
     /// The text of a string literal.
@@ -225,6 +263,8 @@ pub(super) fn read(statement: &Text) -> Result<Vec<Term>, Refusal> {
             is_spaced,
             line,
             column,
+            zone: None,
+            excluded: None,
         });
         is_spaced = false;
     }
@@ -448,7 +488,11 @@ pub(super) fn scalar_of(terms: &[Term]) -> Scalar {
         tokens.extend(term.is_spaced.then(space));
         tokens.push(term.located());
     }
-    Scalar::of_tokens(text_of(terms), tokens)
+    let scalar = Scalar::of_tokens(text_of(terms), tokens);
+    match terms.iter().find_map(Term::zone) {
+        Some(zone) => scalar.in_time_zone(zone),
+        None => scalar,
+    }
 }
 
 /// Like [`text_of`], with the line breaks and the indentation of the statement.

@@ -130,3 +130,30 @@ const WORDS: [&str; 44] = [
     "`ü -`",
     "-",
 ];
+
+#[test]
+fn the_newer_forms_of_from_and_group_by_require_level_32() {
+    for statement in [
+        "SELECT a, COUNT(*) AS n FROM s GROUP BY ROLLUP (a)",
+        "SELECT a, GROUPING(a) AS g, COUNT(*) AS n FROM s GROUP BY a",
+        "SELECT a, COUNT(*) AS n FROM s GROUP BY ALL",
+        "SELECT a, COUNT(*) AS n FROM s GROUP BY 1, TUMBLE(t, INTERVAL '1' DAY)",
+        "SELECT UPPER(a) AS b FROM s GROUP BY a",
+        "SELECT DISTINCT ON (a) a, b FROM s ORDER BY a, b",
+        "SELECT b FROM s JOIN (VALUES (1, 2)) v (k, b) ON a = k",
+        "SELECT UNNEST(a) AS b FROM s",
+        "SELECT a FROM s UNION ALL SELECT * FROM UNNEST(ARRAY[1])",
+        "SELECT a FROM s EXCEPT ALL SELECT a FROM r",
+        "SELECT a FROM s LIMIT 1",
+        "SELECT a, RANK() OVER (ORDER BY COUNT(*)) AS r FROM s GROUP BY a",
+        "SELECT a.x FROM a, b, c, d, e, f, g, h, i, j",
+        "SELECT CURRENT_WATERMARK(t) AS w FROM s",
+        // The legacy planner takes this one for a plain join of a table with the alias ASOF.
+        "SELECT v FROM s ASOF JOIN (SELECT k AS j, t AS u, v FROM d) ON k = j AND t >= u",
+    ] {
+        let text = format!("topic: t\nsql: {statement}");
+        let jobs = Declaration::parse_all(&text, "t.yaml");
+        let jobs = jobs.unwrap_or_else(|errors| panic!("{statement}: {errors:?}"));
+        assert_eq!(jobs[0].required_level(), 32, "{statement}");
+    }
+}

@@ -23,17 +23,22 @@ struct MergedColumn {
 }
 
 impl Merged {
-    /// Adds the columns of a join after the inputs `left`, and returns its equalities.
+    /// Adds the columns of a join of `right` after the inputs `left`, and returns its equalities.
     pub(super) fn add(
         &mut self,
         join: &JoinClause<'_>,
         left: &[InputName],
+        right: &[InputName],
     ) -> Result<Vec<Vec<Term>>, Refusal> {
         let (word, mut equalities) = (join.word, Vec::new());
-        if self.0.len() + join.using.len() > COLUMNS_MAX {
+        let using = match join.is_natural {
+            true => common_columns(left, right, word)?,
+            false => join.using.clone(),
+        };
+        if self.0.len() + using.len() > COLUMNS_MAX {
             return Err(word.refuse(format!("USING has more than {COLUMNS_MAX} columns")));
         }
-        for (position, name) in join.using.iter().enumerate() {
+        for (position, name) in using.iter().enumerate() {
             let qualified = |table: &str| {
                 vec![
                     word.named(table),
@@ -132,6 +137,30 @@ impl MergedColumn {
             values => place.call("COALESCE", values),
         }
     }
+}
+
+/// The columns of a NATURAL JOIN.
+fn common_columns(
+    left: &[InputName],
+    right: &[InputName],
+    word: &Term,
+) -> Result<Vec<String>, Refusal> {
+    if left
+        .iter()
+        .chain(right)
+        .any(|input| !input.schema.is_closed)
+    {
+        let refusal = word.refuse("NATURAL JOIN needs tables whose columns are known");
+        return Err(refusal.suggest("name the columns with USING"));
+    }
+    let mut common = Vec::new();
+    for name in left.iter().flat_map(|input| &input.schema.columns) {
+        let is_shared = right.iter().any(|it| it.schema.columns.contains(name));
+        if is_shared && !name.starts_with('$') && !common.contains(name) {
+            common.push(name.clone());
+        }
+    }
+    Ok(common)
 }
 
 /// The input that declares a column, or else the only one without a schema.

@@ -6,6 +6,7 @@ use sqlparser::tokenizer::Token;
 use super::Refusal;
 use super::interval::interval;
 use super::term::{Term, are_equal, arguments, paths, split, split_at};
+use super::zone::aligned;
 use crate::query::declaration::window::OVERLAP_MAX;
 use crate::query::declaration::{Window, WindowKind};
 pub(super) use crate::query::logical::WINDOW_COLUMNS;
@@ -310,8 +311,7 @@ fn descriptor<'t>(terms: &'t [Term], function: &Term) -> Result<&'t [Term], Refu
     }
 }
 
-/// The window as a declaration has it. As in Flink, a day has 24 hours here, and a week begins on
-/// the weekday of the epoch.
+/// The window as a declaration has it. As in Flink, a week begins on the weekday of the epoch.
 pub(super) fn declared(window: &WindowCall, offset_ms: i64) -> Result<Window, Refusal> {
     let refuse = |reason: &str| {
         let reason = format!("{}: {reason}", window.kind.name());
@@ -355,10 +355,11 @@ pub(super) fn declared(window: &WindowCall, offset_ms: i64) -> Result<Window, Re
         }
         _ => return Err(refuse("has the wrong number of intervals")),
     };
-    Ok(Window {
+    let in_utc = Window {
         kind,
         // Flink takes offsets of either sign; only the rest after whole periods matters.
         offset_ms: offset_ms.rem_euclid(period_ms),
         time_zone: None,
-    })
+    };
+    aligned(in_utc, &window.name)
 }

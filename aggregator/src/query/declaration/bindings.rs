@@ -54,6 +54,8 @@ pub(crate) struct BoundLayout {
     pub is_declared: bool,
     pub targets: i32,
     pub stages: Vec<i32>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_rollup: bool,
 }
 
 impl Bindings {

@@ -6,8 +6,8 @@ use super::{Arithmetic, CastTarget, Expression, Node, Returns};
 use crate::types::decimal::DECIMAL_DIGITS_MAX;
 use crate::types::declared::DeclaredType;
 use crate::types::value::Value;
-use crate::windowing::accumulator::AggregateFunction;
 use crate::windowing::accumulator::combined::Combination;
+use crate::windowing::accumulator::{AggregateFunction, Statistic};
 
 impl Expression {
     pub(crate) fn declared_type(&self) -> DeclaredType {
@@ -137,6 +137,9 @@ impl DeclaredType {
         let argument = argument.map(Expression::declared_type).unwrap_or_default();
         match function {
             Count | CountDistinct | ApproxCountDistinct => DeclaredType::BIGINT,
+            Combined(Combination::Bivariate(Statistic::Count)) => DeclaredType::BIGINT,
+            Combined(Combination::Bivariate(_)) => DeclaredType::Double,
+            Combined(_) if function.picks() => argument,
             Sum | SumDistinct | Avg | AvgDistinct if argument.is_integer() => DeclaredType::BIGINT,
             Sum | SumDistinct | Min | Max | FirstValue | LastValue | MinBy | MaxBy => argument,
             _ if function.needs_numbers() && argument == DeclaredType::Double => argument,

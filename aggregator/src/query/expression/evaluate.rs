@@ -83,7 +83,8 @@ fn or_null<T>(
     row: &Row<'_>,
 ) -> Result<T, EvaluationError> {
     match result {
-        Err(error) if row.tolerate(&error) => Ok(null),
+        // The only purpose of this function is to fail.
+        Err(error) if error.subject != "THROW_IF" && row.tolerate(&error) => Ok(null),
         result => result,
     }
 }
@@ -137,6 +138,25 @@ fn concat<'v>(
         append_text(&part, &mut text);
     }
     Ok(Value::String(Cow::Owned(text)))
+}
+
+/// `||` of two values that are not NULL.
+fn concat_any(call: &Arguments<'_, '_>, row: &Row<'_>) -> Result<Value<'static>, EvaluationError> {
+    if call.concatenates_arrays() {
+        return call.concatenated_arrays();
+    }
+    let operands = call.values.iter().zip(&call.call.arguments);
+    let parts = operands.enumerate().map(|(at, operand)| {
+        match (call.typed_text(at), operand) {
+            (Some(text), _) => text,
+            // A field that is no single value is an error beside a text.
+            (None, (Value::List(_) | Value::Object(_), Node::Nested(field))) => {
+                evaluate(field, row).map(Value::into_owned)
+            }
+            (None, (value, _)) => Ok(value.reborrow()),
+        }
+    });
+    concat(parts, row)
 }
 
 /// The value of a field or a literal, where it lies.
@@ -273,6 +293,9 @@ fn apply<'r, const N: usize>(
     let mut values = [const { Value::Null }; N];
     for (value, argument) in values.iter_mut().zip(&call.arguments) {
         *value = evaluate(argument, row)?;
+        if matches!(call.function.body, Body::ConcatAny) && value.is_null() {
+            return Ok(Value::Null);
+        }
     }
     row.held_bytes.set(held);
     let values = values.get(..call.arguments.len()).unwrap_or_default();
@@ -282,6 +305,7 @@ fn apply<'r, const N: usize>(
     let mut strict = values.iter().take(call.function.strict_arguments);
     match call.function.body {
         Body::Concat => concat(values.iter().map(|value| Ok(value.reborrow())), row),
+        Body::ConcatAny => concat_any(&Arguments { call, values }, row),
         Body::Values(compute) if !strict.any(Value::is_null) => {
             compute(&Arguments { call, values }).or_else(|error| {
                 let values = timestamps_as_text(values).ok_or_else(|| error.clone())?;
@@ -557,6 +581,7 @@ impl LikePattern {
         loop {
             let before = rest.clone();
             match (steps.get(at), rest.next()) {
+                (Some(LikeStep::AnyText), _) if at + 1 == steps.len() => return true,
                 (Some(LikeStep::AnyText), _) => {
                     rest = before.clone();
                     retry = Some((at + 1, before));
@@ -574,6 +599,14 @@ impl LikePattern {
                     };
                     if from.next().is_none() {
                         return false;
+                    }
+                    // A search for the next character is many times as fast as a try at each.
+                    if let Some(LikeStep::Char(wanted)) = steps.get(*step) {
+                        let text = from.as_str();
+                        match text.find(*wanted).and_then(|found| text.get(found..)) {
+                            Some(text) => *from = text.chars(),
+                            None => return false,
+                        }
                     }
                     at = *step;
                     rest = from.clone();

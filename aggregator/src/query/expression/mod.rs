@@ -21,6 +21,7 @@ mod columns;
 mod compile;
 mod compute;
 mod declared;
+pub(crate) mod dialect;
 mod evaluate;
 mod function;
 mod naming;
@@ -33,6 +34,7 @@ pub(crate) use compile::matches::{MatchExpression, Register, RegisterKind};
 pub(crate) use compile::operands::time_literal;
 pub(crate) use compile::parse::is_bare_name;
 pub(crate) use compile::typing::Typing;
+pub(crate) use compile::zone::{is_over_time_zone, is_without_zone, passes_wall_clock};
 pub use compile::{
     AggregateCall, CompileError, InnerAggregates, ResultName, aggregate_functions, check_condition,
     compile, compile_aggregate, compile_over_columns, compile_over_results, is_aggregate,
@@ -42,8 +44,14 @@ pub(crate) use compile::{
     CLOCKS, TIME_AS_NUMBER, compile_rule, names_clock, required_over_results,
 };
 pub(crate) use declared::is_integer_average;
+pub use dialect::function_synonyms;
+pub(crate) use function::calendar::{find_zone, keyword_of};
+pub(crate) use function::zone::is_wall_clock;
 pub(crate) use naming::without_own_names;
-pub(crate) use scalar::{NamedScalar, Scalar, Syntax, quoted, span_at};
+pub(crate) use scalar::{
+    NamedScalar, OUTER_VALUE, SEVERAL_ROWS, SINGLE_VALUE, SUBQUERY_CALL, Scalar, Syntax, quoted,
+    span_at,
+};
 
 use crate::formats::decode::naming::TimeField;
 use crate::types::declared::DeclaredType;
@@ -52,10 +60,23 @@ use crate::types::value::Value;
 use function::Call;
 pub(crate) use function::nested::{unescaped, value_of};
 pub(crate) use function::{
-    CONCAT, Flink, GREATEST, Invocation, LEAST, MOD, Parameter, Returns, SharedRegexBudget,
-    TimeForm,
+    AT_TIME_ZONE, Flink, GREATEST, Invocation, LEAST, LENGTH, MOD, Parameter, Returns,
+    SharedRegexBudget, TimeForm, WITH_TIME_ZONE, binary_digits_in_flink, number_in_flink,
 };
 pub use function::{FunctionReference, Signature, scalar_function_reference, scalar_functions};
+
+/// The window functions that are no aggregates. The SQL front end takes them out of expressions.
+pub(crate) const WINDOW_FUNCTIONS: [&str; 9] = [
+    "row_number",
+    "rank",
+    "dense_rank",
+    "percent_rank",
+    "cume_dist",
+    "ntile",
+    "lag",
+    "lead",
+    "nth_value",
+];
 
 /// The longest text of an expression, in bytes.
 pub const EXPRESSION_BYTES_MAX: usize = 4096;
@@ -345,8 +366,12 @@ impl Node {
 
     /// True if its values are [`Value::Timestamp`] or NULL.
     fn is_timestamp(&self) -> bool {
-        matches!(self, Node::Literal(Value::Timestamp(_)))
-            || self.returns() == Some(Returns::Timestamp)
+        match self {
+            Node::Call(call) => {
+                call.function.returns == Returns::Timestamp && !call.may_give_wall_clock()
+            }
+            other => matches!(other, Node::Literal(Value::Timestamp(_))),
+        }
     }
 
     /// See [`Expression::compared`].

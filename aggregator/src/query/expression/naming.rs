@@ -188,7 +188,10 @@ impl Naming {
             ));
         }
         let advice = did_you_mean(name, all.iter().copied().filter(|known| known != name));
-        let mut advice = advice.unwrap_or_else(|| format!("known are {}", all.join(", ")));
+        let mut advice = advice.unwrap_or_else(|| match all.is_empty() {
+            true => "name a topic after FROM".to_owned(),
+            false => format!("known are {}", all.join(", ")),
+        });
         let is_element = |input: &&InputName| input.schema.needs_name && !input.schema.is_closed;
         if let Some(element) = self.inputs.iter().rfind(is_element) {
             advice = format!(
@@ -248,6 +251,9 @@ pub(crate) fn without_own_names(message: &str) -> String {
         .split('"')
         .filter_map(|name| match name.strip_prefix('$') {
             Some(number) if is_number(number) => Some((name, "… OVER (…)")),
+            Some(_) if name.strip_prefix(super::OUTER_VALUE).is_some_and(is_number) => {
+                Some((name, "the outer column"))
+            }
             _ => is_subquery(name).then_some((name, "(SELECT …)")),
         });
     names.fold(message.to_owned(), |message, (name, written)| {

@@ -1,6 +1,6 @@
 //! Applies the [`Bindings`] of a declaration to the scans of its plan.
 
-use super::{ChangelogMode, Operator, PlanError, Relation, Scan};
+use super::{ChangelogMode, Elements, Operator, PlanError, Relation, Scan};
 use crate::formats::source::Source;
 use crate::query::declaration::Text;
 use crate::query::declaration::bindings::Bindings;
@@ -14,7 +14,15 @@ impl Relation {
         match (&mut self.operator, self.inputs.first_mut()) {
             (Operator::Scan(scan), _) => scan.bind(bindings, &self.place),
             // These were planned over rows that are never retracted.
-            (Operator::Over(_), Some(input)) => input.require_append(&self.place, "OVER"),
+            (Operator::Over(over), _) if over.order_by.is_none() => self.take_retractions(),
+            (Operator::Unnest(it), Some(input)) if matches!(it.elements, Elements::Watermark) => {
+                input.require_append(&self.place, "CURRENT_WATERMARK")
+            }
+            // A subquery's distinct rows were planned before its topic was known to be a table.
+            (Operator::FirstSeen(it), _) if it.by.iter().all(|it| it.name.starts_with('$')) => {
+                self.count_duplicates();
+                Ok(())
+            }
             _ => Ok(()),
         }
     }

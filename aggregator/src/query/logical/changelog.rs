@@ -3,8 +3,8 @@
 
 use super::columns::Source;
 use super::{
-    ChangelogMode, ColumnRef, Distinct, Firing, JoinBound, Operator, Over, OverCall, PlanError,
-    RANK_MAX, Rank, RankFunction, Relation, Role, Scalar, SortKey, TimeUse,
+    ChangelogMode, ColumnRef, Distinct, Firing, JoinBound, NamedScalar, Operator, Over, OverCall,
+    PlanError, RANK_MAX, Rank, RankFunction, Relation, Role, Scalar, SortKey, TimeUse,
 };
 use crate::query::declaration::{JoinKind, Text, WindowKind};
 
@@ -16,7 +16,13 @@ impl Relation {
             Operator::Scan(scan) => scan.changelog != ChangelogMode::Append,
             Operator::Aggregate(aggregate) => aggregate.firing != Firing::Final,
             Operator::Rank(rank) => rank.firing != Firing::Final,
+            Operator::Over(over) if over.order_by.is_some() => {
+                over.firing.is_some_and(|it| it != Firing::Final)
+            }
+            Operator::FirstSeen(_) if self.is_opening_row() => false,
+            Operator::Fill(_) => false,
             Operator::Join(join) if join.bound.is_temporal() => self.inputs[0].updates(),
+            Operator::Join(join) if join.bound == JoinBound::Nearest => false,
             Operator::Join(join) => {
                 below() || join.bound == JoinBound::None && join.kind != JoinKind::Inner
             }
@@ -26,10 +32,22 @@ impl Relation {
 
     /// Ranks the rows. Without a limit, the outer query is to give one.
     pub fn ranked(self, mut rank: Rank, place: &Text) -> Relation {
-        if self.is_per_window(rank.partition_by.iter().map(|column| &column.expression)) {
-            rank.firing = Firing::PerWindow;
-        }
+        rank.firing = self.firing_per(&rank.partition_by);
         self.then(Operator::Rank(rank), place)
+    }
+
+    /// Adds a column with the rank of each row. Only for a query that ends.
+    pub fn numbered(
+        self,
+        partition_by: Vec<NamedScalar>,
+        order_by: Vec<SortKey>,
+        function: RankFunction,
+        column: &str,
+        place: &Text,
+    ) -> Relation {
+        let calls = vec![(column.to_owned(), OverCall::Number(function))];
+        let over = Over::new(partition_by, Some(order_by), calls);
+        self.then(Operator::Over(over), place)
     }
 
     /// If the expression is a rank, keeps only the rows up to this one.
@@ -39,10 +57,21 @@ impl Relation {
     }
 
     fn limit(&mut self, column: &ColumnRef, limit: usize) {
-        let source = self.source_of(column);
+        let (source, applies_subquery) = (self.source_of(column), self.applies_subquery());
         match (&mut self.operator, source) {
+            (Operator::Join(_), Source::Input(0, below)) if applies_subquery => {
+                self.inputs[0].limit(&below, limit);
+            }
             (Operator::Rank(rank), Source::Here) => {
                 rank.limit = Some(rank.limit.map_or(limit, |known| known.min(limit)));
+            }
+            // A top-N keeps only its first rows, and a temporal join can take it for a table.
+            (Operator::Over(over), Source::Here) if limit <= RANK_MAX => {
+                if let Some(rank) = over.as_rank(limit) {
+                    let (name, place) = (self.name.clone(), self.place.clone());
+                    *self = self.inputs.remove(0).ranked(rank, &place);
+                    self.name = name;
+                }
             }
             (Operator::Filter(_) | Operator::Project(_), Source::Input(input, below)) => {
                 self.inputs[input].limit(&below, limit);
@@ -76,6 +105,11 @@ impl Relation {
                 rank.firing = Firing::Final;
                 return Ok(());
             }
+            Operator::Over(over) if over.firing == Some(Firing::PerWindow) => {
+                over.firing = Some(Firing::Final);
+                return Ok(());
+            }
+            Operator::Over(over) if over.firing.is_some() => "OVER in another order than time",
             Operator::Rank(rank) => match rank.first_by() {
                 Some(time) => return self.keep_first_seen(&time, user),
                 None => "a top-N query",
@@ -99,7 +133,8 @@ impl Relation {
             "{user} cannot take rows back, but {cause} in line {} revises its rows",
             self.place.line
         );
-        let remedy = "apply it to the records themselves, or to the results of windows";
+        let remedy = "apply it to the records themselves, or to the results of windows such as \
+                      TUMBLE, whose time is window_time; time_bucket is no window";
         Err(PlanError::new(place, reason, remedy))
     }
 
@@ -153,7 +188,9 @@ impl Relation {
                 Ok(())
             }
             Operator::Match(_) => self.inputs[0].require_append(&place, "MATCH_RECOGNIZE"),
-            Operator::FirstSeen(_) => self.inputs[0].require_append(&place, "distinct"),
+            Operator::FirstSeen(_) if !self.is_opening_row() => {
+                self.inputs[0].require_append(&place, "distinct")
+            }
             Operator::Join(join) if join.bound == JoinBound::AsOfProcessingTime => {
                 self.inputs[0].require_append(&place, "a join by processing time")
             }
@@ -167,11 +204,10 @@ impl Relation {
         }
     }
 
-    /// A rank without a limit can only count the rows as they come.
+    /// A rank without a limit is a window function like any other.
     fn number_rows(&mut self, rank: Rank) -> Result<(), PlanError> {
         let [
-            SortKey {
-                expression,
+            key @ SortKey {
                 is_descending: false,
                 ..
             },
@@ -179,17 +215,36 @@ impl Relation {
         else {
             return Err(PlanError::new(
                 &self.place,
-                "a rank needs a limit, unless it is ordered by time alone",
-                "select it in a subquery AS place, and add WHERE place <= 10 to the outer query",
+                "a rank needs a limit, unless it is ordered by one ascending key or the query ends",
+                "select it in a subquery AS place, and add WHERE place <= 10 to the outer query; \
+                 to rank all rows by a number, negate it in place of DESC",
             ));
         };
-        let input = self.inputs.remove(0).in_order_of(expression, "OVER")?;
-        self.inputs.push(input);
-        self.operator = Operator::Over(Over {
-            partition_by: rank.partition_by,
-            calls: vec![(rank.column, OverCall::Number(rank.function))],
-        });
+        let calls = vec![(rank.column, OverCall::Number(rank.function))];
+        let (over, input) = (
+            Over::new(rank.partition_by, None, calls),
+            self.inputs.remove(0),
+        );
+        let numbered = input.with_over(over, key.clone(), rank.firing, &self.place)?;
+        (self.operator, self.inputs) = (numbered.operator, numbered.inputs);
         Ok(())
+    }
+}
+
+impl Over {
+    /// The top-N with the same first rows, if this only sorts and ranks its rows.
+    fn as_rank(&self, limit: usize) -> Option<Rank> {
+        let [(column, OverCall::Number(function))] = self.calls.as_slice() else {
+            return None;
+        };
+        Some(Rank {
+            partition_by: self.partition_by.clone(),
+            order_by: self.order_by.clone().filter(|keys| !keys.is_empty())?,
+            function: *function,
+            limit: Some(limit),
+            column: column.clone(),
+            firing: Firing::Continuous,
+        })
     }
 }
 

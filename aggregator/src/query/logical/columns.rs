@@ -1,6 +1,8 @@
 //! The columns of a relation, and where each comes from.
 
-use super::{Firing, JoinBound, NamedScalar, Operator, Project, Relation, Scalar, WINDOW_COLUMNS};
+use super::{
+    Elements, Firing, JoinBound, NamedScalar, Operator, Project, Relation, Scalar, WINDOW_COLUMNS,
+};
 use crate::formats::decode::naming::{
     FlowColumn, InputName, JOIN_WINDOW_COLUMNS, Metadata, Naming, Origin, PROCTIME, Schema,
 };
@@ -99,7 +101,8 @@ impl Relation {
                     columns: Vec::from_iter(
                         unnest.columns.iter().chain(&unnest.ordinality).cloned(),
                     ),
-                    is_closed: !unnest.columns.is_empty() && unnest.columns != [self.name.clone()],
+                    is_closed: !matches!(unnest.elements, Elements::List(_))
+                        || !unnest.columns.is_empty() && unnest.columns != [self.name.clone()],
                     needs_name: true,
                     ..Schema::default()
                 };
@@ -115,7 +118,9 @@ impl Relation {
                 scope
             }
             Operator::FirstSeen(distinct) => adding(Vec::from_iter(distinct.column.clone())),
-            Operator::Filter(_) | Operator::Sort(_) => below(),
+            Operator::Filter(_) | Operator::Sort(_) | Operator::Fill(_) | Operator::Timed(_) => {
+                below()
+            }
         }
     }
 
@@ -229,6 +234,9 @@ impl Relation {
                 aggregate.window.is_none() && aggregate.firing != Firing::Continuous
             }
             Operator::Rank(rank) => rank.firing != Firing::Continuous,
+            Operator::Over(over) => {
+                !over.waits_for_successors() && over.firing != Some(Firing::Continuous)
+            }
             Operator::Join(join) if join.bound.is_temporal() => {
                 matches!(self.source_of(column), Source::Input(0, _))
             }
@@ -263,7 +271,10 @@ impl Relation {
         let width = || self.inputs.first().map_or(0, |left| left.scope().len());
         match (&self.operator, column) {
             (Operator::Scan(_) | Operator::Match(_), _) => Source::Here,
-            (Operator::Filter(_) | Operator::Sort(_), _) => below(),
+            (
+                Operator::Filter(_) | Operator::Sort(_) | Operator::Fill(_) | Operator::Timed(_),
+                _,
+            ) => below(),
             (Operator::FirstSeen(distinct), _) => {
                 unless_own(name.is_some() && name == distinct.column.as_deref())
             }
@@ -287,7 +298,9 @@ impl Relation {
                 None => below(),
             },
             (Operator::Project(project), ColumnRef::Of(_, origin)) => {
-                self.source_in(&project.columns, project.rest.first(), origin)
+                let is_omitted = matches!(origin, Origin::Path(path) if project.omits(path));
+                let rest = project.rest.first().filter(|_| !is_omitted);
+                self.source_in(&project.columns, rest, origin)
             }
             (Operator::Aggregate(aggregate), ColumnRef::Of(_, origin)) => match origin {
                 Origin::Path(_) => self.source_in(&aggregate.group_by, None, origin),
@@ -314,6 +327,13 @@ impl Relation {
             (None, None) => return Source::Here,
         };
         Source::Input(0, below)
+    }
+}
+
+impl Project {
+    /// True if the path is, or begins with, a field that `*` leaves out.
+    pub fn omits(&self, path: &[PathStep]) -> bool {
+        matches!(path.first(), Some(PathStep::Field(name)) if self.omitted.contains(name))
     }
 }
 

@@ -1,8 +1,8 @@
 //! A plan as text: an operator a line, with its inputs indented below it.
 
 use super::{
-    ChangelogMode, Firing, Frame, JoinBound, NamedScalar, Operator, OverCall, RankFunction,
-    Relation, SortKey,
+    ChangelogMode, Distribution, Elements, Firing, Frame, JoinBound, NamedScalar, Operator,
+    OverCall, RankFunction, Relation, Scalar, SortKey, Trailing,
 };
 use crate::query::declaration::window::duration_text as duration;
 
@@ -34,7 +34,10 @@ impl Relation {
             }
             Operator::Filter(condition) => format!("filter {}", condition.text),
             Operator::Project(project) => {
-                let rest = project.rest.iter().map(|_| "*".to_owned());
+                let rest = project.rest.iter().map(|_| match &project.omitted[..] {
+                    [] => "*".to_owned(),
+                    names => format!("* except ({})", names.join(", ")),
+                });
                 format!(
                     "project {}",
                     list(rest.chain(project.columns.iter().map(column)))
@@ -43,11 +46,12 @@ impl Relation {
             Operator::Unnest(unnest) => format!(
                 "{}unnest {} as {}{}",
                 if unnest.is_outer { "outer " } else { "" },
-                unnest.list.text,
+                elements(&unnest.elements),
                 self.name,
                 part(":", list(unnest.columns.iter().chain(&unnest.ordinality))),
             ),
             Operator::Windows(window) => format!("windows {}", window.text()),
+            Operator::Timed(time) => format!("go by the time {}", time.text),
             Operator::Union => "union all".to_owned(),
             Operator::Join(join) => {
                 let bound = match join.bound {
@@ -65,6 +69,7 @@ impl Relation {
                     JoinBound::Window => "in the same window".to_owned(),
                     JoinBound::AsOfEventTime => "as of the event's time".to_owned(),
                     JoinBound::AsOfProcessingTime => "with the current rows".to_owned(),
+                    JoinBound::Nearest => "with the nearest row".to_owned(),
                 };
                 let kind = format!("{:?}", join.kind).to_lowercase();
                 format!("{kind} join on {}; {bound}", join.on.text)
@@ -97,20 +102,31 @@ impl Relation {
                 part("; per", columns(&rank.partition_by)),
                 firing(rank.firing),
             ),
+            Operator::FirstSeen(_) if self.is_opening_row() => {
+                "one row, with the job's first record".to_owned()
+            }
             Operator::FirstSeen(distinct) => format!(
                 "deduplicate{}{}",
                 part(" by", columns(&distinct.by)),
                 part("; within", list(distinct.within_ms.map(duration))),
             ),
             Operator::Over(over) => format!(
-                "over {}{}",
+                "over {}{}{}",
                 list(
                     over.calls
                         .iter()
                         .map(|(name, call)| format!("{name}: {}", over_call(call)))
                 ),
                 part("; per", columns(&over.partition_by)),
+                match (over.firing, list(over.order_by.as_deref().map(keys))) {
+                    (Some(when), keys) => part("; by", keys) + firing(when),
+                    (None, keys) => part("; at the end, by", keys),
+                },
             ),
+            Operator::Fill(fill) => {
+                let groups = part("; per", columns(&fill.groups));
+                format!("fill the gaps of {}{groups}", fill.bucket_of.text)
+            }
             Operator::Sort(then) => format!("sort by event time{}", part(",", keys(then))),
         }
     }
@@ -126,26 +142,78 @@ impl RankFunction {
     }
 }
 
+impl OverCall {
+    /// The function with its first argument.
+    pub fn short_text(&self) -> String {
+        match self {
+            OverCall::Aggregate { call, .. } => call.text.clone(),
+            OverCall::Lag { value, offset, .. } => format!("{}({})", lag_name(*offset), value.text),
+            OverCall::Number(function) => format!("{}()", function.name()),
+            OverCall::Distribution(Distribution::PercentRank) => "PERCENT_RANK()".to_owned(),
+            OverCall::Distribution(Distribution::CumeDist) => "CUME_DIST()".to_owned(),
+            OverCall::Distribution(Distribution::Ntile(buckets)) => format!("NTILE({buckets})"),
+            OverCall::Nth(value, nth) => match nth.index {
+                Some(index) => format!("NTH_VALUE({}, {})", value.text, index + 1),
+                None => format!("LAST_VALUE({})", value.text),
+            },
+            OverCall::Interpolate(value) => format!("interpolate({})", value.text),
+        }
+    }
+}
+
+fn lag_name(offset: i64) -> &'static str {
+    if offset < 0 { "LEAD" } else { "LAG" }
+}
+
 fn over_call(call: &OverCall) -> String {
-    match call {
-        OverCall::Aggregate { call, frame } => {
-            let frame = match frame {
-                Frame::Rows(None) => "all rows so far".to_owned(),
-                Frame::Range(None) => "all times so far".to_owned(),
-                Frame::Rows(Some(rows)) => format!("{} rows", rows + 1),
-                Frame::Range(Some(range_ms)) => duration(*range_ms),
-            };
-            format!("{} of {frame}", call.text)
+    match (call, call.frame()) {
+        (
+            OverCall::Lag {
+                value,
+                offset,
+                default,
+                ..
+            },
+            _,
+        ) => {
+            let default = part(",", list(default.iter().map(|default| &default.text)));
+            let (name, rows) = (lag_name(*offset), offset.abs());
+            format!("{name}({}, {rows}{default})", value.text)
         }
-        OverCall::Lag {
-            value,
-            offset,
-            default,
-        } => {
-            let default = list(default.iter().map(|default| &default.text));
-            format!("LAG({}, {offset}{})", value.text, part(",", default))
-        }
-        OverCall::Number(function) => format!("{}()", function.name()),
+        (_, Some(frame)) => format!("{} of {}", call.short_text(), frame_text(frame)),
+        _ => call.short_text(),
+    }
+}
+
+fn frame_text(frame: Frame) -> String {
+    let Some(Trailing { is_range, from, to }) = frame.trailing() else {
+        return format!("{frame:?}");
+    };
+    let length = match (is_range, from) {
+        (false, None) => "all rows so far".to_owned(),
+        (true, None) => "all times so far".to_owned(),
+        (false, Some(rows)) => format!("{} rows", (rows - to).saturating_add(1)),
+        (true, Some(range_ms)) => duration(range_ms - to),
+    };
+    match (is_range, to) {
+        (_, 0) => length,
+        (false, rows) => format!("{length}, ending {rows} before the row"),
+        (true, ms) => format!("{length}, ending {} before the row", duration(ms)),
+    }
+}
+
+fn elements(elements: &Elements) -> String {
+    let texts = |all: &[Scalar]| list(all.iter().map(|it| &it.text));
+    match elements {
+        Elements::List(list) => list.text.clone(),
+        Elements::Rows(rows) => list(rows.iter().map(|row| {
+            format!(
+                "({}){}",
+                texts(&row.values),
+                part(" if", texts(&row.conditions))
+            )
+        })),
+        Elements::Watermark => "the watermark".to_owned(),
     }
 }
 

@@ -1,7 +1,7 @@
 //! Traces the list of an UNNEST to its place in the records of a topic.
 
 use super::columns::Source;
-use super::{ColumnRef, Operator, Relation};
+use super::{ColumnRef, Elements, Operator, Relation};
 use crate::formats::decode::PathStep;
 use crate::formats::decode::naming::Origin;
 
@@ -18,7 +18,10 @@ impl Relation {
         let (Operator::Unnest(unnest), [input]) = (&self.operator, &self.inputs[..]) else {
             return None;
         };
-        input.record_field(&input.resolve(&unnest.list))
+        let Elements::List(list) = &unnest.elements else {
+            return None;
+        };
+        input.record_field(&input.resolve(list))
     }
 
     fn record_field(&self, column: &ColumnRef) -> Option<RecordField> {

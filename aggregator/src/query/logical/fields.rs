@@ -147,6 +147,7 @@ impl Declaration {
                 let project = Project {
                     columns: NamedScalar::all_of(columns),
                     rest: all.collect(),
+                    omitted: Vec::new(),
                 };
                 input.then(Operator::Project(project), &top)
             }
@@ -243,6 +244,7 @@ impl Aggregate {
                 .window
                 .as_ref()
                 .map_or(Firing::Continuous, |_| Firing::PerWindow),
+            totals: Vec::new(),
         }
     }
 }
@@ -344,6 +346,7 @@ fn selection(input: &Relation, columns: &[Column]) -> Project {
         columns => Project {
             columns: NamedScalar::all_of(columns),
             rest: Vec::new(),
+            omitted: Vec::new(),
         },
     }
 }

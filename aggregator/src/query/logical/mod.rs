@@ -7,22 +7,35 @@
 mod binding;
 mod changelog;
 mod columns;
+mod constants;
+mod decorrelate;
 mod display;
 mod elements;
 mod fields;
+mod fill;
 pub(crate) mod flat;
 mod optimize;
+mod over;
+mod revision;
 mod time;
 mod types;
 
 pub(crate) use columns::{ColumnRef, Role, Source as ColumnSource};
+pub use constants::ONE_ROW_TOPIC;
+pub(crate) use constants::{Elements, ListedRow, VALUES_MAX};
+pub(crate) use decorrelate::{APPLIED, Correlation};
 pub(crate) use elements::{RecordField, names_in};
 pub(crate) use fields::{Additions, Distinct, Top};
+pub(crate) use fill::{Fill, FillBound, FillSide};
+pub(crate) use over::{
+    Distribution, Exclusion, Frame, FrameUnit, Nth, Offset, Over, OverCall, Trailing,
+};
 pub(crate) use time::TimeUse;
 
 pub(crate) use super::expression::{NamedScalar, Scalar, quoted};
 
 use super::declaration::{JoinKind, JoinTime, Pattern, Text, Window};
+use super::expression::CompileError;
 use crate::formats::decode::naming::{InputName, Schema};
 use crate::formats::source::Source;
 
@@ -65,6 +78,8 @@ pub(crate) enum Operator {
     Filter(Scalar),
     Project(Project),
     Unnest(Unnest),
+    /// Makes a value the time of its row. Only in a query that ends, whose watermark is held back.
+    Timed(Scalar),
     /// A window table function: each row once for each of its windows.
     Windows(Window),
     /// Its inputs are projections with the same column names.
@@ -76,6 +91,7 @@ pub(crate) enum Operator {
     /// Keeps the first row to arrive of each key.
     FirstSeen(Distinct),
     Over(Over),
+    Fill(Fill),
     /// Releases rows in the order of their times, and then of these keys.
     Sort(Vec<SortKey>),
 }
@@ -108,6 +124,8 @@ pub(crate) struct Scan {
     pub has_optional_time: bool,
     /// Set in a subquery that can read an outer query.
     pub outer_names: Option<OuterNames>,
+    /// The fields that an ad hoc query takes for outer columns, since a sample lacks them.
+    pub absent_fields: Vec<String>,
     /// The delay of WATERMARK.
     pub out_of_orderness_ms: i64,
     /// True for a WATERMARK, unless the table asks for one after each record.
@@ -154,11 +172,13 @@ pub(crate) struct Project {
     pub columns: Vec<NamedScalar>,
     /// The inputs without a schema whose fields `*` passes on.
     pub rest: Vec<usize>,
+    /// The names of the fields that it leaves out.
+    pub omitted: Vec<String>,
 }
 
 #[derive(Clone, Debug)]
 pub(crate) struct Unnest {
-    pub list: Scalar,
+    pub elements: Elements,
     /// Empty if the fields of each element are the columns.
     pub columns: Vec<String>,
     /// The column with the element's position, from 1.
@@ -191,6 +211,9 @@ pub(crate) enum JoinBound {
     AsOfEventTime,
     /// The current versions.
     AsOfProcessingTime,
+    /// The one that most narrowly satisfies the last part of the condition, an inequality with the
+    /// left side first. Only in a query that ends.
+    Nearest,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -201,6 +224,8 @@ pub(crate) struct Aggregate {
     pub columns: Vec<NamedScalar>,
     pub having: Option<Scalar>,
     pub firing: Firing,
+    /// The values of the last group that have a row even without input, with NULL in the others.
+    pub totals: Vec<i64>,
 }
 
 /// When a stateful operator emits its rows.
@@ -247,36 +272,6 @@ pub(crate) struct SortKey {
     pub nulls_first: bool,
 }
 
-/// Calls over the earlier rows of a partition. The rows come in order.
-#[derive(Clone, Debug)]
-pub(crate) struct Over {
-    pub partition_by: Vec<NamedScalar>,
-    /// Each with the name of its column.
-    pub calls: Vec<(String, OverCall)>,
-}
-
-#[derive(Clone, Debug)]
-pub(crate) enum OverCall {
-    Aggregate {
-        call: Scalar,
-        frame: Frame,
-    },
-    Lag {
-        value: Scalar,
-        offset: usize,
-        default: Option<Scalar>,
-    },
-    Number(RankFunction),
-}
-
-/// The rows before the current one that an aggregate takes; `None` for all of them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Frame {
-    Rows(Option<usize>),
-    /// In milliseconds. Rows of the same time share their result.
-    Range(Option<i64>),
-}
-
 /// Why a plan cannot run.
 #[derive(Clone, Debug)]
 pub(crate) struct PlanError {
@@ -291,6 +286,70 @@ impl PlanError {
             place: Box::new(place.clone()),
             reason: reason.into(),
             suggestion: Some(suggestion.into()),
+        }
+    }
+
+    /// The mistake in an expression.
+    pub fn of(place: &Text, error: CompileError) -> Self {
+        PlanError {
+            place: Box::new(place.clone()),
+            reason: error.reason,
+            suggestion: error.suggestion,
+        }
+    }
+
+    /// For a construct that no stream can have. `remedy` says what a job can have in its place.
+    pub fn unbounded(place: &Text, construct: &str, remedy: &str) -> Self {
+        let reason = format!("{construct} needs a query that ends, not a job or --follow");
+        PlanError::new(place, reason, remedy)
+    }
+}
+
+impl Operator {
+    /// The expressions in which a subquery can stand.
+    pub fn expressions_mut(&mut self) -> Vec<&mut Scalar> {
+        fn of_columns(columns: &mut [NamedScalar]) -> impl Iterator<Item = &mut Scalar> {
+            columns.iter_mut().map(|column| &mut column.expression)
+        }
+        match self {
+            Operator::Filter(value) | Operator::Timed(value) => vec![value],
+            Operator::Join(join) => vec![&mut join.on],
+            Operator::Project(project) => of_columns(&mut project.columns).collect(),
+            Operator::Aggregate(it) => {
+                Vec::from_iter(of_columns(&mut it.group_by).chain(of_columns(&mut it.columns)))
+            }
+            Operator::Rank(rank) => {
+                let keys = rank.order_by.iter_mut().map(|key| &mut key.expression);
+                of_columns(&mut rank.partition_by).chain(keys).collect()
+            }
+            Operator::Over(over) => {
+                let mut all = Vec::from_iter(of_columns(&mut over.partition_by));
+                all.extend(
+                    over.order_by
+                        .iter_mut()
+                        .flatten()
+                        .map(|key| &mut key.expression),
+                );
+                for (_, call) in &mut over.calls {
+                    match call {
+                        OverCall::Aggregate { call: value, .. }
+                        | OverCall::Nth(value, _)
+                        | OverCall::Interpolate(value) => all.push(value),
+                        OverCall::Lag { value, default, .. } => {
+                            all.push(value);
+                            all.extend(default);
+                        }
+                        OverCall::Number(_) | OverCall::Distribution(_) => {}
+                    }
+                }
+                all
+            }
+            Operator::Unnest(unnest) => match &mut unnest.elements {
+                Elements::List(list) => vec![list],
+                Elements::Rows(rows) => rows.iter_mut().flat_map(|row| &mut row.values).collect(),
+                Elements::Watermark => Vec::new(),
+            },
+            _ => Vec::new(),
         }
     }
 }

@@ -7,7 +7,6 @@ use super::{
 };
 use crate::formats::decode::naming::{Metadata, Origin, PROCTIME, RECORD_TIME};
 use crate::query::declaration::{JoinTime, Text, WindowKind};
-use crate::query::expression::CompileError;
 use crate::types::declared::DeclaredType;
 use crate::windowing::window::Length;
 
@@ -27,18 +26,22 @@ impl Relation {
     /// Makes a column the time of this relation's rows. Returns how many milliseconds the column is
     /// ahead of that time.
     pub fn go_by(&mut self, column: &Scalar, usage: TimeUse) -> Result<i64, PlanError> {
-        if let Err(CompileError {
-            reason, suggestion, ..
-        }) = self.inputs_of(column)
-        {
-            return Err(PlanError {
-                place: Box::new(column.to_text()),
-                reason,
-                suggestion,
-            });
-        }
+        self.inputs_of(column)
+            .map_err(|error| PlanError::of(column, error))?;
         let resolved = self.resolve(column);
         self.request_time(&resolved, usage, column)
+    }
+
+    /// Like [`Relation::go_by`] in a query that ends, where any column can be the time.
+    pub fn go_by_any(&mut self, column: &Scalar) -> Result<(), PlanError> {
+        self.inputs_of(column)
+            .map_err(|error| PlanError::of(column, error))?;
+        let mut timed = self.clone();
+        *self = match timed.go_by(column, TimeUse::Exact) {
+            Ok(_) => timed,
+            Err(_) => self.clone().then(Operator::Timed(column.clone()), column),
+        };
+        Ok(())
     }
 
     /// Like [`Relation::go_by`] in a [flat query](super::flat), where a joined row always has the
@@ -86,6 +89,10 @@ impl Relation {
                     ),
                 }
             }
+            (Operator::Over(over), _) if over.waits_for_successors() => refuse(
+                "after LEAD, a row has the time of the successor that it has waited for",
+                "go by _time, or use LAG, which gives the later row the same step",
+            ),
             (Operator::Match(found), _) => {
                 let mut columns = found.columns.iter();
                 let own = columns.find(|own| column.name() == Some(&own.name));
@@ -101,7 +108,7 @@ impl Relation {
             (Operator::Join(join), Source::Input(side, below)) => {
                 let is_possible = match join.bound {
                     _ if is_flat => join.has_later_time_in(side),
-                    JoinBound::None => false,
+                    JoinBound::None | JoinBound::Nearest => false,
                     JoinBound::Window => true,
                     JoinBound::Interval { .. } => *join.time_of.get_or_insert(side) == side,
                     JoinBound::AsOfEventTime | JoinBound::AsOfProcessingTime => side == 0,
@@ -151,6 +158,22 @@ impl Relation {
         }
     }
 
+    /// Makes a column the time of the records in which it holds one. A column that is known to be
+    /// no time leaves the rows the times that they have.
+    pub fn go_by_if_time(&mut self, column: &Scalar) {
+        let mut timed = self.clone();
+        if timed.go_by(column, TimeUse::Order).is_ok() {
+            let mut before = self.scans();
+            timed.visit_scans(&mut |scan, _| {
+                if before.next().is_some_and(|it| it.time.is_none()) {
+                    scan.has_optional_time = std::mem::take(&mut scan.is_ordered_by_field);
+                }
+            });
+            drop(before);
+            *self = timed;
+        }
+    }
+
     fn go_by_rank(&mut self) {
         match (&self.operator, &mut self.inputs[..]) {
             (Operator::Filter(_) | Operator::Project(_) | Operator::Union, inputs) => {
@@ -159,17 +182,8 @@ impl Relation {
             (Operator::Rank(rank), [input]) if rank.limit == Some(1) => {
                 let key = rank.order_by.first().map(|key| &key.expression);
                 let key = key.filter(|it| input.role_of(it) != Some(Role::ProcessingTime));
-                // A column that is known to be no time leaves the rows the times that they have.
-                let mut timed = input.clone();
-                if key.is_some_and(|key| timed.go_by(key, TimeUse::Order).is_ok()) {
-                    let mut before = input.scans();
-                    timed.visit_scans(&mut |scan, _| {
-                        if before.next().is_some_and(|it| it.time.is_none()) {
-                            scan.has_optional_time = std::mem::take(&mut scan.is_ordered_by_field);
-                        }
-                    });
-                    drop(before);
-                    *input = timed;
+                if let Some(key) = key {
+                    input.go_by_if_time(key);
                 }
             }
             _ => {}
@@ -202,7 +216,7 @@ impl Relation {
             (Operator::Filter(_), [input]) => input.is_joined_in_time(),
             (Operator::Join(join), [left, _]) => {
                 let has_time = match join.bound {
-                    JoinBound::None => false,
+                    JoinBound::None | JoinBound::Nearest => false,
                     JoinBound::Interval { .. } => join.time_of.is_none(),
                     _ => true,
                 };

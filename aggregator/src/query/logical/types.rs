@@ -3,7 +3,9 @@
 
 use sqlparser::ast::{DataType, ExactNumberInfo};
 
-use super::{NamedScalar, Operator, OverCall, Relation, Scalar, WINDOW_COLUMNS};
+use super::{
+    Distribution, Elements, NamedScalar, Operator, OverCall, Relation, Scalar, WINDOW_COLUMNS,
+};
 use crate::formats::decode::Projection;
 use crate::formats::decode::naming::{Computed, InputName, Naming};
 use crate::query::expression::{InnerAggregates, ResultName, StaticType, is_integer_average};
@@ -123,19 +125,18 @@ impl Relation {
             }
             Operator::Unnest(unnest) => {
                 let names = unnest.columns.iter().cloned();
-                let mut types = match type_of(&unnest.list, projection) {
-                    DeclaredType::Array(element) => match &*element {
-                        DeclaredType::Row(fields) if names.len() > 1 => {
-                            names.zip(fields.iter().map(|it| it.1.clone())).collect()
-                        }
-                        DeclaredType::Row(fields) => {
-                            let whole = names.zip([(*element).clone()]);
-                            whole.chain(fields.iter().cloned()).collect()
-                        }
-                        _ => names.zip([(*element).clone()]).collect(),
-                    },
-                    DeclaredType::Map(value) => names.skip(1).zip([(*value).clone()]).collect(),
-                    _ => Types::new(),
+                let mut types: Types = match &unnest.elements {
+                    Elements::List(list) => {
+                        element_types(&unnest.columns, type_of(list, projection))
+                    }
+                    Elements::Rows(rows) => Vec::from_iter(names.enumerate().map(|(at, name)| {
+                        let values = rows.iter().filter_map(|row| row.values.get(at));
+                        (
+                            name,
+                            of_mix(values.map(|it| type_of(it, projection)).collect()),
+                        )
+                    })),
+                    Elements::Watermark => names.zip([DeclaredType::INSTANT]).collect(),
                 };
                 types.extend(unnest.ordinality.iter().map(integer));
                 types
@@ -156,7 +157,12 @@ impl Relation {
                         let values = default.iter().chain([value]);
                         of_mix(values.map(|value| type_of(value, projection)).collect())
                     }
-                    OverCall::Number(_) => DeclaredType::BIGINT,
+                    OverCall::Nth(value, _) => type_of(value, projection),
+                    OverCall::Number(_) | OverCall::Distribution(Distribution::Ntile(_)) => {
+                        DeclaredType::BIGINT
+                    }
+                    OverCall::Distribution(_) => DeclaredType::Double,
+                    OverCall::Interpolate(_) => DeclaredType::Unknown,
                 };
                 (name.clone(), declared)
             })),
@@ -226,6 +232,25 @@ fn exact_type(declared: &DeclaredType) -> Option<DataType> {
         ),
         _ => return None,
     })
+}
+
+/// The types of the columns that UNNEST makes of a list.
+fn element_types(names: &[String], list: DeclaredType) -> Types {
+    let names = names.iter().cloned();
+    match list {
+        DeclaredType::Array(element) => match &*element {
+            DeclaredType::Row(fields) if names.len() > 1 => {
+                names.zip(fields.iter().map(|it| it.1.clone())).collect()
+            }
+            DeclaredType::Row(fields) => {
+                let whole = names.zip([(*element).clone()]);
+                whole.chain(fields.iter().cloned()).collect()
+            }
+            _ => names.zip([(*element).clone()]).collect(),
+        },
+        DeclaredType::Map(value) => names.skip(1).zip([(*value).clone()]).collect(),
+        _ => Types::new(),
+    }
 }
 
 fn column_types(columns: &[NamedScalar], projection: &mut Projection) -> Types {

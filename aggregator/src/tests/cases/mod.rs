@@ -26,6 +26,7 @@
 //! `CASES=sql/` runs only the files whose path contains `sql/`. `UPDATE_EXPECTED=1` replaces each
 //! expectation that does not match with the actual output; review the result with `git diff`.
 
+pub mod adhoc;
 mod queries;
 mod session;
 

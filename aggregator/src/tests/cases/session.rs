@@ -7,6 +7,7 @@ use std::mem::take;
 use bytes::Bytes;
 use streamgauge_protocol::batch::BatchBuilder;
 
+use super::adhoc::{self, Topics};
 use crate::compiled::flow::source_id;
 use crate::compiled::plan::Plan;
 use crate::engine::health::{of_failures, of_mixed_series};
@@ -41,6 +42,8 @@ pub const NOON_MS: i64 = 1_767_268_800_000;
 /// | `wait MS` | Moves the clock, and prints the new output. |
 /// | `clock MS` | Moves the clock and the watermarks of processing time, and prints the output. |
 /// | `table` | Prints what all records so far amount to in the end. See [`final_rows`]. |
+/// | `topic NAME VALUES` | Stores these records for `query`, one a line, at noon. |
+/// | `query STATEMENT` | Runs it ad hoc. Prints its rows, sorted unless ordered, and its warnings. |
 /// | `explain` | Prints the plan. |
 /// | `warnings` | Prints the warnings about the declaration. |
 /// | `failures` | Prints the warnings about the results and change events up to `flush`. |
@@ -59,6 +62,7 @@ pub struct Session {
     rig: Option<Rig>,
     shown: String,
     sent: Vec<Sent>,
+    topics: Topics,
 }
 
 impl Session {
@@ -113,6 +117,12 @@ impl Session {
             }
             "flush" => output = Ok(self.flush()),
             "table" => output = Ok(self.table()),
+            "topic" => {
+                let (name, values) = first_word(&argument);
+                let values = values.lines().map(str::to_owned).collect();
+                self.topics.insert(name.to_owned(), values);
+            }
+            "query" => output = adhoc::printed(&argument, &self.topics),
             "explain" => output = Ok(explain(&self.parsed(), &self.rig().plan)),
             "warnings" => {
                 let job = self.parsed();

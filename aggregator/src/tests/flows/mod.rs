@@ -150,6 +150,10 @@ impl Rig {
     pub fn change_in_place(&mut self, plan: Plan) {
         self.flush();
         self.plan = Arc::new(plan);
+        if self.plan.state_text() == self.merger.plan().state_text() {
+            // Such a plan, as with reordered columns, takes effect by a restart alone.
+            self.restart_merger();
+        }
         self.merger.change_plan(Arc::clone(&self.plan), self.now_ms);
         let mut outputs = Outputs::default();
         while !self.merger.is_done() {
@@ -169,6 +173,17 @@ impl Rig {
         (self.combiner.set_internal_state(0, covers, watermark, [])).unwrap();
         for source in self.offsets.keys() {
             self.combiner.assign_source(*source, 0, 0, self.now_ms);
+        }
+    }
+
+    fn restart_merger(&mut self) {
+        self.merger.begin_snapshot(Extent::Everything);
+        let chunks = std::iter::from_fn(|| self.merger.next_chunk());
+        let snapshots = vec![Vec::from_iter(chunks.map(|chunk| chunk.bytes))];
+        let restored = Merger::restore(Arc::clone(&self.plan), 0, CONFIG, snapshots.clone());
+        self.merger = restored.unwrap();
+        if let Some(on_disk) = &mut self.on_disk {
+            *on_disk = OnDisk::restored(&self.merger, snapshots);
         }
     }
 

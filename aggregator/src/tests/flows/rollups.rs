@@ -314,6 +314,26 @@ fn a_revision_that_comes_after_the_window_of_another_event_time_is_late() {
 }
 
 #[test]
+fn a_tombstone_removes_an_old_result_that_has_just_joined_an_open_session() {
+    let sessions = parse(&HOURS.replace("tumbling: 1h", "session: 90s")).unwrap();
+    let mut rig = Rig::of(plan_over(&sessions, find(&[&minutes("")])).unwrap());
+    rig.now_ms = END;
+    for minute in 1..9 {
+        rig.put(0, minute * MINUTE, Some("k"), Some("{'total':1}"));
+    }
+    assert_eq!(rig.advance(8 * MINUTE), NOTHING);
+    rig.put(0, 2 * MINUTE, Some("l"), Some("{'total':10}"));
+    rig.put(0, 3 * MINUTE, Some("l"), Some("{'total':100}"));
+    rig.put(0, 2 * MINUTE, Some("l"), None);
+    let results = rig.advance(END);
+    assert!(
+        matches!(&results[..], [it] if it.contains("total:108")),
+        "{results:?}"
+    );
+    assert_eq!(rig.outputs.late, []);
+}
+
+#[test]
 fn a_result_for_a_closed_window_is_late_unless_the_source_has_been_reset() {
     for (disorder_ms, late) in [(MINUTE, 1), (crate::windowing::watermark::UNORDERED, 0)] {
         let mut rig = Rig::of(plan_over(&parse(HOURS).unwrap(), find(&[&minutes("")])).unwrap());

@@ -3,7 +3,7 @@
 //! Three more are part of the comparison in `mod.rs`: a job adds the columns of its key to its
 //! outermost aggregation, ad hoc queries name unnamed columns, and declared types spell times.
 
-use super::Aspect::{Refusal, Rows, Unreadable, Warnings};
+use super::Aspect::{Keys, Refusal, Rows, Unreadable, Warnings};
 use super::Difference;
 use super::Spelling::{AdHoc, Backlog, BehindWith, DeclaredTables, LegacyPlanner, Sql, Subquery};
 use super::runs::writes_table_late;
@@ -177,12 +177,50 @@ const MEANT: &[Rule] = &[
         "with the legacy planner, counters miss the steps between windows, and the job warns",
         |it| it.spelling == LegacyPlanner && it.plan.has_counters(),
     ),
+    (
+        "with the legacy planner, the key of a result also has the row of its subquery",
+        |it| {
+            let has_subquery = it
+                .text
+                .rsplit_once("(SELECT")
+                .is_some_and(|(before, _)| before.contains("WHERE"));
+            let has_pairs = it.only[1].iter().all(|row| row.contains(r#""right":"#));
+            it.spelling == LegacyPlanner && it.aspect == Keys && has_subquery && has_pairs
+        },
+    ),
+    (
+        "a derived table lacks a field that no record has, so its subquery reads the outer column",
+        |it| {
+            it.spelling == DeclaredTables
+                && it.text.contains("IN (SELECT")
+                && it.has_only("MissingField")
+        },
+    ),
     ("the legacy planner refuses what its release did", |it| {
         it.spelling == LegacyPlanner && it.aspect == Refusal && !it.case.is_random
     }),
     (
-        "an ad hoc query fails if it is ordered by a column without times; a job counts records",
+        "an ad hoc query fails if it needs times and finds none; a job counts records",
         |it| it.spelling == AdHoc && it.aspect == Refusal && it.outcomes[0].unreadable > 0,
+    ),
+    (
+        "ORDER BY in a job needs a time in each record; a query that ends sorts any values",
+        |it| it.spelling == AdHoc && it.misses_times(),
+    ),
+    (
+        "a TTL ends the wait for the successor of LEAD, and this query has none",
+        |it| {
+            it.spelling == AdHoc
+                && it.text.contains("LEAD(")
+                && it.case.declaration.contains("forget_after")
+        },
+    ),
+    ("a job fills gaps only in its last step", |it| {
+        it.spelling == Subquery && it.has_only("gap filling before further steps")
+    }),
+    (
+        "a job fills gaps up to its TTL, and a query that ends up to its last row",
+        |it| it.spelling == AdHoc && it.text.contains("time_bucket_gapfill"),
     ),
     (
         "an ad hoc query fails if a subquery's records lack an unqualified name, and a job warns",
@@ -222,6 +260,9 @@ const MEANT: &[Rule] = &[
             it.spelling == BehindWith && it.aspect == Refusal && !it.case.is_random && is_hidden
         },
     ),
+    ("the watermark of a row depends on when it is read", |it| {
+        it.aspect != Refusal && it.text.contains("CURRENT_WATERMARK")
+    }),
     ("an ad hoc query has one result", |it| {
         it.spelling == AdHoc && it.has_only("the script writes several")
     }),
@@ -236,6 +277,13 @@ impl Difference<'_> {
     /// True if all lines that differ contain this.
     fn has_only(&self, part: &str) -> bool {
         self.only.iter().flatten().all(|line| line.contains(part))
+    }
+
+    /// True if the job has more unreadable records than the query, and orders its rows by time.
+    fn misses_times(&self) -> bool {
+        let mut scans = self.plan.tree.iter().flat_map(|tree| &tree.scans);
+        self.outcomes[0].unreadable > self.outcomes[1].unreadable
+            && scans.any(|scan| scan.order_error.is_some())
     }
 
     fn has_total(&self) -> bool {

@@ -3,15 +3,23 @@
 //! Each job of `testdata`, and each random one, runs in all [`Spelling`]s that it has, on live
 //! records and on a backlog. Any difference in an [`Aspect`] fails, unless `differences.rs` lists
 //! it.
+//!
+//! By default, a job's state goes to disk in only some of its runs, and the tests of sharding have
+//! fewer runs; see [`is_full_run`].
 
 mod differences;
 mod random;
 mod runs;
 mod sharded;
+mod sharded_changelogs;
+mod sharded_keys;
+mod sharded_versions;
+mod sharded_views;
 mod texts;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::env;
+use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::cases::queries;
@@ -23,7 +31,7 @@ use crate::tools::adhoc::{AdHoc, Settings};
 use crate::types::timestamp::read_timestamp;
 use crate::validation::check::state_warnings;
 pub use random::Random;
-use runs::{Arrival, Outcome, Row};
+use runs::{Arrival, Checks, Outcome, Row};
 use texts::Statement;
 
 #[test]
@@ -50,12 +58,7 @@ fn the_jobs_of_the_cases_agree_in_all_spellings() {
 
 #[test]
 fn random_jobs_agree_in_all_spellings() {
-    let number = |name| env::var(name).ok().map(|it| it.parse::<u64>().unwrap());
-    let seeds = match number("SPELLINGS_SEED") {
-        Some(seed) => seed..seed + 1,
-        None => 0..number("SPELLINGS_SEEDS").unwrap_or(99),
-    };
-    let mut report = Report::default();
+    let (seeds, mut report) = (seeds(99), Report::default());
     seeds.clone().for_each(|it| report.check(&random::case(it)));
     let shares = [65, 90, 25, 70, 70, 40, 65];
     report.conclude((seeds.count() >= 99).then_some(shares));
@@ -63,14 +66,28 @@ fn random_jobs_agree_in_all_spellings() {
 
 #[test]
 fn a_job_without_a_bound_agrees_with_its_query_on_stored_records_in_any_order() {
-    let number = |name| env::var(name).ok().map(|it| it.parse::<u64>().unwrap());
-    let seeds = match number("SPELLINGS_SEED") {
-        Some(seed) => seed..seed + 1,
-        None => 0..number("SPELLINGS_SEEDS").unwrap_or(240),
-    };
-    let mut report = Report::default();
+    let (seeds, mut report) = (seeds(240), Report::default());
     (seeds.clone()).for_each(|it| report.check_stored(&random::unordered_case(it)));
     report.conclude((seeds.count() >= 99).then_some([0, 90, 0, 0, 0, 0, 65]));
+}
+
+fn seeds(count: u64) -> Range<u64> {
+    let number = |name| env::var(name).ok().map(|it| it.parse::<u64>().unwrap());
+    match number("SPELLINGS_SEED") {
+        Some(seed) => seed..seed + 1,
+        None => 0..number("SPELLINGS_SEEDS").unwrap_or(count),
+    }
+}
+
+/// True under `tests/long.sh --all`, and if the seeds are chosen.
+fn is_full_run() -> bool {
+    let names = ["SPELLINGS_FULL", "SPELLINGS_SEED", "SPELLINGS_SEEDS"];
+    names.iter().any(|name| env::var_os(name).is_some())
+}
+
+/// The checks of a run whose operators another run has checked.
+fn repeated(checks: Checks) -> Checks {
+    if is_full_run() { checks } else { Checks::None }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -149,6 +166,7 @@ struct Difference<'d> {
 /// A text that has run as a job.
 struct Job {
     text: String,
+    declaration: Declaration,
     plan: Plan,
     live: Outcome,
     backlog: Outcome,
@@ -158,7 +176,7 @@ struct Job {
 struct Report {
     cases: usize,
     /// The cases that are about what the legacy planner gets wrong or lacks.
-    corrections: usize,
+    corrections: BTreeSet<usize>,
     /// The cases whose rows were compared in each spelling, without an excuse for a difference.
     compared: BTreeMap<Spelling, BTreeSet<usize>>,
     excused: BTreeMap<&'static str, usize>,
@@ -169,8 +187,9 @@ struct Report {
 impl Report {
     fn check(&mut self, case: &Case) {
         self.cases += 1;
-        self.corrections += usize::from(is_correction(case));
-        let written = match Job::run(&case.declaration, case) {
+        self.corrections
+            .extend(is_correction(case).then_some(self.cases));
+        let written = match Job::run(&case.declaration, case, Checks::State(0)) {
             Ok(written) => written,
             Err(error) => {
                 let key = (self.cases, Spelling::Backlog, Aspect::Refusal);
@@ -190,11 +209,10 @@ impl Report {
         let legacy = planner::marked(&case.declaration);
         self.respell(case, Spelling::LegacyPlanner, &written, &legacy);
 
-        let job = Declaration::parse_all(&case.declaration, "t.yaml").unwrap();
-        let Some(statement) = Statement::of(&job[0], case.sql.as_deref()) else {
+        let Some(statement) = Statement::of(&written.declaration, case.sql.as_deref()) else {
             return;
         };
-        let first = match job[0].sql {
+        let first = match written.declaration.sql {
             Some(_) => Some(written),
             None => self.respell(case, Spelling::Sql, &written, &statement.declaration()),
         };
@@ -220,8 +238,9 @@ impl Report {
     /// Compares the job on its backlog with and without a survey, and then with the ad hoc query.
     fn check_stored(&mut self, case: &Case) {
         self.cases += 1;
-        let written = Job::run(&case.declaration, case).unwrap();
-        let surveyed = runs::as_job(&written.plan, case, Arrival::Surveyed);
+        let written = Job::on_backlog(&case.declaration, case, Checks::State(0)).unwrap();
+        let checks = repeated(Checks::State(0));
+        let surveyed = runs::as_job(&written.plan, case, Arrival::Surveyed, checks);
         let (text, outcomes) = (&written.text, [&written.backlog, &surveyed]);
         assert!(written.plan.holds_history(), "{text}");
         assert!(
@@ -234,16 +253,25 @@ impl Report {
             ..case.clone()
         };
         self.compare(case, Spelling::Backlog, &written.plan, text, outcomes);
-        let job = Declaration::parse_all(text, "t.yaml").unwrap();
-        if let Some(statement) = Statement::of(&job[0], case.sql.as_deref())
-            && let Ok(job) = Job::run(&statement.declaration(), case)
-        {
+        let Some(statement) = Statement::of(&written.declaration, case.sql.as_deref()) else {
+            return;
+        };
+        let job = match written.declaration.sql {
+            Some(_) => Ok(written),
+            None => Job::on_backlog(&statement.declaration(), case, checks),
+        };
+        if let Ok(job) = job {
             self.check_ad_hoc(case, &job, &statement.sql);
         }
     }
 
     fn respell(&mut self, case: &Case, spelling: Spelling, first: &Job, text: &str) -> Option<Job> {
-        let other = Job::run(text, case);
+        let checks = match spelling {
+            // The legacy planner has its own operators, so their state is always checked.
+            Spelling::LegacyPlanner => Checks::State(0),
+            _ => repeated(Checks::State(0)),
+        };
+        let other = Job::run(text, case, checks);
         let other = other.map_err(|error| self.refused(case, spelling, first, text, error));
         let other = other.ok()?;
         for outcomes in [[&first.live, &other.live], [&first.backlog, &other.backlog]] {
@@ -273,13 +301,17 @@ impl Report {
     }
 
     fn refused(&mut self, case: &Case, spelling: Spelling, first: &Job, text: &str, error: String) {
+        // Any other refusal counts against the legacy planner's share.
+        if spelling == Spelling::LegacyPlanner && error.contains("needs metadata.version 32") {
+            self.corrections.insert(self.cases);
+        }
         self.is_excused(&Difference {
             case,
             spelling,
             aspect: Aspect::Refusal,
             text,
             plan: &first.plan,
-            outcomes: [&first.live, &first.live],
+            outcomes: [&first.backlog; 2],
             only: [Vec::new(), vec![error]],
         });
     }
@@ -347,7 +379,7 @@ impl Report {
         for (at, spelling) in SPELLINGS.iter().enumerate() {
             let count = self.compared.get(spelling).map_or(0, BTreeSet::len);
             let cases = match spelling {
-                Spelling::LegacyPlanner => self.cases - self.corrections,
+                Spelling::LegacyPlanner => self.cases - self.corrections.len(),
                 _ => self.cases,
             };
             let line = format!("{spelling:?} has compared {count} of {cases} cases");
@@ -368,21 +400,29 @@ fn is_correction(case: &Case) -> bool {
 }
 
 impl Job {
-    fn run(text: &str, case: &Case) -> Result<Job, String> {
+    fn run(text: &str, case: &Case, checks: Checks) -> Result<Job, String> {
+        let mut job = Job::on_backlog(text, case, checks)?;
+        job.live = without_panic(|| Ok(runs::as_job(&job.plan, case, Arrival::Live, checks)))?;
+        if case.is_random {
+            let warnings = state_warnings(&job.declaration).into_iter();
+            // Its subject is the field or the clause.
+            let kept = warnings.map(|it| it.reason.rsplit("keeps").next().unwrap().to_owned());
+            job.live.growth = kept.collect();
+        }
+        Ok(job)
+    }
+
+    /// The job's live outcome stays empty.
+    fn on_backlog(text: &str, case: &Case, checks: Checks) -> Result<Job, String> {
         without_panic(|| {
-            let declarations = Declaration::parse_all(text, "t.yaml").map_err(first)?;
-            let plan = Plan::compile(&declarations[0]).map_err(first)?;
-            let mut live = runs::as_job(&plan, case, Arrival::Live);
-            if case.is_random {
-                let warnings = state_warnings(&declarations[0]).into_iter();
-                // Its subject is the field or the clause.
-                let kept = warnings.map(|it| it.reason.rsplit("keeps").next().unwrap().to_owned());
-                live.growth = kept.collect();
-            }
+            let mut declarations = Declaration::parse_all(text, "t.yaml").map_err(first)?;
+            let declaration = declarations.remove(0);
+            let plan = Plan::compile(&declaration).map_err(first)?;
             Ok(Job {
                 text: text.to_owned(),
-                live,
-                backlog: runs::as_job(&plan, case, Arrival::Backlog),
+                live: Outcome::default(),
+                backlog: runs::as_job(&plan, case, Arrival::Backlog, checks),
+                declaration,
                 plan,
             })
         })

@@ -242,6 +242,13 @@ view
   (SELECT id, k, x, t FROM a WHERE «condition»)
   (SELECT id, UPPER(k) || '' AS big, k, «number» AS x, t FROM a)
   (SELECT id, k, x, t FROM a UNION ALL SELECT id + 100 AS id, k, x, t FROM b WHERE «condition»)
+firsts
+  (SELECT * FROM a QUALIFY ROW_NUMBER() OVER (PARTITION BY x, MOD(id, 3) ORDER BY PROCTIME()) = 1)
+keyed
+  CREATE TABLE t (g BIGINT PRIMARY KEY NOT ENFORCED, id INT); INSERT INTO t
+ttl
+  10s
+  1h
 where_v
   -
   WHERE v.x > «digit3»

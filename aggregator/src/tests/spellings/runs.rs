@@ -22,6 +22,7 @@ use crate::tests::on_disk::OnDisk;
 use crate::tests::trees::Sent;
 use crate::tools::adhoc::{AdHoc, PartitionScan, Run, RunOptions, Step, Watermarks};
 use crate::tools::trial;
+use crate::types::timestamp::{read_timestamp, timestamp_text};
 use crate::windowing::watermark::END_OF_TIME;
 
 /// After all times of the tests.
@@ -86,14 +87,18 @@ struct Runtime {
     now_ms: i64,
 }
 
-pub fn as_job(plan: &Plan, case: &Case, arrival: Arrival) -> Outcome {
-    in_stages(plan, case, arrival, 0)
+/// What a run checks by itself, at a multiple of its cost.
+#[derive(Clone, Copy, Debug)]
+pub enum Checks {
+    None,
+    /// Each merger has a twin on disk. With a layout, the mergers have the faults of a [`Cluster`]
+    /// with this seed instead.
+    State(u64),
 }
 
-/// `seed` decides how the mergers take turns, if the plan has a layout.
-pub fn in_stages(plan: &Plan, case: &Case, arrival: Arrival, seed: u64) -> Outcome {
+pub fn as_job(plan: &Plan, case: &Case, arrival: Arrival, checks: Checks) -> Outcome {
     let sources = sources(plan, case);
-    let mut runtime = Runtime::new(plan.clone(), &sources, seed);
+    let mut runtime = Runtime::new(plan.clone(), &sources, checks);
     match arrival {
         Arrival::Live | Arrival::Quiet => {
             let mut offsets = BTreeMap::new();
@@ -126,7 +131,7 @@ pub fn in_stages(plan: &Plan, case: &Case, arrival: Arrival, seed: u64) -> Outco
 }
 
 impl Runtime {
-    fn new(mut plan: Plan, sources: &[i32], seed: u64) -> Runtime {
+    fn new(mut plan: Plan, sources: &[i32], checks: Checks) -> Runtime {
         // The end of the records would otherwise give a day of empty windows.
         plan.forget_after_ms = None;
         // At the end, each partition would report the total. In a broker, no job of a total ends.
@@ -153,11 +158,18 @@ impl Runtime {
         let mergers = (0..internals).filter(|_| plan.layout().is_none());
         let mergers = mergers.map(|at| Merger::new(Arc::clone(&plan), at, count, config));
         let mergers = Vec::from_iter(mergers);
+        let twin = |merger| match checks {
+            Checks::None => None,
+            Checks::State(_) => OnDisk::beside(merger),
+        };
         Runtime {
-            cluster: plan.layout().map(|_| Cluster::new(&plan, seed)),
+            cluster: plan.layout().map(|_| match checks {
+                Checks::None => Cluster::without_faults(&plan),
+                Checks::State(seed) => Cluster::new(&plan, seed),
+            }),
             awaited: None,
             now_ms: NOW_MS,
-            on_disk: mergers.iter().map(OnDisk::beside).collect(),
+            on_disk: mergers.iter().map(twin).collect(),
             mergers,
             plan,
             combiner,
@@ -386,8 +398,12 @@ pub fn ad_hoc(query: &AdHoc, plan: Plan, case: &Case) -> Result<Outcome, String>
     rows.extend(run.take_rows());
     let (tally, mut warnings) = (run.tally(), run.warnings());
     warnings.retain(|warning| warning.kind != WarningKind::Declaration);
+    let as_in_job = |(name, json): (String, String)| {
+        let utc = in_utc(&json).filter(|_| query.has_time_zone());
+        (name, utc.unwrap_or(json))
+    };
     let rows = rows.iter().map(|row| Row {
-        cells: cells(&row.json),
+        cells: cells(&row.json).into_iter().map(as_in_job).collect(),
         ..Row::default()
     });
     Ok(Outcome {
@@ -397,6 +413,13 @@ pub fn ad_hoc(query: &AdHoc, plan: Plan, case: &Case) -> Result<Outcome, String>
         warnings,
         ..Outcome::default()
     })
+}
+
+/// A query writes its timestamps with the offset of its time zone, and a job the same ones in UTC.
+fn in_utc(json: &str) -> Option<String> {
+    let has_offset = json.len() == "\"2026-03-02T10:01:00.000+01:00\"".len();
+    let time_ms = read_timestamp(json.trim_matches('"')).filter(|_| has_offset)?;
+    Some(format!("\"{}\"", timestamp_text(time_ms)))
 }
 
 /// The unread batches of each source partition.

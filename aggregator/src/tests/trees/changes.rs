@@ -2,6 +2,7 @@
 //! The job must be left with the table's rows, and without a warning.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use proptest::prelude::*;
 use serde_json::{Value, json};
@@ -9,10 +10,12 @@ use streamgauge_protocol::batch::{BatchBuilder, Header};
 
 use super::{Sent, final_rows, table_of, values};
 use crate::compiled::plan::Plan;
-use crate::engine::merge::ChangeFaults;
+use crate::engine::combine::{Combiner, CombinerConfig};
+use crate::engine::merge::{ChangeFaults, Outputs};
 use crate::formats::decode::WriterSchema;
 use crate::formats::schema::{SchemaText, SchemaType};
 use crate::query::declaration::{Declaration, planner};
+use crate::tests::cluster::Cluster;
 use crate::tests::flows::Rig;
 use crate::tools::trial::Trial;
 use crate::validation::check::compile;
@@ -25,8 +28,17 @@ const PLACEHOLDER: &str = "__debezium_unavailable_value";
 enum Spread {
     KeySchema,
     PrimaryKey,
+    /// Rows change their primary keys again and again, also to those that others have had.
+    ReusedKeys,
     NoKey,
 }
+
+const SPREADS: [Spread; 4] = [
+    Spread::KeySchema,
+    Spread::PrimaryKey,
+    Spread::ReusedKeys,
+    Spread::NoKey,
+];
 
 #[derive(Default)]
 struct Database {
@@ -67,17 +79,23 @@ impl Database {
         );
         let old = key.map_or(before.clone(), |id| json!({ "id": id }));
         let (mut row, delete) = (before, json!({ "op": "d", "before": old }));
+        let mut others = (1..4).map(|step| (id + n as usize + step) % 4);
+        let free = others.find(|it| *it != id && self.rows.iter().all(|row| row["id"] != *it));
         match kind {
             2 | 3 => return self.send(key, delete, None),
             4 => row["body"] = body.into(),
             5 if spread == Spread::PrimaryKey => row["id"] = (100 + self.events).into(),
+            5..9 if spread == Spread::ReusedKeys => row["id"] = free.unwrap_or(id).into(),
             _ => row["n"] = n.into(),
         }
         let mut after = row.clone();
         if kind != 4 && key.is_some() {
             after["body"] = PLACEHOLDER.into();
         }
-        match row["id"].as_u64().filter(|id| *id >= 100) {
+        match row["id"]
+            .as_u64()
+            .filter(|new| key.is_some() && *new != id as u64)
+        {
             Some(new) => {
                 self.send(key, delete, Some(json!({ "id": new })));
                 self.send(
@@ -128,10 +146,14 @@ fn check(spread: Spread, changes: &[(u8, usize, i64)], reads: &[(usize, bool)]) 
         let plan = job(&format!(
             "from: {{ topic: s, changelog: debezium }}\nsql: {query}"
         ));
-        let mut rig = Rig::with_partitions(plan.clone(), PARTITIONS as i32);
+        let (mut rig, mut read) = (
+            Rig::with_partitions(plan.clone(), PARTITIONS as i32),
+            Vec::new(),
+        );
         let rest = (0..PARTITIONS).flat_map(|it| vec![(it, false); database.events as usize]);
         for (partition, flushes) in reads.iter().copied().chain(rest) {
             if let Some(record) = database.partitions[partition].pop_front() {
+                read.push((partition as i32, record.clone(), flushes));
                 rig.add_to(partition as i32, record);
             }
             if flushes {
@@ -148,7 +170,40 @@ fn check(spread: Spread, changes: &[(u8, usize, i64)], reads: &[(usize, bool)]) 
             }));
         expected.sort();
         assert_eq!(values(&table_of(&plan, rig.outputs)), expected);
+        let sharded = in_tasks(&plan, read, changes.len() as u64);
+        assert_eq!(values(&table_of(&plan, sharded)), expected);
     }
+}
+
+/// Reads each record from its partition, and perhaps flushes, with the table in several tasks.
+fn in_tasks(plan: &Plan, records: Vec<(i32, BatchBuilder, bool)>, seed: u64) -> Outputs {
+    let layout = plan.layout_for(2 + seed as i32 % 3, false, 1).unwrap();
+    assert_eq!(layout.stages, [layout.parallelism]);
+    let plan = Arc::new(plan.with_layout(&layout).unwrap());
+    let config = CombinerConfig {
+        empty_cover_interval_ms: 0,
+        ..CombinerConfig::new(layout.sources(), PARTITIONS as i32)
+    };
+    let mut combiner = Combiner::new(Arc::clone(&plan), config);
+    for partition in 0..PARTITIONS as i32 {
+        combiner.assign_source(partition, 0, 0, 0);
+    }
+    let (mut cluster, count) = (Cluster::new(&plan, seed), records.len());
+    for (at, (partition, record, flushes)) in records.into_iter().enumerate() {
+        let record = record.base_offset(combiner.next_offset(partition).unwrap());
+        (combiner.add_batch(partition, &record.build().unwrap(), 0)).unwrap();
+        if flushes || at + 1 == count {
+            for batch in combiner.flush(0) {
+                cluster.append(batch.internal_partition, batch.records);
+            }
+            cluster.work(false);
+        }
+    }
+    cluster.work(true);
+    for merger in &cluster.mergers {
+        assert_eq!(merger.change_faults(), ChangeFaults::default());
+    }
+    cluster.outputs
 }
 
 proptest! {
@@ -156,7 +211,7 @@ proptest! {
 
     #[test]
     fn the_order_of_reading_changes_no_row(
-        spread in prop::sample::select(&[Spread::KeySchema, Spread::PrimaryKey, Spread::NoKey][..]),
+        spread in prop::sample::select(SPREADS.to_vec()),
         changes in prop::collection::vec((0..12_u8, 0..4_usize, 0..3_i64), 1..40),
         reads in prop::collection::vec((0..PARTITIONS, prop::bool::weighted(0.15)), 0..50),
     ) {

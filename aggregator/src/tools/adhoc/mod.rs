@@ -4,28 +4,33 @@
 //! [`Run`] feeds that job's combine and merge in memory. `scan` orders the batches that the caller
 //! fetches, and `rows` turns the job's results into the rows of the query.
 
+mod columns;
 mod detect;
 mod event_time;
 mod fields;
 mod memory;
+mod one_row;
 mod rows;
 mod run;
 mod scan;
 mod time_pattern;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde_json::json;
 
 use crate::compiled::plan::Plan;
 use crate::engine::combine::CombinerCounters;
-use crate::engine::health::{missing_outer_name, misused_bound};
-pub use crate::parser::ScanBounds;
+use crate::engine::health::{missing_outer_name, misused_bound, unexpected_field};
 use crate::parser::{AdHocJob, AdHocStatement};
+pub use crate::parser::{Environment, ScanBounds};
 use crate::query::declaration::{Declaration, Redeclare};
+pub use crate::query::logical::ONE_ROW_TOPIC;
 use crate::tools::remedy::ORDER_BY_TIME;
 use crate::tools::trial::unreadable_in;
 use crate::types::diagnostic::Diagnostic;
+pub use columns::SqlType;
 pub use detect::{DECISIVE_VALUES, Detection};
 pub use fields::{Field, Fields, TimeField};
 pub use rows::{DELETED, Row};
@@ -53,10 +58,33 @@ pub struct Settings {
 }
 
 impl AdHoc {
+    /// Reads a query that ends, to be run with [`Watermarks::Held`]. It has no current time.
     pub fn parse(sql: &str) -> Result<AdHoc, Diagnostic> {
+        AdHoc::parse_in(sql, &Environment::timeless(true))
+    }
+
+    /// Reads a query that follows its topics or runs as a job. It can have only what a job can.
+    pub fn parse_unbounded(sql: &str) -> Result<AdHoc, Diagnostic> {
+        AdHoc::parse_in(sql, &Environment::following())
+    }
+
+    /// Reads a query with a current time or a time zone.
+    pub fn parse_in(sql: &str, environment: &Environment) -> Result<AdHoc, Diagnostic> {
         let sql = sql.trim_start_matches('\u{feff}').replace("\r\n", "\n");
-        AdHocStatement::read(&sql.replace('\r', "\n"), FILE)
+        AdHocStatement::read(&sql.replace('\r', "\n"), FILE, environment)
             .map(|read| AdHoc(Arc::new(read), Vec::new()))
+    }
+
+    /// The topics without a schema whose fields decide which table an unqualified name belongs to.
+    pub fn topics_to_sample(&self) -> Vec<String> {
+        self.0.topics_to_sample.iter().cloned().collect()
+    }
+
+    /// The same query, with a table before each name that only one table has, by these top-level
+    /// fields of each topic in their order. A job that it is saved as has those tables in its text.
+    pub fn with_fields(&self, fields: &BTreeMap<String, Vec<String>>) -> Result<AdHoc, Diagnostic> {
+        let read = self.0.with_fields(fields, FILE)?;
+        Ok(AdHoc(Arc::new(read), self.1.clone()))
     }
 
     /// Makes a row of each element of a topic's records. [`Settings::formats`] must have the topic.
@@ -132,6 +160,24 @@ impl AdHoc {
         self.0.is_script
     }
 
+    /// The condition on the current time that the statement has lost, in [`Environment::job`].
+    pub fn dropped_filter(&self) -> Option<&str> {
+        self.0.dropped_filter.as_deref()
+    }
+
+    /// The columns whose types follow from declarations.
+    pub fn column_types(&self) -> Vec<(String, SqlType)> {
+        let types = self.0.column_types().into_iter();
+        types
+            .filter_map(|(name, declared)| Some((name, SqlType::of(&declared)?)))
+            .collect()
+    }
+
+    #[cfg(test)]
+    pub(crate) fn has_time_zone(&self) -> bool {
+        self.0.time_zone.is_some()
+    }
+
     /// The clauses that a job cannot have, such as `LIMIT`.
     pub fn dropped_clauses(&self) -> Option<&'static str> {
         self.0.dropped
@@ -144,6 +190,9 @@ impl AdHoc {
 fn check_records(plan: &Plan, counters: &CombinerCounters) -> Result<(), String> {
     if let Some(warning) = missing_outer_name(plan, &counters.observed) {
         return Err(warning.text);
+    }
+    if let Some(error) = unexpected_field(plan, &counters.observed) {
+        return Err(error);
     }
     let has_records = counters.observed.decoded.iter().any(|rows| *rows > 0);
     if let Some(error) = misused_bound(plan, &counters.observed).filter(|_| has_records) {

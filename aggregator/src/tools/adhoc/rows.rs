@@ -9,6 +9,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use foldhash::fast::RandomState;
 use indexmap::IndexMap;
+use jiff::tz::{TimeZone, TimeZoneDatabase};
+
+use super::columns::in_zone;
 
 use crate::compiled::plan::Plan;
 use crate::compiled::upserts::UpsertKey;
@@ -53,6 +56,8 @@ pub(super) struct Rows {
     /// The plan, if its results are in the format of its source.
     undecoded: Option<Arc<Plan>>,
     hidden: Vec<String>,
+    /// The zone in which timestamps are written, unless it is UTC.
+    zone: Option<TimeZone>,
     order: Vec<OrderKey>,
     /// For each key of `order`, whether a row has its column. `None` before the first row.
     found_keys: Vec<Cell<Option<bool>>>,
@@ -87,6 +92,8 @@ impl Rows {
                 .is_some_and(|it| it.value.is_empty())
                 .then(|| Arc::clone(plan)),
             hidden: statement.hidden.clone(),
+            zone: (statement.time_zone.as_ref())
+                .and_then(|it| TimeZoneDatabase::bundled().get(it).ok()),
             order: statement.order.clone(),
             found_keys: vec![Cell::default(); statement.order.len()],
             key_values: vec![RefCell::default(); statement.order.len()],
@@ -206,8 +213,16 @@ impl Rows {
     }
 
     fn sort(&self, rows: &mut Vec<Sorted>) {
-        // `infinity` is the last time among times, and a word among words.
         for at in 0..self.order.len() {
+            // JSON has NaN and the infinities as strings. Among numbers, they are numbers.
+            if rows.iter().any(|row| row.0[at].0.is_number()) {
+                for (keys, _) in rows.iter_mut() {
+                    if let Some(number) = non_finite(&keys[at].0) {
+                        keys[at].0 = Value::Double(number);
+                    }
+                }
+            }
+            // `infinity` is the last time among times, and a word among words.
             let is_time = |row: &Sorted| matches!(row.0[at].0, Value::Timestamp(_));
             if !rows.iter().any(is_time) {
                 continue;
@@ -318,7 +333,8 @@ impl Rows {
         let mut push = |name: &str, value: &str| {
             json.push_str(if json.len() > 1 { "," } else { "" });
             write_json_string(name, &mut json);
-            json.extend([":", value]);
+            let local = self.zone.as_ref().and_then(|zone| in_zone(value, zone));
+            json.extend([":", local.as_deref().unwrap_or(value)]);
         };
         match &self.columns {
             Some(columns) => columns.iter().for_each(|name| push(name, find(name))),
@@ -349,7 +365,7 @@ impl Rows {
                 values.borrow_mut().add(&value, time.is_some());
                 match time {
                     Some((time, nanos)) => (Value::Timestamp(time), nanos),
-                    None => (value.into_owned(), 0),
+                    None => (value.array_key().unwrap_or_else(|| value.into_owned()), 0),
                 }
             });
         let start = self
@@ -364,6 +380,16 @@ impl Rows {
                 window_start_ms,
             },
         )
+    }
+}
+
+/// The double that results spell as this string.
+fn non_finite(value: &Value<'_>) -> Option<f64> {
+    match value {
+        Value::String(text) if ["NaN", "Infinity", "-Infinity"].contains(&&**text) => {
+            text.parse().ok()
+        }
+        _ => None,
     }
 }
 

@@ -10,23 +10,29 @@ use streamgauge_protocol::memory::{Reservation, Shortage};
 
 use super::AdHoc;
 use super::memory::Memory;
+use super::one_row::OneRow;
 use super::rows::{DELETED, Row, Rows};
 use super::scan::{PartitionScan, Scan};
 use crate::compiled::flow::split_source;
 use crate::compiled::job::Job;
 use crate::compiled::plan::Plan;
+use crate::compiled::tree::FAILS_QUERY;
 use crate::engine::combine::{BAD_REASONS_MAX, CombineError, Combiner, CombinerConfig};
 use crate::engine::health::{self, Warning};
 use crate::engine::merge::{MergeError, Merger, MergerConfig, Outputs};
 use crate::formats::decode::DecodeError;
 use crate::formats::decode::columns::ColumnDecoder;
 use crate::query::declaration::legacy::NEVER_MS;
+use crate::query::expression::SEVERAL_ROWS;
 use crate::tools::trial::{Unreadable, counters_of, flush_into, may_be_revised, unreadable_in};
 use crate::windowing::emission::Emission;
 use crate::windowing::watermark::{END_OF_TIME, UNORDERED};
 
 /// While a query follows its topics, a partition is idle after this time.
 const IDLE_TIMEOUT_MS: i64 = 1_000;
+
+const OF_SEVERAL_ROWS: &str = "a scalar subquery has more than one row; select an aggregate such \
+                               as MAX, add ORDER BY with LIMIT 1, or compare by IN";
 
 /// How the watermark of a query advances.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -91,6 +97,7 @@ pub struct Run {
     combiner: Combiner<Plan>,
     merger: Merger<Plan>,
     scan: Scan,
+    one_row: OneRow,
     /// The partitions that have been read to the end that they had at the start.
     ended: Vec<PartitionScan>,
     rows: Rows,
@@ -108,7 +115,7 @@ impl Run {
     pub fn new(
         query: &AdHoc,
         mut plan: Plan,
-        partitions: Vec<PartitionScan>,
+        mut partitions: Vec<PartitionScan>,
         options: RunOptions,
         now_ms: i64,
     ) -> Run {
@@ -120,6 +127,8 @@ impl Run {
         if options.watermarks == Watermarks::Following {
             (plan.emission, plan.idle_timeout_ms) = (Emission::OnChange, IDLE_TIMEOUT_MS);
         }
+        let one_row = OneRow::of(&plan);
+        one_row.add_partitions(&mut partitions);
         let (plan, count) = (Arc::new(plan), partitions.len() as i32);
         let config = CombinerConfig {
             empty_cover_interval_ms: 0,
@@ -134,7 +143,11 @@ impl Run {
             combiner.set_history(source, partition.offsets.end);
             scan.add(partition, plan.lookup_depth(source));
         }
+        one_row.push_records(&mut scan);
         let mut merger = Merger::new(Arc::clone(&plan), 0, count, MergerConfig::default());
+        if options.watermarks == Watermarks::Held {
+            merger.operator.defer_to_end();
+        }
         // The slack lets the batch that passes the limit end, and the windows be reported.
         merger.set_state_bytes_max(options.memory_bytes_max.saturating_mul(2));
         merger.set_memory_bytes_max(options.memory_bytes_max.saturating_mul(2));
@@ -158,6 +171,7 @@ impl Run {
             combiner,
             merger,
             scan,
+            one_row,
             ended: Vec::new(),
             tally: Tally::default(),
             results: 0,
@@ -289,13 +303,10 @@ impl Run {
         if let Some(Some((decoder, places))) = self.decoders.get_mut(split_source(source).0)
             && piece.as_bytes().len() <= WHOLE_BYTES_MAX
             && Some(piece.header().next_offset()) > self.combiner.next_offset(source)
-            && let Ok(batch) = piece.to_batch()
+            && let Some(columns) = decoder.decode_piece(piece)
         {
-            let columns = decoder.decode(&[batch]);
-            if columns.rest().is_empty() {
-                let added = self.combiner.add_columns(source, &columns, places, now_ms);
-                return Ok(added?.complete);
-            }
+            let added = self.combiner.add_columns(source, &columns, places, now_ms);
+            return Ok(added?.complete);
         }
         Ok(self.combiner.add_piece(source, piece, now_ms)?.complete)
     }
@@ -360,6 +371,12 @@ impl Run {
             return Ok(Step::Done);
         }
         let step = self.flush(now_ms, is_stopped)?;
+        // No record is to blame for a constant that cannot be computed.
+        let is_constant = |it: &Unreadable| it.offset == 0 && self.one_row.0.contains(&it.source);
+        let mut unreadable = self.tally().unreadable.into_iter();
+        if let Some((reason, _)) = unreadable.find(|(_, it)| is_constant(it)) {
+            return Err(reason);
+        }
         Ok(step.filter(|_| self.is_interrupted).unwrap_or(Step::Done))
     }
 
@@ -370,10 +387,20 @@ impl Run {
         is_stopped: &dyn Fn() -> bool,
     ) -> Result<Option<Step>, String> {
         let (rows, bytes_max) = (&mut self.rows, self.options.memory_bytes_max);
-        let mut step = None;
+        let (mut step, mut failure) = (None, None);
         let take = |outputs: Outputs, merger: &Merger<Plan>| {
             self.results += outputs.results.len() as u64;
             count(&mut self.tally, &outputs);
+            let mut reasons = outputs.dead_letters.iter().map(|it| &it.letter.reason);
+            let is_held = self.options.watermarks == Watermarks::Held;
+            if let Some(reason) = reasons.find_map(|it| {
+                let has_several_rows = is_held && it.contains(SEVERAL_ROWS);
+                it.strip_prefix(FAILS_QUERY)
+                    .or(has_several_rows.then_some(OF_SEVERAL_ROWS))
+            }) {
+                failure = Some(reason.to_owned());
+                return false;
+            }
             if self.options.watermarks != Watermarks::OfJob {
                 outputs.results.into_iter().for_each(|it| rows.add(it));
             }
@@ -391,6 +418,9 @@ impl Run {
                 (self.is_interrupted, step) = (true, Some(Step::MemoryFull));
             }
             Err(error) => return Err(error.to_string()),
+        }
+        if let Some(reason) = failure {
+            return Err(reason);
         }
         let is_full = self.merger.state_size().bytes > bytes_max;
         Ok(step.or(is_full.then_some(Step::MemoryFull)))
@@ -432,7 +462,7 @@ impl Run {
         }
         let tombstones = tally.unreadable.remove(DecodeError::NoValue.kind());
         Tally {
-            records: counters.records_in,
+            records: (counters.records_in).saturating_sub(self.one_row.0.len() as u64),
             tombstones: tombstones.map_or(0, |it| it.count),
             has_skipped_tail: self.scan.has_skipped_tail,
             ..tally

@@ -27,7 +27,10 @@ struct Rig {
 
 impl Rig {
     fn new(sql: &str, log: Vec<(i64, Value)>, period: Range<i64>, options: RunOptions) -> Rig {
-        let query = AdHoc::parse(sql).unwrap();
+        let query = match options.watermarks {
+            Watermarks::Held => AdHoc::parse(sql).unwrap(),
+            _ => AdHoc::parse_unbounded(sql).unwrap(),
+        };
         let plan = Plan::compile(&query.declaration(&Settings::default()).unwrap()).unwrap();
         let scans = (0..plan.inputs().len()).map(|input| PartitionScan {
             source: source_id(input, 0),
@@ -260,6 +263,19 @@ fn a_sort_key_that_no_row_has_is_reported() {
     );
 }
 
+/// The rows of a query that follows these records and is then ended, and its unreadable kinds.
+fn followed(sql: &str, log: Vec<(i64, Value)>) -> Result<(Vec<String>, usize), String> {
+    let options = RunOptions {
+        watermarks: Watermarks::Following,
+        ..OPTIONS
+    };
+    let mut rig = Rig::new(sql, log, EVER, options);
+    let (_, mut rows) = rig.try_read()?;
+    rig.run.finish(NOW_MS, &|| false)?;
+    rows.extend(rig.run.take_rows().into_iter().map(|row| row.json));
+    Ok((rows, rig.run.tally().unreadable.len()))
+}
+
 #[test]
 fn an_order_that_takes_only_times_refuses_other_values() {
     for sql in [
@@ -267,9 +283,7 @@ fn an_order_that_takes_only_times_refuses_other_values() {
         "SELECT amount FROM (SELECT amount FROM orders ORDER BY amount)",
         "CREATE TABLE orders (amount STRING); SELECT lag(amount) OVER (ORDER BY amount) FROM orders",
     ] {
-        let error = Rig::new(sql, orders(), EVER, OPTIONS)
-            .try_read()
-            .unwrap_err();
+        let error = followed(sql, orders()).unwrap_err();
         assert!(
             error.starts_with("ORDER BY amount takes only a time")
                 && error.ends_with(crate::tools::remedy::remedy(
@@ -281,16 +295,8 @@ fn an_order_that_takes_only_times_refuses_other_values() {
     }
     let times = [json!(NOW_MS - 2), json!("never"), json!(NOW_MS - 1)];
     let log = Vec::from_iter(times.map(|t| (0, json!({ "t": t }))));
-    let mut rig = Rig::new(
-        "SELECT count(*) OVER (ORDER BY t) FROM e",
-        log,
-        EVER,
-        OPTIONS,
-    );
-    assert_eq!(
-        (rig.read().1.len(), rig.run.tally().unreadable.len()),
-        (2, 1)
-    );
+    let (rows, unreadable) = followed("SELECT count(*) OVER (ORDER BY t) FROM e", log).unwrap();
+    assert_eq!((rows.len(), unreadable), (2, 1));
 }
 
 #[test]
@@ -298,10 +304,10 @@ fn records_that_where_leaves_out_need_no_time() {
     let values = [json!({ "t": NOW_MS, "k": 1 }), json!({}), json!({})];
     let read = |sql| {
         let log = Vec::from_iter(values.clone().map(|value| (0, value)));
-        Rig::new(sql, log, EVER, OPTIONS).try_read()
+        followed(sql, log)
     };
     let rows = read("SELECT count(*) OVER (ORDER BY t) AS n FROM e WHERE k = 1");
-    assert_eq!(rows.unwrap().1, [r#"{"n":1}"#]);
+    assert_eq!(rows.unwrap().0, [r#"{"n":1}"#]);
     assert!(read("SELECT count(*) OVER (ORDER BY k) AS n FROM e WHERE k = 1").is_err());
 }
 

@@ -40,7 +40,8 @@ pub fn explain(job: &Declaration, plan: &Plan) -> String {
     // The chains of the legacy planner run the plan as it is declared.
     let compiled = plan.tree.as_ref().and_then(|tree| tree.logical.clone());
     let logical = compiled.unwrap_or_else(|| job.logical_plan());
-    for line in names::lines(&logical.root) {
+    let (operators, names) = names::named_lines(&logical.root);
+    for line in operators {
         lines.stage(&format!("  {line}"));
     }
     for relation in logical.root.all() {
@@ -49,7 +50,7 @@ pub fn explain(job: &Declaration, plan: &Plan) -> String {
         }
     }
     for (label, text) in stages.iter().flat_map(stages::lines) {
-        lines.add(&label, &text);
+        lines.add(&label, &names::shown(&text, &names));
     }
     if plan.latest.is_some() {
         let latest = "the last result of each key; a tombstone takes it back";
@@ -78,8 +79,11 @@ fn sent(plan: &Plan, input: usize) -> &'static str {
         || scan.is_some_and(|scan| scan.partials.is_some()) && plan.latest.is_none()
     {
         "partial aggregates, by group and pane"
-    } else if (plan.tree.iter()).any(|tree| tree.broadcast(input).is_some()) {
-        "partial aggregates, and each record that merge must look up"
+    } else if let Some(way) = plan.tree.as_ref().and_then(|tree| tree.broadcast(input)) {
+        match way.partials {
+            Some(_) => "partial aggregates, and each record that merge must look up",
+            None => "joined rows, and each record that merge must look up",
+        }
     } else if plan.selection().is_some() {
         "each result"
     } else {

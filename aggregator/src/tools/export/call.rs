@@ -1,22 +1,26 @@
 //! Translates the calls of scalar functions by their entries in the table.
-//!
-//! An export has times as texts, as results do. A function over times gets each as a TIMESTAMP in
-//! UTC, and a time that it returns becomes text again.
 
 use sqlparser::ast::Expr;
 
-use super::expression::{Scope, Translator, Type, Typed, cast_target, text_of};
-use super::input::{EventTime, time_of_number};
+use super::expression::{Translator, Type, Typed, cast_target, text_of};
+use super::time::width_of;
 use super::{literal, regex};
-use crate::query::expression::{Flink, Invocation, Parameter, Returns, time_literal};
-use crate::types::timestamp::{PLAUSIBLE_MS, Unit, timestamp_text};
+use crate::query::expression::{Flink, Invocation, LENGTH, Parameter, Returns, keyword_of};
+
+/// The longest translation of a call. Some repeat their arguments, so nested ones multiply.
+const CALL_BYTES_MAX: usize = 1 << 20;
 
 impl Translator<'_> {
-    pub fn scalar(&mut self, call: &Invocation, wanted: Type) -> Result<Typed, String> {
-        let (sql, common) = self.spelled(call, wanted)?;
+    /// A call whose result is no time. `times` are its arguments that are, as TIMESTAMPs.
+    pub fn scalar(
+        &mut self,
+        call: &Invocation,
+        times: &[String],
+        wanted: Type,
+    ) -> Result<Typed, String> {
+        let (sql, common) = self.spelled(call, times, wanted)?;
         let found = match call.function.returns {
-            Returns::Timestamp => return Ok(self.time_text(&sql)),
-            Returns::Date => return Ok((format!("CAST({sql} AS STRING)"), Type::Text)),
+            Returns::Number if call.time_argument().is_some() => Type::Decimal,
             Returns::Alike | Returns::Number => common,
             Returns::Boolean => Type::Boolean,
             Returns::Integer => Type::Whole,
@@ -25,6 +29,8 @@ impl Translator<'_> {
             Returns::Array => Type::List,
             Returns::Map => Type::Map,
             Returns::Text
+            | Returns::Timestamp
+            | Returns::Date
             | Returns::TimeText
             | Returns::Scalar
             | Returns::Element
@@ -38,11 +44,40 @@ impl Translator<'_> {
     }
 
     /// The call in Flink's SQL, and the common type of the arguments that may become its result.
-    fn spelled(&mut self, call: &Invocation, wanted: Type) -> Result<Typed, String> {
+    pub fn spelled(
+        &mut self,
+        call: &Invocation,
+        times: &[String],
+        wanted: Type,
+    ) -> Result<Typed, String> {
         let function = call.function;
         let refusal = || format!("the function {} is not exported", function.name());
         if let Flink::Unsupported = function.flink {
             return Err(refusal());
+        }
+        if let ([array], true) = (&call.arguments[..], *function == LENGTH) {
+            let (sql, found) = self.typed(array, Type::Unknown)?;
+            match found {
+                Type::Text => return Ok((format!("CHAR_LENGTH({sql})"), wanted)),
+                _ if found.is_array() => return Ok((format!("CARDINALITY({sql})"), wanted)),
+                _ => {}
+            }
+        }
+        if let Flink::OfArguments = function.flink {
+            let sql = match (function.name(), &call.arguments[..]) {
+                ("compare_any", [value, operator, array]) => {
+                    self.compare_any(value, text_of(operator)?, array)?
+                }
+                ("regexp_replace", [text, pattern, new, flags]) => {
+                    self.replace_with_groups(text, text_of(pattern)?, new, text_of(flags)?)?
+                }
+                ("regexp_split_to_array", [text, pattern]) => {
+                    self.split_at_matches(text, text_of(pattern)?)?
+                }
+                _ => return Err(refusal()),
+            };
+            within_bound(call, &sql)?;
+            return Ok((sql, wanted));
         }
         let arguments = || function.parameters().zip(&call.arguments);
         let in_common = |parameter| match parameter {
@@ -56,17 +91,13 @@ impl Translator<'_> {
         let of_alike = arguments().find_map(|(parameter, _)| in_common(parameter));
         let (alike, common) = self.alike(&alike, of_alike.unwrap_or(wanted))?;
         let (mut alike, mut all) = (alike.into_iter(), Vec::new());
+        let mut times = times.iter().cloned();
         for (parameter, argument) in arguments() {
             all.push(match in_common(parameter) {
                 Some(_) => alike.next().unwrap_or_default(),
+                None if parameter == Parameter::Time => times.next().unwrap_or_default(),
                 None => self.argument(parameter, argument)?,
             });
-        }
-        if matches!(
-            function.returns,
-            Returns::Timestamp | Returns::Date | Returns::TimeText
-        ) {
-            self.require_utc()?;
         }
         // Flink computes such a difference in whole seconds.
         if function.name() == "timestampdiff" && all.first().is_some_and(|it| it == "MILLISECOND") {
@@ -84,24 +115,26 @@ impl Translator<'_> {
                 let parts = separators.zip(&all).flat_map(|(one, other)| [*one, other]);
                 format!("{before}{}{clause}{after}", String::from_iter(parts))
             }
-            Flink::Unsupported => return Err(refusal()),
+            Flink::Computed(spell) => {
+                spell(&all).ok_or_else(|| refusal() + " with these arguments")?
+            }
+            Flink::OfTimes | Flink::OfArguments | Flink::Unsupported => return Err(refusal()),
         };
+        within_bound(call, &sql)?;
         Ok((sql, common))
     }
 
-    fn argument(&mut self, parameter: Parameter, expr: &Expr) -> Result<String, String> {
+    pub fn argument(&mut self, parameter: Parameter, expr: &Expr) -> Result<String, String> {
         use Parameter::*;
         let is_number_literal = matches!(expr, Expr::Value(_)) && text_of(expr).is_err();
         let parsed_array = |text| format!("JSON_QUERY({text}, '$' RETURNING ARRAY<STRING>)");
         Ok(match parameter {
             Alike | Ordered | Number | Divisor | Serialized => self.sql(expr, Type::Unknown)?,
             Condition => self.sql(expr, Type::Boolean)?,
-            Text | Zone | Subnet => self.sql(expr, Type::Text)?,
+            Text | Subnet => self.sql(expr, Type::Text)?,
+            Zone | LiteralZone => self.zone(expr)?,
             Bytes => self.sql(expr, Type::Bytes)?,
-            AsText | Element => match self.typed(expr, Type::Unknown)? {
-                (sql, Type::Text) => sql,
-                (sql, _) => format!("CAST({sql} AS STRING)"),
-            },
+            AsText | Element => as_string(self.typed(expr, Type::Unknown)?),
             Integer | Long if is_number_literal => expr.to_string(),
             Integer => format!("CAST({} AS INT)", self.sql(expr, Type::Decimal)?),
             Long => format!("CAST({} AS BIGINT)", self.sql(expr, Type::Decimal)?),
@@ -139,116 +172,58 @@ impl Translator<'_> {
                     "the format {expr} is not exported: it has a % or a zone, or no year"
                 ));
             }
+            OutputFormat if has_zone(text_of(expr)?) => {
+                return Err(format!("the format {expr} is not exported: it has a zone"));
+            }
             JsonPath | OutputFormat | InputFormat | PrintfFormat => literal(text_of(expr)?),
             Choice(_) if !is_number_literal => literal(&text_of(expr)?.to_uppercase()),
-            Choice(_) | Unit | Part => expr.to_string().to_uppercase(),
-        })
-    }
-
-    /// Translates a time into a TIMESTAMP in UTC.
-    pub fn timestamp(&mut self, expr: &Expr) -> Result<String, String> {
-        self.require_utc()?;
-        let cast = |sql: &str| format!("CAST({sql} AS TIMESTAMP(3))");
-        if let Some((_, time)) = time_literal(expr) {
-            let text = timestamp_text(time).replace('T', " ").replace('Z', "");
-            return Ok(format!("TIMESTAMP {}", literal(&text)));
-        }
-        if let Some(call) = call_of(expr).filter(|call| call.function.returns.is_time()) {
-            let (sql, _) = self.spelled(&call, Type::Unknown)?;
-            return Ok(match call.function.returns {
-                Returns::Date => cast(&sql),
-                _ => sql,
-            });
-        }
-        let (sql, found) = self.typed(expr, Type::Unknown)?;
-        if let Some(event_time) = self.event_time_of(&sql) {
-            return Ok(cast(&event_time));
-        }
-        if let Some(unit) = self.time_numbers.get(&sql) {
-            return Ok(cast(&time_of_number((sql, found), *unit)));
-        }
-        let mut units = self.inputs.iter().map(|input| match input.time {
-            EventTime::Field(_, unit) => unit,
-            _ => self.job.time.unit,
-        });
-        let is_name = matches!(expr, Expr::Identifier(_) | Expr::CompoundIdentifier(_));
-        // The job may read such a field in the unit of its time field.
-        if is_name
-            && self.scope != Scope::Result
-            && units.any(|unit| unit.is_some_and(|unit| unit != Unit::Ms))
-        {
-            return Err(format!(
-                "'{expr}' as a time is exported only with time.unit ms"
-            ));
-        }
-        Ok(match found {
-            Type::Whole | Type::Decimal | Type::Double if self.infers_unit(expr) => {
-                cast(&format!("TO_TIMESTAMP_LTZ({}, 3)", in_milliseconds(&sql)))
+            Choice(_) => expr.to_string(),
+            Unit | Part => keyword_of(&expr.to_string()),
+            Width => {
+                let width = width_of(expr);
+                match width.fixed_ms() {
+                    None => format!("{} MONTH", width.months),
+                    Some(width_ms) if width_ms % 1000 == 0 => format!("{} SECOND", width_ms / 1000),
+                    Some(width_ms) => format!("{width_ms} MILLISECOND"),
+                }
             }
-            Type::Whole | Type::Decimal | Type::Double => {
-                cast(&format!("TO_TIMESTAMP_LTZ(CAST({sql} AS BIGINT), 3)"))
-            }
-            _ => format!(
-                "TRY_{}",
-                cast(&format!("REPLACE(REPLACE({sql}, 'T', ' '), 'Z', '')"))
-            ),
         })
-    }
-
-    /// Flink's functions over times use the time zone of the session, which is that of the window.
-    fn require_utc(&self) -> Result<(), String> {
-        match self.time_zone {
-            "UTC" => Ok(()),
-            _ => Err("date and time functions are not exported with window.time_zone".to_owned()),
-        }
     }
 }
 
-/// An epoch number in the unit that its size implies, as a BIGINT of milliseconds.
-fn in_milliseconds(number: &str) -> String {
-    let (from, to) = (PLAUSIBLE_MS.start / 1000, PLAUSIBLE_MS.end / 1000);
-    let units = [
-        (1, "* 1000"),
-        (1_000_000, "/ 1000"),
-        (1_000_000_000, "/ 1000000"),
-    ];
-    let branches = units.map(|(per_second, scaling)| {
-        let (from, to) = (from * per_second, to * per_second);
-        format!(
-            "WHEN {number} >= {from} AND {number} < {to} THEN CAST({number} {scaling} AS BIGINT)"
-        )
-    });
-    format!(
-        "CASE {} ELSE CAST({number} AS BIGINT) END",
-        branches.join(" ")
-    )
+pub(super) fn as_string((sql, found): Typed) -> String {
+    match found {
+        Type::Text => sql,
+        _ => format!("CAST({sql} AS STRING)"),
+    }
 }
 
-/// True if the operands of a comparison must be compared as timestamps, because their texts would
-/// differ in form.
-pub(super) fn are_computed_times(operands: &[&Expr]) -> bool {
-    let has_literal = operands.iter().any(|it| time_literal(it).is_some());
-    let mut results = operands
-        .iter()
-        .filter_map(|it| Some(call_of(it)?.function.returns));
-    results.any(|returns| returns.is_time() || (has_literal && returns == Returns::TimeText))
+pub(super) fn within_bound(call: &Invocation, sql: &str) -> Result<(), String> {
+    within_bytes(call.function.name(), sql)
+}
+
+pub(super) fn within_bytes(function: &str, sql: &str) -> Result<(), String> {
+    match sql.len() > CALL_BYTES_MAX {
+        true => Err(format!(
+            "the function {function} is not exported when it is nested so deeply"
+        )),
+        false => Ok(()),
+    }
 }
 
 /// False for a pattern of strftime, for one with a zone, which Flink reads and then ignores, and
 /// for one without a year, where Flink takes 1970.
 fn reads_alike(format: &str) -> bool {
-    let mut unquoted = format.split('\'').step_by(2);
-    let has_year = unquoted.clone().any(|part| part.contains(['y', 'u', 'Y']));
-    has_year
-        && !format.contains('%')
-        && !unquoted.any(|part| part.contains(['X', 'x', 'Z', 'z', 'O', 'V']))
+    has_letter(format, &['y', 'u', 'Y']) && !format.contains('%') && !has_zone(format)
 }
 
-fn call_of(expr: &Expr) -> Option<Invocation> {
-    match expr {
-        Expr::Nested(inner) => call_of(inner),
-        _ => Invocation::of(expr).ok().flatten(),
-    }
+fn has_zone(format: &str) -> bool {
+    has_letter(format, &['X', 'x', 'Z', 'z', 'O', 'V'])
+}
+
+fn has_letter(format: &str, letters: &[char]) -> bool {
+    let mut unquoted = format.split('\'').step_by(2);
+    unquoted.any(|part| part.contains(letters))
 }
 
 /// Replaces each `{n}` of a template. The arguments may contain braces themselves.

@@ -9,17 +9,17 @@ use sqlparser::ast::{
 };
 
 use super::aggregate::AggregateCall;
-use super::call::are_computed_times;
+use super::clock::UTC;
 use super::input::Input;
 use super::record::Expansion;
-use super::tree::Node;
+use super::time::are_computed_times;
+use super::tree::{Framing, Node};
 use super::{ExportOptions, literal, quoted};
 use crate::formats::decode::PathStep;
 use crate::formats::decode::naming::{FlowColumn, Naming};
 use crate::query::declaration::{Declaration, Text};
-use crate::query::expression::{
-    CONCAT, Invocation, MOD, NamedScalar, Scalar, is_aggregate, time_literal,
-};
+use crate::query::expression::dialect::{order_keys, reinterpreted, standard, standard_aggregate};
+use crate::query::expression::{Invocation, MOD, NamedScalar, Scalar, is_aggregate, time_literal};
 use crate::query::logical::{LogicalPlan, Operator};
 use crate::types::timestamp::{Unit, timestamp_text};
 
@@ -74,6 +74,8 @@ pub(super) struct Translator<'d> {
     pub viewed: Viewed,
     /// The columns of views that are time fields with a unit.
     pub time_numbers: BTreeMap<String, Unit>,
+    /// Those that are time fields with texts, and the zone in which these are read.
+    pub local_times: BTreeMap<String, String>,
     /// The differences from Flink that the translated expressions have.
     pub notes: BTreeSet<&'static str>,
 }
@@ -85,6 +87,10 @@ pub(super) struct Viewed {
     pub columns: IndexSet<String>,
     /// The numbers of the columns that are readings of counters.
     pub counters: BTreeSet<usize>,
+    /// In OVER, the frame of the call that is being written.
+    pub framing: Option<Framing>,
+    /// In an OVER that is written as a join, the condition for the rows of that frame.
+    pub joined_frame: Option<&'static str>,
 }
 
 impl<'d> Translator<'d> {
@@ -110,6 +116,7 @@ impl<'d> Translator<'d> {
             guessed: BTreeSet::new(),
             viewed: Viewed::default(),
             time_numbers: BTreeMap::new(),
+            local_times: BTreeMap::new(),
             notes: BTreeSet::new(),
         })
     }
@@ -176,6 +183,15 @@ impl<'d> Translator<'d> {
             return all.iter().map(|expr| self.timestamp(expr)).collect();
         }
         let (translated, common) = self.with_common_type(all, wanted)?;
+        if wanted == Type::Ordered && matches!(common, Type::List | Type::Collection(_)) {
+            return Err("Flink SQL compares arrays only for equality".to_owned());
+        }
+        let zone = (translated.iter()).find_map(|(sql, _)| self.local_times.get(sql).cloned());
+        let has_literal = all.iter().any(|it| time_literal(it).is_some());
+        if let Some(zone) = zone.filter(|zone| has_literal && zone != UTC) {
+            let times = all.iter().map(|expr| self.beside_local_time(expr, &zone));
+            return times.collect();
+        }
         let translated = translated.into_iter().map(|one| converted(one, common).0);
         let mut translated: Vec<String> = translated.collect();
         for (sql, expr) in translated.iter_mut().zip(all) {
@@ -197,6 +213,10 @@ impl<'d> Translator<'d> {
     }
 
     fn as_written(&mut self, expr: &Expr, wanted: Type) -> Result<Typed, String> {
+        let other = || reinterpreted(expr).filter(|_| !self.job.has_legacy_planner());
+        if let Some(usual) = standard(expr).map_err(|error| error.reason)?.or_else(other) {
+            return self.as_written(&usual, wanted);
+        }
         if let Expr::Function(call) = expr
             && let Some(translated) = self.other_call(call, wanted)?
         {
@@ -206,7 +226,7 @@ impl<'d> Translator<'d> {
             return Ok(translated);
         }
         if let Some(call) = Invocation::of(expr).map_err(|error| error.reason)? {
-            return self.scalar(&call, wanted);
+            return self.call(expr, &call, wanted);
         }
         let condition = |sql: String| (format!("({sql})"), Type::Boolean);
         let not = |negated: &bool| if *negated { "NOT " } else { "" };
@@ -227,6 +247,11 @@ impl<'d> Translator<'d> {
             },
             Expr::Identifier(name) => self.name(std::slice::from_ref(name), wanted)?,
             Expr::CompoundIdentifier(names) => self.name(names, wanted)?,
+            Expr::BinaryOp {
+                left,
+                op: BinaryOperator::StringConcat,
+                right,
+            } => self.concatenation(left, right, wanted)?,
             Expr::BinaryOp { left, op, right } => self.binary(left, op, right)?,
             Expr::UnaryOp {
                 op: UnaryOperator::Not,
@@ -342,12 +367,15 @@ impl<'d> Translator<'d> {
                 data_type,
                 ..
             } => {
-                let (name, target) = cast_target(data_type);
                 let cast = if matches!(kind, CastKind::TryCast | CastKind::SafeCast) {
                     "TRY_CAST"
                 } else {
                     "CAST"
                 };
+                if let DataType::Array(element) = data_type {
+                    return self.cast_of_array(cast, expr, element);
+                }
+                let (name, target) = cast_target(data_type);
                 (
                     format!("{cast}({} AS {name})", self.sql(expr, Type::Unknown)?),
                     target,
@@ -366,8 +394,7 @@ impl<'d> Translator<'d> {
         use BinaryOperator::*;
         let call = |function| Invocation::new(function, vec![left.clone(), right.clone()]);
         let wanted = match operator {
-            StringConcat => return self.scalar(&call(&CONCAT), Type::Text),
-            Modulo => return self.scalar(&call(&MOD), Type::Decimal),
+            Modulo => return self.scalar(&call(&MOD), &[], Type::Decimal),
             And | Or => Type::Boolean,
             Eq | NotEq => Type::Unknown,
             Plus | Minus | Multiply | Divide => Type::Decimal,
@@ -435,6 +462,9 @@ impl<'d> Translator<'d> {
             _ if !is_aggregate(&name) => return Ok(None),
             _ => {}
         }
+        if let Some(usual) = standard_aggregate(call) {
+            return self.other_call(&usual, wanted);
+        }
         let mut steps = self.naming.steps.iter();
         if let Some(step) =
             steps.find(|step| name == "COUNT" && list.to_string().trim_end_matches(".*") == *step)
@@ -449,6 +479,7 @@ impl<'d> Translator<'d> {
             is_distinct: list.duplicate_treatment == Some(ast::DuplicateTreatment::Distinct),
             arguments: &arguments,
             filter: call.filter.as_deref(),
+            order_by: order_keys(call),
         };
         self.aggregate(&aggregate, wanted).map(Some)
     }

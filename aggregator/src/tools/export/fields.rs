@@ -28,6 +28,14 @@ impl Type {
         }
     }
 
+    /// True if a value can be cast to text and back.
+    pub fn is_scalar(self) -> bool {
+        !matches!(
+            self,
+            Type::Bytes | Type::List | Type::Map | Type::Collection(_)
+        )
+    }
+
     pub fn of_results(self) -> &'static str {
         match self {
             Type::Unknown | Type::Ordered | Type::Text => "STRING",

@@ -5,13 +5,14 @@ use std::collections::BTreeSet;
 use super::expression::{Type, Typed};
 use super::fields::{KEY, NUMBER};
 use super::layout::{Declared, Layout, Stored};
+use super::tree::inputs_of;
 use super::{ExportOptions, quoted};
 use crate::formats::decode::naming::Naming;
 use crate::formats::decode::{PathStep, Projection};
 use crate::formats::source::Source;
 use crate::query::declaration::{Clock, Declaration, JoinTime, Text};
 use crate::query::expression::Scalar;
-use crate::query::logical::{Operator, Relation, Scan, ScanTime};
+use crate::query::logical::{Operator, RankFunction, Relation, Scan, ScanTime, SortKey, TimeUse};
 use crate::types::declared::DeclaredType;
 use crate::types::timestamp::Unit;
 
@@ -24,6 +25,8 @@ pub(super) struct Input<'d> {
     /// True on the right side of a temporal join.
     pub is_table: bool,
     pub time: EventTime<'d>,
+    /// The zone in which the event time is read if it has no offset.
+    pub time_zone: Option<&'d str>,
     /// The used fields whose types the format prescribes.
     pub declared: Declared,
     /// The definitions of the used metadata columns.
@@ -35,7 +38,7 @@ pub(super) enum EventTime<'d> {
     /// Only what does not go by this time can be exported.
     Processing,
     Field(Vec<String>, Option<Unit>),
-    /// An expression, and its translation once there is one.
+    /// An expression, and its translation into a TIMESTAMP_LTZ once there is one.
     Computed {
         text: &'d Text,
         sql: String,
@@ -54,8 +57,8 @@ impl<'d> Input<'d> {
         let Operator::Scan(scan) = &relation.operator else {
             let is_temporal =
                 matches!(&relation.operator, Operator::Join(it) if it.bound.is_temporal());
-            return relation
-                .inputs
+            let is_table = is_table && !is_versioned_view(relation);
+            return inputs_of(relation)
                 .iter()
                 .enumerate()
                 .try_for_each(|(side, below)| {
@@ -83,6 +86,10 @@ impl<'d> Input<'d> {
             layout: Layout::of(source, scan.changelog, options)?,
             is_table,
             time: EventTime::Record,
+            time_zone: match &scan.time {
+                Some(ScanTime::Event(own)) if own.time_zone.is_some() => own.time_zone.as_deref(),
+                _ => job.time.time_zone.as_deref(),
+            },
             declared: Declared::new(),
             metadata: BTreeSet::new(),
         };
@@ -102,7 +109,7 @@ impl<'d> Input<'d> {
         own: Option<&'d JoinTime>,
     ) -> Result<EventTime<'d>, String> {
         let (field, unit, of) = match own {
-            Some(own) if own.format.is_some() || own.time_zone.is_some() => {
+            Some(own) if own.format.is_some() => {
                 return Err(super::TIME_FORMAT.to_owned());
             }
             Some(own) => (&own.field, own.unit.or(job.time.unit), self.source),
@@ -112,12 +119,14 @@ impl<'d> Input<'d> {
         let Some(field) = field else {
             return Ok(EventTime::Record);
         };
-        // The timestamps of a script may have either spelling, which Flink's formats cannot read.
+        // The timestamps of a script or in a zone may have either spelling, which Flink's formats
+        // cannot read.
         let is_plain = |path: &Vec<String>| {
             unit.is_some()
-                || path
-                    .first()
-                    .is_none_or(|name| !self.scan.schema.columns.contains(name))
+                || self.time_zone.is_none()
+                    && path
+                        .first()
+                        .is_none_or(|name| !self.scan.schema.columns.contains(name))
         };
         match (time_path(field, of, &self.layout).filter(is_plain), unit) {
             (Some(path), _) => Ok(EventTime::Field(path, unit)),
@@ -127,6 +136,15 @@ impl<'d> Input<'d> {
             }),
             (None, _) => Err("time.field: an expression is exported only with unit ms".to_owned()),
         }
+    }
+
+    /// The zone of the field with this path, if it is the event time and read as a text.
+    pub fn zone_of_field(&self, path: &str) -> Option<&'d str> {
+        let EventTime::Computed { text, .. } = self.time else {
+            return None;
+        };
+        let own = time_path(text, self.source, &self.layout)?;
+        (own.join(".") == path).then(|| self.time_zone.unwrap_or("UTC"))
     }
 
     /// The type that the user has given a field, in the options or in a script.
@@ -181,7 +199,7 @@ impl<'d> Input<'d> {
                 return Ok("TIMESTAMP_LTZ(3) METADATA FROM 'timestamp' VIRTUAL".to_owned());
             }
             EventTime::Computed { sql, .. } => {
-                return Ok(format!("AS CAST({sql} AS TIMESTAMP_LTZ(3))"));
+                return Ok(format!("AS {sql}"));
             }
             EventTime::Field(path, unit) => (path, unit),
         };
@@ -241,4 +259,20 @@ fn time_path(field: &Text, source: &Source, layout: &Layout) -> Option<Vec<Strin
 
 pub(super) fn path_sql(path: &[String]) -> String {
     Vec::from_iter(path.iter().map(|name| quoted(name))).join(".")
+}
+
+/// True for the latest row of each key by event time. Flink takes that for a table with versions,
+/// so the topics below it are streams.
+pub(super) fn is_versioned_view(relation: &Relation) -> bool {
+    let (Operator::Rank(rank), [input]) = (&relation.operator, &relation.inputs[..]) else {
+        return false;
+    };
+    let has_time = |it: &Scan| matches!(it.time, Some(ScanTime::Event(_))) && !it.has_optional_time;
+    let is_latest = |key: &SortKey| {
+        key.is_descending && input.clone().go_by(&key.expression, TimeUse::Exact).is_ok()
+    };
+    (rank.limit, rank.function) == (Some(1), RankFunction::RowNumber)
+        && !input.updates()
+        && input.scans().all(has_time)
+        && matches!(&rank.order_by[..], [key] if is_latest(key))
 }

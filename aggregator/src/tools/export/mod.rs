@@ -6,7 +6,9 @@
 //! written several times, and each time learns types from how the fields are used.
 
 mod aggregate;
+mod arrays;
 mod call;
+mod clock;
 mod expression;
 mod fields;
 mod input;
@@ -15,9 +17,12 @@ mod position;
 mod query;
 mod record;
 mod regex;
+mod replace;
+mod sort_key;
 mod tables;
 #[cfg(test)]
 mod tests;
+mod time;
 mod tree;
 
 use std::collections::BTreeMap;
@@ -32,7 +37,7 @@ use expression::Translator;
 use query::{Query, RecordKey};
 
 const PROCESSING_TIME: &str = "time: another reader has other processing times";
-const TIME_FORMAT: &str = "time: format and time_zone are not exported";
+const TIME_FORMAT: &str = "time: format is not exported";
 
 /// The things that an export needs beside the declaration.
 #[derive(Clone, Debug, Default)]
@@ -151,6 +156,10 @@ fn windows(plan: &LogicalPlan) -> impl Iterator<Item = &Window> {
 fn refuse_fields(job: &Declaration, plan: &LogicalPlan) -> Result<(), String> {
     let has_join_window = job.join_window().is_some();
     let refusals = [
+        (
+            job.reports_empty && !matches!(plan.root.operator, Operator::Aggregate(_)),
+            "empty: is not exported with further steps after the aggregation",
+        ),
         (!job.rules.is_empty(), "rules: Flink SQL has no alerts"),
         (
             job.allowed_lateness_ms > 0,
@@ -159,10 +168,6 @@ fn refuse_fields(job: &Declaration, plan: &LogicalPlan) -> Result<(), String> {
         (
             job.emit != Emission::OnClose && windows(plan).next().is_some(),
             "emit: Flink SQL reports a window only at its end",
-        ),
-        (
-            job.reports_empty,
-            "empty: Flink SQL has no results for windows without records",
         ),
         (
             job.format != ResultFormat::Json,
@@ -176,10 +181,7 @@ fn refuse_fields(job: &Declaration, plan: &LogicalPlan) -> Result<(), String> {
             job.sources().any(|source| source.key_format.is_some()),
             "key_format: is not exported",
         ),
-        (
-            job.time.format.is_some() || job.time.time_zone.is_some(),
-            TIME_FORMAT,
-        ),
+        (job.time.format.is_some(), TIME_FORMAT),
         (
             has_join_window && job.join.iter().any(|join| join.within == Within::Table),
             "join: a table beside a window join is not exported",

@@ -8,6 +8,8 @@ use super::expression::{Translator, Type};
 use super::literal;
 use crate::formats::decode::naming::{Metadata, Origin};
 
+/// The beginning of the year 1, in epoch milliseconds.
+pub(super) const YEAR_1_MS: i64 = -62_135_596_800_000;
 pub(super) const TIME_CHARS: usize = 15;
 pub(super) const POSITION_CHARS: usize = TIME_CHARS + 2 + 2 + 6 + 19;
 
@@ -46,7 +48,7 @@ impl Translator<'_> {
 /// A time attribute as milliseconds since the year 1. Unlike a formatted time, this does not repeat
 /// when daylight saving time ends. TIMESTAMPDIFF returns an INT, which seconds would overflow.
 pub(super) fn sortable_ms(time: &str) -> String {
-    let minutes = format!("TIMESTAMPDIFF(MINUTE, TO_TIMESTAMP_LTZ(-62135596800000, 3), {time})");
+    let minutes = format!("TIMESTAMPDIFF(MINUTE, TO_TIMESTAMP_LTZ({YEAR_1_MS}, 3), {time})");
     format!("CAST({minutes} AS BIGINT) * 60000 + CAST(DATE_FORMAT({time}, 'ssSSS') AS BIGINT)")
 }
 

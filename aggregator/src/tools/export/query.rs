@@ -1,7 +1,7 @@
 //! The parts of a query that are no view: its results, and the clauses of windows and patterns.
 
 use super::expression::{Scope, Translator, Type, Typed};
-use super::{interval, literal, quoted};
+use super::{interval, quoted};
 use crate::query::declaration::{
     AfterMatch, Column, Pattern, Quantifier, ResultKey, Window, WindowKind,
 };
@@ -189,27 +189,6 @@ impl Translator<'_> {
             columns,
             format!("{view} MATCH_RECOGNIZE (\n  {}\n)", clauses.join("\n  ")),
         ))
-    }
-
-    /// `window_start`, `window_end` or `window_time` as the text that results have.
-    pub fn bound_text(&self, name: &str) -> Typed {
-        self.time_text(match name {
-            "window_time" => "window_end - INTERVAL '0.001' SECOND",
-            bound => bound,
-        })
-    }
-
-    /// A time of Flink as the text that results have.
-    pub fn time_text(&self, time: &str) -> Typed {
-        let sql = match self.time_zone {
-            "UTC" => format!("DATE_FORMAT({time}, 'yyyy-MM-dd''T''HH:mm:ss.SSS''Z''')"),
-            zone => format!(
-                "(REPLACE(CONVERT_TZ(DATE_FORMAT({time}, 'yyyy-MM-dd HH:mm:ss'), {}, 'UTC'), ' ', 'T') \
-                 || DATE_FORMAT({time}, '.SSS''Z'''))",
-                literal(zone)
-            ),
-        };
-        (sql, Type::Text)
     }
 }
 

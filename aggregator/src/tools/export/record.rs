@@ -4,7 +4,7 @@
 use super::expression::{Scope, Translator, Type, Typed};
 use super::fields::KEY;
 use super::input::EventTime;
-use super::quoted;
+use super::{literal, quoted};
 use crate::formats::decode::naming::{Metadata, Naming, Origin};
 use crate::formats::decode::naming::{PROCTIME, RECORD_TIME};
 use crate::formats::decode::{PathStep, path_text};
@@ -84,7 +84,8 @@ impl Translator<'_> {
             };
             let parsed = Scalar::of(text);
             let expr = parsed.tree().map_err(|error| error.reason)?;
-            let sql = self.expand(at, None, |this| this.timestamp(expr));
+            let zone = self.inputs[at].time_zone.map(literal);
+            let sql = self.expand(at, None, |this| this.event_time(expr, zone.as_deref()));
             let sql = sql.map_err(|reason| format!("time.field: {reason}"))?;
             self.inputs[at].time = EventTime::Computed { text, sql };
         }
@@ -119,12 +120,5 @@ impl Translator<'_> {
         let definition = format!("{column} {declared} METADATA FROM '{name}' VIRTUAL");
         self.inputs[at].metadata.insert(definition);
         self.qualified(at, &column)
-    }
-
-    /// A time of Flink as epoch milliseconds.
-    pub fn milliseconds(&self, time: &str) -> Typed {
-        let seconds = format!("UNIX_TIMESTAMP(DATE_FORMAT({time}, 'yyyy-MM-dd HH:mm:ss'))");
-        let sql = format!("({seconds} * 1000 + CAST(DATE_FORMAT({time}, 'SSS') AS BIGINT))");
-        (sql, Type::Whole)
     }
 }

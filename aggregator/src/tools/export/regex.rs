@@ -78,6 +78,31 @@ pub(super) fn for_java(pattern: &str) -> Result<String, String> {
     }
 }
 
+/// True if a valid pattern can match only at the start of a text. False in case of doubt.
+pub(super) fn is_anchored(pattern: &str) -> bool {
+    let pattern = pattern.trim_start_matches("(?i)");
+    let rest = pattern.strip_prefix('^').or(pattern.strip_prefix(r"\A"));
+    let Some(mut rest) = rest.filter(|it| !it.starts_with(['?', '*', '{'])) else {
+        return false;
+    };
+    let (mut groups, mut classes) = (0_usize, 0_usize);
+    loop {
+        let mut letters = rest.chars();
+        match (letters.next(), classes) {
+            (None, _) => return true,
+            (Some('\\'), _) => _ = letters.next(),
+            (Some('['), _) if rest.starts_with("[]") || rest.starts_with("[^]") => return false,
+            (Some('['), _) => classes += 1,
+            (Some(']'), 1..) => classes -= 1,
+            (Some('('), 0) => groups += 1,
+            (Some(')'), 0) => groups = groups.saturating_sub(1),
+            (Some('|'), 0) if groups == 0 => return false,
+            _ => {}
+        }
+        rest = letters.as_str();
+    }
+}
+
 /// Reads `[:alpha:]` or `[:^alpha:]`. Returns it as a nested class, and the text after it.
 fn posix_class(text: &str) -> Option<(String, &str)> {
     let (name, rest) = text.strip_prefix("[:")?.split_once(":]")?;

@@ -141,8 +141,9 @@ fn times_that_flink_would_read_otherwise_are_refused() {
         ),
         (r#"select: [d: "to_date(u, 'yyyy-MM-dd Z')"]"#, "a zone"),
         (
-            "aggregate: { h: max(hour(t)) }\nwindow: { tumbling: 1d, time_zone: Asia/Tokyo }",
-            "window.time_zone",
+            "aggregate: { n: count(*) }\nwindow: { tumbling: 1d, time_zone: Asia/Tokyo }\n\
+             empty: zero",
+            "without a time zone",
         ),
     ] {
         let reason = export(fields).unwrap_err();
@@ -284,17 +285,17 @@ fn the_hash_of_a_number_is_that_of_its_text() {
 #[test]
 fn what_flink_sql_cannot_say_is_refused_by_name() {
     let local = "topic: t\nfrom: { topic: s, unnest: items }\nselect: [a]\n\
-                 time: { field: t, time_zone: Asia/Kolkata }";
+                 time: { field: t, format: yyyyMMdd }";
     let job = Declaration::parse_all(local, "f").unwrap().remove(0);
     let reason = to_flink(&job, &ExportOptions::default()).err().unwrap();
-    assert!(reason.starts_with("from.unnest: ") && reason.contains("time_zone"));
+    assert!(reason.starts_with("from.unnest: ") && reason.contains("time: format"));
     let count = "aggregate: { n: count(*) }\nwindow: { tumbling: 1m }";
     for (fields, name) in [
         (
             format!("{count}\nallowed_lateness: 1m"),
             "allowed_lateness:",
         ),
-        (count.replace("count(*)", "'min_by(x, y)'"), "aggregate.n:"),
+        (count.replace("count(*)", "'top_k(x, 3)'"), "aggregate.n:"),
         (
             count.replace("tumbling:", "every: 7s, hopping:"),
             "window.every:",
@@ -444,5 +445,36 @@ fn times_are_converted_as_in_the_job() {
     ] {
         let sql = export(&format!("select:\n  - x: |\n      {expression}")).unwrap();
         assert!(sql.contains(part), "{part} in {sql}");
+    }
+}
+
+#[test]
+fn a_zone_gets_the_spelling_that_java_knows() {
+    for (expression, part) in [
+        (
+            "date_trunc('day', at, 'asia/tokyo')",
+            "THEN 'UTC' ELSE 'Asia/Tokyo'",
+        ),
+        (
+            "convert_tz(at, 'utc', 'asia/tokyo')",
+            "'UTC', 'Asia/Tokyo')",
+        ),
+        ("at AT TIME ZONE 'GMT+8'", "THEN 'GMT+8' ELSE 'UTC'"),
+    ] {
+        let sql = export(&format!("select:\n  - x: |\n      {expression}")).unwrap();
+        assert!(sql.contains(part), "{part} in {sql}");
+    }
+}
+
+#[test]
+fn calls_that_repeat_their_arguments_are_refused_before_they_grow_too_long() {
+    for call in [
+        "date_trunc('hour', {}, 'Asia/Tokyo')",
+        "({} AT TIME ZONE 'UTC')",
+        "bitor(id, {})",
+    ] {
+        let nested = (0..14).fold("at".to_owned(), |inner, _| call.replace("{}", &inner));
+        let reason = export(&format!("select:\n  - x: |\n      {nested}")).unwrap_err();
+        assert!(reason.contains("is not exported"), "{reason}");
     }
 }

@@ -6,9 +6,10 @@ use crate::compiled::plan::Plan;
 use crate::formats::decode::JSON_TEXT;
 
 /// The advice for an ORDER BY that takes only a time, and has found none.
-pub(crate) const ORDER_BY_TIME: &str = "OVER and a subquery without LIMIT sort only by time: order \
+pub(crate) const ORDER_BY_TIME: &str = "on a stream, OVER and ORDER BY take a field for a time: order \
     by a field that holds times, or by _timestamp for the order in which the records were sent; \
-    other values can be sorted with LIMIT, or ranked with a limit such as ROW_NUMBER() … <= 10";
+    other values can be sorted with LIMIT, or ranked with a limit such as ROW_NUMBER() … <= 10; \
+    OVER also takes a number with a sign, as in ORDER BY +id";
 
 /// Like [`remedy`], in the terms of the YAML, SQL or command that the plan was made of.
 pub fn remedy_for(plan: &Plan, reason: &str) -> String {

@@ -1,4 +1,5 @@
-//! The value of an SQL interval, such as the `'1:30'` of `INTERVAL '1:30' MINUTE TO SECOND`.
+//! The value of an SQL interval, such as the `'1:30'` of `INTERVAL '1:30' MINUTE TO SECOND`, or
+//! PostgreSQL's `'1 hour 30 minutes'`.
 
 /// The units from the largest to the smallest, with the milliseconds of each.
 const UNITS: [(&str, i64); 6] = [
@@ -9,6 +10,132 @@ const UNITS: [(&str, i64); 6] = [
     ("SECOND", 1000),
     ("MILLISECOND", 1),
 ];
+
+const DAY_MS: i64 = 86_400_000;
+
+/// Each unit with its abbreviations.
+const ABBREVIATIONS: [(&str, &[&str]); 9] = [
+    ("MILLISECOND", &["MS", "MSEC"]),
+    ("SECOND", &["S", "SEC"]),
+    ("MINUTE", &["M", "MIN"]),
+    ("HOUR", &["H", "HR"]),
+    ("DAY", &["D"]),
+    ("WEEK", &["W"]),
+    ("MONTH", &["MON", "MO"]),
+    ("QUARTER", &[]),
+    ("YEAR", &["Y", "YR"]),
+];
+
+/// Months and days are kept apart from the rest, since their lengths vary.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Interval {
+    pub months: i64,
+    pub days: i64,
+    pub milliseconds: i64,
+}
+
+impl Interval {
+    /// Reads a value in the units `from` to `to`.
+    pub fn of_units(value: &str, from: &str, to: &str) -> Option<Interval> {
+        if let Some(months) = months(value, from, to) {
+            return Some(Interval {
+                months,
+                ..Interval::default()
+            });
+        }
+        let total_ms = milliseconds(value, from, to)?;
+        let days = if is_in_days(from) {
+            total_ms / DAY_MS
+        } else {
+            0
+        };
+        Some(Interval {
+            months: 0,
+            days,
+            milliseconds: total_ms - days * DAY_MS,
+        })
+    }
+
+    /// Reads a text such as `90 seconds`, `1h30m` or `2 days 03:00:00`.
+    pub fn parse(text: &str) -> Option<Interval> {
+        let (mut rest, mut total) = (text.trim(), None);
+        while !rest.is_empty() {
+            let is_of_number = |it: char| it.is_ascii_digit() || "+-.:".contains(it);
+            let after = rest.trim_start_matches(is_of_number);
+            let number = rest.strip_suffix(after)?.trim_start_matches('+');
+            rest = after.trim_start().trim_start_matches(char::is_alphabetic);
+            let part = match (
+                after.trim_start().strip_suffix(rest)?,
+                number.matches(':').count(),
+            ) {
+                ("", 1) => Interval::of_units(number, "HOUR", "MINUTE"),
+                ("", 2) => Interval::of_units(number, "HOUR", "SECOND"),
+                (word, _) => unit_named(word).and_then(|it| Interval::of_units(number, it, it)),
+            };
+            total = Some(part?.plus(total.unwrap_or_default())?);
+            rest = rest.trim_start_matches([' ', ',']);
+        }
+        total
+    }
+
+    fn plus(self, other: Interval) -> Option<Interval> {
+        Some(Interval {
+            months: self.months.checked_add(other.months)?,
+            days: self.days.checked_add(other.days)?,
+            milliseconds: self.milliseconds.checked_add(other.milliseconds)?,
+        })
+    }
+
+    /// The length with days of 24 hours. `None` if there are months.
+    pub fn fixed_ms(self) -> Option<i64> {
+        let total_ms = self
+            .days
+            .checked_mul(DAY_MS)?
+            .checked_add(self.milliseconds);
+        total_ms.filter(|_| self.months == 0)
+    }
+
+    /// The value and the words after it in standard SQL. `None` if that has no such interval.
+    pub fn standard(self) -> Option<(String, &'static [&'static str])> {
+        let Interval {
+            months,
+            days,
+            milliseconds,
+        } = self;
+        let (count, unit): (_, &[&str]) = match (months, days, milliseconds) {
+            (0, 0, _) if milliseconds % 3_600_000 == 0 => (milliseconds / 3_600_000, &["HOUR"]),
+            (0, 0, _) if milliseconds % 60_000 == 0 => (milliseconds / 60_000, &["MINUTE"]),
+            (0, 0, _) if milliseconds % 1000 == 0 => (milliseconds / 1000, &["SECOND"]),
+            (0, 0, _) => (milliseconds, &["MILLISECOND"]),
+            (0, _, 0) => (days, &["DAY"]),
+            (_, 0, 0) => (months, &["MONTH"]),
+            (0, 1.., 1..DAY_MS) => {
+                let (seconds, fraction) = (milliseconds / 1000, milliseconds % 1000);
+                let (hour, minute, second) = (seconds / 3600, seconds / 60 % 60, seconds % 60);
+                let value = format!("{days} {hour:02}:{minute:02}:{second:02}.{fraction:03}");
+                return Some((value, &["DAY", "TO", "SECOND"]));
+            }
+            _ => return None,
+        };
+        Some((count.to_string(), unit))
+    }
+}
+
+/// The unit that a word such as `hours` or `min` names.
+pub(crate) fn unit_named(word: &str) -> Option<&'static str> {
+    let spellings = [word.to_ascii_uppercase(), singular(word)];
+    spellings.iter().find_map(|word| {
+        let mut units = ABBREVIATIONS.iter();
+        let found =
+            units.find(|(unit, short)| *unit == word.as_str() || short.contains(&word.as_str()));
+        found.map(|(unit, _)| *unit)
+    })
+}
+
+/// True for DAY and WEEK.
+pub(crate) fn is_in_days(unit: &str) -> bool {
+    position(unit).is_some_and(|at| at <= 1)
+}
 
 /// Reads a value in the units `from` to `to`, which have fixed lengths.
 pub(crate) fn milliseconds(value: &str, from: &str, to: &str) -> Option<i64> {

@@ -321,6 +321,15 @@ impl<'a> Value<'a> {
         }
     }
 
+    /// The bytes of one encoded text, list, object or byte string. `None` for any other value.
+    #[inline]
+    pub(crate) fn encoded_payload(encoded: &[u8]) -> Option<&[u8]> {
+        match encoded {
+            [6 | 7 | 12 | 13, _, _, _, _, payload @ ..] => Some(payload),
+            _ => None,
+        }
+    }
+
     /// Like [`Value::encode`], but a double stays a double.
     #[inline]
     pub(crate) fn encode_typed(&self, out: &mut Vec<u8>) {

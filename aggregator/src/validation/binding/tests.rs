@@ -93,7 +93,7 @@ fn a_query_that_cannot_take_the_rows_of_a_table_back_is_refused() {
     for fields in [
         "from: { topic: totals }\ndistinct: { by: [shop] }",
         "from: { topic: [totals, sales] }\nwhere: n > 1",
-        "sql: SELECT LAG(n) OVER (PARTITION BY shop ORDER BY t) AS m FROM totals",
+        "sql: SELECT LEAD(n) OVER (PARTITION BY shop ORDER BY t) AS m FROM totals",
     ] {
         let error = bound(fields).unwrap_err();
         assert!(error.contains("write changelog: append"), "{error}");

@@ -8,11 +8,12 @@ use std::borrow::Borrow;
 use std::collections::BTreeMap;
 
 use super::list::{List, Order};
-use super::{AggregateFunction, LIST_MAX, Position};
+use super::{AggregateFunction, LIST_MAX, MultisetFunction, Position, Statistic};
 use crate::types::codec::{CodecError, Reader};
 use crate::types::value::{Value, write_json_string};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[non_exhaustive]
 pub enum Combination {
     /// `listagg`. Each value is a text that begins with the separator, which has this length.
     Text {
@@ -23,6 +24,10 @@ pub enum Combination {
     JsonObject,
     /// `array_agg` without a limit.
     Array,
+    /// `corr` and the like, whose state is a [`super::Bivariate`].
+    Bivariate(Statistic),
+    /// The further functions whose state is a [`super::tally::Tally`].
+    Multiset(MultisetFunction),
 }
 
 #[derive(Debug, Clone)]
@@ -32,6 +37,11 @@ pub struct Combined {
 }
 
 impl Combination {
+    /// True if the state is a [`Combined`].
+    pub(crate) fn is_list(self) -> bool {
+        !matches!(self, Combination::Bivariate(_) | Combination::Multiset(_))
+    }
+
     pub(crate) fn is_text(self) -> bool {
         matches!(self, Combination::Text { .. })
     }
@@ -70,6 +80,7 @@ impl Combined {
                 text = text.get(separator_bytes.into()..).unwrap_or("").to_owned();
             }
             Combination::JsonArray => self.list.write_json(&mut text),
+            Combination::Bivariate(_) | Combination::Multiset(_) => return Value::Null,
             Combination::Array => {
                 self.list.write_json(&mut text);
                 return Value::List(text.into());

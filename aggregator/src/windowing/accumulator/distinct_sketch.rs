@@ -14,6 +14,7 @@
 //! of the format: FNV-1a over the canonical encoding of the value, then the finalizer of
 //! MurmurHash3.
 
+use super::sorted::Multiset;
 use crate::types::codec::{CodecError, Reader, put_unsigned};
 use crate::types::value::Value;
 
@@ -83,7 +84,13 @@ impl DistinctSketch {
     pub fn result(&self) -> Value<'static> {
         Value::Int(match &self.state {
             State::Hashes(hashes) => hashes.len() as i64,
-            State::Registers(registers) => estimate(registers).round() as i64,
+            State::Registers(registers) => {
+                let mut with_rank = [0; RANK_MAX + 1];
+                for rank in registers.iter() {
+                    with_rank[usize::from(*rank)] += 1;
+                }
+                estimate(&with_rank).round() as i64
+            }
         })
     }
 
@@ -153,11 +160,63 @@ impl State {
     }
 }
 
+/// A sketch from which values can be removed. It keeps all hashes, of which the least in the range
+/// of a register gives that register's value.
+#[derive(Debug)]
+pub(super) struct SlidingSketch {
+    hashes: Multiset<u64>,
+    /// The number of registers with each value.
+    with_rank: [u32; RANK_MAX + 1],
+}
+
+impl Default for SlidingSketch {
+    fn default() -> SlidingSketch {
+        let mut with_rank = [0; RANK_MAX + 1];
+        with_rank[0] = REGISTERS as u32;
+        let hashes = Multiset::default();
+        SlidingSketch { hashes, with_rank }
+    }
+}
+
+impl SlidingSketch {
+    pub fn change(&mut self, value: &Value<'_>, is_removal: bool) {
+        if value.is_null() {
+            return;
+        }
+        let mut encoded = Vec::new();
+        value.encode(&mut encoded);
+        let hash = hash(&encoded);
+        self.with_rank[self.register_of(hash)] -= 1;
+        self.hashes.change(hash, 1, is_removal);
+        self.with_rank[self.register_of(hash)] += 1;
+    }
+
+    /// The value of the register to which a hash belongs.
+    fn register_of(&self, hash: u64) -> usize {
+        let rest = u64::MAX >> INDEX_BITS;
+        let least = self
+            .hashes
+            .counts()
+            .range((hash & !rest)..=(hash | rest))
+            .next();
+        least.map_or(0, |(hash, _)| rank_of(*hash))
+    }
+
+    pub fn result(&self) -> Value<'static> {
+        Value::Int(match self.hashes.counts().len() {
+            count @ ..=HASHES_MAX => count as i64,
+            _ => estimate(&self.with_rank).round() as i64,
+        })
+    }
+}
+
 fn raise(registers: &mut [u8; REGISTERS], hash: u64) {
     let index = (hash >> (64 - INDEX_BITS)) as usize;
-    let rest = hash << INDEX_BITS;
-    let rank = (rest.leading_zeros() as usize + 1).min(RANK_MAX) as u8;
-    registers[index] = registers[index].max(rank);
+    registers[index] = registers[index].max(rank_of(hash) as u8);
+}
+
+fn rank_of(hash: u64) -> usize {
+    ((hash << INDEX_BITS).leading_zeros() as usize + 1).min(RANK_MAX)
 }
 
 fn hash(bytes: &[u8]) -> u64 {
@@ -169,14 +228,11 @@ fn hash(bytes: &[u8]) -> u64 {
     hash ^ (hash >> 33)
 }
 
-fn estimate(registers: &[u8; REGISTERS]) -> f64 {
+/// Takes the number of registers with each value.
+fn estimate(with_rank: &[u32; RANK_MAX + 1]) -> f64 {
     /// 1 / (2 ln 2)
     const ALPHA: f64 = 0.721_347_520_444_481_7;
     let count = REGISTERS as f64;
-    let mut with_rank = [0u32; RANK_MAX + 1];
-    for rank in registers {
-        with_rank[usize::from(*rank)] += 1;
-    }
     let mut sum = count * tau(1.0 - f64::from(with_rank[RANK_MAX]) / count);
     for registers_of_rank in with_rank[1..RANK_MAX].iter().rev() {
         sum = 0.5 * (sum + f64::from(*registers_of_rank));

@@ -2,6 +2,7 @@
 
 use super::combined::Combination;
 use super::list::Order;
+use super::multiset::MultisetFunction;
 use crate::types::codec::{CodecError, Reader};
 use crate::types::decimal::Decimal;
 
@@ -52,7 +53,7 @@ pub enum AggregateFunction {
         k: u32,
     },
     Collect,
-    /// `listagg`, `json_arrayagg`, `json_objectagg`, and `array_agg` without a limit
+    /// `listagg`, `array_agg` without a limit, and others that combine all values of a group
     Combined(Combination),
     Increase,
     Rate,
@@ -73,6 +74,7 @@ impl AggregateFunction {
                 | StddevSamp
                 | Percentile(_)
                 | ApproxPercentile(_)
+                | Combined(Combination::Bivariate(_))
                 | Increase
                 | Rate
                 | SumDistinct
@@ -94,13 +96,14 @@ impl AggregateFunction {
                 | Combined(_)
                 | Increase
                 | Rate
-        )
+        ) && self.multiset().is_none()
     }
 
     /// True if the result is one of the values.
     pub(crate) fn picks(self) -> bool {
         use AggregateFunction::*;
         matches!(self, Min | Max | FirstValue | LastValue | MinBy | MaxBy)
+            || self.multiset().is_some_and(MultisetFunction::picks)
     }
 
     /// True if the state can grow with every record, however small the records are.
@@ -122,7 +125,14 @@ impl AggregateFunction {
                 | Rate
                 | SumDistinct
                 | AvgDistinct
-        )
+        ) && !matches!(self, Combined(Combination::Bivariate(_)))
+    }
+
+    pub(crate) fn multiset(self) -> Option<MultisetFunction> {
+        match self {
+            AggregateFunction::Combined(Combination::Multiset(function)) => Some(function),
+            _ => None,
+        }
     }
 
     /// True for `increase` and `rate`.
@@ -141,11 +151,13 @@ impl AggregateFunction {
 
     /// True if the result is never a number, whatever the values are.
     pub fn is_never_number(self) -> bool {
-        self.is_list()
-            || matches!(
-                self,
-                AggregateFunction::Collect | AggregateFunction::Combined(_)
-            )
+        match self {
+            AggregateFunction::Combined(Combination::Multiset(function)) => {
+                function.is_sorted_list()
+            }
+            AggregateFunction::Combined(how) => how.is_list(),
+            other => other.is_list() || other == AggregateFunction::Collect,
+        }
     }
 
     /// How many values `approx_top_k` can tell apart for certain; `None` for other functions.
@@ -199,6 +211,8 @@ impl AggregateFunction {
             AggregateFunction::Rate => 28,
             AggregateFunction::SumDistinct => 29,
             AggregateFunction::AvgDistinct => 30,
+            AggregateFunction::Combined(Combination::Bivariate(_)) => 31,
+            AggregateFunction::Combined(Combination::Multiset(_)) => 32,
         }
     }
 }
@@ -220,6 +234,15 @@ impl Share {
         let billionths = share.checked_mul(Decimal::from(i64::from(Share::ONE)))?;
         let billionths = u32::try_from(billionths.normalized().to_i64()?).ok()?;
         (billionths <= Share::ONE).then_some(Share { billionths })
+    }
+
+    /// This share of a count, rounded down and rounded up.
+    pub(super) fn of(self, count: u64) -> (u64, u64) {
+        let (product, one) = (
+            u128::from(count) * u128::from(self.billionths),
+            u128::from(Share::ONE),
+        );
+        ((product / one) as u64, product.div_ceil(one) as u64)
     }
 
     /// The rank at this share among `count` ordered values, counted from 0: its whole part, and how

@@ -9,6 +9,7 @@
 
 pub mod aggregates;
 pub mod average;
+mod bivariate;
 pub mod combined;
 pub mod count;
 pub mod counter;
@@ -19,23 +20,28 @@ pub mod extreme;
 mod function;
 mod kept;
 pub mod list;
+pub(crate) mod multiset;
 pub mod pick;
 mod position;
 pub(crate) mod retractable;
 pub mod row;
+pub(crate) mod sliding;
+mod sorted;
 pub mod spread;
 pub mod sum;
 pub mod summary;
 pub mod tally;
 
+pub use bivariate::{Bivariate, Statistic};
 pub use function::{AggregateFunction, LIST_BYTES_MAX, LIST_MAX, Share, TOP_MAX};
+pub use multiset::MultisetFunction;
 pub use position::Position;
 
 use crate::types::codec::{CodecError, Reader};
 use crate::types::value::Value;
 
 use average::Average;
-use combined::Combined;
+use combined::{Combination, Combined};
 use count::Count;
 use counter::Counter;
 use distinct_sketch::DistinctSketch;
@@ -64,6 +70,7 @@ pub enum Accumulator {
     List(Box<List>),
     Combined(Box<Combined>),
     Counter(Box<Counter>),
+    Bivariate(Box<Bivariate>),
 }
 
 impl Accumulator {
@@ -85,7 +92,14 @@ impl Accumulator {
             | Percentile(_)
             | ApproxPercentile(_)
             | TopK { .. }
-            | ApproxTopK { .. } => Accumulator::Tally(Box::new(Tally::new(function))),
+            | ApproxTopK { .. }
+            | Combined(Combination::Multiset(_)) => {
+                Accumulator::Tally(Box::new(Tally::new(function)))
+            }
+
+            Combined(Combination::Bivariate(statistic)) => {
+                Accumulator::Bivariate(Box::new(bivariate::Bivariate::new(statistic)))
+            }
             ApproxCountDistinct => Accumulator::DistinctSketch(Default::default()),
             FirstValue | LastValue | MinBy | MaxBy => {
                 Accumulator::Pick(Box::new(Pick::new(function)))
@@ -111,6 +125,7 @@ impl Accumulator {
             Accumulator::List(list) => list.function(),
             Accumulator::Combined(combined) => combined.function(),
             Accumulator::Counter(counter) => counter.function(),
+            Accumulator::Bivariate(pairs) => pairs.function(),
         }
     }
 
@@ -132,16 +147,18 @@ impl Accumulator {
             Accumulator::Pick(_)
             | Accumulator::List(_)
             | Accumulator::Combined(_)
-            | Accumulator::Counter(_) => {
+            | Accumulator::Counter(_)
+            | Accumulator::Bivariate(_) => {
                 debug_assert!(false, "{:?} needs a position", self.function());
             }
         }
     }
 
     /// Adds one record's value with the record's position. `by` is the second argument of `min_by`
-    /// and `max_by`, the key of `json_objectagg`, and NULL for all others; but see [`extreme`] and
-    /// [`counter`].
+    /// and `max_by`, the key of `json_objectagg`, the `x` of a [`Statistic`], and NULL for all
+    /// others; but see [`extreme`] and [`counter`].
     pub fn add_at(&mut self, value: &Value<'_>, by: &Value<'_>, position: Position) {
+        note_steps(1);
         match self {
             Accumulator::Min(minimum) => minimum.add_by(value, by),
             Accumulator::Max(maximum) => maximum.add_by(value, by),
@@ -149,6 +166,7 @@ impl Accumulator {
             Accumulator::List(list) => list.add(value, by, position),
             Accumulator::Combined(combined) => combined.add(value, by, position),
             Accumulator::Counter(counter) => counter.add_by(value, by, position),
+            Accumulator::Bivariate(pairs) => pairs.add(value, by),
             other => other.add(value),
         }
     }
@@ -157,6 +175,7 @@ impl Accumulator {
     /// differ, it returns false and changes nothing.
     #[must_use]
     pub fn merge(&mut self, other: Accumulator) -> bool {
+        note_steps(1);
         if self.function() != other.function() {
             return false;
         }
@@ -175,6 +194,7 @@ impl Accumulator {
             (Accumulator::List(left), Accumulator::List(right)) => left.merge(*right),
             (Accumulator::Combined(left), Accumulator::Combined(right)) => left.merge(*right),
             (Accumulator::Counter(left), Accumulator::Counter(right)) => left.merge(*right),
+            (Accumulator::Bivariate(left), Accumulator::Bivariate(right)) => left.merge(&right),
             _ => return false,
         }
         true
@@ -208,6 +228,7 @@ impl Accumulator {
             Accumulator::List(_) => Value::Null,
             Accumulator::Combined(combined) => combined.result(),
             Accumulator::Counter(counter) => counter.result(),
+            Accumulator::Bivariate(pairs) => pairs.result(),
         }
     }
 
@@ -234,6 +255,14 @@ impl Accumulator {
                 // No escape is longer than six times its character.
                 tally.heap_bytes() > LIST_BYTES_MAX / 8 && tally.result().is_null()
             }
+            Accumulator::Tally(tally) => {
+                tally
+                    .function()
+                    .multiset()
+                    .is_some_and(MultisetFunction::is_sorted_list)
+                    && !tally.is_empty()
+                    && tally.result().is_null()
+            }
             _ => false,
         }
     }
@@ -259,6 +288,7 @@ impl Accumulator {
             Accumulator::List(list) => list.heap_bytes(),
             Accumulator::Combined(combined) => combined.heap_bytes(),
             Accumulator::Counter(counter) => counter.heap_bytes(),
+            Accumulator::Bivariate(pairs) => pairs.heap_bytes(),
         }
     }
 
@@ -277,6 +307,7 @@ impl Accumulator {
             Accumulator::List(list) => list.encode(out),
             Accumulator::Combined(combined) => combined.encode(out),
             Accumulator::Counter(counter) => counter.encode(out),
+            Accumulator::Bivariate(pairs) => pairs.encode(out),
         }
     }
 
@@ -303,7 +334,14 @@ impl Accumulator {
             | Percentile(_)
             | ApproxPercentile(_)
             | TopK { .. }
-            | ApproxTopK { .. } => Accumulator::Tally(Box::new(Tally::decode(function, reader)?)),
+            | ApproxTopK { .. }
+            | Combined(Combination::Multiset(_)) => {
+                Accumulator::Tally(Box::new(Tally::decode(function, reader)?))
+            }
+
+            Combined(Combination::Bivariate(statistic)) => {
+                Accumulator::Bivariate(Box::new(bivariate::Bivariate::decode(statistic, reader)?))
+            }
             ApproxCountDistinct => {
                 Accumulator::DistinctSketch(Box::new(DistinctSketch::decode(reader)?))
             }
@@ -354,6 +392,13 @@ pub fn decode_all(
         into.push(Accumulator::decode(*function, &mut reader)?);
     }
     reader.finish()
+}
+
+/// Counts the values that are added, merged, compared or read, for the tests of complexity.
+#[inline(always)]
+fn note_steps(_count: usize) {
+    #[cfg(test)]
+    tests::STEPS.set(tests::STEPS.get() + _count);
 }
 
 #[cfg(test)]

@@ -46,6 +46,12 @@ pub(crate) struct Operands<'v> {
 }
 
 impl Retractable {
+    /// True if the result takes no pass over the values.
+    pub fn is_quick(function: AggregateFunction) -> bool {
+        use AggregateFunction::{Avg, Count, CountDistinct, Max, Min, Sum};
+        matches!(function, Count | Sum | Avg | Min | Max | CountDistinct)
+    }
+
     pub fn change(&mut self, function: AggregateFunction, of: Operands<'_>, is_retraction: bool) {
         use AggregateFunction::{Avg, Count, Max, Min, Sum};
         let is_ordered = function.needs_position();
@@ -141,6 +147,8 @@ impl Retractable {
         match function {
             Function::Min => self.values.keys().take(1).for_each(add),
             Function::Max => self.values.keys().rev().take(1).for_each(add),
+            // These are NaN and the infinities, of which one has the effect of many.
+            Function::Sum | Function::Avg => self.values.keys().for_each(add),
             _ => {
                 for (counted, count) in &self.values {
                     (0..*count).for_each(|_| add(counted));

@@ -24,7 +24,7 @@ use std::collections::BTreeMap;
 
 use super::AggregateFunction;
 use super::average::Average;
-use super::combined::write_object;
+use super::combined::{Combination, write_object};
 use super::counts::Counts;
 use super::function::{LIST_BYTES_MAX, Share};
 use crate::types::codec::{CodecError, Reader, put_bytes, put_unsigned};
@@ -79,6 +79,13 @@ impl Tally {
         is_as_it_is
     }
 
+    /// Adds a value that is in the form in which it is counted.
+    pub(super) fn add_counted(&mut self, value: &Value<'_>, times: u64) {
+        let mut encoded = Vec::new();
+        value.encode(&mut encoded);
+        self.counts.add_encoded(&encoded, times);
+    }
+
     pub fn merge(&mut self, other: &Tally) {
         self.counts.merge(&other.counts);
         self.drop_rare();
@@ -119,6 +126,9 @@ impl Tally {
             }
             AggregateFunction::TopK { .. } | AggregateFunction::ApproxTopK { .. } => Value::Null,
             AggregateFunction::Collect => self.multiset(),
+            AggregateFunction::Combined(Combination::Multiset(function)) => {
+                function.result(self.values())
+            }
             AggregateFunction::SumDistinct => self.each_once().sum().result(),
             AggregateFunction::AvgDistinct => self.each_once().result(),
             _ => Value::Int(self.counts.len() as i64),
@@ -221,7 +231,8 @@ impl Tally {
         between(low, at(rank + 1), towards_next)
     }
 
-    fn values(&self) -> Vec<(Value<'_>, u64)> {
+    pub(super) fn values(&self) -> Vec<(Value<'_>, u64)> {
+        super::note_steps(self.counts.len());
         let decoded = self.counts.iter().map(|(mut bytes, times)| {
             // These bytes were encoded here, or checked when they were read.
             (Value::decode(&mut bytes).unwrap_or(Value::Null), times)
@@ -261,7 +272,7 @@ impl Tally {
 }
 
 /// The number that lies between two others, at `part` of the way.
-fn between(low: &Value<'_>, high: &Value<'_>, part: Decimal) -> Value<'static> {
+pub(super) fn between(low: &Value<'_>, high: &Value<'_>, part: Decimal) -> Value<'static> {
     if low == high {
         return low.reborrow().into_owned();
     }
@@ -277,7 +288,7 @@ fn between(low: &Value<'_>, high: &Value<'_>, part: Decimal) -> Value<'static> {
 }
 
 /// The number with the first eight of its binary digits.
-fn shortened(number: f64) -> f64 {
+pub(super) fn shortened(number: f64) -> f64 {
     const DIGITS_AFTER_FIRST: u32 = 7;
     let dropped = f64::MANTISSA_DIGITS - 1 - DIGITS_AFTER_FIRST;
     if number.is_nan() {

@@ -12,12 +12,17 @@ const COMMON: [AggregateFunction; 5] = [
     AggregateFunction::Avg,
 ];
 
+thread_local! {
+    /// See [`note_steps`].
+    pub(crate) static STEPS: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
+}
+
 fn share(text: &str) -> Share {
     Share::new(Decimal::parse(text).unwrap()).unwrap()
 }
 
 /// Every function, with small parameters so that they matter.
-fn all() -> Vec<AggregateFunction> {
+pub(crate) fn all() -> Vec<AggregateFunction> {
     use AggregateFunction::*;
     let mut all = COMMON.to_vec();
     all.extend([
@@ -50,6 +55,13 @@ fn all() -> Vec<AggregateFunction> {
         Rate,
         SumDistinct,
         AvgDistinct,
+        Combined(combined::Combination::Bivariate(Statistic::Correlation)),
+        Combined(combined::Combination::Bivariate(Statistic::Intercept)),
+        MultisetFunction::PercentileDisc(share("0.9")).function(),
+        MultisetFunction::PercentileUpper(Share::HALF).function(),
+        MultisetFunction::Mode.function(),
+        MultisetFunction::BitAnd.function(),
+        MultisetFunction::BitXor.function(),
     ]);
     all
 }

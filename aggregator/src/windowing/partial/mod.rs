@@ -7,10 +7,12 @@
 //! ```text
 //! record 0   header:  level u8 | combiner signed32 | source partition count signed32
 //!                     | watermark limit signed | report to signed
-//!                     | flags u8 (1 reports open, 2 backlog) | records that follow unsigned
+//!                     | flags u8 (1 reports open, 2 backlog, 4 names its flush)
+//!                     | records that follow unsigned
 //!                     | covers: count, then each
 //!                       source signed32 | leader epoch signed32 | from signed
 //!                       | to - from unsigned | watermark signed | flags u8 (1 idle, 2 initial)
+//!                     | if it names its flush: as in `marks.rs`
 //! record 1…  u8 = 1   rows until the record's end, each
 //!                       pane start signed | pane length unsigned | group bytes
 //!                       | accumulators bytes (see accumulator)
@@ -23,6 +25,10 @@
 //!                       position | follows a gap u8 | payload bytes
 //!            u8 = 6   a straggler: judged at signed | event time signed | payload bytes
 //!                     | the source record
+//!            u8 = 7   events of a table until the record's end, each
+//!                       payload length * 4 + flags (1 follows a gap, 2 has a source) unsigned
+//!                       | if so: source signed32 | time and offset, less those before, signed
+//!                       | payload
 //! source record       source signed32 | offset signed | timestamp signed
 //!                     | key optional bytes | value optional bytes
 //!                     | headers: count, each: name bytes, value optional bytes
@@ -36,10 +42,12 @@
 mod event;
 #[path = "../../legacy/first_release/partial.rs"]
 pub(crate) mod legacy;
+mod marks;
 mod upsert;
 
 use bytes::Bytes;
 
+use super::accumulator::Position;
 use super::window::Window;
 use crate::types::codec::{
     CodecError, Prefix, Reader, put_bytes, put_optional_bytes, put_signed, put_unsigned,
@@ -48,6 +56,7 @@ use crate::types::codec::{
 use crate::types::levels::{self, Format, Levels};
 
 pub use event::{Event, Events, Straggler};
+pub(crate) use marks::{Flush, Marks, put_flush_id, read_flush_id};
 pub(crate) use upsert::Upsert;
 
 const KIND_ROWS: u8 = 1;
@@ -56,6 +65,7 @@ const KIND_DEAD_LETTER: u8 = 3;
 const KIND_TIMED_ROWS: u8 = 4;
 const KIND_EVENTS: u8 = 5;
 const KIND_STRAGGLER: u8 = 6;
+const KIND_DELTA_EVENTS: u8 = 7;
 
 /// Rows are packed into records of about this size.
 const ROWS_RECORD_BYTES: usize = 32 * 1024;
@@ -185,12 +195,13 @@ pub struct PartialBatch {
 /// Builds a [`PartialBatch`].
 #[derive(Debug, Default)]
 pub struct PartialBatchBuilder {
-    /// True if more records are read right after this batch, so that tables need not be written.
-    pub(crate) is_backlog: bool,
+    pub(crate) marks: Marks,
     records: Vec<Bytes>,
     rows: Vec<u8>,
     timed_rows: Vec<u8>,
     events: Vec<u8>,
+    /// If `events` has deltas: the position of the last one.
+    last_event: Position,
     /// The pane of the last row, which is mostly that of the next one, and its bytes.
     pane: (Option<Window>, Vec<u8>),
 }
@@ -264,7 +275,7 @@ impl PartialBatchBuilder {
         let mut records = Vec::with_capacity(self.records.len() + 1);
         records.push(Bytes::from(encode_header(
             &header,
-            self.is_backlog,
+            &self.marks,
             self.records.len(),
         )));
         records.append(&mut self.records);
@@ -275,19 +286,24 @@ impl PartialBatchBuilder {
     }
 }
 
-fn encode_header(header: &PartialHeader, is_backlog: bool, records: usize) -> Vec<u8> {
+fn encode_header(header: &PartialHeader, marks: &Marks, records: usize) -> Vec<u8> {
     let mut out = Vec::with_capacity(24 + header.covers.len() * 24);
     out.push(Levels::KNOWN.partials);
     put_signed(&mut out, i64::from(header.combiner_id));
     put_signed(&mut out, i64::from(header.source_partition_count));
     put_signed(&mut out, header.watermark_limit);
     put_signed(&mut out, header.report_to);
-    out.push(u8::from(header.reports_open) | u8::from(is_backlog) << 1);
+    out.push(
+        u8::from(header.reports_open)
+            | u8::from(marks.is_backlog) << 1
+            | u8::from(marks.flush.is_some()) << 2,
+    );
     put_unsigned(&mut out, records as u64);
     put_unsigned(&mut out, header.covers.len() as u64);
     for cover in &header.covers {
         put_cover(&mut out, cover);
     }
+    marks.flush.iter().for_each(|flush| flush.encode(&mut out));
     out
 }
 
@@ -313,7 +329,7 @@ pub(crate) fn read_cover(reader: &mut Reader<'_>) -> Result<Cover, CodecError> {
         .checked_add_unsigned(length)
         .ok_or_else(|| reader.invalid("a cover past the last offset"))?;
     let watermark = reader.signed()?;
-    let [idle, initial] = read_two_flags(reader)?;
+    let [idle, initial] = read_flags(reader)?;
     Ok(Cover {
         source_partition,
         leader_epoch,
@@ -325,9 +341,9 @@ pub(crate) fn read_cover(reader: &mut Reader<'_>) -> Result<Cover, CodecError> {
     })
 }
 
-fn read_two_flags(reader: &mut Reader<'_>) -> Result<[bool; 2], CodecError> {
+fn read_flags<const N: usize>(reader: &mut Reader<'_>) -> Result<[bool; N], CodecError> {
     match reader.byte()? {
-        flags @ 0..=3 => Ok([flags & 1 != 0, flags & 2 != 0]),
+        flags if flags >> N == 0 => Ok(std::array::from_fn(|bit| (flags >> bit) & 1 != 0)),
         flags => Err(reader.unknown(u64::from(flags))),
     }
 }
@@ -367,7 +383,7 @@ pub(crate) fn read_window(reader: &mut Reader<'_>) -> Result<Window, CodecError>
         .ok_or_else(|| reader.invalid("not a window"))
 }
 
-fn put_source_record(out: &mut Vec<u8>, record: &SourceRecord) {
+pub(crate) fn put_source_record(out: &mut Vec<u8>, record: &SourceRecord) {
     put_signed(out, i64::from(record.source_partition));
     put_signed(out, record.offset);
     put_signed(out, record.timestamp);
@@ -380,7 +396,7 @@ fn put_source_record(out: &mut Vec<u8>, record: &SourceRecord) {
     }
 }
 
-fn read_source_record(reader: &mut Reader<'_>) -> Result<SourceRecord, CodecError> {
+pub(crate) fn read_source_record(reader: &mut Reader<'_>) -> Result<SourceRecord, CodecError> {
     let source_partition = reader.signed32()?;
     let offset = reader.signed()?;
     let timestamp = reader.signed()?;
@@ -435,10 +451,10 @@ pub fn decode_header(bytes: &[u8]) -> Result<PartialHeader, CodecError> {
     decode_marked_header(bytes).map(|(header, _)| header)
 }
 
-/// Also returns whether the batch has the mark of a backlog.
-pub(crate) fn decode_marked_header(bytes: &[u8]) -> Result<(PartialHeader, bool), CodecError> {
+/// Also returns the batch's marks.
+pub(crate) fn decode_marked_header(bytes: &[u8]) -> Result<(PartialHeader, Marks), CodecError> {
     if legacy::is_header(bytes) {
-        return Ok((legacy::decode_header(bytes)?, false));
+        return Ok((legacy::decode_header(bytes)?, Marks::default()));
     }
     let mut reader = Reader::new("partial header", bytes);
     let level = reader.byte()?;
@@ -450,12 +466,13 @@ pub(crate) fn decode_marked_header(bytes: &[u8]) -> Result<(PartialHeader, bool)
     let source_partition_count = reader.signed32()?;
     let watermark_limit = reader.signed()?;
     let report_to = reader.signed()?;
-    let [reports_open, is_backlog] = read_two_flags(&mut reader)?;
+    let [reports_open, is_backlog, has_flush] = read_flags(&mut reader)?;
     let records = reader.unsigned32()?;
     let mut covers = Vec::new();
     for _ in 0..reader.count()? {
         covers.push(read_cover(&mut reader)?);
     }
+    let flush = has_flush.then(|| Flush::decode(&mut reader)).transpose()?;
     reader.finish()?;
     let header = PartialHeader {
         combiner_id,
@@ -466,7 +483,7 @@ pub(crate) fn decode_marked_header(bytes: &[u8]) -> Result<(PartialHeader, bool)
         records,
         covers,
     };
-    Ok((header, is_backlog))
+    Ok((header, Marks { is_backlog, flush }))
 }
 
 /// Reads a record after the first.
@@ -497,7 +514,10 @@ pub fn decode_partial(bytes: &[u8]) -> Result<Partial<'_>, CodecError> {
             reader.finish()?;
             Ok(Partial::DeadLetter(DeadLetter { reason, record }))
         }
-        KIND_EVENTS => Ok(Partial::Events(Events(reader.exact(reader.remaining())?))),
+        kind @ (KIND_EVENTS | KIND_DELTA_EVENTS) => Ok(Partial::Events(Events {
+            bytes: reader.exact(reader.remaining())?,
+            has_deltas: kind == KIND_DELTA_EVENTS,
+        })),
         KIND_STRAGGLER => Straggler::decode(reader).map(Partial::Straggler),
         other => Err(reader.unknown(u64::from(other))),
     }

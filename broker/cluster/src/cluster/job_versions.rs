@@ -141,7 +141,10 @@ pub fn with_versions(
                     "{refusal}; to keep the state, first raise {METADATA_VERSION} to {}",
                     Format::ChangesInPlace.level()
                 ),
-                false => refusal,
+                false => match in_place::obstacle(name, old, new, partitions) {
+                    Some(why) => format!("the state cannot be kept, because {why}; {refusal}"),
+                    None => refusal,
+                },
             }
         })?;
     }
@@ -260,7 +263,8 @@ pub fn text_for(
         true => with_retention(bound),
         false => bound,
     };
-    Ok(with_new_layout(image, &bound, targets))
+    let upserts = revisions_of(image, name, &bound).map(|it| it.upserts);
+    Ok(with_new_layout(image, &bound, upserts, targets))
 }
 
 /// True if a job has state, and no handover is under way.

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use streamgauge_protocol::error::ErrorCode;
-use streamgauge_replica::topics::{METRICS_TOPIC, TOPIC_NAME_BYTES_MAX, is_internal};
+use streamgauge_replica::topics::{METRICS_TOPIC, TOPIC_NAME_BYTES_MAX, is_internal, job_of};
 use uuid::Uuid;
 
 use super::image::{Image, Topic};
@@ -231,8 +231,11 @@ fn assign_replicas(
         ));
     }
     let factor = usize::from(factor.unsigned_abs());
+    // The leader of a job's first partition also runs combine, so its next turns come last.
+    let is_of_job = job_of(&new.name).is_some();
+    let skipped = |partition| usize::from(is_of_job && partition >= placement.brokers.len());
     Ok((0..partitions.unsigned_abs() as usize)
-        .map(|partition| placement.replicas(first + partition, factor))
+        .map(|partition| placement.replicas(first + partition + skipped(partition), factor))
         .collect())
 }
 
@@ -425,6 +428,24 @@ mod tests {
             panic!("not a topic record");
         };
         assert_eq!(partitions, vec![vec![1]; 3]);
+    }
+
+    #[test]
+    fn the_leader_of_a_job_is_the_last_to_get_a_further_task() {
+        let placement = Placement {
+            brokers: vec![1, 2, 3],
+            ..placement()
+        };
+        let leaders = |name: &str| {
+            let new = NewTopic {
+                partitions: 7,
+                ..new_topic(name)
+            };
+            let replicas = assign_replicas(&placement, &new, 0).unwrap();
+            replicas.concat()
+        };
+        assert_eq!(leaders("orders"), [1, 2, 3, 1, 2, 3, 1]);
+        assert_eq!(leaders("__aggregation-orders"), [1, 2, 3, 2, 3, 1, 2]);
     }
 
     #[test]

@@ -1,9 +1,12 @@
 //! Decides about the steps that the versions of a job report.
 
 use streamgauge_aggregator::binding;
+use streamgauge_aggregator::changelog::Upserts;
 use streamgauge_aggregator::check::{SourceTopic, compile, parse};
 use streamgauge_aggregator::cycle::fed_by;
-use streamgauge_aggregator::parallelism::{lay_out, layout_of};
+use streamgauge_aggregator::parallelism::{
+    lay_out_in_order, lay_out_over, layout_of, with_layout_of,
+};
 use streamgauge_aggregator::version::{
     Begin, Migration, Position, Revisions, Step, Version, Versions,
 };
@@ -30,14 +33,21 @@ pub(crate) fn producer_ids_of(text: &str, partitions: i32) -> i64 {
     producer_ids(partitions.max(of_stages))
 }
 
-/// The text with the layout for a version that begins now.
-pub(crate) fn with_new_layout(image: &Image, text: &str, partitions: i32) -> String {
+/// The text with the layout for a version that begins now, and takes these upserts.
+pub(crate) fn with_new_layout(
+    image: &Image,
+    text: &str,
+    upserts: Option<Upserts>,
+    partitions: i32,
+) -> String {
     match image.may_write(Format::Stages) {
-        true => lay_out(text, partitions, |source| {
-            i32::try_from(image.topic(source)?.partitions.len()).ok()
-        }),
+        true => lay_out_over(text, upserts, partitions, |it| partitions_of(image, it)),
         false => text.to_owned(),
     }
+}
+
+fn partitions_of(image: &Image, topic: &str) -> Option<i32> {
+    i32::try_from(image.topic(topic)?.partitions.len()).ok()
 }
 
 /// The records for a step of the version with this number and epoch; none if it is outdated.
@@ -83,7 +93,7 @@ fn rebind(image: &Image, topic_id: Uuid, number: u32) -> Result<Vec<MetadataReco
     let new = binding::rebind(old, &|source| declaration_of(image, source))?;
     let mut versions = versions_of(image, topic, old);
     let partitions = versions.front().partitions;
-    let new = with_new_layout(image, &new, partitions);
+    let new = with_new_layout(image, &new, versions.front().upserts(), partitions);
     let count = producer_ids_of(&new, partitions);
     let has_ids = stored.is_some() || topic.aggregation_producer_id.is_some();
     let mut records = amend(image, topic, new.clone());
@@ -110,13 +120,20 @@ fn migrate(image: &Image, topic: &Topic, old: &str, number: u32) -> Option<Vec<M
     let (topic_id, producer_id) = (topic.topic_id, image.next_producer_id());
     let mut versions = versions_of(image, topic, old);
     let version = versions.get(number)?;
-    let next_producer_id = producer_id.saturating_add(producer_ids(version.partitions));
+    let partitions = version.partitions;
     let find = |source: &str| declaration_of(image, source);
     let migration = Migration::of(&topic.name, version, &find)?;
     let new = versions.migrate(migration, producer_id)?;
     if migration == Migration::InPlace {
         return Some(amend(image, topic, new));
     }
+    // The new version begins without state, so it can have stages.
+    let new = match image.may_write(Format::Stages) {
+        true => lay_out_in_order(&new, partitions, |source| partitions_of(image, source)),
+        false => new,
+    };
+    versions.amend(new.clone());
+    let next_producer_id = producer_id.saturating_add(producer_ids_of(&new, partitions));
     let mut configs = topic.configs.clone();
     configs.insert(AGGREGATION.to_owned(), new);
     Some(vec![
@@ -224,8 +241,12 @@ fn replan(
     };
     let producer_id = image.next_producer_id();
     let plan = compile(&topic.name, &old.declaration).ok();
-    let count = producer_ids_of(&old.declaration, old.partitions);
-    let mut new = Version::new(old.declaration, old.partitions, Some(producer_id), begin);
+    let upserts = Some(revisions.upserts);
+    let text = with_new_layout(image, &old.declaration, upserts, old.partitions);
+    let count = producer_ids_of(&text, old.partitions);
+    let mut configs = topic.configs.clone();
+    configs.insert(AGGREGATION.to_owned(), with_layout_of(&text, declaration));
+    let mut new = Version::new(text, old.partitions, Some(producer_id), begin);
     new.revisions = Some(revisions);
     new.latest = old.latest.filter(|_| !has_begun);
     versions.add(new, plan.as_ref())?;
@@ -233,10 +254,14 @@ fn replan(
     if !has_begun {
         versions.forget_earlier();
     }
-    Ok(vec![
+    let mut records = vec![
         MetadataRecord::ProducerIds {
             next_producer_id: producer_id.saturating_add(count),
         },
         MetadataRecord::JobVersions { topic_id, versions },
-    ])
+    ];
+    if configs != topic.configs {
+        records.push(MetadataRecord::TopicConfigs { topic_id, configs });
+    }
+    Ok(records)
 }

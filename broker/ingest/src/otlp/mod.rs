@@ -25,6 +25,8 @@ mod rejected;
 
 pub mod wire;
 
+use std::time::Duration;
+
 use crate::Error;
 use crate::batches::Batcher;
 use wire::Message;
@@ -32,6 +34,7 @@ use writer::Writer;
 
 pub(crate) use json::from_json;
 pub use rejected::Rejected;
+pub(crate) use writer::hash_of;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Signal {
@@ -99,4 +102,25 @@ pub fn status(message: &str) -> Vec<u8> {
     let mut status = Vec::new();
     wire::put_bytes(&mut status, 2, message.as_bytes());
     status
+}
+
+/// The `google.rpc.RetryInfo` in protobuf that asks a client to wait, in whole seconds.
+pub fn retry_info(delay: Duration) -> Vec<u8> {
+    let (mut duration, mut info) = (Vec::new(), Vec::new());
+    wire::put_tag(&mut duration, 1, wire::VARINT);
+    wire::put_varint(&mut duration, delay.as_secs());
+    wire::put_bytes(&mut info, 1, &duration);
+    info
+}
+
+/// Like [`status`], with a gRPC status code and a [`retry_info`] as its detail.
+pub fn status_with_retry(code: u16, message: &str, retry_info: &[u8]) -> Vec<u8> {
+    let (mut detail, mut all) = (Vec::new(), Vec::new());
+    wire::put_bytes(&mut detail, 1, b"type.googleapis.com/google.rpc.RetryInfo");
+    wire::put_bytes(&mut detail, 2, retry_info);
+    wire::put_tag(&mut all, 1, wire::VARINT);
+    wire::put_varint(&mut all, code.into());
+    all.extend(status(message));
+    wire::put_bytes(&mut all, 3, &detail);
+    all
 }

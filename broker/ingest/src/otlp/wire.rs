@@ -15,9 +15,9 @@ impl From<Malformed> for Error {
 
 type Result<T> = std::result::Result<T, Malformed>;
 
-pub(super) const VARINT: u8 = 0;
-pub(super) const FIXED_64: u8 = 1;
-pub(super) const LENGTH: u8 = 2;
+pub(crate) const VARINT: u8 = 0;
+pub(crate) const FIXED_64: u8 = 1;
+pub(crate) const LENGTH: u8 = 2;
 const FIXED_32: u8 = 5;
 
 /// The fields of a message, with their numbers.
@@ -31,7 +31,7 @@ pub enum Value<'b> {
 }
 
 impl<'b> Fields<'b> {
-    fn varint(&mut self) -> Result<u64> {
+    pub(crate) fn varint(&mut self) -> Result<u64> {
         let mut value = 0;
         for shift in (0..64).step_by(7) {
             let (byte, rest) = self.0.split_first().ok_or(Malformed)?;
@@ -89,15 +89,15 @@ impl<'b> Iterator for Fields<'b> {
 }
 
 /// A message whose fields are well-formed. A field that is absent has protobuf's default.
-pub(super) struct Message<'b> {
+pub(crate) struct Message<'b> {
     bytes: &'b [u8],
-    /// The last value of each field, by number. OTLP's higher numbers are not read.
-    last: [Option<Value<'b>>; 16],
+    /// The last value of each field, by number. Higher numbers are not read.
+    last: [Option<Value<'b>>; 18],
 }
 
 impl<'b> Message<'b> {
     pub fn parse(bytes: &'b [u8]) -> Result<Message<'b>> {
-        let mut last = [None; 16];
+        let mut last = [None; 18];
         for field in Fields(bytes) {
             let (number, value) = field?;
             if let Some(last) = last.get_mut(number as usize) {
@@ -125,8 +125,7 @@ impl<'b> Message<'b> {
 
     /// A field of the type `sint32`.
     pub fn signed(&self, field: u32) -> Result<i64> {
-        let zigzag = self.number(field)?;
-        Ok((zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed())
+        self.number(field).map(unzigzag)
     }
 
     pub fn bytes(&self, field: u32) -> Result<&'b [u8]> {
@@ -170,7 +169,12 @@ impl<'b> Message<'b> {
     }
 }
 
-pub(super) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
+/// The value of a `sint32` or `sint64`.
+pub(crate) fn unzigzag(zigzag: u64) -> i64 {
+    (zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed()
+}
+
+pub(crate) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     while value >= 0x80 {
         out.push(value as u8 | 0x80);
         value >>= 7;
@@ -178,11 +182,11 @@ pub(super) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     out.push(value as u8);
 }
 
-pub(super) fn put_tag(out: &mut Vec<u8>, field: u32, wire_type: u8) {
+pub(crate) fn put_tag(out: &mut Vec<u8>, field: u32, wire_type: u8) {
     put_varint(out, u64::from(field) << 3 | u64::from(wire_type));
 }
 
-pub(super) fn put_bytes(out: &mut Vec<u8>, field: u32, bytes: &[u8]) {
+pub(crate) fn put_bytes(out: &mut Vec<u8>, field: u32, bytes: &[u8]) {
     put_tag(out, field, LENGTH);
     put_varint(out, bytes.len() as u64);
     out.extend_from_slice(bytes);

@@ -279,7 +279,7 @@ impl<'w, 'd> Writer<'w, 'd> {
 }
 
 /// Record keys contain this hash, so it must not change between releases.
-pub(super) fn hash_of(bytes: &[u8]) -> u64 {
+pub(crate) fn hash_of(bytes: &[u8]) -> u64 {
     // A checksum is linear, so sums of checksums would collide. The rest is SplitMix64's finaliser.
     let mut hash = checksum(CrcAlgorithm::Crc64Nvme, bytes);
     hash = (hash ^ hash >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -6,7 +6,8 @@
 //! ```
 //!
 //! The format is not declared, so the lines must be strictly valid together, and must have the
-//! shape of the input's previous or first record, if there is one.
+//! shape of the input's previous or first record, if there is one. A dialect in which those two
+//! have the same shape takes precedence, since cells may contain the delimiters of other dialects.
 
 use std::cell::OnceCell;
 
@@ -73,9 +74,8 @@ impl Quoted {
             }
             held.emit_each_line(emit);
         }
-        if line.contains(&b'"') && !line.starts_with(b"#") {
-            let readings = DIALECTS.iter().filter_map(|it| Reading::of(*it, line));
-            let open = Vec::from_iter(readings.filter(|it| it.is_open && self.may_be_used(it)));
+        if line.contains(&b'"') {
+            let open = self.open_readings(line);
             if !open.is_empty() {
                 self.held = Some((Held::new(line, number), open));
                 return;
@@ -109,6 +109,23 @@ impl Quoted {
         }
     }
 
+    /// The readings in which a line begins a record of several lines.
+    fn open_readings(&self, line: &[u8]) -> Vec<Reading> {
+        let mut readings = Vec::from_iter(DIALECTS.iter().filter_map(|it| Reading::of(*it, line)));
+        // Below a CSV header, `#` may begin a cell, such as an order number. Else it is a comment.
+        if line.starts_with(b"#") {
+            readings.retain(|it| self.first.is_some() && it.dialect != Dialect::LineProtocol);
+        }
+        if !readings.iter().any(|it| it.is_open) {
+            return Vec::new();
+        }
+        if readings.iter().any(|it| self.is_like_both(it)) {
+            readings.retain(|it| self.is_like_both(it));
+        }
+        readings.retain(|it| it.is_open && self.may_be_used(it));
+        readings
+    }
+
     /// The earlier records that are valid in a dialect.
     fn others(&self, dialect: Dialect) -> impl Iterator<Item = &Reading> {
         let readings = self
@@ -133,6 +150,17 @@ impl Quoted {
     fn is_like_others(&self, reading: &Reading) -> bool {
         let is_alike = |other: &Reading| other.delimiters == reading.delimiters;
         reading.is_record() && (self.first.is_none() || self.others(reading.dialect).any(is_alike))
+    }
+
+    /// True if the first and the previous record have one shape, and the reading has or can get it.
+    fn is_like_both(&self, reading: &Reading) -> bool {
+        let mut shapes = self.others(reading.dialect).map(|it| it.delimiters);
+        match (shapes.next(), shapes.next()) {
+            (Some(first), Some(previous)) if first == previous => {
+                reading.delimiters == first || reading.is_open && reading.delimiters < first
+            }
+            _ => false,
+        }
     }
 }
 

@@ -27,6 +27,8 @@ fn quotes_hold_line_breaks_in_csv_and_line_protocol() {
         &["[Id],[Note]", "1,\"a\nb\""],
         &["sep=|", "\"a\nb\"|\"c\nd\"", "e|f"],
         &["Report", "", "id\ttext", "1\t\"a,b\nc\""],
+        &["one,two", "a;,;a", ",\",;\"", "\";a,\n\","],
+        &["order,note", "#1001,\"a\nb\"", "#1002,c"],
         &["a,b", "1,\"stray", "2,x", "3,\"y\nz\""],
         &[
             "log msg=\"x\ncpu,host=db busy=99\ny\",n=1i",
@@ -52,6 +54,7 @@ fn a_stray_quote_or_a_cut_line_affects_no_other_line() {
         "a,b,c\n1,\"x\n2,y,z\n3,y,5\"",
         "\"a\",\"b\"\n\"c\",\"d\n\"e\",\"f\"",
         "level=info msg=\"cut\nlevel=warn size=5\"",
+        "m n=1\n# s=\"cut\n# size 5\"",
         "server is up\nWARN msg=\"cut\nsize 5\"",
         "{\"a\":1,\n{\"b\":2}\n{\"c\":3}\n{\"d\":\"cut\n\n{\"e\":",
         "[INFO] up\n[\nWARN\n]",
@@ -140,7 +143,7 @@ proptest! {
 
     #[test]
     fn the_rows_that_a_csv_writer_writes_are_the_records(
-        rows in prop::collection::vec(["[a,; \"\n]{0,6}", "[a,; \"\n]{0,6}"], 0..6),
+        rows in prop::collection::vec(["[a,;|=# \"\n]{0,6}"; 2], 0..6),
     ) {
         let quoted = |cell: &String| match cell.contains([',', '"', '\n']) {
             true => format!("\"{}\"", cell.replace('"', "\"\"")),

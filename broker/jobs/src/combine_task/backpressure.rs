@@ -3,10 +3,13 @@
 use std::sync::atomic::Ordering;
 
 use super::CombineTask;
+use crate::state::disk::measure_logs;
 use crate::status::progress::Cursor;
 
 /// Reading pauses while a merge task is this many internal records behind.
 const MERGE_LAG_MAX: i64 = 8192;
+/// The same while the internal logs on this broker are past their limit.
+const MERGE_LAG_MAX_IF_FULL: i64 = 64;
 /// The same while a task holds this many bytes of rows that wait for its slower senders.
 const EXCHANGE_BYTES_MAX: usize = 32 << 20;
 
@@ -37,6 +40,8 @@ impl CombineTask {
             })
         };
         // Once all logs are applied, only combine's next batches can release the waiting rows.
-        lag > Some(MERGE_LAG_MAX) || lag > Some(0) && !self.later.is_empty() && holds_rows()
+        lag > Some(MERGE_LAG_MAX)
+            || lag > Some(MERGE_LAG_MAX_IF_FULL) && measure_logs(&*self.job.cluster, (self.clock)())
+            || lag > Some(0) && !self.later.is_empty() && holds_rows()
     }
 }

@@ -107,6 +107,7 @@ impl Running<'_> {
         let bytes = lookups.tables.bytes();
         if std::mem::replace(&mut lookups.bytes, bytes) != bytes || !is_early {
             lookups.check_tables(&task.plan.topic, &task.plan.source_topics());
+            task.status.set_fallbacks(lookups.tables.fallbacks());
         }
         if is_early && is_looking {
             let has_news = |(source, end, _): &(i32, i64, _)| lookups.ends.get(source) != Some(end);

@@ -48,6 +48,9 @@ use crate::status::pauses::Pauses;
 
 /// Reading pauses while more bytes of partials than this are unanswered.
 const IN_FLIGHT_BYTES_MAX: usize = 16 << 20;
+/// Merge has no results while it applies a batch of partials, so a job that emits more often than
+/// each second gets smaller ones.
+const PACED_PENDING_BYTES_MAX: usize = 1 << 20;
 /// A table holds back its rows only while its state could double, and grow by this much.
 const HEADROOM_BYTES: usize = 64 << 20;
 const HEADROOM_GROUPS: usize = 1_000_000;
@@ -253,11 +256,16 @@ impl CombineTask {
 impl<'a> Running<'a> {
     fn start(task: &'a mut CombineTask, states: Vec<MergeState>) -> Result<Running<'a>, JobError> {
         let count = |logs: usize| i32::try_from(logs).unwrap_or(i32::MAX);
+        let usual = CombinerConfig::new(count(task.internals.len()), count(task.sources.len()));
         let config = CombinerConfig {
             combiner_id: task.job.config.broker_id,
             // Larger batches are read in pieces, and by no remote worker.
             decompressed_bytes_max: WHOLE_BYTES_MAX,
-            ..CombinerConfig::new(count(task.internals.len()), count(task.sources.len()))
+            pending_bytes_max: match task.plan.emission {
+                Emission::Every(..1_000) => PACED_PENDING_BYTES_MAX,
+                _ => usual.pending_bytes_max,
+            },
+            ..usual
         };
         let mut combiner = Combiner::new(Arc::clone(&task.plan), config);
         combiner.set_scope(task.scope.clone());

@@ -10,7 +10,7 @@ use streamgauge_aggregator::flow::source_id;
 use streamgauge_aggregator::in_place::is_changed;
 use streamgauge_aggregator::plan::Plan;
 use streamgauge_aggregator::version::{Duty, Gate};
-use streamgauge_process::{clock, logging};
+use streamgauge_process::logging;
 use streamgauge_replica::space::is_refusal;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
@@ -18,6 +18,7 @@ use tokio::task::JoinSet;
 use super::clear::clear;
 use super::start_mark::start_mark;
 use super::steward::Steward;
+use crate::clock::progress_ms;
 use crate::combine_task::CombineTask;
 use crate::error::JobError;
 use crate::merge::merge_links::{MergeHandle, MergeLinks, MergeSetup, written_states};
@@ -183,8 +184,14 @@ async fn start(
     let later = later_stages(plan, spec.internal.partitions);
     status.books(|books| books.open(inputs.collect(), start_offsets.collect(), later.clone()));
     let (version, partitions) = (&spec.version, spec.internal.partitions);
-    let pending = plan.pending_parallelism(&version.declaration, version.partitions, partitions);
-    status.set_pending_parallelism(pending);
+    let (text, targets) = (&version.declaration, version.partitions);
+    let unused = || {
+        let widest = spec.inputs.iter().map(|it| it.topic.partitions).max();
+        (cluster.may_lay_out())
+            .then(|| plan.unused_parallelism(text, targets, widest, partitions))?
+    };
+    let pending = plan.pending_parallelism(text, targets, partitions);
+    status.set_pending_parallelism(pending.or_else(unused));
     let result_schema = register_results(&*config.registry, plan, status).await;
     let topic_ids = spec.input_ids();
     let fence = Fence {
@@ -431,7 +438,7 @@ async fn confirm_sources(
 ) -> Result<(), JobError> {
     let confirming = async {
         loop {
-            let (asked_at_ms, mut are_confirmed) = (clock::steady_ms(), true);
+            let (asked_at_ms, mut are_confirmed) = (progress_ms(), true);
             for logs in sources.chunks(CONFIRMS_IN_FLIGHT_MAX) {
                 let asking = Vec::from_iter(logs.iter().map(|log| log.catch_up()));
                 are_confirmed = are_confirmed && try_join_all(asking).await.is_ok();

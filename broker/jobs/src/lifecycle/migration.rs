@@ -5,7 +5,7 @@ use streamgauge_aggregator::version::Migration;
 
 use super::replan::READ_TIME_MAX;
 use crate::partitions::cluster::JobCluster;
-use crate::spec::reset_advice;
+use crate::status::reset_advice;
 
 /// Adds what only the logs can tell to the migration of a plan. `None` if they do not answer.
 pub(super) async fn checked(

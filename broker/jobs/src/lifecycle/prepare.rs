@@ -18,7 +18,8 @@ use streamgauge_replica::topics::METRICS_TOPIC;
 use streamgauge_replica::topics::aggregation_topic;
 
 use crate::partitions::cluster::{DerivedTopic, JobCluster, NewJobTopic, TopicInfo};
-use crate::spec::{InputSpec, JobSpec, TimeSpec, reset_advice};
+use crate::spec::{InputSpec, JobSpec, TimeSpec};
+use crate::status::reset_advice;
 
 /// Why a job is not started.
 pub enum NotYet {
@@ -275,7 +276,8 @@ fn limits(topic: &DerivedTopic, version: &Version, plan: &Plan) -> Limits {
         _ => plan.limits,
     };
     // The one internal partition of a rollup has the groups of all partitions of its topic.
-    let shares = match plan.latest.is_some() && !plan.is_partitioned() {
+    let has_one_task = plan.layout().is_none_or(|it| it.partitions() == 1);
+    let shares = match plan.latest.is_some() && !plan.is_partitioned() && has_one_task {
         true => version.partitions.unsigned_abs() as usize,
         false => 1,
     };

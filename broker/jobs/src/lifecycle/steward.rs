@@ -220,6 +220,8 @@ impl Steward {
             handed_over.0.retain(|id, _| offsets.0.contains_key(id));
             offsets = offsets.max(&handed_over);
         }
+        // Each task of a rollup has read only the results of some keys.
+        let newest_ms = states.iter().filter_map(|it| it.newest_result_ms).max();
         let standing = Standing {
             offsets,
             watermark: states
@@ -229,7 +231,7 @@ impl Steward {
                 .unwrap_or(WATERMARK_MIN),
             latest_ms: states
                 .iter()
-                .filter_map(|state| self.latest_ms(state))
+                .filter_map(|state| self.latest_ms(state, newest_ms))
                 .max()
                 .unwrap_or(i64::MIN),
             from_ms: self.scope.times.start,
@@ -245,7 +247,7 @@ impl Steward {
     }
 
     /// The latest event time that a merge task knows of.
-    fn latest_ms(&self, state: &MergeState) -> Option<i64> {
+    fn latest_ms(&self, state: &MergeState, newest_result_ms: Option<i64>) -> Option<i64> {
         let plan = &self.job.plan;
         let now_ms = (self.job.config.clock)();
         let of_watermarks = state.covers.iter().filter_map(|(source, cover)| {
@@ -263,7 +265,7 @@ impl Steward {
                 _ => None,
             };
             // A result's `window_end` is a millisecond after its timestamp.
-            let of_results = (state.newest_result_ms)
+            let of_results = newest_result_ms
                 .map(|newest_ms| newest_ms.saturating_add(1))
                 .or(of_results);
             // The watermark may be far behind the history that was read, and events have no panes.

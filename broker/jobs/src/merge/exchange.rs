@@ -1,4 +1,4 @@
-//! Appends a merger's exchanges to the internal partitions of later stages.
+//! Appends a merger's exchanges to the internal partitions of later stages, and of its peers.
 //!
 //! A receiver takes each numbered item of a sender once, and ignores what follows a gap. So an
 //! exchange needs no producer id: after any error the task ends, and the next one sends again what
@@ -46,7 +46,7 @@ impl Exchange {
     ) -> Result<Vec<Appending>, JobError> {
         let partition = batch.internal_partition;
         let log = self.logs.get(&partition).ok_or_else(|| {
-            JobError::Permanent(format!("no later stage has internal partition {partition}"))
+            JobError::Permanent(format!("internal partition {partition} takes no exchanges"))
         })?;
         let result_bytes_max = Some(result_bytes_max).filter(|bytes| *bytes < usize::MAX);
         let append = |records| {

@@ -42,13 +42,6 @@ pub fn targets(spec: &JobSpec, plan: &Plan, partition: i32) -> Range<i32> {
     }
 }
 
-/// The internal partitions to which an internal partition may send exchanges.
-fn receivers(plan: &Plan, partition: i32) -> Range<i32> {
-    plan.layout().map_or(0..0, |layout| {
-        layout.range(layout.stage_of(partition)).end..layout.partitions()
-    })
-}
-
 /// The logs that the merge tasks of a job use.
 pub struct JobLogs {
     pub internals: Vec<Arc<dyn JobLog>>,
@@ -80,7 +73,7 @@ impl JobLogs {
             plan,
             Arc::clone(&self.internals[partition.unsigned_abs() as usize]),
             &some(&self.derived, targets(&setup.spec, plan, partition))?,
-            some(&self.internals, receivers(plan, partition))?,
+            some(&self.internals, plan.receivers(partition))?,
             &self.sides,
         ))
     }
@@ -98,7 +91,7 @@ fn merge_logs(
     MergeLogs {
         internal,
         outputs: output_logs(results, shared(late, index), shared(dead_letter, index)),
-        exchanges: receivers(plan, setup.partition).zip(exchanges).collect(),
+        exchanges: plan.receivers(setup.partition).zip(exchanges).collect(),
     }
 }
 
@@ -128,7 +121,7 @@ impl Opening<'_> {
         let internal = self.log(&name, spec.internal, partition).await?;
         let results = self.some_logs(&spec.name, spec.derived, targets(spec, plan, partition));
         let results = results.await?;
-        let exchanges = self.some_logs(&name, spec.internal, receivers(plan, partition));
+        let exchanges = self.some_logs(&name, spec.internal, plan.receivers(partition));
         let exchanges = exchanges.await?;
         let sides = self.sides(spec, plan).await?;
         Ok(merge_logs(

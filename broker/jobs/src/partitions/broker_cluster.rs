@@ -736,11 +736,8 @@ impl JobCluster for BrokerCluster {
         let at_start = at_start.map_or(-1, |bytes| i64::try_from(bytes).unwrap_or(i64::MAX));
         let bytes = self.dynamic_setting(AGGREGATION_DISK_BYTES_MAX, at_start);
         usize::try_from(bytes).unwrap_or_else(|_| {
-            // A log takes up to four times its state, and the disk also has the replicas of other
-            // brokers' jobs. So half of the disk is left for topics.
-            let brokers = node.controller.read(|image| image.brokers().count());
-            let parts = 8 * brokers.clamp(1, 3) as u64;
-            let bytes = node.cluster.space.get().map(|it| it.disk_bytes() / parts);
+            // Half of the disk is left for topics.
+            let bytes = node.cluster.space.get().map(|it| it.disk_bytes() / 2);
             bytes.map_or(usize::MAX, |it| usize::try_from(it).unwrap_or(usize::MAX))
         })
     }

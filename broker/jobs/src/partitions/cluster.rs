@@ -104,7 +104,8 @@ pub trait JobCluster: Send + Sync + 'static {
         usize::MAX
     }
 
-    /// The most state that the jobs of this broker may have on disk. May change with the metadata.
+    /// The most that the internal logs may take of this broker's disk. May change with the
+    /// metadata.
     fn disk_bytes_max(&self) -> usize {
         usize::MAX
     }

@@ -15,7 +15,8 @@ pub trait LogParts: Send + Sync + 'static {
     /// A hint that a part is about to be read.
     fn will_read(&self, _offset: i64, _from: usize, _bytes: usize) {}
 
-    /// The disk space that moving the log's start up to `offset` would free. Does not wait.
+    /// The disk space that moving the log's start up to `offset` would free; past the log's end,
+    /// the size of the whole log. Does not wait.
     fn bytes_before(&self, offset: i64) -> u64;
 
     /// Says that nothing before `offset` is read again.

@@ -9,11 +9,18 @@
 //! - Every merge task may use its part of an eighth of the budget, so that small jobs go on even if
 //!   two large ones wait.
 //!
+//! On disk, a merge task counts by the size that its log may reach, which follows from its state.
+//! By the present size, tasks would wait for records that only applying can remove. A job without a
+//! task here, such as a paused one, counts by the size that its logs have.
+//!
 //! Caches take the memory that is left. They can always shrink, so they make no job wait. Each task
 //! with a cache may use an equal part, and what the others do not use of theirs.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// How often the internal logs are measured at most.
+const MEASURE_INTERVAL_MS: u64 = 250;
 
 /// The state sizes of a broker's jobs.
 #[derive(Debug, Default)]
@@ -27,6 +34,10 @@ pub struct StateBudget {
 struct Usages {
     memory: Usage,
     disk: Usage,
+    /// The logs of the jobs without a task. Each is in `disk` as if it had one.
+    idle_logs: BTreeMap<String, usize>,
+    are_logs_full: bool,
+    measured_at_ms: Option<i64>,
     cache_bytes: usize,
     /// The number of tasks whose cache is not empty, or that have runs.
     caches: usize,
@@ -60,6 +71,10 @@ pub(crate) struct Share {
 impl StateBudget {
     pub(crate) fn join(self: Arc<StateBudget>, job: &str) -> Share {
         let mut usages = self.lock();
+        if let Some(bytes) = usages.idle_logs.remove(job) {
+            usages.disk.change(job, bytes, 0);
+            usages.disk.leave(job);
+        }
         usages.memory.join(job);
         usages.disk.join(job);
         drop(usages);
@@ -83,6 +98,35 @@ impl StateBudget {
         Arc::clone(&self.restores)
     }
 
+    /// True if the caller is to measure the logs, and to call [`StateBudget::set_logs`].
+    pub(crate) fn claim_measurement(&self, now_ms: i64) -> bool {
+        let at_ms = &mut self.lock().measured_at_ms;
+        let is_due = at_ms.is_none_or(|at_ms| now_ms.abs_diff(at_ms) >= MEASURE_INTERVAL_MS);
+        if is_due {
+            *at_ms = Some(now_ms);
+        }
+        is_due
+    }
+
+    /// Records the size of the logs that this broker leads, by job.
+    pub(crate) fn set_logs(&self, mut logs: BTreeMap<String, usize>, are_full: bool) {
+        let mut usages = self.lock();
+        for (job, bytes) in std::mem::take(&mut usages.idle_logs) {
+            usages.disk.change(&job, bytes, 0);
+            usages.disk.leave(&job);
+        }
+        logs.retain(|job, _| !usages.disk.jobs.contains_key(job));
+        for (job, bytes) in &logs {
+            usages.disk.join(job);
+            usages.disk.change(job, 0, *bytes);
+        }
+        (usages.idle_logs, usages.are_logs_full) = (logs, are_full);
+    }
+
+    pub(crate) fn are_logs_full(&self) -> bool {
+        self.lock().are_logs_full
+    }
+
     #[cfg(test)]
     pub(crate) fn limit_caches(&self, bytes: usize) {
         self.lock().cache_bytes_max = Some(bytes);
@@ -103,7 +147,7 @@ impl Share {
         }
     }
 
-    /// Records the size of the state on disk, and of its cache.
+    /// Records the size that the task's logs may reach, and the size of its cache.
     pub fn set_stored(&mut self, disk_bytes: usize, cache_bytes: usize) {
         if (disk_bytes, cache_bytes) == (self.disk_bytes, self.cache_bytes) {
             return;
@@ -135,7 +179,7 @@ impl Share {
         memory.bytes_max(&self.job, self.bytes, budget_bytes)
     }
 
-    /// The same for its state on disk.
+    /// The same for its logs.
     pub fn disk_bytes_max(&self, budget_bytes: usize) -> usize {
         let disk = &self.budget.lock().disk;
         disk.bytes_max(&self.job, self.disk_bytes, budget_bytes)

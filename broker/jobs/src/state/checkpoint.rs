@@ -29,6 +29,9 @@ const IN_FLIGHT_MAX: usize = 8;
 const REPLAYED_ROWS: u64 = 500_000;
 const REPLAYED_ROWS_IF_LARGE: u64 = 200_000;
 
+/// A task that has had no batch for so long has time for a checkpoint.
+const QUIET_MS: i64 = 250;
+
 /// When checkpoints are made.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CheckpointPolicy {
@@ -73,6 +76,8 @@ pub struct Checkpoints {
     flushed_bytes: usize,
     last_bytes: usize,
     last_at_ms: i64,
+    /// See [`Checkpoints::note_work`].
+    quiet_at_ms: i64,
     /// `None` until there is a checkpoint.
     chain: Option<ChainInLog>,
     writing: Option<Writing>,
@@ -80,6 +85,10 @@ pub struct Checkpoints {
     unread: BTreeSet<u64>,
     /// An offset that another broker needs, and until when the log's start stays below it.
     rival: Option<(i64, i64)>,
+    /// See [`Checkpoints::kept_from`].
+    kept_from: i64,
+    /// See [`Checkpoints::begin_early`].
+    early_bytes: usize,
 }
 
 /// Whether a checkpoint is needed although nothing was applied.
@@ -108,6 +117,8 @@ struct Writing {
     waiting: Option<(CheckpointMeta, Option<Vec<RunId>>)>,
     /// The log is needed from here on, and from the chain's base.
     needed_from: i64,
+    /// The output of compactions that the checkpoint does not list lies from here on.
+    compacting_from: i64,
     /// Where the checkpoint begins, once that is known.
     offset: Option<i64>,
     bytes: usize,
@@ -127,6 +138,8 @@ impl Checkpoints {
     ) -> Checkpoints {
         Checkpoints {
             policy,
+            kept_from: log.start_offset(),
+            early_bytes: usize::MAX,
             log,
             applied_bytes: 0,
             run_bytes: 0,
@@ -136,6 +149,7 @@ impl Checkpoints {
             rival: None,
             last_bytes: chain.map_or(0, |chain| chain.latest().bytes),
             last_at_ms: now_ms,
+            quiet_at_ms: i64::MAX,
             // Changes cannot follow a legacy checkpoint, so the next one is a base.
             chain: chain
                 .filter(|chain| !chain.latest().meta.start.is_legacy())
@@ -154,6 +168,16 @@ impl Checkpoints {
         if let Some(chain) = &mut self.chain {
             chain.later_bytes += bytes;
         }
+    }
+
+    /// Notes work on a batch, for a state with so many bytes in runs. A large state is slow to
+    /// replay, so a gap in the stream is used for a checkpoint after an eighth of the usual log.
+    pub fn note_work(&mut self, disk_bytes: u64, now_ms: i64) {
+        let bytes = (self.bytes_with_runs(disk_bytes) / 8).max(self.last_bytes.saturating_mul(2));
+        self.quiet_at_ms = match self.is_large(disk_bytes) && self.applied_bytes >= bytes {
+            true => now_ms.saturating_add(QUIET_MS),
+            false => i64::MAX,
+        };
     }
 
     /// Notes a run that was written. A restart passes its chunks on its way to the checkpoint.
@@ -193,6 +217,37 @@ impl Checkpoints {
         self.need = Need::Now;
     }
 
+    /// Makes a checkpoint due now, which keeps nothing of the log for another broker.
+    pub fn cut_now(&mut self) {
+        (self.need, self.rival) = (Need::Now, None);
+    }
+
+    /// Makes a checkpoint due after the first batch, and each next one after twice as many bytes.
+    /// So a task that is killed again and again still gets through its log.
+    pub fn begin_early(&mut self) {
+        self.early_bytes = 1;
+    }
+
+    pub fn is_due_early(&self) -> bool {
+        !self.is_writing() && self.applied_bytes >= self.early_bytes
+    }
+
+    /// Where the last checkpoint has cut the log, or would have but for its chain.
+    pub fn kept_from(&self) -> i64 {
+        self.kept_from
+    }
+
+    /// The size of combine's batches since the last checkpoint began.
+    pub fn applied_bytes(&self) -> u64 {
+        self.applied_bytes as u64
+    }
+
+    /// So much of the log is not worth a checkpoint to cut it.
+    pub fn slack_bytes(&self) -> u64 {
+        let bytes = (self.policy.applied_bytes).max(self.last_bytes.saturating_mul(2));
+        (bytes as u64).saturating_mul(4)
+    }
+
     pub fn is_writing(&self) -> bool {
         self.writing.is_some()
     }
@@ -211,13 +266,17 @@ impl Checkpoints {
 
     /// For a state that has so many bytes in runs.
     pub fn is_due_with_runs(&self, disk_bytes: u64, now_ms: i64) -> bool {
+        self.is_due_after(self.bytes_with_runs(disk_bytes), now_ms)
+    }
+
+    fn bytes_with_runs(&self, disk_bytes: u64) -> usize {
         // A small state changes the same cells again and again, so each flush costs extra. A large
         // one is slower to replay, since its cache is empty then.
         let bytes = self.policy.applied_bytes / if self.is_large(disk_bytes) { 2 } else { 1 };
         // A few rows may change many large cells, which each checkpoint then writes whole.
         let usual_bytes = self.policy.applied_bytes.saturating_mul(2);
         let excess = self.flushed_bytes.saturating_sub(usual_bytes);
-        self.is_due_after(bytes.max(excess.saturating_mul(2)), now_ms)
+        bytes.max(excess.saturating_mul(2))
     }
 
     /// False while the `rows` since the last checkpoint are quick to replay, and the cells that
@@ -256,9 +315,9 @@ impl Checkpoints {
         self.applied_bytes > 0 || self.need > Need::None
     }
 
-    /// When the interval since the last checkpoint is over.
+    /// When the interval since the last checkpoint is over, or the stream has a gap.
     pub fn due_at_ms(&self) -> i64 {
-        self.last_at_ms.saturating_add(self.policy.interval_ms)
+        (self.last_at_ms.saturating_add(self.policy.interval_ms)).min(self.quiet_at_ms)
     }
 
     /// The checkpoint whose changes the next one is to hold; `None` if the next one is to be a
@@ -273,13 +332,21 @@ impl Checkpoints {
 
     /// Begins a checkpoint of a merger that has these runs, if it uses any. Its first record waits
     /// for [`Checkpoints::list_runs`], and its chunks follow; see [`Checkpoints::wants_chunk`].
-    pub fn begin(&mut self, meta: CheckpointMeta, runs: Option<Vec<RunId>>, now_ms: i64) {
+    /// The running compactions have appended nothing before `compacting_from`.
+    pub fn begin(
+        &mut self,
+        meta: CheckpointMeta,
+        runs: Option<Vec<RunId>>,
+        compacting_from: i64,
+        now_ms: i64,
+    ) {
         assert!(!self.is_writing(), "a checkpoint within another");
         self.unread.insert(meta.id);
         self.writing = Some(Writing {
             id: meta.id,
             is_base: meta.after.is_none(),
             needed_from: 0,
+            compacting_from,
             waiting: Some((meta, runs)),
             offset: None,
             bytes: 0,
@@ -288,7 +355,8 @@ impl Checkpoints {
             in_flight: FuturesOrdered::new(),
             cutting: None,
         });
-        self.last_at_ms = now_ms;
+        (self.last_at_ms, self.quiet_at_ms) = (now_ms, i64::MAX);
+        self.early_bytes = self.early_bytes.max(self.applied_bytes).saturating_mul(2);
         (self.applied_bytes, self.run_bytes, self.need) = (0, 0, Need::None);
     }
 
@@ -356,14 +424,15 @@ impl Checkpoints {
         let log = &self.log;
         let rival = self.rival.filter(|(_, until_ms)| now_ms < *until_ms);
         let of_rival = rival.map_or(i64::MAX, |(offset, _)| offset);
-        let needed_from = base_offset.min(writing.needed_from).min(of_rival);
+        let kept_from = (writing.needed_from.min(writing.compacting_from)).min(of_rival);
         let cutting = writing
             .cutting
-            .get_or_insert_with(|| log.delete_records(needed_from));
+            .get_or_insert_with(|| log.delete_records(kept_from.min(base_offset)));
         cutting
             .await
             .map_err(|error| JobError::retry("the internal log cannot be cut", error))?;
         if let Some(writing) = self.writing.take() {
+            self.kept_from = self.kept_from.max(kept_from);
             self.complete(&writing, base_offset);
         }
         Ok(())

@@ -34,7 +34,8 @@
 //! From `metadata.version` 32 on, keyed state is in *runs*, and the chain has only the rest. A
 //! checkpoint lists the offsets of its runs' chunks, which are committed before it begins. The
 //! log's start never passes these either. Whichever of two brokers has cut the log further has a
-//! checkpoint that needs nothing before its cut.
+//! checkpoint that needs nothing before its cut. A chunk may be copied to the log's end, so that
+//! the start can pass it. All batches with the same key then have the same value.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -42,7 +43,8 @@ use streamgauge_aggregator::combine::tally::Tallies;
 use streamgauge_aggregator::declaration::planner::{as_stored, if_any_as_stored};
 use streamgauge_aggregator::flow::split_source;
 use streamgauge_aggregator::levels::{Format, LevelError, Levels};
-use streamgauge_aggregator::runs::RunChunk;
+use streamgauge_aggregator::merge::is_exchange_record;
+use streamgauge_aggregator::runs::{RunChunk, RunId};
 use streamgauge_aggregator::snapshot::SnapshotChunk;
 use streamgauge_aggregator::version::{Offsets, Scope};
 use streamgauge_protocol::batch::{
@@ -287,6 +289,14 @@ impl RunPlace {
     }
 }
 
+/// A chunk of a run, and the offset of a batch that has it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ChunkAt {
+    pub offset: i64,
+    pub run: RunId,
+    pub number: u32,
+}
+
 impl CheckpointMeta {
     pub fn has_runs(&self) -> bool {
         self.runs.as_ref().is_some_and(|runs| !runs.is_empty())
@@ -295,8 +305,8 @@ impl CheckpointMeta {
     /// The first offset that a restart needs for this checkpoint, apart from its chain.
     pub fn needed_from(&self) -> i64 {
         let runs = self.runs.iter().flatten();
-        let firsts = runs.filter_map(|run| run.offsets().next());
-        firsts.fold(self.state_offset, i64::min)
+        let offsets = runs.flat_map(RunPlace::offsets);
+        offsets.fold(self.state_offset, i64::min)
     }
 
     pub fn to_batch(&self, now_ms: i64) -> Result<Bytes, JobError> {
@@ -328,6 +338,21 @@ pub fn run_chunk_batch(chunk: &RunChunk, now_ms: i64) -> Result<Bytes, JobError>
         .map_err(|error| JobError::retry("a chunk of a run cannot be written", error))
 }
 
+/// The chunk in a whole batch that [`run_chunk_batch`] has made.
+pub fn read_run_chunk(batch: &Bytes) -> Option<RunChunk> {
+    let (_, Head::RunChunk { at, value_at }) = read_head(batch)? else {
+        return None;
+    };
+    // The record ends with the number of its headers.
+    let value = batch.get(value_at..batch.len() - 1)?;
+    Some(RunChunk {
+        run: at.run,
+        number: at.number,
+        is_last: false,
+        bytes: batch.slice_ref(value),
+    })
+}
+
 fn json_batch(key: &[u8], value: &impl Serialize, now_ms: i64) -> Result<Bytes, JobError> {
     let value = serde_json::to_vec(value)
         .map_err(|error| JobError::retry("an internal record cannot be written", error))?;
@@ -340,12 +365,14 @@ fn json_batch(key: &[u8], value: &impl Serialize, now_ms: i64) -> Result<Bytes, 
 /// The kinds of batches in an internal partition.
 #[derive(Debug)]
 pub enum Entry {
-    /// A batch of combine's, for merge to apply.
+    /// A batch for merge to apply.
     Partials {
         epoch: u64,
         result_bytes_max: usize,
         /// `None` for a batch of an earlier release.
         tallies: Option<Tallies>,
+        /// True if another merge task has sent it, and not combine.
+        is_exchange: bool,
     },
     Fence(Fence),
     Start(StartMark),
@@ -397,7 +424,8 @@ pub fn classify(header: &BatchHeader, batch: &Bytes) -> Result<Entry, BatchError
         return Ok(Entry::Foreign);
     };
     let first = first.map_err(|error: RecordError| BatchError::Records(error))?;
-    let (Some(key), value) = (first.key, first.value.unwrap_or_default()) else {
+    let value = first.value.unwrap_or_default();
+    let Some(key) = first.key else {
         let header = |key| {
             let header = first.headers.iter().find(|header| header.key == key)?;
             header.value.as_deref()
@@ -408,6 +436,7 @@ pub fn classify(header: &BatchHeader, batch: &Bytes) -> Result<Entry, BatchError
             result_bytes_max: number(HEADER_RESULT_BYTES_MAX)
                 .map_or(usize::MAX, |bytes| bytes as usize),
             tallies: header(HEADER_TALLIES).and_then(|bytes| Tallies::decode(bytes).ok()),
+            is_exchange: is_exchange_record(&value),
         });
     };
     let entry = if key == KEY_START {
@@ -434,7 +463,7 @@ pub fn classify(header: &BatchHeader, batch: &Bytes) -> Result<Entry, BatchError
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Head {
     Partials,
-    RunChunk { value_at: usize },
+    RunChunk { at: ChunkAt, value_at: usize },
     Other,
 }
 
@@ -453,8 +482,13 @@ pub fn read_head(head: &[u8]) -> Option<(BatchHeader, Head)> {
         let key = rest.split_off(..key_bytes)?;
         read_varint(&mut rest)?;
         let value_at = head.len() - rest.len();
-        let is_chunk = header.records_count == 1 && key.len() == KEY_RUN.len() + 12;
-        (is_chunk && key.starts_with(KEY_RUN)).then_some(Head::RunChunk { value_at })
+        let (run, number) = key.strip_prefix(KEY_RUN)?.split_first_chunk::<8>()?;
+        let at = ChunkAt {
+            offset: header.base_offset,
+            run: RunId(u64::from_be_bytes(*run)),
+            number: u32::from_be_bytes(number.try_into().ok()?),
+        };
+        (header.records_count == 1).then_some(Head::RunChunk { at, value_at })
     };
     // Our own batches are neither compressed nor transactional.
     let kind = (header.attributes == 0).then(kind).flatten();

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use streamgauge_aggregator::runs::{RunError, RunId, RunSource};
 use tokio::time::Instant;
 
-use super::internal::{Head, RUN_VALUE_AT_MAX, RunPlace, read_head};
+use super::internal::{ChunkAt, Head, RUN_VALUE_AT_MAX, RunPlace, read_head};
 use crate::error::JobError;
 use crate::partitions::log::JobLog;
 use crate::partitions::parts::LogParts;
@@ -30,8 +30,15 @@ pub struct RunReader {
     log: Arc<dyn JobLog>,
     chunk_bytes: usize,
     replica: OnceLock<Arc<dyn LogParts>>,
-    runs: RwLock<BTreeMap<RunId, Vec<ChunkPlace>>>,
+    runs: RwLock<BTreeMap<RunId, Chunks>>,
     hints_left: AtomicU32,
+}
+
+struct Chunks {
+    /// By the chunk's number.
+    places: Vec<ChunkPlace>,
+    /// The least of their offsets.
+    first_offset: Option<i64>,
 }
 
 struct ChunkPlace {
@@ -70,8 +77,46 @@ impl RunReader {
             offset,
             value_at: AtomicU32::new(0),
         });
+        let chunks = Chunks {
+            places: chunks.collect(),
+            first_offset: run.offsets().min(),
+        };
         let mut runs = self.runs.write().unwrap_or_else(PoisonError::into_inner);
-        runs.insert(RunId(run.id), chunks.collect());
+        runs.insert(RunId(run.id), chunks);
+    }
+
+    /// Reads chunks from these committed copies from now on, unless a later one is known.
+    pub fn use_copies(&self, copies: &[ChunkAt]) {
+        let mut runs = self.runs.write().unwrap_or_else(PoisonError::into_inner);
+        for copies in copies.chunk_by(|one, next| one.run == next.run) {
+            let Some(run) = runs.get_mut(&copies[0].run) else {
+                continue;
+            };
+            for copy in copies {
+                if let Some(place) = run.places.get_mut(copy.number as usize) {
+                    place.offset = place.offset.max(copy.offset);
+                }
+            }
+            run.first_offset = run.places.iter().map(|it| it.offset).min();
+        }
+    }
+
+    /// The chunks of these runs that lie before an offset, in the order of the log.
+    pub fn chunks_before(&self, ids: &[RunId], end: i64) -> Vec<ChunkAt> {
+        let runs = self.runs.read().unwrap_or_else(PoisonError::into_inner);
+        let mut chunks = Vec::new();
+        for (&run, known) in ids.iter().filter_map(|id| runs.get_key_value(id)) {
+            let offsets = (0..).zip(known.places.iter().map(|it| it.offset));
+            for (number, offset) in offsets.filter(|(_, offset)| *offset < end) {
+                chunks.push(ChunkAt {
+                    offset,
+                    run,
+                    number,
+                });
+            }
+        }
+        chunks.sort();
+        chunks
     }
 
     /// Forgets all runs but these, and closes the files before them.
@@ -88,17 +133,17 @@ impl RunReader {
     pub fn places(&self, ids: &[RunId]) -> Option<Vec<RunPlace>> {
         let runs = self.runs.read().unwrap_or_else(PoisonError::into_inner);
         let place = |id: &RunId| {
-            let offsets = runs.get(id)?.iter().map(|chunk| chunk.offset);
+            let offsets = runs.get(id)?.places.iter().map(|chunk| chunk.offset);
             Some(RunPlace::new(id.0, offsets))
         };
         let has_all = ids.iter().all(|id| runs.contains_key(id));
         has_all.then(|| ids.iter().filter_map(place).collect())
     }
 
-    /// Where the first of these runs begins.
+    /// The least offset of a chunk of these runs.
     pub fn first_offset(&self, ids: &[RunId]) -> Option<i64> {
-        let offsets = ids.iter().map(|id| self.with_chunk(*id, 0, |it| it.offset));
-        offsets.flatten().min()
+        let runs = self.runs.read().unwrap_or_else(PoisonError::into_inner);
+        ids.iter().filter_map(|id| runs.get(id)?.first_offset).min()
     }
 
     /// The error with which a task ends after a failed read. The log is first asked for the whole
@@ -133,23 +178,48 @@ impl RunReader {
         look: impl FnOnce(&ChunkPlace) -> T,
     ) -> Option<T> {
         let runs = self.runs.read().unwrap_or_else(PoisonError::into_inner);
-        runs.get(&run)?.get(chunk as usize).map(look)
+        runs.get(&run)?.places.get(chunk as usize).map(look)
     }
 
-    /// The offset of a chunk's batch, and the chunk's position in it.
-    fn find(&self, replica: &dyn LogParts, run: RunId, chunk: u32) -> Result<(i64, usize), String> {
+    /// Fills `into` from byte `from` of a chunk.
+    fn read_chunk(
+        &self,
+        run: RunId,
+        chunk: u32,
+        from: usize,
+        into: &mut [u8],
+    ) -> Result<(), String> {
+        let replica = self.replica().ok_or("this broker has no replica")?;
         let place = |it: &ChunkPlace| (it.offset, it.value_at.load(Ordering::Relaxed));
-        let (offset, value_at) =
-            (self.with_chunk(run, chunk, place)).ok_or("the checkpoint does not list it")?;
-        if value_at > 0 {
-            return Ok((offset, value_at as usize));
+        loop {
+            let (offset, value_at) =
+                (self.with_chunk(run, chunk, place)).ok_or("the checkpoint does not list it")?;
+            let value_at = match value_at {
+                0 => self.find_value(replica, run, chunk, offset),
+                known => Ok(known as usize),
+            };
+            let read = value_at.and_then(|value_at| replica.read(offset, value_at + from, into));
+            // While a compaction reads, the merge task may copy the chunk and cut the log.
+            if read.is_ok() || self.with_chunk(run, chunk, |it| it.offset) == Some(offset) {
+                return read;
+            }
         }
-        let Some((_, Head::RunChunk { value_at })) = read_head(&replica.head(offset)?) else {
+    }
+
+    /// The position of a chunk in its batch.
+    fn find_value(
+        &self,
+        replica: &dyn LogParts,
+        run: RunId,
+        chunk: u32,
+        offset: i64,
+    ) -> Result<usize, String> {
+        let Some((_, Head::RunChunk { value_at, .. })) = read_head(&replica.head(offset)?) else {
             return Err("the batch there is no chunk of a run".to_owned());
         };
         let note = |it: &ChunkPlace| it.value_at.store(value_at as u32, Ordering::Relaxed);
         self.with_chunk(run, chunk, note);
-        Ok((offset, value_at))
+        Ok(value_at)
     }
 }
 
@@ -161,11 +231,9 @@ pub fn cut_by_another_broker() -> JobError {
 
 impl RunSource for RunReader {
     fn read(&self, run: RunId, chunk: u32, range: Range<usize>) -> Result<Bytes, String> {
-        let replica = self.replica().ok_or("this broker has no replica")?;
-        let (offset, value_at) = self.find(replica, run, chunk)?;
         let mut bytes = vec![0; range.len()];
         let began = Instant::now();
-        replica.read(offset, value_at + range.start, &mut bytes)?;
+        self.read_chunk(run, chunk, range.start, &mut bytes)?;
         if bytes.len() <= SMALL_READ_BYTES {
             let hints_left = match began.elapsed() > CACHED_READ_MAX {
                 true => HINTED_READS,

@@ -1,19 +1,20 @@
 //! Appends runs to the internal partition, each on a task of its own: those that the merger has
-//! flushed, and those that compactions make.
+//! flushed, those that compactions make, and copies of old chunks.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::{FuturesOrdered, StreamExt};
 use streamgauge_aggregator::runs::{Compaction, RunChunk, RunError, RunId};
+use streamgauge_protocol::batch::BatchIter;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
-use super::internal::{RunPlace, run_chunk_batch};
+use super::internal::{ChunkAt, RunPlace, read_run_chunk, run_chunk_batch};
 use super::run_reader::RunReader;
 use crate::clock::Clock;
 use crate::error::JobError;
-use crate::partitions::log::JobLog;
+use crate::partitions::log::{JobLog, LogError};
 use crate::partitions::parts::blocking;
 
 /// How many chunks (of 256 KiB) of one run may be unanswered at once.
@@ -28,6 +29,7 @@ pub struct RunWriter {
     target: Target,
     flushes: JoinSet<Result<Written, JobError>>,
     compactions: JoinSet<Result<Written, JobError>>,
+    copies: JoinSet<Result<Written, JobError>>,
 }
 
 #[derive(Clone)]
@@ -37,12 +39,16 @@ struct Target {
     clock: Clock,
 }
 
-/// A run that is committed, and in the replica here.
+/// Chunks that are committed, and in the replica here.
 pub struct Written {
-    pub place: RunPlace,
     pub bytes: usize,
-    /// `None` for a flush.
-    pub compaction: Option<Compaction>,
+    pub content: Content,
+}
+
+pub enum Content {
+    Flush(RunPlace),
+    Compaction(RunPlace, Box<Compaction>),
+    Copies(Vec<ChunkAt>),
 }
 
 impl RunWriter {
@@ -51,13 +57,17 @@ impl RunWriter {
             target: Target { log, reader, clock },
             flushes: JoinSet::new(),
             compactions: JoinSet::new(),
+            copies: JoinSet::new(),
         }
     }
 
     pub fn flush(&mut self, id: RunId, chunks: Vec<RunChunk>) {
         let (target, mut chunks) = (self.target.clone(), chunks.into_iter());
-        self.flushes
-            .spawn(async move { target.write(id, || Ok(chunks.next())).await });
+        self.flushes.spawn(async move {
+            let (place, bytes) = target.write(id, || Ok(chunks.next())).await?;
+            let content = Content::Flush(place);
+            Ok(Written { bytes, content })
+        });
     }
 
     pub fn compact(&mut self, mut compaction: Compaction) {
@@ -65,16 +75,24 @@ impl RunWriter {
         self.compactions.spawn(async move {
             let id = compaction.id();
             let next = || blocking(|| compaction.next_chunk());
-            let written = target.write(id, next).await?;
-            Ok(Written {
-                compaction: Some(compaction),
-                ..written
-            })
+            let (place, bytes) = target.write(id, next).await?;
+            let content = Content::Compaction(place, Box::new(compaction));
+            Ok(Written { bytes, content })
         });
     }
 
-    pub fn cancel_compactions(&mut self) {
-        self.compactions = JoinSet::new();
+    pub fn copy(&mut self, chunks: Vec<ChunkAt>) {
+        let target = self.target.clone();
+        self.copies.spawn(async move { target.copy(chunks).await });
+    }
+
+    /// Cancels all but the flushes.
+    pub fn cancel_maintenance(&mut self) {
+        (self.compactions, self.copies) = (JoinSet::new(), JoinSet::new());
+    }
+
+    pub fn is_copying(&self) -> bool {
+        !self.copies.is_empty()
     }
 
     pub fn compactions(&self) -> usize {
@@ -91,6 +109,7 @@ impl RunWriter {
             biased;
             Some(ended) = self.flushes.join_next() => ended,
             Some(ended) = self.compactions.join_next() => ended,
+            Some(ended) = self.copies.join_next() => ended,
             else => std::future::pending().await,
         };
         ended.map_err(|error| JobError::retry("a task that writes state has failed", error))?
@@ -98,11 +117,12 @@ impl RunWriter {
 }
 
 impl Target {
+    /// Returns the size of the run's batches too.
     async fn write(
         &self,
         id: RunId,
         mut next: impl FnMut() -> Result<Option<RunChunk>, RunError>,
-    ) -> Result<Written, JobError> {
+    ) -> Result<(RunPlace, usize), JobError> {
         let (mut in_flight, mut offsets) = (FuturesOrdered::new(), Vec::new());
         let (mut bytes, mut has_more) = (0, true);
         loop {
@@ -117,8 +137,7 @@ impl Target {
                     Err(error) => return Err(self.reader.failure(&error).await),
                 }
             } else if let Some(answer) = in_flight.next().await {
-                let failed = |error| JobError::retry("the state cannot be written to disk", error);
-                offsets.push(answer.map_err(failed)?);
+                offsets.push(answer.map_err(unwritten)?);
             } else {
                 break;
             }
@@ -126,11 +145,47 @@ impl Target {
         if let Some(last) = offsets.last() {
             self.wait_for_replica(*last).await;
         }
-        Ok(Written {
-            place: RunPlace::new(id.0, offsets),
-            bytes,
-            compaction: None,
-        })
+        Ok((RunPlace::new(id.0, offsets), bytes))
+    }
+
+    async fn copy(&self, chunks: Vec<ChunkAt>) -> Result<Written, JobError> {
+        let (mut copies, mut bytes) = (Vec::new(), 0);
+        for some in chunks.chunks(IN_FLIGHT_MAX) {
+            let mut in_flight = Vec::new();
+            for at in some {
+                if let Some(chunk) = self.read(*at).await? {
+                    let batch = run_chunk_batch(&chunk, (self.clock)())?;
+                    bytes += batch.len();
+                    in_flight.push((*at, self.log.append(batch)));
+                }
+            }
+            for (at, answer) in in_flight {
+                let offset = answer.await.map_err(unwritten)?;
+                copies.push(ChunkAt { offset, ..at });
+            }
+        }
+        if let Some(last) = copies.iter().map(|it| it.offset).max() {
+            self.wait_for_replica(last).await;
+        }
+        let content = Content::Copies(copies);
+        Ok(Written { bytes, content })
+    }
+
+    /// Verifies the batch's checksum, or the copy would take the damage of one replica to all.
+    /// `None` if the log was cut, as after a compaction of the chunk's run.
+    async fn read(&self, at: ChunkAt) -> Result<Option<RunChunk>, JobError> {
+        let slices = match self.log.read(at.offset, 1).await {
+            Ok(read) => read.slices,
+            Err(LogError::OutOfRange { start_offset, .. }) if at.offset < start_offset => {
+                return Ok(None);
+            }
+            Err(error) => return Err(JobError::retry("the state cannot be read", error)),
+        };
+        let batches = slices.into_iter().flat_map(BatchIter::new);
+        let mut chunks = (batches.map_while(Result::ok)).filter_map(|it| read_run_chunk(&it.1));
+        let chunk = chunks.find(|chunk| (chunk.run, chunk.number) == (at.run, at.number));
+        let missing = || JobError::corrupt(at.offset, "it is not the listed chunk of a run");
+        chunk.map(Some).ok_or_else(missing)
     }
 
     /// A follower learns of a commit after the writer.
@@ -144,4 +199,8 @@ impl Target {
             drop(tokio::time::timeout(LOOK_INTERVAL, changed.notified()).await);
         }
     }
+}
+
+fn unwritten(error: LogError) -> JobError {
+    JobError::retry("the state cannot be written to disk", error)
 }

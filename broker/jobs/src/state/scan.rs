@@ -8,7 +8,9 @@ use bytes::Bytes;
 use streamgauge_aggregator::levels::LevelError;
 use streamgauge_protocol::batch::BatchIter;
 
-use super::internal::{CheckpointMeta, Entry, Head, StartMark, Unreadable, classify, read_head};
+use super::internal::{
+    CheckpointMeta, ChunkAt, Entry, Head, StartMark, Unreadable, classify, read_head,
+};
 use crate::error::JobError;
 use crate::partitions::log::JobLog;
 use crate::partitions::parts::{LogParts, blocking};
@@ -121,6 +123,21 @@ pub fn skip(
         }
     }
     (offset, bytes)
+}
+
+/// The chunks of runs in a range and their size, as far as the heads of its batches can be read.
+pub fn run_chunks(replica: &dyn LogParts, offsets: Range<i64>) -> (Vec<ChunkAt>, u64) {
+    let (mut offset, mut chunks, mut bytes) = (offsets.start, Vec::new(), 0);
+    while offset < offsets.end
+        && let Some((header, head)) = replica.head(offset).ok().and_then(|it| read_head(&it))
+    {
+        if let Head::RunChunk { at, .. } = head {
+            chunks.push(at);
+            bytes += header.size_in_bytes() as u64;
+        }
+        offset = header.next_offset().max(offset + 1);
+    }
+    (chunks, bytes)
 }
 
 async fn scan_range(
@@ -295,7 +312,7 @@ mod tests {
     use streamgauge_protocol::batch::BatchBuilder;
 
     use super::*;
-    use crate::state::internal::{RunPlace, chunk_batch, run_chunk_batch};
+    use crate::state::internal::{RunPlace, chunk_batch, read_run_chunk, run_chunk_batch};
     use crate::test_util::memory::MemoryLog;
 
     fn mark(declaration: &str) -> StartMark {
@@ -455,7 +472,13 @@ mod tests {
             let batch = run_chunk(bytes);
             let head = read_head(&batch[..batch.len().min(128)]).unwrap().1;
             let value_at = batch.len() - 1 - bytes;
-            assert_eq!(head, Head::RunChunk { value_at });
+            let at = ChunkAt {
+                offset: 0,
+                run: RunId(1),
+                number: 0,
+            };
+            assert_eq!(head, Head::RunChunk { at, value_at });
+            assert_eq!(read_run_chunk(&batch).unwrap().bytes, vec![7; bytes]);
         }
         let partials = BatchBuilder::new().record(0, None, None).build().unwrap();
         assert_eq!(read_head(&partials).unwrap().1, Head::Partials);

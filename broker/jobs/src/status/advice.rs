@@ -1,9 +1,14 @@
 //! What an operator should know or do about a job, from its status.
 
-use streamgauge_aggregator::plan::Plan;
+use streamgauge_aggregator::combine::broadcast::Fallback;
+use streamgauge_aggregator::plan::{EventTime, Plan};
+use streamgauge_config::AGGREGATION_MEMORY_BYTES_MAX;
 
 use super::limits::on_limits;
 use super::{JobState, JobStatus, SourceStatus};
+
+/// Tables above this size are worth a shuffle of the stream, which lets the tasks divide them.
+const REPLICATED_BYTES_MAX: usize = if cfg!(test) { 256 << 10 } else { 128 << 20 };
 
 /// Advice in whole sentences, the most urgent first.
 pub fn advice(job: &JobStatus) -> Vec<String> {
@@ -78,11 +83,65 @@ fn on_sources(job: &JobStatus) -> impl Iterator<Item = String> {
 }
 
 /// The advice for a job that runs with another parallelism than it declares.
-pub(super) fn on_parallelism(plan: &Plan, declared: i32) -> String {
+pub(super) fn on_parallelism(plan: &Plan, tasks: i32) -> String {
     format!(
-        "The parallelism of {declared} takes effect with the job's next version, because the state \
-         of each key stays in its partition. To begin one: streamgauge job reset {} --from POSITION",
+        "The job keeps the tasks with which it began, because the state of each key stays in its \
+         partition. A parallelism of {tasks} takes effect with the job's next version. To begin \
+         one: streamgauge job reset {} --from POSITION",
         plan.topic
+    )
+}
+
+/// The remedy for the job of this topic if it cannot go on from its state.
+pub(crate) fn reset_advice(name: &str, plan: &Plan) -> String {
+    let from = match (&plan.rules, &plan.event_time) {
+        // Alert rules cannot be reset.
+        (Some(_), _) => return format!("to begin anew, delete topic '{name}' and apply it again"),
+        (None, EventTime::Processing) => "latest",
+        (None, _) => "earliest",
+    };
+    format!("to begin anew: streamgauge job reset {name} --from {from}")
+}
+
+/// The advice for a job whose tasks each keep all of a large table.
+pub(super) fn on_replicated_tables(job: &JobStatus, plan: &Plan) -> Option<String> {
+    let sizes = job.merges.values();
+    let sizes = sizes.map(|merge| merge.progress.replicated_table_bytes);
+    let bytes = sizes.max().filter(|bytes| *bytes > REPLICATED_BYTES_MAX)?;
+    let topics = plan.source_topics().into_iter().enumerate();
+    let tables = topics.filter(|(input, _)| plan.replicates_table(*input));
+    let tables = Vec::from_iter(tables.map(|(_, topic)| format!("'{topic}'")));
+    Some(format!(
+        "Each task of the lookup keeps all rows of {}, which take {} MiB. Declare a parallelism, \
+         which divides them among the tasks, or read fewer rows or columns; then, {}",
+        tables.join(", "),
+        bytes >> 20,
+        reset_advice(&plan.topic, plan)
+    ))
+}
+
+/// The advice for a job that has no copy of the table with this input number.
+pub(super) fn on_fallback(plan: &Plan, input: usize, cause: Fallback) -> String {
+    let topics = plan.source_topics();
+    let table = topics.get(input).copied().unwrap_or_default();
+    let (job, reset) = (&plan.topic, reset_advice(&plan.topic, plan));
+    let remedy = match cause {
+        Fallback::TooLarge => format!(
+            "That is usual for a large table. A smaller one would fit: compact its topic, or read \
+             fewer of its rows or columns; then, {reset}"
+        ),
+        Fallback::NoMemory => format!(
+            "Raise {AGGREGATION_MEMORY_BYTES_MAX}, and then pause and resume the job: \
+             streamgauge job pause {job}"
+        ),
+        Fallback::Incomplete => format!(
+            "Give the topic cleanup.policy=compact, and write the rows that it lacks; then, {reset}"
+        ),
+        _ => format!("To try again, pause and resume the job: streamgauge job pause {job}"),
+    };
+    format!(
+        "The lookup in '{table}' is shuffled, so the whole stream passes through the internal \
+         topic: {cause}. The results are the same. {remedy}"
     )
 }
 

@@ -47,7 +47,7 @@ pub struct StateStorage {
     /// The size of the runs, and their number.
     pub disk_bytes: usize,
     pub runs: usize,
-    /// How much of the broker's limit on disk the partition may take, given the other jobs.
+    /// How large the runs may get under the broker's limit on disk, given the other jobs.
     pub disk_share_bytes: Option<usize>,
 }
 
@@ -201,8 +201,11 @@ pub(crate) struct BrokerLimits {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct DiskUse {
     pub bytes: usize,
+    /// The bytes that the replicas of its log may take for that state.
+    pub log_bytes: usize,
+    /// The limit on the logs.
     pub of_all_jobs: usize,
-    /// What the task may use of that now.
+    /// The size that the state may have now.
     pub share: usize,
 }
 
@@ -260,9 +263,10 @@ pub(crate) fn full_state(
 fn full_disk(internal_partition: i32, size: StateSize, disk: DiskUse) -> String {
     format!(
         "limit reached: the state of partition {internal_partition} takes {} bytes on disk, for {} \
-         groups, and {AGGREGATION_DISK_BYTES_MAX} is {}; that is for all jobs of the broker \
-         together, so raise it or delete another job, and the job goes on at once",
-        disk.bytes, size.groups, disk.of_all_jobs
+         groups, which needs {} bytes for the replicas of its log, and \
+         {AGGREGATION_DISK_BYTES_MAX} is {}; that is for all jobs of the broker together, also \
+         paused ones, so raise it or delete another job, and the job goes on at once",
+        disk.bytes, size.groups, disk.log_bytes, disk.of_all_jobs
     )
 }
 

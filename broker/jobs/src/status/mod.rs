@@ -23,6 +23,7 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use serde::{Deserialize, Serialize};
 use streamgauge_aggregator::alert::Usual;
+use streamgauge_aggregator::combine::broadcast::Fallback;
 use streamgauge_aggregator::combine::partitioner::partition_for_key;
 use streamgauge_aggregator::combine::tally::Disorder;
 use streamgauge_aggregator::combine::{BAD_REASONS_MAX, BadRecord, CombinerCounters};
@@ -38,7 +39,11 @@ use streamgauge_cluster::controller::job_gaps::JobGaps;
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
 
 use crate::account::{Books, Ledger, missed_warning};
-use crate::status::advice::{advice, on_lost_records, on_parallelism};
+use crate::clock::progress_ms;
+pub(crate) use crate::status::advice::reset_advice;
+use crate::status::advice::{
+    advice, on_fallback, on_lost_records, on_parallelism, on_replicated_tables,
+};
 use crate::status::limits::LimitStatus;
 use crate::status::progress::{MergeProgress, Progress, Sample, Tracker};
 use crate::status::reminder::{Reminder, Reminding};
@@ -462,7 +467,9 @@ struct Kept {
     health: Health,
     books: Books,
     tracker: Tracker,
-    /// A declared parallelism that only the next version will have.
+    /// The tables of which combine has no copy, by their inputs.
+    fallbacks: Vec<(usize, Fallback)>,
+    /// A parallelism that only the next version will have.
     pending_parallelism: Option<i32>,
 }
 
@@ -499,12 +506,16 @@ impl StatusCell {
                 status.reported_at_ms = clock::now_ms();
                 let lost = on_lost_records(&status, plan);
                 status.advice.splice(..0, lost);
+                let fallbacks = kept.fallbacks.iter();
+                (status.advice).extend(fallbacks.map(|it| on_fallback(plan, it.0, it.1)));
+                let replicated = on_replicated_tables(&status, plan);
+                status.advice.extend(replicated);
                 let pending = kept.pending_parallelism;
                 status
                     .advice
                     .extend(pending.map(|count| on_parallelism(plan, count)));
             }
-            let mut progress = kept.tracker.progress(plan, clock::steady_ms());
+            let mut progress = kept.tracker.progress(plan, progress_ms());
             kept.health.report_causes(&mut progress);
             status.progress = Some(progress);
             status
@@ -527,6 +538,10 @@ impl StatusCell {
 
     pub(super) fn set_pending_parallelism(&self, count: Option<i32>) {
         self.change(|kept| kept.pending_parallelism = count);
+    }
+
+    pub(super) fn set_fallbacks(&self, fallbacks: Vec<(usize, Fallback)>) {
+        self.change(|kept| kept.fallbacks = fallbacks);
     }
 
     /// Resolves once a ledger has missed more since the last call.
@@ -602,7 +617,7 @@ impl StatusCell {
 
     /// Takes the counters of the job's combiner, which begin at 0 with each new combiner.
     pub(super) fn note_observed(&self, plan: &Plan, counters: &CombinerCounters) {
-        let now_ms = streamgauge_process::clock::steady_ms();
+        let now_ms = clock::steady_ms();
         let (is_due, conditions) = self.change(|kept| {
             let merges = kept.status.merges.values();
             let conditions = Conditions::total(merges.map(|merge| merge.progress.conditions));
@@ -636,7 +651,7 @@ impl StatusCell {
 
     /// Notes that combine is at work, and how far it has come, if the last sample is old enough.
     pub(super) fn note_progress(&self, plan: &Plan, sample: impl FnOnce() -> Sample) {
-        let now_ms = clock::steady_ms();
+        let now_ms = progress_ms();
         if self.change(|kept| kept.tracker.wants_sample(now_ms)) {
             let sample = sample();
             self.change(|kept| kept.tracker.note(plan, &kept.status, &sample, now_ms));

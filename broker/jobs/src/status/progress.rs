@@ -85,6 +85,8 @@ pub struct MergeProgress {
     pub source_position: u64,
     /// The size of the rows that wait for the slower tasks of earlier stages.
     pub exchange_bytes: usize,
+    /// The size of the lookup tables that the task keeps whole, as if they were in memory.
+    pub replicated_table_bytes: usize,
     /// While the task waits for its keys to expire: the internal offset from which backpressure
     /// counts. Only later batches can bring the watermark that it waits for.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -104,6 +106,7 @@ impl MergeProgress {
             stage: 0,
             source_position: merger.source_position(),
             exchange_bytes: merger.exchange_bytes(),
+            replicated_table_bytes: merger.replicated_table_bytes(),
             examined_to: None,
         }
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use streamgauge_aggregator::declaration::planner;
-use streamgauge_aggregator::parallelism::lay_out;
+use streamgauge_aggregator::parallelism::{lay_out, layout_of};
 use streamgauge_protocol::batch::BatchBuilder;
 
 use super::brokers::{Lives, runtime, seeds};
@@ -126,6 +126,82 @@ fn a_total_stays_exact_through_changes_in_place_and_faults() {
             }
             (0..2).for_each(|at| send(&cluster, at, 1_800_000, KEYS, 1));
             expect_counts(&cluster, &[(KEYS, [2, 2])].into(), seed).await;
+        });
+    }
+}
+
+/// Steps with another key that precede a total by `k`. Each record gives one row.
+const BEFORE_TOTALS: [&str; 3] = [
+    "join: [{ topic: shops, as: o, on: e.shop = o.shop, within: unbounded }]",
+    "join: [{ table: shops, as: o, on: e.shop = o.key }]",
+    "distinct: { by: [e.id] }",
+];
+
+#[test]
+fn a_total_in_a_later_stage_stays_exact_while_aggregates_come_and_go() {
+    for seed in seeds().step_by(2) {
+        let mut world = World::new(seed, 2, 1);
+        let cluster = Arc::clone(&world.cluster);
+        let staged = |(before, after): (&str, &str)| {
+            format!(
+                "topic: out\nfrom: {{ topic: events, as: e }}\n{}\nwhere: e.k >= 0\n\
+                 group_by: [k: e.k]\ntime: {{ idle_timeout: 1h, max_out_of_orderness: 0s }}\n\
+                 aggregate: {{ {}n: count(*), s: sum(e.v){} }}\n",
+                BEFORE_TOTALS[seed as usize / 2 % 3],
+                before.replace("(v)", "(e.v)"),
+                after.replace("(v)", "(e.v)"),
+            )
+        };
+        let append = |topic: &str, partition: u64, time_ms: i64, key: u64, value: Value| {
+            let (key, value) = (key.to_string(), value.to_string());
+            let (key, value) = (Some(key.as_bytes()), Some(value.as_bytes()));
+            let batch = BatchBuilder::new().record(BASE_MS + time_ms, key, value);
+            let log = cluster.partition(topic, partition as usize);
+            log.append_committed(batch.build().unwrap());
+        };
+        cluster.delete("sums");
+        cluster.create("shops", 1, None);
+        (0..5).for_each(|shop| append("shops", 0, -1, shop, json!({ "shop": shop })));
+        let first = lay_out(&staged(COLUMNS[0]), 2, |_| Some(3));
+        assert_eq!(layout_of(&first).unwrap().stages, [3, 3]);
+        cluster.create("out", 2, Some(&first));
+        runtime().block_on(async {
+            let brokers = MemoryBrokers::new(Arc::clone(&cluster), 1 + (seed / 6 % 3) as i32, seed);
+            let mut lives = Lives::start_all(&brokers, &world);
+            let (random, mut expected) = (&mut world.random, BTreeMap::<u64, [u64; 2]>::new());
+            let mut later = BTreeMap::<u64, u64>::new();
+            for round in 0..24_u64 {
+                for id in (0..random.below(6)).map(|at| 10 * round + at) {
+                    let (k, v) = (random.below(KEYS), random.below(30));
+                    let value = json!({ "id": id, "shop": id % 5, "k": k, "v": v });
+                    append("events", random.below(2), round as i64 * 400, id, value);
+                    let [n, s] = expected.entry(k).or_default();
+                    (*n, *s) = (*n + 1, *s + v);
+                    *later.entry(k).or_default() += u64::from(round >= 16) * (v + 1);
+                }
+                if round < 15 && random.below(3) == 0 {
+                    cluster.change_in_place("out", &staged(COLUMNS[random.below(3) as usize]));
+                }
+                lives.have_trouble(random).await;
+                if round != 15 && round != 23 {
+                    continue;
+                }
+                // These give no row, but move the watermark that a lookup waits for.
+                for partition in 0..2 {
+                    append("events", partition, round as i64 * 400 + 1, 0, json!({}));
+                }
+                brokers.heal();
+                (1..=BROKERS).for_each(|id| lives.start(id));
+                expect_counts(&cluster, &expected, seed).await;
+                // This aggregate has exactly the later records, whatever faults follow.
+                cluster.change_in_place("out", &staged(("later: sum(e.v + 1), ", "")));
+                tokio::time::sleep(Duration::from_secs(5)).await;
+                brokers.set_faulty(round == 15);
+            }
+            for (k, row) in rows(&cluster) {
+                let found = row["later"].as_u64().unwrap_or(0);
+                assert_eq!(found, later[&k], "JOBS_SEED={seed}: {k}");
+            }
         });
     }
 }

@@ -4,11 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use serde_json::{Value, json};
-use streamgauge_protocol::batch::BatchBuilder;
+use streamgauge_protocol::batch::{BatchBuilder, BatchRecords};
 
 use super::times::World;
-use super::{BASE_MS, wait_until};
+use super::{BASE_MS, internal_topic, wait_until};
+use crate::partitions::log::JobLog;
 use crate::status::JobState;
 use crate::test_util::memory::MemoryCluster;
 
@@ -113,6 +115,33 @@ fn a_replay_rejects_the_same_results_after_the_size_limit_has_changed() {
     }
     assert_eq!(numbers(&world.cluster, "out"), [1, -1, 2, 3, -1, 5]);
     assert_eq!(numbers(&world.cluster, "dead"), [0, 4]);
+}
+
+#[test]
+fn a_job_that_emits_more_often_than_each_second_sends_batches_of_one_mebibyte() {
+    let [often, usual] = ["999ms", "1s"].map(|interval| {
+        let mut world = world(&format!(
+            "from: {{ topic: in }}\ngroup_by: [n]\naggregate: {{ s: max(s) }}\n\
+             having: n = 299\nemit: {{ every: {interval} }}"
+        ));
+        world.policy.applied_bytes = usize::MAX;
+        world.policy.interval_ms = 3_600_000;
+        let rows = (0..300).map(|n| json!({ "n": n, "s": "x".repeat(10_000) }));
+        send(&world.cluster, 0, rows);
+        world.live(|cluster, statuses| async move {
+            wait_until(|| !numbers(&cluster, "out").is_empty(), &statuses).await;
+        });
+        let log = world.cluster.partition(&internal_topic("out"), 0);
+        let chunk = log.read(0, usize::MAX).now_or_never().unwrap().unwrap();
+        let sizes = chunk.slices.iter().map(|batch| {
+            let records = BatchRecords::open(batch, usize::MAX).unwrap();
+            let values = records.iter().filter_map(|it| it.unwrap().value);
+            values.map(<[u8]>::len).sum::<usize>()
+        });
+        sizes.max().unwrap()
+    });
+    assert!((400_000..(1 << 20) + 20_000).contains(&often), "{often}");
+    assert!(usual > 3 << 19, "{usual}");
 }
 
 /// Runs a job until it waits for the broker's memory, and then without a budget. Returns the size

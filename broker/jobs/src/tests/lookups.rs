@@ -13,6 +13,7 @@ use super::memory_brokers::{BROKERS, MemoryBrokers};
 use super::{BASE_MS, World, internal_topic};
 use crate::partitions::log::JobLog;
 use crate::state::checkpoint::CheckpointPolicy;
+use crate::status::JobStatus;
 use crate::test_util::memory::MemoryCluster;
 
 const DECLARATION: &str = "\
@@ -24,11 +25,21 @@ group_by: [s.region]
 window: { tumbling: 4s }
 aggregate: { total: sum(e.v) }
 ";
+/// The same lookup without an aggregate.
+const ENRICHMENT: &str = "\
+topic: sums
+from: { topic: events, as: e }
+join: [{ table: shops, as: s, on: e.shop = s.key }]
+time: { field: t, unit: ms, max_out_of_orderness: 1s, idle_timeout: 1h }
+where: e.v + s.region > 40
+select: [s.region, total: e.v]
+";
 const SHOPS: u64 = 6;
 
 /// What was written to the topics.
 struct Shops {
     cluster: Arc<MemoryCluster>,
+    is_aggregated: bool,
     /// The region of each shop from a time on.
     versions: BTreeMap<(u64, i64), u64>,
     /// The time, the shop and the value.
@@ -36,14 +47,15 @@ struct Shops {
 }
 
 impl Shops {
-    fn new(world: &World, parallelism: i32) -> Shops {
+    fn new(world: &World, declaration: &str, parallelism: i32, targets: i32) -> Shops {
         let cluster = Arc::clone(&world.cluster);
         cluster.delete("sums");
         cluster.create("shops", 2, None);
-        let text = lay_out(DECLARATION, 1, |_| Some(parallelism));
-        cluster.create("sums", 1, Some(&text));
+        let text = lay_out(declaration, targets, |_| Some(parallelism));
+        cluster.create("sums", targets as usize, Some(&text));
         let mut shops = Shops {
             cluster,
+            is_aggregated: declaration == DECLARATION,
             versions: BTreeMap::new(),
             events: Vec::new(),
         };
@@ -74,14 +86,20 @@ impl Shops {
     /// Ends all windows, and compares the results with a recomputation.
     async fn check(&mut self, what: &str) {
         (0..3).for_each(|at| self.send(at, vec![(BASE_MS + 600_000, SHOPS, 0)]));
-        let mut sums = BTreeMap::<_, u64>::new();
+        let (mut sums, mut expected) = (BTreeMap::<_, u64>::new(), Vec::new());
         for (time_ms, shop, v) in &self.events {
             let mut versions = self.versions.range((*shop, 0)..=(*shop, *time_ms));
             if let Some((_, region)) = versions.next_back() {
-                *sums.entry((time_ms / 4_000, *region)).or_default() += v;
+                let group = (time_ms / 4_000, *region);
+                if self.is_aggregated {
+                    *sums.entry(group).or_default() += v;
+                } else if v + region > 40 {
+                    expected.push((group, *v));
+                }
             }
         }
-        let expected = Vec::from_iter(sums);
+        expected.extend(sums);
+        expected.sort_unstable();
         let found = || {
             let logs = self.cluster.partitions("sums");
             let mut found = Vec::from_iter(logs.iter().flat_map(|it| it.records()).map(|record| {
@@ -104,9 +122,15 @@ impl Shops {
 
 #[test]
 fn lookups_are_exact_through_changes_of_leaders_and_of_the_table() {
-    for seed in seeds().step_by(7) {
+    let jobs = |seed: u64| {
+        [
+            (DECLARATION, seed, 1),
+            (ENRICHMENT, seed, 1 + seed as i32 % 2),
+        ]
+    };
+    for (declaration, seed, targets) in seeds().step_by(7).flat_map(jobs) {
         let mut world = World::new(seed, 3, 1);
-        let mut shops = Shops::new(&world, 1 + (seed % 3) as i32);
+        let mut shops = Shops::new(&world, declaration, 1 + (seed % 3) as i32, targets);
         runtime().block_on(async {
             let replicas = 1 + (seed / 3 % 3) as i32;
             let brokers = MemoryBrokers::new(Arc::clone(&world.cluster), replicas, seed);
@@ -154,13 +178,13 @@ fn lookups_are_exact_through_changes_of_leaders_and_of_the_table() {
     }
 }
 
-/// Runs a backlog. Returns the internal bytes for each source byte, and the workers' records.
-fn backlog(rows: u64, memory_bytes: usize) -> (f64, BTreeMap<i32, u64>) {
+/// Runs a backlog. Returns the internal bytes for each source byte, and the job's status.
+fn backlog(declaration: &str, rows: u64, memory_bytes: usize) -> (f64, JobStatus) {
     // This seed has caches of the usual size. Tiny ones would write the table again and again.
     let mut world = World::new(3, 3, 1);
     world.policy = CheckpointPolicy::default();
     world.cluster.set_memory_bytes_max(memory_bytes);
-    let mut shops = Shops::new(&world, 3);
+    let mut shops = Shops::new(&world, declaration, 3, 1);
     (100..rows).for_each(|shop| shops.put(shop, BASE_MS, 0));
     for batch in 0..90 {
         let times = (batch * 400..batch * 400 + 400).map(|at| BASE_MS + at);
@@ -185,21 +209,52 @@ fn backlog(rows: u64, memory_bytes: usize) -> (f64, BTreeMap<i32, u64>) {
         values.map(|value| value.len() as f64).sum::<f64>()
     };
     let share = bytes(&internal_topic("sums")) / bytes("events");
-    (share, job.combine.delegated)
+    (share, job)
 }
 
 #[test]
 fn every_broker_looks_up_its_own_partitions_and_copies_no_stream() {
-    let (share, delegated) = backlog(200, usize::MAX);
-    assert!(share < 0.02, "{share} internal bytes for each source byte");
+    for declaration in [DECLARATION, ENRICHMENT] {
+        let (share, job) = backlog(declaration, 200, usize::MAX);
+        assert!(share < 0.02, "{share} internal bytes for each source byte");
+        let delegated = job.combine.delegated;
+        assert!(
+            delegated[&2] > 9_000 && delegated[&3] > 9_000,
+            "{delegated:?}"
+        );
+        assert!(!job.advice.concat().contains("is shuffled"));
+        assert!(!job.advice.concat().contains("keeps all rows"));
+    }
+}
+
+#[test]
+fn a_large_table_that_each_task_keeps_whole_gets_advice() {
+    let mut world = World::new(3, 3, 1);
+    world.policy = CheckpointPolicy::default();
+    let mut shops = Shops::new(&world, ENRICHMENT, 3, 2);
+    (100..3_000).for_each(|shop| shops.put(shop, BASE_MS, 0));
+    // The result of this record follows the whole table.
+    shops.send(0, vec![(BASE_MS, 1, 50)]);
+    let advice = runtime().block_on(async {
+        let brokers = MemoryBrokers::new(Arc::clone(&world.cluster), 1, 1);
+        brokers.heal();
+        let lives = Lives::start_all(&brokers, &world);
+        shops.check("a large table").await;
+        lives.running().unwrap().advice.concat()
+    });
     assert!(
-        delegated[&2] > 9_000 && delegated[&3] > 9_000,
-        "{delegated:?}"
+        advice.contains("keeps all rows of 'shops'") && advice.contains("Declare a parallelism"),
+        "{advice}"
     );
 }
 
 #[test]
 fn a_job_goes_on_where_the_copy_of_its_table_has_no_room() {
-    let (share, _) = backlog(20_000, 10 << 20);
+    let (share, job) = backlog(DECLARATION, 20_000, 10 << 20);
+    let advice = job.advice.concat();
+    assert!(
+        advice.contains("'shops' is shuffled") && advice.contains("memory.max.bytes"),
+        "{advice}"
+    );
     assert!(share > 0.2, "{share} internal bytes for each source byte");
 }

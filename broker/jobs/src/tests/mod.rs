@@ -5,6 +5,8 @@ mod accounts;
 mod alerts;
 mod backlogs;
 mod brokers;
+mod changelogs;
+mod cleaning;
 mod flows;
 mod history;
 mod in_place;

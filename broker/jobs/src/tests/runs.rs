@@ -17,11 +17,11 @@ use crate::status::limits::usages;
 use crate::status::{JobState, JobStatus, StatusRegistry};
 use crate::test_util::memory::{MemoryCluster, MemoryLog};
 
-const FIRSTS: &str = "distinct: { by: [k] }\nselect: [k, v]";
-const TOTALS: &str = "group_by: [k]\naggregate: { n: count(*), v: sum(v) }";
+pub(super) const FIRSTS: &str = "distinct: { by: [k] }\nselect: [k, v]";
+pub(super) const TOTALS: &str = "group_by: [k]\naggregate: { n: count(*), v: sum(v) }";
 
 /// A world whose jobs are these, by their topics, with all state in memory so far.
-fn world(seed: u64, partitions: usize, jobs: &[(&str, &str)]) -> World {
+pub(super) fn world(seed: u64, partitions: usize, jobs: &[(&str, &str)]) -> World {
     let mut world = World::new(seed, 1, 1);
     world.cluster = MemoryCluster::new();
     world.cluster.create("events", 1, None);
@@ -34,7 +34,12 @@ fn world(seed: u64, partitions: usize, jobs: &[(&str, &str)]) -> World {
 }
 
 /// Sends a record for each key, which is padded to `width`. The value is the record's offset.
-fn send(cluster: &MemoryCluster, time_ms: i64, width: usize, keys: impl IntoIterator<Item = u64>) {
+pub(super) fn send(
+    cluster: &MemoryCluster,
+    time_ms: i64,
+    width: usize,
+    keys: impl IntoIterator<Item = u64>,
+) {
     let (log, mut batch) = (cluster.partition("events", 0), BatchBuilder::new());
     for (v, k) in (log.stable_offset()..).zip(keys) {
         let value = json!({ "k": format!("{k:_<width$}"), "v": v }).to_string();
@@ -44,7 +49,7 @@ fn send(cluster: &MemoryCluster, time_ms: i64, width: usize, keys: impl IntoIter
 }
 
 /// The same in batches of 50 that merge gets one by one.
-async fn trickle(cluster: &MemoryCluster, time_ms: i64, keys: Range<u64>) {
+pub(super) async fn trickle(cluster: &MemoryCluster, time_ms: i64, keys: Range<u64>) {
     for first in keys.clone().step_by(50) {
         send(cluster, time_ms, 100, first..keys.end.min(first + 50));
         tokio::time::sleep(Duration::from_millis(50)).await;
@@ -71,7 +76,7 @@ fn count(cluster: &MemoryCluster, topic: &str) -> i64 {
 
 /// Compares the results of those jobs that exist with a recomputation. No result may be there
 /// twice, and each total must be that of the first records of its key.
-fn check(cluster: &MemoryCluster) {
+pub(super) fn check(cluster: &MemoryCluster) {
     let mut sums: BTreeMap<String, Vec<i64>> = BTreeMap::new();
     for (key, v, _) in rows(cluster, "events") {
         let sums = sums.entry(key).or_default();
@@ -95,12 +100,16 @@ fn check(cluster: &MemoryCluster) {
     }
 }
 
-fn job(statuses: &StatusRegistry, topic: &str) -> JobStatus {
+pub(super) fn job(statuses: &StatusRegistry, topic: &str) -> JobStatus {
     statuses.job(topic).unwrap_or_default()
 }
 
 /// Waits until the jobs have applied all records, and written their results.
-async fn wait_until_read(cluster: &MemoryCluster, statuses: &StatusRegistry, topics: &[&str]) {
+pub(super) async fn wait_until_read(
+    cluster: &MemoryCluster,
+    statuses: &StatusRegistry,
+    topics: &[&str],
+) {
     let has_read = |topic: &&str| {
         let job = job(statuses, topic);
         let read_to = job.sources.get(&0).map(|source| source.next_offset);
@@ -112,7 +121,7 @@ async fn wait_until_read(cluster: &MemoryCluster, statuses: &StatusRegistry, top
     }
 }
 
-fn finish(world: &World, topics: &[&str]) {
+pub(super) fn finish(world: &World, topics: &[&str]) {
     let cluster = &world.cluster;
     world.live(|statuses, _, _| async move { wait_until_read(cluster, &statuses, topics).await });
     check(cluster);
@@ -130,12 +139,12 @@ fn run_chunks(log: &MemoryLog) -> Vec<i64> {
     Vec::from_iter(records.iter().map(|record| record.offset))
 }
 
-fn log_bytes(log: &MemoryLog) -> usize {
+pub(super) fn log_bytes(log: &MemoryLog) -> usize {
     log.parts().unwrap().bytes_before(i64::MAX) as usize
 }
 
 /// Names the seed of a history that fails.
-struct Seed(u64);
+pub(super) struct Seed(pub u64);
 
 impl Drop for Seed {
     fn drop(&mut self) {
@@ -288,7 +297,7 @@ fn an_old_run_does_not_keep_the_log_and_a_restart_reads_only_its_end() {
     let log = || cluster.partition(&internal_topic("firsts"), 0);
     world.live(|statuses, _, _| async move {
         trickle(cluster, 0, 0..2_000).await;
-        // Duplicates change no cell, so nothing but the log's length makes a compaction due.
+        // Duplicates change no cell, so nothing but the log's length makes a cut due.
         for _ in 0..8 {
             trickle(cluster, 0, 0..2_000).await;
             let disk_bytes = job(&statuses, "firsts").merges[&0].disk_bytes();
@@ -304,7 +313,7 @@ fn an_old_run_does_not_keep_the_log_and_a_restart_reads_only_its_end() {
     assert!(bytes < 100_000, "{bytes}");
 }
 
-async fn wait_for_reason(statuses: &StatusRegistry, part: &str) -> JobStatus {
+pub(super) async fn wait_for_reason(statuses: &StatusRegistry, part: &str) -> JobStatus {
     let reason = || job(statuses, "firsts").reason.unwrap_or_default();
     wait_until(|| reason().contains(part), statuses).await;
     tokio::time::sleep(Duration::from_secs(10)).await;
@@ -319,11 +328,12 @@ fn a_job_past_the_limit_on_disk_waits_until_that_is_raised() {
     let world = world(1, 1, &[("firsts", FIRSTS)]);
     let cluster = &world.cluster;
     cluster.allow_runs(Some(5_000));
-    cluster.set_disk(100_000, usize::MAX);
+    cluster.set_disk(400_000, usize::MAX);
     world.live(|statuses, _, _| async move {
         trickle(cluster, 0, 0..2_000).await;
-        let reason = format!("{AGGREGATION_DISK_BYTES_MAX} is 100000;");
+        let reason = format!("{AGGREGATION_DISK_BYTES_MAX} is 400000;");
         let waiting = wait_for_reason(&statuses, &reason).await.summary();
+        // The log may take four times the state.
         let usage = waiting.limit_use.unwrap();
         assert_eq!(
             (&*usage.limit, usage.max),
@@ -331,7 +341,7 @@ fn a_job_past_the_limit_on_disk_waits_until_that_is_raised() {
         );
         assert!((100_000..130_000).contains(&usage.used), "{usage:?}");
         assert_eq!(waiting.lag, 2_000 - count(cluster, "firsts"));
-        cluster.set_disk(1_000_000, usize::MAX);
+        cluster.set_disk(4_000_000, usize::MAX);
         wait_until_read(cluster, &statuses, &["firsts"]).await;
         let job = job(&statuses, "firsts");
         assert_eq!((job.state, job.restarts), (JobState::Running, 0));
@@ -345,7 +355,7 @@ fn a_job_past_the_limit_on_disk_goes_on_when_its_keys_have_expired() {
     let world = world(1, 1, &[("firsts", query)]);
     let cluster = &world.cluster;
     cluster.allow_runs(Some(5_000));
-    cluster.set_disk(100_000, usize::MAX);
+    cluster.set_disk(400_000, usize::MAX);
     world.live(|statuses, _, _| async move {
         trickle(cluster, 0, 0..2_000).await;
         wait_for_reason(&statuses, AGGREGATION_DISK_BYTES_MAX).await;

@@ -1,6 +1,6 @@
 //! Tests jobs with a layout: sharded operators, and stages with exchanges between them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -45,6 +45,34 @@ static STAGED: [Query; 3] = [
     WINDOWS[0],
 ];
 
+/// The results of these depend on the order of rows that have other keys.
+static ORDERED: [Query; 2] = [
+    Query {
+        sql: "SELECT ms AS a, LAG(ms) OVER (PARTITION BY MOD(v, 5) ORDER BY PROCTIME()) AS b FROM \
+              (SELECT ms, v, LAG(v, 1, 0) OVER (PARTITION BY k ORDER BY t) AS p FROM e) \
+              WHERE p < 25",
+        is_append_only: true,
+        rows: |sent| {
+            let (mut values, mut times) = (BTreeMap::new(), BTreeMap::new());
+            let events = (sent.events.iter()).filter(|it| values.insert(it.k, it.v) < Some(25));
+            Vec::from_iter(events.map(|it| json!([it.ms, times.insert(it.v % 5, it.ms)])))
+        },
+    },
+    Query {
+        sql: "SET 'table.exec.state.ttl' = '1 h'; \
+              CREATE TABLE out (a INT PRIMARY KEY NOT ENFORCED, b BIGINT); \
+              INSERT INTO out SELECT k, ms FROM e \
+              QUALIFY ROW_NUMBER() OVER (PARTITION BY MOD(v, 7) ORDER BY t DESC) = 1",
+        is_append_only: false,
+        rows: |sent| {
+            let last = BTreeMap::from_iter(sent.events.iter().map(|it| (it.v % 7, (it.ms, it.k))));
+            let rows = BTreeSet::from_iter(last.into_values()).into_iter();
+            let latest = BTreeMap::from_iter(rows.map(|(ms, k)| (k, ms)));
+            latest.into_iter().map(|row| json!(row)).collect()
+        },
+    },
+];
+
 /// Two spellings of the greatest sum of a key in each second, and of the sum of all.
 static WINDOWS: [Query; 2] = [
     Query {
@@ -73,7 +101,7 @@ fn window_rows(sent: &Sent) -> Vec<Value> {
 }
 
 /// A history of stages takes longer than others, so a quick run has one for each query.
-fn few_seeds() -> impl Iterator<Item = u64> {
+pub(super) fn few_seeds() -> impl Iterator<Item = u64> {
     let is_quick = std::env::var_os("JOBS_SEEDS").is_none();
     seeds().take(if is_quick { 10 } else { usize::MAX })
 }
@@ -100,7 +128,7 @@ fn close(cluster: &MemoryCluster) {
 
 #[test]
 fn the_queries_here_have_several_stages() {
-    for query in STAGED.iter().chain(&WINDOWS) {
+    for query in STAGED.iter().chain(&WINDOWS).chain(&ORDERED) {
         let layout = layout_of(&lay_out(&query.declaration(), 1, |_| Some(PARALLELISM))).unwrap();
         assert!(layout.stages.len() > 1, "{layout:?}: {}", query.sql);
         assert_eq!(layout.sources(), PARALLELISM, "{}", query.sql);
@@ -131,29 +159,38 @@ fn each_window_is_written_once_through_cutovers_between_stages() {
 
 #[test]
 fn stages_are_exact_through_crashes_at_any_append_and_beside_a_second_broker() {
-    for seed in few_seeds() {
-        let query = query(seed);
-        let mut world = world_of(seed, &query.declaration());
-        let (cluster, mut sent) = (Arc::clone(&world.cluster), Sent::default());
-        for round in 0..20 {
-            sent.round(&cluster, round, &mut world.random);
-            cluster.crash.arm(1 + world.random.below(60) as i64);
-            cluster.crash.arm_failure(world.random.below(80) as i64);
-            world.has_rival = world.random.below(3) == 0;
-            let time = Duration::from_millis(world.random.below(1500));
-            world.live(|_, _, _| async {
-                drop(tokio::time::timeout(time, cluster.crash.reached.notified()).await);
-            });
-            cluster.crash(|| world.random.below(4) as usize);
-        }
-        cluster.crash.arm_failure(0);
-        world.has_rival = false;
-        close(&cluster);
-        world.live(|_, _, _| sleep(Duration::from_secs(5)));
-        let expected = sorted((query.rows)(&sent));
-        let found = query.results(&cluster);
-        assert_eq!(found, expected, "JOBS_SEED={seed}: {}", query.sql);
+    few_seeds().for_each(|seed| run_with_crashes(seed, query(seed)));
+}
+
+#[test]
+fn rows_of_other_keys_keep_their_order_through_changes_of_leaders_and_crashes() {
+    for (seed, query) in few_seeds().step_by(2).zip(ORDERED.iter().cycle()) {
+        history(seed, PARALLELISM, query, |_| None);
+        run_with_crashes(seed, query);
     }
+}
+
+fn run_with_crashes(seed: u64, query: &Query) {
+    let mut world = world_of(seed, &query.declaration());
+    let (cluster, mut sent) = (Arc::clone(&world.cluster), Sent::default());
+    for round in 0..20 {
+        sent.round(&cluster, round, &mut world.random);
+        cluster.crash.arm(1 + world.random.below(60) as i64);
+        cluster.crash.arm_failure(world.random.below(80) as i64);
+        world.has_rival = world.random.below(3) == 0;
+        let time = Duration::from_millis(world.random.below(1500));
+        world.live(|_, _, _| async {
+            drop(tokio::time::timeout(time, cluster.crash.reached.notified()).await);
+        });
+        cluster.crash(|| world.random.below(4) as usize);
+    }
+    cluster.crash.arm_failure(0);
+    world.has_rival = false;
+    close(&cluster);
+    world.live(|_, _, _| sleep(Duration::from_secs(5)));
+    let expected = sorted((query.rows)(&sent));
+    let found = query.results(&cluster);
+    assert_eq!(found, expected, "JOBS_SEED={seed}: {}", query.sql);
 }
 
 #[test]
@@ -272,6 +309,39 @@ fn a_later_stage_at_its_limit_shows_as_lag_and_goes_on_when_the_limit_is_raised(
         };
         wait_until(|| is_through(job()), &statuses).await;
         assert_eq!(job().summary().lag, 0);
+    });
+}
+
+/// Rules downstream are blind by this progress; see `alerting/blind`.
+#[test]
+fn a_job_whose_later_stage_hangs_reports_a_standstill_although_the_first_goes_on() {
+    let query = &STAGED[1];
+    let world = world_of(0, &query.declaration());
+    let cluster = &world.cluster;
+    world.live(|statuses, _, _| async move {
+        let job = || statuses.job("out").unwrap();
+        sleep(Duration::from_secs(1)).await;
+        let last = cluster.partitions(&internal_topic("out")).pop().unwrap();
+        last.set_stalled(true);
+        for v in 0..40 {
+            let ms = BASE_MS + 1_000 * v as i64;
+            send(cluster, "events", v % 2, ms, 0, Some(v));
+            sleep(Duration::from_secs(1)).await;
+        }
+        let stuck = job();
+        assert_eq!((stuck.state, stuck.merges[&0].lag), (JobState::Running, 0));
+        assert!(stuck.summary().lag > 0);
+        let progress = stuck.summary().progress.unwrap();
+        let is_told = progress.stalled_ms > Some(35_000) && progress.delay_ms > 35_000;
+        assert!(
+            is_told && progress.bottleneck.contains("stage"),
+            "{progress:?}"
+        );
+
+        last.set_stalled(false);
+        sleep(Duration::from_secs(10)).await;
+        let progress = job().summary().progress.unwrap();
+        assert!(progress.stalled_ms < Some(10_000), "{progress:?}");
     });
 }
 

@@ -71,12 +71,32 @@ impl Gate {
 
     /// Begins TLS, if the listener has it. Returns `None` if the client is refused or has left.
     pub async fn secure(&self, node: &Node, stream: TcpStream, host: IpAddr) -> Option<Stream> {
-        let Some(tls) = &self.tls else {
-            return Some(Stream::Plain(stream));
-        };
-        let accepted = tokio::time::timeout(LOGIN_TIME_MAX, tls.accept(stream))
-            .await
-            .ok()?;
+        match &self.tls {
+            Some(tls) => self.handshake(node, tls.accept(stream), host).await,
+            None => Some(Stream::Plain(stream)),
+        }
+    }
+
+    /// Like [`Gate::secure`], for a listener that speaks only HTTP/2.
+    pub async fn secure_http2(
+        &self,
+        node: &Node,
+        stream: TcpStream,
+        host: IpAddr,
+    ) -> Option<Stream> {
+        match &self.tls {
+            Some(tls) => self.handshake(node, tls.accept_http2(stream), host).await,
+            None => Some(Stream::Plain(stream)),
+        }
+    }
+
+    async fn handshake(
+        &self,
+        node: &Node,
+        accepting: impl Future<Output = std::io::Result<Stream>>,
+        host: IpAddr,
+    ) -> Option<Stream> {
+        let accepted = tokio::time::timeout(LOGIN_TIME_MAX, accepting).await.ok()?;
         if let Err(error) = &accepted
             && error.kind() == std::io::ErrorKind::InvalidData
         {

@@ -6,11 +6,12 @@
 //! of requests. If the controller would refuse the topic, the client is told why at once. Kafka 4
 //! only logs the reason.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use streamgauge_cluster::controller::command::Command;
 use streamgauge_cluster::controller::decide::{NewTopic, Refusal, create_topic};
+use streamgauge_config::{BrokerLayers, ConfigMap, topic_definition};
 use streamgauge_process::logging;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_replica::topics::{GROUP_METADATA_TOPIC, METRICS_TOPIC, TRANSACTION_STATE_TOPIC};
@@ -19,6 +20,15 @@ use streamgauge_security::audit::Event;
 use uuid::Uuid;
 
 use super::Broker;
+
+/// The configs of the topic for Prometheus' samples. Samples are many and repeat their labels, and
+/// the results of jobs keep their history. Retention deletes whole segments.
+const SAMPLE_CONFIGS: [(&str, &str); 4] = [
+    ("compression.type", "zstd"),
+    ("compression.zstd.level", "1"),
+    ("retention.ms", "172800000"),
+    ("segment.ms", "21600000"),
+];
 
 /// Maximum number of topics that a broker creates at the same time in this way. Further ones are
 /// created when a client asks for them again.
@@ -94,10 +104,10 @@ impl Broker {
         if topic == METRICS_TOPIC {
             return self.check_metrics_topic();
         }
-        let node = &self.node;
+        let (node, new) = (&self.node, self.new_topic(topic));
         let decided = node.controller.read(|image| {
             let placement = node.placement(image);
-            create_topic(image, &placement, &new_topic(topic), Uuid::nil())
+            create_topic(image, &placement, &new, Uuid::nil())
         });
         match decided {
             // The topic was created a moment ago.
@@ -115,12 +125,31 @@ impl Broker {
         }
         match self
             .node
-            .command(Command::CreateTopic(new_topic(topic)))
+            .command(Command::CreateTopic(self.new_topic(topic)))
             .await
         {
             // Another broker was asked for the topic, too.
             Err(refusal) if refusal.code == ErrorCode::TopicAlreadyExists => Ok(()),
             created => created.map(drop),
+        }
+    }
+
+    /// A topic with the defaults of the cluster, except for [`SAMPLE_CONFIGS`].
+    fn new_topic(&self, topic: &str) -> NewTopic {
+        let node = &self.node;
+        let mut configs = ConfigMap::new();
+        if node.config.ingest.prometheus_topic.as_deref() == Some(topic) {
+            configs = node.controller.read(|image| {
+                sample_configs(&BrokerLayers::new(image, node.id(), &node.config.settings))
+            });
+        }
+        NewTopic {
+            name: topic.to_owned(),
+            partitions: -1,
+            replication_factor: -1,
+            assignments: Vec::new(),
+            configs,
+            internal: false,
         }
     }
 }
@@ -136,16 +165,14 @@ async fn create(broker: Arc<Broker>, place: Place, caller: Arc<Caller>) {
     }
 }
 
-/// A topic with the defaults of the cluster.
-fn new_topic(topic: &str) -> NewTopic {
-    NewTopic {
-        name: topic.to_owned(),
-        partitions: -1,
-        replication_factor: -1,
-        assignments: Vec::new(),
-        configs: BTreeMap::new(),
-        internal: false,
-    }
+/// Those of [`SAMPLE_CONFIGS`] for which the operator has set no default on the broker.
+fn sample_configs(layers: &BrokerLayers<'_>) -> ConfigMap {
+    let unset = SAMPLE_CONFIGS.into_iter().filter(|(name, _)| {
+        let synonyms = topic_definition(name).map_or(&[][..], |it| it.synonyms);
+        layers.said(synonyms.iter().map(|it| it.name)).is_empty()
+    });
+    let owned = unset.map(|(name, value)| (name.to_owned(), value.to_owned()));
+    owned.collect()
 }
 
 #[cfg(test)]

@@ -2,19 +2,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use streamgauge_aggregator::adhoc::{AdHoc, FILE, PartitionScan, Settings};
+use streamgauge_aggregator::adhoc::{
+    AdHoc, Environment, FILE, ONE_ROW_TOPIC, PartitionScan, Settings, Watermarks,
+};
 use streamgauge_aggregator::check::SourceTopic;
 use streamgauge_aggregator::declaration::Declaration;
 use streamgauge_aggregator::diagnostic::{Diagnostic, did_you_mean};
 use streamgauge_aggregator::flow::source_id;
 use streamgauge_aggregator::health::Warning;
-use streamgauge_aggregator::job::Job;
 use streamgauge_aggregator::plan::Plan;
 use streamgauge_client::{StartOffset, TopicPartition};
+use streamgauge_process::clock::now_ms;
 use streamgauge_protocol::error::ErrorCode;
 
 use super::QueryOptions;
 use super::detect::Detected;
+use super::preview::field_names;
 use super::session::{Logs, Session};
 use crate::error::{OperationError, blocking};
 use crate::sources::Sources;
@@ -45,8 +48,32 @@ impl Prepared {
         may_wait: bool,
     ) -> Result<(Prepared, Plan, Vec<PartitionScan>), OperationError> {
         let text = sql.to_owned();
-        let parse = move || AdHoc::parse(&text).map_err(|it| OperationError::Invalid(vec![it]));
+        let environment = match options.watermarks {
+            Watermarks::Held => Environment::bounded(now_ms()),
+            Watermarks::Following => Environment::following(),
+            Watermarks::OfJob => Environment::job(),
+        };
+        let environment = environment
+            .in_time_zone(&session.time_zone)
+            .map_err(OperationError::Refused)?;
+        let parse = move || {
+            AdHoc::parse_in(&text, &environment).map_err(|it| OperationError::Invalid(vec![it]))
+        };
         let mut statement = blocking(parse).await?;
+        let fields = field_names(
+            session,
+            statement.topics_to_sample(),
+            options.format.clone(),
+        )
+        .await;
+        if !fields.is_empty() {
+            let resolve = move || {
+                statement
+                    .with_fields(&fields)
+                    .map_err(|it| OperationError::Invalid(vec![it]))
+            };
+            statement = blocking(resolve).await?;
+        }
         let mut settings = Settings {
             job: options.job.clone(),
             ..Settings::default()
@@ -56,7 +83,8 @@ impl Prepared {
         let (mut logs, mut detected) = (BTreeMap::<String, Logs>::new(), Vec::new());
         let bound = sources.bound(&declaration)?;
         for topic in Vec::from_iter(bound.sources().map(|it| it.topic.clone())) {
-            if logs.contains_key(&topic) || bound.is_topic_pattern(&topic) {
+            if logs.contains_key(&topic) || bound.is_topic_pattern(&topic) || topic == ONE_ROW_TOPIC
+            {
                 continue;
             }
             let found = match session.logs(&topic).await {
@@ -99,10 +127,7 @@ impl Prepared {
         }
         let mut declaration = declare(&statement, &settings).await?;
         let mut plan = sources.plan(&declaration)?;
-        let has_windows = !plan.writes_records() && !plan.writes_table();
-        let waits = may_wait
-            && !statement.is_script()
-            && (has_windows || plan.sends_events() && !plan.is_stateless());
+        let waits = may_wait && !statement.is_script() && plan.waits_for_event_time();
         if waits {
             settings.max_out_of_orderness = Some(MAX_OUT_OF_ORDERNESS);
             declaration = declare(&statement, &settings).await?;
@@ -204,7 +229,8 @@ fn warnings(
         }
     }
     let streams = plan.inputs().into_iter().filter(|(_, time)| time.is_some());
-    let streams = BTreeSet::from_iter(streams.map(|(source, _)| &*source.topic));
+    let mut streams = BTreeSet::from_iter(streams.map(|(source, _)| &*source.topic));
+    streams.remove(ONE_ROW_TOPIC);
     if streams.len() > 1 && options.from_ms.or(options.to_ms).is_some() {
         texts.push(format!(
             "the time range limits each of the topics {}, so a join finds no rows that were \

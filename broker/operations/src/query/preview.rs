@@ -1,7 +1,8 @@
 //! Looks ahead: the fields of a topic, the likely mistakes of a statement, and the job that it would
 //! become.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::pin::Pin;
 use std::time::Duration;
 
 use serde::Serialize;
@@ -134,6 +135,36 @@ pub async fn describe(
     Ok(Description { sample, notes })
 }
 
+type FieldNames = BTreeMap<String, Vec<String>>;
+
+/// The top-level fields of the newest records of each topic that has any. The query that asks
+/// reports why a topic cannot be read. The future is boxed because a sample is a query too.
+pub(super) fn field_names(
+    session: &mut Session,
+    topics: Vec<String>,
+    format: Option<String>,
+) -> Pin<Box<dyn Future<Output = FieldNames> + Send + '_>> {
+    Box::pin(async move {
+        let mut found = FieldNames::new();
+        for topic in topics {
+            let sql = format!("SELECT * FROM `{}`", topic.replace('`', "``"));
+            let Ok(mut query) = Query::start(session, &sql, sampling(format.clone())).await else {
+                continue;
+            };
+            let rows = query.collect().await.unwrap_or_default();
+            let names = blocking(move || {
+                let mut seen = BTreeSet::new();
+                let names = rows.iter().flat_map(Row::cells).map(|(name, _)| name);
+                let names = names.filter(|name| seen.insert(name.clone()));
+                Ok(Vec::from_iter(names.map(String::from)))
+            });
+            let names = names.await.ok().filter(|names| !names.is_empty());
+            found.extend(names.map(|names| (topic, names)));
+        }
+        found
+    })
+}
+
 /// The YAML of each source that a job reads as JSON, although its records need more.
 pub async fn missing_formats(
     session: &mut Session,
@@ -216,7 +247,15 @@ pub async fn propose(
         ));
     }
     if let Some(clauses) = query.statement().dropped_clauses() {
-        notes.push(format!("A job does not end, so it has no {clauses}."));
+        notes.push(format!("A job does not end, so it leaves out {clauses}."));
+    }
+    if let Some(filter) = query.statement().dropped_filter() {
+        notes.push(format!(
+            "A job has no current time, so it leaves out the filter {filter}: it reads all stored \
+             records, and then each new one. For a moving period, group by a window such as \
+             HOP(t, INTERVAL '1' MINUTE, INTERVAL '1' HOUR). To skip old records, start the job \
+             with apply --from."
+        ));
     }
     let declaration = &query.prepared.declaration;
     if declaration.topic != topic {

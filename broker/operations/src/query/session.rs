@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use serde_json::Value;
+use streamgauge_aggregator::adhoc::Environment;
 use streamgauge_aggregator::decode::{Schemas, WriterSchema, split_schema_id};
 use streamgauge_aggregator::schema::SchemaText;
 use streamgauge_client::{
@@ -26,6 +27,7 @@ pub(super) type Logs = Vec<(TopicPartition, Range<i64>)>;
 pub struct Session {
     pub(super) consumer: Consumer,
     registry: Option<Arc<dyn SchemaRegistry>>,
+    pub(super) time_zone: String,
 }
 
 impl Session {
@@ -40,7 +42,17 @@ impl Session {
         Session {
             consumer: Consumer::new(client, options),
             registry,
+            time_zone: "UTC".to_owned(),
         }
+    }
+
+    /// Sets the zone of later queries, unless they set their own. Fails unless it is an IANA name.
+    pub fn set_time_zone(&mut self, name: &str) -> Result<(), OperationError> {
+        Environment::default()
+            .in_time_zone(name)
+            .map_err(OperationError::Refused)?;
+        name.clone_into(&mut self.time_zone);
+        Ok(())
     }
 
     pub fn client(&mut self) -> &mut Client {

@@ -146,11 +146,14 @@ impl Cleaner {
             return;
         }
         let backoff = Duration::from_millis(self.config.log_cleaner_backoff_ms.unsigned_abs());
+        // The first look waits too, so that partitions and jobs recover before a large compaction.
+        let mut had_work = false;
         while !*stopping.borrow_and_update() {
             let work = async {
-                if !self.compact_dirtiest().await {
+                if !had_work {
                     tokio::time::sleep(backoff).await;
                 }
+                had_work = self.compact_dirtiest().await;
             };
             tokio::select! {
                 biased;

@@ -114,6 +114,23 @@ async fn a_replica_that_replaces_a_hopeless_one_is_compacted_again() {
     assert_eq!(cleaner.meters.given_up.get(), 0);
 }
 
+#[tokio::test(start_paused = true)]
+async fn the_first_look_after_a_start_waits_like_the_later_ones() {
+    let config = ConfigLoader::new().finish("test").unwrap();
+    let backoff = Duration::from_millis(config.log_cleaner_backoff_ms.unsigned_abs());
+    let (topics, _) = topic(config.topic_defaults.clone(), Vec::new());
+    let (started, (looked, looks)) = (Instant::now(), unbounded());
+    let is_allowed = move || looked.send(started.elapsed()).is_ok();
+    let cleaner = Arc::new(Cleaner::new(topics, Arc::new(config), is_allowed));
+    let (stop, stopping) = watch::channel(false);
+    tokio::join!(cleaner.run(stopping), async {
+        tokio::time::sleep(backoff * 5 / 2).await;
+        stop.send_replace(true);
+    });
+    assert_eq!(Vec::from_iter(looks.try_iter()), [backoff, backoff * 2]);
+    assert_eq!(started.elapsed(), backoff * 5 / 2, "a stop ends the wait");
+}
+
 #[test]
 fn a_log_is_compacted_once_its_records_have_waited_for_long() {
     let mut config = ConfigLoader::new().finish("test").unwrap().topic_defaults;

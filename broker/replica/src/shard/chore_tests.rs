@@ -254,6 +254,33 @@ fn records_are_deleted_and_logs_recovered_in_chores() {
 }
 
 #[test]
+fn deleted_segments_are_removed_without_a_retention_check_also_after_a_restart() {
+    for is_killed in [false, true] {
+        let mut rig = Rig::alone(1);
+        for _ in 0..4 {
+            drop(rig.append(0, SEGMENT_BYTES - 1_000));
+            rig.run(|_| true);
+        }
+        assert_eq!(rig.segments(0), 4);
+        rig.give(Event::DeleteRecords {
+            partition: PartitionId(0),
+            before_offset: 2,
+            reply: oneshot::channel().0,
+        });
+        if is_killed {
+            while rig.views[0].log_start_offset() < 2 {
+                let ended = rig.effects.remove(0).run();
+                rig.give(ended);
+            }
+            assert_eq!(rig.segments(0), 4);
+            rig = Rig::start(rig.disk, 0, &[0], 1);
+        }
+        rig.run(|_| true);
+        assert_eq!(rig.segments(0), 2);
+    }
+}
+
+#[test]
 fn a_sync_that_misses_a_deleted_directory_does_not_fail_the_shard() {
     let mut rig = Rig::alone(2);
     drop(rig.append(0, LARGE));

@@ -1,330 +1,166 @@
-//! Computes an expression at all wanted times at once.
-
-use std::collections::BTreeMap;
+//! Evaluates a tree over the series that its selectors have returned. Each node is evaluated once,
+//! for all steps together, and each series of an instant vector has an entry for every step.
 
 use super::PromqlError;
-use super::parse::{Function, Grouping, METRIC_NAME, Node, Operator, Query};
+use super::budget::Budget;
+use super::function::Arguments;
+use super::metrics::Times;
+use super::plan::{Bounds, shifted};
+use super::select::Selected;
+use super::tree::{Aggregate, Binary, Node, Subquery, Tree};
+use super::value::{
+    Data, Labels, Operand, RangeSeries, RangeVector, Scalar, Series, Value, map_values,
+    without_names,
+};
 
-/// By name. A label without a value is left out.
-pub type Labels = BTreeMap<String, String>;
-
-/// The values of one combination of labels, at each of the wanted times.
-#[derive(Debug, Clone, PartialEq)]
-pub struct Series {
-    pub labels: Labels,
-    pub values: Vec<Option<f64>>,
-}
-
-/// What an expression gives.
-#[derive(Debug, Clone, PartialEq)]
-pub enum Value {
-    /// The same number at all times.
-    Scalar(f64),
-    Vector(Vec<Series>),
-}
-
-impl Query {
-    /// `selected` has the series of each selector, in their order.
-    pub(super) fn evaluate(&self, selected: &[Vec<Series>]) -> Result<Value, PromqlError> {
-        evaluate(&self.root, selected)
-    }
-}
-
-fn evaluate(node: &Node, selected: &[Vec<Series>]) -> Result<Value, PromqlError> {
-    match node {
-        Node::Number(number) => Ok(Value::Scalar(*number)),
-        Node::Selector(at) => Ok(Value::Vector(
-            selected.get(*at).cloned().unwrap_or_default(),
-        )),
-        Node::Negated(inner) => match evaluate(inner, selected)? {
-            Value::Scalar(number) => Ok(Value::Scalar(-number)),
-            Value::Vector(series) => map(series, false, |value| Some(-value)),
-        },
-        Node::Aggregate {
-            function,
-            grouping,
-            of,
-        } => match evaluate(of, selected)? {
-            Value::Vector(series) => Ok(Value::Vector(aggregate(*function, grouping, &series))),
-            Value::Scalar(_) => Err(PromqlError::Bad("an aggregation needs a metric".to_owned())),
-        },
-        Node::Binary {
-            operator,
-            is_bool,
-            left,
-            right,
-        } => {
-            let (left, right) = (evaluate(left, selected)?, evaluate(right, selected)?);
-            let compute = |left, right| operator.compute(*is_bool, left, right);
-            let keeps_name = operator.is_comparison() && !is_bool;
-            match (left, right) {
-                (Value::Scalar(left), Value::Scalar(right)) => {
-                    Ok(Value::Scalar(compute(left, right).unwrap_or(f64::NAN)))
-                }
-                (Value::Vector(left), Value::Scalar(right)) => {
-                    map(left, keeps_name, |left| compute(left, right))
-                }
-                (Value::Scalar(left), Value::Vector(right)) => map(right, keeps_name, |right| {
-                    // A comparison gives the value of the metric, on whichever side it stands.
-                    let result = compute(left, right)?;
-                    Some(if keeps_name { right } else { result })
-                }),
-                (Value::Vector(left), Value::Vector(right)) => {
-                    join(left, right, keeps_name, compute)
-                }
-            }
-        }
-    }
-}
-
-impl Operator {
-    fn is_comparison(self) -> bool {
-        use Operator::*;
-        matches!(
-            self,
-            Equal | NotEqual | Less | LessOrEqual | Greater | GreaterOrEqual
-        )
-    }
-
-    /// `None` if a comparison does not hold.
-    fn compute(self, is_bool: bool, left: f64, right: f64) -> Option<f64> {
-        let holds = match self {
-            Operator::Add => return Some(left + right),
-            Operator::Subtract => return Some(left - right),
-            Operator::Multiply => return Some(left * right),
-            Operator::Divide => return Some(left / right),
-            Operator::Remainder => return Some(left % right),
-            Operator::Power => return Some(left.powf(right)),
-            Operator::Equal => left == right,
-            Operator::NotEqual => left != right,
-            Operator::Less => left < right,
-            Operator::LessOrEqual => left <= right,
-            Operator::Greater => left > right,
-            Operator::GreaterOrEqual => left >= right,
-        };
-        match is_bool {
-            true => Some(f64::from(u8::from(holds))),
-            false => holds.then_some(left),
-        }
-    }
-}
-
-/// Computes each value by itself. What is computed is no longer the metric of this name.
-fn map(
-    mut series: Vec<Series>,
-    keeps_name: bool,
-    compute: impl Fn(f64) -> Option<f64>,
-) -> Result<Value, PromqlError> {
-    for one in &mut series {
-        for value in &mut one.values {
-            *value = value.and_then(&compute);
-        }
-    }
-    match keeps_name {
-        true => Ok(Value::Vector(series)),
-        false => {
-            let by_labels = without_names(series)?;
-            let series = by_labels.into_iter();
-            let series = series.map(|(labels, values)| Series { labels, values });
-            Ok(Value::Vector(series.collect()))
-        }
-    }
-}
-
-/// Joins the series of two sides that have the same labels, but for the name of the metric.
-fn join(
-    left: Vec<Series>,
-    right: Vec<Series>,
-    keeps_name: bool,
-    compute: impl Fn(f64, f64) -> Option<f64>,
-) -> Result<Value, PromqlError> {
-    let right = without_names(right)?;
-    let names: Vec<Labels> = left.iter().map(|series| series.labels.clone()).collect();
-    let joined = |labels: &Labels, values: Vec<Option<f64>>| {
-        let right = right.get(labels)?;
-        let pairs = values.into_iter().zip(right);
-        let values = pairs.map(|(left, right)| compute(left?, (*right)?));
-        Some(values.collect::<Vec<_>>())
+/// `selected` has the series of each selector, in their order.
+pub(super) fn evaluate(
+    tree: &Tree,
+    times: Times,
+    bounds: Bounds,
+    mut selected: Vec<Selected>,
+    budget: &Budget,
+) -> Result<Data, PromqlError> {
+    // Sums and ties must not depend on the order in which series were found.
+    selected.iter_mut().for_each(Selected::sort);
+    let mut evaluator = Evaluator {
+        tree,
+        bounds,
+        selected,
+        budget,
     };
-    if !keeps_name {
-        let left = without_names(left)?.into_iter();
-        let series = left.filter_map(|(labels, values)| {
-            let values = joined(&labels, values)?;
-            Some(Series { labels, values })
-        });
-        return Ok(Value::Vector(series.collect()));
-    }
-    // Refuses what has no single partner, as above.
-    without_names(left.clone())?;
-    let series = left.into_iter().zip(names).filter_map(|(series, labels)| {
-        let mut nameless = series.labels;
-        nameless.remove(METRIC_NAME);
-        let values = joined(&nameless, series.values)?;
-        Some(Series { labels, values })
-    });
-    Ok(Value::Vector(series.collect()))
-}
-
-/// Takes away the names of the metrics. Fails if two series then have the same labels at the same
-/// time.
-fn without_names(series: Vec<Series>) -> Result<BTreeMap<Labels, Vec<Option<f64>>>, PromqlError> {
-    let mut found: BTreeMap<Labels, Vec<Option<f64>>> = BTreeMap::new();
-    for Series { mut labels, values } in series {
-        labels.remove(METRIC_NAME);
-        let Some(known) = found.get_mut(&labels) else {
-            found.insert(labels, values);
-            continue;
-        };
-        for (known, value) in known.iter_mut().zip(values) {
-            if known.is_some() && value.is_some() {
-                let labels = text_of(&labels);
-                return Err(PromqlError::Failed(format!(
-                    "several metrics have the labels {labels}; name one of them"
-                )));
+    Ok(match evaluator.evaluate(&tree.root, times)? {
+        Operand::Scalar(Scalar::Varying(numbers)) if times.count != 1 => {
+            Data::Instant(Value::Vector(vec![Series {
+                labels: Labels::new(),
+                values: numbers.into_iter().map(Some).collect(),
+            }]))
+        }
+        Operand::Scalar(scalar) => Data::Instant(Value::Scalar(scalar.at(0))),
+        Operand::Vector(mut vector) => {
+            if !tree.is_ordered || times.count != 1 {
+                vector.sort_by(|left, right| left.labels.cmp(&right.labels));
             }
-            *known = known.or(value);
+            Data::Instant(Value::Vector(vector))
+        }
+        Operand::Range(RangeVector { mut series, .. }) => {
+            series.sort_by(|left, right| left.labels.cmp(&right.labels));
+            Data::Range(series)
+        }
+        Operand::String(text) => Data::String(text),
+    })
+}
+
+struct Evaluator<'q> {
+    tree: &'q Tree,
+    bounds: Bounds,
+    selected: Vec<Selected>,
+    budget: &'q Budget,
+}
+
+impl<'q> Evaluator<'q> {
+    /// Each kind of node has its own function, which keeps the frames of the recursion small.
+    fn evaluate(&mut self, node: &'q Node, times: Times) -> Result<Operand, PromqlError> {
+        self.budget.check_cancelled()?;
+        match node {
+            Node::Number(number) => Ok(Operand::Scalar(Scalar::Constant(*number))),
+            Node::String(text) => Ok(Operand::String(text.clone())),
+            Node::Pattern(regex) => Ok(Operand::String(regex.to_string())),
+            Node::Selector(selection) => Ok(Operand::Vector(std::mem::take(
+                &mut self.selected[*selection].instant,
+            ))),
+            Node::Range {
+                selection,
+                range_ms,
+            } => Ok(Operand::Range(RangeVector {
+                series: std::mem::take(&mut self.selected[*selection].range),
+                ends: self.tree.selections[*selection].times(times, self.bounds),
+                range_ms: *range_ms,
+            })),
+            Node::Subquery(subquery) => self.subquery(subquery, times),
+            Node::Negated(inner) => self.evaluate(inner, times).and_then(negated),
+            Node::Binary(binary) => self.binary(binary, times),
+            Node::Aggregate(aggregate) => self.aggregate(aggregate, times),
+            Node::Call {
+                function,
+                arguments,
+            } => (self.arguments(arguments.iter(), times)).and_then(|given| function.call(given)),
         }
     }
-    Ok(found)
-}
 
-fn text_of(labels: &Labels) -> String {
-    let labels = labels.iter();
-    let labels: Vec<String> = labels
-        .map(|(name, value)| format!("{name}={value:?}"))
-        .collect();
-    format!("{{{}}}", labels.join(", "))
-}
+    fn binary(&mut self, binary: &'q Binary, times: Times) -> Result<Operand, PromqlError> {
+        let left = self.evaluate(&binary.left, times)?;
+        let right = self.evaluate(&binary.right, times)?;
+        binary.apply(left, right, times.count, self.budget)
+    }
 
-fn aggregate(function: Function, grouping: &Grouping, series: &[Series]) -> Vec<Series> {
-    /// The sum, the least or the greatest value so far, and the number of values.
-    type Sums = Vec<(f64, u32)>;
-    let mut groups: BTreeMap<Labels, Sums> = BTreeMap::new();
-    for one in series {
-        let mut labels = one.labels.clone();
-        match grouping {
-            Grouping::By(wanted) => labels.retain(|label, _| wanted.contains(label)),
-            Grouping::Without(unwanted) => {
-                labels.retain(|label, _| label != METRIC_NAME && !unwanted.contains(label));
+    fn aggregate(&mut self, node: &'q Aggregate, times: Times) -> Result<Operand, PromqlError> {
+        let arguments = self.arguments(node.parameter.iter().chain([&node.of]), times)?;
+        let vector = node.aggregation.apply(&node.grouping, arguments);
+        vector.map(Operand::Vector)
+    }
+
+    fn subquery(&mut self, query: &'q Subquery, times: Times) -> Result<Operand, PromqlError> {
+        let ends = shifted(times, query.offset_ms, query.at, self.bounds);
+        let steps = query.steps(ends)?;
+        let vector = self.arguments([&query.of].into_iter(), steps)?.vector;
+        let series = vector.into_iter().map(|Series { labels, values }| {
+            let samples = steps.iter().zip(values);
+            let samples = samples.filter_map(|(time_ms, value)| Some((time_ms, value?)));
+            RangeSeries::new(labels, samples)
+        });
+        Ok(Operand::Range(RangeVector {
+            series: series.collect(),
+            ends,
+            range_ms: query.range_ms,
+        }))
+    }
+
+    fn arguments(
+        &mut self,
+        nodes: impl Iterator<Item = &'q Node>,
+        times: Times,
+    ) -> Result<Arguments<'q>, PromqlError> {
+        let mut arguments = Arguments {
+            vector: Vec::new(),
+            range: None,
+            scalars: Vec::new(),
+            strings: Vec::new(),
+            pattern: None,
+            selector: None,
+            times,
+            budget: self.budget,
+        };
+        for node in nodes {
+            match node {
+                Node::Pattern(regex) => arguments.pattern = Some(regex),
+                Node::Selector(selection) | Node::Range { selection, .. } => {
+                    arguments.selector = Some(&self.tree.selections[*selection].selector);
+                }
+                _ => {}
+            }
+            match self.evaluate(node, times)? {
+                Operand::Scalar(scalar) => arguments.scalars.push(scalar),
+                Operand::Vector(vector) => arguments.vector = vector,
+                Operand::Range(range) => arguments.range = Some(range),
+                Operand::String(text) => arguments.strings.push(text),
             }
         }
-        let sums = groups.entry(labels).or_default();
-        sums.resize(one.values.len(), (0.0, 0));
-        for ((sum, count), value) in sums.iter_mut().zip(&one.values) {
-            let Some(value) = *value else { continue };
-            *sum = match function {
-                _ if *count == 0 => value,
-                Function::Sum | Function::Average | Function::Count => *sum + value,
-                Function::Min => sum.min(value),
-                Function::Max => sum.max(value),
-            };
-            *count += 1;
-        }
+        Ok(arguments)
     }
-    let result = |(sum, count): (f64, u32)| match function {
-        _ if count == 0 => None,
-        Function::Count => Some(f64::from(count)),
-        Function::Average => Some(sum / f64::from(count)),
-        _ => Some(sum),
-    };
-    let groups = groups.into_iter().map(|(labels, sums)| Series {
-        labels,
-        values: sums.into_iter().map(result).collect(),
-    });
-    groups.collect()
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// `a` and `b` in two shops, at two times. One value is missing.
-    fn selected(query: &Query) -> Vec<Vec<Series>> {
-        let world = [
-            ("a", "amber", "DE", [Some(1.0), Some(6.0)]),
-            ("a", "birch", "DE", [Some(2.0), None]),
-            ("b", "amber", "DE", [Some(4.0), Some(3.0)]),
-            ("b", "birch", "DE", [Some(0.0), Some(5.0)]),
-            ("c", "amber", "NL", [Some(9.0), Some(9.0)]),
-        ];
-        let series = world.map(|(name, shop, country, values)| Series {
-            labels: [(METRIC_NAME, name), ("shop", shop), ("country", country)]
-                .map(|(name, value)| (name.to_owned(), value.to_owned()))
-                .into(),
-            values: values.to_vec(),
-        });
-        let selectors = query.selectors.iter().map(|selector| {
-            let mut taken = series.to_vec();
-            taken.retain(|series| {
-                let mut matchers = selector.matchers.iter();
-                matchers.all(|matcher| {
-                    matcher.takes(series.labels.get(&matcher.label).map_or("", String::as_str))
-                })
-            });
-            taken
-        });
-        selectors.collect()
-    }
-
-    /// The result in short: `labels: values`, with `-` where there is none.
-    fn answer(text: &str) -> String {
-        let query = Query::parse(text).unwrap();
-        let selected = selected(&query);
-        let series = match query.evaluate(&selected) {
-            Ok(Value::Scalar(number)) => return number.to_string(),
-            Ok(Value::Vector(series)) => series,
-            Err(error) => return error.to_string(),
-        };
-        let lines = series
-            .iter()
-            .filter(|series| series.values.iter().any(Option::is_some));
-        let lines = lines.map(|series| {
-            let labels: Vec<&str> = series.labels.values().map(String::as_str).collect();
-            let values = series.values.iter();
-            let values =
-                values.map(|value| value.map_or("-".to_owned(), |value| value.to_string()));
-            format!(
-                "{}: {}",
-                labels.join(","),
-                values.collect::<Vec<_>>().join(" ")
-            )
-        });
-        lines.collect::<Vec<_>>().join("; ")
-    }
-
-    #[test]
-    fn expressions_give_what_prometheus_gives() {
-        for (query, expected) in [
-            ("1+1", "2"),
-            ("2 ^ 3 ^ 2 - 1", "511"),
-            ("-1 ^ 2 * 3", "-3"),
-            ("(1 + 2) * 3 % 5", "4"),
-            ("1 - 2 - 3", "-4"),
-            ("2 > bool 1", "1"),
-            ("1 / 0", "inf"),
-            ("0x10 + 1e2", "116"),
-            ("a", "a,DE,amber: 1 6; a,DE,birch: 2 -"),
-            ("-a", "DE,amber: -1 -6; DE,birch: -2 -"),
-            ("a{shop='amber'} * 2 + 1", "DE,amber: 3 13"),
-            ("a > 1", "a,DE,amber: - 6; a,DE,birch: 2 -"),
-            ("1 < a", "a,DE,amber: - 6; a,DE,birch: 2 -"),
-            ("a > bool 1", "DE,amber: 0 1; DE,birch: 1 -"),
-            ("a / b", "DE,amber: 0.25 2; DE,birch: inf -"),
-            ("a < b", "a,DE,amber: 1 -"),
-            ("b - a{shop!='birch'}", "DE,amber: 3 -3"),
-            ("a + c", ""),
-            ("sum(b)", ": 4 8"),
-            ("sum by (shop) (b)", "amber: 4 3; birch: 0 5"),
-            ("avg(b) without (shop)", "DE: 2 4"),
-            ("min(b)", ": 0 3"),
-            ("max by (country, nothing) (b)", "DE: 4 5"),
-            ("count({__name__=~'a|b'}) by (__name__)", "a: 2 1; b: 2 2"),
-            ("count({__name__=~'a|b'})", ": 4 3"),
-            ("sum(a) / count(a)", ": 1.5 6"),
-        ] {
-            assert_eq!(answer(query), expected, "{query}");
+fn negated(mut operand: Operand) -> Result<Operand, PromqlError> {
+    match &mut operand {
+        Operand::Scalar(Scalar::Constant(number)) => *number = -*number,
+        Operand::Scalar(Scalar::Varying(numbers)) => {
+            numbers.iter_mut().for_each(|number| *number = -*number);
         }
-        assert!(answer("{__name__=~'a|b'} * 2").contains("several metrics have the labels"));
-        assert!(answer("c + {__name__=~'a|b'}").contains("several metrics"));
+        Operand::Vector(vector) => {
+            map_values(vector, |_, value| Some(-value));
+            *vector = without_names(std::mem::take(vector))?;
+        }
+        Operand::Range(_) | Operand::String(_) => {}
     }
+    Ok(operand)
 }

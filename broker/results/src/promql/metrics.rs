@@ -1,18 +1,12 @@
-//! Results as metrics: their names, their labels, and their values at given times.
+//! Results as metrics: their names, their labels, and for how long their samples hold.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::parse::METRIC_NAME;
-use super::{Labels, PromqlError, Query, Selector, Series, Value};
-use crate::chart::closed_until;
+use super::{Labels, METRIC_NAME, Selector};
 use crate::table::Group;
 use crate::topic::ResultTopic;
-use crate::watched::Contents;
-use crate::{Results, ResultsError};
 
-/// The most values that the selectors of an expression may give.
-const VALUES_MAX: usize = 2_000_000;
 /// How much longer a value holds than until the next window ends. The next result needs some time.
 const GRACE_MS: i64 = 15_000;
 /// Sessions end at any time. Their values hold as long as others do in Prometheus.
@@ -40,18 +34,16 @@ pub struct Times {
 
 impl Times {
     pub fn iter(self) -> impl Iterator<Item = i64> {
-        (0..self.count as i64).map(move |at| self.start_ms + at * self.step_ms)
+        (0..self.count).map(move |step| self.at_ms(step))
     }
 
     pub fn last_ms(self) -> i64 {
-        self.iter().last().unwrap_or(self.start_ms)
+        self.at_ms(self.count.saturating_sub(1))
     }
 
-    fn earlier_by(self, offset_ms: i64) -> Times {
-        Times {
-            start_ms: self.start_ms.saturating_sub(offset_ms),
-            ..self
-        }
+    pub(super) fn at_ms(self, step: usize) -> i64 {
+        let elapsed_ms = self.step_ms.saturating_mul(step as i64);
+        self.start_ms.saturating_add(elapsed_ms)
     }
 }
 
@@ -151,7 +143,7 @@ impl Metric {
         )
     }
 
-    fn labels_of(&self, group: &Group) -> Labels {
+    pub(super) fn labels_of(&self, group: &Group) -> Labels {
         let mut labels = self.common.clone();
         let values = self.labels.iter().zip(&group.labels);
         let values = values.filter(|(_, value)| !value.is_empty());
@@ -161,7 +153,7 @@ impl Metric {
 
     /// How long a value holds from the end of its window on. The row of a table holds until it
     /// changes, and is read whatever its age.
-    fn holds_ms(&self, near_ms: i64) -> i64 {
+    pub(super) fn holds_ms(&self, near_ms: i64) -> i64 {
         match self.topic.step_ms(near_ms) {
             Some(step_ms) => {
                 let delay_ms = self.topic.plan.max_out_of_orderness_ms;
@@ -172,7 +164,7 @@ impl Metric {
     }
 
     /// True if the group has a value at some time between these two.
-    fn has_values(&self, group: &Group, from_ms: i64, to_ms: i64) -> bool {
+    pub(super) fn has_values(&self, group: &Group, from_ms: i64, to_ms: i64) -> bool {
         if !self.topic.is_table() {
             let after_ms = from_ms.saturating_sub(self.holds_ms(from_ms));
             return group.rows(after_ms, to_ms).next().is_some();
@@ -181,166 +173,18 @@ impl Metric {
         let mut times = std::iter::once(from_ms).chain(changes);
         times.any(|time| group.value_at(time, self.column).is_some())
     }
-
-    /// The series that a selector takes. Those without any value are left out. `None` if there are
-    /// more than `series_max`.
-    fn select(
-        &self,
-        contents: &Contents,
-        selector: &Selector,
-        times: Times,
-        now_ms: i64,
-        series_max: usize,
-    ) -> Option<Vec<Series>> {
-        let holds_ms = self.holds_ms(times.start_ms);
-        let last_end = contents.table.extent().map(|(_, last)| last);
-        let closed = closed_until(&self.topic, contents.progress, last_end, now_ms);
-        let until = times.last_ms().min(closed.saturating_add(1));
-        let mut found = Vec::new();
-        for (_, group) in contents.table.groups() {
-            let labels = self.labels_of(group);
-            if !selector.takes(&labels) {
-                continue;
-            }
-            let mut values = Vec::with_capacity(times.count);
-            let rows = group.rows(times.start_ms.saturating_sub(holds_ms), until);
-            let mut rows = rows.peekable();
-            let mut last = None;
-            for time in times.iter() {
-                if self.topic.is_table() {
-                    // Of an earlier time, only some rows are known.
-                    let is_known = time >= contents.complete_after;
-                    values.push(group.value_at(time, self.column).filter(|_| is_known));
-                    continue;
-                }
-                while let Some((window, columns)) = rows.next_if(|(window, _)| window.end <= time) {
-                    let value = columns.get(self.column).copied();
-                    last = Some((window.end, value.unwrap_or(f64::NAN)));
-                }
-                let holds = last.filter(|(end, value)| time - end < holds_ms && !value.is_nan());
-                values.push(holds.map(|(_, value)| value));
-            }
-            if values.iter().any(Option::is_some) {
-                if found.len() == series_max {
-                    return None;
-                }
-                found.push(Series { labels, values });
-            }
-        }
-        Some(found)
-    }
-}
-
-impl Results {
-    /// Computes an expression at the given times.
-    pub async fn evaluate(
-        &self,
-        query: &Query,
-        times: Times,
-        now_ms: i64,
-    ) -> Result<Value, PromqlError> {
-        let metrics = match query.selectors.is_empty() {
-            true => Vec::new(),
-            false => metrics(&self.topics()),
-        };
-        // Whoever holds a turn may keep a core busy for a moment.
-        let _turn = self.listings.acquire().await;
-        let mut selected = Vec::with_capacity(query.selectors.len());
-        let mut left = VALUES_MAX;
-        for selector in &query.selectors {
-            let times = times.earlier_by(selector.offset_ms);
-            let series = self
-                .select(&metrics, selector, times, now_ms, &mut left)
-                .await?;
-            selected.push(series);
-        }
-        query.evaluate(&selected)
-    }
-
-    /// The labels of all series that one of the selectors takes and that have a value in this time.
-    /// Topics that cannot be read are left out, and the reasons returned.
-    pub async fn series(
-        &self,
-        selectors: &[Selector],
-        from_ms: i64,
-        to_ms: i64,
-        now_ms: i64,
-    ) -> (BTreeSet<Labels>, Vec<ResultsError>) {
-        let _turn = self.listings.acquire().await;
-        let mut found = BTreeSet::new();
-        let mut failures = Vec::new();
-        for metric in metrics(&self.topics()) {
-            if !selectors.iter().any(|selector| metric.may_match(selector)) {
-                continue;
-            }
-            let after_ms = from_ms.saturating_sub(metric.holds_ms(from_ms));
-            let take = |contents: &Contents| {
-                for (_, group) in contents.table.groups() {
-                    let labels = metric.labels_of(group);
-                    let is_wanted = selectors.iter().any(|selector| selector.takes(&labels));
-                    if is_wanted && metric.has_values(group, from_ms, to_ms) {
-                        found.insert(labels);
-                    }
-                }
-            };
-            let read = self.read(&metric.topic, after_ms, to_ms, now_ms, take);
-            if let Err(failure) = read.await
-                && !failures.contains(&failure)
-            {
-                failures.push(failure);
-            }
-        }
-        (found, failures)
-    }
-
-    async fn select(
-        &self,
-        metrics: &[Metric],
-        selector: &Selector,
-        times: Times,
-        now_ms: i64,
-        values_left: &mut usize,
-    ) -> Result<Vec<Series>, PromqlError> {
-        let mut found = Vec::new();
-        for metric in metrics.iter().filter(|metric| metric.may_match(selector)) {
-            let after_ms = times
-                .start_ms
-                .saturating_sub(metric.holds_ms(times.start_ms));
-            let series_max = *values_left / times.count.max(1);
-            let take = |contents: &Contents| match contents.lacks_groups && metric.topic.is_table()
-            {
-                true => Err(ResultsError::TooLarge(metric.topic.name().to_owned())),
-                false => Ok(metric.select(contents, selector, times, now_ms, series_max)),
-            };
-            let until_ms = times.last_ms();
-            let read = self.read(&metric.topic, after_ms, until_ms, now_ms, take);
-            let series = read.await??.ok_or_else(|| {
-                PromqlError::Failed(format!(
-                    "the expression needs more than {VALUES_MAX} values: choose fewer groups, a \
-                     shorter time or longer steps"
-                ))
-            })?;
-            *values_left -= series.len() * times.count;
-            found.extend(series);
-        }
-        Ok(found)
-    }
-}
-
-impl Selector {
-    pub(super) fn takes(&self, labels: &Labels) -> bool {
-        let value = |label: &str| labels.get(label).map_or("", String::as_str);
-        let mut matchers = self.matchers.iter();
-        matchers.all(|matcher| matcher.takes(value(&matcher.label)))
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::promql::budget::Budget;
+    use crate::promql::plan::{Bounds, plan};
+    use crate::promql::select::Selected;
+    use crate::promql::{Query, Series};
     use crate::table::{Span, Table};
     use crate::topic::tests::topic;
-    use crate::watched::Progress;
+    use crate::watched::{Contents, Progress};
 
     const HOUR: i64 = 3_600_000;
 
@@ -375,6 +219,18 @@ mod tests {
         metrics(&[topic]).remove(1)
     }
 
+    fn select(metric: &Metric, contents: &Contents, query: &str, times: Times) -> Vec<Series> {
+        let tree = Query::parse(query).unwrap().tree;
+        let (selector, read) = (
+            &tree.selections[0].selector,
+            plan(&tree, times, Bounds::of(times)).unwrap()[0],
+        );
+        let (budget, mut selected) = (Budget::default(), Selected::default());
+        let added = metric.select(contents, selector, &read, 9 * HOUR, &budget, &mut selected);
+        added.unwrap();
+        selected.instant
+    }
+
     #[test]
     fn hourly_values_hold_for_an_hour() {
         let metric = metric("");
@@ -387,11 +243,8 @@ mod tests {
             step_ms: HOUR / 2,
             count: 9,
         };
-        let selector = Selector::parse("t_n{shop=~'am.*',gr__e=''}").unwrap();
         let contents = hourly(&[2, 3], 0);
-        let series = metric
-            .select(&contents, &selector, times, 9 * HOUR, 1)
-            .unwrap();
+        let series = select(&metric, &contents, "t_n{shop=~'am.*',gr__e=''}", times);
         let values = [
             None,
             None,
@@ -408,15 +261,7 @@ mod tests {
         let labels = [("__name__", "t_n"), ("shop", "am\"ber")];
         let labels = labels.map(|(name, value)| (name.to_owned(), value.to_owned()));
         assert_eq!(series[0].labels, labels.into());
-        assert_eq!(
-            metric.select(&contents, &selector, times, 9 * HOUR, 0),
-            None
-        );
-        let other = Selector::parse("t_n{shop!~'am.*'}").unwrap();
-        assert_eq!(
-            metric.select(&contents, &other, times, 9 * HOUR, 0),
-            Some(Vec::new())
-        );
+        assert_eq!(select(&metric, &contents, "t_n{shop!~'am.*'}", times), []);
     }
 
     #[test]
@@ -427,12 +272,9 @@ mod tests {
             step_ms: HOUR,
             count: 1,
         };
-        let selector = Selector::parse("t_n").unwrap();
         for (watermark, value) in [(3 * HOUR - 2, 2.0), (3 * HOUR - 1, 3.0)] {
             let contents = hourly(&[2, 3], watermark);
-            let series = metric
-                .select(&contents, &selector, times, 9 * HOUR, 1)
-                .unwrap();
+            let series = select(&metric, &contents, "t_n", times);
             assert_eq!(series[0].values, [Some(value)], "{watermark}");
         }
     }

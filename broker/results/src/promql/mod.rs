@@ -1,22 +1,47 @@
-//! The part of PromQL that makes sense for results: selectors, arithmetic, comparisons and
-//! aggregations over groups.
+//! PromQL over results, with the semantics of Prometheus 3.
 //!
 //! The column `revenue` of the topic `orders-per-minute` is the metric `orders_per_minute_revenue`,
-//! and the group columns are its labels. A value belongs to the time at which its window ends. It
-//! holds until the next window should have its result, so that daily results do not vanish after
-//! five minutes. The value of a table's row holds until the row changes or is deleted.
+//! and the group columns are its labels. The latest result of each closed window is one sample, at
+//! the window's end. It holds until the next window should have its result, so that daily results
+//! do not vanish after five minutes. The value of a table's row holds until the row changes or is
+//! deleted.
+//!
+//! ```text
+//! text -> token -> parse -> tree -> plan -> select -> evaluate
+//! ```
+//!
+//! `plan` finds the times that each selector needs, `select` reads them, and `evaluate` computes
+//! each node once, for all steps together. `execute` runs these phases, and only it waits.
 
+mod aggregate;
+mod alerts;
+mod binary;
+mod budget;
 mod evaluate;
+mod execute;
+mod function;
 pub mod metrics;
 mod parse;
+mod plan;
+mod select;
+mod selector;
+mod statistics;
 mod token;
+mod tree;
+mod value;
+
+#[cfg(test)]
+mod tests;
 
 use thiserror::Error;
 
 use super::ResultsError;
-pub use evaluate::{Labels, Series, Value};
-pub use parse::{METRIC_NAME, Matcher, Query, Selector};
+pub use alerts::{ALERTS, AlertSpan};
+pub use execute::{Evaluation, Request};
+pub use selector::{Matcher, Selector};
 pub use token::duration_ms;
+pub use tree::Query;
+pub use value::{Data, Labels, METRIC_NAME, RangeSeries, Series, Value};
 
 /// Why a question has no answer.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]

@@ -14,15 +14,17 @@ pub(super) enum Token {
 }
 
 /// Longer signs come before those with which they begin.
-const SIGNS: [&str; 23] = [
+const SIGNS: [&str; 24] = [
     "==", "!=", "=~", "!~", "<=", ">=", "=", "<", ">", "+", "-", "*", "/", "%", "^", "(", ")", "{",
-    "}", "[", "]", ",", "@",
+    "}", "[", "]", ",", "@", ":",
 ];
 
 /// The tokens, each with the byte at which it begins.
 pub(super) fn tokens(query: &str) -> Result<Vec<(usize, Token)>, SyntaxError> {
     let mut tokens = Vec::new();
     let mut rest = query;
+    // In `[5m:1m]`, the colon does not begin a metric name.
+    let mut is_in_range = false;
     loop {
         rest = rest.trim_start();
         if rest.starts_with('#') {
@@ -35,7 +37,8 @@ pub(super) fn tokens(query: &str) -> Result<Vec<(usize, Token)>, SyntaxError> {
         };
         let second = rest.chars().nth(1).unwrap_or(' ');
         let (token, length) = match first {
-            'a'..='z' | 'A'..='Z' | '_' | ':' => word(rest),
+            'a'..='z' | 'A'..='Z' | '_' => word(rest),
+            ':' if !is_in_range => word(rest),
             '0'..='9' => number(rest, at)?,
             '.' if second.is_ascii_digit() => number(rest, at)?,
             '"' | '\'' | '`' => text(rest, first, at)?,
@@ -49,6 +52,9 @@ pub(super) fn tokens(query: &str) -> Result<Vec<(usize, Token)>, SyntaxError> {
                 }
             },
         };
+        if let Token::Sign(sign @ ("[" | "]")) = token {
+            is_in_range = sign == "[";
+        }
         tokens.push((at, token));
         rest = &rest[length..];
     }
@@ -57,13 +63,7 @@ pub(super) fn tokens(query: &str) -> Result<Vec<(usize, Token)>, SyntaxError> {
 fn word(rest: &str) -> (Token, usize) {
     let is_part = |letter: char| letter.is_ascii_alphanumeric() || matches!(letter, '_' | ':');
     let length = rest.find(|letter| !is_part(letter)).unwrap_or(rest.len());
-    let word = &rest[..length];
-    let token = match word.to_ascii_lowercase().as_str() {
-        "inf" => Token::Number(f64::INFINITY),
-        "nan" => Token::Number(f64::NAN),
-        _ => Token::Word(word.to_owned()),
-    };
-    (token, length)
+    (Token::Word(rest[..length].to_owned()), length)
 }
 
 fn number(rest: &str, at: usize) -> Result<(Token, usize), SyntaxError> {
@@ -148,6 +148,10 @@ fn text(rest: &str, quote: char, at: usize) -> Result<(Token, usize), SyntaxErro
             'n' => '\n',
             't' => '\t',
             'r' => '\r',
+            'a' => '\x07',
+            'b' => '\x08',
+            'f' => '\x0c',
+            'v' => '\x0b',
             '\\' | '"' | '\'' => escaped,
             _ if digits > 0 => {
                 let code: String = letters

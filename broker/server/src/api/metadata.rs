@@ -13,11 +13,13 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use streamgauge_cluster::cluster::leaders::Leadership;
 use streamgauge_cluster::controller::decide::check_topic_name;
 use streamgauge_cluster::controller::image::Topic;
 use streamgauge_node::services::Broker;
 use streamgauge_protocol::codec::StrBytes;
 use streamgauge_protocol::error::ErrorCode;
+use streamgauge_replica::shard::view::PartitionKey;
 use streamgauge_security::{Operation, Resource};
 use uuid::Uuid;
 
@@ -229,10 +231,10 @@ pub fn describe(broker: &Broker, topic: &Arc<Topic>, unreachable: &[i32]) -> Met
                     .with_leader_id(BrokerId(led.leader))
                     .with_leader_epoch(led.leader_epoch)
                     .with_isr_nodes(in_sync(led.in_sync, &replicas)),
-                _ => answer
+                lost => answer
                     .with_error_code(ErrorCode::LeaderNotAvailable.code())
                     .with_leader_id(BrokerId(-1))
-                    .with_leader_epoch(-1),
+                    .with_leader_epoch(last_epoch(broker, lost, topic.topic_id, index)),
             }
         })
         .collect();
@@ -245,6 +247,16 @@ pub fn describe(broker: &Broker, topic: &Arc<Topic>, unreachable: &[i32]) -> Met
         ))
         .with_partitions(partitions)
         .with_topic_authorized_operations(OPERATIONS_NOT_ASKED)
+}
+
+/// The leader epoch of a partition without a leader: that of the last known leader, or the first.
+///
+/// On -1, clients would forget their epoch, and librdkafka can then skip records. A replica's Raft
+/// term may be ahead of the leader's, and clients would ignore that leader.
+fn last_epoch(broker: &Broker, lost: Option<Leadership>, topic_id: Uuid, index: i32) -> i32 {
+    let key = PartitionKey { topic_id, index };
+    let last = lost.or_else(|| broker.node.cluster.told_leader(key));
+    last.map_or(0, |last| last.leader_epoch)
 }
 
 /// Leaves out members that are not among the replicas shown to clients: a move was adding them, and

@@ -211,6 +211,7 @@ async fn start_guarded(
         http_listeners.map_err(|(listener, source)| ServeError::Listen { listener, source })?;
     let http_addresses: Vec<SocketAddr> = http_listeners
         .iter()
+        .take(config.http_listeners.len())
         .filter_map(|listener| listener.local_addr().ok())
         .collect();
 

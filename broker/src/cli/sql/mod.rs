@@ -4,6 +4,7 @@
 
 mod fields;
 mod output;
+mod parquet;
 mod shell;
 mod source;
 
@@ -21,6 +22,7 @@ use streamgauge_operations::OperationError;
 use streamgauge_operations::query::{Limit, Query, QueryOptions, Session, preview};
 use streamgauge_process::clock;
 
+use self::parquet::ParquetFile;
 use super::error::CommandError;
 use super::terminal::{print, printable};
 use output::{Output, Writer};
@@ -48,6 +50,15 @@ pub(super) struct SqlArgs {
     /// The output format. Default: table on a terminal, otherwise json.
     #[arg(short, long, value_enum)]
     output: Option<Output>,
+    /// The time zone of days, hours and times without an offset, such as Europe/Berlin. A statement
+    /// can change it with SET TIME ZONE.
+    #[arg(
+        long,
+        visible_alias = "timezone",
+        value_name = "ZONE",
+        default_value = "UTC"
+    )]
+    time_zone: String,
     /// End a query when its state or its unprinted rows take this much memory.
     #[arg(long, value_name = "MIB", default_value_t = 1024, value_parser = clap::value_parser!(u32).range(1..))]
     max_memory: u32,
@@ -86,7 +97,30 @@ fn moment(text: &str) -> Result<Moment, &'static str> {
     moment.ok_or("must be a duration such as 2h, or a time such as 2026-01-31T12:00:00Z")
 }
 
+impl SqlArgs {
+    async fn session(&self) -> Result<Session, CommandError> {
+        let mut session = self.source.session().await?;
+        session.set_time_zone(&self.time_zone)?;
+        Ok(session)
+    }
+
+    /// A Parquet file is binary, and is complete only with its end.
+    fn check_output(&self) -> Result<(), CommandError> {
+        let reason = match () {
+            () if self.output != Some(Output::Parquet) => return Ok(()),
+            () if io::stdout().is_terminal() => "is binary; send it to a file, with > rows.parquet",
+            () if self.follow => "needs a query that ends; leave out --follow",
+            () if self.statement.is_none() && io::stdin().is_terminal() => {
+                "holds one query; pass it as an argument"
+            }
+            () => return Ok(()),
+        };
+        Err(CommandError::Refused(format!("--output parquet {reason}")))
+    }
+}
+
 pub(super) async fn run(args: &SqlArgs) -> Result<(), CommandError> {
+    args.check_output()?;
     let sql = match &args.statement {
         Some(sql) => sql.clone(),
         None if io::stdin().is_terminal() => return shell::run(args).await,
@@ -99,7 +133,7 @@ pub(super) async fn run(args: &SqlArgs) -> Result<(), CommandError> {
             sql
         }
     };
-    query(&mut args.source.session().await?, &sql, args).await
+    query(&mut args.session().await?, &sql, args).await
 }
 
 /// Fails if the rows are incomplete, unless Ctrl-C has ended the query.
@@ -184,6 +218,13 @@ async fn print_rows(
         Output::Json
     };
     let mut writer = Writer::new(args.output.unwrap_or(default), query.columns(), is_terminal);
+    let mut file = match args.output {
+        Some(Output::Parquet) => Some(ParquetFile::new(
+            query.columns(),
+            query.statement().column_types(),
+        )?),
+        _ => None,
+    };
     let total = query.left().unwrap_or(0);
     let style =
         ProgressStyle::with_template("{wide_bar} {human_pos}/{human_len} offsets, {eta} left");
@@ -196,6 +237,10 @@ async fn print_rows(
             Some(left) => progress.set_position((total - left).unsigned_abs()),
             None => progress.finish_and_clear(),
         }
+        if let Some(file) = &mut file {
+            file.add(&rows)?;
+            continue;
+        }
         if query.is_sorted() && args.follow && !rows.is_empty() {
             writer.restart();
         }
@@ -204,7 +249,14 @@ async fn print_rows(
             progress.suspend(|| print(&text))?;
         }
     }
-    print(&writer.finish())?;
+    match file {
+        Some(file) => {
+            for warning in file.finish(io::stdout())? {
+                eprintln!("warning: {}", printable(&warning));
+            }
+        }
+        None => print(&writer.finish())?,
+    }
     let summary = query.summary();
     for warning in &summary.warnings {
         eprintln!("warning: {}", printable(&warning.text));

@@ -27,6 +27,8 @@ pub(super) enum Output {
     Json,
     /// RFC 4180 with a header. A text that a spreadsheet would evaluate gets a leading apostrophe.
     Csv,
+    /// A typed file, for DuckDB or pandas. It is written when the query ends.
+    Parquet,
 }
 
 #[derive(Debug)]

@@ -12,6 +12,7 @@ use rustyline::hint::Hinter;
 use rustyline::history::FileHistory;
 use rustyline::validate::{ValidationContext, ValidationResult, Validator};
 use rustyline::{CompletionType, Config, Context, Editor, Helper};
+use streamgauge_aggregator::adhoc::Environment;
 use streamgauge_operations::query::{Session, preview};
 use tokio::runtime::Handle;
 
@@ -24,6 +25,7 @@ const HELP: &str = "\
 SELECT ...;      run a query; it may span lines, and Ctrl-C stops it
 SHOW TOPICS      list the topics
 DESCRIBE topic   show the fields of a topic
+SET TIME ZONE 'Europe/Berlin';  applies to the queries after it
 exit             leave, as does Ctrl-D
 Tab completes topics, fields and keywords. Ctrl-R searches the history.
 ";
@@ -65,7 +67,7 @@ impl Input<'_> {
 
 pub(super) async fn run(args: &SqlArgs) -> Result<(), CommandError> {
     let failed = |error: ReadlineError| CommandError::Refused(format!("the terminal: {error}"));
-    let mut session = args.source.session().await?;
+    let mut session = args.session().await?;
     let config = Config::builder()
         .completion_type(CompletionType::List)
         .auto_add_history(true);
@@ -105,7 +107,10 @@ pub(super) async fn run(args: &SqlArgs) -> Result<(), CommandError> {
                 ))
             }),
             Input::Describe(topic) => fields::describe(&mut session, topic, &args.source).await,
-            Input::Query | Input::Unfinished => query(&mut session, &text, args).await,
+            Input::Query | Input::Unfinished => match Environment::time_zone_set_by(&text) {
+                Some(zone) => session.set_time_zone(&zone).map_err(CommandError::from),
+                None => query(&mut session, &text, args).await,
+            },
         };
         match done {
             Ok(()) | Err(CommandError::Told) => {}

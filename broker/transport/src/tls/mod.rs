@@ -39,6 +39,8 @@ pub struct Acceptor(Renewing<Server>);
 
 struct Server {
     config: Arc<ServerConfig>,
+    /// The same, with HTTP/2 as its only application protocol (ALPN).
+    http2: Arc<ServerConfig>,
     expiries: Vec<Expiry>,
 }
 
@@ -56,12 +58,21 @@ impl Acceptor {
     }
 
     pub async fn accept(&self, stream: TcpStream) -> io::Result<Stream> {
-        let accepted = TlsAcceptor::from(Arc::clone(&self.0.current().await.config))
-            .accept(stream)
-            .await
-            .map_err(remedy::of_handshake)?;
-        Ok(Stream::Tls(Box::new(accepted.into())))
+        let config = Arc::clone(&self.0.current().await.config);
+        accept(config, stream).await
     }
+
+    /// Like [`Acceptor::accept`], and negotiates HTTP/2, as gRPC clients require.
+    pub async fn accept_http2(&self, stream: TcpStream) -> io::Result<Stream> {
+        let config = Arc::clone(&self.0.current().await.http2);
+        accept(config, stream).await
+    }
+}
+
+async fn accept(config: Arc<ServerConfig>, stream: TcpStream) -> io::Result<Stream> {
+    let accepted = TlsAcceptor::from(config).accept(stream).await;
+    let accepted = accepted.map_err(remedy::of_handshake)?;
+    Ok(Stream::Tls(Box::new(accepted.into())))
 }
 
 /// Begins TLS with a server whose certificate must have that name.
@@ -129,8 +140,11 @@ fn server(config: &TlsConfig) -> Result<Server, String> {
         built.session_storage = Arc::new(tokio_rustls::rustls::server::NoServerSessionStorage {});
         built.send_tls13_tickets = 0;
     }
+    let mut http2 = built.clone();
+    http2.alpn_protocols = vec![b"h2".to_vec()];
     Ok(Server {
         config: Arc::new(built),
+        http2: Arc::new(http2),
         expiries,
     })
 }

@@ -1,10 +1,13 @@
 //! The HTTP port: the page, the API of [`crate::monitoring`], `/metrics`, the schema registry, the
-//! routes that write records, and probes for whatever runs the broker.
+//! routes that write records, and probes for whatever runs the broker. The listeners for OTLP over
+//! gRPC share all but the connection with those routes.
 //!
 //! This folder has the sockets and the rules for browsers. `guard` refuses requests that other web
 //! pages send through a visitor's browser. What the answers say is decided in `monitoring`.
 
 mod assets;
+mod connection;
+mod grpc;
 mod guard;
 mod ingest;
 mod metrics;
@@ -16,7 +19,7 @@ mod visitor;
 use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -25,25 +28,24 @@ use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
 use hyper::header::{self, HeaderValue};
-use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
-use hyper_util::rt::{TokioIo, TokioTimer};
 use streamgauge_cluster::cluster::readiness::Readiness;
-use streamgauge_config::BrokerConfig;
 use streamgauge_config::security::HTTPS;
+use streamgauge_config::{BrokerConfig, Listener};
 use streamgauge_node::login::Gate;
 use streamgauge_node::services::Broker;
 use streamgauge_process::logging;
 use streamgauge_registry::is_registry_path;
-use streamgauge_security::{Caller, Principal};
+use streamgauge_security::Caller;
 use streamgauge_transport::accept::next_connection;
-use streamgauge_transport::admission::{Admission, Place};
+use streamgauge_transport::admission::Admission;
 use streamgauge_transport::tls::Stream;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::monitoring::{self, Answer, Problem, Question};
+use connection::Connection;
 use guard::Guard;
 use ingest::Ingest;
 use visitor::Visitor;
@@ -64,11 +66,23 @@ const FORM: &str = "application/x-www-form-urlencoded";
 
 type Body = UnsyncBoxBody<Bytes, Infallible>;
 
-/// Opens the listeners. If the default port is in use, it binds a free one, and the caller reports
-/// that.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Protocol {
+    Http,
+    Grpc,
+}
+
+fn configured(config: &BrokerConfig) -> impl Iterator<Item = (&Listener, Protocol)> {
+    let http = config.http_listeners.iter().map(|it| (it, Protocol::Http));
+    let grpc = config.ingest.otlp_grpc_listeners.iter();
+    http.chain(grpc.map(|it| (it, Protocol::Grpc)))
+}
+
+/// Opens the listeners for HTTP, and then those for gRPC. If the default port for HTTP is in use,
+/// it binds a free one, and the caller reports that.
 pub async fn listen(config: &BrokerConfig) -> Result<Vec<TcpListener>, (String, io::Error)> {
     let mut listeners = Vec::new();
-    for listener in &config.http_listeners {
+    for (listener, protocol) in configured(config) {
         let host = match listener.host.as_str() {
             "" => "::",
             host => host,
@@ -77,6 +91,7 @@ pub async fn listen(config: &BrokerConfig) -> Result<Vec<TcpListener>, (String, 
         if let Err(error) = &bound
             && error.kind() == io::ErrorKind::AddrInUse
             && config.http_port_may_change
+            && protocol == Protocol::Http
         {
             bound = TcpListener::bind((host, 0)).await;
         }
@@ -119,19 +134,31 @@ pub async fn run(
     let places = Admission::with_places(CONNECTIONS_MAX);
     let accepting = listeners
         .into_iter()
-        .zip(&shared.broker.node.config.http_listeners)
-        .map(|(socket, listener)| {
+        .zip(configured(&shared.broker.node.config))
+        .map(|(socket, (listener, protocol))| {
+            if let (Protocol::Grpc, Ok(address)) = (protocol, socket.local_addr()) {
+                let scheme = listener.name.to_lowercase();
+                logging::info!("OTLP over gRPC is at {scheme}://{address}");
+            }
+            let has_tls = listener.name == HTTPS;
             run_one(
                 Arc::clone(&shared),
                 socket,
-                listener.name == HTTPS,
+                protocol,
+                has_tls,
                 places.clone(),
             )
         });
     join_all(accepting).await;
 }
 
-async fn run_one(shared: Arc<Shared>, listener: TcpListener, has_tls: bool, places: Admission) {
+async fn run_one(
+    shared: Arc<Shared>,
+    listener: TcpListener,
+    protocol: Protocol,
+    has_tls: bool,
+    places: Admission,
+) {
     let mut connections = JoinSet::new();
     let mut stopping = shared.stopping.clone();
     let on_error = |error| logging::warn!(%error, "an HTTP connection could not be accepted");
@@ -149,8 +176,16 @@ async fn run_one(shared: Arc<Shared>, listener: TcpListener, has_tls: bool, plac
         connections.spawn(async move {
             let displaced = place.displaced();
             let serving = async {
-                if let Some((stream, visitor)) = open(&shared, stream, address, has_tls).await {
-                    serve(shared, stream, visitor, place).await;
+                let opened = open(&shared, stream, address, protocol, has_tls).await;
+                let Some((stream, visitor)) = opened else {
+                    return;
+                };
+                let spoken = grpc::spoken_protocol(&shared, &stream, protocol).await;
+                let connection = Connection::new(shared, visitor, protocol, place);
+                match spoken {
+                    Some(Protocol::Http) => connection::serve(&connection, stream).await,
+                    Some(Protocol::Grpc) => grpc::serve(connection, stream).await,
+                    None => {}
                 }
             };
             tokio::select! {
@@ -167,14 +202,16 @@ async fn open(
     shared: &Shared,
     stream: TcpStream,
     address: SocketAddr,
+    protocol: Protocol,
     has_tls: bool,
 ) -> Option<(Stream, Visitor)> {
     // Small answers should leave at once.
     drop(stream.set_nodelay(true));
     let (node, host) = (&shared.broker.node, address.ip());
-    let stream = match has_tls {
-        true => shared.gate.secure(node, stream, host).await?,
-        false => Stream::Plain(stream),
+    let stream = match protocol {
+        _ if !has_tls => Stream::Plain(stream),
+        Protocol::Http => shared.gate.secure(node, stream, host).await?,
+        Protocol::Grpc => shared.gate.secure_http2(node, stream, host).await?,
     };
     match shared.gate.certified(&stream) {
         Ok(certified) => Some((
@@ -193,130 +230,6 @@ async fn open(
             None
         }
     }
-}
-
-async fn serve(shared: Arc<Shared>, stream: Stream, visitor: Visitor, place: Place) {
-    let mut stopping = shared.stopping.clone();
-    let admitted = Mutex::new(Admitted {
-        place,
-        user: Principal::anonymous(),
-        writes_records: false,
-    });
-    let service = service_fn(|request: Request<Incoming>| {
-        let visitor = Visitor {
-            authorization: request.headers().get(header::AUTHORIZATION).cloned(),
-            ..visitor.clone()
-        };
-        let (shared, admitted) = (&shared, &admitted);
-        let ingest = ingest::Route::of(&request);
-        let is_registry = is_registry_path(request.uri().path());
-        async move {
-            let response = respond(shared, visitor, admitted, ingest.as_ref(), request).await;
-            let response = response.unwrap_or_else(|problem| match &ingest {
-                Some(route) => route.refusal(problem.into()),
-                None if is_registry => from_answer(registry::refusal(problem)),
-                None => from_answer(problem.into()),
-            });
-            if let Some(route) = ingest {
-                let meters = &shared.broker.meters;
-                meters.count_ingest(route.name(), response.status().as_u16());
-            }
-            Ok::<_, Infallible>(finished(response))
-        }
-    });
-    let connection = hyper::server::conn::http1::Builder::new()
-        .timer(TokioTimer::new())
-        .header_read_timeout(REQUEST_TIME_MAX)
-        .max_buf_size(HEAD_BYTES_MAX)
-        .serve_connection(TokioIo::new(stream), service);
-    tokio::pin!(connection);
-    let served = tokio::select! {
-        served = connection.as_mut() => Some(served),
-        _ = stopping.wait_for(|stop| *stop) => None,
-    };
-    let served = match served {
-        Some(served) => served,
-        None => {
-            connection.as_mut().graceful_shutdown();
-            connection.await
-        }
-    };
-    if let Err(error) = served {
-        // Browsers come and go without goodbyes.
-        logging::debug!(host = %visitor.host, %error, "HTTP connection lost");
-    }
-}
-
-/// The standing of a connection.
-struct Admitted {
-    place: Place,
-    /// The user of the last request. The audit hears only of a new one.
-    user: Principal,
-    writes_records: bool,
-}
-
-async fn respond(
-    shared: &Arc<Shared>,
-    visitor: Visitor,
-    admitted: &Mutex<Admitted>,
-    ingest: Option<&ingest::Route>,
-    request: Request<Incoming>,
-) -> Result<Response<Body>, Problem> {
-    // Probes disclose nothing, and come under whatever name the orchestrator has for the broker.
-    match (request.method(), request.uri().path()) {
-        (&Method::GET | &Method::HEAD, "/healthz") => return Ok(text(StatusCode::OK, "ok")),
-        (&Method::GET | &Method::HEAD, "/readyz") => return Ok(ready(shared).await),
-        _ => {}
-    }
-    shared.guard.check(&request)?;
-    let caller = visitor.identify(shared).await?;
-    let is_anonymous = caller.principal == Principal::anonymous();
-    {
-        let mut admitted = admitted.lock().unwrap_or_else(PoisonError::into_inner);
-        admitted.place.keep();
-        if !is_anonymous && admitted.user != caller.principal {
-            admitted.user = caller.principal.clone();
-            shared.gate.admit(&shared.broker.node, &caller, "HTTP");
-        }
-    }
-    let admit_writer = || {
-        let mut admitted = admitted.lock().unwrap_or_else(PoisonError::into_inner);
-        if !admitted.writes_records {
-            let full = || Problem::unavailable("too many connections write records; retry later");
-            admitted.place = shared.ingest_places.admit(visitor.host).ok_or_else(full)?;
-            admitted.place.keep();
-            admitted.writes_records = true;
-        }
-        Ok(())
-    };
-    let mut response = match ingest {
-        Some(route) => {
-            let (ingest, broker) = (&shared.ingest, &shared.broker);
-            let responding = ingest.respond(broker, &caller, route, request, admit_writer);
-            responding.await
-        }
-        None => route(shared, visitor, caller, request).await,
-    };
-    if is_anonymous && response.status() == StatusCode::FORBIDDEN {
-        // Browsers then ask for a password.
-        *response.status_mut() = StatusCode::UNAUTHORIZED;
-    }
-    Ok(response)
-}
-
-fn finished(mut response: Response<Body>) -> Response<Body> {
-    if response.status() == StatusCode::UNAUTHORIZED {
-        let challenge = HeaderValue::from_static(r#"Basic realm="Streamgauge", charset="UTF-8""#);
-        response
-            .headers_mut()
-            .insert(header::WWW_AUTHENTICATE, challenge);
-    }
-    for (name, value) in guard::HEADERS {
-        response
-            .headers_mut()
-            .insert(name, HeaderValue::from_static(value));
-    }
-    response
 }
 
 async fn route(
@@ -339,7 +252,8 @@ async fn route(
         }
         _ if is_read => assets::respond(path, request.headers()),
         _ => {
-            let routes = "records go to /topics/TOPIC, /v1/logs, /v1/traces or /v1/metrics";
+            let routes = "records go to /topics/TOPIC, /v1/logs, /v1/traces, /v1/metrics or \
+                          /api/v1/write";
             from_answer(Problem::not_found(format!("there is no page {path}; {routes}")).into())
         }
     }

@@ -164,7 +164,7 @@ families! {
         WORKING_BYTES: Gauge "streamgauge_working_memory_bytes" [] "The memory reserved for decompressing batches, for large responses to links, and for queries.";
         WORKING_BYTES_MAX: Gauge "streamgauge_working_memory_max_bytes" [] "The limit on that memory: streamgauge.working.memory.max.bytes.";
         WORKING_WAITING: Gauge "streamgauge_working_memory_waiting" [] "The number of producers, jobs and other readers that wait for that memory.";
-        INGEST_REQUESTS: Counter "streamgauge_ingest_requests" ["api", "status"] "HTTP requests that write records, by status code. The API is `lines`, `rest_proxy`, `otlp_logs`, `otlp_traces` or `otlp_metrics`.";
+        INGEST_REQUESTS: Counter "streamgauge_ingest_requests" ["api", "status"] "HTTP requests that write records, by status code. The API is `lines`, `rest_proxy`, `otlp_logs`, `otlp_traces`, `otlp_metrics`, one of these three with `_grpc`, or `prometheus`. A gRPC call counts with the status that it would have over HTTP.";
         SHARD_TURN_SECONDS: Histogram "streamgauge_shard_turn_seconds" ["shard"] "The duration of one event loop iteration of a shard, excluding disk syncs.";
         SHARD_QUEUE: Gauge "streamgauge_shard_queue_length" ["shard"] "The number of events queued for a shard.";
         SYNC_SECONDS: Histogram "streamgauge_sync_seconds" ["shard"] "The duration of disk syncs. Writes wait for a sync before they are acknowledged.";

@@ -2,7 +2,7 @@
 
 use crate::compiled::tree::{Edge, Join, Kind, Loaded, Node, Output, TableOrigin, Tree};
 use crate::query::expression::Expression;
-use crate::query::logical::{JoinBound, WINDOW_COLUMNS};
+use crate::query::logical::WINDOW_COLUMNS;
 use crate::types::value::Value;
 use crate::windowing::accumulator::Position;
 
@@ -83,50 +83,26 @@ impl Tree {
     /// A part of a node's key in the rows of one of its sides. `None` if these cannot be sharded by
     /// it.
     pub(super) fn term_of(&self, leaf: Leaf) -> Option<Term> {
+        let term = self.term_as_taken(leaf)?;
+        match &self.nodes[leaf.node].kind {
+            Kind::Join(join) if leaf.side == 1 => term_in_table(join, term),
+            _ => Some(term),
+        }
+    }
+
+    /// The same in the rows as the node takes them: for a lookup's table, after its view.
+    pub(super) fn term_as_taken(&self, leaf: Leaf) -> Option<Term> {
         let node = &self.nodes[leaf.node];
         if matches!(&node.kind, Kind::Aggregate(it) if it.takes_partials) {
             return Some(Term::Column(leaf.part));
         }
-        let term = match key_parts(node, leaf.side).get(leaf.part)?.slot() {
+        Some(match key_parts(node, leaf.side).get(leaf.part)?.slot() {
             Some(slot) => Term::Column(node.slots[leaf.side].iter().position(|it| *it == slot)?),
             None => Term::Computed {
                 way: Vec::new(),
                 leaf,
             },
-        };
-        match &node.kind {
-            Kind::Join(join) if leaf.side == 1 => self.term_in_table(leaf.node, join, term),
-            _ => Some(term),
-        }
-    }
-
-    /// The right side's term as a join takes those rows. All versions of a key must have one value
-    /// there, unless they are records, of which each partition hears.
-    fn term_in_table(&self, node: usize, join: &Join, term: Term) -> Option<Term> {
-        let Some(lookup) = &join.lookup else {
-            return Some(term);
-        };
-        // The earliest substitute time is that of the whole table.
-        let is_timed = join.bound == JoinBound::AsOfEventTime;
-        match (&lookup.origin, term) {
-            (TableOrigin::Records, term) => {
-                let mut scans = self.scans_at(Edge { node, side: 1 });
-                (!scans.any(|at| self.scans[at].has_ordered_changes())).then_some(term)
-            }
-            (TableOrigin::Changes, term) => {
-                (!is_timed || !join.has_substitute_times).then_some(term)
-            }
-            (TableOrigin::Latest(rank, _, view), Term::Column(column)) => {
-                let mut steps = view.0.iter().rev();
-                let column = steps.try_fold(column, |column, (calc, _)| {
-                    Part::Output(calc.outputs.get(column)?).slot()
-                })?;
-                let mut key = rank.partition_by.iter();
-                let is_in_key = key.any(|it| Part::Output(it).slot() == Some(column));
-                (is_in_key && lookup.optional_time.is_none()).then_some(Term::Column(column))
-            }
-            (TableOrigin::Latest(..), Term::Computed { .. }) => None,
-        }
+        })
     }
 
     /// A term over the rows that a node without a key emits, as a term over those that it takes.
@@ -181,19 +157,25 @@ impl Tree {
     pub(super) fn nodes_at(&self, edge: Edge) -> impl Iterator<Item = usize> {
         (0..edge.node).filter(move |at| self.nodes[*at].parent == Some(edge))
     }
+}
 
-    /// True if rows of an edge that have equal positions come from one key of their operators, so
-    /// that a sort by position restores their order.
-    pub(super) fn has_unique_positions(&self, edge: Edge) -> bool {
-        let mut scans = self.scans_at(edge);
-        scans.all(|at| !self.inputs[at].rows.unnests())
-            && self.nodes_at(edge).all(|node| {
-                let keeps_positions = match &self.nodes[node].kind {
-                    Kind::Join(join) => join.bound.is_temporal(),
-                    Kind::Calc(_) | Kind::Sort(_) | Kind::Match(_) => true,
-                    other => matches!(other, Kind::FirstSeen(_) | Kind::Over(_)),
-                };
-                keeps_positions && self.has_unique_positions(Edge { node, side: 0 })
-            })
+/// The right side's term as a join takes those rows. All versions of a key must have one value
+/// there, unless they are records, of which each partition hears.
+fn term_in_table(join: &Join, term: Term) -> Option<Term> {
+    let Some(lookup) = &join.lookup else {
+        return Some(term);
+    };
+    match (&lookup.origin, term) {
+        (TableOrigin::Records | TableOrigin::Changes, term) => Some(term),
+        (TableOrigin::Latest(rank, _, view), Term::Column(column)) => {
+            let mut steps = view.0.iter().rev();
+            let column = steps.try_fold(column, |column, (calc, _)| {
+                Part::Output(calc.outputs.get(column)?).slot()
+            })?;
+            let mut key = rank.partition_by.iter();
+            let is_in_key = key.any(|it| Part::Output(it).slot() == Some(column));
+            is_in_key.then_some(Term::Column(column))
+        }
+        (TableOrigin::Latest(..), Term::Computed { .. }) => None,
     }
 }

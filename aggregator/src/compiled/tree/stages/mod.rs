@@ -9,12 +9,19 @@
 //! runs in the first partition of its stage.
 //!
 //! `planner.rs` chooses the keys and the cuts, `results.rs` those at the root, and `route.rs` finds
-//! the partition of a row. `merge/exchange` carries the rows.
+//! the partition of a row. `changelogs.rs` has rollups and change events, `views.rs` the lookups in
+//! views, `ranks.rs` a top-N of all records, and `orders.rs` the order of rows. `merge/exchange`
+//! carries the rows.
 
+mod changelogs;
 mod keys;
+mod orders;
 mod planner;
+mod ranks;
+mod replicas;
 mod results;
 mod route;
+mod views;
 
 use std::sync::Arc;
 
@@ -22,10 +29,13 @@ use super::{Edge, Kind, Tree};
 use crate::compiled::flow::split_source;
 use crate::compiled::layout::Layout;
 use crate::query::logical::Firing;
-use crate::windowing::accumulator::AggregateFunction;
+use changelogs::LOOKUP_TABLES;
+pub(crate) use changelogs::Peers;
+use orders::Orders;
+pub(crate) use orders::{Reorder, Sorting, depends_on_order};
 use planner::Planner;
 use route::By;
-pub(crate) use route::Route;
+pub(crate) use route::{Route, column_at, hash_bytes};
 
 /// See the top of this file.
 #[derive(Debug)]
@@ -36,11 +46,17 @@ pub struct Stages {
     pub(crate) places: Vec<Place>,
     /// The route of each scan's events.
     scans: Vec<Route>,
+    /// Set for each scan whose events become rows or versions before the stage of its node: the
+    /// route of these to that node.
+    pub(crate) normalized: Vec<Option<Route>>,
+    /// Set for each scan of change events that has a sequencer: the route to its table.
+    pub(crate) sequenced: Vec<Option<Route>>,
     pub(crate) exchanges: Vec<Exchange>,
     /// See [`crate::compiled::plan::Plan::writes_own_partition`].
     pub(crate) writes_own_partition: bool,
     /// Set if the last stage only gathers the results of each key for their writer.
     pub(crate) gather: Option<Gather>,
+    pub(crate) orders: Orders,
 }
 
 /// Where a node runs.
@@ -51,8 +67,12 @@ pub(crate) struct Place {
     pub alone: Option<&'static str>,
     /// The names of the parts of its key by which it is sharded.
     pub key: Vec<String>,
+    /// True for a lookup whose partitions each have the whole table.
+    pub is_replicated: bool,
     /// For an aggregation: the route of partials, by their groups.
     pub of_groups: Option<Route>,
+    /// Set for a lookup whose tasks each get all rows of its view: the task that keeps a version.
+    pub of_versions: Option<Route>,
 }
 
 /// The rows of a node on their way to a later stage.
@@ -70,7 +90,8 @@ pub(crate) enum Local {
     Partials,
     /// A rank with state, which sends the changes of its first rows.
     Rank,
-    /// Leaves out the rows that enough others of the same report beat.
+    /// Leaves out the rows that enough others of the same report beat. With a TTL, the latest of
+    /// them is sent too, because any row extends the life of the rank's partition.
     Contenders,
 }
 
@@ -82,38 +103,78 @@ pub(crate) struct Gather {
     pub is_by_offset: bool,
     /// True if a key's new row may arrive before the retraction of its old one.
     pub reorders_upserts: bool,
+    /// True if the results are divided by their key, and not by their derived partition.
+    pub is_by_key: bool,
 }
 
 impl Stages {
-    pub(crate) fn plan(
-        tree: &Arc<Tree>,
-        parallelism: i32,
-        is_declared: bool,
-        targets: i32,
-    ) -> Stages {
+    /// `wanted` has all settings of the layout but its stages.
+    pub(crate) fn plan(tree: &Arc<Tree>, wanted: &Layout) -> Stages {
+        let (parallelism, targets) = (wanted.parallelism, wanted.targets);
         let mut planner = Planner::new(tree, parallelism, targets);
-        let gather = planner.plan_root(is_declared);
-        let (mut places, scans, exchanges) = planner.finish();
+        planner.orders = Orders::of(tree);
+        let (gather, writers) = (planner.plan_root(wanted), planner.writers());
+        let (mut places, mut scans, exchanges) = planner.finish();
+        let splits_rollup = wanted.is_rollup && parallelism > 1 && !tree.has_root_sessions();
+        let rollup_tasks = splits_rollup.then_some(parallelism);
+        let mut normalized = changelogs::normalize(tree, &mut scans, rollup_tasks);
+        let sequenced = changelogs::sequence(tree, &mut scans, &normalized);
+        for (at, onward) in normalized.iter_mut().enumerate() {
+            *onward = (onward.take())
+                .or_else(|| views::onward(tree, &places, at, &scans[at]))
+                .or_else(|| planner.onward(at));
+        }
+        let mut arrivals = Vec::from_iter(exchanges.iter().map(|it| (it.to, &it.route)));
+        for (at, scan) in tree.scans.iter().enumerate() {
+            let hops = Vec::from_iter(sequenced[at].iter().chain(&normalized[at]));
+            arrivals.push((scan.parent, hops.last().copied().unwrap_or(&scans[at])));
+            let stage = &mut places[scan.parent.node].stage;
+            *stage = hops.len().max(*stage);
+        }
         let stages = place_in_stages(tree, &mut places, &scans, &exchanges);
         let mut partitions = vec![1; stages];
-        let of_scans = tree.scans.iter().map(|scan| scan.parent).zip(&scans);
-        for (to, route) in of_scans.chain(exchanges.iter().map(|it| (it.to, &it.route))) {
+        for (to, route) in &arrivals {
             let count = &mut partitions[places[to.node].stage];
             *count = route.partitions.max(*count);
         }
+        for (route, onward) in sequenced.iter().zip(&normalized) {
+            if let (Some(route), Some(_)) = (route, onward) {
+                let count = &mut partitions[LOOKUP_TABLES];
+                *count = route.partitions.max(*count);
+            }
+        }
         let of_scans = scans.iter().map(|route| route.partitions);
         partitions[0] = of_scans.fold(partitions[0], i32::max);
-        let mut routes = scans.iter().chain(exchanges.iter().map(|it| &it.route));
-        let is_by_target = routes.any(|it| matches!(it.by, By::ResultKey(..) | By::Group(..)));
+        let gathers_windows = gather.is_some() && tree.root_aggregate().is_some();
+        partitions.extend(gathers_windows.then_some(writers));
+        let mut routes = arrivals.iter().map(|(_, route)| route);
+        let is_by_target =
+            gathers_windows || routes.any(|it| matches!(it.by, By::ResultKey(..) | By::Group(..)));
         Stages {
             writes_own_partition: is_by_target && partitions.last() == Some(&targets),
-            layout: Layout::new(parallelism, is_declared, targets, partitions),
+            layout: Layout {
+                stages: partitions,
+                ..wanted.clone()
+            },
             tree: Arc::clone(tree),
             places,
             scans,
+            normalized,
+            sequenced,
             exchanges,
             gather,
+            orders: planner.orders,
         }
+    }
+
+    /// True if a stage passes only the barriers that all its senders have sent, so that each of its
+    /// reports has exactly the rows that it would have in one partition.
+    pub(crate) fn aligns(&self, stage: usize) -> bool {
+        let mut reordered = self.orders.reordered();
+        stage > 0
+            && (self.orders.keeps_results && self.gather.is_some()
+                || reordered.any(|node| self.places[node].stage >= stage)
+                || (stage..self.layout.stages.len()).any(|it| self.awaits_versions(it)))
     }
 
     /// The route of the events or partials of a source partition.
@@ -144,8 +205,40 @@ impl Stages {
         let exchanges = self.exchanges.iter();
         let mut all = of_scans
             .chain(of_lookups)
+            .chain(
+                self.sequenced_lookups()
+                    .flat_map(|it| [(0, LOOKUP_TABLES), (LOOKUP_TABLES, it)]),
+            )
+            .chain(self.gathered_windows().map(|stage| (stage, stage + 1)))
             .chain(exchanges.map(|it| (stage(it.from), stage(it.to.node))));
         sender < receiver && all.any(|stages| stages == (sender, receiver))
+    }
+
+    /// True if nothing but partials of the running total passes between the stages.
+    pub(crate) fn exchanges_only_totals(&self) -> bool {
+        let (tree, root) = (&*self.tree, self.tree.nodes.len().saturating_sub(1));
+        let is_folded = |it: &Exchange| it.to.node == root && self.local(root) == Local::Partials;
+        let mut forwarded = (tree.scans.iter()).filter(|it| self.places[it.parent.node].stage > 0);
+        tree.running_total().is_some()
+            && self.exchanges.iter().all(is_folded)
+            && forwarded.all(|scan| scan.parent.node == root && scan.partials.is_some())
+    }
+
+    /// True if a stage has a lookup that must take the versions of a whole round before its rows,
+    /// or a table or a view that makes such versions.
+    pub(crate) fn awaits_versions(&self, stage: usize) -> bool {
+        let nodes = self.tree.nodes.iter().zip(&self.places);
+        let mut own = nodes.filter(|it| it.1.stage == stage).map(|it| it.0);
+        own.any(|node| {
+            matches!(&node.kind, Kind::Join(it) if it.bound.is_temporal())
+                || stage > 0 && self.tree.is_in_table(node.parent)
+        }) || stage == LOOKUP_TABLES && self.sequenced_lookups().next().is_some()
+    }
+
+    /// The stage of the windows at the root, if a last stage without nodes gathers their results.
+    pub(crate) fn gathered_windows(&self) -> Option<usize> {
+        self.gather.and(self.tree.root_aggregate())?;
+        Some(self.places.last()?.stage)
     }
 
     /// True for the nodes of a stage that only [gathers](Gather) the results.
@@ -156,15 +249,11 @@ impl Stages {
     /// The work that senders do for a node in front of its exchange.
     pub(crate) fn local(&self, node: usize) -> Local {
         match &self.tree.nodes[node].kind {
-            Kind::Aggregate(it) if !it.takes_retractions => {
-                let has_panes = match &it.windows {
-                    Some(windows) => !windows.is_session(),
-                    None => it.firing == Firing::Continuous,
-                };
-                let mut functions = it.aggregation.functions.iter();
-                match has_panes && !functions.any(depends_on_order) {
-                    true => Local::Partials,
-                    false => Local::None,
+            _ if self.orders.reorder(node).is_some() => Local::None,
+            Kind::Aggregate(it) if it.has_panes() => {
+                match it.aggregation.functions.iter().any(depends_on_order) {
+                    true => Local::None,
+                    false => Local::Partials,
                 }
             }
             // Where the partitions of a rank are many and small, its work would only be doubled.
@@ -172,16 +261,10 @@ impl Stages {
             Kind::Rank(it) if it.firing != Firing::Continuous => Local::Rank,
             Kind::Rank(it) if !it.partition_by.is_empty() => Local::None,
             Kind::Rank(it) if it.takes_retractions => Local::Rank,
-            // Any row extends the life of the rank's partition.
-            Kind::Rank(it) if it.time_to_live_ms.is_none() => Local::Contenders,
+            Kind::Rank(_) => Local::Contenders,
             _ => Local::None,
         }
     }
-}
-
-/// True if the result depends on the order in which values and partials are added.
-fn depends_on_order(function: &AggregateFunction) -> bool {
-    matches!(function, AggregateFunction::ApproxTopK { .. })
 }
 
 /// Gives each node the first stage that follows those of its senders. Returns the number of stages.

@@ -5,24 +5,21 @@
 //! is left, the rows cross an exchange.
 //!
 //! An exchange keeps only the order of each sender. So there is none below an operator that depends
-//! on the order of its rows, unless a sort restores it. If the operators there have no common key,
-//! they run in one partition.
+//! on the order of its rows, unless that order is restored; see `orders.rs`.
 
 use super::keys::{Leaf, Term, key_parts};
+use super::orders::Orders;
 use super::route::{AsNull, By, Route};
-use super::{Exchange, Place, depends_on_order};
+use super::{Exchange, Place};
 use crate::compiled::tree::{Edge, Kind, Tree};
-use crate::query::logical::JoinBound;
-use crate::windowing::accumulator::AggregateFunction;
-
-const NO_KEY: &str = "it has no key";
-const NEEDS_ORDER: &str = "it needs the order of rows that have other keys";
-const WHOLE_TABLE: &str = "it needs its whole table";
 
 pub(super) struct Planner<'t> {
     pub tree: &'t Tree,
     pub parallelism: i32,
     pub targets: i32,
+    /// See `replicas.rs`.
+    pub replicates_tables: bool,
+    pub orders: Orders,
     pub draft: Draft,
 }
 
@@ -31,10 +28,16 @@ pub(super) struct Planner<'t> {
 pub(super) struct Draft {
     shardings: Vec<Sharding>,
     /// The nodes with state: each with its sharding, and the part of its key for each part of that.
-    members: Vec<(usize, usize, Vec<Option<usize>>)>,
-    scans: Vec<(usize, Key)>,
+    pub members: Vec<(usize, usize, Vec<Option<usize>>)>,
+    pub scans: Vec<(usize, Key)>,
+    /// The scans of tables that each partition of their sharding gets whole.
+    pub replicas: Vec<usize>,
+    /// See [`Place::of_versions`].
+    pub views: Vec<(usize, Key)>,
+    /// The scans whose rows cross an exchange on their way to a rank; see `ranks.rs`.
+    pub onward: Vec<(usize, Key)>,
     /// The nodes whose rows cross an exchange.
-    cuts: Vec<(usize, Key)>,
+    pub cuts: Vec<(usize, Key)>,
 }
 
 #[derive(Clone)]
@@ -49,6 +52,10 @@ pub(super) enum Method {
     /// One partition, for this reason.
     Alone(&'static str),
     Hash,
+    /// See [`By::SourcePartition`].
+    Spread,
+    /// See [`By::Offset`].
+    Offset,
     /// See [`By::RecordKey`].
     RecordKey,
     /// See [`By::Group`].
@@ -60,8 +67,8 @@ pub(super) enum Method {
 /// A sharding, with the term for each of its parts in the rows of an edge.
 #[derive(Clone)]
 pub(super) struct Key {
-    sharding: usize,
-    terms: Vec<Option<Term>>,
+    pub sharding: usize,
+    pub terms: Vec<Option<Term>>,
 }
 
 /// Whether the rows of an edge may come through an exchange.
@@ -77,6 +84,8 @@ impl<'t> Planner<'t> {
             tree,
             parallelism,
             targets,
+            replicates_tables: false,
+            orders: Orders::default(),
             draft: Draft::default(),
         }
     }
@@ -104,17 +113,15 @@ impl<'t> Planner<'t> {
         if self.is_stateless(at) {
             return tree.nodes_at(edge).for_each(|it| self.plan_freely(it));
         }
-        let scan = tree.scans_at(edge).next().map(|it| &tree.scans[it]);
+        if self.may_replicate(at) {
+            return self.plan_lookup(at);
+        }
         let reason = match &node.kind {
-            Kind::Latest { .. } if scan.is_some_and(|it| it.has_change_events()) => {
-                "a change event may concern several keys"
-            }
             Kind::Latest { .. } if self.shard(at, Method::RecordKey) => return,
             Kind::Sort(_) => "it orders all rows",
-            _ if key_parts(node, 0).is_empty() => NO_KEY,
-            _ if self.shard(at, Method::Hash) => return,
-            Kind::Join(_) if self.sides(at, &[0])[1][0].is_none() => WHOLE_TABLE,
-            _ => NEEDS_ORDER,
+            _ if key_parts(node, 0).is_empty() => "it has no key",
+            _ if self.shard(at, Method::Hash) || self.shard_over_view(at) => return,
+            _ => "its input cannot be divided by its key",
         };
         self.keep_alone(at, reason, Order::Any);
     }
@@ -137,14 +144,14 @@ impl<'t> Planner<'t> {
 
     /// Adds a node with state to a sharding, and plans its inputs. `order` is what its consumer
     /// needs, and `parts` has the part of the node's key for each part of the sharding.
-    fn plan_member(
+    pub fn plan_member(
         &mut self,
         at: usize,
         sharding: usize,
         parts: Vec<Option<usize>>,
         order: Order,
     ) -> Option<()> {
-        let (tree, orders) = (self.tree, self.orders(at, order));
+        let (tree, orders) = (self.tree, self.needs(at, order));
         let known = Vec::from_iter(parts.iter().map(|part| part.unwrap_or(usize::MAX)));
         let keys = self.sides(at, &known).map(|terms| Key { sharding, terms });
         self.draft.members.push((at, sharding, parts));
@@ -156,13 +163,23 @@ impl<'t> Planner<'t> {
             _ => (at, 1),
         };
         keys[..sides].iter().try_for_each(|key| self.narrow(key))?;
-        (0..sides).try_for_each(|side| self.feed(Edge { node, side }, &keys[side], orders[side]))
+        (0..sides)
+            .try_for_each(|side| self.feed(Edge { node, side }, &keys[side], orders[side]))?;
+        self.cut_view(at, &keys[1]);
+        Some(())
     }
 
     /// The terms for these parts of a node's key, on each side.
     fn sides(&self, node: usize, parts: &[usize]) -> [Vec<Option<Term>>; 2] {
         let count = key_parts(&self.tree.nodes[node], 0).len();
+        // The rows of one key of such a view may have any values, and must meet in each task.
+        let is_by_view_key = (self.orders.reorder(node)).is_some_and(|it| it.view_key.is_some());
         [0, 1].map(|side| {
+            let count = if side == 1 && is_by_view_key {
+                0
+            } else {
+                count
+            };
             let leaves = parts.iter().map(|&part| Leaf { node, side, part });
             let term = |leaf: Leaf| (leaf.part < count).then(|| self.tree.term_of(leaf))?;
             leaves.map(term).collect()
@@ -170,7 +187,7 @@ impl<'t> Planner<'t> {
     }
 
     /// Drops the parts that have no term. Fails if the sharding needs them.
-    fn narrow(&mut self, key: &Key) -> Option<()> {
+    pub fn narrow(&mut self, key: &Key) -> Option<()> {
         let Sharding { method, kept } = &mut self.draft.shardings[key.sharding];
         (kept.iter_mut().zip(&key.terms)).for_each(|(kept, term)| *kept &= term.is_some());
         match method {
@@ -180,7 +197,10 @@ impl<'t> Planner<'t> {
     }
 
     /// Plans the inputs of a node with state. Those that cannot share its key get an exchange.
-    fn feed(&mut self, edge: Edge, key: &Key, order: Order) -> Option<()> {
+    pub fn feed(&mut self, edge: Edge, key: &Key, order: Order) -> Option<()> {
+        if self.may_spread(edge, order) {
+            return self.spread(edge, key);
+        }
         let tree = self.tree;
         (self.draft.scans).extend(tree.scans_at(edge).map(|scan| (scan, key.clone())));
         for node in tree.nodes_at(edge) {
@@ -224,8 +244,11 @@ impl<'t> Planner<'t> {
                 return self.share_all(edge, &below, order);
             }
             self.draft.members.push((at, key.sharding, Vec::new()));
-            let [order, _] = self.orders(at, order);
+            let [order, _] = self.needs(at, order);
             return self.feed(edge, &below, order);
+        }
+        if self.may_replicate(at) && !matches!(self.method(key), Method::Alone(_)) {
+            return self.share_lookup(at, key, order);
         }
         let has_key = !key_parts(node, 0).is_empty() || matches!(node.kind, Kind::Latest { .. });
         let may_share = match self.method(key) {
@@ -236,41 +259,12 @@ impl<'t> Planner<'t> {
         may_share.then(|| self.plan_member(at, key.sharding, parts, order))?
     }
 
-    /// What a node with state needs of each input, if its consumer needs `order`.
-    fn orders(&self, at: usize, order: Order) -> [Order; 2] {
-        let by_position = match self.tree.has_unique_positions(Edge { node: at, side: 0 }) {
-            true => Order::Any,
-            false => Order::Exact,
-        };
-        let first = match &self.tree.nodes[at].kind {
-            Kind::Sort(_) if order == Order::Any => order,
-            Kind::Sort(_) => by_position,
-            Kind::Match(_) if order == Order::Any => by_position,
-            Kind::FirstSeen(_) | Kind::Over(_) => Order::Exact,
-            Kind::Rank(rank) if rank.is_by_arrival => Order::Exact,
-            Kind::Join(join) if join.bound == JoinBound::AsOfProcessingTime => Order::Exact,
-            Kind::Join(join) if join.bound.is_temporal() => return [order, Order::Exact],
-            Kind::Aggregate(it) if order == Order::Any => {
-                let functions = &it.aggregation.functions;
-                // A row behind the watermark is late unless an earlier one has opened its session.
-                let has_sessions = it.windows.as_ref().is_some_and(|it| it.is_session());
-                match has_sessions || functions.iter().any(depends_on_order) {
-                    true => Order::Exact,
-                    false if functions.iter().any(goes_by_position) => by_position,
-                    false => order,
-                }
-            }
-            _ => order,
-        };
-        [first; 2]
-    }
-
-    fn method(&self, key: &Key) -> Method {
+    pub fn method(&self, key: &Key) -> Method {
         self.draft.shardings[key.sharding].method
     }
 
     /// The node `Latest` above an aggregation counts as a part of that.
-    fn is_stateless(&self, at: usize) -> bool {
+    pub fn is_stateless(&self, at: usize) -> bool {
         match self.tree.nodes[at].kind {
             Kind::Latest { .. } => self.tree.scans.iter().all(|it| it.parent.node != at),
             ref other => matches!(other, Kind::Calc(_) | Kind::Unnest(_) | Kind::Windows(_)),
@@ -290,7 +284,7 @@ impl<'t> Planner<'t> {
     }
 
     /// The places of the nodes, still without stages, the routes of the scans, and the exchanges.
-    pub fn finish(self) -> (Vec<Place>, Vec<Route>, Vec<Exchange>) {
+    pub fn finish(&self) -> (Vec<Place>, Vec<Route>, Vec<Exchange>) {
         let (tree, draft) = (self.tree, &self.draft);
         let mut places = vec![Place::default(); tree.nodes.len()];
         for (at, number, parts) in &draft.members {
@@ -309,6 +303,9 @@ impl<'t> Planner<'t> {
                 places[*at].alone = Some(reason);
             }
         }
+        for (at, key) in &draft.views {
+            places[*at].of_versions = Some(self.route(key));
+        }
         let spread = Route {
             partitions: self.parallelism,
             by: By::SourcePartition,
@@ -317,11 +314,18 @@ impl<'t> Planner<'t> {
         let mut scans = vec![spread; tree.scans.len()];
         for (at, key) in &draft.scans {
             let mut route = self.route(key);
+            if draft.replicas.contains(at) {
+                route.by = By::All;
+                places[tree.scans[*at].parent.node].is_replicated = true;
+            }
             if let (By::Key(terms), Some(_)) = (&mut route.by, &tree.scans[*at].view) {
                 route.by = match tree.scans[*at].has_join_key {
                     true => By::TableKey,
                     false => By::TableRow(std::mem::take(terms)),
                 };
+            }
+            if matches!(route.by, By::RecordKey) && tree.scans[*at].has_change_events() {
+                route.by = By::Identity;
             }
             scans[*at] = route;
         }
@@ -335,16 +339,28 @@ impl<'t> Planner<'t> {
         (places, scans, exchanges.collect())
     }
 
+    /// The route of a scan's rows from stage 0 to their rank, if they cross an exchange.
+    pub fn onward(&self, scan: usize) -> Option<Route> {
+        let (_, key) = self.draft.onward.iter().find(|it| it.0 == scan)?;
+        Some(self.route(key))
+    }
+
     fn route(&self, key: &Key) -> Route {
         let Sharding { method, kept } = &self.draft.shardings[key.sharding];
         let terms = key.terms.iter().zip(kept).filter(|(_, kept)| **kept);
-        let terms = terms.filter_map(|(term, _)| term.clone()).collect();
+        let mut terms = Vec::from_iter(terms.filter_map(|(term, _)| term.clone()));
         let (partitions, by) = match method {
             Method::Alone(_) => (1, By::Key(terms)),
             Method::Hash => (self.parallelism, By::Key(terms)),
+            Method::Spread => (self.parallelism, By::SourcePartition),
+            Method::Offset => (self.parallelism, By::Offset),
             Method::RecordKey => (self.parallelism, By::RecordKey),
             Method::Group => (self.writers(), By::Group(terms, self.targets)),
-            Method::ResultKey => (self.writers(), By::ResultKey(self.targets)),
+            Method::ResultKey => {
+                // The rows of the sink have their key in the second column.
+                let key = terms.pop().unwrap_or(Term::Column(1));
+                (self.writers(), By::ResultKey(key, self.targets))
+            }
         };
         let members = self.draft.members.iter().filter(|it| it.1 == key.sharding);
         let as_null = members.map(|(at, ..)| match &self.tree.nodes[*at].kind {
@@ -364,21 +380,4 @@ impl<'t> Planner<'t> {
             as_null: as_null.max().unwrap_or(AsNull::None),
         }
     }
-}
-
-/// True if the function orders its values by their positions, and equal ones as they arrive.
-fn goes_by_position(function: &AggregateFunction) -> bool {
-    use AggregateFunction::*;
-    matches!(
-        function,
-        FirstValue
-            | LastValue
-            | MinBy
-            | MaxBy
-            | ArrayAgg { .. }
-            | ListBy { .. }
-            | Combined(_)
-            | Increase
-            | Rate
-    )
 }

@@ -1,12 +1,13 @@
 //! Plans the last stage. The results of one key have one writer, and results that come in the order
 //! of their times have one writer for each derived partition, unless the job declares its
 //! parallelism. Where the operators' own key does not give that, a further stage *gathers* the
-//! results by their derived partition.
+//! results by their derived partition, or those of a table by its declared key.
 
 use super::Gather;
 use super::keys::Term;
 use super::planner::{Method, Order, Planner};
-use crate::compiled::tree::{Edge, Kind, Node, Output, Tree};
+use crate::compiled::layout::Layout;
+use crate::compiled::tree::{Aggregate, Edge, Kind, Node, Output, Tree};
 
 /// The most partitions that write results in order, unless the parallelism is higher.
 const WRITERS_MAX: i32 = 16;
@@ -14,15 +15,42 @@ const WRITERS_MAX: i32 = 16;
 const ONE_WRITER: &str = "it writes its results in order";
 
 impl Planner<'_> {
-    pub fn plan_root(&mut self, is_declared: bool) -> Option<Gather> {
-        let root = self.tree.nodes.len().checked_sub(1)?;
+    pub fn plan_root(&mut self, wanted: &Layout) -> Option<Gather> {
+        let (root, is_declared) = (self.tree.nodes.len().checked_sub(1)?, wanted.is_declared);
+        let has_sessions = self.tree.has_root_sessions();
+        self.replicates_tables = !is_declared;
         match &self.tree.nodes[root].kind {
             _ if self.parallelism == 1 => {
                 self.keep_alone(root, "the parallelism is 1", Order::Exact)
             }
             Kind::Aggregate(it) if it.windows.is_some() && !is_declared => {
-                let has_writers = self.targets > 1 && !it.aggregation.group_by.is_empty();
-                if !(has_writers && self.shard(root, Method::Group)) {
+                let has_key = !it.aggregation.group_by.is_empty();
+                // Without pre-aggregation, the writers would get all rows.
+                let takes_rows = wanted.is_rollup
+                    || it.takes_retractions
+                    || has_sessions && !it.takes_partials
+                    || self.orders.reorder(root).is_some();
+                let has_few_writers = self.targets < self.parallelism;
+                let gather = Some(Gather {
+                    is_by_offset: false,
+                    reorders_upserts: false,
+                    is_by_key: false,
+                });
+                if has_key && takes_rows && has_few_writers && self.shard(root, Method::Hash) {
+                    return gather;
+                }
+                if has_key && self.targets > 1 && self.shard(root, Method::Group) {
+                    return None;
+                }
+                // The root gets a single task only if no other keyed operator must share it.
+                let is_alone = self.attempt(|planner| {
+                    planner.keep_alone(root, ONE_WRITER, Order::Any);
+                    (planner.count_keyed_with(root) <= 1).then_some(())
+                });
+                if !is_alone && has_key && self.shard(root, Method::Hash) {
+                    return gather;
+                }
+                if !is_alone {
                     self.keep_alone(root, ONE_WRITER, Order::Any);
                 }
             }
@@ -38,6 +66,9 @@ impl Planner<'_> {
     }
 
     fn plan_sink(&mut self, sink: usize, is_declared: bool) -> Option<Gather> {
+        if self.attempt(|planner| planner.share_writers(sink)) {
+            return None;
+        }
         let tree = self.tree;
         let materializer = tree.materializer(sink);
         let node = materializer.unwrap_or(sink);
@@ -45,12 +76,6 @@ impl Planner<'_> {
         let inputs = Vec::from_iter(tree.nodes_at(edge));
         let has_one_path = self.attempt(|planner| planner.share_result_key(edge));
         let may_overtake = tree.updates && !has_one_path && materializer.is_none();
-        let has_own_key = tree.logical.as_ref().is_some_and(|it| !it.key.is_empty());
-        if may_overtake && has_own_key || tree.scans_at(edge).next().is_some() && !has_one_path {
-            // Of the rows that share a declared key, the last to arrive is the result.
-            self.keep_alone(sink, ONE_WRITER, Order::Exact);
-            return None;
-        }
         if !has_one_path {
             inputs.iter().for_each(|input| self.plan_freely(*input));
         }
@@ -58,16 +83,37 @@ impl Planner<'_> {
         let is_table = tree.updates && tree.has_unbounded_state();
         let has_scans = tree.scans_at(edge).next().is_some();
         if has_one_path && (is_table || is_declared || !waits || has_scans)
-            || inputs.iter().all(|input| self.is_alone(*input))
+            || !has_scans && inputs.iter().all(|input| self.is_alone(*input))
         {
             return None;
         }
-        let key = self.begin(Method::ResultKey, Vec::new());
+        // The rows of a declared key are state, which few derived partitions must not confine.
+        let is_by_key = tree.updates_declared_key() && (is_table || is_declared);
+        let key = match is_by_key {
+            true => self.begin(Method::Hash, vec![Some(Term::Column(1))]),
+            false => self.begin(Method::ResultKey, Vec::new()),
+        };
         (inputs.iter()).for_each(|input| self.cut(*input, key.clone()));
+        (self.draft.scans).extend(tree.scans_at(edge).map(|scan| (scan, key.clone())));
         Some(Gather {
             is_by_offset: !waits && !tree.updates,
             reorders_upserts: may_overtake,
+            is_by_key,
         })
+    }
+
+    /// See [`super::Orders::keeps_results`].
+    pub(super) fn lacks_declared_key(&mut self) -> bool {
+        let (tree, node) = (self.tree, self.tree.nodes.len().saturating_sub(1));
+        let is_lacking = |replicates_tables| {
+            self.replicates_tables = replicates_tables;
+            let shared = self.share_result_key(Edge { node, side: 0 });
+            self.draft = Default::default();
+            shared.is_none()
+        };
+        tree.updates_declared_key()
+            && tree.materializer(node).is_none()
+            && [false, true].into_iter().any(is_lacking)
     }
 
     /// Shards the operators below the sink by columns of the results' key. `edge` has the rows of
@@ -125,6 +171,25 @@ fn columns_in(output: &Output, node: &Node) -> Vec<usize> {
 }
 
 impl Tree {
+    pub(super) fn root_aggregate(&self) -> Option<&Aggregate> {
+        match &self.nodes.last()?.kind {
+            Kind::Aggregate(root) => Some(root),
+            _ => None,
+        }
+    }
+
+    pub(super) fn has_root_sessions(&self) -> bool {
+        let windows = self.root_aggregate().and_then(|it| it.windows.as_ref());
+        windows.is_some_and(|it| it.is_session())
+    }
+
+    /// True if the sink writes upserts under a key that the job declares.
+    pub(super) fn updates_declared_key(&self) -> bool {
+        let root = self.nodes.last().map(|it| &it.kind);
+        matches!(root, Some(Kind::Sink { updates: true }))
+            && self.logical.as_ref().is_some_and(|it| !it.key.is_empty())
+    }
+
     /// The column, among so many, in which a node emits its whole key.
     fn key_column(&self, at: usize, width: usize) -> Option<usize> {
         let scan = self.scans.iter().find(|it| it.parent.node == at);
@@ -144,6 +209,6 @@ impl Tree {
         };
         let has_no_names = self.nodes[at].names.iter().all(String::is_empty);
         let is_by_key = matches!(rank.partition_by[..], [Output::Column(1)]);
-        (has_no_names && is_by_key && rank.order_by.is_empty()).then_some(at)
+        (has_no_names && is_by_key && rank.materializes_upserts()).then_some(at)
     }
 }

@@ -2,12 +2,13 @@
 //! has put the rows.
 
 use std::borrow::Cow;
+use std::ops::Range;
 
 use streamgauge_protocol::partitioner::partition_for_key;
 
 use super::keys::{Leaf, Term, key_parts};
 use crate::compiled::flow::split_source;
-use crate::compiled::tree::{Calc, Kind, Loaded, Node, Tree, Upsert};
+use crate::compiled::tree::{Action, Calc, Change, Kind, Loaded, Node, Tree, Upsert};
 use crate::formats::decode::Field;
 use crate::types::codec::Reader;
 use crate::types::timestamp::timestamp_text;
@@ -39,23 +40,29 @@ pub(super) enum AsNull {
 
 #[derive(Clone, Debug)]
 pub(super) enum By {
-    /// No operator of the stage keeps these rows.
+    /// No operator of the stage keeps these rows by a key.
     SourcePartition,
+    /// The same, but the records of one source partition are divided too.
+    Offset,
     /// For partials, the columns are those of the group.
     Key(Vec<Term>),
     /// The derived partition, among so many, of a group of the aggregation at the root.
     Group(Vec<Term>, i32),
-    /// The derived partition, among so many, of a row of the sink.
-    ResultKey(i32),
+    /// The derived partition, among so many, of a result that has this key.
+    ResultKey(Term, i32),
     /// The key of a changelog's record.
     RecordKey,
+    /// The identity of each row that a change event changes; see [`Route::split`].
+    Identity,
     /// The key of a table's record, which is the key of its lookup.
     TableKey,
     /// The lookup's key in a table's row. The row that it replaces may be in any partition.
     TableRow(Vec<Term>),
+    /// The first partition gets a table's record, and the others get copies.
+    All,
 }
 
-/// An event without a row, for the partitions that do not get a table's record.
+/// An event for the partitions that do not get a table's record.
 pub(crate) struct Notice {
     pub event: Vec<u8>,
     /// False if it matters only for what the table knows of all its keys: whether compaction has
@@ -81,17 +88,61 @@ impl Route {
                 let key = group_key(terms, tree, position, row);
                 return partition_for_key(key.as_bytes(), *targets) % self.partitions;
             }
-            By::ResultKey(targets) => {
-                return target_of(tree, position, row, *targets) % self.partitions;
+            By::ResultKey(key, targets) => {
+                let target = |key: &Value<'_>| target_of(tree, position, key, *targets);
+                return key.look(tree, position, row, false, target) % self.partitions;
             }
+            By::All => return 0,
+            By::Offset => mix(position.partition as u64, position.offset as u64),
             By::RecordKey => hash_bytes(upsert_of(row).0),
+            // The event as a whole has a partition only for its dead letter.
+            By::Identity => {
+                let first = Change::decode(&mut Reader::new("event", row));
+                hash_bytes(first.map_or(&[][..], |it| it.identity))
+            }
             By::TableKey => mix(0, hash_column(upsert_of(row).0, self.as_null)),
             By::TableRow(terms) => {
                 let row = viewed(tree, position, upsert_of(row).1).unwrap_or_default();
                 self.hash_terms(terms, tree, position, &row)
             }
         };
+        self.partition_of_hash(hash)
+    }
+
+    #[inline]
+    pub fn is_by_offset(&self) -> bool {
+        matches!(self.by, By::Offset)
+    }
+
+    /// The partition of a record's key, or of a row's identity.
+    pub fn partition_of_key(&self, key: &[u8]) -> i32 {
+        self.partition_of_hash(hash_bytes(key))
+    }
+
+    #[inline]
+    fn partition_of_hash(&self, hash: u64) -> i32 {
         (((hash >> 32) * self.partitions as u64) >> 32) as i32
+    }
+
+    /// Each change in the event of a sharded table of change events, with its partitions. A
+    /// truncation goes to all of them. `None` for any other event.
+    pub fn split<'e>(
+        &self,
+        event: &'e [u8],
+    ) -> Option<impl Iterator<Item = (Range<i32>, &'e [u8])>> {
+        let mut reader = Reader::new("event", event);
+        let changes = std::iter::from_fn(move || {
+            let start = event.len() - reader.remaining();
+            let change = (!reader.is_empty()).then(|| Change::decode(&mut reader))?;
+            let change = change.ok()?;
+            let own = self.partition_of_key(change.identity);
+            let partitions = match change.action {
+                Action::Truncate => 0..self.partitions,
+                _ => own..own + 1,
+            };
+            Some((partitions, &event[start..event.len() - reader.remaining()]))
+        });
+        matches!(self.by, By::Identity).then_some(changes)
     }
 
     #[inline]
@@ -105,12 +156,12 @@ impl Route {
         hashes.fold(0, mix)
     }
 
-    /// `None` unless the event is a record of a sharded table.
+    /// `None` unless the event is a record of a table in several partitions.
     pub fn notice(&self, event: &[u8]) -> Option<Notice> {
         let replaces_row = match self.by {
             _ if self.partitions == 1 => return None,
             By::TableKey => false,
-            By::TableRow(_) => true,
+            By::TableRow(_) | By::All => true,
             _ => return None,
         };
         let upsert = Upsert::decode(&mut Reader::new("event", event)).ok()?;
@@ -121,7 +172,10 @@ impl Route {
             &[]
         };
         Some(Notice {
-            event: upsert.without_row(key),
+            event: match self.by {
+                By::All => upsert.copy(),
+                _ => upsert.without_row(key),
+            },
             replaces_row,
             has_substitute_time: upsert.has_substitute_time(),
         })
@@ -159,16 +213,14 @@ fn project(calc: &Calc, row: &Loaded<'_>, position: Position) -> Option<Vec<u8>>
     Some(out)
 }
 
-fn target_of(tree: &Tree, position: Position, row: &[u8], targets: i32) -> i32 {
-    let mut columns = Loaded::new(2, false);
-    columns.load(&[0, 1], row);
-    match columns.value(1) {
+fn target_of(tree: &Tree, position: Position, key: &Value<'_>, targets: i32) -> i32 {
+    match key {
         Value::Null if tree.updates => partition_for_key(&[], targets),
         Value::Null => {
             let run = position.offset / KEYLESS_RUN + i64::from(position.partition);
             run.rem_euclid(targets.into()) as i32
         }
-        Value::Bytes(key) => partition_for_key(&key, targets),
+        Value::Bytes(key) => partition_for_key(key, targets),
         key => partition_for_key(key.to_text().as_bytes(), targets),
     }
 }
@@ -235,14 +287,14 @@ fn compute<T>(
 /// A row as the node itself evaluates it.
 fn loaded<'r>(tree: &Tree, node: &Node, side: usize, bytes: &'r [u8]) -> Loaded<'r> {
     let mut row = Loaded::new(node.names.len(), tree.nulls_bad_values);
-    (row.row.errors_are_null, row.checks_paths) = (node.is_over_results, true);
+    (row.row.errors_are_null, row.has_current_planner) = (node.is_over_results, true);
     row.load(&node.slots[side], bytes);
     row
 }
 
 /// The row from this column on.
 #[inline]
-fn column_at(mut row: &[u8], column: usize) -> &[u8] {
+pub(crate) fn column_at(mut row: &[u8], column: usize) -> &[u8] {
     for _ in 0..column {
         let rest = Value::encoded_length(row).and_then(|length| row.get(length..));
         row = rest.unwrap_or_default();
@@ -282,9 +334,10 @@ fn hash_value(value: &Value<'_>, as_null: AsNull) -> u64 {
         Value::Null => NULL_HASH,
         Value::Int(number) => hash_number(*number as f64),
         Value::List(_) | Value::Object(_) if as_null != AsNull::None => NULL_HASH,
-        Value::String(text) | Value::List(text) | Value::Object(text) => {
-            hash_text(text.as_bytes(), as_null)
-        }
+        Value::List(_) | Value::Object(_) => value
+            .canonical()
+            .map_or(NULL_HASH, |it| hash_text(it.to_text().as_bytes(), as_null)),
+        Value::String(text) => hash_text(text.as_bytes(), as_null),
         Value::Bytes(bytes) => hash_text(bytes, as_null),
         Value::Timestamp(time) => hash_text(timestamp_text(*time).as_bytes(), as_null),
         other => match other.to_f64().filter(|number| number.is_finite()) {
@@ -313,7 +366,7 @@ fn hash_number(number: f64) -> u64 {
 }
 
 #[inline]
-fn hash_bytes(bytes: &[u8]) -> u64 {
+pub(crate) fn hash_bytes(bytes: &[u8]) -> u64 {
     let (words, rest) = bytes.as_chunks::<8>();
     let last = rest.iter().fold(1, |all, byte| all << 8 | u64::from(*byte));
     let words = words.iter().map(|word| u64::from_le_bytes(*word));

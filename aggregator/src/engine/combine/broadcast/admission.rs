@@ -131,7 +131,8 @@ impl Combiner<Plan> {
         if horizon > before {
             (broadcasting.horizon, broadcasting.advanced_at_ms) = (horizon, now_ms);
         }
-        let mut windows = tree.broadcasts.iter().flat_map(|it| &it.partials.windows);
+        let partials = tree.broadcasts.iter().flat_map(|it| &it.partials);
+        let mut windows = partials.flat_map(|it| &it.windows);
         let is_due = before == WATERMARK_MIN
             || windows.any(|windows| {
                 let next = windows.next_ending_after(before.saturating_add(1));

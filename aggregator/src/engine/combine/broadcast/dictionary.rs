@@ -1,6 +1,7 @@
 //! Numbers the keys of a table. A short key lies in its entry, so that finding it reads one place.
 
 use std::hash::BuildHasher;
+use std::hint::black_box;
 
 use foldhash::fast::RandomState;
 use hashbrown::HashTable;
@@ -47,13 +48,23 @@ impl Dictionary {
         self.entries.allocation_size() + self.long.capacity()
     }
 
-    /// The cell must be a short text.
-    #[inline]
-    pub fn find_text(&self, text: &Cell) -> Option<Known> {
-        let key = text.bits();
-        let is_same = |entry: &Entry| u128::from_le_bytes(entry.key) == key;
-        let found = self.entries.find(self.hasher.hash_one(key), is_same);
-        found.map(|entry| entry.known)
+    /// Finds the cells that are short texts, and leaves the other places of `found` as they are.
+    pub fn find_texts(&self, cells: &[Cell], found: &mut [Option<Known>]) {
+        let hash = |cell: &Cell| self.hasher.hash_one(cell.bits());
+        // This reads no entry. The next loop does nothing else, so its cache misses overlap.
+        let candidates = cells.iter().map(|it| self.entries.find(hash(it), |_| true));
+        let candidates = Vec::from_iter(candidates);
+        let first_bytes = candidates.iter().flatten().map(|entry| entry.key[0]);
+        black_box(first_bytes.fold(0, |all, byte| all ^ byte));
+        for ((cell, candidate), found) in cells.iter().zip(candidates).zip(found) {
+            let is_same = |entry: &Entry| u128::from_le_bytes(entry.key) == cell.bits();
+            let entry = match candidate {
+                _ if !cell.is_short_text() => continue,
+                Some(other) if !is_same(other) => self.entries.find(hash(cell), is_same),
+                same => same,
+            };
+            *found = entry.map(|entry| entry.known);
+        }
     }
 
     pub fn find(&self, key: &[u8]) -> Option<Known> {
@@ -119,10 +130,21 @@ impl Entry {
     }
 }
 
+/// The cell of an encoded key that is one short text.
+#[inline]
+pub(super) fn short_text(key: &[u8]) -> Option<Cell> {
+    Cell::of_short_text(text_of(key)?)
+}
+
+#[inline]
+fn text_of(key: &[u8]) -> Option<&[u8]> {
+    let text = Value::encoded_text(key).filter(|text| text.len() == key.len());
+    text?.get(5..)
+}
+
 #[inline]
 fn short(key: &[u8]) -> Option<u128> {
-    let text = Value::encoded_text(key).filter(|text| text.len() == key.len());
-    let (bytes, kind) = match text.and_then(|text| text.get(5..)) {
+    let (bytes, kind) = match text_of(key) {
         Some(text) => (text, 0),
         None => (key, SHORT_BYTES),
     };

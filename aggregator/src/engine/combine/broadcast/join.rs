@@ -6,7 +6,8 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use super::dictionary::Known;
+use super::Verdicts;
+use super::dictionary::{Known, short_text};
 use super::rows::{Found, Rows};
 use super::tables::Table;
 use crate::compiled::flow::{Conditions, Events, JoinKey, put_as_text};
@@ -25,8 +26,7 @@ pub(in crate::engine::combine) struct Joined<'c> {
     pub values: Vec<Option<u32>>,
     /// The internal partition of each record's event, if that table knows it.
     pub routes: Vec<Option<u16>>,
-    /// What the conditions of a node, or with `None` a lookup, have said of each record.
-    pub verdicts: Vec<(Option<usize>, Vec<Option<bool>>)>,
+    pub verdicts: Verdicts,
 }
 
 struct Joining<'c> {
@@ -34,7 +34,7 @@ struct Joining<'c> {
     times: Vec<i64>,
     values: Vec<Option<u32>>,
     routes: Vec<Option<u16>>,
-    verdicts: Vec<(Option<usize>, Vec<Option<bool>>)>,
+    verdicts: Verdicts,
 }
 
 /// `times` are the event times, and `outcomes` those of the scan.
@@ -82,8 +82,8 @@ pub(super) fn join<'c>(
             _ => return None,
         };
     }
-    joining.load(&tree.nodes[way.aggregate], columns);
-    let (aggregation, block) = (&way.partials.aggregation, &mut joining.block);
+    joining.load(&tree.nodes[way.consumer.node], columns);
+    let (aggregation, block) = (&way.partials.as_ref()?.aggregation, &mut joining.block);
     let groups = aggregation.group_by.iter().map(|column| {
         let cells = column.expression.values(block);
         block.require(&cells, |cell, _| cell.is_value());
@@ -169,7 +169,7 @@ impl<'c> Joining<'c> {
         rows: &Rows,
         has_gaps: bool,
     ) -> Vec<Column<'c>> {
-        let (values, mut hits) = self.find_values(&join.keys[0], rows);
+        let (values, texts, mut hits) = self.find_values(&join.keys[0], rows);
         let is_timed = join.bound == JoinBound::AsOfEventTime;
         let lookups = values.iter().zip(&self.times).zip(&hits);
         let found = Vec::from_iter(lookups.map(|((value, time), has_key)| match has_key {
@@ -177,7 +177,7 @@ impl<'c> Joining<'c> {
             None => Found::Nothing,
         }));
         for (column, slot) in node.slots[1].iter().enumerate() {
-            self.block.fields[*slot] = self.gather(rows, &found, column).into();
+            self.block.fields[*slot] = self.gather(rows, &found, &texts, column).into();
         }
         // Until the left rows are padded, those without a partner count as filtered.
         let lefts = join.kind.keeps_left().then(|| self.block.outcomes.clone());
@@ -209,13 +209,13 @@ impl<'c> Joining<'c> {
         columns.collect()
     }
 
-    /// The entry of each record's value in the table. The second list has `Some` for the records
-    /// that count and whose key is not NULL.
+    /// For each record: the entry of its key in the table, the key if that is a short text, and
+    /// `Some` if the record counts and its key is not NULL.
     fn find_values(
         &mut self,
         key: &JoinKey,
         rows: &Rows,
-    ) -> (Vec<Option<Known>>, Vec<Option<bool>>) {
+    ) -> (Vec<Option<Known>>, Vec<Cell>, Vec<Option<bool>>) {
         let parts = Vec::from_iter(key.0.iter().map(|(expression, is_text)| {
             let cells = expression.values(&mut self.block);
             self.block.require(&cells, |cell, _| cell.is_exact());
@@ -226,8 +226,8 @@ impl<'c> Joining<'c> {
             Vec::from_iter(counts.map(|it| (*it == Outcome::Counts).then_some(true)));
         let (known, heaps) = (rows.values(), &self.block.heaps);
         let (mut encoded, mut digits) = (Vec::new(), String::new());
-        let mut find_any = |record: usize, has_key: &mut Option<bool>| {
-            encoded.clear();
+        let mut encode = |record: usize, has_key: &mut Option<bool>, out: &mut Vec<u8>| {
+            out.clear();
             for (cells, is_text) in &parts {
                 let cell = &cells[record];
                 match cell.number() {
@@ -235,36 +235,51 @@ impl<'c> Joining<'c> {
                         *has_key = None;
                         return None;
                     }
-                    _ if !is_text || cell.is_text() => heaps.encode(cell, &mut encoded),
+                    _ if !is_text || cell.is_text() => heaps.encode(cell, out),
                     Some((number, 0)) => {
                         digits.clear();
                         write!(digits, "{number}").ok()?;
-                        encode_text(digits.as_bytes(), &mut encoded);
+                        encode_text(digits.as_bytes(), out);
                     }
-                    _ => put_as_text(&heaps.value(cell)?, &mut encoded),
+                    _ => put_as_text(&heaps.value(cell)?, out),
                 }
             }
-            known.find(&encoded)
+            Some(())
         };
         let only = parts.first().filter(|_| parts.len() == 1);
         let only = only.map_or(&[][..], |(cells, _)| &cells[..]);
-        let records = has_keys.iter_mut().enumerate();
-        let values = Vec::from_iter(records.map(|(record, has_key)| match only.get(record) {
-            _ if has_key.is_none() => None,
-            Some(cell) if cell.is_short_text() => known.find_text(cell),
-            _ => find_any(record, has_key),
-        }));
-        (values, has_keys)
+        let mut values = vec![None; has_keys.len()];
+        let mut texts = vec![Cell::NULL; has_keys.len()];
+        for (record, has_key) in has_keys.iter_mut().enumerate() {
+            if has_key.is_none() {
+                continue;
+            }
+            if let Some(cell) = only.get(record).filter(|cell| cell.is_short_text()) {
+                texts[record] = *cell;
+            } else if encode(record, has_key, &mut encoded).is_some() {
+                match short_text(&encoded) {
+                    Some(cell) => texts[record] = cell,
+                    None => values[record] = known.find(&encoded),
+                }
+            }
+        }
+        known.find_texts(&texts, &mut values);
+        (values, texts, has_keys)
     }
 
-    /// A column of the rows that were found.
-    fn gather(&mut self, rows: &Rows, found: &[Found], column: usize) -> Vec<Cell> {
+    /// A column of the rows that were found by these keys.
+    fn gather(&mut self, rows: &Rows, found: &[Found], keys: &[Cell], column: usize) -> Vec<Cell> {
         let mut cells = Vec::from_iter(found.iter().map(|found| match found {
             Found::Row(row) => rows.cell(*row, column),
             _ => Cell::NULL,
         }));
-        for (cell, outcome) in cells.iter_mut().zip(&mut self.block.outcomes) {
+        for ((cell, key), outcome) in cells.iter_mut().zip(keys).zip(&mut self.block.outcomes) {
             if cell.is_whole() {
+                continue;
+            }
+            if *cell == Cell::LOOKUP_KEY {
+                debug_assert!(key.is_short_text());
+                *cell = *key;
                 continue;
             }
             let of_table = std::mem::replace(cell, Cell::UNDECIDED);

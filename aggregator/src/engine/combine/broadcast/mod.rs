@@ -1,26 +1,30 @@
-//! Broadcast joins: combine looks a stream's records up in its own copy of a small table, and folds
-//! them into partials for the aggregate above the lookup.
+//! Broadcast joins: combine looks a stream's records up in its own copy of a small table. It folds
+//! them into partials if an aggregate follows, and otherwise sends the joined rows.
 //!
 //! Merge still gets all records of the table, and still has the lookup. Combine joins only those
 //! records of which it knows merge's answer, and sends any other as an event. So the results are
 //! those of merge, and combine can drop its copy at any time.
 //!
 //! - `admission.rs` says when an answer is final.
-//! - `rows.rs` has the versions, and `join.rs` looks up a block of records.
+//! - `rows.rs` has the versions. `join.rs` looks up a block for an aggregate, and `events.rs` the
+//!   events for any other operator.
 //! - `loader.rs` reads the tables again, and checks them against the `summary.rs` of merge's.
 //!
-//! A partial goes to the internal partition that would get the events of its records. After a
-//! crash, a record is therefore covered or not, whichever way it took and takes now.
+//! A partial or a joined row goes to the internal partition that would get the events of its
+//! records. After a crash, a record is therefore covered or not, whichever way it took and takes.
 
 mod admission;
 mod dictionary;
+mod events;
 mod join;
 mod loader;
+mod row_list;
 mod rows;
 mod summary;
 mod tables;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
@@ -36,11 +40,15 @@ use crate::windowing::accumulator::Position;
 use crate::windowing::partial::Event;
 use crate::windowing::watermark::WATERMARK_MIN;
 use admission::Ahead;
+use events::Deferred;
 pub(super) use join::Joined;
 pub use loader::{TableExtent, TableLoader};
 pub use summary::TableSummary;
 use tables::Table;
 pub use tables::{Fallback, Tables};
+
+/// The result for each record of a node's conditions, or with `None` of a lookup.
+type Verdicts = Vec<(Option<usize>, Vec<Option<bool>>)>;
 
 /// The part of a combiner that does lookups.
 #[derive(Debug)]
@@ -56,6 +64,7 @@ pub(super) struct Broadcasting {
     /// What merge would have counted since the last flush: by node, and with `None` the lookups.
     counts: BTreeMap<Option<usize>, Passage>,
     earliest_ms: Option<i64>,
+    deferred: Deferred,
 }
 
 /// The part of a digest's start that is about lookups.
@@ -80,6 +89,30 @@ impl Broadcasting {
             advanced_at_ms: i64::MIN,
             counts: BTreeMap::new(),
             earliest_ms: None,
+            deferred: Deferred::default(),
+        }
+    }
+
+    /// The latest event time that has a final answer in the tables of a way.
+    fn horizon_of(&self, way: &Broadcast) -> i64 {
+        match way.awaits_versions {
+            true => self.horizon,
+            false => i64::MAX,
+        }
+    }
+
+    /// Counts joined records, of which the earliest that merge would have got has this time.
+    fn count(&mut self, verdicts: &Verdicts, records: Range<usize>, earliest_ms: i64) {
+        self.earliest_ms = Some(self.earliest_ms.unwrap_or(earliest_ms).min(earliest_ms));
+        for (node, verdicts) in verdicts {
+            let count = |verdict| {
+                let all = verdicts[records.clone()].iter();
+                all.filter(|it| **it == Some(verdict)).count() as u64
+            };
+            self.counts.entry(*node).or_default().add(Passage {
+                kept: count(true),
+                left_out: count(false),
+            });
         }
     }
 }
@@ -164,10 +197,7 @@ impl Combiner<Plan> {
     ) -> Option<Joined<'c>> {
         let broadcasting = self.broadcasting.as_ref()?;
         let admitted_to = self.sources.get(&source)?.admitted_to;
-        let horizon = match way.awaits_versions {
-            true => broadcasting.horizon,
-            false => i64::MAX,
-        };
+        let horizon = broadcasting.horizon_of(way);
         let (times, mut outcomes) = (events.times(earliest_ms), events.block.outcomes.clone());
         for ((outcome, head), time) in outcomes.iter_mut().zip(events.block.heads).zip(&times) {
             if head.offset >= admitted_to || *time > horizon {
@@ -190,27 +220,10 @@ impl Combiner<Plan> {
         }
     }
 
-    /// Counts joined records, of which the earliest that merge would have got has this time.
-    pub(super) fn count_joined(
-        &mut self,
-        joined: &Joined<'_>,
-        records: std::ops::Range<usize>,
-        earliest_ms: i64,
-    ) {
-        let Some(broadcasting) = &mut self.broadcasting else {
-            return;
-        };
-        let known_ms = broadcasting.earliest_ms.unwrap_or(earliest_ms);
-        broadcasting.earliest_ms = Some(known_ms.min(earliest_ms));
-        for (node, verdicts) in &joined.verdicts {
-            let count = |verdict| {
-                let all = verdicts[records.clone()].iter();
-                all.filter(|it| **it == Some(verdict)).count() as u64
-            };
-            broadcasting.counts.entry(*node).or_default().add(Passage {
-                kept: count(true),
-                left_out: count(false),
-            });
+    /// See [`Broadcasting::count`].
+    pub(super) fn count_joined(&mut self, joined: &Joined<'_>, records: Range<usize>, time: i64) {
+        if let Some(broadcasting) = &mut self.broadcasting {
+            broadcasting.count(&joined.verdicts, records, time);
         }
     }
 }

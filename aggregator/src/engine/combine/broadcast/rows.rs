@@ -1,18 +1,20 @@
-//! The versions of a table as cells. A lookup gives the row that `merge/table.rs` would give for a
-//! record that is on time, or says that it is not sure.
+//! The versions of a table, as cells or encoded. A lookup gives the row that `merge/table` would
+//! give for a record that is on time, or says that it is not sure.
 //!
 //! Merge forgets a deleted key when the watermark passes the deletion. So where versions come out
 //! of order around a deletion, its answer depends on when they came, and this copy gives none.
 
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 
 use smallvec::SmallVec;
 
-use super::dictionary::{Dictionary, Known};
+use super::dictionary::{Dictionary, Known, short_text};
+use super::row_list::RowList;
 use super::summary::TableSummary;
 use crate::compiled::flow::tuple::load_column;
 use crate::formats::decode::Field;
 use crate::formats::decode::cell::{Cell, Heap};
+use crate::types::value::Value;
 
 /// Merge looks up the values that more keys have had.
 const HOLDERS_MAX: usize = 8;
@@ -24,6 +26,8 @@ const PRUNED_MIN: usize = if cfg!(test) { 4 } else { 4_096 };
 /// Up to so many different short rows are stored only once, which keeps them in the CPU's cache.
 const SHARED_ROWS_MAX: usize = if cfg!(test) { 4 } else { 4_096 };
 const SHARED_BYTES_MAX: usize = 256;
+/// In place of an encoded column: [`Cell::LOOKUP_KEY`]. No column begins with this byte.
+const KEY_MARK: u8 = 255;
 
 /// In place of a row: the version fails a filter, or has no value to be found by.
 const HIDDEN: u32 = u32::MAX - 1;
@@ -32,6 +36,7 @@ const DELETED: u32 = u32::MAX;
 /// See the top of this file.
 #[derive(Debug)]
 pub(super) struct Rows {
+    /// The number of cells of a row.
     width: usize,
     numbers: Dictionary,
     keys: Vec<Key>,
@@ -39,8 +44,11 @@ pub(super) struct Rows {
     index: Option<Index>,
     /// For each value that lookups go by: 1 more than the internal partition of its events, or 0.
     routes: Vec<AtomicU16>,
+    has_routes: AtomicBool,
     cells: Vec<Cell>,
     pub heap: Heap,
+    /// Set if events are joined with the rows.
+    encoded: Option<RowList>,
     row_count: u32,
     /// The rows that several versions may have, by their columns.
     shared: Dictionary,
@@ -114,15 +122,17 @@ pub(super) enum Found {
 }
 
 impl Rows {
-    pub fn new(width: usize, is_by_key: bool) -> Rows {
+    pub fn new(width: usize, is_encoded: bool, is_by_key: bool) -> Rows {
         Rows {
             width,
             numbers: Dictionary::default(),
             keys: Vec::new(),
             index: (!is_by_key).then(Index::default),
             routes: Vec::new(),
+            has_routes: AtomicBool::new(false),
             cells: Vec::new(),
             heap: Heap::default(),
+            encoded: is_encoded.then(RowList::default),
             row_count: 0,
             shared: Dictionary::default(),
             versions: 0,
@@ -145,6 +155,7 @@ impl Rows {
         (self.numbers.bytes() + self.shared.bytes() + self.heap.bytes() + of_index)
             + self.keys.capacity() * (size_of::<Key>() + size_of::<AtomicU16>())
             + self.cells.capacity() * size_of::<Cell>()
+            + self.encoded.as_ref().map_or(0, RowList::memory_bytes)
             + spilled * 2 * size_of::<Version>()
     }
 
@@ -167,7 +178,7 @@ impl Rows {
         if change.has_substitute_time {
             self.written_from = self.written_from.min(time);
         }
-        let version = self.add_content(number, time, change.content);
+        let version = self.add_content(number, change);
         let key = &mut self.keys[number as usize];
         self.is_mixed |= key.source != change.source;
         self.versions -= key.versions.len();
@@ -212,10 +223,15 @@ impl Rows {
         is_sure
     }
 
-    fn add_content(&mut self, key: u32, time: i64, content: Content<'_>) -> Version {
+    fn add_content(&mut self, key: u32, change: &Change<'_>) -> Version {
+        let (time, content) = (change.time, change.content);
         let (mut row, mut value) = (HIDDEN, key);
         if let Content::Row(columns, found_by) = content {
-            row = self.add_row(columns);
+            let text = self.index.as_ref().map_or(change.key, |_| found_by);
+            row = match self.encoded.is_none() && short_text(text).is_some() {
+                true => self.add_row(&without_key(columns, text)),
+                false => self.add_row(columns),
+            };
             if let Some(index) = &mut self.index {
                 value = index.add(found_by, key);
             }
@@ -237,7 +253,15 @@ impl Rows {
                 self.shared.entry(columns).row = row;
             }
         }
+        if let Some(encoded) = &mut self.encoded {
+            encoded.push(columns);
+        }
         for _ in 0..self.width {
+            if let [KEY_MARK, rest @ ..] = columns {
+                columns = rest;
+                self.cells.push(Cell::LOOKUP_KEY);
+                continue;
+            }
             let mut field = Field::Object;
             let cell = match (load_column(&mut columns, &mut field), &field) {
                 (Some(_), Field::Value(value)) => self.heap.put_value(value),
@@ -259,6 +283,7 @@ impl Rows {
             std::mem::take(&mut self.cells),
             std::mem::take(&mut self.heap),
         );
+        let encoded = self.encoded.as_mut().map(std::mem::take);
         (self.row_count, self.versions) = (0, 0);
         for key in &mut self.keys {
             // The row under a deletion tells whether a later version is in order.
@@ -271,8 +296,11 @@ impl Rows {
                 let row = &cells[version.row as usize * self.width..][..self.width];
                 self.cells.extend(row.iter().map(|cell| {
                     let value = heap.value(cell);
-                    value.map_or(Cell::UNDECIDED, |value| self.heap.put_value(&value))
+                    value.map_or(*cell, |value| self.heap.put_value(&value))
                 }));
+                if let (Some(old), Some(new)) = (&encoded, &mut self.encoded) {
+                    new.push(old.get(version.row as usize));
+                }
                 (version.row, self.row_count) = (self.row_count, self.row_count + 1);
             }
         }
@@ -357,16 +385,44 @@ impl Rows {
         self.cells[row as usize * self.width + column]
     }
 
+    #[inline]
+    pub fn encoded(&self, row: u32) -> Option<&[u8]> {
+        Some(self.encoded.as_ref()?.get(row as usize))
+    }
+
     /// The internal partition of the events that have this value, if it is known.
     #[inline]
     pub fn route(&self, value: u32) -> Option<u16> {
+        // A job with one task has none, and is spared the cache miss.
+        if !self.has_routes.load(Ordering::Relaxed) {
+            return None;
+        }
         let route = self.routes[value as usize].load(Ordering::Relaxed);
         route.checked_sub(1)
     }
 
     pub fn set_route(&self, value: u32, partition: u16) {
+        if !self.has_routes.load(Ordering::Relaxed) {
+            self.has_routes.store(true, Ordering::Relaxed);
+        }
         self.routes[value as usize].store(partition.wrapping_add(1), Ordering::Relaxed);
     }
+}
+
+/// Marks the columns that repeat the key, so that rows which differ only in these are shared.
+fn without_key(mut columns: &[u8], key: &[u8]) -> SmallVec<[u8; 128]> {
+    let mut marked = SmallVec::new();
+    while let Some((column, rest)) =
+        Value::encoded_length(columns).and_then(|length| columns.split_at_checked(length))
+    {
+        match column == key {
+            true => marked.push(KEY_MARK),
+            false => marked.extend_from_slice(column),
+        }
+        columns = rest;
+    }
+    marked.extend_from_slice(columns);
+    marked
 }
 
 impl Index {

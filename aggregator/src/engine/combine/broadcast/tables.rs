@@ -89,7 +89,16 @@ impl Table {
         let Kind::Join(join) = &node.kind else {
             return None;
         };
-        let rows = Rows::new(node.slots[1].len(), join.lookup.as_ref()?.is_by_key);
+        let is_used = |by_partials: bool| {
+            let mut ways = tree.broadcasts.iter();
+            ways.any(|it| it.tables.contains(&input) && it.partials.is_some() == by_partials)
+        };
+        let width = if is_used(true) {
+            node.slots[1].len()
+        } else {
+            0
+        };
+        let rows = Rows::new(width, is_used(false), join.lookup.as_ref()?.is_by_key);
         Some(Table {
             summary: TableSummary::default(),
             rows: Ok(rows),

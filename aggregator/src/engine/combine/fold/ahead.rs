@@ -108,7 +108,8 @@ impl Combiner<Plan> {
     /// True if the records of a partition are pre-aggregated, and not sent as events.
     pub fn pre_aggregates(&self, partition: i32) -> bool {
         let input = split_source(partition).0;
-        let is_joined = (self.job.tree()).is_some_and(|tree| tree.broadcast(input).is_some());
+        let way = self.job.tree().and_then(|tree| tree.broadcast(input));
+        let is_joined = way.is_some_and(|way| way.partials.is_some());
         self.job.folding(input).is_some() || is_joined && self.does_lookups()
     }
 

@@ -31,6 +31,7 @@ impl Combiner<Plan> {
         let mut scratch = Plan::next_scratch(std::mem::take(&mut self.scratch));
         let (waits, mut out) = (fold.waits(), Vec::new());
         let way = (plan.tree.as_deref()).and_then(|tree| Some((tree, tree.broadcast(input)?)));
+        let way = way.filter(|(_, way)| way.partials.is_some());
         for start in unread.clone().step_by(BLOCK_RECORDS) {
             let block = start..unread.end.min(start + BLOCK_RECORDS);
             let mut events = plan.read_events(fold.source_partition, columns, places, block);
@@ -147,7 +148,7 @@ impl Combiner<Plan> {
                 partition: fold.source_partition,
                 offset: heads[at].offset,
             };
-            let partition = self.partition_of_event(fold, key, payload);
+            let partition = self.partition_of_event(fold, Some(position.offset), key, payload);
             self.send_on_time(fold, partition, position, payload);
             sent += 1;
             if self.is_full() {
@@ -208,7 +209,7 @@ impl Combiner<Plan> {
             partition: fold.source_partition,
             offset,
         };
-        let partition = self.partition_of_event(fold, key, payload);
+        let partition = self.partition_of_event(fold, Some(position.offset), key, payload);
         self.send_on_time(fold, partition, position, payload);
         true
     }

@@ -9,7 +9,7 @@ use super::{EVENT_TIMES, FROM_THE_FUTURE, Fold, source_record};
 use crate::compiled::job::Job;
 use crate::engine::combine::Combiner;
 use crate::windowing::accumulator::Position;
-use crate::windowing::partial::{Event, Straggler};
+use crate::windowing::partial::{Event, PartialBatchBuilder, SourceRecord, Straggler};
 use crate::windowing::watermark::SourceWatermark;
 
 impl<J: Job> Fold<J> {
@@ -23,26 +23,36 @@ impl<J: Job> Fold<J> {
     }
 
     /// The internal partition of an event, or of the group of a partial; `None` without a layout.
+    /// Only a route by offset gets the offset, since partials and joined events have none.
     #[inline]
-    pub(super) fn routed(&self, row: &[u8]) -> Option<i32> {
+    pub(super) fn routed(&self, offset: Option<i64>, row: &[u8]) -> Option<i32> {
         let stages = self.job.stages()?;
-        let position = Position {
+        let route = stages.route_of(self.source_partition)?;
+        let mut position = Position {
             partition: self.source_partition,
             ..Position::default()
         };
-        let route = stages.route_of(self.source_partition)?;
+        if let Some(offset) = offset.filter(|_| route.is_by_offset()) {
+            position.offset = offset;
+        }
         Some(route.partition(&stages.tree, position, row))
     }
 }
 
 impl<J: Job> Combiner<J> {
     #[inline]
-    pub(super) fn partition_of_event(&self, fold: &mut Fold<J>, key: &[u8], payload: &[u8]) -> i32 {
+    pub(super) fn partition_of_event(
+        &self,
+        fold: &mut Fold<J>,
+        offset: Option<i64>,
+        key: &[u8],
+        payload: &[u8],
+    ) -> i32 {
         let count = self.config.internal_partition_count;
         if count == 1 {
             return 0;
         }
-        if let Some(partition) = fold.routed(payload) {
+        if let Some(partition) = fold.routed(offset, payload) {
             return partition;
         }
         let (source, text) = (fold.source_partition, &mut fold.key);
@@ -68,7 +78,8 @@ impl<J: Job> Combiner<J> {
         payload: &[u8],
     ) {
         let is_table = fold.job.is_table(fold.source_partition);
-        let (waits, partition) = (fold.waits(), self.partition_of_event(fold, key, payload));
+        let waits = fold.waits();
+        let partition = self.partition_of_event(fold, Some(record.offset), key, payload);
         if !EVENT_TIMES.contains(&event_time) {
             return self.add_dead_letter(
                 fold,
@@ -115,6 +126,9 @@ impl<J: Job> Combiner<J> {
         if waits {
             fold.earliest_ms = fold.earliest_ms.min(event_time);
         }
+        if !waits && self.send_changes(fold, record, (event_time, payload)) {
+            return;
+        }
         let is_behind = |judged_at| waits && (event_time <= judged_at || fold.always_whole);
         self.send_event(
             fold, record, partition, watermark, event_time, payload, is_behind,
@@ -140,24 +154,12 @@ impl<J: Job> Combiner<J> {
         if record.offset < fold.covered_max && self.is_covered(fold, record.offset, partition) {
             return;
         }
-        let Some(internal) = self.internals.get_mut(partition as usize) else {
+        let Some(internal) = self.internals.get(partition as usize) else {
             return;
         };
-        let judged_at = watermark.max(internal.watermark);
-        if is_behind(judged_at) {
+        if is_behind(watermark.max(internal.watermark)) {
             let whole = source_record(fold.source_partition, record, fold.job.keeps_late_records());
-            let encoded = Straggler {
-                judged_at,
-                event_time,
-                payload: payload.into(),
-                record: whole,
-            }
-            .encode();
-            self.encoded_bytes += encoded.len();
-            internal.builder.add_encoded(encoded);
-            internal.judged_at = internal.judged_at.max(judged_at);
-            (internal.has_data, internal.open_panes.have_changed) = (true, true);
-            self.counters.rows_out += 1;
+            self.append_straggler(partition, watermark, event_time, payload, whole);
             self.count_late_candidate(fold.source_partition, record.offset, partition);
             return;
         }
@@ -169,6 +171,49 @@ impl<J: Job> Combiner<J> {
         self.send_on_time(fold, partition, position, payload);
     }
 
+    /// Sends an event that cannot be late as a straggler, unless merge has it already. Merge then
+    /// applies it after the stragglers before it.
+    pub(super) fn send_in_turn(
+        &mut self,
+        fold: &Fold<J>,
+        record: &RecordRef<'_>,
+        partition: i32,
+        watermark: i64,
+        event_time: i64,
+        payload: &[u8],
+    ) {
+        if record.offset >= fold.covered_max || !self.is_covered(fold, record.offset, partition) {
+            let place = source_record(fold.source_partition, record, false);
+            self.append_straggler(partition, watermark, event_time, payload, place);
+        }
+    }
+
+    fn append_straggler(
+        &mut self,
+        partition: i32,
+        watermark: i64,
+        event_time: i64,
+        payload: &[u8],
+        record: SourceRecord,
+    ) {
+        let Some(internal) = self.internals.get_mut(partition as usize) else {
+            return;
+        };
+        let judged_at = watermark.max(internal.watermark);
+        let encoded = Straggler {
+            judged_at,
+            event_time,
+            payload: payload.into(),
+            record,
+        }
+        .encode();
+        self.encoded_bytes += encoded.len();
+        internal.builder.add_encoded(encoded);
+        internal.note_judged(judged_at);
+        (internal.has_data, internal.open_panes.have_changed) = (true, true);
+        self.counters.rows_out += 1;
+    }
+
     #[inline]
     pub(super) fn send_on_time(
         &mut self,
@@ -177,15 +222,33 @@ impl<J: Job> Combiner<J> {
         position: Position,
         payload: &[u8],
     ) {
+        let event = Event {
+            position,
+            follows_gap: position.offset > fold.next_offset,
+            payload,
+        };
+        if fold.joins_events {
+            self.defer(partition, &event);
+        } else if fold.has_deltas {
+            self.append(partition, |builder| builder.add_delta_event(&event));
+        } else {
+            self.append_event(partition, &event);
+        }
+    }
+
+    #[inline]
+    pub(in crate::engine::combine) fn append_event(&mut self, partition: i32, event: &Event<'_>) {
+        self.append(partition, |builder| builder.add_event(event));
+    }
+
+    /// `add` returns the size of the event that it adds.
+    #[inline]
+    fn append(&mut self, partition: i32, add: impl FnOnce(&mut PartialBatchBuilder) -> usize) {
         let Some(internal) = self.internals.get_mut(partition as usize) else {
             return;
         };
         (internal.has_data, internal.open_panes.have_changed) = (true, true);
         self.counters.rows_out += 1;
-        self.encoded_bytes += internal.builder.add_event(&Event {
-            position,
-            follows_gap: position.offset > fold.next_offset,
-            payload,
-        });
+        self.encoded_bytes += add(&mut internal.builder);
     }
 }

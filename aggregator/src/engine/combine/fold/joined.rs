@@ -29,7 +29,10 @@ impl Combiner<Plan> {
         {
             return 0;
         }
-        self.turn_to(&way.partials);
+        let Some(partials) = &way.partials else {
+            return 0;
+        };
+        self.turn_to(partials);
         // Each of these may keep a cell of each record.
         let keepers = 1 + readings.groups.len() + readings.arguments.count();
         let room =
@@ -46,7 +49,7 @@ impl Combiner<Plan> {
             self.count_joined(joined, from..end, earliest_ms);
         }
         self.route_joined(fold, way, (events, joined), &records);
-        let windows = way.partials.windows.clone();
+        let windows = partials.windows.clone();
         let windows = windows.unwrap_or_else(WindowAssigner::endless);
         self.find_joined_rows(&windows, joined, &mut records);
         self.add_values(fold.source_partition, &joined.readings, &records);
@@ -114,7 +117,7 @@ impl Combiner<Plan> {
             for cells in events.columns() {
                 events.block.heaps.encode_typed(&cells[at], &mut payload);
             }
-            let partition = self.partition_of_event(fold, &[], &payload) as u16;
+            let partition = self.partition_of_event(fold, None, &[], &payload) as u16;
             let known = joined.routes[at].replace(partition);
             debug_assert!(
                 known.is_none_or(|known| known == partition),

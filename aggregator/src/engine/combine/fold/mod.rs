@@ -50,6 +50,10 @@ struct Fold<J> {
     takes_upserts: bool,
     /// See [`Job::may_split`].
     may_split: bool,
+    /// See [`Combiner::joins_events`].
+    joins_events: bool,
+    /// True if the events are a table's, in the encoding that the current planner adds for those.
+    has_deltas: bool,
     covered_max: i64,
     /// How far the other sources, and the unread history of this one, let the watermark go.
     others: i64,
@@ -153,6 +157,9 @@ impl<J: Job> Combiner<J> {
             always_whole: source.unconfirmed && !sole,
             takes_upserts: self.job.latest().is_some(),
             may_split: self.job.may_split(source_partition),
+            joins_events: self.joins_events(source_partition),
+            has_deltas: self.job.is_table(source_partition)
+                && self.job.tree().is_some_and(|tree| !tree.has_legacy_planner),
             covered_max: source.covered_max,
             others: others.min(source.ceiling()),
             state: SourceWatermark {
@@ -257,6 +264,9 @@ impl<J: Job> Combiner<J> {
     }
 
     fn end_fold(&mut self, fold: &Fold<J>, now_ms: i64) {
+        if fold.joins_events {
+            self.send_deferred();
+        }
         let tally = self.settle();
         self.counting.earliest_ms = Some(fold.earliest_ms).filter(|time| *time < i64::MAX);
         if let Some(source) = self.sources.get_mut(&fold.source_partition) {
@@ -585,7 +595,7 @@ impl<J: Job> Combiner<J> {
         );
         self.encoded_bytes += encoded.len();
         internal.builder.add_encoded(encoded);
-        internal.judged_at = internal.judged_at.max(judged_at);
+        internal.note_judged(judged_at);
         if fold.sessions.is_some() || self.pending.tag().is_some() {
             internal.open_panes.reopen();
         }
@@ -614,7 +624,7 @@ impl<J: Job> Combiner<J> {
         if self.config.internal_partition_count == 1 {
             return 0;
         }
-        if let Some(partition) = fold.routed(group) {
+        if let Some(partition) = fold.routed(None, group) {
             return partition;
         }
         partition_for_key(

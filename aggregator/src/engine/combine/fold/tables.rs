@@ -1,4 +1,4 @@
-//! Tells all partitions of a sharded table what they must know of a record that goes to one.
+//! Sends the records of a sharded table that concern several of its partitions.
 
 use std::collections::BTreeMap;
 
@@ -13,6 +13,28 @@ use crate::engine::combine::Combiner;
 pub(in crate::engine::combine) type Announced = BTreeMap<i32, (bool, i64)>;
 
 impl<J: Job> Combiner<J> {
+    /// Sends each change of an event to the partition of its row. Returns false, and sends nothing,
+    /// unless the source is a sharded table of change events.
+    #[inline]
+    pub(super) fn send_changes(
+        &mut self,
+        fold: &Fold<J>,
+        record: &RecordRef<'_>,
+        (event_time, event): (i64, &[u8]),
+    ) -> bool {
+        let (source, watermark) = (fold.source_partition, self.watermark);
+        let route = fold.job.stages().and_then(|it| it.route_of(source));
+        let Some(changes) = route.and_then(|it| it.split(event)) else {
+            return false;
+        };
+        for (partitions, change) in changes {
+            for at in partitions {
+                self.send_event(fold, record, at, watermark, event_time, change, |_| false);
+            }
+        }
+        true
+    }
+
     /// `owner` is the partition that gets the event itself.
     pub(super) fn send_notices(
         &mut self,

@@ -1,7 +1,11 @@
 //! Sends the records of a source with upserts to merge one by one.
 //!
 //! Every record is sent, also one that is filtered out or unreadable: it still replaces the record
-//! before it. All records of a source partition go to the same internal partition, in their order.
+//! before it. All records of a key go to the same internal partition, in their order.
+//!
+//! A rollup with sessions is the exception. It must keep a key while the row's session is open,
+//! which only the task of the group knows. So a row goes to the partition of its group, and all
+//! others get the record without its row, because any of them may have the row that it replaces.
 
 use std::borrow::Cow;
 
@@ -28,17 +32,23 @@ impl<J: Job> Combiner<J> {
     ) {
         let job = fold.job.clone();
         let Some(latest) = job.latest() else { return };
-        let (partition, watermark) = (self.partition_of_source(fold), self.watermark);
+        let (source, watermark) = (fold.source_partition, self.watermark);
         // The source's job has checked the times, and its early results lie in the future.
         let is_chained = latest.upserts.lag_ms.is_some();
         let row = self.upserted_row(fold, record, reading, is_chained, scratch, group);
+        let has_sessions = fold.sessions.is_some();
+        let partition = match (job.stages().and_then(|it| it.route_of(source)), record.key) {
+            _ if has_sessions && matches!(row, Ok(Some(_))) => self.partition_of_group(fold, group),
+            (Some(route), Some(key)) => route.partition_of_key(key),
+            _ => self.partition_of_source(fold),
+        };
         let row = row.unwrap_or_else(|reason| {
             self.add_dead_letter(fold, record, partition, reason);
             None
         });
         // Such a source moves the watermark by its promises alone, so only a reset is behind it.
         let may_be_recomputed = is_chained && fold.bound_ms == UNORDERED;
-        let payload = Upsert {
+        let upsert = Upsert {
             may_be_recomputed,
             key: record.key,
             timestamp: record.timestamp,
@@ -47,15 +57,56 @@ impl<J: Job> Combiner<J> {
                 && job.is_filter()
                 && (record.value.is_none() || latest.revised_from(record).is_some()),
             row: row.as_ref().map(|(_, row)| &row[..]),
-        }
-        .encode();
+        };
         let event_time = row.as_ref().map_or(record.timestamp, |(time, _)| *time);
         let may_be_late = row.is_some() && !job.is_filter() && !may_be_recomputed;
         let pane = fold.assigner.pane_at(event_time).filter(|_| may_be_late);
         let is_behind = |at| pane.is_some_and(|pane| pane.last.is_closed_at(job.late_at(at)));
+        if has_sessions {
+            let times = (watermark, event_time);
+            return self.send_to_sessions(fold, record, partition, times, upsert, is_behind);
+        }
+        let payload = upsert.encode();
         self.send_event(
             fold, record, partition, watermark, event_time, &payload, is_behind,
         );
+    }
+
+    /// Sends an upsert to its `owner`, and without its row to the other partitions.
+    ///
+    /// Merge applies the stragglers of a batch last, and one may still join an open session. So all
+    /// upserts after it go as stragglers too, or its row would outlive a later removal.
+    fn send_to_sessions(
+        &mut self,
+        fold: &Fold<J>,
+        record: &RecordRef<'_>,
+        owner: i32,
+        (watermark, time): (i64, i64),
+        upsert: Upsert<'_>,
+        is_behind: impl Fn(i64) -> bool,
+    ) {
+        let internal = self.internals.get(owner as usize);
+        let may_be_late = internal.is_some_and(|it| is_behind(watermark.max(it.watermark)));
+        self.has_straggling_upserts |= may_be_late;
+        let count = self.config.internal_partition_count;
+        let removal = (count > 1 && upsert.key.is_some()).then_some(Upsert {
+            row: None,
+            ..upsert
+        });
+        let (whole, removal) = (upsert.encode(), removal.map(|it| it.encode()));
+        for at in 0..count {
+            let (payload, may_be_late) = match &removal {
+                _ if at == owner => (&whole, may_be_late),
+                Some(removal) => (removal, false),
+                None => continue,
+            };
+            match self.has_straggling_upserts && !may_be_late {
+                true => self.send_in_turn(fold, record, at, watermark, time, payload),
+                false => {
+                    self.send_event(fold, record, at, watermark, time, payload, |_| may_be_late)
+                }
+            }
+        }
     }
 
     /// Moves the watermark, and returns the record's event time and row if it has one. An error is

@@ -11,13 +11,20 @@
 //!          u8 = 5   a straggler or a late candidate, as in `windowing/partial`
 //!          u8 = 6   a barrier: position unsigned | watermark signed | over at signed
 //!                   | first time signed
-//!                   | flags u8 (1 reports open, 2 backlog, 4 idle, 8 ends a batch)
+//!                   | flags u8 (1 reports open, 2 backlog, 4 idle, 8 ends a batch,
+//!                   16 has a flush) | if so: its id, 8 bytes
+//!          u8 = 7   a partial of the running total: as 3, with the accumulators of `labels.rs`
+//!          u8 = 8   the source of the next row, which is a straggler: position
+//!                   | a source record, as in `windowing/partial`
+//!          u8 = 15  a substitute time: node unsigned | time signed
 //! ```
 
 use crate::engine::merge::operator::Due;
 use crate::types::codec::{CodecError, Reader, put_bool, put_bytes, put_signed, put_unsigned};
 use crate::windowing::accumulator::Position;
-use crate::windowing::partial::{Event, RowBytes, RowTime, put_window, read_window};
+use crate::windowing::partial::{
+    Event, RowBytes, RowTime, put_flush_id, put_window, read_flush_id, read_window,
+};
 use crate::windowing::watermark::WATERMARK_MIN;
 
 /// No level of the partials' format is this high.
@@ -29,6 +36,9 @@ const TAGGED_PARTIAL: u8 = 3;
 const EVENT: u8 = 4;
 const WHOLE: u8 = 5;
 const BARRIER: u8 = 6;
+const LABELLED_PARTIAL: u8 = 7;
+const SOURCE: u8 = 8;
+const SUBSTITUTE_TIME: u8 = 15;
 
 /// True for the value of a record that one stage has sent to another.
 pub fn is_exchange_record(value: &[u8]) -> bool {
@@ -48,8 +58,17 @@ pub enum Item<'a> {
     Row(Row<'a>),
     /// With the node of its aggregate, unless it has a tag.
     Partial(Option<usize>, RowBytes<'a>),
+    /// A partial of the running total; see `labels.rs`.
+    Labelled(RowBytes<'a>),
     Event(Event<'a>),
     Whole(&'a [u8]),
+    /// The earliest substitute time among the versions that a sender has made for a lookup.
+    SubstituteTime {
+        node: usize,
+        time: i64,
+    },
+    /// The encoded source record of the straggler at this position.
+    Source(Position, &'a [u8]),
     Barrier(Barrier),
 }
 
@@ -76,6 +95,9 @@ pub struct Barrier {
     pub is_idle: bool,
     /// True if it is the last barrier for a batch of combine.
     pub ends_batch: bool,
+    /// The id of combine's flush, if the job [aligns](crate::compiled::tree::Stages::aligns) its
+    /// barriers. `None` after a report that has only some of its rows.
+    pub flush: Option<u64>,
 }
 
 impl<'a> Record<'a> {
@@ -125,9 +147,11 @@ impl<'a> Item<'a> {
             Item::Partial(node, row) => {
                 out.push(node.map_or(TAGGED_PARTIAL, |_| PARTIAL));
                 node.iter().for_each(|it| put_unsigned(out, *it as u64));
-                put_window(out, row.pane);
-                put_bytes(out, row.group);
-                out.extend_from_slice(row.accumulators);
+                put_partial(out, row);
+            }
+            Item::Labelled(row) => {
+                out.push(LABELLED_PARTIAL);
+                put_partial(out, row);
             }
             Item::Event(event) => {
                 out.push(EVENT);
@@ -137,6 +161,16 @@ impl<'a> Item<'a> {
             }
             Item::Whole(record) => {
                 out.push(WHOLE);
+                out.extend_from_slice(record);
+            }
+            Item::SubstituteTime { node, time } => {
+                out.push(SUBSTITUTE_TIME);
+                put_unsigned(out, *node as u64);
+                put_signed(out, *time);
+            }
+            Item::Source(position, record) => {
+                out.push(SOURCE);
+                position.encode(out);
                 out.extend_from_slice(record);
             }
             Item::Barrier(barrier) => {
@@ -163,25 +197,45 @@ impl<'a> Item<'a> {
             }),
             kind @ (PARTIAL | TAGGED_PARTIAL) => {
                 let node = (kind == PARTIAL).then(|| reader.unsigned32()).transpose()?;
-                let row = RowBytes {
-                    time: RowTime::First,
-                    order: 0,
-                    pane: read_window(&mut reader)?,
-                    group: reader.bytes()?,
-                    accumulators: reader.exact(reader.remaining())?,
-                };
-                Item::Partial(node.map(|it| it as usize), row)
+                Item::Partial(node.map(|it| it as usize), read_partial(&mut reader)?)
             }
+            LABELLED_PARTIAL => Item::Labelled(read_partial(&mut reader)?),
             EVENT => Item::Event(Event {
                 position: Position::decode(&mut reader)?,
                 follows_gap: reader.bool()?,
                 payload: reader.exact(reader.remaining())?,
             }),
             WHOLE => Item::Whole(reader.exact(reader.remaining())?),
+            SUBSTITUTE_TIME => Item::SubstituteTime {
+                node: reader.unsigned32()? as usize,
+                time: reader.signed()?,
+            },
+            SOURCE => Item::Source(
+                Position::decode(&mut reader)?,
+                reader.exact(reader.remaining())?,
+            ),
             BARRIER => Item::Barrier(Barrier::decode(&mut reader)?),
             other => return Err(reader.unknown(other.into())),
         })
     }
+}
+
+#[inline]
+fn put_partial(out: &mut Vec<u8>, row: &RowBytes<'_>) {
+    put_window(out, row.pane);
+    put_bytes(out, row.group);
+    out.extend_from_slice(row.accumulators);
+}
+
+#[inline]
+fn read_partial<'a>(reader: &mut Reader<'a>) -> Result<RowBytes<'a>, CodecError> {
+    Ok(RowBytes {
+        time: RowTime::First,
+        order: 0,
+        pane: read_window(reader)?,
+        group: reader.bytes()?,
+        accumulators: reader.exact(reader.remaining())?,
+    })
 }
 
 impl Barrier {
@@ -197,6 +251,7 @@ impl Barrier {
         is_backlog: false,
         is_idle: false,
         ends_batch: false,
+        flush: None,
     };
 
     /// Barriers are in this order in each sender, and in a job with one partition.
@@ -210,18 +265,20 @@ impl Barrier {
             put_signed(out, time);
         }
         let flags = [
+            self.flush.is_some(),
             self.ends_batch,
             self.is_idle,
             self.is_backlog,
             self.due.and_open,
         ];
         out.push(flags.iter().fold(0, |all, it| all << 1 | u8::from(*it)));
+        self.flush.iter().for_each(|id| put_flush_id(out, *id));
     }
 
     pub fn decode(reader: &mut Reader<'_>) -> Result<Barrier, CodecError> {
         let (position, watermark) = (reader.unsigned()?, reader.signed()?);
         let (over_at, first_time, flags) = (reader.signed()?, reader.signed()?, reader.byte()?);
-        if flags >= 16 {
+        if flags >= 32 {
             return Err(reader.unknown(flags.into()));
         }
         let [and_open, is_backlog, is_idle, ends_batch] = [1, 2, 4, 8].map(|it| flags & it != 0);
@@ -233,6 +290,9 @@ impl Barrier {
             is_backlog,
             is_idle,
             ends_batch,
+            flush: (flags & 16 != 0)
+                .then(|| read_flush_id(reader))
+                .transpose()?,
         })
     }
 }

@@ -5,14 +5,22 @@
 //! only once all that it has sent before is committed.
 //!
 //! Each report of a sender ends with a barrier to all its receivers, which has the report's times.
-//! `inbox.rs` aligns the senders by these, so each stage makes the reports of a single partition.
+//! `inbox` aligns the senders by these, so each stage makes the reports of a single partition.
+//! [Peers](Stages::peers) send each other no barriers: their items are a report of their own,
+//! unless a round awaits them (`turns.rs`).
 
 mod format;
 mod inbox;
+mod labels;
 mod outbox;
+mod turns;
+mod windows;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::Arc;
+
+use bytes::Bytes;
+use streamgauge_protocol::batch::BatchRecords;
 
 use super::budget::Amount;
 use super::operator::Due;
@@ -21,23 +29,29 @@ use super::{MergeError, Merger, Outputs};
 use crate::compiled::flow::split_source;
 use crate::compiled::job::Job;
 use crate::compiled::tree::Stages;
-use crate::types::codec::{CodecError, Reader};
+use crate::types::codec::{CodecError, Reader, put_unsigned};
 use crate::windowing::accumulator::Position;
+use crate::windowing::emission::Emission;
 use crate::windowing::partial::{
-    Cover, Event, Partial, RowBytes, Straggler, decode_partial, encode_late_candidate,
+    Cover, Event, Marks, Partial, RowBytes, Straggler, decode_partial, encode_late_candidate,
+    put_source_record, read_source_record,
 };
 pub use format::is_exchange_record;
 pub(super) use format::{Barrier, Item, Record, Row, items};
 use inbox::{Inbox, Round};
 pub use outbox::ExchangeBatch;
 pub(super) use outbox::Outbox;
+use turns::Turns;
+pub(super) use windows::WindowResult;
 
-/// The part of a merger that a job with several stages adds.
+/// The part of a merger that a job with several stages, or with peers, adds.
 #[derive(Debug)]
 pub(super) struct Exchange {
     stages: Arc<Stages>,
     pub outbox: Outbox,
     inbox: Inbox,
+    /// Set if the task awaits the moves of its peers.
+    turns: Option<Turns>,
     /// The last barrier that was sent, without what concerns only its own report.
     reached: Barrier,
     /// For each scan: the partition of a later stage to which this one forwards its input.
@@ -47,21 +61,31 @@ pub(super) struct Exchange {
 
 impl Exchange {
     pub fn new(job: &impl Job, partition: i32) -> Option<Box<Exchange>> {
-        let stages = job.stages().filter(|it| it.layout.stages.len() > 1)?;
+        let has_peers = |stages: &Stages| !stages.peers(partition).is_empty();
+        let stages = (job.stages()).filter(|it| it.layout.stages.len() > 1 || has_peers(it))?;
         let is_first = partition < stages.layout.sources();
         let forward = |node: usize| {
             let start = stages.range_of(node).start;
             (is_first && start > 0).then_some(start + partition)
         };
-        let tree = &stages.tree;
+        let is_own = |at: usize| stages.normalized[at].is_some() || stages.sequenced[at].is_some();
+        let scans = stages.tree.scans.iter().enumerate();
+        let forwards = scans.map(|(at, it)| forward(it.parent.node).filter(|_| !is_own(at)));
         Some(Box::new(Exchange {
             outbox: Outbox::new(stages, partition),
             inbox: Inbox::new(stages, partition),
+            turns: Turns::new(stages, partition),
             reached: Barrier::START,
-            forwards: Vec::from_iter(tree.scans.iter().map(|it| forward(it.parent.node))),
+            forwards: forwards.collect(),
             is_first,
             stages: Arc::clone(stages),
         }))
+    }
+
+    /// Goes on under the stages of a plan that was changed in place, which have the same layout.
+    pub fn change_stages(&mut self, stages: &Arc<Stages>) {
+        self.outbox.labels = labels::Labels::of(&stages.tree);
+        self.stages = Arc::clone(stages);
     }
 
     /// Returns false if the event is for this stage.
@@ -88,7 +112,13 @@ impl Exchange {
         let number = route.partition(&stages.tree, Position::default(), row.group);
         let receiver = stages.layout.range(stage).start + number;
         self.outbox.note_input(row.pane.start());
-        self.outbox.send(receiver, &Item::Partial(None, *row));
+        let untagged = RowBytes {
+            accumulators: row.accumulators.get(1..).unwrap_or_default(),
+            ..*row
+        };
+        if !node.is_some_and(|node| self.outbox.send_labelled(receiver, *node, &untagged)) {
+            self.outbox.send(receiver, &Item::Partial(None, *row));
+        }
         true
     }
 
@@ -122,6 +152,11 @@ impl Exchange {
         *(self.forwards.get(split_source(source).0)).filter(|_| source >= 0)?
     }
 
+    /// See [`Stages::aligns`].
+    pub fn aligns(&self) -> bool {
+        self.inbox.aligns
+    }
+
     /// The barrier of a report in the middle of a batch.
     pub fn next_barrier(&self) -> Barrier {
         self.reached
@@ -137,6 +172,9 @@ impl Exchange {
             due: Barrier::START.due,
             first_time: Barrier::START.first_time,
             ends_batch: false,
+            flush: barrier
+                .flush
+                .filter(|_| self.is_first && !barrier.ends_batch),
             ..barrier
         };
     }
@@ -165,7 +203,18 @@ impl<J: Job> Merger<J> {
 
     /// The size of the items that wait for slower senders.
     pub fn exchange_bytes(&self) -> usize {
-        self.exchange.as_ref().map_or(0, |it| it.inbox.bytes())
+        let of_turns = |it: &Exchange| it.turns.as_ref().map_or(0, Turns::bytes);
+        (self.exchange.as_deref()).map_or(0, |it| it.inbox.bytes() + of_turns(it))
+    }
+
+    /// True for a batch of the internal log that a task of the same stage has sent.
+    pub fn is_from_peer(&self, batch: &Bytes) -> bool {
+        let Ok(records) = BatchRecords::open(batch, self.config.decompressed_bytes_max) else {
+            return false;
+        };
+        let first = records.iter().next().and_then(|it| it.ok()?.value);
+        let sender = first.and_then(|value| Some(Record::decode(value).ok()?.sender));
+        (self.exchange.as_ref().zip(sender)).is_some_and(|(it, sender)| it.inbox.is_peer(sender))
     }
 
     /// The sum of the source partitions' offsets up to which all outputs have been made.
@@ -188,10 +237,11 @@ impl<J: Job> Merger<J> {
     }
 
     /// Adds the barrier that ends a batch of combine to its steps.
-    pub(super) fn end_with_barrier(&mut self, due: Due, is_backlog: bool) {
+    pub(super) fn end_with_barrier(&mut self, due: Due, marks: &Marks) {
         let (position, is_idle) = (self.covered(), self.has_idle_covers());
         if let Some(exchange) = &mut self.exchange {
-            exchange.reached.is_backlog = is_backlog;
+            exchange.reached.is_backlog = marks.is_backlog;
+            exchange.reached.flush = marks.flush.as_ref().map(|flush| flush.id);
             self.steps.push_back(Step::Barrier(Barrier {
                 position,
                 due,
@@ -251,6 +301,9 @@ impl<J: Job> Merger<J> {
         let exchange = self.exchange.as_ref()?;
         for value in values {
             let record = Record::decode(value?).ok()?;
+            if exchange.inbox.is_peer(record.sender) {
+                continue;
+            }
             let cover = ahead.entry(record.sender).or_insert(Cover {
                 source_partition: record.sender,
                 leader_epoch: 0,
@@ -271,18 +324,37 @@ impl<J: Job> Merger<J> {
         let Some(exchange) = &mut self.exchange else {
             return Ok(());
         };
-        let Some(Round { segments, barrier }) = exchange.inbox.next_round() else {
+        // Combine does not know of the items of peers, so no later batch may ask for their results.
+        let mut after_peers = exchange.reached;
+        after_peers.ends_batch = true;
+        after_peers.due.and_open = matches!(self.job.emission(), Emission::Every(_));
+        let inbox = &mut exchange.inbox;
+        let round = match &mut exchange.turns {
+            Some(turns) => turns.next_round(inbox)?,
+            None => (inbox.round_of_peers(after_peers)).or_else(|| inbox.next_round()),
+        };
+        let Some(Round { segments, barrier }) = round else {
             return Ok(());
         };
+        let awaits_peers = exchange.turns.as_ref().is_some_and(Turns::is_waiting);
+        let has_results = exchange.stages.gathered_windows().is_some();
         let barrier = barrier.unwrap_or(exchange.reached);
         let is_last = exchange.stages.layout.writers().start <= self.internal_partition;
         let gather = exchange.stages.gather.filter(|_| is_last);
         let (before, mut steps) = (self.operator.size(), Vec::new());
         self.operator.set_backlog(barrier.is_backlog);
-        self.operator.add_exchanged(&Item::Barrier(barrier))?;
+        let flush = barrier.flush.filter(|_| !awaits_peers);
+        (self.operator).add_exchanged(&Item::Barrier(Barrier { flush, ..barrier }))?;
         if let Some(gather) = gather {
-            for row in gathered(&segments, gather.is_by_offset)? {
-                self.add_item(Item::Row(row), &mut steps, outputs)?;
+            let (others, rows) = gathered(&segments, gather.is_by_offset)?;
+            for item in others {
+                self.add_item(item, &mut steps, outputs)?;
+            }
+            for row in rows {
+                match has_results {
+                    true => steps.push(Step::Result(WindowResult::decode(&row)?)),
+                    false => self.add_item(Item::Row(row), &mut steps, outputs)?,
+                }
             }
         } else {
             for item in segments.iter().flat_map(|segment| items(segment)) {
@@ -294,12 +366,15 @@ impl<J: Job> Merger<J> {
             groups: steps.len(),
         };
         self.begin_steps(before, waiting);
-        steps.extend([
-            Step::Reach(barrier.watermark),
-            Step::Report(barrier.due),
-            Step::Barrier(barrier),
-            Step::Round,
-        ]);
+        match awaits_peers {
+            true => steps.push(Step::Report(Barrier::START.due)),
+            false => steps.extend([
+                Step::Reach(barrier.watermark),
+                Step::Report(barrier.due),
+                Step::Barrier(barrier),
+            ]),
+        }
+        steps.push(Step::Round);
         for step in steps.into_iter().rev() {
             self.steps.push_front(step);
         }
@@ -313,14 +388,19 @@ impl<J: Job> Merger<J> {
         steps: &mut Vec<Step>,
         outputs: &mut Outputs,
     ) -> Result<(), CodecError> {
-        self.counters.rows += 1;
+        self.counters.rows += u64::from(!matches!(item, Item::Source(..)));
         match item {
             // A session's rows keep their place among its late candidates.
             Item::Partial(None, row) if !steps.is_empty() => {
                 steps.push(Step::Row(steps::Row::new(&row)))
             }
             Item::Partial(None, row) => self.add_rows(&[row])?,
+            Item::Labelled(row) => self.add_labelled(&row)?,
             Item::Event(event) => self.add_on_time(&event, outputs)?,
+            Item::Source(position, record) => {
+                let mut reader = Reader::new("exchanged item", record);
+                (self.undecided).insert(position, read_source_record(&mut reader)?);
+            }
             Item::Whole(record) => steps.push(match decode_partial(record)? {
                 Partial::Straggler(straggler) => Step::Straggler(straggler),
                 Partial::LateCandidate(candidate) => Step::candidate(candidate),
@@ -331,12 +411,40 @@ impl<J: Job> Merger<J> {
         Ok(())
     }
 
+    fn add_labelled(&mut self, row: &RowBytes<'_>) -> Result<(), CodecError> {
+        let Some(Outbox {
+            labels: Some(labels),
+            accumulators,
+            ..
+        }) = self.exchange.as_mut().map(|it| &mut it.outbox)
+        else {
+            return Err(Reader::new("exchanged item", &[]).invalid("the job has no running total"));
+        };
+        accumulators.clear();
+        labels.remove(row.accumulators, accumulators)?;
+        let accumulators = &accumulators[..];
+        let partial = Item::Partial(
+            Some(labels.node),
+            RowBytes {
+                accumulators,
+                ..*row
+            },
+        );
+        self.operator.add_exchanged(&partial)
+    }
+
     /// Appends the exchange's part of a snapshot's head.
     pub(crate) fn encode_exchange(&self, out: &mut Vec<u8>) {
         if let Some(exchange) = &self.exchange {
             exchange.reached.encode(out);
             exchange.outbox.encode(out);
             exchange.inbox.encode(out);
+            exchange.turns.iter().for_each(|turns| turns.encode(out));
+            put_unsigned(out, self.undecided.len() as u64);
+            for (position, record) in &self.undecided {
+                position.encode(out);
+                put_source_record(out, record);
+            }
         }
     }
 
@@ -346,37 +454,51 @@ impl<J: Job> Merger<J> {
         };
         exchange.reached = Barrier::decode(reader)?;
         exchange.outbox.restore(reader)?;
-        exchange.inbox.restore(reader)
+        exchange.inbox.restore(reader)?;
+        (exchange.turns.iter_mut()).try_for_each(|turns| turns.restore(reader))?;
+        self.undecided.clear();
+        for _ in 0..reader.count()? {
+            (self.undecided).insert(Position::decode(reader)?, read_source_record(reader)?);
+        }
+        Ok(())
     }
 }
 
-/// The rows of a round, merged by their times. The rows of each sender keep their order, or with
-/// `is_by_offset` those of each source partition get the order of their offsets.
-fn gathered(segments: &[Vec<u8>], is_by_offset: bool) -> Result<Vec<Row<'_>>, CodecError> {
-    let mut rows = Vec::new();
+/// The items of a round that are not rows, such as the events of a scan, and then its rows, merged
+/// by their times. The rows of each sender keep their order, or with `is_by_offset` those of each
+/// source partition get the order of their offsets.
+fn gathered(
+    segments: &[Vec<u8>],
+    is_by_offset: bool,
+) -> Result<(Vec<Item<'_>>, impl Iterator<Item = Row<'_>>), CodecError> {
+    // The sorts move only the position, the lane and the number of each row.
+    let (mut others, mut rows, mut order) = (Vec::new(), Vec::new(), Vec::new());
     for (sender, segment) in (0..).zip(segments) {
         for item in items(segment) {
-            let Item::Row(row) = Item::decode(item?)? else {
-                return Err(Reader::new("exchanged item", &[]).invalid("not a result"));
+            let item = Item::decode(item?)?;
+            let Item::Row(row) = item else {
+                others.push(item);
+                continue;
             };
             let lane = if is_by_offset {
                 row.position.partition
             } else {
                 sender
             };
-            rows.push((row.position, lane, row));
+            order.push((row.position, lane, rows.len()));
+            rows.push(row);
         }
     }
     if is_by_offset {
-        rows.sort_by_key(|(position, lane, _)| (*lane, position.offset));
+        order.sort_by_key(|(position, lane, _)| (*lane, position.offset));
     }
     // A row is ranked no earlier than those before it in its lane.
-    let mut latest = HashMap::with_hasher(foldhash::fast::RandomState::default());
-    for (position, lane, _) in &mut rows {
-        let before = latest.entry(*lane).or_insert(*position);
-        *before = (*before).max(*position);
-        *position = *before;
+    let mut before: Option<(Position, i32)> = None;
+    for (position, lane, _) in &mut order {
+        let of_lane = before.filter(|it| it.1 == *lane);
+        *position = of_lane.map_or(*position, |it| it.0.max(*position));
+        before = Some((*position, *lane));
     }
-    rows.sort_by_key(|(position, ..)| *position);
-    Ok(rows.into_iter().map(|(.., row)| row).collect())
+    order.sort_by_key(|(position, ..)| *position);
+    Ok((others, order.into_iter().map(move |(.., at)| rows[at])))
 }

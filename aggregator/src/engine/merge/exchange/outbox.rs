@@ -3,15 +3,18 @@
 use bytes::Bytes;
 
 use super::format::{Barrier, Item, Record};
+use super::labels::Labels;
 use crate::compiled::tree::Stages;
-use crate::types::codec::{CodecError, Reader, put_unsigned, put_written};
+use crate::types::codec::{CodecError, Reader, put_signed, put_unsigned, put_written};
+use crate::windowing::accumulator::Position;
+use crate::windowing::partial::{RowBytes, SourceRecord, put_source_record};
 use crate::windowing::watermark::WATERMARK_MIN;
 
 /// Items are packed into records of about this size.
 const RECORD_BYTES: usize = if cfg!(test) { 100 } else { 32 << 10 };
 
-/// Records for a partition of a later stage. They have no keys, and may be appended in any batches
-/// that keep their order.
+/// Records for a peer, or for a partition of a later stage. They have no keys, and may be appended
+/// in any batches that keep their order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ExchangeBatch {
@@ -30,12 +33,18 @@ pub struct Outbox {
     bytes: usize,
     /// For the next barrier.
     first_time: i64,
+    /// Set if the job is a running total.
+    pub(super) labels: Option<Labels>,
+    /// Memory for the accumulators of a partial.
+    pub(super) accumulators: Vec<u8>,
 }
 
 #[derive(Debug, Default)]
 struct Channel {
     /// True if the receiver goes by whole batches of combine, and needs no other barriers.
     gathers: bool,
+    /// True if it needs no barriers at all.
+    is_peer: bool,
     /// The number of the first of `items`, and that of the next one.
     first: u64,
     next: u64,
@@ -47,11 +56,15 @@ struct Channel {
 
 impl Outbox {
     pub(super) fn new(stages: &Stages, sender: i32) -> Outbox {
-        let layout = &stages.layout;
+        let (layout, peers) = (&stages.layout, stages.peers(sender));
         let channel = |receiver: i32| {
             let is_fed = stages.feeds(layout.stage_of(sender), layout.stage_of(receiver));
-            is_fed.then(|| Channel {
-                gathers: stages.gather.is_some() && layout.writers().contains(&receiver),
+            let is_peer = peers.contains(&receiver);
+            (is_fed || is_peer).then(|| Channel {
+                is_peer,
+                gathers: stages.gather.is_some()
+                    && layout.writers().contains(&receiver)
+                    && !stages.aligns(layout.stage_of(receiver)),
                 watermark: WATERMARK_MIN,
                 ..Channel::default()
             })
@@ -61,6 +74,8 @@ impl Outbox {
             channels: (0..layout.partitions()).map(channel).collect(),
             bytes: 0,
             first_time: i64::MAX,
+            labels: Labels::of(&stages.tree),
+            accumulators: Vec::new(),
         }
     }
 
@@ -72,6 +87,47 @@ impl Outbox {
         self.bytes += channel.push(self.sender, item);
     }
 
+    /// See [`Item::Source`].
+    pub(in crate::engine::merge) fn send_source(
+        &mut self,
+        receiver: i32,
+        position: Position,
+        record: &SourceRecord,
+    ) {
+        let mut encoded = Vec::new();
+        put_source_record(&mut encoded, record);
+        self.send(receiver, &Item::Source(position, &encoded));
+    }
+
+    /// Sends a partial, without a tag, for this node. Returns false, and sends nothing, unless the
+    /// node is the running total.
+    pub(in crate::engine::merge) fn send_labelled(
+        &mut self,
+        receiver: i32,
+        node: usize,
+        row: &RowBytes<'_>,
+    ) -> bool {
+        let Some(labels) = self.labels.as_ref().filter(|it| it.node == node) else {
+            return false;
+        };
+        let mut labelled = std::mem::take(&mut self.accumulators);
+        labelled.clear();
+        // A damaged partial goes on as it is, so that its receiver reports it.
+        let is_whole = labels.add(row.accumulators, &mut labelled).is_ok();
+        if is_whole {
+            let accumulators = &labelled[..];
+            self.send(
+                receiver,
+                &Item::Labelled(RowBytes {
+                    accumulators,
+                    ..*row
+                }),
+            );
+        }
+        self.accumulators = labelled;
+        is_whole
+    }
+
     /// See [`Barrier::first_time`].
     pub(in crate::engine::merge) fn note_input(&mut self, time: i64) {
         self.first_time = self.first_time.min(time);
@@ -81,7 +137,7 @@ impl Outbox {
         let own = std::mem::replace(&mut self.first_time, i64::MAX);
         barrier.first_time = barrier.first_time.min(own);
         for channel in self.channels.iter_mut().flatten() {
-            if barrier.ends_batch || !channel.gathers {
+            if !channel.is_peer && (barrier.ends_batch || !channel.gathers) {
                 channel.watermark = barrier.watermark;
                 self.bytes += channel.push(self.sender, &Item::Barrier(barrier));
             }
@@ -114,6 +170,7 @@ impl Outbox {
 
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         self.counts().for_each(|(_, next)| put_unsigned(out, next));
+        put_signed(out, self.first_time);
     }
 
     pub(super) fn restore(&mut self, reader: &mut Reader<'_>) -> Result<(), CodecError> {
@@ -121,6 +178,7 @@ impl Outbox {
             channel.next = reader.unsigned()?;
             channel.first = channel.next;
         }
+        self.first_time = reader.signed()?;
         Ok(())
     }
 }

@@ -250,7 +250,7 @@ impl<C: Cell> Store<C> {
             self.load(self.hot.hash(&key), &key);
             // If the timer is still before the first, then its cell no longer has it.
             if let (Some(_), Some(disk)) = (self.key_before_first(kind), &mut self.disk) {
-                disk.cold.pop_timer(kind);
+                disk.cold.pop_timer(kind, |key| self.hot.has(key));
             }
         }
     }
@@ -278,7 +278,7 @@ impl<C: Cell> Store<C> {
                 let slot = self.hot.slot(id);
                 disk.note_change(id, slot.stamp(), slot.bytes());
             }
-            disk.cold.pop_timer(kind);
+            disk.cold.pop_timer(kind, |key| self.hot.has(key));
         }
     }
 
@@ -303,6 +303,9 @@ impl<C: Cell> Store<C> {
             return;
         }
         mark.update(|mark| (mark | STORED) & !CHANGED);
+        if evictable(bytes) == 0 {
+            out.reserve_large(bytes);
+        }
         out.put(&slot.key, stored, slot.stamp(), |value| {
             put_unsigned(value, bytes as u64);
             put_unsigned(value, slot.serial);

@@ -4,6 +4,7 @@
 //! A read cannot fail for its caller. It finds nothing and *poisons* the merger, which then
 //! discards the outputs of the portion.
 
+use std::cell::RefCell;
 use std::iter::Sum;
 use std::ops::Add;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -119,6 +120,7 @@ impl Backing {
             sections: Vec::new(),
             timers: Default::default(),
             export: None,
+            absent: RefCell::default(),
         }
     }
 
@@ -213,6 +215,28 @@ pub struct Cold {
     /// By [`TimerKind`]. All timers before these places are stale.
     timers: [Merged; 2],
     export: Option<Scan>,
+    absent: RefCell<Absent>,
+}
+
+/// Some ranks that pass the filter of no live run, in a direct-mapped cache. Free places have 0.
+#[derive(Debug, Default)]
+struct Absent(Vec<u64>);
+
+impl Absent {
+    /// Most keys of a step get a place of their own.
+    const PLACES: u64 = if cfg!(test) { 8 } else { 2_048 };
+
+    fn extend(&mut self, ranks: &[u64]) {
+        for &rank in ranks {
+            self.0.resize(Absent::PLACES as usize, 0);
+            self.0[(rank % Absent::PLACES) as usize] = rank;
+        }
+    }
+
+    #[inline]
+    fn has(&self, rank: u64) -> bool {
+        rank != 0 && self.0.get((rank % Absent::PLACES) as usize) == Some(&rank)
+    }
 }
 
 impl Cold {
@@ -227,6 +251,9 @@ impl Cold {
 
     pub(crate) fn get(&self, key: &[u8]) -> Option<Bytes> {
         let rank = self.backing.hash_key().rank(key);
+        if self.absent.borrow().has(rank) {
+            return None;
+        }
         for (run, section) in self.runs.iter().zip(&self.sections).rev() {
             match run.get(*section, rank, key) {
                 Ok(None) => {}
@@ -245,15 +272,21 @@ impl Cold {
         self.backing.is_portion_over()
     }
 
-    /// Hints at the blocks of these keys. The iterator is used only if the source wants hints.
+    /// Probes the filters for keys that will be read soon, and remembers those that no run has. If
+    /// the source wants hints, it gets the blocks of the others.
     pub(crate) fn read_ahead<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
-        if !self.wants_read_ahead() {
+        if self.is_empty() {
             return;
         }
-        for rank in keys.map(|key| self.backing.hash_key().rank(key)) {
-            let mut layers = self.runs.iter().zip(&self.sections).rev();
-            layers.any(|(run, section)| self.backing.or_poison(run.read_ahead(*section, rank)));
+        let mut ranks = Vec::from_iter(keys.map(|key| self.backing.hash_key().rank(key)));
+        let wants_hints = self.wants_read_ahead();
+        for (run, section) in self.runs.iter().zip(&self.sections).rev() {
+            let likely = (self.backing).or_poison(run.take_likely(*section, &mut ranks));
+            for rank in likely.into_iter().filter(|_| wants_hints) {
+                self.backing.or_poison(run.read_ahead(*section, rank));
+            }
         }
+        self.absent.borrow_mut().extend(&ranks);
     }
 
     pub(crate) fn wants_read_ahead(&self) -> bool {
@@ -276,13 +309,16 @@ impl Cold {
         })
     }
 
-    /// Skips the first timer for good. It must be stale.
-    pub(crate) fn pop_timer(&mut self, kind: TimerKind) {
+    /// Skips the first timer for good. It must be stale. The cells of the next timers are read
+    /// ahead, except those that are cached.
+    pub(crate) fn pop_timer(&mut self, kind: TimerKind, is_cached: impl Fn(&[u8]) -> bool) {
         let timers = &mut self.timers[kind as usize];
         let outcome = timers.advance().and_then(|()| timers.skip_tombstones());
         self.backing.or_poison(outcome);
-        if let Some(keys) = self.timers[kind as usize].keys_of_new_block() {
-            self.read_ahead(keys);
+        if let Some(keys) = self.timers[kind as usize].keys_of_new_block()
+            && self.wants_read_ahead()
+        {
+            self.read_ahead(keys.filter(|key| !is_cached(key)));
         }
     }
 
@@ -295,6 +331,7 @@ impl Cold {
     /// Takes the live runs, the oldest first. `added` has the [places](Cold::timer_places) in new
     /// ones, by [`TimerKind`].
     pub(crate) fn set_runs(&mut self, runs: &[Arc<Run>], added: &[Vec<(RunId, Order)>; 2]) {
+        self.absent.take();
         let backing = &self.backing;
         let with_cells = |run: &Arc<Run>| {
             let section = run.section(backing.section(Kind::Cells))?;
@@ -389,6 +426,11 @@ impl<'f> Flush<'f> {
     pub(crate) fn reserve(&mut self, bytes: usize) {
         let room = self.bytes_max.saturating_sub(self.writer.bytes());
         self.cells.reserve(bytes.min(room));
+    }
+
+    /// The same for one cell that may exceed the run's bound.
+    pub(crate) fn reserve_large(&mut self, bytes: usize) {
+        self.cells.reserve(bytes);
     }
 
     pub(crate) fn is_full(&self) -> bool {

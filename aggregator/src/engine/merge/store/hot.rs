@@ -92,15 +92,32 @@ impl<C: Cell> Hot<C> {
         self.table.find(hash, |id| *self.slot(id).key == *key)
     }
 
-    /// Reads the slots of these hashes into the processor's cache, with overlapping misses.
-    pub fn fetch(&self, hashes: &[Hash]) {
-        hashes.iter().for_each(|hash| self.table.fetch(*hash));
-        let likely = hashes
-            .iter()
-            .filter_map(|it| self.table.find(*it, |_| true));
-        for id in Vec::from_iter(likely) {
-            black_box(self.slot(id).key.len());
+    pub fn has(&self, key: &[u8]) -> bool {
+        self.find(self.hash(key), key).is_some()
+    }
+
+    /// Reads the slots that expire next, and their places in the table, into the processor's cache.
+    pub fn fetch_expiring(&self, time: i64) {
+        let ids = self.queue(TimerKind::Expiry).likely_next(time);
+        let slots = ids.map(|id| self.slot(id));
+        for slot in slots.clone() {
+            black_box((slot.key.len(), slot.serial, slot.cell.bytes()));
         }
+        for slot in slots {
+            self.table.fetch(self.hash(&slot.key));
+        }
+    }
+
+    /// Reads the slots of these hashes into the processor's cache, with overlapping misses. Returns
+    /// the slot of each, which rarely has another key with the same hash.
+    pub fn fetch(&self, hashes: &[Hash]) -> Vec<Option<GroupId>> {
+        hashes.iter().for_each(|hash| self.table.fetch(*hash));
+        let likely = Vec::from_iter(hashes.iter().map(|it| self.table.find(*it, |_| true)));
+        for id in likely.iter().flatten() {
+            let slot = self.slot(*id);
+            black_box((slot.key.first().copied(), slot.serial));
+        }
+        likely
     }
 
     /// Adds a key that is not there.

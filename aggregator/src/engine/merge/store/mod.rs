@@ -18,7 +18,7 @@ use std::fmt::Debug;
 use smallvec::SmallVec;
 
 use crate::engine::merge::budget::reserve_for;
-use crate::engine::merge::groups::GroupId;
+use crate::engine::merge::groups::{FETCHED_MAX, GroupId};
 use crate::engine::merge::index::Hash;
 use crate::engine::merge::operator::{Extent, StateSize};
 use crate::engine::merge::unsaved::{Next, Unsaved};
@@ -134,15 +134,14 @@ impl<C: Cell> Store<C> {
 
     /// Like [`Store::get`] for each key, but with their cache misses and disk reads overlapping.
     pub fn get_all(&self, keys: &[&[u8]]) -> Vec<Option<&C>> {
-        let all = keys.iter().zip(self.fetch(keys));
+        let all = keys.iter().zip(self.fetch(keys).0);
         all.map(|(key, hash)| self.get_hashed(hash, key)).collect()
     }
 
     /// Prepares for the use of these keys without waiting for the disk. Returns those of their
-    /// cells that are in memory.
+    /// cells that are in memory, or rarely those of other keys.
     pub fn prefetch(&self, keys: &[&[u8]]) -> Vec<&C> {
-        let all = keys.iter().zip(self.fetch(keys));
-        let ids = all.filter_map(|(key, hash)| self.hot.find(hash, key));
+        let ids = self.fetch(keys).1.into_iter().flatten();
         ids.filter_map(|id| self.hot.slot(id).live()).collect()
     }
 
@@ -163,15 +162,15 @@ impl<C: Cell> Store<C> {
         (self.disk.as_ref()).is_some_and(|disk| disk.cold.wants_read_ahead())
     }
 
-    fn fetch(&self, keys: &[&[u8]]) -> Vec<Hash> {
+    /// Returns the hash of each key, and its likely slot.
+    fn fetch(&self, keys: &[&[u8]]) -> (Vec<Hash>, Vec<Option<GroupId>>) {
         let hashes = Vec::from_iter(keys.iter().map(|key| self.hot.hash(key)));
-        self.hot.fetch(&hashes);
+        let found = self.hot.fetch(&hashes);
         if let Some(disk) = &self.disk {
-            let all = keys.iter().zip(&hashes);
-            let missing = all.filter(|(key, hash)| self.hot.find(**hash, key).is_none());
+            let missing = keys.iter().zip(&found).filter(|(_, id)| id.is_none());
             disk.cold.read_ahead(missing.map(|(key, _)| *key));
         }
-        hashes
+        (hashes, found)
     }
 
     #[inline]
@@ -263,7 +262,7 @@ impl<C: Cell> Store<C> {
     /// this stops after as many cells as may wait for a flush, and returns false if some are left.
     pub fn expire_some(&mut self, time: i64, mut change: impl FnMut(&[u8], &mut C)) -> bool {
         self.adopt_loaded();
-        let mut count = 0;
+        let mut count = 0usize;
         while let Some((expiry, _, id)) = self.hot.queue(TimerKind::Expiry).first()
             && expiry <= time
         {
@@ -272,6 +271,9 @@ impl<C: Cell> Store<C> {
                 return false;
             }
             self.change(id, &mut change);
+            if count.is_multiple_of(FETCHED_MAX) {
+                self.hot.fetch_expiring(time);
+            }
             count += 1;
         }
         true

@@ -195,6 +195,7 @@ fn action() -> impl Strategy<Value = Action> {
         6 => Just(Action::Commit),
         6 => prop_oneof![Just(0), 0..2000usize].prop_map(Action::Evict),
         5 => Just(Action::BeginCompaction(CompactionScope::Due)),
+        2 => (0..2_000u64).prop_map(|it| Action::BeginCompaction(CompactionScope::DueWithin(it))),
         1 => Just(Action::BeginCompaction(CompactionScope::All)),
         3 => (0..2usize).prop_map(Action::FinishCompaction),
         1 => Just(Action::Reopen),
@@ -285,6 +286,8 @@ proptest! {
         let last = [Action::Reopen, Action::Scan, Action::Expire(9)];
         for (number, action) in actions.into_iter().chain(last).enumerate() {
             act(&mut rig, &mut model, number, action);
+            // A later run may have a key that this finds to be absent.
+            rig.store.prefetch(&[&[(number % 24) as u8], &[(number * 7 % 24) as u8]]);
             let (store, usage) = (&rig.store, rig.store.usage());
             let firsts = TimerKind::BOTH.map(|it| Some(model.due(it, i64::MAX).first()?.0));
             prop_assert_eq!([store.deadline(), store.expiry()], firsts);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::engine::merge::groups::GroupId;
+use crate::engine::merge::groups::{FETCHED_MAX, GroupId};
 
 /// The time, the serial of the key, and its slot. So timers of the same time are in the order in
 /// which their keys came. That order is in snapshots, unlike the numbers of the slots.
@@ -52,6 +52,14 @@ impl TimerQueue {
         due.extend(self.tree.iter().take_while(is_due));
         due.sort();
         due
+    }
+
+    /// The slots of the first few sorted timers up to a time. Others may come between them.
+    pub fn likely_next(&self, time: i64) -> impl Iterator<Item = GroupId> + Clone {
+        let due = self.sorted.iter().rev().take_while(move |it| it.0 <= time);
+        due.take(FETCHED_MAX)
+            .map(|it| it.2)
+            .filter(|id| *id != removed())
     }
 
     #[inline]

@@ -54,6 +54,8 @@ pub(super) struct Change<'a> {
     pub found_by: Option<&'a [u8]>,
     /// See [`crate::windowing::partial::Event::follows_gap`].
     pub follows_gap: bool,
+    /// The same for this version alone. The tasks of a table send theirs in any order.
+    pub may_lack_earlier: bool,
     /// True if the record lacks the time field, so that it has its Kafka timestamp.
     pub has_substitute_time: bool,
 }
@@ -102,7 +104,7 @@ impl<X: Clone + Debug + Send + 'static> Table<X> {
         let Change { key, time, .. } = change;
         self.has_gaps |= change.follows_gap;
         if change.has_substitute_time {
-            self.written_from = Some(self.written_from.map_or(time, |from| from.min(time)));
+            self.note_substitute_time(time);
         }
         let indexed = match (self.is_by_key, change.found_by) {
             (false, found_by) => found_by,
@@ -118,7 +120,8 @@ impl<X: Clone + Debug + Send + 'static> Table<X> {
             self.index.update(value, |keys| keys.add(key, 1));
         }
         self.rows.update(key, |row| {
-            row.lacks_earlier |= self.has_gaps && row.versions.is_empty();
+            row.lacks_earlier |=
+                (self.has_gaps || change.may_lack_earlier) && row.versions.is_empty();
             row.kept_ms = self.kept_ms;
             // A deletion has no time field, and its timestamp may be later than the time of what
             // follows it. It must not delete that.
@@ -130,10 +133,30 @@ impl<X: Clone + Debug + Send + 'static> Table<X> {
         });
     }
 
+    /// Notes that the table has a version with this substitute time, in any partition.
+    pub fn note_substitute_time(&mut self, time: i64) {
+        self.written_from = Some(self.written_from.map_or(time, |from| from.min(time)));
+    }
+
     /// The columns of a key's last version up to this time.
     pub fn version_of(&self, key: &[u8], time: i64) -> Option<&[u8]> {
         let version = self.version(self.rows.get(key)?, time)?;
         version.columns.as_deref().filter(|_| version.time <= time)
+    }
+
+    /// True if a key's last version is no deletion.
+    pub fn has_row(&self, key: &[u8]) -> bool {
+        let last = self.rows.get(key).and_then(|row| row.versions.back());
+        last.is_some_and(|version| version.columns.is_some())
+    }
+
+    /// The time of the deletion that ends a key's versions, if the deleted row is later than
+    /// `time`. That row would hide a new version of this time.
+    pub fn deletion_of_later(&self, key: &[u8], time: i64) -> Option<i64> {
+        let mut versions = self.rows.get(key)?.versions.iter().rev();
+        let deletion = versions.next().filter(|last| last.columns.is_none())?;
+        let deleted = versions.find(|version| version.columns.is_some())?;
+        (deleted.time > time).then_some(deletion.time)
     }
 
     /// Drops a key's versions after a time, up to the first whose columns are not beaten.

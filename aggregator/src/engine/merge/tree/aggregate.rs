@@ -291,12 +291,11 @@ impl Stage for AggregateStage {
 
     fn open_total(&mut self, time: i64, closed_at: i64) {
         let (aggregate, aggregation) = (&*self.aggregate, &self.aggregate.aggregation);
-        let is_total = aggregate.firing == Firing::Continuous && aggregation.group_by.is_empty();
-        if !is_total || self.groups.get(&[]).is_some() {
+        if aggregate.firing != Firing::Continuous {
             return;
         }
         let (functions, ttl) = (&aggregation.functions, aggregate.time_to_live_ms);
-        self.groups.update(&[], |group| {
+        let open = |group: &mut Group| {
             // No retraction takes this row back, so the group outlives its real rows.
             (group.rows, group.latest) = (1, time);
             group.since = since(ttl, closed_at, self.expired_to);
@@ -312,7 +311,12 @@ impl Stage for AggregateStage {
                 deadline: Some(CHANGED),
                 expiry: ttl.map(|ttl| time.saturating_add(ttl)),
             };
-        });
+        };
+        for key in &aggregate.totals {
+            if self.groups.get(key).is_none() {
+                self.groups.update(key, open);
+            }
+        }
     }
 
     fn fire(&mut self, context: &mut Context<'_>) -> bool {

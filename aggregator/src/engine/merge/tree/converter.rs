@@ -1,9 +1,11 @@
-//! Turns the snapshot items of one tree into those of a tree that [continues](Tree::can_continue)
+//! Turns the snapshot items of one tree into those of a tree that [continues](Tree::continue_from)
 //! it. It works on their bytes, whose format is fixed, so it serves each form of an operator.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::aggregate::CHANGED;
+use super::column_change::ColumnChange;
 use super::operator::{EXPIRED_TO, HEAD};
 use super::rank::REWRITTEN;
 use super::{State, TreeOperator};
@@ -31,6 +33,8 @@ pub struct Converter {
     new: Arc<Tree>,
     /// By the owner of an old item. `None` if its state is no longer needed.
     owners: Vec<Option<Owner>>,
+    /// By the old node.
+    column_changes: BTreeMap<usize, ColumnChange>,
     /// See [`Tree::predecessors`].
     predecessors: Vec<Option<usize>>,
     has_new_columns: bool,
@@ -43,17 +47,18 @@ pub struct Converter {
 #[derive(Debug, Clone, Copy)]
 struct Owner {
     number: u8,
-    /// The old and the new node. `None` for a table of changes.
+    /// The old and the new node. `None` for a table of changes or a queue that reorders rows.
     nodes: Option<(usize, usize)>,
 }
 
 impl TreeOperator {
-    /// The node of each owner of items. `None` for a table of changes.
+    /// The node of each owner of items; see [`Owner::nodes`].
     fn owners(&self) -> Vec<Option<usize>> {
         let stages = self.stages.iter().enumerate();
         let nodes = stages.filter(|(_, stage)| !matches!(stage.state(), State::None));
         let tables = self.tables.iter().flatten().map(|_| None);
-        nodes.map(|(at, _)| Some(at)).chain(tables).collect()
+        let queues = self.reorders.iter().flatten().map(|_| None);
+        (nodes.map(|(at, _)| Some(at)).chain(tables).chain(queues)).collect()
     }
 }
 
@@ -81,7 +86,10 @@ impl Converter {
         let changes_clock = old.is_lone_aggregate()
             && !new.is_lone_aggregate()
             && new.inputs.iter().any(has_time_field);
+        let column_changes = (successors.iter())
+            .filter_map(|nodes| Some((nodes.0, ColumnChange::of(&old, &new, *nodes)?)));
         Converter {
+            column_changes: column_changes.collect(),
             owners: owners.collect(),
             latest_max: if changes_clock {
                 times.latest
@@ -103,6 +111,7 @@ impl Converter {
 
     /// Appends the item that takes the place of an old one, if any does.
     pub fn convert(&self, item: &[u8], out: &mut Vec<u8>) -> Result<(), CodecError> {
+        let changed: Vec<u8>;
         let mut reader = Reader::new("item of a tree", item);
         match reader.byte()? {
             HEAD => {
@@ -117,6 +126,10 @@ impl Converter {
                 };
                 out.push(owner.number);
                 if let Some(nodes) = owner.nodes {
+                    if let Some(change) = self.column_changes.get(&nodes.0) {
+                        changed = change.apply(reader.exact(reader.remaining())?)?;
+                        reader = Reader::new("item of a tree", &changed);
+                    }
                     self.convert_cell(nodes, &mut reader, out)?;
                 }
             }

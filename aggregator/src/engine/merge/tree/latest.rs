@@ -65,11 +65,9 @@ impl Stage for Latest {
     }
 
     fn prefetch(&self, _: &Node, inbox: &Changes) {
-        if self.rows.wants_read_ahead() {
-            let rows = inbox.iter().take(STEP_ROWS);
-            let keys = rows.filter_map(|(_, row)| Reader::new("upsert", row).bytes().ok());
-            self.rows.read_ahead(&Vec::from_iter(keys));
-        }
+        let rows = inbox.iter().take(STEP_ROWS);
+        let keys = rows.filter_map(|(_, row)| Reader::new("upsert", row).bytes().ok());
+        self.rows.prefetch(&Vec::from_iter(keys));
     }
 
     state_in!(Store, rows);

@@ -11,7 +11,9 @@ use super::order::Ordered;
 use super::spool::Spooled;
 use super::{Context, Functions, STEP_ROWS, Stage, state_in};
 use crate::compiled::flow::{KeyColumns, split_source};
-use crate::compiled::tree::{Join, Loaded, Lookup, Node, Output, Rank, TableOrigin, Upsert, View};
+use crate::compiled::tree::{
+    Join, Loaded, Lookup, Node, Output, Rank, Route, Stages, TableOrigin, Upsert, View,
+};
 use crate::engine::merge::table::{Change, Found, Table};
 use crate::query::logical::{Firing, JoinBound};
 use crate::types::bounds::{ROW_BYTES_MAX, check_row};
@@ -30,9 +32,26 @@ pub(super) struct LookupStage {
     takes_rows: bool,
     /// True if each stored row begins with the length-prefixed values by which it is ranked.
     has_ties: bool,
+    share: Option<Share>,
     progress: Progress,
     /// Memory for keys.
     keys: Vec<u8>,
+}
+
+/// The versions that a task keeps, if each task of the lookup gets all rows of the view.
+#[derive(Debug)]
+pub(super) struct Share {
+    stages: Arc<Stages>,
+    route: Route,
+    /// The task's number within its stage.
+    own: i32,
+}
+
+/// A row of which a rank would keep one for each key.
+struct Ranked {
+    key: Vec<u8>,
+    ordered: Ordered,
+    has_substitute_time: bool,
 }
 
 /// A version before the view is applied to it.
@@ -43,6 +62,7 @@ struct Version<'a> {
     /// The beginning of the stored row; see [`LookupStage::has_ties`].
     tie: &'a [u8],
     follows_gap: bool,
+    may_lack_earlier: bool,
     has_substitute_time: bool,
 }
 
@@ -54,13 +74,19 @@ enum Content<'a> {
 }
 
 impl LookupStage {
-    pub fn new(node: &Node, join: &Arc<Join>, lookup: &Lookup) -> LookupStage {
+    pub fn new(
+        node: &Node,
+        join: &Arc<Join>,
+        lookup: &Lookup,
+        share: Option<Share>,
+    ) -> LookupStage {
         LookupStage {
             join: Arc::clone(join),
             state: Spooled::new(Table::new(lookup.is_by_key, lookup.kept_ms)),
             left_key: KeyColumns::of(&join.keys[0], &node.slots[0]),
             takes_rows: !matches!(lookup.origin, TableOrigin::Records),
             has_ties: matches!(lookup.origin, TableOrigin::Latest(..)),
+            share,
             progress: Progress::default(),
             keys: Vec::new(),
         }
@@ -84,10 +110,16 @@ impl LookupStage {
             });
             is_found = outcome.unwrap_or_else(|reason| {
                 let json = right.to_json(&context.node.names, &context.node.slots[1]);
-                (context.reporter).unreadable(reason, SourceRecord::at(position, json));
+                if !context.is_copy {
+                    (context.reporter).unreadable(reason, SourceRecord::at(position, json));
+                }
                 false
             });
             context.count_bad_values(&right);
+            if let Some(Share { stages, route, own }) = self.share.as_ref().filter(|_| is_found) {
+                let columns = &stored[version.tie.len()..];
+                is_found = route.partition(&stages.tree, position, columns) == *own;
+            }
         }
         stored.truncate(if is_found {
             usize::MAX
@@ -106,6 +138,7 @@ impl LookupStage {
             columns: columns.or(is_kept.then_some(&stored[..])),
             found_by: is_found.then_some(&self.keys[..]),
             follows_gap: version.follows_gap,
+            may_lack_earlier: version.may_lack_earlier,
             has_substitute_time: version.has_substitute_time,
         });
     }
@@ -119,19 +152,15 @@ impl LookupStage {
         (rank, width, view): (&Rank, usize, &View),
         context: &mut Context<'_>,
     ) -> Result<(), String> {
-        let (row, mut key, mut tie) = (loaded(width, bytes, context), Vec::new(), Vec::new());
-        Output::encode_key(&rank.partition_by, &row, position, &mut key)?;
-        let mut ordered = Ordered::of_keys(&rank.order_by, false, position, &row)?;
+        let (row, mut tie) = (loaded(width, bytes, context), Vec::new());
+        let Ranked {
+            key,
+            ordered,
+            has_substitute_time,
+        } = Ranked::of(&self.join, rank, position, &row)?;
         context.count_bad_values(&row);
-        let lookup = self.join.lookup.as_ref();
-        let is_time = lookup
-            .and_then(|it| it.optional_time.as_ref())
-            .is_none_or(|reading| {
-                let is_read = |value| reading.read(value, position.event_time).is_ok();
-                ordered.first_value().is_some_and(is_read)
-            });
-        if is_time {
-            ordered.go_by_time();
+        if has_substitute_time {
+            self.state.table.note_substitute_time(position.event_time);
         }
         let beats = |stored: &[u8]| {
             let tie = Reader::new("version", stored).bytes().ok();
@@ -149,8 +178,8 @@ impl LookupStage {
                 content: Content::Row(bytes),
                 tie: &tie,
                 follows_gap: false,
-                // One record without a value must not let versions stand in for earlier ones.
-                has_substitute_time: !is_time && ordered.first_value().is_some(),
+                may_lack_earlier: false,
+                has_substitute_time,
             };
             self.put(version, view, context);
         }
@@ -167,6 +196,9 @@ impl LookupStage {
             .iter()
             .flat_map(|key| inbox.iter().map(move |row| (key, row)));
         for (key, (head, row)) in rows.take(STEP_ROWS) {
+            if context.bypass.takes(row) {
+                break;
+            }
             let start = self.keys.len();
             ranges.push(
                 key.encode(row, &mut self.keys)
@@ -198,6 +230,67 @@ impl LookupStage {
             pair(join, head, left, rights, &mut progress, context)
         });
         self.progress = progress;
+    }
+}
+
+impl Share {
+    /// `None` unless each task of this node gets all rows of its view.
+    pub fn of(stages: &Arc<Stages>, node: usize, partition: i32) -> Option<Share> {
+        Some(Share {
+            route: stages.places[node].of_versions.clone()?,
+            stages: Arc::clone(stages),
+            own: partition - stages.range_of(node).start,
+        })
+    }
+}
+
+impl Ranked {
+    fn of(
+        join: &Join,
+        rank: &Rank,
+        position: Position,
+        row: &Loaded<'_>,
+    ) -> Result<Ranked, String> {
+        let mut key = Vec::new();
+        Output::encode_key(&rank.partition_by, row, position, &mut key)?;
+        let mut ordered = Ordered::of_keys(&rank.order_by, false, position, row)?;
+        let lookup = join.lookup.as_ref();
+        let is_time = lookup
+            .and_then(|it| it.optional_time.as_ref())
+            .is_none_or(|reading| {
+                let is_read = |value| reading.read(value, position.event_time).is_ok();
+                ordered.first_value().is_some_and(is_read)
+            });
+        if is_time {
+            ordered.go_by_time();
+        }
+        Ok(Ranked {
+            // One record without a value must not let versions stand in for earlier ones.
+            has_substitute_time: !is_time && ordered.first_value().is_some(),
+            key,
+            ordered,
+        })
+    }
+}
+
+/// The time of the version that a row of a view makes.
+pub(super) fn version_time(head: Head) -> i64 {
+    head.retracted_at.unwrap_or(head.time())
+}
+
+/// True if a row of a lookup's view makes a version with a substitute time.
+pub(super) fn has_substitute_time(
+    join: &Join,
+    head: Head,
+    row: &[u8],
+    context: &Context<'_>,
+) -> bool {
+    match join.lookup.as_ref().map(|it| &it.origin) {
+        Some(TableOrigin::Latest(rank, width, _)) => {
+            let row = loaded(*width, row, context);
+            Ranked::of(join, rank, head.position, &row).is_ok_and(|it| it.has_substitute_time)
+        }
+        _ => join.has_substitute_times,
     }
 }
 
@@ -299,17 +392,21 @@ impl Stage for LookupStage {
             return Ok(());
         }
         let join = Arc::clone(&self.join);
+        context.is_copy = self.share.as_ref().is_some_and(|it| it.own > 0);
         if let Some(TableOrigin::Latest(rank, width, view)) =
             join.lookup.as_ref().map(|it| &it.origin)
         {
-            return self.put_ranked(head.position, row.bytes, (rank, *width, view), context);
+            let put = self.put_ranked(head.position, row.bytes, (rank, *width, view), context);
+            return match std::mem::take(&mut context.is_copy) {
+                true => Ok(()),
+                false => put,
+            };
         }
-        let version = Version {
-            key: join
-                .right_key_slot
-                .map_or(&[][..], |slot| row.encoded(slot)),
+        let key = (join.right_key_slot).map_or(&[][..], |slot| row.encoded(slot));
+        let version = |event_time| Version {
+            key,
             position: Position {
-                event_time: head.retracted_at.unwrap_or(head.time()),
+                event_time,
                 ..head.position
             },
             content: match head.is_retraction() {
@@ -318,9 +415,18 @@ impl Stage for LookupStage {
             },
             tie: &[],
             follows_gap: false,
+            may_lack_earlier: false,
             has_substitute_time: join.has_substitute_times,
         };
-        self.put(version, &View::default(), context);
+        // A rank gives the place of a retracted row to the next one, which may be older.
+        let is_timed_insert = join.bound == JoinBound::AsOfEventTime && !head.is_retraction();
+        let vacated = is_timed_insert.then(|| self.state.table.deletion_of_later(key, head.time()));
+        if let Some(time) = vacated.flatten() {
+            self.put(version(time), &View::default(), context);
+            context.is_copy = true;
+        }
+        self.put(version(version_time(head)), &View::default(), context);
+        context.is_copy = false;
         Ok(())
     }
 
@@ -341,6 +447,7 @@ impl Stage for LookupStage {
         let mut parts = Reader::new("event", event.payload);
         while !parts.is_empty() {
             let upsert = Upsert::decode(&mut parts)?;
+            context.is_copy = upsert.is_copy();
             let mut reader = Reader::new("version", upsert.bytes);
             let (mut key, mut of_input) = (reader.bytes()?, Vec::new());
             // The topics of a union may have equal keys.
@@ -359,6 +466,7 @@ impl Stage for LookupStage {
                 },
                 tie: &[],
                 follows_gap: event.follows_gap,
+                may_lack_earlier: upsert.follows_gap(),
                 has_substitute_time: upsert.has_substitute_time(),
             };
             self.put(version, view, context);

@@ -10,19 +10,24 @@
 
 mod aggregate;
 mod broadcast;
+mod buffer;
 mod change_table;
 mod changes;
+mod column_change;
 mod converter;
+mod fill;
 mod first_seen;
 mod join;
 mod latest;
 mod lookup;
 mod matches;
+mod nearest;
 mod operator;
 mod order;
 mod over;
 mod prefetch;
 mod rank;
+mod reorder;
 mod revised;
 mod rows;
 mod sender;
@@ -45,16 +50,18 @@ use super::table::Table;
 use crate::compiled::job::Job;
 use crate::compiled::observed::Passage;
 use crate::compiled::tree::{Kind, Loaded, Node, Tree, View};
-use crate::query::logical::Firing;
+use crate::query::logical::{Firing, JoinBound};
 use crate::types::codec::{CodecError, Reader};
 use crate::windowing::accumulator::AggregateFunction;
 use crate::windowing::emission::Emission;
 use crate::windowing::partial::{Event, RowBytes, SourceRecord};
 use crate::windowing::watermark::{END_OF_TIME, WATERMARK_MIN};
 use crate::windowing::window::Window;
+use broadcast::Bypass;
 use change_table::ChangeTable;
 use changes::{Changes, Head};
 pub(super) use converter::{Converter, Times};
+use reorder::ReorderQueue;
 pub(super) use revised::LatestOperator;
 
 /// The most rows that a node takes in one step, and the most times that it fires.
@@ -76,10 +83,14 @@ pub(super) struct TreeOperator {
     /// One for each scan with ordered changes. It does the work of the scan's node `Latest`, or
     /// feeds the table of a lookup.
     tables: Vec<Option<ChangeTable>>,
+    /// The queue in front of each node whose rows are put in order first.
+    reorders: Vec<Option<ReorderQueue>>,
     /// One for each node, and an unused one for the root. All are empty between two reports.
     inboxes: Vec<Changes>,
     /// One for each node. `None` if its condition counts as the job's `having`.
     passages: Vec<Option<Passage>>,
+    /// One for each node.
+    bypasses: Vec<Bypass>,
     /// The earliest time of the rows since the last report, for totals that open without input.
     first_time: Option<i64>,
     /// The nodes before this one are done with the report that is being made.
@@ -88,6 +99,8 @@ pub(super) struct TreeOperator {
     is_paced: bool,
     /// See [`Operator::set_backlog`]. Each batch sets it, so it is in no snapshot.
     is_backlog: bool,
+    /// See [`Operator::defer_to_end`].
+    defers_to_end: bool,
     /// The `late_at` of the last complete report.
     late_at: i64,
     /// Set once a TTL has been lengthened: the shorter one may have dropped rows up to this time.
@@ -220,6 +233,9 @@ struct Context<'c> {
     reporter: &'c mut dyn Reporter,
     /// See [`TreeOperator::passages`].
     passage: Option<&'c mut Passage>,
+    bypass: Bypass,
+    /// True for the copy of a table's row, whose faults another partition reports.
+    is_copy: bool,
     nulls_bad_values: bool,
     has_legacy_planner: bool,
     /// Set by a node whose next inbox has filled up in the middle of a row. It gets the row again.
@@ -235,6 +251,10 @@ impl TreeOperator {
     pub fn new(tree: &Arc<Tree>, job: &impl Job, partition: i32) -> TreeOperator {
         let is_paced = matches!(job.emission(), Emission::Every(_));
         let gather = job.stages().and_then(|stages| stages.gather);
+        let keeps_results = match job.stages() {
+            Some(stages) => stages.orders.keeps_results,
+            None => tree.keeps_results(),
+        };
         let stage = |(at, node): (usize, &Node)| -> Box<dyn Stage> {
             if let Some(stages) = job.stages().filter(|it| !it.runs(at, partition)) {
                 return Box::new(sender::Sender::new(stages, at, partition));
@@ -266,19 +286,28 @@ impl TreeOperator {
                 Kind::Rank(rank) => Box::new(rank::RankStage::new(rank, tree.rewrite_ms)),
                 Kind::FirstSeen(it) => Box::new(first_seen::FirstSeenStage::new(it)),
                 Kind::Sort(keys) => Box::new(sort::SortStage::new(keys)),
-                Kind::Over(over) => Box::new(over::OverStage::new(over)),
+                Kind::Over(over) => over::stage(over),
+                Kind::Fill(fill) => Box::new(fill::FillStage::new(fill)),
                 Kind::Interleave => Box::new(sort::SortStage::of_two_sides()),
                 Kind::Join(join) => match &join.lookup {
-                    Some(lookup) => Box::new(lookup::LookupStage::new(node, join, lookup)),
+                    Some(lookup) => {
+                        let share = job
+                            .stages()
+                            .and_then(|it| lookup::Share::of(it, at, partition));
+                        Box::new(lookup::LookupStage::new(node, join, lookup, share))
+                    }
                     None if join.bound.is_temporal() => {
                         Box::new(temporal::TemporalStage::new(join))
                     }
+                    None if !join.nearest.is_empty() => Box::new(nearest::NearestStage::new(join)),
                     None => Box::new(join::JoinStage::new(node, join)),
                 },
                 Kind::Match(found) => Box::new(matches::MatchStage::new(found)),
-                Kind::Sink { .. } if gather.is_some_and(|it| it.reorders_upserts) => Box::new(
-                    upsert_order::OrderedSink::new(tree.retracted_within_ms(), tree.rewrite_ms),
-                ),
+                Kind::Sink { .. }
+                    if keeps_results || gather.is_some_and(|it| it.reorders_upserts) =>
+                {
+                    Box::new(upsert_order::OrderedSink::new(tree, keeps_results))
+                }
                 Kind::Sink { updates } => Box::new(sink::Sink::new(*updates, tree.rewrite_ms)),
             }
         };
@@ -286,16 +315,21 @@ impl TreeOperator {
         let passage = |at| (!having.contains(&at)).then(Passage::default);
         TreeOperator {
             passages: (0..tree.nodes.len()).map(passage).collect(),
+            bypasses: Bypass::of_nodes(tree, job.stages().map(Arc::as_ref)),
             first_time: None,
             tree: Arc::clone(tree),
             stages: tree.nodes.iter().enumerate().map(stage).collect(),
-            tables: (tree.scans.iter())
-                .map(|scan| scan.has_ordered_changes().then(ChangeTable::default))
+            tables: (0..tree.scans.len())
+                .map(|scan| ChangeTable::new(tree, job.stages(), scan, partition))
+                .collect(),
+            reorders: (0..tree.nodes.len())
+                .map(|node| ReorderQueue::new(tree, job, node, partition))
                 .collect(),
             inboxes: (0..=tree.nodes.len()).map(|_| Changes::default()).collect(),
             done: 0,
             is_paced,
             is_backlog: false,
+            defers_to_end: false,
             late_at: WATERMARK_MIN,
             expired_to: None,
             head: None,
@@ -317,7 +351,17 @@ impl TreeOperator {
         };
         let parent = node.parent.map_or(count, |edge| edge.node);
         let (below, above) = self.inboxes.split_at_mut(parent);
-        let (inbox, out) = (&mut below[at], &mut above[0]);
+        let (mut inbox, out) = (&mut below[at], &mut above[0]);
+        if let Some(queue) = &mut self.reorders[at] {
+            if queue.released.is_empty() && !inbox.is_empty() {
+                queue.collect(inbox);
+                return true;
+            }
+            if queue.released.is_empty() && queue.release(stage.table().map(|it| &*it)) {
+                return true;
+            }
+            inbox = &mut queue.released;
+        }
         out.turn_to(node.parent.map_or(0, |edge| edge.side));
         let mut context = Context::new(tree, node, clock, out, reporter);
         // A total opens before its first row where it would hold back the rows of other inputs, or
@@ -326,7 +370,7 @@ impl TreeOperator {
             [scan] => !scan.waits,
             _ => self.passages[at].is_some(),
         };
-        context.passage = self.passages[at].as_mut();
+        (context.passage, context.bypass) = (self.passages[at].as_mut(), self.bypasses[at]);
         let early = self.first_time.filter(|_| opens_early || clock.has_ended());
         let of_row = inbox.iter().next().map(|(head, _)| head.time());
         if let (Some(time), false, None) = (of_row.or(early), tree.has_legacy_planner, paused) {
@@ -337,7 +381,7 @@ impl TreeOperator {
             context.clock.holds_back = false;
         }
         if !inbox.is_empty() {
-            if stage.take_run(inbox, &mut context) {
+            if context.bypass.pass_on(inbox, context.out) || stage.take_run(inbox, &mut context) {
                 return true;
             }
             stage.prefetch(node, inbox);
@@ -345,6 +389,17 @@ impl TreeOperator {
             context.feed(inbox, reads_values, |head, row, context| {
                 stage.take(head, row, context)
             });
+            return true;
+        }
+        let is_revised = || {
+            let revises = match &node.kind {
+                Kind::Join(join) => join.bound == JoinBound::None,
+                kind => matches!(kind, Kind::Aggregate(_) | Kind::Rank(_)),
+            };
+            revises && stage.firing() == Firing::Continuous && !tree.is_in_table(node.parent)
+        };
+        if self.defers_to_end && paused.is_none() && !clock.has_ended() && is_revised() {
+            self.done += 1;
             return true;
         }
         for fired in paused.unwrap_or(0)..STEP_ROWS {
@@ -414,6 +469,8 @@ impl<'c> Context<'c> {
             out,
             reporter,
             passage: None,
+            bypass: Bypass::None,
+            is_copy: false,
             nulls_bad_values: tree.nulls_bad_values,
             has_legacy_planner: tree.has_legacy_planner,
             is_row_unfinished: false,
@@ -431,6 +488,9 @@ impl<'c> Context<'c> {
     ) {
         let (mut row, mut taken) = (self.loaded(), 0);
         for (head, bytes) in inbox.iter().take(STEP_ROWS) {
+            if self.bypass.takes(bytes) {
+                break;
+            }
             match reads_values {
                 true => row.load(&self.node.slots[head.side], bytes),
                 false => row.split(&self.node.slots[head.side], bytes),
@@ -456,7 +516,7 @@ impl<'c> Context<'c> {
     /// Reports the values that have become NULL because they could not be computed.
     fn count_bad_values(&mut self, row: &Loaded<'_>) {
         self.count_failures(row, &self.node.slots);
-        if let Some(observed) = self.reporter.observed() {
+        if let Some(observed) = self.reporter.observed().filter(|_| !self.is_copy) {
             observed.bad_values += row.row.bad_values.take();
         }
     }
@@ -482,18 +542,29 @@ impl<'c> Context<'c> {
     fn loaded<'a>(&self) -> Loaded<'a> {
         let mut row = Loaded::new(self.node.names.len(), self.nulls_bad_values);
         row.row.errors_are_null = self.node.is_over_results && !self.has_legacy_planner;
-        row.checks_paths = !self.has_legacy_planner;
+        row.has_current_planner = !self.has_legacy_planner;
         row
     }
 
     /// The example shows the columns of these sides.
-    #[inline]
+    #[inline(always)]
     fn count_failures(&mut self, row: &Loaded<'_>, sides: &[Vec<usize>]) {
         if let Some((count, reason)) = row.row.take_failures() {
-            let json = row.to_json(&self.node.names, &sides.concat());
-            let json = String::from_utf8_lossy(&json);
-            self.reporter.failed(count, &format!("{reason}, in {json}"));
+            self.report_failures(count, &reason, row, sides);
         }
+    }
+
+    #[cold]
+    fn report_failures(
+        &mut self,
+        count: u64,
+        reason: &str,
+        row: &Loaded<'_>,
+        sides: &[Vec<usize>],
+    ) {
+        let json = row.to_json(&self.node.names, &sides.concat());
+        let json = String::from_utf8_lossy(&json);
+        self.reporter.failed(count, &format!("{reason}, in {json}"));
     }
 
     /// Reports a row whose window is closed. The retraction of such a row changes nothing.

@@ -2,7 +2,8 @@
 //!
 //! Each item of a snapshot begins with a byte that says whose it is: the number of a node among
 //! those with state, or [`HEAD`]. Nodes without state do not count, so that a later version may
-//! project differently. The tables of changes follow the nodes.
+//! project differently. The tables of changes follow the nodes, and the queues that reorder rows
+//! come last.
 
 use super::change_table::{Output, Target, defer};
 use super::changes::{Changes, Head};
@@ -33,7 +34,9 @@ impl TreeOperator {
     fn states(&self) -> impl Iterator<Item = State<'_>> {
         let tables = self.tables.iter().flatten();
         let states = self.stages.iter().map(|stage| stage.state());
-        states.chain(tables.map(|table| State::Store(table)))
+        let queues = self.reorders.iter().flatten();
+        (states.chain(tables.map(|table| State::Store(table))))
+            .chain(queues.map(|queue| State::Store(queue.store())))
     }
 
     fn states_mut(&mut self) -> impl Iterator<Item = (&Node, StateMut<'_>)> {
@@ -44,7 +47,11 @@ impl TreeOperator {
             let node = self.tree.nodes.get(scan.parent.node)?;
             Some((node, StateMut::Store(table.as_mut()?)))
         });
-        (all.filter(|(_, state)| !matches!(state, StateMut::None))).chain(tables)
+        let queues = self.tree.nodes.iter().zip(&mut self.reorders);
+        let queues = queues
+            .filter_map(|(node, queue)| Some((node, StateMut::Store(queue.as_mut()?.store_mut()))));
+        let all = all.filter(|(_, state)| !matches!(state, StateMut::None));
+        all.chain(tables).chain(queues)
     }
 
     /// Adds the event of a scan that has a view.
@@ -86,6 +93,16 @@ impl TreeOperator {
         let (Some(table), Some(above)) = (table, node.parent) else {
             return Err(reader.invalid("the input has no table"));
         };
+        let follows_gap = scan.view.is_some() && table.note_gap(event.follows_gap);
+        let event = &Event {
+            follows_gap,
+            ..*event
+        };
+        if let Some(outbox) = reporter.outbox()
+            && table.divide(event, outbox)?
+        {
+            return Ok(());
+        }
         let target = match &node.kind {
             Kind::Join(join) => Target::Versions {
                 events: &mut versions,
@@ -104,6 +121,10 @@ impl TreeOperator {
         table.go_on(&mut out);
         while !reader.is_empty() && !table.is_truncating() {
             let change = scan.next_change(&mut reader)?;
+            if let Action::Inherit | Action::Await { .. } = change.action {
+                table.take_move(&change, &mut out)?;
+                continue;
+            }
             if let (Err(Unread(Reading::Bad { reason })), Action::Patch(patch)) = (
                 table.apply(&change, event.position, &mut out),
                 change.action,
@@ -114,15 +135,21 @@ impl TreeOperator {
                 );
             }
         }
+        if let Some(outbox) = reporter.outbox() {
+            table.send_moves(event.position, outbox);
+        }
         if table.is_truncating() {
             let payload = reader.exact(reader.remaining())?;
             table.defer_rest(&Event { payload, ..*event }, late_at);
         }
-        for (position, payload) in &versions {
+        for (position, mut payload) in versions {
+            if follows_gap {
+                Upsert::mark_gap(&mut payload);
+            }
             let version = Event {
-                position: *position,
-                follows_gap: event.follows_gap,
-                payload,
+                position,
+                follows_gap: false,
+                payload: &payload,
             };
             self.add_versions(&version, late_at, reporter)?;
         }
@@ -184,7 +211,8 @@ impl Operator for TreeOperator {
                 // A pattern takes the rows in its queue to be on time.
                 let is_ahead = head.time() > self.late_at && !head.is_retraction();
                 let inbox = &mut self.inboxes[row.node];
-                if !(is_ahead && inbox.is_empty() && stage.enqueue(head, row.columns)) {
+                let is_next = inbox.is_empty() && self.reorders[row.node].is_none();
+                if !(is_ahead && is_next && stage.enqueue(head, row.columns)) {
                     inbox.turn_to(row.side);
                     inbox.push(head, &[row.columns]);
                 }
@@ -195,8 +223,17 @@ impl Operator for TreeOperator {
                 let added = self.stages[at].add_partial(&row, closed_at)?;
                 debug_assert_eq!(added, Added::Counted, "the senders hold the watermark back");
             }
-            Item::Barrier(barrier) if barrier.first_time < i64::MAX => {
-                keep_earlier(&mut self.first_time, barrier.first_time);
+            Item::SubstituteTime { node, time } => {
+                let table = self.stages.get_mut(node).and_then(|stage| stage.table());
+                table.ok_or_else(unknown)?.note_substitute_time(time);
+            }
+            Item::Barrier(barrier) => {
+                if barrier.first_time < i64::MAX {
+                    keep_earlier(&mut self.first_time, barrier.first_time);
+                }
+                for queue in self.reorders.iter_mut().flatten() {
+                    queue.has_whole_round = barrier.flush.is_some();
+                }
             }
             _ => {}
         }
@@ -205,6 +242,12 @@ impl Operator for TreeOperator {
 
     fn set_backlog(&mut self, is_backlog: bool) {
         self.is_backlog = is_backlog;
+    }
+
+    fn defer_to_end(&mut self) {
+        let mut kinds = self.tree.nodes.iter().map(|node| &node.kind);
+        self.defers_to_end =
+            kinds.any(|it| matches!(it, Kind::Join(it) if it.bound == JoinBound::None));
     }
 
     fn holds_back_rows(&self) -> bool {
@@ -246,7 +289,7 @@ impl Operator for TreeOperator {
         if defer(&self.tree, &mut self.tables, event, late_at) {
             return Ok(Added::Counted);
         }
-        if scan.has_ordered_changes() {
+        if self.tables[split_source(position.partition).0].is_some() {
             self.add_changes(event, late_at, reporter)?;
             return Ok(Added::Counted);
         }
@@ -263,7 +306,8 @@ impl Operator for TreeOperator {
             };
             let stage = &mut self.stages[scan.parent.node];
             // Skipping the inbox changes the order of the steps.
-            if self.tree.has_legacy_planner || !stage.enqueue(head, event.payload) {
+            let is_reordered = self.reorders[scan.parent.node].is_some();
+            if self.tree.has_legacy_planner || is_reordered || !stage.enqueue(head, event.payload) {
                 inbox.push(head, &[event.payload]);
             }
             return Ok(Added::Counted);
@@ -303,6 +347,9 @@ impl Operator for TreeOperator {
         }
         if let (Some(time), Some(outbox)) = (self.first_time, reporter.outbox()) {
             outbox.note_input(time);
+        }
+        for queue in self.reorders.iter_mut().flatten() {
+            queue.has_whole_round = false;
         }
         (self.done, self.late_at, self.first_time) = (0, late_at, None);
         true
@@ -355,7 +402,8 @@ impl Operator for TreeOperator {
                 State::None => None,
                 State::Store(store) => {
                     let deadline = store.deadline().filter(|_| is_final);
-                    deadline.into_iter().chain(store.expiry()).min()
+                    let expiry = store.expiry().filter(|time| !has_ended(*time));
+                    deadline.into_iter().chain(expiry).min()
                 }
                 State::Operator(operator) => operator.next_due().filter(|_| is_final),
             };
@@ -386,6 +434,8 @@ impl Operator for TreeOperator {
             ..StateSize::default()
         };
         size.bytes += self.stages.iter().map(|it| it.held_bytes()).sum::<usize>();
+        let queues = self.reorders.iter().flatten();
+        size.bytes += queues.map(|it| it.released.bytes()).sum::<usize>();
         for state in self.states() {
             let own = match state {
                 State::None => continue,
@@ -400,6 +450,13 @@ impl Operator for TreeOperator {
             size.groups -= table.uncounted();
         }
         size
+    }
+
+    fn bytes_of_node(&self, node: usize) -> usize {
+        match self.stages.get(node).map(|stage| stage.state()) {
+            Some(State::Store(store)) => store.size().bytes,
+            _ => 0,
+        }
     }
 
     fn expiring_keys(&self) -> Option<(usize, i64)> {

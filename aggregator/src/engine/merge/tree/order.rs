@@ -1,6 +1,7 @@
 //! A row with the values by which it is sorted.
 
 use std::cmp::Ordering;
+use std::hint::black_box;
 
 use smallvec::SmallVec;
 
@@ -61,9 +62,40 @@ impl Ordered {
         }
     }
 
+    /// Reads into the processor's cache what a comparison by the first key needs.
+    #[inline]
+    pub fn prefetch(&self) {
+        black_box(self.keys.first().map(|it| (it.value.is_null(), it.nanos)));
+    }
+
     /// `None` for NULL.
     pub fn first_value(&self) -> Option<&Value<'static>> {
         Some(&self.keys.first()?.value).filter(|value| !value.is_null())
+    }
+
+    /// The nanoseconds after the millisecond of the first key.
+    pub fn first_nanos(&self) -> u32 {
+        self.keys.first().map_or(0, |key| key.nanos)
+    }
+
+    /// True if the row comes first by its keys. Rows without keys go by their positions.
+    #[inline]
+    pub fn precedes(&self, other: &Ordered) -> bool {
+        match self.keys.is_empty() {
+            true => self.position < other.position,
+            false => self.keys < other.keys,
+        }
+    }
+
+    /// Breaks ties by partition and offset, as a sort by event time does among equal times.
+    pub fn cmp_by_offsets(&self, other: &Ordered) -> Ordering {
+        let place = |row: &Ordered| (row.position.partition, row.position.offset);
+        self.keys
+            .cmp(&other.keys)
+            .then_with(|| match self.prefers_later {
+                true => place(other).cmp(&place(self)),
+                false => place(self).cmp(&place(other)),
+            })
     }
 
     /// The row itself is left empty. A text that spells a time is sorted as that time. Where the
@@ -74,8 +106,9 @@ impl Ordered {
         position: Position,
         row: &Loaded<'_>,
     ) -> Result<Ordered, String> {
-        let key = |key: &SortKey| {
+        let key = |key: &SortKey| -> Result<Key, String> {
             let value = key.value.value(row, position)?;
+            let value = value.array_key().filter(|_| key.is_exact).unwrap_or(value);
             let is_string = || {
                 let expression = key.expression.as_ref();
                 expression.is_some_and(|it| it.declared_type() == DeclaredType::String)
@@ -96,7 +129,11 @@ impl Ordered {
             })
         };
         let may_be_epoch = keys.first().is_some_and(|key| key.may_be_epoch);
-        let keys: SmallVec<_> = keys.iter().map(key).collect::<Result<_, String>>()?;
+        // Collecting a `Result` copies each key several times.
+        let keys: SmallVec<_> = match keys {
+            [only] => SmallVec::from_buf([key(only)?]),
+            keys => keys.iter().map(key).collect::<Result<_, String>>()?,
+        };
         let is_latest_first = |key: &Key| {
             key.is_descending
                 && (matches!(key.value, Value::Timestamp(_))

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use std::hint::black_box;
 use std::sync::Arc;
 
+use smallvec::SmallVec;
+
 use super::changes::{Changes, Head};
 use super::order::Ordered;
 use super::{Context, Functions, Stage, is_rewrite_due, prefetch, state_in};
@@ -29,11 +31,11 @@ pub(super) struct RankStage {
 #[derive(Debug, Default)]
 struct Partition {
     /// In order, and none after a row of `rest`. Until it is settled, it may have too many or few.
-    top: Vec<Arc<Ordered>>,
+    top: SmallVec<[Arc<Ordered>; 1]>,
     /// With the number of copies of each.
     rest: BTreeMap<Arc<Ordered>, u64>,
     /// The rows that were emitted, each with its rank.
-    shown: Vec<(Arc<Ordered>, u64)>,
+    shown: SmallVec<[(Arc<Ordered>, u64); 1]>,
     /// The latest event time of a change.
     latest: i64,
     timers: Timers,
@@ -138,14 +140,17 @@ impl Stage for RankStage {
 
     fn prefetch(&self, node: &Node, inbox: &Changes) {
         let partitions = prefetch::cells(&self.partitions, &self.rank.partition_by, node, inbox);
-        let rows = Vec::from_iter(
-            partitions
-                .iter()
-                .filter_map(|it| it.top.last().map(Arc::as_ref)),
-        );
-        for row in rows {
-            black_box((row.keys.len(), row.position));
+        // Each loop follows one pointer, so its misses do not depend on each other.
+        for partition in &partitions {
+            black_box((partition.top.len(), partition.latest, partition.bytes));
+            black_box(partition.timers);
         }
+        let lasts = partitions
+            .iter()
+            .filter_map(|it| it.top.last().map(Arc::as_ref));
+        Vec::from_iter(lasts)
+            .into_iter()
+            .for_each(Ordered::prefetch);
     }
 
     fn firing(&self) -> Firing {
@@ -169,7 +174,7 @@ impl Partition {
         let last = rank.limit.checked_sub(1).and_then(|at| self.top.get(at));
         !rank.takes_retractions
             && rank.function != RankFunction::DenseRank
-            && last.is_some_and(|last| row.keys > last.keys)
+            && last.is_some_and(|last| last.precedes(row))
     }
 
     fn insert(&mut self, rank: &Rank, row: Ordered) {
@@ -183,9 +188,6 @@ impl Partition {
             return;
         }
         let at = self.top.partition_point(|other| **other <= row);
-        if self.top.is_empty() {
-            self.top.reserve_exact(1);
-        }
         self.top.insert(at, Arc::new(row));
         // Ties can keep any number of rows, so the length decides when to look again.
         if self.top.len() > 2 * rank.limit && self.top.len().is_power_of_two() {
@@ -207,8 +209,8 @@ impl Partition {
     }
 
     /// Leaves exactly the rows within the limit in `top`, and returns their ranks.
-    fn settle(&mut self, rank: &Rank) -> Vec<u64> {
-        let mut ranks: Vec<u64> = Vec::with_capacity(self.top.len());
+    fn settle(&mut self, rank: &Rank) -> SmallVec<[u64; 2]> {
+        let mut ranks = SmallVec::<[u64; 2]>::with_capacity(self.top.len());
         loop {
             let at = ranks.len();
             if at == self.top.len() {
@@ -246,7 +248,7 @@ impl Partition {
         self.timers.deadline = None;
         let ranks = self.settle(rank).into_iter();
         let ranks = ranks.map(|place| if rank.shows_rank { place } else { 0 });
-        let now: Vec<_> = self.top.iter().cloned().zip(ranks).collect();
+        let now: SmallVec<[_; 1]> = self.top.iter().cloned().zip(ranks).collect();
         for (row, place) in missing(&self.shown, &now) {
             put(
                 Head::retraction(row.position, self.latest),

@@ -74,8 +74,8 @@ impl Stage for Sink {
         context: &mut Context<'_>,
     ) -> Result<(), String> {
         let (value, key) = (
-            bytes_of(row.value(0)).unwrap_or_default(),
-            bytes_of(row.value(1)),
+            bytes_of(row.encoded(0)).unwrap_or_default(),
+            bytes_of(row.encoded(1)),
         );
         if !self.updates {
             write(key, value, head.position, context.reporter);
@@ -112,6 +112,10 @@ impl Stage for Sink {
         self.flush(context.reporter);
         false
     }
+
+    fn reads_values(&self) -> bool {
+        false
+    }
 }
 
 fn write(key: Option<Vec<u8>>, value: Vec<u8>, position: Position, reporter: &mut dyn Reporter) {
@@ -124,10 +128,18 @@ fn write(key: Option<Vec<u8>>, value: Vec<u8>, position: Position, reporter: &mu
     reporter.write_result_of(position, written);
 }
 
-fn bytes_of(value: Value<'_>) -> Option<Vec<u8>> {
-    match value {
+/// The key or the value of a record, from its encoded column.
+fn bytes_of(column: &[u8]) -> Option<Vec<u8>> {
+    if let Some(payload) = Value::encoded_payload(column) {
+        return Some(payload.to_vec());
+    }
+    if column == [0] {
+        return None;
+    }
+    let mut row = Loaded::new(1, false);
+    row.load(&[0], column);
+    match row.value(0) {
         Value::Null => None,
-        Value::Bytes(bytes) => Some(bytes.into_owned()),
         other => Some(other.to_text().into_owned().into_bytes()),
     }
 }

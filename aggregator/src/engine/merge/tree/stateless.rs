@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use super::changes::Head;
 use super::{Context, Stage};
-use crate::compiled::tree::{Calc, Loaded, OVERLAP_MAX, Output, Unnest, Windows};
+use crate::compiled::flow::Conditions;
+use crate::compiled::tree::{Calc, Elements, Loaded, OVERLAP_MAX, Output, Unnest, Windows};
 use crate::formats::decode::children;
 use crate::query::expression::{unescaped, value_of};
 use crate::types::bounds::{ELEMENTS_MAX, SPLIT_BYTES_MAX, check_row};
@@ -56,10 +57,7 @@ impl Stage for CalcStage {
     }
 
     fn reads_values(&self) -> bool {
-        let is_copy = |output| matches!(output, &Output::Column(_));
-        !(self.calc.filter.is_empty()
-            && self.calc.time.is_empty()
-            && self.calc.outputs.iter().all(is_copy))
+        self.calc.reads_values()
     }
 }
 
@@ -70,7 +68,79 @@ impl Stage for Arc<Unnest> {
         row: &Loaded<'_>,
         context: &mut Context<'_>,
     ) -> Result<(), String> {
-        let list = self.list.value(row, head.position)?;
+        match &self.elements {
+            Elements::List(list) => self.join_list(list, head, row, context),
+            Elements::Rows(rows) => self.join_rows(rows, head, row, context),
+            Elements::Watermark => {
+                // A watermark that is held back, or has yet to begin, is far before 1970.
+                let watermark = Some(context.clock.closed_at).filter(|it| *it >= 0);
+                context.out.write(head, |out| {
+                    out.extend_from_slice(row.first_columns(self.kept));
+                    watermark.map_or(Value::Null, Value::Timestamp).encode(out);
+                    Value::Int(1).encode(out);
+                });
+                Ok(())
+            }
+        }
+    }
+}
+
+impl Unnest {
+    /// Emits nothing unless it can compute all rows.
+    fn join_rows(
+        &self,
+        rows: &[(Conditions, Vec<Output>)],
+        head: Head,
+        row: &Loaded<'_>,
+        context: &mut Context<'_>,
+    ) -> Result<(), String> {
+        let kept = row.first_columns(self.kept);
+        let (mut added, mut ends, mut text) = (Vec::new(), Vec::new(), String::new());
+        for (ordinal, (conditions, values)) in (1..).zip(rows) {
+            if !conditions.hold(&row.row, "on")? {
+                continue;
+            }
+            let start = added.len();
+            for value in values {
+                value.write(row, head.position, &mut text, &mut added)?;
+                check_row(kept.len() + added.len() - start)?;
+            }
+            (values.len()..1).for_each(|_| Value::Null.encode(&mut added));
+            Value::Int(ordinal).encode(&mut added);
+            ends.push(added.len());
+            if added.len() + ends.len() * kept.len() > SPLIT_BYTES_MAX {
+                return Err("the copies of the row take more than 32 MiB".to_owned());
+            }
+        }
+        if ends.is_empty() {
+            self.pad(head, kept, context);
+        }
+        let mut start = 0;
+        for end in ends {
+            context.out.push(head, &[kept, &added[start..end]]);
+            start = end;
+        }
+        Ok(())
+    }
+
+    /// Emits a row that has no elements, if the join is outer.
+    fn pad(&self, head: Head, kept: &[u8], context: &mut Context<'_>) {
+        if self.is_outer {
+            context.out.write(head, |out| {
+                out.extend_from_slice(kept);
+                (0..=self.names.len().max(1)).for_each(|_| Value::Null.encode(out));
+            });
+        }
+    }
+
+    fn join_list(
+        &self,
+        list: &Output,
+        head: Head,
+        row: &Loaded<'_>,
+        context: &mut Context<'_>,
+    ) -> Result<(), String> {
+        let list = list.value(row, head.position)?;
         let elements = match &list {
             Value::Null => Vec::new(),
             Value::List(json) | Value::Object(json) => children(json).unwrap_or_default(),
@@ -85,11 +155,8 @@ impl Stage for Arc<Unnest> {
         if elements.len() > ELEMENTS_MAX || elements.len() * kept.len() > SPLIT_BYTES_MAX {
             return Err("UNNEST gives more than 100,000 rows, or more than 32 MiB".to_owned());
         }
-        if elements.is_empty() && self.is_outer {
-            context.out.write(head, |out| {
-                out.extend_from_slice(kept);
-                (0..=width).for_each(|_| Value::Null.encode(out));
-            });
+        if elements.is_empty() {
+            self.pad(head, kept, context);
         }
         for (ordinal, (name, json)) in (1..).zip(elements) {
             context.out.write(head, |out| {

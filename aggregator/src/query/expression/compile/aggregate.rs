@@ -7,18 +7,26 @@ use sqlparser::ast::{self, Expr, FunctionArgExpr, FunctionArguments};
 use super::call::plain_arguments;
 use super::counter::without_start;
 use super::names::bare_name;
-use super::{CompileError, Compiler, Scope, parse, refuse, string_literal, want};
+use super::{CompileError, Compiler, Scope, parse, refuse, string_literal, typing, want};
 use crate::formats::decode::Projection;
-use crate::query::expression::function::{ARGUMENTS_MAX, Call, Function, Parameter, Signature};
+use crate::query::expression::dialect::{
+    self, is_aggregate_synonym, is_synonym, order_keys, standard_aggregate,
+};
+use crate::query::expression::function::{
+    ARGUMENTS_MAX, Call, Function, Parameter, Signature, nearest_function,
+};
+use crate::query::expression::scalar::is_value_of_subquery;
 use crate::query::expression::{Expression, Node, Scalar, StaticType, TimeForm};
 use crate::types::decimal::Decimal;
 use crate::types::declared::DeclaredType;
-use crate::types::diagnostic::did_you_mean;
+
 use crate::types::required::Required;
 use crate::types::value::Value;
 use crate::windowing::accumulator::combined::Combination;
 use crate::windowing::accumulator::list::Order;
-use crate::windowing::accumulator::{AggregateFunction, LIST_MAX, Share, TOP_MAX};
+use crate::windowing::accumulator::{
+    AggregateFunction, LIST_MAX, MultisetFunction, Share, Statistic, TOP_MAX,
+};
 
 /// The aggregate functions by name. `count(DISTINCT x)` is told from `count(x)` by its argument.
 const AGGREGATES: &[(&str, Arguments)] = &[
@@ -75,6 +83,30 @@ const AGGREGATES: &[(&str, Arguments)] = &[
     ("json_objectagg", Arguments::Member),
     ("increase", Arguments::Counter(AggregateFunction::Increase)),
     ("rate", Arguments::Counter(AggregateFunction::Rate)),
+    (
+        "percentile_disc",
+        Arguments::Share(|p| MultisetFunction::PercentileDisc(p).function()),
+    ),
+    (
+        "percentile_upper",
+        Arguments::Share(|p| MultisetFunction::PercentileUpper(p).function()),
+    ),
+    ("mode", Arguments::One(MultisetFunction::Mode.function())),
+    ("bit_and", Arguments::Bits(MultisetFunction::BitAnd)),
+    ("bit_or", Arguments::Bits(MultisetFunction::BitOr)),
+    ("bit_xor", Arguments::Bits(MultisetFunction::BitXor)),
+    ("corr", Arguments::Pair(Statistic::Correlation)),
+    ("covar_pop", Arguments::Pair(Statistic::CovariancePop)),
+    ("covar_samp", Arguments::Pair(Statistic::CovarianceSamp)),
+    ("regr_slope", Arguments::Pair(Statistic::Slope)),
+    ("regr_intercept", Arguments::Pair(Statistic::Intercept)),
+    ("regr_r2", Arguments::Pair(Statistic::Determination)),
+    ("regr_count", Arguments::Pair(Statistic::Count)),
+    ("regr_avgx", Arguments::Pair(Statistic::AverageX)),
+    ("regr_avgy", Arguments::Pair(Statistic::AverageY)),
+    ("regr_sxx", Arguments::Pair(Statistic::SquaresX)),
+    ("regr_syy", Arguments::Pair(Statistic::SquaresY)),
+    ("regr_sxy", Arguments::Pair(Statistic::Products)),
 ];
 
 /// The aggregates that brokers below metadata.version 31 refuse.
@@ -113,16 +145,25 @@ enum Arguments {
     Member,
     /// `f(x, series, …, start => time)`, in which only `x` is needed.
     Counter(AggregateFunction),
+    /// `f(x)` of whole numbers
+    Bits(MultisetFunction),
+    /// `f(y, x)`
+    Pair(Statistic),
 }
 
 impl Arguments {
     fn count(self) -> RangeInclusive<usize> {
         match self {
-            Arguments::One(_) | Arguments::Condition | Arguments::Element => 1..=1,
+            Arguments::One(_) | Arguments::Condition | Arguments::Element | Arguments::Bits(_) => {
+                1..=1
+            }
             Arguments::Separated | Arguments::Array => 1..=2,
             Arguments::Two(..) => 2..=3,
             Arguments::Counter(_) => 1..=ARGUMENTS_MAX,
-            Arguments::Limited(..) | Arguments::Share(_) | Arguments::Member => 2..=2,
+            Arguments::Limited(..)
+            | Arguments::Share(_)
+            | Arguments::Member
+            | Arguments::Pair(_) => 2..=2,
         }
     }
 
@@ -131,7 +172,8 @@ impl Arguments {
             Arguments::One(AggregateFunction::Count) => {
                 "count(*), count(x) or count(DISTINCT x, …)".to_string()
             }
-            Arguments::One(_) | Arguments::Element => format!("{name}(x)"),
+            Arguments::One(_) | Arguments::Element | Arguments::Bits(_) => format!("{name}(x)"),
+            Arguments::Pair(_) => format!("{name}(y, x)"),
             Arguments::Separated => format!("{name}(x) or {name}(x, 'separator')"),
             Arguments::Array => format!("{name}(x) or {name}(x, limit)"),
             Arguments::Member => format!("{name}(key VALUE x)"),
@@ -169,11 +211,15 @@ pub fn result_type(
     use AggregateFunction::*;
     match function {
         function if function.is_list() => None,
-        Min | Max | FirstValue | LastValue | MinBy | MaxBy => {
+        function if function.picks() => {
             Some(argument.map_or(StaticType::Unknown, Expression::static_type))
         }
-        Collect | Combined(Combination::Array) => Some(StaticType::Unknown),
-        Combined(_) => Some(StaticType::String),
+        Collect
+        | Combined(Combination::Array)
+        | Combined(Combination::Multiset(MultisetFunction::Array { .. })) => {
+            Some(StaticType::Unknown)
+        }
+        Combined(_) if function.is_never_number() => Some(StaticType::String),
         _ => Some(StaticType::Number),
     }
 }
@@ -188,7 +234,7 @@ pub fn aggregate_functions() -> impl Iterator<Item = Signature> {
 
 /// True if `name` is an aggregate function.
 pub fn is_aggregate(name: &str) -> bool {
-    find(name).is_some()
+    find(name).is_some() || is_aggregate_synonym(name)
 }
 
 fn find(name: &str) -> Option<&'static (&'static str, Arguments)> {
@@ -208,6 +254,8 @@ fn is_call_of_aggregate(parsed: &Expr) -> bool {
         Expr::Function(call) if bare_name(call).is_none() => {
             let name = call.name.to_string();
             Function::named(&name).next().is_none()
+                && !is_synonym(&name)
+                && !matches!(dialect::standard(parsed), Ok(Some(_)))
         }
         _ => false,
     }
@@ -247,18 +295,30 @@ pub(super) fn compile_call(
         ));
     };
     let name = call.name.to_string();
+    if is_aggregate(&name)
+        && let Some(standard) = standard_aggregate(call)
+    {
+        projection.required.raise(Required::Level32);
+        return compile_call(&Expr::Function(standard), projection);
+    }
     let Some((canonical_name, signature)) = find(&name) else {
-        let names = || AGGREGATES.iter().map(|(known, _)| *known);
         let mut error = refuse(parsed, format!("unknown aggregate function '{name}'"));
-        error.suggestion = did_you_mean(&name, names()).or_else(|| {
-            Some(format!(
-                "known are {}",
-                names().collect::<Vec<_>>().join(", ")
-            ))
-        });
+        error.suggestion = nearest_function(&name);
         return Err(error.pointing_from(&name));
     };
     let mut compiler = Compiler::new(Scope::Record(projection));
+    let is_sorted = is_distinct(call) || !order_keys(call).is_empty();
+    let statistic = match *signature {
+        Arguments::Bits(function) => Some(Some(function.function())),
+        Arguments::Pair(statistic) => Some(Some(AggregateFunction::Combined(
+            Combination::Bivariate(statistic),
+        ))),
+        Arguments::Separated | Arguments::Array if is_sorted => Some(None),
+        _ => None,
+    };
+    if let Some(function) = statistic {
+        return compiler.statistic(parsed, call, canonical_name, function);
+    }
     let (arguments, start) = match signature {
         Arguments::Counter(_) => without_start(call, parsed)?,
         _ => (plain_arguments(call, parsed)?, None),
@@ -381,6 +441,7 @@ pub(super) fn compile_call(
             ));
         }
     };
+    compiler.require(Required::Level32.when(function.multiset().is_some()));
     let function = match (function, is_distinct(call)) {
         (function, false) => function,
         (AggregateFunction::Count, true) if argument.is_some() => AggregateFunction::CountDistinct,
@@ -389,14 +450,15 @@ pub(super) fn compile_call(
             of_distinct_values(function).ok_or_else(|| {
                 refuse(
                     parsed,
-                    "DISTINCT is supported only in count, sum, avg, min and max of values",
+                    "DISTINCT is supported only in count, sum, avg, min and max of values, and in \
+                     lists",
                 )
             })?
         }
     };
     let is_extreme = matches!(function, AggregateFunction::Min | AggregateFunction::Max);
     let (function, by) = match argument.filter(|_| is_extreme) {
-        Some(time) if compiler.is_time_with_own_spelling(time) => match function {
+        Some(value) if compiler.is_ordered_by_key(value) => match function {
             AggregateFunction::Min => (AggregateFunction::MinBy, argument),
             _ => (AggregateFunction::MaxBy, argument),
         },
@@ -418,7 +480,7 @@ pub(super) fn compile_call(
                 // A key and a part of `listagg` are texts; the part carries its separator.
                 let prefix = if is_by { "" } else { separator };
                 let prefix = Node::Literal(Value::String(prefix.to_owned().into()));
-                let parts = vec![prefix, compiler.node(argument, 1)?.0];
+                let parts = vec![prefix, compiler.listed(argument)?];
                 (Node::Concat(parts), StaticType::String)
             }
             AggregateFunction::CountDistinct if !tuple.is_empty() => {
@@ -435,22 +497,25 @@ pub(super) fn compile_call(
                 let node = compiler.operand(argument, Parameter::Element, canonical_name, 1)?;
                 (node, StaticType::Unknown)
             }
-            AggregateFunction::Combined(_) => {
+            AggregateFunction::Combined(how) if how.is_list() => {
                 let node = compiler.operand(argument, Parameter::Serialized, canonical_name, 1)?;
                 (node, StaticType::Unknown)
             }
             AggregateFunction::Count => compiler.node(argument, 1)?,
             _ => {
                 let (node, static_type) = compiler.node(argument, 1)?;
-                let node = compiler.as_declared(node);
+                let node = match is_value_of_subquery(argument) {
+                    true => compiler.as_nested(node),
+                    false => compiler.as_declared(node),
+                };
                 (compiler.as_argument(function, node, is_by), static_type)
             }
         };
         let declared = node.declared_type();
         let is_ordered =
             is_by || matches!(function, AggregateFunction::Min | AggregateFunction::Max);
-        // A computed array has always been ordered by its text.
         let is_nested = declared.is_nested()
+            && !is_value_of_subquery(argument)
             && (compiler.has_legacy_planner() || matches!(node, Node::Nested(_)));
         if is_nested && (function.needs_numbers() || is_ordered) {
             let reason = format!("{canonical_name} cannot take '{argument}' of type {declared}");
@@ -522,19 +587,32 @@ fn read_limit(limit: &Expr, parameter: &str, most: u32) -> Result<u32, CompileEr
 }
 
 impl Compiler<'_, '_> {
-    fn is_time_with_own_spelling(&mut self, argument: &Expr) -> bool {
+    /// True for an array, and for a time with a spelling of its own. MIN and MAX would order texts.
+    fn is_ordered_by_key(&mut self, argument: &Expr) -> bool {
+        let Ok((node, _)) = self.node(argument, 1) else {
+            return false;
+        };
         let is_name = matches!(argument, Expr::Identifier(_) | Expr::CompoundIdentifier(_));
-        is_name && (self.node(argument, 1)).is_ok_and(|(node, _)| self.has_own_spelling(&node))
+        if self.may_give_nested(&node) && !is_value_of_subquery(argument) {
+            typing::note_conversion();
+            return true;
+        }
+        is_name && self.has_own_spelling(&node)
     }
 
-    /// Converts the times in an argument that is ordered or counted by its bytes.
+    /// Converts the times and arrays in an argument that is ordered or counted by its bytes.
     fn as_argument(&mut self, function: AggregateFunction, mut node: Node, is_by: bool) -> Node {
         use AggregateFunction::{ApproxCountDistinct, ApproxTopK, Collect, CountDistinct, TopK};
         let declared = node.declared_type();
         let may_be_time =
             matches!(declared, DeclaredType::Unknown | DeclaredType::String) || declared.is_time();
+        let may_be_nested = is_by && self.may_give_nested(&node);
         if is_by && may_be_time && !self.has_legacy_planner() {
             self.convert_time(&mut node, TimeForm::Sortable);
+        }
+        if may_be_nested {
+            typing::note_conversion();
+            node = Call::key_if_nested(node);
         }
         match function {
             CountDistinct | ApproxCountDistinct | Collect | TopK { .. } | ApproxTopK { .. } => {
@@ -545,7 +623,7 @@ impl Compiler<'_, '_> {
     }
 
     /// The argument where the filter is true, and NULL elsewhere, which every aggregate skips.
-    fn filtered(
+    pub(super) fn filtered(
         &self,
         filter: &Option<Node>,
         argument: Node,
@@ -569,7 +647,7 @@ impl Compiler<'_, '_> {
     }
 }
 
-fn is_distinct(call: &ast::Function) -> bool {
+pub(super) fn is_distinct(call: &ast::Function) -> bool {
     matches!(
         &call.args,
         FunctionArguments::List(list)

@@ -3,11 +3,13 @@
 use sqlparser::ast::{self, DataType, Expr, FunctionArg, FunctionArguments, JsonNullClause};
 
 use super::aggregate::is_aggregate;
+use super::arrays::refuse_braces;
+use super::zone::{is_over_time_zone, wall_clock_mode};
 use super::{CompileError, Compiler, Typed, cast_target, refuse};
 use crate::query::expression::function::{
-    Body, Call, Constant, Function, Invocation, NULLIF, Parameter, Returns,
+    Body, Call, Constant, Function, Invocation, LENGTH, NULLIF, Parameter, Returns,
 };
-use crate::query::expression::{CastTarget, Node, StaticType};
+use crate::query::expression::{CastTarget, Node, StaticType, keyword_of};
 use crate::types::required::Required;
 use crate::types::value::Value;
 
@@ -17,6 +19,22 @@ impl Compiler<'_, '_> {
         expr: &Expr,
         invocation: &Invocation,
         depth: usize,
+    ) -> Result<Typed, CompileError> {
+        self.call_on(
+            expr,
+            invocation,
+            depth,
+            is_over_time_zone(expr, invocation, depth),
+        )
+    }
+
+    /// With `keeps_wall_clock`, a time without an offset does not become an instant.
+    pub(super) fn call_on(
+        &mut self,
+        expr: &Expr,
+        invocation: &Invocation,
+        depth: usize,
+        keeps_wall_clock: bool,
     ) -> Result<Typed, CompileError> {
         let function = invocation.function;
         self.require(function.required);
@@ -33,6 +51,15 @@ impl Compiler<'_, '_> {
             if parameter == Parameter::Pattern && self.naming().is_some_and(|it| it.is_for_types) {
                 continue;
             }
+            if matches!(parameter, Parameter::Unit | Parameter::Part) {
+                let word = argument.to_string();
+                self.require(
+                    Required::Level32.when(!keyword_of(&word).eq_ignore_ascii_case(&word)),
+                );
+            }
+            if parameter == Parameter::Array && function.required >= Required::Level32 {
+                refuse_braces(argument)?;
+            }
             let constant = Constant::read(parameter, argument);
             let at = if has_position(argument) {
                 argument
@@ -41,6 +68,16 @@ impl Compiler<'_, '_> {
             };
             match constant.map_err(|reason| refuse(at, reason))? {
                 Some(constant) => constants.push(constant),
+                None if keeps_wall_clock && parameter == Parameter::Time => {
+                    let has_zone = invocation.zone.is_some();
+                    operands.push((
+                        parameter,
+                        self.wall_clock_operand(argument, &user, depth, has_zone)?,
+                    ));
+                }
+                None if *function == LENGTH => {
+                    operands.push((parameter, self.text_or_array(argument, &user, depth)?));
+                }
                 None => {
                     let node = self.operand(argument, parameter, &user, depth)?;
                     // The older functions accept such a literal, and fail for each record.
@@ -51,7 +88,13 @@ impl Compiler<'_, '_> {
                 }
             }
         }
-        self.require(Required::Level31.when(constants.iter().any(Constant::is_newer)));
+        self.require(
+            constants
+                .iter()
+                .map(Constant::required)
+                .max()
+                .unwrap_or_default(),
+        );
         if let [Constant::PrintfFormat(format)] = &constants[..]
             && format.conversions() != operands.len()
         {
@@ -74,7 +117,16 @@ impl Compiler<'_, '_> {
         if matches!(&constants[..], [Constant::InputFormat(format)] if format.lacks_year()) {
             arguments.push(self.timestamp_for_year(expr, depth)?);
         }
-        returned(expr, Call::node(function, arguments, constants), invocation)
+        if let Some(zone) = &invocation.zone {
+            self.require(Required::Level32);
+            constants.extend(
+                Constant::read(Parameter::LiteralZone, zone)
+                    .map_err(|reason| refuse(zone, reason))?,
+            );
+        }
+        constants.extend(wall_clock_mode(expr, invocation).filter(|_| keeps_wall_clock));
+        let node = self.in_time_zone(Call::node(function, arguments, constants));
+        returned(expr, node, invocation)
     }
 
     /// The record's timestamp, which supplies the year that a format lacks.
@@ -98,7 +150,7 @@ impl Compiler<'_, '_> {
         user: &str,
         depth: usize,
     ) -> Result<Node, CompileError> {
-        let (node, found) = self.node(argument, depth)?;
+        let (node, found) = self.node_as(argument, parameter.static_type(), depth)?;
         let needed = match (parameter, found, node.returns()) {
             (Parameter::Array, StaticType::Boolean | StaticType::Number, _)
             | (Parameter::Array, _, Some(Returns::Map)) => "an array",
@@ -214,14 +266,18 @@ pub(crate) fn check_clauses<'c>(
     if list.duplicate_treatment == Some(ast::DuplicateTreatment::Distinct) && !is_aggregate {
         return Err(refuse(at, "DISTINCT belongs to count(DISTINCT x)"));
     }
-    if call.over.is_some()
-        || !call.within_group.is_empty()
+    if call.over.is_some() {
+        let reason = "OVER is not supported here, only in SELECT, QUALIFY and ORDER BY, and not \
+                      inside an aggregate or another OVER; compute it in a subquery";
+        return Err(refuse(at, reason));
+    }
+    if !call.within_group.is_empty()
         || list.clauses.len() > known_clauses
         || call.null_treatment.is_some()
     {
         return Err(refuse(
             at,
-            "OVER, WITHIN GROUP, ORDER BY and NULLS are not supported here",
+            "WITHIN GROUP, ORDER BY and NULLS are not supported here",
         ));
     }
     if call.filter.is_some() && !is_aggregate {

@@ -142,9 +142,7 @@ impl Compiler<'_, '_> {
                 CastTarget::String | CastTarget::Varchar(_) | CastTarget::Char(_),
                 _,
             ) => self.convert_to_text(inner),
-            Node::Concat(parts) if self.has_types() => {
-                parts.iter_mut().for_each(|part| self.convert_to_text(part));
-            }
+            Node::Concat(parts) => parts.iter_mut().for_each(|part| self.convert_part(part)),
             // `CAST(NULL AS TIMESTAMP)` is no reason to respell the times beside it.
             Node::Call(call) if call.function.returns.is_time() && call.arguments == [NULL] => {
                 return NULL;
@@ -154,6 +152,8 @@ impl Compiler<'_, '_> {
                 self.coerce_arguments(call);
                 call.declared = Some(type_of_result(call));
                 if keeps_date(call) {
+                    // A date is the same in every zone.
+                    call.constants.truncate(1);
                     note_conversion();
                     return Node::Cast(Box::new(node), CastTarget::Time(TimeForm::Date), false);
                 }
@@ -168,9 +168,9 @@ impl Compiler<'_, '_> {
         let (function, name) = (call.function, call.function.name());
         let parameters = function.parameters().filter(|it| !it.is_constant());
         let operands = parameters.zip(&mut call.arguments);
-        if name.starts_with("concat") && self.has_types() {
+        if name.starts_with("concat") {
             let parts = operands.filter(|(parameter, _)| *parameter == AsText);
-            return parts.for_each(|(_, part)| self.convert_to_text(part));
+            return parts.for_each(|(_, part)| self.convert_part(part));
         }
         if !function.parameters().take(2).any(|it| it == Array) {
             let is_shared = |parameter| matches!(parameter, Alike | Ordered | Element);
@@ -204,10 +204,16 @@ impl Compiler<'_, '_> {
         }
     }
 
-    /// Gives one form to the times among values that may each become the result.
+    /// Gives one form to the times among values that may each become the result. If one of them is
+    /// an array, a map or a row, the fields among them may be too.
     fn unite(&mut self, mut nodes: Vec<&mut Node>) {
         nodes.retain(|node| !node.is_null_literal());
         let types = Vec::from_iter(nodes.iter().map(|node| node.declared_type()));
+        if types.iter().any(DeclaredType::is_nested) {
+            for node in &mut nodes {
+                **node = self.as_nested(std::mem::replace(*node, NULL));
+            }
+        }
         if let Some(form) = TimeForm::of_mix(&types) {
             for node in nodes {
                 self.convert_time(node, form);
@@ -241,7 +247,7 @@ impl Compiler<'_, '_> {
         *node = Node::Cast(Box::new(time), CastTarget::Time(form), false);
     }
 
-    /// A declared timestamp may have been read in several spellings.
+    /// A declared timestamp, an array or an object may have been read in several spellings.
     pub(super) fn as_key(&mut self, mut node: Node) -> Node {
         let declared = node.declared_type();
         let form = TimeForm::of(&declared).filter(|form| match declared {
@@ -256,7 +262,7 @@ impl Compiler<'_, '_> {
         if let Some(form) = form.filter(|_| !has_settings && !self.has_legacy_planner()) {
             self.convert_time(&mut node, form);
         }
-        node
+        self.as_canonical(node)
     }
 
     /// True for a time field whose texts only its `time.format` or `time.time_zone` can read.
@@ -265,19 +271,58 @@ impl Compiler<'_, '_> {
         field.is_some_and(|field| !field.reading.reads_texts_as_usual())
     }
 
+    /// Converts an operand of `||` or `concat`.
+    fn convert_part(&mut self, part: &mut Node) {
+        if let Some(declared) = self.type_of_part(part) {
+            self.convert_as(part, declared);
+        }
+    }
+
+    /// The [`Compiler::type_in_text`] of an operand of `||` or `concat`.
+    pub(super) fn type_of_part(&self, part: &Node) -> Option<DeclaredType> {
+        let converts = self.has_types() || part.declared_type() == DeclaredType::Double;
+        converts.then(|| self.type_in_text(part))?
+    }
+
+    /// Compiles a value that an aggregate writes into a text.
+    pub(super) fn listed(&mut self, value: &Expr) -> Result<Node, CompileError> {
+        let (node, _) = self.node(value, 1)?;
+        if node.declared_type() != DeclaredType::Double || self.has_legacy_planner() {
+            return Ok(node);
+        }
+        // JSON has NaN and the infinities in quotes.
+        note_conversion();
+        Ok(Call::text_of(node, DeclaredType::Unknown))
+    }
+
     /// Times become text as in Flink. Over declared tables, so do the other types.
     pub(super) fn convert_to_text(&mut self, node: &mut Node) {
+        if let Some(declared) = self.type_in_text(node) {
+            self.convert_as(node, declared);
+        }
+    }
+
+    /// The type as which a value is written in a text. `None` if it needs no conversion.
+    fn type_in_text(&self, node: &Node) -> Option<DeclaredType> {
         let declared = node.declared_type();
         let is_typed = matches!(declared, DeclaredType::Double | DeclaredType::Boolean)
             || declared.is_nested();
-        let differs = TimeForm::of(&declared).is_some() || is_typed && self.has_types();
-        if differs && !self.has_legacy_planner() {
-            note_conversion();
-            let value = self.as_declared(std::mem::replace(node, NULL));
-            *node = Call::text_of(self.as_time(value), declared);
-            if let Node::Call(call) = node {
-                call.declared = Some(DeclaredType::String);
-            }
+        let declared = match () {
+            () if self.has_legacy_planner() => return None,
+            () if TimeForm::of(&declared).is_some() || is_typed && self.has_types() => declared,
+            // JSON has NaN and the infinities in quotes.
+            () if declared == DeclaredType::Double => DeclaredType::Unknown,
+            () => return None,
+        };
+        note_conversion();
+        Some(declared)
+    }
+
+    fn convert_as(&mut self, node: &mut Node, declared: DeclaredType) {
+        let value = self.as_declared(std::mem::replace(node, NULL).on_its_clock());
+        *node = Call::text_of(self.as_time(value), declared);
+        if let Node::Call(call) = node {
+            call.declared = Some(DeclaredType::String);
         }
     }
 
@@ -336,6 +381,7 @@ fn type_of_result(call: &Call) -> DeclaredType {
         (Returns::Integer, _) => DeclaredType::BIGINT,
         (Returns::Double, _) => DeclaredType::Double,
         (Returns::Date, _) => DeclaredType::Date,
+        (Returns::Timestamp, _) if call.may_give_wall_clock() => DeclaredType::Unknown,
         (Returns::Timestamp, "CAST") => DeclaredType::INSTANT,
         (Returns::Timestamp, _) => TimeForm::Utc.type_of([common(&[Time])]),
         (Returns::Element, _) => match (&first, call.arguments.get(1)) {
@@ -345,6 +391,13 @@ fn type_of_result(call: &Call) -> DeclaredType {
             }
             _ => common(&[Array, Collection]),
         },
+        (Returns::Array, "||") => {
+            let elements = [first, second].map(|operand| match operand {
+                DeclaredType::Array(element) => (*element).clone(),
+                element => element,
+            });
+            DeclaredType::Array(DeclaredType::common(elements).into())
+        }
         (Returns::Array, "map_values") => DeclaredType::Array(first.element().clone().into()),
         (Returns::Array, _) => DeclaredType::Array(common(&[Array, Element]).into()),
         (Returns::Map, "row") => {

@@ -8,8 +8,9 @@ use super::{CompileError, Compiler, Scope, want};
 use crate::formats::decode::Projection;
 use crate::query::expression::function::{Call, Returns, TO_TIMESTAMP};
 use crate::query::expression::scalar::conjuncts;
-use crate::query::expression::{Expression, Node, Scalar, StaticType, TimeForm};
+use crate::query::expression::{Expression, Node, OUTER_VALUE, Scalar, StaticType, TimeForm};
 use crate::types::declared::DeclaredType;
+use crate::types::value::Value;
 
 /// A part of a condition that AND connects with the others.
 #[derive(Debug)]
@@ -20,7 +21,7 @@ pub(crate) struct Conjunct {
 }
 
 /// An expression, and the inputs that it reads.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Operand {
     pub expression: Expression,
     pub inputs: BTreeSet<usize>,
@@ -37,7 +38,7 @@ impl Scalar {
                     left,
                     op: BinaryOperator::Eq,
                     right,
-                } => Some(sides(left, right, projection)?),
+                } => Some(with_array_keys(sides(left, right, projection)?, projection)),
                 _ => None,
             };
             let whole = operand(part, projection)?;
@@ -45,8 +46,72 @@ impl Scalar {
             want(part, found, StaticType::Boolean, "a condition")?;
             Ok(Conjunct { whole, sides })
         };
-        conjuncts(self.tree()?).into_iter().map(compile).collect()
+        let parts = conjuncts(self.tree()?);
+        let compiled = parts.iter().copied().map(compile);
+        let compiled = compiled.collect::<Result<Vec<_>, CompileError>>()?;
+        let mut all = Vec::new();
+        for (part, conjunct) in parts.into_iter().zip(compiled) {
+            match part {
+                Expr::IsNotDistinctFrom(left, right) if is_key_of_subquery(right) => {
+                    for sides in null_safe_sides(left, right, projection)? {
+                        let (whole, sides) = (conjunct.whole.clone(), Some(sides));
+                        all.push(Conjunct { whole, sides });
+                    }
+                }
+                _ => all.push(conjunct),
+            }
+        }
+        Ok(all)
     }
+}
+
+/// Equal arrays can differ in their spelling, so both sides become keys if one is an array.
+fn with_array_keys(
+    (mut left, mut right): (Operand, Operand),
+    projection: &mut Projection,
+) -> (Operand, Operand) {
+    let mut compiler = Compiler::new(Scope::Record(projection));
+    let nodes = [&mut left.expression.node, &mut right.expression.node];
+    let types = nodes.each_ref().map(|node| node.declared_type());
+    let has_array = types.iter().any(|it| matches!(it, DeclaredType::Array(_)));
+    for node in nodes {
+        *node = match has_array && !compiler.has_legacy_planner() {
+            true => Call::array_key(compiler.as_nested(node.clone())),
+            false => compiler.as_canonical(node.clone()),
+        };
+    }
+    (left, right)
+}
+
+/// True for the planner's columns with the outer values of a subquery.
+fn is_key_of_subquery(column: &Expr) -> bool {
+    matches!(column, Expr::Identifier(name)
+        if name.value.starts_with(OUTER_VALUE) || name.value.starts_with("$subquery"))
+}
+
+/// Two equalities that hold if both sides are equal or both NULL. A key with NULL has no partner.
+fn null_safe_sides(
+    left: &Expr,
+    right: &Expr,
+    projection: &mut Projection,
+) -> Result<[(Operand, Operand); 2], CompileError> {
+    let (left, right) = sides(left, right, projection)?;
+    let mut compiler = Compiler::new(Scope::Record(projection));
+    let [[left_is_null, left], [right_is_null, right]] = [left, right].map(|side| {
+        let value = compiler.as_nested(side.expression.node.clone());
+        let is_null = Node::IsNull(Box::new(value.clone()), false);
+        let or_false = Node::Case {
+            operand: None,
+            branches: vec![(is_null.clone(), Node::Literal(Value::Bool(false)))],
+            otherwise: Box::new(compiler.as_canonical(value)),
+        };
+        [is_null, or_false].map(|node| {
+            let mut part = side.clone();
+            part.expression.node = node;
+            part
+        })
+    });
+    Ok([(left_is_null, right_is_null), (left, right)])
 }
 
 /// Keys are compared by their bytes, so what is equal to a computed or declared time must become

@@ -2,6 +2,7 @@
 //! is refused, with the position of the mistake.
 
 mod aggregate;
+mod arrays;
 mod call;
 mod coerce;
 pub(super) mod conjuncts;
@@ -14,18 +15,22 @@ pub(super) mod operands;
 pub(super) mod parse;
 mod respell;
 mod rows;
+mod statistics;
 pub(super) mod typing;
+pub(super) mod zone;
 
 use std::collections::BTreeSet;
 
 use sqlparser::ast::{BinaryOperator, CastKind, DataType, Expr, Spanned, UnaryOperator};
 
+use super::dialect;
 use super::function::Invocation;
 use super::{
     Arithmetic, CastTarget, Comparison, EXPRESSION_DEPTH_MAX, Expression, Node, Scalar, StaticType,
 };
 use crate::formats::decode::Projection;
 use crate::formats::decode::naming::Naming;
+use crate::query::expression::scalar::is_value_of_subquery;
 use crate::types::decimal::Decimal;
 use crate::types::declared::DeclaredType;
 use crate::types::required::Required;
@@ -118,7 +123,7 @@ impl Scalar {
         let has_union = projection.naming.has_union;
         let mut compiler = Compiler::new(Scope::Record(projection));
         let expression = compiler.expression(self.tree()?)?;
-        let node = match compiler.as_declared(expression.node) {
+        let node = match compiler.as_group(expression.node) {
             // Results show this key, and keep the spelling of its source.
             field @ Node::Field { .. } if !has_union => field,
             other => compiler.as_key(other),
@@ -331,6 +336,11 @@ impl<'p, 'i> Compiler<'p, 'i> {
                 ),
             ));
         }
+        let reinterpreted = || dialect::reinterpreted(expr).filter(|_| !self.has_legacy_planner());
+        if let Some(standard) = dialect::standard(expr)?.or_else(reinterpreted) {
+            self.require(Required::Level32);
+            return self.written_node(&standard, depth);
+        }
         if let Scope::Match(scope) = &mut self.scope
             && let Some(reference) = scope.reference(expr, depth)?
         {
@@ -439,7 +449,8 @@ impl<'p, 'i> Compiler<'p, 'i> {
                 low,
                 high,
             } => {
-                let (value, bounds) = self.compared(inner, &[low, high], depth)?;
+                let (mut value, mut bounds) = self.compared(inner, &[low, high], depth)?;
+                self.order_by_members(&mut value, &mut bounds);
                 let mut bounds = bounds.into_iter();
                 let mut bound = || Box::new(bounds.next().unwrap_or(NULL));
                 boolean(Node::Between {
@@ -493,6 +504,10 @@ impl<'p, 'i> Compiler<'p, 'i> {
                 format: None,
                 ..
             } => {
+                let lenient = matches!(kind, CastKind::TryCast | CastKind::SafeCast);
+                if matches!(data_type, DataType::Array(_)) {
+                    return self.cast_of_array(expr, inner, data_type, lenient, depth);
+                }
                 let (target, static_type) = cast_target(expr, data_type)?;
                 use CastTarget::{Char, SmallInt, TinyInt, Varchar};
                 if matches!(target, SmallInt | TinyInt | Varchar(_) | Char(_))
@@ -500,7 +515,6 @@ impl<'p, 'i> Compiler<'p, 'i> {
                 {
                     self.require(Required::Level31);
                 }
-                let lenient = matches!(kind, CastKind::TryCast | CastKind::SafeCast);
                 (
                     Node::Cast(Box::new(self.node(inner, depth)?.0), target, lenient),
                     static_type,
@@ -512,11 +526,10 @@ impl<'p, 'i> Compiler<'p, 'i> {
                 return Err(refuse(expr, reason));
             }
             other => {
-                let error = refuse(other, format!("'{other}' is not supported in expressions"));
-                return Err(match other {
-                    Expr::AtTimeZone { .. } => error.pointing_from("AT TIME ZONE"),
-                    _ => error,
-                });
+                return Err(refuse(
+                    other,
+                    format!("'{other}' is not supported in expressions"),
+                ));
             }
         })
     }
@@ -544,7 +557,10 @@ impl<'p, 'i> Compiler<'p, 'i> {
                 Some(value) => value,
                 None => self.typed(when, StaticType::Boolean, "WHEN", depth)?,
             };
-            let (result, found) = self.node(then, depth)?;
+            let (mut result, found) = self.node(then, depth)?;
+            if is_value_of_subquery(then) {
+                result = self.as_nested(result);
+            }
             types.push(found);
             nodes.push((condition, result));
         }
@@ -583,7 +599,11 @@ impl<'p, 'i> Compiler<'p, 'i> {
         right: &Expr,
         depth: usize,
     ) -> Result<Typed, CompileError> {
-        let (left, mut right) = self.compared(left, &[right], depth)?;
+        use Comparison::{Greater, GreaterOrEqual, Less, LessOrEqual};
+        let (mut left, mut right) = self.compared(left, &[right], depth)?;
+        if matches!(comparison, Less | LessOrEqual | Greater | GreaterOrEqual) {
+            self.order_by_members(&mut left, &mut right);
+        }
         let right = right.pop().unwrap_or(NULL);
         Ok((
             Node::Compare(
@@ -669,13 +689,13 @@ impl<'p, 'i> Compiler<'p, 'i> {
                 Ok((node, StaticType::Boolean))
             }
             BinaryOperator::StringConcat => {
-                let parts = vec![self.node(left, depth)?.0, self.node(right, depth)?.0];
-                Ok((Node::Concat(parts), StaticType::String))
+                let (left, right) = (self.node(left, depth)?, self.node(right, depth)?);
+                Ok(self.concatenated(left, right))
             }
-            other => {
-                let error = refuse(expr, format!("the operator '{other}' is not supported"));
-                Err(error.pointing_from(&other.to_string()))
-            }
+            other => Err(refuse(
+                expr,
+                format!("the operator '{other}' is not supported"),
+            )),
         }
     }
 }

@@ -7,7 +7,7 @@ use super::aggregate::{compile_call, result_type};
 use super::{CompileError, Compiler, Scope, Typed, refuse, string_literal};
 use crate::formats::decode::naming::{FlowColumn, Metadata, Origin, UNREADABLE_METADATA};
 use crate::formats::decode::{PathStep, Projection, path_text};
-use crate::query::expression::function::pointers::RECENT;
+use crate::query::expression::function::pointers::{NEEDS_END, RECENT};
 use crate::query::expression::{CastTarget, Node, StaticType, is_integer_average};
 use crate::types::declared::DeclaredType;
 use crate::types::diagnostic::did_you_mean;
@@ -41,10 +41,7 @@ fn refuse_clock(expr: &Expr, names: &[ast::Ident]) -> Result<(), CompileError> {
         return Ok(());
     };
     let name = &name.value;
-    let mut error = refuse(
-        expr,
-        format!("{name} is not supported: results must not depend on when they are computed"),
-    );
+    let mut error = refuse(expr, format!("{name} is not supported: {NEEDS_END}"));
     error.suggestion = Some(format!(
         "{RECENT}; a field of that name is written in double quotes: \"{name}\""
     ));

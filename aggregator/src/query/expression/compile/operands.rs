@@ -3,7 +3,7 @@
 
 use sqlparser::ast::{self, DataType, Expr};
 
-use super::{CompileError, Compiler, Scope, Typed, refuse, string_literal, want};
+use super::{CompileError, Compiler, NULL, Scope, Typed, refuse, string_literal, want};
 use crate::formats::decode::Projection;
 use crate::formats::decode::naming::TimeField;
 use crate::formats::decode::naming::{FlowColumn, Origin};
@@ -22,9 +22,23 @@ impl Compiler<'_, '_> {
         user: &str,
         depth: usize,
     ) -> Result<Node, CompileError> {
-        let (node, found) = self.node(expr, depth)?;
+        let (node, found) = self.node_as(expr, wanted, depth)?;
         self.check(expr, &node, found, wanted, user)?;
         Ok(node)
+    }
+
+    /// Compiles an operand for a place that needs a type, without checking that it has it.
+    pub(super) fn node_as(
+        &mut self,
+        expr: &Expr,
+        wanted: StaticType,
+        depth: usize,
+    ) -> Result<Typed, CompileError> {
+        let (node, found) = self.node(expr, depth)?;
+        Ok(match wanted {
+            StaticType::String => (self.as_string(node), found),
+            _ => (node, found),
+        })
     }
 
     pub(super) fn check(
@@ -68,10 +82,10 @@ impl Compiler<'_, '_> {
         depth: usize,
     ) -> Result<(Node, Vec<Node>), CompileError> {
         let (left, left_type) = self.node(first, depth)?;
-        let (mut nodes, mut types) = (vec![date_as_timestamp(left)], vec![left_type]);
+        let (mut nodes, mut types) = (vec![self.folded(date_as_timestamp(left))], vec![left_type]);
         for other in others {
             let (right, right_type) = self.node(other, depth)?;
-            let right = date_as_timestamp(right);
+            let right = self.folded(date_as_timestamp(right));
             let mismatch = || {
                 let (left_type, right_type) = (left_type.name(), right_type.name());
                 let reason =
@@ -95,6 +109,7 @@ impl Compiler<'_, '_> {
             types.push(right_type);
         }
         let all: Vec<&Expr> = [first].into_iter().chain(others.iter().copied()).collect();
+        self.compare_as_arrays(&mut nodes);
         self.compare_in_event_time(&all, &types, &mut nodes);
         self.infer_compared_unit(&all, &mut nodes);
         let left = nodes.remove(0);
@@ -110,11 +125,13 @@ impl Compiler<'_, '_> {
         nodes: &mut [Node],
     ) {
         const BOUNDS: [&str; 4] = ["window_start", "window_end", "match_start", "match_end"];
+        let has_legacy_planner = self.has_legacy_planner();
         let is_time = |at: usize| match &nodes[at] {
             Node::Field { name, .. } => {
                 types[at] == StaticType::String && BOUNDS.contains(&&**name)
             }
             Node::Call(call) => call.function.returns.is_time(),
+            Node::Literal(Value::Timestamp(_)) if !has_legacy_planner => true,
             _ => time_literal(operands[at]).is_some(),
         };
         let others: Vec<usize> = (0..nodes.len()).filter(|at| !is_time(*at)).collect();
@@ -141,7 +158,12 @@ impl Compiler<'_, '_> {
     }
 
     /// An operand into which a function looks, so that it may be an object or a list.
-    pub(super) fn as_nested(&mut self, node: Node) -> Node {
+    pub(super) fn as_nested(&mut self, mut node: Node) -> Node {
+        if !self.has_legacy_planner() {
+            for result in node.alternatives_mut() {
+                *result = self.as_nested(std::mem::replace(result, NULL));
+            }
+        }
         let Some((projection, slot)) = self.record_field(&node) else {
             return node;
         };

@@ -3,7 +3,40 @@
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 pub(super) fn respelled(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
+    let tokens = with_sliced_paths_in_parentheses(tokens);
     with_member_as_two_arguments(with_known_clauses(with_maps_as_calls(tokens)))
+}
+
+/// Turns `a.tags[1:2]` into `(a.tags)[1:2]`, so that the path is a column and the slice a call.
+fn with_sliced_paths_in_parentheses(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
+    // For each open bracket: its position, and that of the path which ends before it.
+    let mut open: Vec<(usize, Option<usize>)> = Vec::new();
+    let (mut result, mut path) = (Vec::<TokenWithSpan>::new(), None);
+    for token in tokens {
+        let follows_dot = result.last().is_some_and(|it| it.token == Token::Period);
+        path = match &token.token {
+            Token::Word(_) if follows_dot => path,
+            Token::Word(_) => Some(result.len()).filter(|_| !is_any(&token.token, &["ARRAY"])),
+            Token::Period => path,
+            Token::LBracket => {
+                open.push((result.len(), path));
+                None
+            }
+            Token::RBracket => open.pop().and_then(|(_, start)| start),
+            Token::Colon => {
+                if let Some((bracket, start)) = open.last_mut()
+                    && let Some(start) = start.take()
+                {
+                    result.insert(*bracket, TokenWithSpan::wrap(Token::RParen));
+                    result.insert(start, TokenWithSpan::wrap(Token::LParen));
+                }
+                None
+            }
+            _ => None,
+        };
+        result.push(token);
+    }
+    result
 }
 
 /// Turns `MAP[k, v]` into `MAP(k, v)`. Without a comma, it is an access to a field named `map`.

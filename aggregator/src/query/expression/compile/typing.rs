@@ -29,6 +29,11 @@ impl Typing {
         (compiled, COLLECTED.take().unwrap_or_default())
     }
 
+    /// True within [`Typing::collect`].
+    pub(crate) fn is_collecting() -> bool {
+        COLLECTED.with_borrow(Option::is_some)
+    }
+
     /// True if a value can differ from that under the legacy planner.
     pub(crate) fn differs_from(&self, legacy: &Typing) -> bool {
         self.has_conversions || self.integer_divisions != legacy.integer_divisions

@@ -95,8 +95,8 @@ impl<'c, 'r> Arguments<'c, 'r> {
         self.whole(at).map(to_count)
     }
 
-    /// The date and time in UTC.
-    pub(super) fn time(&self, at: usize) -> Fallible<DateTime> {
+    /// The date and time: in UTC, or as a text without an offset has it.
+    pub(super) fn written_time(&self, at: usize) -> Fallible<DateTime> {
         // The reason of a dead letter is in the log, where the legacy planner's must stay the same.
         let reason = match self.call.declared {
             Some(_) => "needs a time: ISO-8601 text, or an epoch number",
@@ -116,6 +116,11 @@ impl<'c, 'r> Arguments<'c, 'r> {
     }
 
     pub(super) fn compare(&self, left: &Value<'_>, right: &Value<'_>) -> Fallible<Ordering> {
+        if self.call.declared.is_some()
+            && let Some((left, right)) = left.array_key().zip(right.array_key())
+        {
+            return Ok(left.total_cmp(&right));
+        }
         let as_times = || {
             self.call
                 .declared
@@ -128,8 +133,9 @@ impl<'c, 'r> Arguments<'c, 'r> {
 
     /// The order of the elements of an array.
     pub(super) fn sort_key<'v>(&self, element: &Value<'v>) -> Value<'v> {
-        let time = self.call.declared.as_ref().and(element.sortable_time());
-        time.unwrap_or_else(|| element.clone())
+        let key = || element.sortable_time().or_else(|| element.array_key());
+        let key = self.call.declared.as_ref().and_then(|_| key());
+        key.unwrap_or_else(|| element.clone())
     }
 
     /// Fails if a result of this length exceeds both [`GROWN_BYTES_MAX`] and every argument.
@@ -160,6 +166,10 @@ impl<'c, 'r> Arguments<'c, 'r> {
             self.append(&mut result, part.as_ref())?;
         }
         Ok(string(result))
+    }
+
+    pub(super) fn out_of_range(&self) -> EvaluationError {
+        self.error("the time is outside the years -9999 to 9999")
     }
 
     pub(super) fn wrong_type(&self, at: usize, wanted: &str) -> EvaluationError {

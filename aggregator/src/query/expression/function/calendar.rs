@@ -1,15 +1,17 @@
-//! Calendar arithmetic for the functions over times. A time is a date and time in UTC.
+//! Calendar arithmetic for the functions over times. `zone.rs` says on which clock a time is.
 
 use jiff::civil::{Date, DateTime};
 use jiff::tz::{Offset, TimeZone, TimeZoneDatabase};
 use jiff::{SignedDuration, Span};
 
+use crate::types::timestamp::interval::{singular, unit_named};
 use crate::types::timestamp::read_timestamp;
 use crate::types::value::Value;
 
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
-const DAY_MS: i64 = 86_400_000;
-const WEEK_MS: i64 = 7 * DAY_MS;
+pub(super) const HOUR_MS: i64 = 3_600_000;
+pub(super) const DAY_MS: i64 = 24 * HOUR_MS;
+pub(super) const WEEK_MS: i64 = 7 * DAY_MS;
 /// 1970-01-04. As in Flink, times are rounded to weeks that begin on Sunday.
 const FIRST_SUNDAY_MS: i64 = 3 * DAY_MS;
 
@@ -43,7 +45,7 @@ pub(super) fn to_milliseconds(time: DateTime) -> i64 {
 }
 
 /// Finds a zone by its IANA name, or by an offset such as `GMT+8` or `GMT-03:30`.
-pub(super) fn find_zone(name: &str) -> Option<TimeZone> {
+pub(crate) fn find_zone(name: &str) -> Option<TimeZone> {
     let signed = |prefix, sign| Some((name.strip_prefix(prefix)?, sign));
     let Some((offset, sign)) = signed("GMT+", 1).or(signed("GMT-", -1)) else {
         let zone = TimeZoneDatabase::bundled().get(name).ok();
@@ -145,7 +147,7 @@ pub(super) const UNITS: [(&str, TimeUnit); 9] = [
     ("MILLISECOND", TimeUnit::Milliseconds(1)),
     ("SECOND", TimeUnit::Milliseconds(1000)),
     ("MINUTE", TimeUnit::Milliseconds(60_000)),
-    ("HOUR", TimeUnit::Milliseconds(3_600_000)),
+    ("HOUR", TimeUnit::Milliseconds(HOUR_MS)),
     ("DAY", TimeUnit::Milliseconds(DAY_MS)),
     ("WEEK", TimeUnit::Milliseconds(WEEK_MS)),
     ("MONTH", TimeUnit::Months(1)),
@@ -156,6 +158,14 @@ pub(super) const UNITS: [(&str, TimeUnit); 9] = [
 impl TimeUnit {
     pub(super) fn parse(word: &str) -> Result<TimeUnit, String> {
         find_keyword(&UNITS, word, "unit")
+    }
+
+    /// The length, or for months a lower bound on it.
+    pub(super) fn about_ms(self) -> i64 {
+        match self {
+            TimeUnit::Milliseconds(unit) => unit,
+            TimeUnit::Months(unit) => unit * 28 * DAY_MS,
+        }
     }
 
     /// The number of whole units; negative if `to` is the earlier time.
@@ -206,14 +216,19 @@ impl TimeUnit {
     }
 }
 
-fn month_number(time: DateTime) -> i64 {
+pub(super) fn month_number(time: DateTime) -> i64 {
     i64::from(time.year()) * 12 + i64::from(time.month())
 }
 
+/// The keyword of a unit or a field that is written in quotes, in the plural or abbreviated.
+pub(crate) fn keyword_of(written: &str) -> String {
+    let word = written.trim_matches(['\'', '"']);
+    unit_named(word).map_or_else(|| singular(word), str::to_owned)
+}
+
 fn find_keyword<T: Copy>(known: &[(&str, T)], word: &str, kind: &str) -> Result<T, String> {
-    let found = known
-        .iter()
-        .find(|(name, _)| name.eq_ignore_ascii_case(word));
+    let word = keyword_of(word);
+    let found = known.iter().find(|(name, _)| *name == word);
     found.map(|(_, meaning)| *meaning).ok_or_else(|| {
         let names: Vec<&str> = known.iter().map(|(name, _)| *name).collect();
         format!("the {kind} must be one of {}", names.join(", "))

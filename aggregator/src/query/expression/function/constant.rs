@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 
+use jiff::tz::TimeZone;
 use regex::Regex;
 use sqlparser::ast::{self, Expr};
 
@@ -11,10 +12,14 @@ use super::printf::PrintfFormat;
 use super::table::read_subnet;
 use super::time_format::TimeFormat;
 use super::{Parameter, TimeForm};
+use crate::query::expression::CastTarget;
 use crate::query::expression::compile::string_literal;
+use crate::query::expression::dialect::interval_of;
 use crate::types::declared::DeclaredType;
 use crate::types::regexp::RegexBudget;
+use crate::types::required::Required;
 use crate::types::timestamp::TimeReading;
+use crate::types::timestamp::interval::Interval;
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Constant {
@@ -32,6 +37,18 @@ pub(crate) enum Constant {
     TimeForm(TimeForm),
     /// The source of such a conversion.
     Type(DeclaredType),
+    /// For each operand of `||`, the type as which it is written in a text, unless that is JSON's.
+    TextTypes([Option<DeclaredType>; 2]),
+    /// The type of the innermost elements of an array, the number of arrays around them, and
+    /// whether a failure gives NULL.
+    Elements(CastTarget, usize, bool),
+    Width(Interval),
+    /// The zone in which the call computes.
+    Zone(TimeZone),
+    /// The result is a wall-clock time if the argument is one.
+    KeepsWallClock,
+    /// The result is always a wall-clock time.
+    GivesWallClock,
 }
 
 impl Constant {
@@ -50,14 +67,13 @@ impl Constant {
             Parameter::Unit => Constant::Unit(TimeUnit::parse(&argument.to_string())?),
             Parameter::Part => Constant::Part(TimePart::parse(&argument.to_string())?),
             Parameter::Choice(choices) => Constant::Choice(choose(choices, argument)?),
+            Parameter::LiteralZone => Constant::Zone(read_zone(literal()?)?),
+            Parameter::Width => Constant::Width(read_width(argument)?),
             // A zone may also come from the record, so a literal is only checked.
             Parameter::Zone => {
                 return match string_literal(argument) {
-                    Some(name) if find_zone(name).is_none() => Err(format!(
-                        "'{name}' is no time zone; write a name such as 'Europe/Paris', or an \
-                         offset such as 'GMT-08:00'"
-                    )),
-                    _ => Ok(None),
+                    Some(name) => read_zone(name).map(|_| None),
+                    None => Ok(None),
                 };
             }
             Parameter::Subnet => {
@@ -72,12 +88,13 @@ impl Constant {
         }))
     }
 
-    /// True if brokers below metadata.version 31 refuse it even in a function that they know.
-    pub fn is_newer(&self) -> bool {
+    /// The level that it needs even in a function that older brokers know.
+    pub fn required(&self) -> Required {
         match self {
-            Constant::OutputFormat(format) => format.is_newer(),
-            Constant::Unit(unit) => *unit == TimeUnit::Milliseconds(1),
-            _ => false,
+            Constant::OutputFormat(format) if format.has_zone() => Required::Level32,
+            Constant::OutputFormat(format) => Required::Level31.when(format.is_newer()),
+            Constant::Unit(unit) => Required::Level31.when(*unit == TimeUnit::Milliseconds(1)),
+            _ => Required::default(),
         }
     }
 
@@ -130,12 +147,42 @@ impl Constant {
         }
     }
 
+    pub(super) fn width(&self) -> Option<Interval> {
+        match self {
+            Constant::Width(width) => Some(*width),
+            _ => None,
+        }
+    }
+
     pub(super) fn choice(&self) -> Option<&'static str> {
         match self {
             Constant::Choice(choice) => Some(choice),
             _ => None,
         }
     }
+}
+
+fn read_zone(name: &str) -> Result<TimeZone, String> {
+    find_zone(name).ok_or_else(|| {
+        format!(
+            "'{name}' is no time zone; write a name such as 'Europe/Paris', or an offset such as \
+             'GMT-08:00'"
+        )
+    })
+}
+
+fn read_width(argument: &Expr) -> Result<Interval, String> {
+    let is_valid = |width: &Interval| match width.fixed_ms() {
+        Some(width_ms) => width_ms > 0,
+        None => width.months > 0 && width.days == 0 && width.milliseconds == 0,
+    };
+    let width = interval_of(argument).or_else(|| Interval::parse(string_literal(argument)?));
+    width.filter(is_valid).ok_or_else(|| {
+        format!(
+            "{argument} is no width; write a positive interval such as INTERVAL '5' MINUTE, and \
+             do not mix months with other units"
+        )
+    })
 }
 
 fn read_input_format(format: &str) -> Result<TimeReading, String> {

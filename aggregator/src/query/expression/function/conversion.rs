@@ -1,12 +1,13 @@
 //! The conversions that the compiler adds (`compile/coerce.rs`): of times to one form, and of typed
-//! values to the text that Flink gives them.
+//! values to the text that Flink gives them. Also the casts of arrays.
 
-use super::arguments::{Arguments, Fallible, string};
+use super::arguments::{Arguments, Fallible, Outcome, string};
 use super::calendar::{time_of, to_milliseconds};
-use super::nested::{unescaped, value_of};
+use super::nested::{json_of, unescaped, value_of};
 use super::{Call, Constant, Function, Parameter, Returns};
 use crate::formats::decode::children;
-use crate::query::expression::Node;
+use crate::query::expression::compute::cast;
+use crate::query::expression::{CastTarget, Node};
 use crate::types::declared::DeclaredType;
 use crate::types::timestamp::{Epoch, TimeReading};
 use crate::types::value::{Value, sortable_text};
@@ -94,6 +95,37 @@ impl Call {
         Call::node(&TIMES, vec![array], vec![Constant::TimeForm(form)])
     }
 
+    /// See [`Constant::Elements`].
+    pub(crate) fn cast_of_array(
+        array: Node,
+        target: CastTarget,
+        levels: usize,
+        is_lenient: bool,
+    ) -> Node {
+        static CAST: Function =
+            Function::new("cast(array)", &[Parameter::Array], Returns::Array, |call| {
+                let Some(&Constant::Elements(target, levels, is_lenient)) =
+                    call.call.constants.first()
+                else {
+                    return Ok(Value::Null);
+                };
+                match call.cast_elements(call.value(0), target, levels) {
+                    Err(_) if is_lenient => Ok(Value::Null),
+                    result => result,
+                }
+            });
+        let target = match target {
+            CastTarget::Boolean => CastTarget::Truth,
+            other => other,
+        };
+        let element = Node::Cast(Box::new(Node::Literal(Value::Null)), target, false);
+        let declared = (0..levels).fold(element.declared_type(), |inner, _| {
+            DeclaredType::Array(inner.into())
+        });
+        let constants = vec![Constant::Elements(target, levels, is_lenient)];
+        Call::typed(&CAST, vec![array], constants, declared)
+    }
+
     /// The text of a value of this type, as in Flink's `CAST(x AS STRING)`.
     pub(crate) fn text_of(value: Node, declared: DeclaredType) -> Node {
         static TEXT: Function =
@@ -109,7 +141,31 @@ impl Call {
 }
 
 impl Arguments<'_, '_> {
-    fn append_as(
+    fn cast_elements(
+        &self,
+        value: &Value<'_>,
+        target: CastTarget,
+        levels: usize,
+    ) -> Outcome<'static> {
+        if levels == 0 || value.is_null() {
+            return cast(value.reborrow(), target).map(Value::into_owned);
+        }
+        let json = json_of(value).filter(|json| json.starts_with('['));
+        let elements = json.and_then(children);
+        let elements = elements
+            .ok_or_else(|| self.error(format!("needs an array, got {}", value.type_name())))?;
+        self.check_elements(elements.len())?;
+        let (mut converted, mut bytes) = (Vec::new(), 0);
+        for (_, json) in elements {
+            let element = self.cast_elements(&value_of(json), target, levels - 1)?;
+            bytes += element.payload_bytes();
+            self.check_growth(bytes)?;
+            converted.push(element);
+        }
+        self.array(converted)
+    }
+
+    pub(super) fn append_as(
         &self,
         out: &mut String,
         value: &Value<'_>,
@@ -127,7 +183,9 @@ impl Arguments<'_, '_> {
                 return self.append_nested(out, json, declared);
             }
             (Value::Null | Value::Bool(_), _) => value.to_json().to_uppercase().into(),
-            (_, Some(number)) if *declared == DeclaredType::Double => double_text(number).into(),
+            (_, Some(number)) if *declared == DeclaredType::Double || !number.is_finite() => {
+                double_text(number).into()
+            }
             _ => value.to_text(),
         };
         self.append(out, &text)

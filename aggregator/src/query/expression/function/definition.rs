@@ -89,6 +89,10 @@ pub(crate) enum Parameter {
     Unit,
     /// A keyword such as `DOW`, as a field of a time.
     Part,
+    /// The name of a time zone.
+    LiteralZone,
+    /// A positive interval, which has either months or a fixed length.
+    Width,
     /// A string or number literal from this list, in any letter case.
     Choice(&'static [&'static str]),
 }
@@ -129,6 +133,8 @@ pub(crate) enum Body {
     FirstNotNull,
     /// Shares its code and its bound with `||`.
     Concat,
+    /// Like `Concat`, unless the values are arrays: see `concatenation.rs`.
+    ConcatAny,
     /// Compiles to a CASE.
     Case,
     /// Compiles to a column of the record.
@@ -144,6 +150,12 @@ pub(crate) enum Flink {
     Template(&'static str),
     /// The text before the arguments, the separators between them in rotation, and the text after.
     Joined(&'static str, &'static [&'static str], &'static str),
+    /// Makes the call from its arguments. `None` if Flink cannot compute it for these.
+    Computed(fn(&[String]) -> Option<String>),
+    /// The translation depends on the kind of time that it gets: see `tools/export/time.rs`.
+    OfTimes,
+    /// The translation depends on the arguments' types or literals: see `tools/export/call.rs`.
+    OfArguments,
     Unsupported,
 }
 
@@ -308,7 +320,11 @@ impl Parameter {
     pub fn is_constant(self) -> bool {
         use Parameter::*;
         let is_format = matches!(self, OutputFormat | InputFormat | PrintfFormat);
-        is_format || matches!(self, Pattern | JsonPath | Unit | Part | Choice(_))
+        is_format
+            || matches!(
+                self,
+                Pattern | JsonPath | Unit | Part | LiteralZone | Width | Choice(_)
+            )
     }
 
     /// True if the argument may be an object or an array.

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use super::nested::value_of;
 use crate::formats::decode::{Locator, PathStep, compact};
 use crate::types::value::Value;
 
@@ -49,6 +50,20 @@ impl JsonPath {
             _ => Some(json),
         });
         text.map_or(Value::Null, |text| Value::String(Cow::Owned(text)))
+    }
+
+    /// The value at the path.
+    pub(super) fn value(&self, document: &Value<'_>) -> Value<'static> {
+        self.find(document)
+            .map_or(Value::Null, |json| value_of(&json).into_owned())
+    }
+
+    /// The content of the string at the path, or the JSON of any other value but `null`.
+    pub(super) fn text(&self, document: &Value<'_>) -> Value<'static> {
+        match self.find(document).filter(|json| json != "null") {
+            Some(json) if json.starts_with('"') => value_of(&json).into_owned(),
+            other => other.map_or(Value::Null, |json| Value::String(json.into())),
+        }
     }
 
     /// The object or the list at the path.

@@ -7,12 +7,15 @@
 //! its log on any of them.
 
 mod arguments;
-mod calendar;
+pub(super) mod calendar;
+mod canonical;
+mod concatenation;
 mod constant;
 mod conversion;
 mod definition;
 mod json_path;
 pub(super) mod nested;
+mod order;
 pub(super) mod pointers;
 mod printf;
 mod similar;
@@ -21,6 +24,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 mod time_format;
+pub(super) mod zone;
 
 use std::ops::RangeInclusive;
 
@@ -35,8 +39,11 @@ pub(crate) use constant::SharedRegexBudget;
 pub(crate) use conversion::TimeForm;
 pub(super) use definition::{ARGUMENTS_MAX, Body};
 pub(crate) use definition::{Flink, Function, Parameter, Returns};
-pub(crate) use syntax::Invocation;
-pub(crate) use table::{CONCAT, GREATEST, HASH, LEAST, MOD, NULLIF, TO_TIMESTAMP};
+pub(crate) use syntax::{Invocation, nearest_function};
+pub(crate) use table::{
+    AT_TIME_ZONE, GREATEST, HASH, LEAST, LENGTH, MOD, NULLIF, TO_TIMESTAMP, WITH_TIME_ZONE,
+    binary_digits_in_flink, number_in_flink,
+};
 
 /// A compiled call.
 #[derive(Clone, Debug, PartialEq)]
@@ -61,6 +68,21 @@ impl Call {
             arguments,
             constants,
             declared: None,
+        }))
+    }
+
+    /// A call that the compiler adds, and whose arguments need no conversion.
+    fn typed(
+        function: &'static Function,
+        arguments: Vec<Node>,
+        constants: Vec<Constant>,
+        declared: DeclaredType,
+    ) -> Node {
+        Node::Call(Box::new(Call {
+            function,
+            arguments,
+            constants,
+            declared: Some(declared),
         }))
     }
 
@@ -102,6 +124,32 @@ impl Call {
             },
         );
         Call::node(&TUPLE, arguments, Vec::new())
+    }
+
+    /// An element of a sorted list with its keys, as `accumulator/multiset.rs` describes it. The
+    /// arguments are the element, and then the flags and the value of each key.
+    pub(super) fn sort_entry(arguments: Vec<Node>) -> Node {
+        static ENTRY: Function = Function::new(
+            "order(element, flags, key, …)",
+            &[Parameter::Element],
+            Returns::Bytes,
+            |call| {
+                let mut bytes = Vec::new();
+                call.value(0).encode_typed(&mut bytes);
+                for [flags, key] in call.values_from(1).as_chunks().0 {
+                    bytes.push(match flags {
+                        Value::Int(flags) => *flags as u8,
+                        _ => 0,
+                    });
+                    key.array_key().as_ref().unwrap_or(key).encode(&mut bytes);
+                }
+                call.check_growth(bytes.len())?;
+                Ok(Value::Bytes(bytes.into()))
+            },
+        )
+        .repeated(1)
+        .accepts_null_from(1);
+        Call::node(&ENTRY, arguments, Vec::new())
     }
 
     /// The [`series_value`] of a counter. The first argument is its start.

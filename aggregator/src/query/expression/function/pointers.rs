@@ -2,35 +2,30 @@
 
 use crate::query::expression::CompileError;
 
-/// For a condition on the current time.
-pub(crate) const RECENT: &str = "compare with a literal such as TIMESTAMP '2026-01-31 12:00:00', \
-                                 or with the record's own time: to_timestamp_ltz(_timestamp, 3)";
+/// Why a job cannot read the current time, and what it can do in its place.
+pub(crate) const NEEDS_END: &str = "it needs a query in SQL that ends, not a job or --follow";
+pub(crate) const RECENT: &str = "for a moving period, group by a window such as HOP(t, INTERVAL \
+    '1' MINUTE, INTERVAL '1' HOUR); for a fixed start, compare with a literal such as TIMESTAMP \
+    '2026-01-31 12:00:00'; the time at which a record was sent is to_timestamp_ltz(_timestamp, 3)";
 
 const POINTERS: [(&[&str], &str); 9] = [
+    (&["first", "any"], "write first_value(x), or min_by(x, t)"),
+    (&["last"], "write last_value(x), or max_by(x, t)"),
+    (&["formatdatetime"], "write strftime(t, '%Y-%m-%d %H:%M')"),
+    (&["totimezone"], "write t AT TIME ZONE 'Europe/Berlin'"),
     (
-        &["date_trunc", "datetrunc", "timestamp_trunc"],
-        "write FLOOR(t TO HOUR), with the unit after TO",
+        &["jsonextractstring", "jsonextractint", "jsonextractfloat"],
+        "write field ->> 'member'",
     ),
     (
-        &["time_bucket", "date_bin", "tostartofinterval"],
-        "write GROUP BY TUMBLE(t, INTERVAL '5' MINUTE) and select window_start, or for a whole \
-         unit FLOOR(t TO MINUTE)",
+        &["multiif"],
+        "write CASE WHEN a THEN x WHEN b THEN y ELSE z END",
     ),
+    (&["age"], "write date_diff('second', earlier, later)"),
     (
-        &["split_part"],
-        "write split_index(s, ',', 0), which counts from 0",
+        &["now", "today", "yesterday", "current_row_timestamp"],
+        RECENT,
     ),
-    (&["string_agg", "group_concat"], "write listagg(s, ',')"),
-    (&["any_value", "arbitrary"], "write first_value(x)"),
-    (
-        &["->", "->>", "#>", "#>>"],
-        "write field.member, or for JSON inside a text json_value(field, '$.member')",
-    ),
-    (
-        &["at time zone"],
-        "write convert_tz(t, 'UTC', 'Europe/Berlin')",
-    ),
-    (&["now", "current_row_timestamp"], RECENT),
     (
         &["tumble_start", "tumble_end", "hop_start", "hop_end"],
         "it stands outside of aggregates, in a query with that window in GROUP BY",

@@ -7,18 +7,27 @@ use sqlparser::ast::{
     JsonNullClause, Spanned, Subscript, TrimWhereField, UnaryOperator,
 };
 
-use super::calendar::{TimeUnit, UNITS};
+use super::calendar::{DAY_MS, TimeUnit, UNITS};
+use super::pointers::NEEDS_END;
 use super::{Function, Parameter, Returns, scalar_functions, similar, table};
+use crate::query::expression::WINDOW_FUNCTIONS;
+use crate::query::expression::aggregate_functions;
 use crate::query::expression::compile::{
     CompileError, bare_name, check_clauses, escape_letter, is_aggregate, parse, refuse,
     string_literal,
 };
+use crate::query::expression::dialect::{
+    WITH_TIME_ZONE, aggregate_synonyms, is_named, plain, synonym_names,
+};
 use crate::types::diagnostic::did_you_mean;
 use crate::types::timestamp::interval;
 
-/// Flink's functions that read a clock or draw a random number.
-const NOT_DETERMINISTIC: [&str; 7] = [
+/// The functions that read a clock or draw a random number.
+const NOT_DETERMINISTIC: [&str; 10] = [
     "now",
+    "today",
+    "yesterday",
+    "random",
     "proctime",
     "current_row_timestamp",
     "current_watermark",
@@ -34,6 +43,8 @@ pub(crate) struct Invocation {
     /// The type after RETURNING, to which the result is cast.
     pub returning: Option<DataType>,
     pub on_null: Option<JsonNullClause>,
+    /// The zone that `with_time_zone` has attached to an argument.
+    pub zone: Option<Expr>,
 }
 
 type Found = Result<Option<Invocation>, CompileError>;
@@ -41,6 +52,39 @@ type Found = Result<Option<Invocation>, CompileError>;
 impl Invocation {
     /// `None` if the expression is no call of a scalar function.
     pub fn of(expr: &Expr) -> Found {
+        let mut found = Invocation::as_written(expr)?;
+        if let Some(Invocation {
+            function,
+            arguments,
+            zone,
+            ..
+        }) = &mut found
+        {
+            for (at, argument) in arguments.iter_mut().enumerate() {
+                if takes_zone(function, at)
+                    && let Some([time, attached]) = with_time_zone(argument)
+                {
+                    (*argument, *zone) = (time, Some(attached));
+                }
+            }
+        }
+        Ok(found)
+    }
+
+    /// The first argument that is a time.
+    pub fn time_argument(&self) -> Option<&Expr> {
+        let mut all = self.function.parameters().zip(&self.arguments);
+        all.find_map(|(parameter, argument)| (parameter == Parameter::Time).then_some(argument))
+    }
+
+    /// The arguments to which the time zone of a query applies.
+    pub fn zoned_arguments(&self) -> impl Iterator<Item = &Expr> {
+        let all = self.arguments.iter().enumerate();
+        all.filter(move |(at, _)| takes_zone(self.function, *at))
+            .map(|it| it.1)
+    }
+
+    fn as_written(expr: &Expr) -> Found {
         let named = |name, arguments: &[Option<&Expr>]| {
             let arguments = arguments.iter().flatten().copied().cloned();
             by_name(expr, name, arguments.collect()).map(Some)
@@ -70,6 +114,13 @@ impl Invocation {
                 named("extract", &[Some(&keyword(field)), Some(expr)])
             }
             Expr::Position { expr, r#in } => named("position", &[Some(expr), Some(r#in)]),
+            Expr::AtTimeZone {
+                timestamp,
+                time_zone,
+            } => form(
+                &table::AT_TIME_ZONE,
+                vec![*timestamp.clone(), *time_zone.clone()],
+            ),
             Expr::Substring {
                 expr,
                 substring_from: Some(from),
@@ -106,6 +157,7 @@ impl Invocation {
                 escape_char,
             } => similar_to(expr, *negated, pattern, escape_char.as_deref()),
             Expr::Array(array) if array.named => match array.elem.len() {
+                0 => form(&table::EMPTY_ARRAY, Vec::new()),
                 count if table::ARRAY.arity().contains(&count) => {
                     form(&table::ARRAY, array.elem.clone())
                 }
@@ -138,7 +190,29 @@ impl Invocation {
             arguments,
             returning: None,
             on_null: None,
+            zone: None,
         }
+    }
+}
+
+/// True for a time, and for the text or the number that a function with a format converts.
+fn takes_zone(function: &Function, at: usize) -> bool {
+    use Parameter::{InputFormat, OutputFormat, Time};
+    let parameter = |at| function.parameters().nth(at);
+    parameter(at) == Some(Time)
+        || at == 0
+            && (matches!(parameter(1), Some(InputFormat | OutputFormat))
+                || function.name() == "epoch_ms")
+}
+
+/// The arguments, if this is a call of `with_time_zone`.
+fn with_time_zone(expr: &Expr) -> Option<[Expr; 2]> {
+    match expr {
+        Expr::Function(call) if is_named(call, WITH_TIME_ZONE) => match plain(call)?[..] {
+            [time, zone] => Some([time.clone(), zone.clone()]),
+            _ => None,
+        },
+        _ => None,
     }
 }
 
@@ -262,12 +336,37 @@ fn unknown_function(expr: &Expr, name: &str) -> CompileError {
         return not_deterministic(expr, name);
     }
     let mut error = refuse(expr, format!("unknown function '{name}'"));
-    error.suggestion = did_you_mean(name, scalar_functions().map(|known| known.name));
+    error.suggestion = nearest_function(name);
     error.pointing_from(name)
 }
 
+/// Suggests the scalar or aggregate function whose name is most like this one.
+pub(crate) fn nearest_function(name: &str) -> Option<String> {
+    if WINDOW_FUNCTIONS.contains(&&*name.to_ascii_lowercase()) {
+        return Some("in SQL, it is a window function if OVER (…) follows".to_owned());
+    }
+    let own = scalar_functions()
+        .chain(aggregate_functions())
+        .map(|known| known.name);
+    let known = Vec::from_iter(own.chain(synonym_names()).chain(aggregate_synonyms()));
+    did_you_mean(name, known.iter().copied()).or_else(|| {
+        let likeness =
+            |known: &str| strsim::jaro_winkler(&name.to_lowercase(), &known.to_lowercase());
+        let nearest = known
+            .iter()
+            .max_by(|one, other| likeness(one).total_cmp(&likeness(other)))?;
+        Some(format!("the nearest known one is '{nearest}'"))
+    })
+}
+
 fn not_deterministic(expr: &Expr, name: &str) -> CompileError {
-    let reason = "results must be the same whenever they are computed";
+    let is_clock = ["now", "today", "yesterday", "unix_timestamp"]
+        .iter()
+        .any(|it| it.eq_ignore_ascii_case(name));
+    let reason = match is_clock {
+        true => NEEDS_END,
+        false => "results must be the same whenever they are computed",
+    };
     refuse(expr, format!("{name}() is not supported: {reason}")).pointing_from(name)
 }
 
@@ -361,7 +460,8 @@ fn interval_arithmetic(left: &Expr, operator: &BinaryOperator, right: &Expr) -> 
         (BinaryOperator::Plus, Some(scaled), None) => (right, scaled, 1),
         _ => return Ok(None),
     };
-    let (unit, count) = read_interval(interval, factor.is_some()).ok_or_else(|| {
+    let (unit, count) = read_interval(interval, factor.is_some(), with_time_zone(time).is_some())
+        .ok_or_else(|| {
         let mut error = refuse(&interval.value, format!("{interval} is no interval"));
         error.suggestion = Some("write an interval such as INTERVAL '1' MINUTE".to_owned());
         error
@@ -400,8 +500,13 @@ fn scaled(expr: &Expr) -> Option<(&ast::Interval, Option<&Expr>)> {
 }
 
 /// The largest unit that divides the interval, and the number of these units. With a factor, which
-/// may have a fraction, the unit is at most a second.
-fn read_interval(interval: &ast::Interval, has_factor: bool) -> Option<(&'static str, i64)> {
+/// may have a fraction, the unit is at most a second. In a time zone, days stay days and hours stay
+/// hours.
+fn read_interval(
+    interval: &ast::Interval,
+    has_factor: bool,
+    has_zone: bool,
+) -> Option<(&'static str, i64)> {
     let value = string_literal(&interval.value)?;
     let from = interval.leading_field.as_ref()?.to_string();
     let to = interval.last_field.as_ref().map(ToString::to_string);
@@ -410,7 +515,11 @@ fn read_interval(interval: &ast::Interval, has_factor: bool) -> Option<(&'static
         return Some(("MONTH", months));
     }
     let total_ms = interval::milliseconds(value, &from, to)?;
+    if has_zone && interval::is_in_days(&from) && total_ms % DAY_MS == 0 {
+        return Some(("DAY", total_ms / DAY_MS));
+    }
     UNITS.iter().rev().find_map(|(name, unit)| match unit {
+        TimeUnit::Milliseconds(DAY_MS..) if has_zone => None,
         TimeUnit::Milliseconds(1001..) if has_factor => None,
         TimeUnit::Milliseconds(unit) if total_ms % unit == 0 => Some((*name, total_ms / unit)),
         _ => None,
@@ -435,6 +544,15 @@ fn subscript(root: &Expr, chain: &[AccessExpr]) -> Found {
     };
     let index = match last {
         AccessExpr::Subscript(Subscript::Index { index }) => index.clone(),
+        AccessExpr::Subscript(Subscript::Slice {
+            lower_bound,
+            upper_bound,
+            stride: None,
+        }) => {
+            let from = lower_bound.clone().unwrap_or_else(|| number(1));
+            let to = upper_bound.clone().unwrap_or_else(|| number(i64::MAX));
+            return form(&table::SLICE, vec![collection, from, to]);
+        }
         AccessExpr::Dot(name @ Expr::Identifier(key)) => text_at(key.value.clone(), name),
         _ => return Err(refuse(root, "this kind of access is not supported")),
     };

@@ -3,6 +3,7 @@
 use std::fmt::Write;
 
 use jiff::civil::DateTime;
+use jiff::tz::TimeZone;
 
 use super::calendar::TimePart;
 
@@ -21,6 +22,10 @@ enum Piece {
     Week(usize),
     /// A field that is written by this directive of strftime.
     Directive(&'static str),
+    /// The offset or the abbreviation of the zone, by such a directive.
+    Zone(&'static str),
+    /// The same, but `Z` in UTC.
+    IsoOffset(&'static str),
 }
 
 impl TimeFormat {
@@ -55,7 +60,19 @@ impl TimeFormat {
         })
     }
 
-    pub(super) fn write(&self, time: DateTime) -> String {
+    /// True if it writes the zone, which needs metadata.version 32.
+    pub(super) fn has_zone(&self) -> bool {
+        self.0
+            .iter()
+            .any(|it| matches!(it, Piece::Zone(_) | Piece::IsoOffset(_)))
+    }
+
+    /// `time` is what the clocks of `zone` show at `instant_ms`.
+    pub(super) fn write(&self, time: DateTime, instant_ms: i64, zone: Option<&TimeZone>) -> String {
+        let zoned = || {
+            let instant = jiff::Timestamp::from_millisecond(instant_ms).unwrap_or_default();
+            instant.to_zoned(zone.cloned().unwrap_or(TimeZone::UTC))
+        };
         let mut text = String::new();
         for piece in &self.0 {
             // Writing to a String cannot fail.
@@ -67,6 +84,10 @@ impl TimeFormat {
                 Piece::WeekYear(digits) => write!(text, "{:0digits$}", week(time).0),
                 Piece::Week(digits) => write!(text, "{:0digits$}", week(time).1),
                 Piece::Directive(directive) => write!(text, "{}", time.strftime(directive)),
+                Piece::IsoOffset(_) if zoned().offset().is_zero() => text.write_char('Z'),
+                Piece::Zone(directive) | Piece::IsoOffset(directive) => {
+                    write!(text, "{}", zoned().strftime(directive))
+                }
             };
         }
         text
@@ -96,6 +117,10 @@ impl Piece {
             ('a', 1) => return Ok(Piece::Directive("%p")),
             ('Y', ..=4) => return Ok(Piece::WeekYear(count)),
             ('w', ..=2) => return Ok(Piece::Week(count)),
+            ('Z', ..=3) => return Ok(Piece::Zone("%z")),
+            ('z', ..=3) => return Ok(Piece::Zone("%Z")),
+            ('X', 2) => return Ok(Piece::IsoOffset("%z")),
+            ('X', 3) => return Ok(Piece::IsoOffset("%:z")),
             ('Q', ..=2) => TimePart::Quarter,
             ('y', ..=4) => TimePart::Year,
             ('M', ..=2) => TimePart::Month,
@@ -108,8 +133,8 @@ impl Piece {
             _ => {
                 return Err(format!(
                     "'{}' is not supported in a format; known are yyyy, yy, MM, MMM, MMMM, dd, \
-                     DDD, EEE, EEEE, HH, hh, a, mm, ss, SSS, Q, YYYY and ww, and other letters \
-                     stand in quotes",
+                     DDD, EEE, EEEE, HH, hh, a, mm, ss, SSS, Q, YYYY, ww, Z, XXX and z, and other \
+                     letters stand in quotes",
                     letter.to_string().repeat(count)
                 ));
             }

@@ -5,6 +5,8 @@
 
 mod build;
 mod parts;
+mod subquery;
+mod zone;
 
 use std::fmt;
 use std::ops::Deref;
@@ -19,6 +21,9 @@ use crate::formats::decode::naming::Computed;
 use crate::query::declaration::{Column, Text};
 pub(crate) use build::quoted;
 pub(super) use parts::conjuncts;
+pub(crate) use subquery::{
+    OUTER_VALUE, SEVERAL_ROWS, SINGLE_VALUE, SUBQUERY_CALL, is_value_of_subquery,
+};
 
 /// A scalar expression. It dereferences to its spelling, which is for names and messages.
 #[derive(Clone, Debug)]

@@ -1,13 +1,14 @@
 //! Takes an expression apart: into its conjuncts, or to replace its columns.
 
 use sqlparser::ast::{
-    AccessExpr, BinaryOperator, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Spanned,
-    Subscript,
+    AccessExpr, BinaryOperator, Expr, FunctionArg, FunctionArgExpr, FunctionArgumentClause,
+    FunctionArguments, Spanned, Subscript,
 };
 
 use super::Scalar;
 use crate::query::declaration::Text;
 use crate::query::expression::compile::bare_name;
+use crate::query::expression::dialect::is_synonym;
 use crate::query::expression::{Invocation, Parameter, is_aggregate};
 
 impl Scalar {
@@ -16,6 +17,14 @@ impl Scalar {
         match self.tree().map(conjuncts).as_deref() {
             Ok(parts @ [_, _, ..]) => parts.iter().map(|part| self.part(part)).collect(),
             _ => vec![self.clone()],
+        }
+    }
+
+    /// The operator and the operands of a comparison.
+    pub fn compared(&self) -> Option<(&BinaryOperator, [Scalar; 2])> {
+        match self.tree().ok()? {
+            Expr::BinaryOp { left, op, right } => Some((op, [self.part(left), self.part(right)])),
+            _ => None,
         }
     }
 
@@ -92,7 +101,7 @@ impl Scalar {
         Some(Scalar::of_tree(self, words, Ok(tree))).filter(|new| new.tree().is_ok())
     }
 
-    fn part(&self, tree: &Expr) -> Scalar {
+    pub(super) fn part(&self, tree: &Expr) -> Scalar {
         let start = tree.span().start;
         let (line, column) = match start.line {
             0 => self.place_at(0),
@@ -127,7 +136,7 @@ pub(crate) fn conjuncts(condition: &Expr) -> Vec<&Expr> {
 }
 
 /// True for a name, a path, and a header of the record.
-fn is_column(tree: &Expr) -> bool {
+pub(super) fn is_column(tree: &Expr) -> bool {
     match tree {
         Expr::Identifier(_) | Expr::CompoundIdentifier(_) => true,
         Expr::CompoundFieldAccess { .. } => matches!(Invocation::of(tree), Ok(None)),
@@ -138,14 +147,17 @@ fn is_column(tree: &Expr) -> bool {
     }
 }
 
-fn is_call_of_aggregate(tree: &Expr) -> bool {
+pub(super) fn is_call_of_aggregate(tree: &Expr) -> bool {
     matches!(tree, Expr::Function(call) if is_aggregate(&call.name.to_string())) && !is_column(tree)
 }
 
 /// The values directly below a node. `None` for a node that expressions do not support.
-fn operands(tree: &mut Expr) -> Option<Vec<&mut Expr>> {
+pub(super) fn operands(tree: &mut Expr) -> Option<Vec<&mut Expr>> {
     let function = match &*tree {
-        Expr::Function(_) => Invocation::of(tree).ok()?.map(|call| call.function),
+        Expr::Function(call) => match Invocation::of(tree) {
+            Err(_) if is_synonym(&call.name.to_string()) => None,
+            found => found.ok()?.map(|call| call.function),
+        },
         _ => None,
     };
     Some(match tree {
@@ -166,8 +178,15 @@ fn operands(tree: &mut Expr) -> Option<Vec<&mut Expr>> {
         | Expr::Ceil { expr, .. }
         | Expr::Like { expr, .. }
         | Expr::ILike { expr, .. }
+        | Expr::RLike { expr, .. }
         | Expr::SimilarTo { expr, .. } => vec![&mut **expr],
         Expr::BinaryOp { left, right, .. }
+        | Expr::AnyOp { left, right, .. }
+        | Expr::AllOp { left, right, .. }
+        | Expr::AtTimeZone {
+            timestamp: left,
+            time_zone: right,
+        }
         | Expr::IsDistinctFrom(left, right)
         | Expr::IsNotDistinctFrom(left, right)
         | Expr::Position {
@@ -187,8 +206,15 @@ fn operands(tree: &mut Expr) -> Option<Vec<&mut Expr>> {
             ..
         } => present([Some(expr), second.as_mut(), third.as_mut()]),
         Expr::Trim {
-            expr, trim_what, ..
-        } => present([trim_what.as_mut(), Some(expr)]),
+            expr,
+            trim_what,
+            trim_characters,
+            ..
+        } => {
+            let mut all = present([trim_what.as_mut(), Some(expr)]);
+            all.extend(trim_characters.iter_mut().flatten());
+            all
+        }
         Expr::Overlay {
             expr,
             overlay_what: new,
@@ -207,19 +233,28 @@ fn operands(tree: &mut Expr) -> Option<Vec<&mut Expr>> {
             all.chain(else_result.as_deref_mut()).collect()
         }
         Expr::CompoundFieldAccess { root, access_chain } => {
-            let indexes = access_chain.iter_mut().filter_map(|access| match access {
-                AccessExpr::Subscript(Subscript::Index { index }) => Some(index),
-                _ => None,
+            let indexes = access_chain.iter_mut().flat_map(|access| match access {
+                AccessExpr::Subscript(Subscript::Index { index }) => [Some(index), None],
+                AccessExpr::Subscript(Subscript::Slice {
+                    lower_bound,
+                    upper_bound,
+                    ..
+                }) => [lower_bound.as_mut(), upper_bound.as_mut()],
+                _ => [None, None],
             });
-            [&mut **root].into_iter().chain(indexes).collect()
+            [&mut **root].into_iter().chain(indexes.flatten()).collect()
         }
         Expr::Function(call) => {
             let FunctionArguments::List(list) = &mut call.args else {
                 return None;
             };
-            // The clauses of an aggregate, such as ORDER BY, have columns of their own.
-            if function.is_none() && !list.clauses.is_empty() {
-                return None;
+            let mut keys = Vec::from_iter(&mut call.within_group);
+            for clause in list.clauses.iter_mut().filter(|_| function.is_none()) {
+                match clause {
+                    FunctionArgumentClause::OrderBy(more) => keys.extend(more),
+                    FunctionArgumentClause::Separator(_) => {}
+                    _ => return None,
+                }
             }
             let mut parameters = function.into_iter().flat_map(|it| it.parameters());
             let values = list.args.iter_mut().filter_map(|argument| {
@@ -233,7 +268,11 @@ fn operands(tree: &mut Expr) -> Option<Vec<&mut Expr>> {
                     _ => None,
                 }
             });
-            values.chain(call.filter.as_deref_mut()).collect()
+            let keys = keys.into_iter().map(|key| &mut key.expr);
+            values
+                .chain(keys)
+                .chain(call.filter.as_deref_mut())
+                .collect()
         }
         _ => return None,
     })

@@ -7,7 +7,7 @@ use crate::formats::decode::Projection;
 use crate::formats::decode::naming::Naming;
 use crate::formats::source::BadValues;
 use crate::query::expression::Node;
-use crate::query::logical::{ChangelogMode, Firing, Operator, Relation, Scalar};
+use crate::query::logical::{ChangelogMode, Firing, JoinBound, Operator, Relation, Scalar};
 use crate::types::declared::DeclaredType;
 use crate::types::value::Value;
 
@@ -87,6 +87,8 @@ impl Relation {
                 // Without its partner, a row of the other side would be joined with NULL.
                 let is_always_there = match side {
                     0 => !join.kind.keeps_right(),
+                    // An earlier row would take the place of the one that is left out.
+                    _ if join.bound == JoinBound::Nearest => false,
                     _ => !join.kind.keeps_left() && !join.bound.is_temporal(),
                 };
                 is_always_there && self.evaluates_like(input) && !input.has_changelog()
@@ -97,6 +99,7 @@ impl Relation {
                 let compiled = condition.compile(&mut self.typed_projection());
                 aggregate.firing == Firing::Continuous
                     && has_keys
+                    && aggregate.totals.is_empty()
                     && !input.has_changelog()
                     && compiled.is_ok_and(|it| cannot_fail(&it.node))
             }

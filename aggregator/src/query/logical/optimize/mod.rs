@@ -45,7 +45,7 @@ impl Relation {
 
     /// Rewrites an expression over this relation for the input that has all its columns, and
     /// returns that input's number too.
-    fn below(&self, expression: &Scalar) -> Option<(usize, Scalar)> {
+    pub(super) fn below(&self, expression: &Scalar) -> Option<(usize, Scalar)> {
         let (mut side, mut is_same) = (None, true);
         let rewritten = expression.with_columns(&mut |name| {
             let column = self.resolve(name);

@@ -1,6 +1,7 @@
 //! Merges a projection into the projection or the aggregation above it, and drops one that passes
 //! on all columns as they are.
 
+use crate::query::expression::SINGLE_VALUE;
 use crate::query::logical::{
     Aggregate, NamedScalar, Operator, Project, Relation, Scalar, ScanTime,
 };
@@ -20,6 +21,9 @@ impl Relation {
         let Operator::Project(own) = &self.operator else {
             return None;
         };
+        if !own.omitted.is_empty() {
+            return None;
+        }
         let over_rows = |expression: &Scalar| Some(self.below(expression)?.1);
         let over_groups = |expression: &Scalar| expression.with_aggregates(&mut { over_rows });
         Some(match above {
@@ -29,7 +33,12 @@ impl Relation {
                     true => Vec::new(),
                     false => own.columns.is_empty().then(|| own.rest.clone())?,
                 },
+                omitted: above.omitted.clone(),
             }),
+            // MAX takes arrays and objects only from the column of this name.
+            Operator::Aggregate(_) if own.columns.iter().any(|it| it.name == SINGLE_VALUE) => {
+                return None;
+            }
             Operator::Aggregate(above) => Operator::Aggregate(Aggregate {
                 group_by: rewritten(&above.group_by, over_rows)?,
                 columns: rewritten(&above.columns, over_groups)?,
@@ -66,6 +75,7 @@ impl Relation {
             own.name == other.name && input.resolve(&own.expression).name() == Some(&own.name)
         };
         let is_identity = (&project.rest, project.columns.len()) == (&all.rest, all.columns.len())
+            && project.omitted.is_empty()
             && project.columns.iter().zip(&all.columns).all(is_same);
         let renamed = Relation {
             name: self.name.clone(),

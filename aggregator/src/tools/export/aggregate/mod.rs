@@ -1,9 +1,11 @@
 //! Translates the calls of aggregate functions.
 
 mod counter;
+mod lists;
 mod ordered;
+mod statistics;
 
-use sqlparser::ast::Expr;
+use sqlparser::ast::{Expr, OrderByExpr};
 
 use super::expression::{Scope, Translator, Type, Typed};
 use crate::query::logical::Operator;
@@ -14,6 +16,7 @@ pub(super) struct AggregateCall<'e> {
     pub is_distinct: bool,
     pub arguments: &'e [&'e Expr],
     pub filter: Option<&'e Expr>,
+    pub order_by: &'e [OrderByExpr],
 }
 
 impl AggregateCall<'_> {
@@ -26,8 +29,16 @@ impl AggregateCall<'_> {
 impl Translator<'_> {
     pub fn aggregate(&mut self, call: &AggregateCall, wanted: Type) -> Result<Typed, String> {
         let translate = match call.name {
+            "LISTAGG" | "ARRAY_AGG" if call.is_distinct || !call.order_by.is_empty() => {
+                Self::sorted_list
+            }
+            "PERCENTILE_DISC" | "PERCENTILE_UPPER" => Self::discrete_percentile,
+            "MODE" => Self::mode,
+            "BIT_AND" | "BIT_OR" | "BIT_XOR" => Self::bits,
+            name if statistics::is_bivariate(name) => Self::bivariate,
             "INCREASE" | "RATE" => Self::counter,
             "FIRST_VALUE" | "LAST_VALUE" => Self::first_or_last,
+            "MIN_BY" | "MAX_BY" => Self::by_extreme,
             "LISTAGG" => Self::listagg,
             "ARRAY_AGG" => Self::array_agg,
             "JSON_ARRAYAGG" => Self::json_arrayagg,
@@ -35,7 +46,7 @@ impl Translator<'_> {
             "COLLECT" => Self::collect,
             _ => return self.builtin(call, wanted),
         };
-        let has_frames = matches!(call.name, "FIRST_VALUE" | "LAST_VALUE" | "LISTAGG");
+        let has_frames = !matches!(call.name, "INCREASE" | "RATE" | "JSON_OBJECTAGG");
         match self.scope {
             Scope::Result if self.is_in_over() && !has_frames => Err(call.refusal("in OVER")),
             Scope::Result => translate(self, call, wanted),
@@ -72,24 +83,45 @@ impl Translator<'_> {
         }
         let distinct = if is_distinct { "DISTINCT " } else { "" };
         Ok(match name {
-            "COUNT" | "COUNT_IF" if !is_distinct => (format!("COUNT({value})"), Type::Whole),
+            "COUNT" | "COUNT_IF" if !is_distinct => {
+                (self.aggregated("COUNT", &[&value])?, Type::Whole)
+            }
             "COUNT" | "APPROX_COUNT_DISTINCT" if is_of_records => {
-                (format!("COUNT(DISTINCT {value})"), Type::Whole)
+                let distinct = format!("DISTINCT {value}");
+                (self.aggregated("COUNT", &[&distinct])?, Type::Whole)
             }
-            "SUM" => (format!("SUM({distinct}{value})"), found),
-            "MIN" | "MAX" => (format!("{name}({value})"), found),
-            "AVG" if found == Type::Whole && self.has_types() => {
-                (format!("AVG({distinct}{value})"), found)
+            "SUM" if self.fills_windows() && !is_distinct => {
+                let records = self.view(of_records("1"));
+                let sql = format!("CASE WHEN COUNT({records}) > 0 THEN SUM({value}) ELSE 0 END");
+                (sql, found)
             }
-            "AVG" | "VAR_POP" | "VAR_SAMP" | "VARIANCE" | "STDDEV_POP" | "STDDEV_SAMP"
-            | "STDDEV" => (
-                format!("{name}({distinct}CAST({value} AS DOUBLE))"),
-                Type::Double,
+            "SUM" => (
+                self.aggregated(name, &[&format!("{distinct}{value}")])?,
+                found,
             ),
+            // A frame may become an array, and Flink cannot order one of booleans.
+            "MIN" | "MAX" if found == Type::Boolean && self.is_in_over() => {
+                let extreme = self.aggregated(name, &[&format!("CAST({value} AS INT)")])?;
+                (format!("({extreme} = 1)"), found)
+            }
+            "MIN" | "MAX" if found.is_array() => return Err(call.refusal("for arrays")),
+            "MIN" | "MAX" => (self.aggregated(name, &[&value])?, found),
+            "AVG" if found == Type::Whole && self.has_types() => (
+                self.aggregated(name, &[&format!("{distinct}{value}")])?,
+                found,
+            ),
+            "AVG" | "VAR_POP" | "VAR_SAMP" | "VARIANCE" | "STDDEV_POP" | "STDDEV_SAMP"
+            | "STDDEV" => {
+                let double = format!("{distinct}CAST({value} AS DOUBLE)");
+                (self.aggregated(name, &[&double])?, Type::Double)
+            }
             "MEDIAN" | "PERCENTILE" | "APPROX_PERCENTILE" if is_of_records => {
                 let share = call.arguments.get(1);
                 let share = share.map_or("0.5".to_owned(), ToString::to_string);
-                (format!("PERCENTILE({value}, {share})"), Type::Double)
+                (
+                    self.aggregated("PERCENTILE", &[&value, &share])?,
+                    Type::Double,
+                )
             }
             _ => {
                 return Err(format!(
@@ -108,7 +140,9 @@ impl Translator<'_> {
         let value = as_text(self.scalar_argument(call, 0, Type::Unknown)?);
         let value = self.filtered(call, value)?;
         let value = self.view(value);
-        let sql = format!("CASE WHEN COUNT({value}) > 0 THEN COLLECT({value}) END");
+        let count = self.aggregated("COUNT", &[&value])?;
+        let counted = self.aggregated("COLLECT", &[&value])?;
+        let sql = format!("CASE WHEN {count} > 0 THEN {counted} END");
         Ok((sql, Type::Collection("MULTISET<STRING>")))
     }
 
@@ -132,18 +166,32 @@ impl Translator<'_> {
         at: usize,
         wanted: Type,
     ) -> Result<Typed, String> {
-        match self.call_argument(call, at, wanted)? {
-            (_, Type::Bytes | Type::List | Type::Map | Type::Collection(_)) => {
-                Err(call.refusal("for arrays, maps and bytes"))
-            }
-            scalar => Ok(scalar),
-        }
+        scalar(call, self.call_argument(call, at, wanted)?)
     }
 
-    /// Makes a value NULL where the call's filter is not true.
-    fn filtered(&mut self, call: &AggregateCall, value: String) -> Result<String, String> {
+    /// The same for an expression of ORDER BY.
+    fn scalar_operand(
+        &mut self,
+        call: &AggregateCall,
+        operand: &Expr,
+        wanted: Type,
+    ) -> Result<Typed, String> {
+        scalar(
+            call,
+            self.in_scope(operand, self.scope_of_arguments(), wanted)?,
+        )
+    }
+
+    /// Makes a value NULL in the rows that the call does not take.
+    fn filtered(&mut self, call: &AggregateCall, mut value: String) -> Result<String, String> {
+        if let Some(is_in_frame) = self.viewed.joined_frame {
+            value = format!("CASE WHEN {is_in_frame} THEN {value} END");
+        }
         let Some(filter) = call.filter else {
-            return Ok(value);
+            return Ok(match self.fills_windows() {
+                true => of_records(&value),
+                false => value,
+            });
         };
         let (condition, _) = self.in_scope(filter, self.scope_of_arguments(), Type::Boolean)?;
         Ok(format!("CASE WHEN {condition} THEN {value} END"))
@@ -158,6 +206,28 @@ impl Translator<'_> {
 
     fn is_in_over(&self) -> bool {
         matches!(self.operator(), Some(Operator::Over(_)))
+    }
+
+    /// True if Flink's OVER hands the rows to an aggregate in their order.
+    fn has_sorted_rows(&self) -> bool {
+        self.is_in_over() && self.viewed.joined_frame.is_none()
+    }
+
+    fn fills_windows(&self) -> bool {
+        self.site.is_some_and(|at| self.reports_empty(at))
+    }
+}
+
+/// Gives a value a column that is no constant and no group, so that it can be NULL in the row that
+/// stands for an empty window.
+fn of_records(value: &str) -> String {
+    format!("CASE WHEN TRUE THEN {value} END")
+}
+
+fn scalar(call: &AggregateCall, value: Typed) -> Result<Typed, String> {
+    match value.1.is_scalar() {
+        true => Ok(value),
+        false => Err(call.refusal("for arrays, maps and bytes")),
     }
 }
 

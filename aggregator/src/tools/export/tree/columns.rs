@@ -8,7 +8,7 @@ use crate::query::logical::{Aggregate, ColumnRef, Firing, Join, JoinBound, Opera
 use crate::tools::export::expression::{Scope, Translator, Type, Typed};
 use crate::tools::export::input::EventTime;
 use crate::tools::export::query::NO_TIME;
-use crate::tools::export::quoted;
+use crate::tools::export::{literal, quoted};
 
 const NO_WINDOW: &str = "Flink SQL does not know the window of these rows; select its bounds";
 
@@ -62,6 +62,12 @@ impl Translator<'_> {
         if is_time && let EventTime::Field(_, Some(unit)) = self.inputs[scan].time {
             self.time_numbers.insert(name.clone(), unit);
         }
+        if is_scan
+            && found == Type::Text
+            && let Some(zone) = self.inputs[scan].zone_of_field(hint)
+        {
+            self.local_times.insert(name.clone(), literal(zone));
+        }
         Ok((name, found))
     }
 
@@ -113,6 +119,12 @@ impl Translator<'_> {
             (Operator::Scan(_), Want::Column(_, origin)) => self.of_record(scan, origin, wanted),
             (Operator::Scan(_), Want::Time) => raw(&self.time_attribute(scan)?),
             (Operator::Scan(_), _) => Err(NO_WINDOW.to_owned()),
+            _ if relation.is_opening_row() => Err("constant rows have no time".to_owned()),
+            (Operator::Over(over), Want::Time | Want::WindowStart | Want::WindowEnd)
+                if over.firing.is_some() =>
+            {
+                Err("in Flink SQL, OVER by a key that is no time gives rows without a time".into())
+            }
             // A record keeps its own `_time`, which is not that of a joined row or of a window.
             (
                 Operator::Join(_) | Operator::Filter(_) | Operator::Windows(_),
@@ -277,7 +289,7 @@ fn side_of(join: &Join, want: &Want) -> Result<usize, &'static str> {
     }
 }
 
-fn no_members(path: &[PathStep]) -> String {
+pub(super) fn no_members(path: &[PathStep]) -> String {
     let path = path_text(path);
     format!("'{path}' is not exported: it is a member of a computed column")
 }

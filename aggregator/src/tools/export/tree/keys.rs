@@ -73,7 +73,7 @@ impl Translator<'_> {
                 )
             }
             Operator::Windows(_) => (self.key_of_input(at, 0, "")?, vec![named("window_end")]),
-            Operator::Join(join) if !join.bound.is_temporal() => {
+            Operator::Join(join) if !join.bound.is_temporal() && !relation.applies_subquery() => {
                 let left = self.key_of_input(at, 0, "left.")?;
                 (
                     [left, self.key_of_input(at, 1, "right.")?].concat(),
@@ -101,6 +101,7 @@ impl Translator<'_> {
                     Vec::new(),
                 )
             }
+            Operator::FirstSeen(_) if inputs.is_empty() => (Vec::new(), Vec::new()),
             Operator::Match(_) => {
                 return Err(
                     "revised rows of MATCH_RECOGNIZE are exported only with a 'key'".into(),

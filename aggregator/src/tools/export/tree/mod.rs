@@ -5,9 +5,13 @@
 //! field. Then `views.rs` writes the views, with the columns that were asked for.
 
 mod columns;
+mod empty;
+mod frames;
 mod keys;
 mod order;
+mod over;
 mod peers;
+mod revised;
 #[cfg(test)]
 mod tests;
 mod types;
@@ -15,6 +19,9 @@ mod unnest;
 mod views;
 
 use indexmap::{IndexMap, IndexSet};
+
+pub(super) use frames::Framing;
+pub(super) use revised::ORDER;
 
 use super::expression::{Scope, Translator, Type, Typed, Viewed};
 use super::fields::KEY;
@@ -105,7 +112,9 @@ impl<'d> Translator<'d> {
 
     /// Adds the key to the columns if it is computed.
     fn key(&mut self, plan: &LogicalPlan, columns: &mut Named) -> Result<RecordKey, String> {
-        let is_keyed = plan.root.updates() || matches!(plan.root.operator, Operator::Aggregate(_));
+        let is_keyed = plan.root.updates()
+            || changes(&plan.root)
+            || matches!(plan.root.operator, Operator::Aggregate(_));
         let members = match plan.key.as_slice() {
             _ if self.is_flat() => return Ok(RecordKey::Columns(self.flat_key(columns)?)),
             [] if is_keyed => self.row_key(0)?,
@@ -163,7 +172,7 @@ impl<'d> Translator<'d> {
             grouped: IndexSet::new(),
         });
         *scans += usize::from(matches!(relation.operator, Operator::Scan(_)));
-        for input in &relation.inputs {
+        for input in inputs_of(relation) {
             let input = self.add_node(input, scans);
             self.nodes[at].inputs.push(input);
         }
@@ -210,9 +219,19 @@ impl<'d> Translator<'d> {
             Operator::Rank(_) => "rank",
             Operator::FirstSeen(_) => "distinct",
             Operator::Over(_) => "over",
+            Operator::Fill(_) => "fill",
             Operator::Sort(_) => "sort",
+            Operator::Timed(_) => "time",
         };
         quoted(&format!("{} {kind} {at}", self.job.topic))
+    }
+}
+
+/// The job makes its constants from its first record, but Flink has VALUES and needs no input.
+pub(super) fn inputs_of(relation: &Relation) -> &[Relation] {
+    match relation.is_opening_row() {
+        true => &[],
+        false => &relation.inputs,
     }
 }
 
@@ -239,7 +258,7 @@ fn result_columns(root: &Relation) -> Result<Vec<String>, String> {
 /// True if Flink revises the rows. Unlike here, it never revises those of a window, except
 /// that it groups by the bounds of sessions as by any other columns.
 fn changes(relation: &Relation) -> bool {
-    let below = || relation.inputs.iter().any(changes);
+    let below = || inputs_of(relation).iter().any(changes);
     match &relation.operator {
         Operator::Scan(scan) => scan.changelog != ChangelogMode::Append,
         Operator::Aggregate(it) if it.window.is_some() => false,
@@ -248,6 +267,7 @@ fn changes(relation: &Relation) -> bool {
             rank.firing == Firing::Continuous || has_sessions(relation)
         }
         Operator::Rank(rank) => rank.firing == Firing::Continuous,
+        Operator::Over(over) if over.firing.is_some() => true,
         Operator::Join(join) if join.bound.is_temporal() => {
             relation.inputs.first().is_some_and(changes)
         }

@@ -1,12 +1,31 @@
 //! The order of an operator's rows in Flink, for the aggregates that depend on it.
 
-use super::{Node, Want, changes};
+use super::{Node, Want, changes, json_object};
 use crate::query::logical::{Firing, Operator};
 use crate::tools::export::expression::{Translator, Type};
 use crate::tools::export::position::{POSITION_CHARS, TIME_CHARS, sortable_ms, time_prefix};
 use crate::windowing::accumulator::counter::horizon_ms;
 
+const NOTE_OF_TIES: &str = "LIMIT, OVER: Flink does not know in which order the job has these \
+                            rows, and orders those with equal sort keys by their record keys.";
+
 impl Translator<'_> {
+    /// A text that differs for all rows of an operator's input. It sorts as the job breaks ties, if
+    /// they have positions.
+    pub(super) fn order_of_ties(&mut self, at: usize) -> Result<String, String> {
+        let position = self.position_of_input(at)?;
+        let key = format!(
+            "HEX({})",
+            json_object(&self.row_key(self.nodes[at].inputs[0])?)
+        );
+        let are_equal =
+            matches!(&self.nodes[at].relation.operator, Operator::Over(it) if it.numbers_copies());
+        if position.is_none() && !are_equal {
+            self.notes.insert(NOTE_OF_TIES);
+        }
+        Ok(position.map_or(key.clone(), |position| format!("{position} || {key}")))
+    }
+
     /// The column of an operator's input that has the [position](crate::tools::export::position).
     pub fn position_of_input(&mut self, at: usize) -> Result<Option<String>, String> {
         match self.nodes[at].inputs.first() {

@@ -64,7 +64,7 @@ impl Translator<'_> {
         ])
     }
 
-    /// What follows FROM: the first rows, with the column `$rank`.
+    /// The FROM clause: the first rows, with the column `$rank`.
     pub(super) fn ranked_rows(&mut self, at: usize, rank: &Rank) -> Result<String, String> {
         if changes(self.nodes[at].relation) {
             self.notes.insert(NOTE_OF_STATE);

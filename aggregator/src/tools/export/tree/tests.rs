@@ -130,6 +130,104 @@ fn each_shape_gets_its_tables_and_views() {
             &["upsert-kafka", "CASE WHEN `$rank` > 0"],
         ),
         (
+            &script("SELECT k, GROUPING(k) AS g, COUNT(*) AS c FROM s GROUP BY ROLLUP (k)"),
+            &["ARRAY[1, 2] AS `$rows`", "CASE `$element` WHEN 1 THEN `k$"],
+        ),
+        (
+            &script("SELECT word FROM s LEFT JOIN (VALUES (1, 'one')) v (id, word) ON n = id"),
+            &["ARRAY_REMOVE(ARRAY[CASE WHEN", "LEFT JOIN UNNEST(`$rows`)"],
+        ),
+        (
+            &script("SELECT b.n FROM s a ASOF JOIN s b ON a.k = b.k AND a.at >= b.at"),
+            &[
+                "FOR SYSTEM_TIME AS OF",
+                "ORDER BY `time$",
+                "` IS NOT NULL))",
+            ],
+        ),
+        (
+            &script("SELECT k FROM s WHERE at > CURRENT_WATERMARK(at)"),
+            &["CURRENT_WATERMARK(`time$"],
+        ),
+        (
+            &script("SELECT k, LEAD(n, 2) OVER (ORDER BY at) AS later FROM s"),
+            &[
+                "LAG(1, 2) OVER (ORDER BY `time$",
+                "LAG(`k$",
+                "WHERE `$found` = 1",
+            ],
+        ),
+        (
+            &script(
+                "SELECT MAX(n) OVER (ORDER BY at ROWS BETWEEN 5 PRECEDING AND 2 PRECEDING) AS m FROM s",
+            ),
+            &[
+                "ROWS BETWEEN 3 PRECEDING AND CURRENT ROW",
+                "LAG(`$over0_0`, 2)",
+                "SELECT *, IFNULL(",
+            ],
+        ),
+        (
+            &script("SELECT (SELECT n FROM s i WHERE i.k = o.k) AS x FROM s o"),
+            &["MAX(`", "LEFT JOIN", "CASE WHEN (NOT NULLIF("],
+        ),
+        (
+            &script("SELECT k FROM s o WHERE n = 0 OR EXISTS (SELECT * FROM s WHERE n > o.n)"),
+            &["INNER JOIN", "IS NOT DISTINCT FROM"],
+        ),
+        (
+            &script("SELECT corr(n, twice) OVER (ORDER BY at) AS c FROM s"),
+            &[
+                "AS DOUBLE) END) OVER (ORDER BY `time$",
+                "NULLIF(SQRT(VAR_POP(",
+            ],
+        ),
+        (
+            &script(
+                "SELECT COUNT(k) AS c FROM s GROUP BY k, time_bucket_gapfill(INTERVAL '1' HOUR, at)",
+            ),
+            &[
+                "INTERVAL '1' HOUR, INTERVAL '25' HOUR",
+                "CASE WHEN TRUE THEN `k$",
+            ],
+        ),
+        (
+            &script("SET TIME ZONE 'Asia/Tokyo'; SELECT k FROM s ORDER BY at"),
+            &[
+                "`$time` AS TO_TIMESTAMP_LTZ(",
+                "THEN 'Asia/Tokyo' ELSE 'UTC'",
+            ],
+        ),
+        (
+            &script("SELECT k, RANK() OVER (ORDER BY price) AS r FROM u"),
+            &["`$peers` < `$own_peers`", "upsert-kafka", "the square of"],
+        ),
+        (
+            &script("SELECT k FROM (SELECT k, COUNT(*) AS c FROM s GROUP BY k) LIMIT 3"),
+            &["ORDER BY HEX(JSON_OBJECT(", "by their record keys"],
+        ),
+        (
+            &script("SELECT 1 AS n UNION ALL SELECT n FROM s"),
+            &["FROM (VALUES (0))", "'connector' = 'kafka'"],
+        ),
+        (
+            &script("SELECT ARRAY[n] || 1 AS x, k || n AS y FROM s"),
+            &["ARRAY_CONCAT(ARRAY[", "CONCAT(`k$", "`x` ARRAY<STRING>"],
+        ),
+        (
+            &script(r"SELECT regexp_replace(k, '^[|(](a|b)', '<\1\\') AS x FROM s"),
+            &["'<', COALESCE(REGEXP_EXTRACT(", r", 1), ''), '\', "],
+        ),
+        (
+            &script("SELECT LAG(n, 2) IGNORE NULLS OVER (ORDER BY at) AS m FROM s"),
+            &["THEN `$over0_3` END", "LAG(`$over0_2`, 1)"],
+        ),
+        (
+            "from: { topic: a }\ntime: record\naggregate: { n: count(*) }\nempty: zero\n\
+             forget_after: 90s\nwindow: { hopping: 5m, every: 1m }",
+            &["INTERVAL '1' MINUTE, INTERVAL '3' MINUTE"],
+        ),
+        (
             &temporal,
             &[
                 "PRIMARY KEY (`k`)",
@@ -148,6 +246,49 @@ fn each_shape_gets_its_tables_and_views() {
 #[test]
 fn what_flink_cannot_run_is_refused_by_name() {
     for (fields, part) in [
+        (
+            script(
+                "SELECT MEDIAN(n) OVER (ORDER BY at RANGE BETWEEN INTERVAL '2' HOUR PRECEDING AND \
+                 INTERVAL '1' HOUR PRECEDING) AS m FROM s",
+            ),
+            "Flink SQL has no percentile",
+        ),
+        (
+            script("SELECT LAG(n, 11) IGNORE NULLS OVER (ORDER BY at) AS m FROM s"),
+            "only up to 10 values back",
+        ),
+        (
+            script("SELECT ARRAY[n] < ARRAY[twice] AS is_less FROM s"),
+            "arrays only for equality",
+        ),
+        (
+            script("SELECT ARRAY[ARRAY[n]] || ARRAY[1] AS lists FROM s"),
+            "arrays of arrays",
+        ),
+        (
+            script("SELECT TRY_CAST(ARRAY[k] AS INT[]) AS x FROM s"),
+            "TRY_CAST of an array",
+        ),
+        (
+            script("SELECT MAX(ARRAY[n]) AS greatest FROM s"),
+            "max is not exported for arrays",
+        ),
+        (
+            script(r"SELECT regexp_replace(k, '^a|(b)', '\1') AS x FROM s"),
+            "the groups of several matches",
+        ),
+        (
+            script("SELECT regexp_split_to_array(k, ' *') AS x FROM s"),
+            "can match an empty text",
+        ),
+        (
+            script("SELECT generate_series(1, n) AS x FROM s"),
+            "with these arguments",
+        ),
+        (
+            script("SELECT max_by(k, c) AS l FROM (SELECT k, COUNT(*) AS c FROM s GROUP BY k)"),
+            "max_by is not exported for",
+        ),
         (
             first_of("arrival", "RANK"),
             "RANK is not exported for processing time",

@@ -4,6 +4,7 @@ use sqlparser::ast::{BinaryOperator, DataType, Expr};
 
 use crate::formats::decode::naming::Naming;
 use crate::query::expression::{Invocation, Returns, TimeForm, names_clock, time_literal};
+use crate::tools::export::clock::utc_text;
 use crate::tools::export::expression::{Scope, Translator, Type, Typed};
 use crate::types::declared::DeclaredType;
 
@@ -25,7 +26,7 @@ impl Translator<'_> {
             } => match self.type_of(time).digits() {
                 Some(digits) => text(format!(
                     "CAST({} AS TIMESTAMP({digits}))",
-                    self.timestamp(time)?
+                    self.shown_timestamp(time)?
                 )),
                 None => None,
             },
@@ -63,10 +64,7 @@ impl Translator<'_> {
             let is_no_time = is_literal && time_literal(expr).is_none();
             translated.push(match is_computed(declared) || is_no_time {
                 true => self.sql(expr, Type::Text)?,
-                false => {
-                    let time = self.timestamp(expr)?;
-                    self.time_text(&time).0
-                }
+                false => utc_text(&self.timestamp(expr)?),
             });
         }
         Ok(Some(translated))
@@ -80,7 +78,7 @@ impl Translator<'_> {
         !self.job.has_legacy_planner() && !is_declared && !is_clock
     }
 
-    fn type_of(&self, expr: &Expr) -> DeclaredType {
+    pub fn type_of(&self, expr: &Expr) -> DeclaredType {
         if self.job.has_legacy_planner() {
             return DeclaredType::Unknown;
         }

@@ -1,39 +1,105 @@
 //! UNNEST. Flink reads each element of a JSON array as a text, which is JSON if it is an object.
 
+use super::Want;
+use super::columns::no_members;
 use crate::formats::decode::naming::Origin;
 use crate::formats::decode::{PathStep, path_text};
-use crate::query::logical::Unnest;
-use crate::tools::export::expression::{Translator, Type, Typed};
+use crate::query::logical::{Elements, ListedRow, Scalar, Unnest};
+use crate::tools::export::expression::{Scope, Translator, Type, Typed};
 use crate::tools::export::literal;
 
 const ELEMENT: &str = "`$element`";
 const ORDINAL: &str = "`$ordinal`";
+const NUMBERS: &str = "`$rows`";
 const ENTRY: [&str; 2] = ["`$entry`", ELEMENT];
 
 impl Translator<'_> {
-    /// The join that follows the input's view.
-    pub(super) fn unnest_join(&mut self, at: usize, unnest: &Unnest) -> Result<String, String> {
-        let (list, is_map) = self.collection(at, unnest)?;
+    /// The FROM clause. `input` is the view of the input.
+    pub(super) fn unnest_join(
+        &mut self,
+        at: usize,
+        unnest: &Unnest,
+        mut input: String,
+    ) -> Result<String, String> {
+        let (list, is_map) = match &unnest.elements {
+            Elements::List(list) => self.collection(at, unnest, list)?,
+            Elements::Watermark => return Ok(input),
+            Elements::Rows(rows) => {
+                // An array that is no column would make this a regular join, which has no time.
+                let numbers = self.row_numbers(at, rows)?;
+                input = format!("(SELECT *, {numbers} AS {NUMBERS} FROM {input})");
+                (NUMBERS.to_owned(), false)
+            }
+        };
         let mut columns = if is_map {
             ENTRY.to_vec()
         } else {
             vec![ELEMENT]
         };
         let mut call = format!("UNNEST({list})");
-        if unnest.ordinality.is_some() {
+        if unnest.ordinality.is_some() && matches!(unnest.elements, Elements::List(_)) {
             call += " WITH ORDINALITY";
             columns.push(ORDINAL);
         }
         let table = format!("{call} AS `$unnest` ({})", columns.join(", "));
         Ok(match unnest.is_outer {
-            true => format!("LEFT JOIN {table} ON TRUE"),
-            false => format!("CROSS JOIN {table}"),
+            true => format!("{input}\nLEFT JOIN {table} ON TRUE"),
+            false => format!("{input}\nCROSS JOIN {table}"),
+        })
+    }
+
+    /// An array with the numbers of the rows whose conditions hold.
+    fn row_numbers(&mut self, at: usize, rows: &[ListedRow]) -> Result<String, String> {
+        let mut numbers = Vec::new();
+        for (number, row) in (1_usize..).zip(rows) {
+            let all = row.conditions.iter();
+            let all = all.map(|it| Ok(self.over_input(at, it, Type::Boolean)?.0));
+            let all = all.collect::<Result<Vec<_>, String>>()?;
+            numbers.push(match all.is_empty() {
+                true => number.to_string(),
+                false => format!("CASE WHEN {} THEN {number} ELSE 0 END", all.join(" AND ")),
+            });
+        }
+        let array = format!("ARRAY[{}]", numbers.join(", "));
+        Ok(match rows.iter().all(|row| row.conditions.is_empty()) {
+            true => array,
+            false => format!("ARRAY_REMOVE({array}, 0)"),
+        })
+    }
+
+    /// The column at this position of the row whose number the element is.
+    fn of_rows(
+        &mut self,
+        at: usize,
+        rows: &[ListedRow],
+        column: usize,
+        wanted: Type,
+    ) -> Result<Typed, String> {
+        let values = rows.iter().filter_map(|row| row.values.get(column));
+        let values = values.map(|value| value.tree().map_err(|error| error.reason));
+        let values = values.collect::<Result<Vec<_>, _>>()?;
+        let (values, found) = self.within(at, |this| {
+            let outer = std::mem::replace(&mut this.scope, Scope::Record);
+            let translated = this.alike(&values, wanted);
+            this.scope = outer;
+            translated
+        })?;
+        let branches = (1_usize..).zip(values).filter(|(_, sql)| sql != "NULL");
+        let branches = branches.map(|(number, sql)| format!(" WHEN {number} THEN {sql}"));
+        Ok(match String::from_iter(branches) {
+            none if none.is_empty() => ("NULL".to_owned(), Type::Unknown),
+            branches => (format!("CASE {ELEMENT}{branches} END"), found),
         })
     }
 
     /// Also returns whether it is a map.
-    fn collection(&mut self, at: usize, unnest: &Unnest) -> Result<(String, bool), String> {
-        Ok(match self.over_input(at, &unnest.list, Type::List)? {
+    fn collection(
+        &mut self,
+        at: usize,
+        unnest: &Unnest,
+        list: &Scalar,
+    ) -> Result<(String, bool), String> {
+        Ok(match self.over_input(at, list, Type::List)? {
             (_, Type::Map) if unnest.columns.len() != 2 => {
                 return Err("UNNEST of a map needs names for the key and the value".to_owned());
             }
@@ -56,6 +122,16 @@ impl Translator<'_> {
             return Err("the metadata of an element is not exported".to_owned());
         };
         let is = |name: &String| path.first() == Some(&PathStep::Field(name.clone()));
+        let list = match (&unnest.elements, unnest.columns.iter().position(is)) {
+            (Elements::Watermark, _) => {
+                let time = self.of_input(at, 0, &Want::Time)?;
+                return Ok(self.time_text(&format!("CURRENT_WATERMARK({time})")));
+            }
+            (Elements::Rows(_), _) if path.len() > 1 => return Err(no_members(path)),
+            (Elements::Rows(rows), Some(column)) => return self.of_rows(at, rows, column, wanted),
+            (Elements::Rows(_), None) => return Ok((ELEMENT.to_owned(), Type::Whole)),
+            (Elements::List(list), _) => list,
+        };
         if unnest.ordinality.as_ref().is_some_and(is) {
             return Ok((ORDINAL.to_owned(), Type::Whole));
         }
@@ -67,7 +143,7 @@ impl Translator<'_> {
         let inner = path.get(1..).unwrap_or_default();
         let text = match (
             unnest.columns.iter().position(is),
-            self.collection(at, unnest)?.1,
+            self.collection(at, unnest, list)?.1,
         ) {
             (Some(column), true) => member(ENTRY[column], inner, found),
             // A single name stands for the element itself, unless that has such a member.

@@ -4,14 +4,16 @@ use super::{Want, changes};
 use crate::formats::decode::naming::Origin;
 use crate::query::declaration::Text;
 use crate::query::logical::{
-    Aggregate, ColumnRef, ColumnSource, Firing, Frame, Join, JoinBound, Match, NamedScalar,
-    Operator, Over, OverCall, Rank, RankFunction, Relation, Role, SortKey,
+    Aggregate, ColumnRef, ColumnSource, Firing, Join, JoinBound, Match, NamedScalar, Operator,
+    Rank, RankFunction, Relation, Role, SortKey,
 };
-use crate::tools::export::expression::{Scope, Translator, Type, Typed};
+use crate::tools::export::expression::{Scope, Translator, Type};
+use crate::tools::export::input::is_versioned_view;
 use crate::tools::export::interval;
 use crate::tools::export::query::{BOUNDS, Named};
 
 const ARRIVAL: &str = "`$arrival`";
+const NO_STREAM: &str = "only a query that ends can have this";
 
 impl Translator<'_> {
     /// Call this when the operators above have asked for all their columns.
@@ -27,7 +29,7 @@ impl Translator<'_> {
             _ => format!("line {line}: {reason}"),
         })?;
         let mut statements = match &relation.operator {
-            Operator::Aggregate(_) | Operator::Match(_) => vec![self.operands_view(at)?],
+            Operator::Aggregate(_) | Operator::Match(_) => self.operands_views(at)?,
             Operator::Rank(rank) if rank.function != RankFunction::RowNumber => {
                 self.peers_views(at, rank)?
             }
@@ -46,7 +48,7 @@ impl Translator<'_> {
         Ok(statements)
     }
 
-    /// What follows FROM; for a union, in each part.
+    /// The FROM clause; for a union, in each part.
     fn froms(&mut self, at: usize) -> Result<Vec<String>, String> {
         let node = &self.nodes[at];
         let inputs = Vec::from_iter(node.inputs.iter().map(|input| self.view_name(*input)));
@@ -58,7 +60,8 @@ impl Translator<'_> {
                 let condition = self.condition(at, ("where", Scope::Record), condition)?;
                 format!("{input}\nWHERE {condition}")
             }
-            Operator::Unnest(unnest) => format!("{input}\n{}", self.unnest_join(at, unnest)?),
+            Operator::Unnest(unnest) => self.unnest_join(at, unnest, input)?,
+            Operator::Timed(_) | Operator::Fill(_) => return Err(NO_STREAM.to_owned()),
             Operator::Windows(window) => {
                 let time = self.of_input(at, 0, &Want::Time)?;
                 self.windows(window, &input, &time, &[])?
@@ -70,11 +73,13 @@ impl Translator<'_> {
                 self.ranked_rows(at, rank)?
             }
             Operator::Rank(rank) => self.top(at, rank)?,
+            Operator::FirstSeen(_) if inputs.is_empty() => "(VALUES (0))".to_owned(),
             Operator::FirstSeen(distinct) => {
                 let partition = partition_by(self.keys(at, &distinct.by)?);
                 let (from, order) = self.in_order(at)?;
                 first_rows(&from, &partition, &order, 1)
             }
+            Operator::Over(over) if over.firing.is_some() => self.revised_frames(at, over)?,
             Operator::Over(over) => self.frames(at, over)?,
             Operator::Sort(keys) if !keys.is_empty() || !self.sorts_by_itself_above(at) => {
                 let mut order = vec![self.of_input(at, 0, &Want::Time)?];
@@ -104,7 +109,7 @@ impl Translator<'_> {
     }
 
     /// Windows and patterns take a table of plain columns.
-    fn operands_view(&mut self, at: usize) -> Result<String, String> {
+    fn operands_views(&mut self, at: usize) -> Result<Vec<String>, String> {
         let (groups, needs_time) = match &self.nodes[at].relation.operator {
             Operator::Aggregate(it) => (self.groups_of(at, it)?, it.window.is_some()),
             _ => (Vec::new(), true),
@@ -120,10 +125,17 @@ impl Translator<'_> {
         let viewed = &self.nodes[at].viewed;
         let numbered = viewed.columns.iter().enumerate();
         columns.extend(numbered.map(|(number, sql)| format!("{sql} AS `${number}`")));
-        let query = select(columns, &self.view_name(self.nodes[at].inputs[0]), at);
+        let mut query = select(columns, &self.view_name(self.nodes[at].inputs[0]), at);
+        let mut views = Vec::new();
+        if self.reports_empty(at) {
+            let records = self.helper_name("records", at);
+            views.push(format!("CREATE VIEW {records} AS {query}"));
+            query = self.with_empty_windows(at, &records, &groups)?;
+        }
         let horizon_ms = self.counters_horizon_ms(at).unwrap_or_default();
-        let query = viewed.with_steps(query, &groups, horizon_ms);
-        Ok(format!("CREATE VIEW {} AS {query}", self.operands_name(at)))
+        let query = self.nodes[at].viewed.with_steps(query, &groups, horizon_ms);
+        views.push(format!("CREATE VIEW {} AS {query}", self.operands_name(at)));
+        Ok(views)
     }
 
     fn join(&mut self, at: usize, join: &Join, views: &[String]) -> Result<String, String> {
@@ -137,6 +149,7 @@ impl Translator<'_> {
             |want| Ok::<_, String>((self.of_input(at, 0, &want)?, self.of_input(at, 1, &want)?));
         match join.bound {
             JoinBound::None => {}
+            JoinBound::Nearest => return Err(NO_STREAM.to_owned()),
             JoinBound::Interval {
                 before_ms,
                 after_ms,
@@ -212,6 +225,11 @@ impl Translator<'_> {
         let mut keys = self.window_keys(at, rank)?;
         keys.extend(self.keys(at, &rank.partition_by)?);
         let (mut from, mut order) = (self.view_name(self.nodes[at].inputs[0]), Vec::new());
+        // Flink's temporal join would let a key of NULL meet another.
+        if !keys.is_empty() && self.is_looked_up(at) && is_versioned_view(self.nodes[at].relation) {
+            let present = Vec::from_iter(keys.iter().map(|key| format!("{key} IS NOT NULL")));
+            from = format!("(SELECT * FROM {from} WHERE {})", present.join(" AND "));
+        }
         // Flink deduplicates by a time attribute. Then of equal times, DESC prefers the later row.
         let deduplicates = limit == 1 && rank.order_by.len() == 1 && !changes(input);
         for key in &rank.order_by {
@@ -226,12 +244,28 @@ impl Translator<'_> {
             };
             order.push(sql + direction(key));
         }
+        if order.is_empty() {
+            order.push(self.order_of_ties(at)?);
+        }
         Ok(first_rows(
             &from,
             &partition_by(keys),
             &order.join(", "),
             limit,
         ))
+    }
+
+    /// True if only projections and filters are between an operator and a temporal join's table.
+    fn is_looked_up(&self, at: usize) -> bool {
+        let Some(above) = self.nodes.iter().position(|it| it.inputs.contains(&at)) else {
+            return false;
+        };
+        let node = &self.nodes[above];
+        match &node.relation.operator {
+            Operator::Join(join) => join.bound.is_temporal() && node.inputs.last() == Some(&at),
+            Operator::Project(_) | Operator::Filter(_) => self.is_looked_up(above),
+            _ => false,
+        }
     }
 
     fn is_event_time(&self, relation: &Relation, column: &ColumnRef, place: &Text) -> bool {
@@ -260,67 +294,8 @@ impl Translator<'_> {
         }
     }
 
-    /// Flink allows one frame in a SELECT, so each call has its own.
-    fn frames(&mut self, at: usize, over: &Over) -> Result<String, String> {
-        let partition = partition_by(self.keys(at, &over.partition_by)?);
-        let (mut from, order) = self.in_order(at)?;
-        for (number, (_, call)) in over.calls.iter().enumerate() {
-            let frame = match call {
-                OverCall::Aggregate { frame, .. } => frame_sql(*frame),
-                OverCall::Lag { .. } | OverCall::Number(_) => String::new(),
-            };
-            let (call, _) = self.over_call(at, call, Type::Unknown)?;
-            from = format!(
-                "(SELECT *, {call} OVER ({partition}ORDER BY {order}{frame}) AS `$over{number}`\n  \
-                 FROM {from})"
-            );
-        }
-        Ok(from)
-    }
-
-    /// A call without its OVER. Its type does not follow `wanted`, which only teaches the fields.
-    pub(super) fn over_call(
-        &mut self,
-        at: usize,
-        call: &OverCall,
-        wanted: Type,
-    ) -> Result<Typed, String> {
-        if wanted != Type::Unknown {
-            self.call_as(at, call, wanted)?;
-        }
-        self.call_as(at, call, Type::Unknown)
-    }
-
-    fn call_as(&mut self, at: usize, call: &OverCall, wanted: Type) -> Result<Typed, String> {
-        match call {
-            OverCall::Aggregate { call, .. } => {
-                self.within(at, |this| this.text(call, Scope::Result, wanted))
-            }
-            OverCall::Number(function) => Ok((format!("{}()", function.name()), Type::Whole)),
-            OverCall::Lag {
-                value,
-                offset,
-                default,
-            } => {
-                let default = default.as_ref().map(|it| self.over_input(at, it, wanted));
-                let default = default.transpose()?.filter(|(sql, _)| sql != "NULL");
-                let wanted = default
-                    .as_ref()
-                    .map_or(wanted, |(_, found)| wanted.max(*found));
-                let (value, found) = self.over_input(at, value, wanted)?;
-                // Flink takes only a default of the very type of the value.
-                let cast = |sql: &str| format!("CAST({sql} AS {})", found.of_results());
-                let arguments = match default {
-                    Some((default, _)) => format!("{}, {offset}, {}", cast(&value), cast(&default)),
-                    None => format!("{value}, {offset}"),
-                };
-                Ok((format!("LAG({arguments})"), found))
-            }
-        }
-    }
-
     /// The input of an operator that takes rows in order, and the column of that order.
-    fn in_order(&mut self, at: usize) -> Result<(String, String), String> {
+    pub(super) fn in_order(&mut self, at: usize) -> Result<(String, String), String> {
         let input = self.nodes[at].inputs[0];
         Ok(match self.nodes[input].relation.operator {
             Operator::Sort(_) => (self.view_name(input), self.of_input(at, 0, &Want::Time)?),
@@ -372,13 +347,4 @@ pub(super) fn direction(key: &SortKey) -> &'static str {
         (true, false) => " DESC",
         (true, true) => " DESC NULLS FIRST",
     }
-}
-
-fn frame_sql(frame: Frame) -> String {
-    let (unit, reach) = match frame {
-        Frame::Rows(rows) => ("ROWS", rows.map(|rows| rows.to_string())),
-        Frame::Range(range_ms) => ("RANGE", range_ms.map(interval)),
-    };
-    let reach = reach.unwrap_or("UNBOUNDED".to_owned());
-    format!(" {unit} BETWEEN {reach} PRECEDING AND CURRENT ROW")
 }

@@ -16,6 +16,7 @@
 
 mod last;
 mod series;
+mod sliding;
 
 use std::collections::BTreeMap;
 
@@ -26,6 +27,7 @@ use crate::types::decimal::Decimal;
 use crate::types::value::Value;
 pub(crate) use last::{HORIZON_MS_MIN, LastReadings, horizon_ms, successors};
 use series::{NO_START, Reading, Series};
+pub(super) use sliding::SlidingCounter;
 
 /// The most readings of one group in one window.
 const READINGS_MAX: usize = if cfg!(test) { 1_000 } else { 1_000_000 };
@@ -103,26 +105,8 @@ impl Counter {
             first: time,
             last: time,
         }));
-        let parts = match series {
-            Value::Bytes(bytes) => bytes.split_first_chunk(),
-            _ => None,
-        };
-        let (start, name) = parts.map_or((NO_START, &[][..]), |(start, name)| {
-            (i64::from_le_bytes(*start), name)
-        });
-        // In OpenTelemetry, a point that starts at its own time has an unknown start.
-        let start = if start < time { start } else { NO_START };
-        match value.to_number() {
-            Some(Value::Double(number)) if !number.is_finite() => {}
-            Some(value) => {
-                let reading = Reading {
-                    position,
-                    value,
-                    start,
-                };
-                self.insert(name, reading);
-            }
-            None => {}
+        if let Some((name, reading)) = reading_of(value, series, position) {
+            self.insert(name, reading);
         }
     }
 
@@ -258,6 +242,31 @@ impl Counter {
         }
         Ok(counter)
     }
+}
+
+/// The name of a record's series, and its reading. `None` if it has none.
+fn reading_of<'s>(
+    value: &Value<'_>,
+    series: &'s Value<'_>,
+    position: Position,
+) -> Option<(&'s [u8], Reading)> {
+    let parts = match series {
+        Value::Bytes(bytes) => bytes.split_first_chunk(),
+        _ => None,
+    };
+    let (start, name) = parts.map_or((NO_START, &[][..]), |(start, name)| {
+        (i64::from_le_bytes(*start), name)
+    });
+    let value = value.to_number()?;
+    let is_finite = !matches!(value, Value::Double(number) if !number.is_finite());
+    // In OpenTelemetry, a point that starts at its own time has an unknown start.
+    let is_known = start < position.event_time;
+    let reading = Reading {
+        position,
+        value,
+        start: if is_known { start } else { NO_START },
+    };
+    is_finite.then_some((name, reading))
 }
 
 fn per_second(increase: &Value<'_>, elapsed_ms: i64) -> Value<'static> {

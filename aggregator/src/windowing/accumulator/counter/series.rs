@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use crate::types::codec::{CodecError, Reader, put_signed};
 use crate::types::decimal::Decimal;
 use crate::types::value::Value;
+use crate::windowing::accumulator::sorted::Subtotals;
 use crate::windowing::accumulator::sum::Sum;
 use crate::windowing::accumulator::{Position, kept};
 
@@ -72,6 +73,34 @@ impl Series {
             self.before_resets.add(&Value::Double(0.0));
         }
         self.readings.insert(reading)
+    }
+
+    /// Inserts a new reading, or removes a known one. `resets` has [`Series::before_resets`] in a
+    /// form that can subtract, so all changes of the series must go through here.
+    pub fn change(&mut self, reading: Reading, resets: &mut Subtotals, is_removal: bool) {
+        self.readings.remove(&reading);
+        let previous = self.readings.range(..&reading).next_back();
+        let next = self.readings.range(&reading..).next();
+        // The steps into and out of the reading replace the one across it.
+        let steps = [
+            (previous, next, !is_removal),
+            (previous, Some(&reading), is_removal),
+            (Some(&reading), next, is_removal),
+        ];
+        for (from, to, is_removed) in steps {
+            let Some(from) = from.filter(|from| from.precedes_reset(to)) else {
+                continue;
+            };
+            resets.change(&from.value, is_removed);
+            let falls = i32::from(from.falls_to(to));
+            self.falls =
+                (self.falls).saturating_add_signed(if is_removed { -falls } else { falls });
+        }
+        if reading.is_double() {
+            resets.change(&Value::Double(0.0), is_removal);
+        }
+        self.before_resets = resets.total();
+        self.readings.extend((!is_removal).then_some(reading));
     }
 
     /// The sum of the steps and the milliseconds that they span; `None` if there is no step. For

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use streamgauge_aggregator::parallelism::lay_out;
+use streamgauge_aggregator::parallelism::lay_out_over;
 use streamgauge_aggregator::version::{Duty, Migration, Step, Version};
 use streamgauge_process::logging;
 use streamgauge_replica::space::is_refusal;
@@ -59,9 +59,9 @@ impl Supervisor {
         // The sources may have been created after the job.
         let wants_layout = || {
             let partitions_of = |source: &str| Some(self.cluster.topic(source)?.partitions);
+            let (text, upserts) = (&version.declaration, version.upserts());
             self.cluster.may_lay_out()
-                && lay_out(&version.declaration, version.partitions, partitions_of)
-                    != version.declaration
+                && lay_out_over(text, upserts, version.partitions, partitions_of) != *text
         };
         let rebinding = job.compiled.rebinding.clone();
         let rebinding = rebinding.or_else(|| (may_rebind && wants_layout()).then_some(Ok(())));

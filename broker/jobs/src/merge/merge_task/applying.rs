@@ -93,9 +93,9 @@ impl Running {
                 epoch,
                 result_bytes_max,
                 tallies,
+                is_exchange,
             } = entry
-                // The first stage has judged the epoch of what it sends on.
-                && (epoch >= self.fence.epoch || self.task.is_later_stage)
+                && (epoch >= self.fence.epoch || is_exchange && self.takes_exchange(batch))
             {
                 self.result_bytes_max = result_bytes_max;
                 self.merger.set_result_bytes_max(result_bytes_max);
@@ -121,6 +121,12 @@ impl Running {
             .applied
             .store(self.position, Ordering::Release);
         Ok(true)
+    }
+
+    /// The first stage has judged the epoch of what it sends on. But nobody waits for the exchanges
+    /// between the tasks of one stage, so these must cause no results once the version ends.
+    fn takes_exchange(&self, batch: &Bytes) -> bool {
+        !self.fence.is_last || !self.merger.is_from_peer(batch)
     }
 
     /// True while a later stage is far behind.
@@ -243,6 +249,7 @@ impl Running {
 
     /// Sends outputs, and notes the records among them that are in no result.
     fn send(&mut self, outputs: Outputs) -> Result<(), JobError> {
+        (self.checkpoints).note_work(self.disk.bytes as u64, (self.task.clock)());
         self.bookkeeper.note(&outputs);
         if self.merger.is_done() {
             let start_offset = |source| self.task.start.start_offset(source);

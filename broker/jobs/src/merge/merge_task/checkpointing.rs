@@ -9,6 +9,7 @@ use streamgauge_aggregator::snapshot::SnapshotError;
 use tokio::time::Instant;
 use uuid::Uuid;
 
+use super::cleaning::Cleaning;
 use super::runs::{Runs, random_seed};
 use super::{MergeTask, Running};
 use crate::account::Bookkeeper;
@@ -16,6 +17,7 @@ use crate::error::JobError;
 use crate::merge::output::{OutputWriter, output_counts};
 use crate::partitions::parts::blocking;
 use crate::state::checkpoint::Checkpoints;
+use crate::state::disk::replicas;
 use crate::state::internal::{CheckpointMeta, Fence, StartMark};
 use crate::state::run_reader::RunReader;
 use crate::state::scan::Found;
@@ -36,6 +38,7 @@ impl Running {
         let places = latest.and_then(|meta| meta.runs.as_deref());
         let (log, chunk_bytes) = (Arc::clone(&task.log), task.policy.run_chunk_bytes());
         let reader = RunReader::new(log, places.unwrap_or_default(), chunk_bytes);
+        let run_count = places.map_or(0, <[_]>::len);
         let mut rules = None;
         let (mut merger, checkpoint) = match found.chain {
             Some(chain) => {
@@ -98,7 +101,8 @@ impl Running {
         .await?
         .with_schema(task.result_schema.clone())
         .with_exchange(task.exchange_logs.clone());
-        let position = merger.next_offset();
+        let state_offset = checkpoint.as_ref().map_or(0, |it| it.state_offset);
+        let position = merger.next_offset().max(state_offset);
         let ledger = checkpoint.as_ref().map(|it| it.ledger.clone());
         let mut bookkeeper = Bookkeeper::new(ledger.unwrap_or_default());
         bookkeeper.finish(merger.covers(), |source| task.start.start_offset(source));
@@ -116,7 +120,9 @@ impl Running {
             merger,
             outputs,
             checkpoints,
-            runs: Runs::new(&task, reader),
+            runs: Runs::new(&task, reader, run_count),
+            cleaning: Cleaning::default(),
+            replicas: replicas(&*task.cluster, &task.plan.topic),
             cache_bytes_max: usize::MAX,
             disk: DiskUse::default(),
             bookkeeper,
@@ -149,7 +155,9 @@ impl Running {
             false => (self.checkpoints).is_due(self.merger.state_size().bytes, now_ms),
         };
         // Batches are applied between the flushes of a large cache.
-        is_due && self.merger.is_done() && !self.merger.wants_flush()
+        (is_due || self.checkpoints.is_due_early())
+            && self.merger.is_done()
+            && !self.merger.wants_flush()
     }
 
     /// Waits until all outputs so far are committed. Otherwise a restored state could skip an
@@ -177,7 +185,12 @@ impl Running {
             // Not made from the clock, which may go back between two starts.
             id: Uuid::new_v4().as_u128() as u64,
             after,
-            state_offset: self.merger.next_offset(),
+            // The runs after the last applied batch would stay in the log of an idle job. Earlier
+            // releases, which have no runs, go on from that batch.
+            state_offset: match self.merger.uses_runs() {
+                true => self.position,
+                false => self.merger.next_offset(),
+            },
             start: match &self.rules {
                 Some(rules) => rules.clone(),
                 None => StartMark::clone(&self.task.start),
@@ -190,7 +203,7 @@ impl Running {
         };
         let runs = self.merger.uses_runs().then(|| self.runs.live().to_vec());
         (self.checkpoints).note_flushed(self.runs.flushed_bytes - flushed_before);
-        self.checkpoints.begin(meta, runs, now_ms);
+        (self.checkpoints).begin(meta, runs, self.runs.compacting_from(), now_ms);
         self.checkpointed_rows = self.merger.counters().rows;
         Ok(())
     }
@@ -225,7 +238,7 @@ impl Running {
     /// Leaves a checkpoint of everything applied, so that the next start replays little and nothing
     /// twice.
     pub(super) async fn finish(&mut self) -> Result<(), JobError> {
-        self.runs.writer.cancel_compactions();
+        self.runs.writer.cancel_maintenance();
         if !self.runs.live().is_empty() {
             self.checkpoints.keep_log();
         }

@@ -1,6 +1,8 @@
 //! Gives the merger its share of the broker's memory and disk, and reports how much it uses.
 
 use super::Running;
+use super::cleaning::LOG_PER_STATE;
+use crate::state::disk::measure_logs;
 use crate::status::limits::{BrokerLimits, DiskUse, LimitStatus, StateStorage, full_state};
 
 impl Running {
@@ -10,11 +12,16 @@ impl Running {
         let cluster = &self.task.cluster;
         let disk_bytes = usize::try_from(bytes.disk).unwrap_or(usize::MAX);
         self.share.set(bytes.pinned);
-        (self.share).set_stored(disk_bytes, bytes.memory.saturating_sub(bytes.pinned));
+        let logs_per_state = LOG_PER_STATE as usize * self.replicas;
+        let log_bytes = disk_bytes.saturating_mul(logs_per_state);
+        (self.share).set_stored(log_bytes, bytes.memory.saturating_sub(bytes.pinned));
         let (of_all_jobs, of_disk) = (cluster.memory_bytes_max(), cluster.disk_bytes_max());
+        self.cleaning.are_logs_full =
+            disk_bytes > 0 && measure_logs(&**cluster, (self.task.clock)());
         let disk = DiskUse {
             bytes: disk_bytes,
-            share: self.share.disk_bytes_max(of_disk),
+            log_bytes,
+            share: self.share.disk_bytes_max(of_disk) / logs_per_state,
             of_all_jobs: of_disk,
         };
         let limits = BrokerLimits {

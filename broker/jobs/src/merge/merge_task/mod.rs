@@ -3,6 +3,7 @@
 
 mod applying;
 mod checkpointing;
+mod cleaning;
 mod in_place;
 mod limits;
 mod publishing;
@@ -81,6 +82,7 @@ struct Running {
     outputs: OutputWriter,
     checkpoints: Checkpoints,
     runs: runs::Runs,
+    cleaning: cleaning::Cleaning,
     bookkeeper: Bookkeeper,
     /// The next internal offset to read.
     position: i64,
@@ -95,6 +97,8 @@ struct Running {
     /// True while the state is too large for the rest of the last batch.
     is_interrupted: bool,
     share: Share,
+    /// The number of replicas of the internal partition.
+    replicas: usize,
     /// These two are as of the last [`Running::update_limits`].
     cache_bytes_max: usize,
     disk: DiskUse,
@@ -148,6 +152,7 @@ impl MergeTask {
         let mut running = Running::restore(self, found).await?;
         running.note_live_runs();
         running.update_limits();
+        running.examine_log();
         drop(restoring);
         let mut result = running.run().await;
         if let Some(error) = running.merger.run_error().cloned() {

@@ -1,14 +1,12 @@
 //! Keeps the merger's state on disk: flushes, compactions, and the backpressure of both.
-//!
-//! Only a prefix of the log can be deleted, so the oldest run keeps all that came after it. Once
-//! that is [`LOG_PER_STATE`] times the state, all runs are compacted into one at the log's end.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use streamgauge_aggregator::merge::Merger;
 use streamgauge_aggregator::plan::Plan;
-use streamgauge_aggregator::runs::{CompactionScope, RunChunk, RunId};
+use streamgauge_aggregator::runs::{Compaction, CompactionScope, RunChunk, RunId};
 use uuid::Uuid;
 
 use super::{MergeTask, Running};
@@ -16,11 +14,13 @@ use crate::error::JobError;
 use crate::partitions::parts::blocking;
 use crate::state::internal::Head;
 use crate::state::run_reader::{RunReader, cut_by_another_broker};
-use crate::state::run_writer::{RunWriter, Written};
+use crate::state::run_writer::{Content, RunWriter, Written};
 use crate::state::scan::skip;
 use crate::status::limits::{no_replica, no_room};
 
-const LOG_PER_STATE: u64 = 3;
+/// Runs that are so much larger than the state in memory have large dead cells, which the merger's
+/// count of entries does not show. A key and its two timers take up to three times its memory.
+const DISK_PER_MEMORY_MAX: u64 = 6;
 
 /// Flushes go on during a large compaction, and their runs are compacted beside it.
 const COMPACTIONS_MAX: usize = 3;
@@ -51,6 +51,8 @@ pub(super) struct Runs {
     live: Vec<RunId>,
     /// True if a compaction may have become due.
     has_changed: bool,
+    /// The log's end at the start of each running compaction, by its output.
+    compacting: BTreeMap<RunId, i64>,
     /// The compaction of all runs, while there is one.
     rewrite: Option<RunId>,
     /// False from the start of a compaction of all runs until the next flush.
@@ -62,7 +64,8 @@ pub(super) struct Runs {
 }
 
 impl Runs {
-    pub fn new(task: &MergeTask, reader: Arc<RunReader>) -> Runs {
+    /// `count` is the number of restored runs.
+    pub fn new(task: &MergeTask, reader: Arc<RunReader>, count: usize) -> Runs {
         let (log, clock) = (Arc::clone(&task.log), Arc::clone(&task.clock));
         Runs {
             writer: RunWriter::new(log, Arc::clone(&reader), clock),
@@ -73,8 +76,9 @@ impl Runs {
             live: Vec::new(),
             // Compactions begin after the first flush or checkpoint, so the replay goes first.
             has_changed: false,
+            compacting: BTreeMap::new(),
             rewrite: None,
-            has_garbage: true,
+            has_garbage: count > 1,
             lacks_bytes: None,
             obstacle: None,
         }
@@ -82,6 +86,11 @@ impl Runs {
 
     pub fn live(&self) -> &[RunId] {
         &self.live
+    }
+
+    /// The running compactions have appended nothing before this offset.
+    pub fn compacting_from(&self) -> i64 {
+        self.compacting.values().copied().min().unwrap_or(i64::MAX)
     }
 
     /// True if the task waits for something that it is not notified of.
@@ -129,6 +138,7 @@ impl Running {
         if std::mem::take(&mut self.runs.has_changed) || is_urgent {
             self.begin_compactions();
         }
+        self.clean_log();
         self.show_obstacle();
         Ok(has_flushed)
     }
@@ -218,29 +228,34 @@ impl Running {
         error.map_or(Ok(()), |error| Err(JobError::Retry(error.to_string())))
     }
 
-    /// Takes a run that has been written.
+    /// Takes a run or copies that have been written.
     pub(super) fn take_run(&mut self, written: Written) -> Result<(), JobError> {
-        let id = RunId(written.place.id);
-        self.runs.reader.add(&written.place);
         self.checkpoints.note_run(written.bytes);
-        match written.compaction {
-            Some(compaction) => {
-                blocking(|| self.merger.finish_compaction(compaction));
-                self.checkpoints.want();
+        match written.content {
+            Content::Flush(place) => {
+                self.runs.reader.add(&place);
+                self.merger.run_committed(RunId(place.id));
             }
-            None => self.merger.run_committed(id),
-        }
-        // The log's start moves with the next checkpoint.
-        if self
-            .runs
-            .rewrite
-            .take_if(|rewrite| *rewrite == id)
-            .is_some()
-        {
-            self.checkpoints.hasten();
+            Content::Compaction(place, compaction) => {
+                self.runs.reader.add(&place);
+                self.finish_compaction(*compaction);
+            }
+            Content::Copies(copies) => self.runs.reader.use_copies(&copies),
         }
         self.runs.has_changed = true;
         self.write_flushed()
+    }
+
+    fn finish_compaction(&mut self, compaction: Compaction) {
+        let id = compaction.id();
+        blocking(|| self.merger.finish_compaction(compaction));
+        self.runs.compacting.remove(&id);
+        self.runs.rewrite.take_if(|rewrite| *rewrite == id);
+        // A task that waits cannot cut off a compaction that a restart would make it repeat.
+        match self.pause {
+            Some(_) => self.checkpoints.hasten(),
+            None => self.checkpoints.want(),
+        }
     }
 
     /// Frees what only earlier checkpoints have needed.
@@ -255,6 +270,7 @@ impl Running {
     pub(super) fn is_behind_with_runs(&self) -> bool {
         let runs = &self.runs;
         runs.is_obstructed()
+            || (self.cleaning.is_behind && self.merger.is_done())
             || self.awaits_commits()
             || (self.share.cache_bytes() > self.cache_bytes_max && self.merger.wants_flush())
             || (runs.live.len() >= RUNS_MAX && runs.writer.compactions() > 0)
@@ -267,21 +283,31 @@ impl Running {
 
     fn begin_compactions(&mut self) {
         self.runs.lacks_bytes = None;
+        self.cleaning.is_compaction_refused = false;
         if self.runs.reader.replica().is_none() {
             return;
         }
-        if self.runs.rewrite.is_none() && self.wants_rewrite() {
+        let bytes = self.merger.state_bytes();
+        let live_max = (bytes.logical as u64).saturating_mul(DISK_PER_MEMORY_MAX);
+        let is_mostly_dead = bytes.disk.saturating_sub(live_max) > self.checkpoints.slack_bytes();
+        // Without its dead entries, a state may be within the limit on disk.
+        let is_wanted = (is_mostly_dead || self.waits_for_disk()) && self.runs.has_garbage;
+        if is_wanted && self.runs.rewrite.is_none() && !self.runs.writer.is_flushing() {
             if self.runs.writer.compactions() == 0 {
                 self.runs.rewrite = self.begin_compaction(CompactionScope::All);
-                self.runs.has_garbage &= self.runs.rewrite.is_none();
+                self.runs.has_garbage = self.runs.rewrite.is_none();
             } else if self.runs.live.len() < RUNS_MAX / 2 {
                 // It can begin only after the others, so no more begin until runs pile up.
                 return;
             }
         }
-        while self.runs.writer.compactions() < COMPACTIONS_MAX
-            && self.begin_compaction(CompactionScope::Due).is_some()
-        {}
+        while self.runs.writer.compactions() < COMPACTIONS_MAX {
+            let smaller = CompactionScope::DueWithin(self.compaction_bytes_max());
+            let begun = self.begin_compaction(CompactionScope::Due);
+            if begun.or_else(|| self.begin_compaction(smaller)).is_none() {
+                break;
+            }
+        }
     }
 
     fn begin_compaction(&mut self, scope: CompactionScope) -> Option<RunId> {
@@ -292,27 +318,14 @@ impl Running {
             self.runs.lacks_bytes = Some(bytes);
             return None;
         }
+        if bytes > self.compaction_bytes_max() {
+            self.cleaning.is_compaction_refused = true;
+            return None;
+        }
         let id = compaction.id();
+        (self.runs.compacting).insert(id, self.task.log.stable_offset());
         self.runs.writer.compact(compaction);
         Some(id)
-    }
-
-    fn wants_rewrite(&self) -> bool {
-        let Runs { reader, writer, .. } = &self.runs;
-        let (Some(replica), Some(first)) = (reader.replica(), reader.first_offset(&self.runs.live))
-        else {
-            return false;
-        };
-        if self.disk.is_full() && self.runs.has_garbage && !writer.is_flushing() {
-            return true;
-        }
-        let sizes = Sizes {
-            log: (replica.bytes_before(self.position)).saturating_sub(replica.bytes_before(first)),
-            state: self.merger.state_bytes().disk,
-            slack: (self.task.policy.applied_bytes as u64).saturating_mul(4),
-            room: self.task.cluster.disk_room_bytes(),
-        };
-        sizes.want_rewrite()
     }
 
     fn show_obstacle(&mut self) {
@@ -331,49 +344,5 @@ impl Running {
             // A limit shows its own reason again.
             self.pause = None;
         }
-    }
-}
-
-/// In bytes.
-#[derive(Clone, Copy)]
-struct Sizes {
-    /// What has been applied of the log since the oldest run.
-    log: u64,
-    state: u64,
-    /// So much of the log is not worth a compaction.
-    slack: u64,
-    /// The free space above the disk's floor.
-    room: u64,
-}
-
-impl Sizes {
-    fn want_rewrite(self) -> bool {
-        // A disk that fills up needs the compaction while there is room for it.
-        let log_max = match self.room < self.state.saturating_mul(2).saturating_add(self.slack) {
-            true => self.state + self.state / 2,
-            false => self.state.saturating_mul(LOG_PER_STATE),
-        };
-        self.room >= self.state && self.log > log_max.saturating_add(self.slack)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_disk_that_fills_up_is_compacted_sooner_while_there_is_room() {
-        let wants = |log, room| {
-            let sizes = Sizes {
-                log,
-                state: 100,
-                slack: 10,
-                room,
-            };
-            sizes.want_rewrite()
-        };
-        assert_eq!([wants(310, u64::MAX), wants(311, u64::MAX)], [false, true]);
-        assert_eq!([wants(160, 209), wants(161, 209)], [false, true]);
-        assert_eq!([wants(161, 210), wants(999, 99)], [false, false]);
     }
 }

@@ -149,7 +149,10 @@ fn start(host: &Host, setup: MergeSetup) -> Result<u64, String> {
     let plan = host.plan(&setup.spec.name, &setup.spec.version.declaration)?;
     let plan = match setup.spec.version.upserts() {
         None => plan,
-        upserts => Arc::new(Plan::clone(&plan).with_upserts(upserts)),
+        upserts => {
+            let plan = Plan::clone(&plan).with_upserts(upserts);
+            Arc::new(plan.laid_out(&setup.spec.version.declaration)?)
+        }
     };
     let mut kept = host.merges.lock();
     while kept.tasks.try_join_next().is_some() {}

@@ -442,7 +442,12 @@ impl Shard {
         };
         partition.end_turn_on_disk(&mut turn.messages);
         let key = partition.view.key();
+        let has_deleted_segments = partition.take_deleted_segments(now_ms);
         self.has_peers |= partition.has_peers();
+        if has_deleted_segments {
+            // A job's log can turn over many times between two retention checks.
+            self.chores.to_maintain.insert(id);
+        }
         if let Some(state) = turn.state
             && let Err(error) = self.save_soon(id, key, state, turn.has_new_members)
         {

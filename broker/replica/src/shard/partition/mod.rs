@@ -126,6 +126,8 @@ pub struct Partition {
     last_flush_ms: i64,
     /// The offset of the newest snapshot of the producers.
     snapshot_offset: i64,
+    /// The first segment as of the last [`Self::take_deleted_segments`] that returned true.
+    deleted_base_offset: i64,
     /// The replica has left its group without a word; see [`Self::take_ended`].
     has_ended: bool,
     quotas: Arc<ReplicationQuotas>,
@@ -181,6 +183,7 @@ impl Partition {
             unsynced_messages: 0,
             last_flush_ms: now_ms,
             snapshot_offset,
+            deleted_base_offset: -1,
             has_ended: false,
             quotas: Arc::default(),
             message_bytes_max: MESSAGE_BYTES_MAX,

@@ -71,6 +71,24 @@ impl Partition {
         }
     }
 
+    /// Whether whole segments lie before the log start offset. True once for each first segment, so
+    /// that a removal that fails is left to the retention check.
+    pub(crate) fn take_deleted_segments(&mut self, now_ms: i64) -> bool {
+        let Life::Running(group) = &self.life else {
+            return false;
+        };
+        let (log, start) = (group.log(), self.view.log_start_offset());
+        let base_offset = log.start().offset;
+        let is_new = base_offset < start
+            && base_offset != self.deleted_base_offset
+            && log.reader().parts().bytes_before(start) > 0
+            && log.has_expired(now_ms, self.view.high_watermark(), group.committed());
+        if is_new {
+            self.deleted_base_offset = base_offset;
+        }
+        is_new
+    }
+
     /// Forgets producers that have long been silent.
     pub fn forget_producers(&mut self, now_ms: i64, expiration_ms: i64) {
         self.producers.expire(now_ms, expiration_ms);

@@ -1,4 +1,4 @@
-//! Logs the OTLP items that were rejected, because some SDKs do not read `partial_success`.
+//! Logs the OTLP items and samples that were rejected, because some senders do not report that.
 //!
 //! The first loss of a topic is logged at once. Further ones are summed up once per interval.
 
@@ -52,5 +52,5 @@ impl Losses {
 
 fn log(topic: &str, rejected: &Rejected) {
     let Rejected { items, cause, .. } = rejected;
-    logging::warn!(%topic, items, %cause, "OTLP items were rejected and are not stored");
+    logging::warn!(%topic, items, %cause, "items of a request were rejected and are not stored");
 }

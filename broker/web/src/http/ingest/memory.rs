@@ -11,12 +11,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::{Buf, Bytes};
 use http_body_util::BodyExt;
 use hyper::body::{Body, Incoming};
 use hyper::header::EXPECT;
 use hyper::{HeaderMap, StatusCode};
 use streamgauge_config::ingest::IngestConfig;
 use streamgauge_ingest::otlp::Rejected;
+use streamgauge_ingest::prometheus::Accepted;
 use streamgauge_ingest::{Batches, EXPANSION_MAX, Error, detect_codec};
 use streamgauge_protocol::memory::{BUDGET, Shortage, check_allocatable};
 use streamgauge_replica::shard::event::Held;
@@ -37,8 +39,13 @@ const ESTIMATE_BYTES_MIN: usize = 1 << 20;
 const SMALL_BODY_BYTES: usize = 16 << 10;
 const MEDIUM_BODY_BYTES: usize = 1 << 20;
 
-/// The records of a body, and the OTLP items that were left out.
-pub(super) type Converted = (Batches, Option<Rejected>);
+pub(super) struct Converted {
+    pub batches: Batches,
+    /// The OTLP items or samples that were left out.
+    pub rejected: Option<Rejected>,
+    /// Only remote write counts these.
+    pub accepted: Accepted,
+}
 
 pub(super) struct Memory {
     body_bytes_max: usize,
@@ -53,6 +60,10 @@ pub(super) struct Upload {
     body: Incoming,
     /// Whether the client waits for `100 Continue`, which the first read sends.
     is_withheld: bool,
+    /// Bytes that have arrived behind a prefix.
+    ahead: Bytes,
+    /// The length that a prefix has declared for the rest of the body.
+    length: Option<usize>,
 }
 
 pub(super) struct Received {
@@ -63,7 +74,49 @@ pub(super) struct Received {
 impl Upload {
     pub fn new(headers: &HeaderMap, body: Incoming) -> Upload {
         let is_withheld = headers.contains_key(EXPECT);
-        Upload { body, is_withheld }
+        Upload {
+            body,
+            is_withheld,
+            ahead: Bytes::new(),
+            length: None,
+        }
+    }
+
+    /// Takes the first bytes off the body. `None` if it is shorter.
+    pub async fn prefix<const BYTES: usize>(&mut self) -> Result<Option<[u8; BYTES]>, Rejection> {
+        let (mut prefix, deadline) = ([0; BYTES], Instant::now() + REQUEST_TIME_MAX);
+        for byte in &mut prefix {
+            let Some(mut data) = self.next(deadline).await? else {
+                return Ok(None);
+            };
+            *byte = data.get_u8();
+            self.ahead = data;
+        }
+        Ok(Some(prefix))
+    }
+
+    /// Requires the rest of the body to have this length.
+    pub fn declare_length(&mut self, bytes: usize) {
+        self.length = Some(bytes);
+    }
+
+    /// At least one byte, or `None` at the end of the body.
+    async fn next(&mut self, deadline: Instant) -> Result<Option<Bytes>, Rejection> {
+        self.is_withheld = false;
+        let deadline = deadline.min(Instant::now() + REQUEST_TIME_MAX);
+        let mut data = std::mem::take(&mut self.ahead);
+        while data.is_empty() {
+            let frame = timeout_at(deadline, self.body.frame()).await.map_err(|_| {
+                let reason = "the body took too long to arrive";
+                Rejection::new(StatusCode::REQUEST_TIMEOUT, reason)
+            })?;
+            let Some(frame) = frame else {
+                return Ok(None);
+            };
+            let frame = frame.map_err(|_| Rejection::invalid("the body is cut off"))?;
+            data = frame.into_data().unwrap_or_default();
+        }
+        Ok(Some(data))
     }
 
     /// Reads the rest of a rejected body. Most clients read no response until they have sent all.
@@ -89,30 +142,21 @@ impl Memory {
     }
 
     pub async fn receive(&self, upload: &mut Upload) -> Result<Received, Rejection> {
-        let declared = usize::try_from(upload.body.size_hint().lower()).unwrap_or(usize::MAX);
+        let hinted = usize::try_from(upload.body.size_hint().lower()).unwrap_or(usize::MAX);
+        let declared = upload.length.unwrap_or(hinted);
         self.check_size(declared)?;
-        upload.is_withheld = false;
         let (mut bytes, mut reserved) = (Vec::new(), None);
         let deadline = Instant::now() + UPLOAD_TIME_MAX;
-        loop {
-            let next = deadline.min(Instant::now() + REQUEST_TIME_MAX);
-            let frame = timeout_at(next, upload.body.frame()).await.map_err(|_| {
-                Rejection::new(
-                    StatusCode::REQUEST_TIMEOUT,
-                    "the body took too long to arrive",
-                )
-            })?;
-            let Some(frame) = frame else {
-                return Ok(Received {
-                    bytes,
-                    _reserved: reserved,
-                });
-            };
-            let frame = frame.map_err(|_| Rejection::invalid("the body is cut off"))?;
-            let Some(data) = frame.data_ref() else {
-                continue;
-            };
+        let mismatch = || {
+            let reason =
+                format!("the body is not one message of {declared} bytes, as its prefix says");
+            Rejection::invalid(reason)
+        };
+        while let Some(data) = upload.next(deadline).await? {
             let length = bytes.len() + data.len();
+            if upload.length.is_some() && length > declared {
+                return Err(mismatch());
+            }
             self.check_size(length)?;
             if length > bytes.capacity() {
                 let (class_bytes, pool) = match length.max(declared) {
@@ -131,8 +175,15 @@ impl Memory {
                 }
                 bytes.reserve_exact(capacity - bytes.len());
             }
-            bytes.extend_from_slice(data);
+            bytes.extend_from_slice(&data);
         }
+        if upload.length.is_some() && bytes.len() < declared {
+            return Err(mismatch());
+        }
+        Ok(Received {
+            bytes,
+            _reserved: reserved,
+        })
     }
 
     fn check_size(&self, bytes: usize) -> Result<(), Rejection> {
@@ -152,10 +203,12 @@ impl Memory {
     pub async fn convert(
         &self,
         body: &Arc<Received>,
+        is_compressed: bool,
         convert: impl Fn(&[u8], usize) -> Result<Converted, Error> + Send + Sync + 'static,
     ) -> Result<(Converted, Held), Rejection> {
         let convert = Arc::new(convert);
-        let ratio = detect_codec(&body.bytes).map_or(4, |_| 32);
+        let is_compressed = is_compressed || detect_codec(&body.bytes).is_some();
+        let ratio = if is_compressed { 32 } else { 4 };
         let estimate = (ratio * body.bytes.len()).max(ESTIMATE_BYTES_MIN);
         let affordable = BUDGET.reservation_bytes_max() / (EXPANSION_MAX + 1);
         let limit_max = self.decompressed_bytes_max.min(affordable);
@@ -173,11 +226,11 @@ impl Memory {
             let failed = |_| Rejection::new(StatusCode::INTERNAL_SERVER_ERROR, "internal error");
             let (converted, (mut reserved, mut working)) = converting.await.map_err(failed)?;
             match converted {
-                Ok((batches, rejected)) => {
-                    let kept = reserved.split(units(batches.bytes) as usize);
-                    working.shrink_to(batches.bytes);
+                Ok(converted) => {
+                    let kept = reserved.split(units(converted.batches.bytes) as usize);
+                    working.shrink_to(converted.batches.bytes);
                     let held = Arc::new((kept.unwrap_or(reserved), working));
-                    return Ok(((batches, rejected), held));
+                    return Ok((converted, held));
                 }
                 Err(Error::Decompressed { .. } | Error::Expanded { .. })
                     if limit < self.decompressed_bytes_max =>

@@ -1,13 +1,17 @@
-//! The routes that write records: `POST /topics/TOPIC` and OTLP's `POST /v1/{logs,traces,metrics}`.
+//! The routes that write records: `POST /topics/TOPIC`, OTLP's `POST /v1/{logs,traces,metrics}` and
+//! its gRPC services, and Prometheus' `POST /api/v1/write`.
 //!
 //! A request is authorized and throttled as Produce is. Its body is received and converted to
 //! batches before the first one is appended, and the response waits for all commits. A 4xx status
-//! therefore means that nothing was written. After a 503, any part may have been. Only OTLP can
-//! succeed in part: its response then counts the items that were rejected.
+//! therefore means that nothing was written. After a 503, any part may have been. Only OTLP and
+//! remote write can succeed in part. Their responses then count the items that were rejected, and
+//! that of remote write has the status 400.
 
+pub(super) mod grpc;
 mod headers;
 mod losses;
 mod memory;
+mod remote_write;
 mod response;
 mod route;
 mod writer;
@@ -69,13 +73,16 @@ impl Ingest {
         let (head, body) = request.into_parts();
         let mut upload = Upload::new(&head.headers, body);
         let writing = async {
-            let wanted = route.wanted(&head, &broker.node.config.ingest)?;
+            let mut wanted = route.wanted(&head, &broker.node.config.ingest)?;
             let policy = broker.node.policy();
             let rights = broker.node.rights(&policy, caller, "HTTP");
             authorize(broker, &rights, &wanted.topic)?;
             admit()?;
             let account = Account::of(broker, &policy, caller, CLIENT_ID);
             throttle(&account).await?;
+            if let Route::Grpc(_) = route {
+                wanted.codec = grpc::read_prefix(&mut upload, wanted.codec).await?;
+            }
             let writer = Writer {
                 ingest: self,
                 broker,
@@ -93,6 +100,19 @@ impl Ingest {
             }
         }
     }
+}
+
+/// Answers a request in HTTP/1 that has reached a listener for gRPC.
+pub(super) async fn refuse_http_1(
+    route: Option<Route>,
+    request: Request<Incoming>,
+) -> Response<Body> {
+    let (head, body) = request.into_parts();
+    Upload::new(&head.headers, body).discard().await;
+    let reason = "this port is for OTLP over gRPC; set OTEL_EXPORTER_OTLP_PROTOCOL=grpc, or send \
+                  HTTP/1 to a port of http.listeners";
+    let route = route.unwrap_or(Route::Lines);
+    route.refusal(Rejection::invalid(reason))
 }
 
 fn authorize(broker: &Broker, rights: &Rights, topic: &str) -> Result<(), Rejection> {

@@ -14,12 +14,15 @@ use hyper::{Response, StatusCode};
 use serde_json::{Value, json};
 use streamgauge_ingest::Error;
 use streamgauge_ingest::otlp::{self, Encoding, Rejected};
+use streamgauge_ingest::prometheus::Accepted;
 
 use super::super::{Body, respond_with};
 use super::route::{PROTOBUF, Route};
+use super::{grpc, remote_write};
 use crate::monitoring::{JSON, Problem};
 
 const REST_PROXY: &str = "application/vnd.kafka.v2+json";
+pub(super) const UNKNOWN_TOPIC: u16 = 40401;
 /// A REST Proxy response is rendered in pieces of so many records, as the client reads it.
 const OFFSETS_PER_FRAME: usize = 256;
 
@@ -30,17 +33,19 @@ pub(super) struct Written {
     pub offsets: BTreeMap<i32, Vec<Range<i64>>>,
     /// The partition of each record of a REST Proxy request.
     pub order: Vec<i32>,
-    /// The items of an OTLP request that were left out.
+    /// The OTLP items or samples that were left out.
     pub rejected: Option<Rejected>,
+    /// Only remote write counts these.
+    pub accepted: Accepted,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Rejection {
-    status: StatusCode,
-    reason: String,
+    pub(super) status: StatusCode,
+    pub(super) reason: String,
     /// REST Proxy's error code.
-    code: u16,
-    retry_after: Option<Duration>,
+    pub(super) code: u16,
+    pub(super) retry_after: Option<Duration>,
 }
 
 impl Rejection {
@@ -74,7 +79,7 @@ impl Rejection {
     pub(super) fn unknown_topic(name: &str) -> Rejection {
         let reason = format!("there is no topic {name}; create it with streamgauge topic create");
         Rejection {
-            code: 40401,
+            code: UNKNOWN_TOPIC,
             ..Rejection::new(StatusCode::NOT_FOUND, reason)
         }
     }
@@ -108,6 +113,8 @@ impl Route {
         let (content_type, body) = match self {
             Route::Lines => (JSON, line(&summary(&written))),
             Route::RestProxy => (REST_PROXY, offsets(written)),
+            Route::Grpc(signal) => return grpc::success(*signal, written.rejected),
+            Route::RemoteWrite => return remote_write::success(&written),
             Route::Otlp(signal, encoding) => {
                 let (content_type, complete) = match encoding {
                     Encoding::Json => (JSON, "{}\n"),
@@ -125,16 +132,18 @@ impl Route {
 
     pub fn refusal(&self, rejection: Rejection) -> Response<Body> {
         let Rejection { status, reason, .. } = &rejection;
-        let (content_type, body) = match self {
-            Route::Lines => (JSON, line(&json!({ "error": reason }))),
+        let with = |content_type, body| respond_with(*status, content_type, body);
+        let mut response = match self {
+            Route::Lines => with(JSON, line(&json!({ "error": reason }))),
             Route::RestProxy => {
                 let error = json!({ "error_code": rejection.code, "message": reason });
-                (REST_PROXY, line(&error))
+                with(REST_PROXY, line(&error))
             }
-            Route::Otlp(_, Encoding::Json) => (JSON, line(&json!({ "message": reason }))),
-            Route::Otlp(_, Encoding::Protobuf) => (PROTOBUF, whole(otlp::status(reason))),
+            Route::Otlp(_, Encoding::Json) => with(JSON, line(&json!({ "message": reason }))),
+            Route::Otlp(_, Encoding::Protobuf) => with(PROTOBUF, whole(otlp::status(reason))),
+            Route::Grpc(_) => return grpc::refusal(rejection),
+            Route::RemoteWrite => remote_write::refusal(&rejection),
         };
-        let mut response = respond_with(*status, content_type, body);
         let headers = response.headers_mut();
         if let Some(pause) = rejection.retry_after {
             headers.insert(RETRY_AFTER, pause.as_secs().into());

@@ -5,11 +5,13 @@ use hyper::http::request::Parts;
 use hyper::{Method, Request, StatusCode};
 use streamgauge_config::ingest::IngestConfig;
 use streamgauge_ingest::otlp::{Encoding, Signal};
+use streamgauge_ingest::prometheus::Version;
 use streamgauge_ingest::{Embedded, Format};
 use streamgauge_protocol::compression::Compression;
 
 use super::headers::{self, Kept};
 use super::response::Rejection;
+use super::{grpc, remote_write};
 use crate::monitoring::{JSON, Question};
 
 pub(super) const PROTOBUF: &str = "application/x-protobuf";
@@ -23,6 +25,8 @@ pub enum Route {
     Lines,
     RestProxy,
     Otlp(Signal, Encoding),
+    Grpc(Signal),
+    RemoteWrite,
 }
 
 /// What a request asks for.
@@ -30,9 +34,28 @@ pub enum Route {
 pub(super) struct Wanted {
     pub topic: String,
     pub partition: Option<i32>,
-    pub format: Format,
+    pub payload: Payload,
     pub codec: Option<Compression>,
     pub headers: Kept,
+}
+
+#[derive(Clone)]
+pub(super) enum Payload {
+    Records(Format),
+    RemoteWrite(Version),
+}
+
+impl Wanted {
+    /// For a route whose topic is a setting.
+    fn new(topic: String, payload: Payload, codec: Option<Compression>) -> Wanted {
+        Wanted {
+            topic,
+            partition: None,
+            payload,
+            codec,
+            headers: Kept::new(),
+        }
+    }
 }
 
 impl Route {
@@ -43,6 +66,7 @@ impl Route {
             "v1/logs" => Signal::Logs,
             "v1/traces" => Signal::Traces,
             "v1/metrics" => Signal::Metrics,
+            "api/v1/write" => return Some(Route::RemoteWrite),
             path if path.split('/').next() != Some("topics") => return None,
             _ if media_type().starts_with(REST_PROXY) => return Some(Route::RestProxy),
             _ => return Some(Route::Lines),
@@ -62,6 +86,10 @@ impl Route {
             Route::Otlp(Signal::Logs, _) => "otlp_logs",
             Route::Otlp(Signal::Traces, _) => "otlp_traces",
             Route::Otlp(Signal::Metrics, _) => "otlp_metrics",
+            Route::Grpc(Signal::Logs) => "otlp_logs_grpc",
+            Route::Grpc(Signal::Traces) => "otlp_traces_grpc",
+            Route::Grpc(Signal::Metrics) => "otlp_metrics_grpc",
+            Route::RemoteWrite => "prometheus",
         }
     }
 
@@ -74,37 +102,59 @@ impl Route {
             let reason = "this route only writes records, with POST; /api/topics describes topics";
             return Err(Rejection::new(StatusCode::METHOD_NOT_ALLOWED, reason));
         }
-        let codec = match header(&head.headers, &CONTENT_ENCODING).as_str() {
-            "" | "identity" => None,
-            "gzip" | "x-gzip" => Some(Compression::Gzip),
-            "zstd" => Some(Compression::Zstd),
-            other => return Err(unsupported("Content-Encoding", other, "gzip or zstd")),
-        };
+        let content_codec = || codec(&head.headers, &CONTENT_ENCODING, "Content-Encoding");
         let media_type = header(&head.headers, &CONTENT_TYPE);
-        let Route::Otlp(signal, encoding) = *self else {
-            return for_topic(head, &media_type, codec);
-        };
-        let (name, topic) = match signal {
-            Signal::Logs => ("logs", &config.otlp_logs_topic),
-            Signal::Traces => ("traces", &config.otlp_traces_topic),
-            Signal::Metrics => ("metrics", &config.otlp_metrics_topic),
-        };
-        let topic = topic.clone().ok_or_else(|| {
-            let reason = format!("to receive {name}, set streamgauge.ingest.otlp.{name}.topic");
-            Rejection::new(StatusCode::NOT_FOUND, reason)
-        })?;
-        if encoding == Encoding::Json && media_type != JSON {
-            let expected = format!("{PROTOBUF} or {JSON}");
-            return Err(unsupported("Content-Type", &media_type, &expected));
+        let otlp = |signal, encoding| Payload::Records(Format::Otlp(signal, encoding));
+        match *self {
+            Route::Lines | Route::RestProxy => for_topic(head, &media_type, content_codec()?),
+            Route::Otlp(signal, encoding) => {
+                let (codec, topic) = (content_codec()?, otlp_topic(signal, config)?);
+                if encoding == Encoding::Json && media_type != JSON {
+                    let expected = format!("{PROTOBUF} or {JSON}");
+                    return Err(unsupported("Content-Type", &media_type, &expected));
+                }
+                Ok(Wanted::new(topic, otlp(signal, encoding), codec))
+            }
+            Route::Grpc(signal) => {
+                let codec = codec(&head.headers, &grpc::ENCODING, "grpc-encoding")?;
+                let topic = otlp_topic(signal, config)?;
+                Ok(Wanted::new(topic, otlp(signal, Encoding::Protobuf), codec))
+            }
+            Route::RemoteWrite => {
+                let topic = config.prometheus_topic.clone().ok_or_else(|| {
+                    let reason = "to receive remote write, set streamgauge.ingest.prometheus.topic";
+                    Rejection::new(StatusCode::NOT_FOUND, reason)
+                })?;
+                let payload = Payload::RemoteWrite(remote_write::negotiate(&head.headers)?);
+                Ok(Wanted::new(topic, payload, Some(Compression::Snappy)))
+            }
         }
-        Ok(Wanted {
-            topic,
-            partition: None,
-            format: Format::Otlp(signal, encoding),
-            codec,
-            headers: Kept::new(),
-        })
     }
+}
+
+fn codec(
+    headers: &HeaderMap,
+    name: &HeaderName,
+    spelling: &str,
+) -> Result<Option<Compression>, Rejection> {
+    match header(headers, name).as_str() {
+        "" | "identity" => Ok(None),
+        "gzip" | "x-gzip" => Ok(Some(Compression::Gzip)),
+        "zstd" => Ok(Some(Compression::Zstd)),
+        other => Err(unsupported(spelling, other, "gzip or zstd")),
+    }
+}
+
+fn otlp_topic(signal: Signal, config: &IngestConfig) -> Result<String, Rejection> {
+    let (name, topic) = match signal {
+        Signal::Logs => ("logs", &config.otlp_logs_topic),
+        Signal::Traces => ("traces", &config.otlp_traces_topic),
+        Signal::Metrics => ("metrics", &config.otlp_metrics_topic),
+    };
+    topic.clone().ok_or_else(|| {
+        let reason = format!("to receive {name}, set streamgauge.ingest.otlp.{name}.topic");
+        Rejection::new(StatusCode::NOT_FOUND, reason)
+    })
 }
 
 fn for_topic(
@@ -168,21 +218,21 @@ fn for_topic(
     Ok(Wanted {
         topic: topic.clone(),
         partition,
-        format,
+        payload: Payload::Records(format),
         codec,
         headers: headers::kept(lists.map(|(_, list)| list.as_str()), &head.headers)?,
     })
 }
 
 /// The value of a header in lower case, without its parameters.
-fn header(headers: &HeaderMap, name: &HeaderName) -> String {
+pub(super) fn header(headers: &HeaderMap, name: &HeaderName) -> String {
     let value = headers.get(name).map_or(&[][..], |value| value.as_bytes());
     let value = String::from_utf8_lossy(value);
     let bare = value.split(';').next().unwrap_or_default();
     bare.trim().to_ascii_lowercase()
 }
 
-fn unsupported(header: &str, value: &str, expected: &str) -> Rejection {
+pub(super) fn unsupported(header: &str, value: &str, expected: &str) -> Rejection {
     let reason = format!("{header} {value:?} is not supported; expected {expected}");
     Rejection::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, reason)
 }

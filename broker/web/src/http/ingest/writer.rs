@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use streamgauge_config::{BrokerLayers, TopicConfig};
-use streamgauge_ingest::{Batches, Destination, Error, decode_with_headers};
+use streamgauge_ingest::{Batches, Destination, Error, decode_remote_write, decode_with_headers};
 use streamgauge_node::services::Broker;
 use streamgauge_node::services::account::Account;
 use streamgauge_node::services::produce::{Producer, validation_rules};
@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use super::Ingest;
 use super::memory::{Converted, Received, Upload};
 use super::response::{Rejection, Written};
-use super::route::Wanted;
+use super::route::{Payload, Wanted};
 
 /// Long enough for a leader election.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(15);
@@ -48,7 +48,12 @@ impl Writer<'_> {
         topic.check_writable().map_err(Rejection::invalid)?;
         let any = Producer::any_partition(&self.broker.node, &topic);
         let (config, count) = (topic.config(), topic.partition_count());
-        let ((batches, rejected), memory) = self.convert(&body, &config, count, any).await?;
+        let (converted, memory) = self.convert(&body, &config, count, any).await?;
+        let Converted {
+            batches,
+            rejected,
+            accepted,
+        } = converted;
         drop(body);
         // A compressed body counts with the size that it has in the log.
         let growth = batches.bytes.saturating_sub(sent_bytes);
@@ -59,6 +64,7 @@ impl Writer<'_> {
         }
         Ok(Written {
             rejected,
+            accepted,
             ..written
         })
     }
@@ -133,17 +139,14 @@ impl Writer<'_> {
             rules: validation_rules(config, i16::MAX),
             now_ms: clock::now_ms(),
         };
+        let is_compressed = wanted.codec.is_some();
         let convert = move |body: &[u8], bytes_max| {
-            let Wanted { codec, format, .. } = &wanted;
-            let headers = Vec::from_iter(wanted.headers.iter().map(|(key, value)| Header {
-                key,
-                value: Some(value),
-            }));
-            account.timed(|| {
-                decode_with_headers(body, *codec, format, &destination, bytes_max, &headers)
-            })
+            account.timed(|| decode(body, &wanted, &destination, bytes_max))
         };
-        self.ingest.memory.convert(body, convert).await
+        self.ingest
+            .memory
+            .convert(body, is_compressed, convert)
+            .await
     }
 
     async fn append(
@@ -172,6 +175,7 @@ impl Writer<'_> {
             offsets: Default::default(),
             order: batches.order,
             rejected: None,
+            accepted: Default::default(),
         };
         while let Some((index, ranges)) = appends.next().await {
             let ranges = ranges.map_err(|reason| {
@@ -185,4 +189,29 @@ impl Writer<'_> {
         }
         Ok(written)
     }
+}
+
+fn decode(
+    body: &[u8],
+    wanted: &Wanted,
+    to: &Destination,
+    bytes_max: usize,
+) -> Result<Converted, Error> {
+    let (batches, accepted, rejected) = match &wanted.payload {
+        Payload::RemoteWrite(version) => decode_remote_write(body, *version, to, bytes_max)?,
+        Payload::Records(format) => {
+            let headers = Vec::from_iter(wanted.headers.iter().map(|(key, value)| Header {
+                key,
+                value: Some(value),
+            }));
+            let (batches, rejected) =
+                decode_with_headers(body, wanted.codec, format, to, bytes_max, &headers)?;
+            (batches, Default::default(), rejected)
+        }
+    };
+    Ok(Converted {
+        batches,
+        rejected,
+        accepted,
+    })
 }

@@ -3,10 +3,11 @@
 //!
 //! Answers have Prometheus' form, errors too. Times are seconds since the epoch with a fraction.
 
+mod alert_series;
+mod query;
 mod rules;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write as _;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,18 +16,17 @@ use hyper::StatusCode;
 use serde::Serialize;
 use serde_json::{Value, json};
 use streamgauge_aggregator::plan::read_timestamp;
+use streamgauge_alerting::topics::alert_topics;
 use streamgauge_node::services::Broker;
 use streamgauge_process::clock;
-use streamgauge_results::ResultsError;
-use streamgauge_results::promql::metrics::{Metric, Times, metrics};
+use streamgauge_results::promql::metrics::{Metric, metrics};
 use streamgauge_results::promql::{
-    self, Labels, METRIC_NAME, PromqlError, Query, Selector, Series, duration_ms,
+    ALERTS, Labels, METRIC_NAME, PromqlError, Selector, duration_ms,
 };
 
+use self::query::Kind;
 use super::{Answer, JSON, PATIENCE, Problem, Question, alerts};
 
-/// The most points of a range query. Prometheus allows 11,000 steps between them.
-const TIMES_MAX: i64 = 11_001;
 /// Without a `start`, series are looked for in this time.
 const LOOK_BACK_MS: i64 = 3_600_000;
 const TIME_MAX: Duration = Duration::from_secs(60);
@@ -90,7 +90,7 @@ struct Success<T> {
     warnings: Vec<String>,
 }
 
-type Answered = Result<Bytes, Failure>;
+type Answered = Result<Answer, Failure>;
 
 fn success(data: impl Serialize, warnings: Vec<String>) -> Answered {
     let success = Success {
@@ -100,7 +100,15 @@ fn success(data: impl Serialize, warnings: Vec<String>) -> Answered {
     };
     let body = serde_json::to_vec(&success);
     // Strings and numbers cannot fail to serialise.
-    Ok(Bytes::from(body.unwrap_or_default()))
+    Ok(ok(Bytes::from(body.unwrap_or_default())))
+}
+
+fn ok(body: Bytes) -> Answer {
+    Answer {
+        status: StatusCode::OK,
+        content_type: JSON,
+        body,
+    }
 }
 
 /// Answers `/api/v1/…`.
@@ -115,10 +123,10 @@ pub(super) async fn answer(broker: &Arc<Broker>, path: &[&str], question: &Quest
     let answered = match path {
         ["rules"] => rules::rules(broker, question).await,
         ["alerts"] => rules::alerts(broker).await,
-        ["query"] => within(question, query(broker, question)).await,
-        ["query_range"] => within(question, query_range(broker, question)).await,
+        ["query"] => within(question, query::answer(broker, question, Kind::Instant)).await,
+        ["query_range"] => within(question, query::answer(broker, question, Kind::Range)).await,
         ["series"] => within(question, series(broker, question)).await,
-        ["labels"] => labels(broker, question),
+        ["labels"] => within(question, labels(broker, question)).await,
         ["label", label, "values"] => within(question, values(broker, question, label)).await,
         ["metadata"] => metadata(broker, question),
         ["status", "buildinfo"] => build_info(),
@@ -138,22 +146,14 @@ pub(super) async fn answer(broker: &Arc<Broker>, path: &[&str], question: &Quest
 }
 
 fn answer_with(answered: Answered) -> Answer {
-    let (status, body) = match answered {
-        Ok(body) => (StatusCode::OK, body),
-        Err(Failure {
-            status,
-            kind,
-            reason,
-        }) => {
-            let body = json!({ "status": "error", "errorType": kind, "error": reason });
-            (status, Bytes::from(body.to_string()))
+    answered.unwrap_or_else(|failure| {
+        let body = json!({ "status": "error", "errorType": failure.kind, "error": failure.reason });
+        Answer {
+            status: failure.status,
+            content_type: JSON,
+            body: Bytes::from(body.to_string()),
         }
-    };
-    Answer {
-        status,
-        content_type: JSON,
-        body,
-    }
+    })
 }
 
 /// Gives up after a while, or after the client's `timeout`.
@@ -173,176 +173,92 @@ async fn within(question: &Question, answering: impl Future<Output = Answered>) 
     }
 }
 
-async fn query(broker: &Arc<Broker>, question: &Question) -> Answered {
-    let now_ms = clock::now_ms();
-    let parsed = Query::parse(question.parameter("query").unwrap_or_default())?;
-    let time_ms = time(question, "time")?.unwrap_or(now_ms);
-    let times = Times {
-        start_ms: time_ms,
-        step_ms: 1,
-        count: 1,
-    };
-    let value = broker.results.evaluate(&parsed, times, now_ms).await?;
-    let mut result = String::new();
-    let kind = match value {
-        promql::Value::Scalar(number) => {
-            write_value(time_ms, number, &mut result);
-            "scalar"
-        }
-        promql::Value::Vector(series) => {
-            result.push('[');
-            for Series { labels, values } in series {
-                if let Some(Some(value)) = values.first() {
-                    begin_series(&labels, &mut result);
-                    result.push_str("\"value\":");
-                    write_value(time_ms, *value, &mut result);
-                    result.push('}');
-                }
-            }
-            result.push(']');
-            "vector"
-        }
-    };
-    Ok(result_of(kind, &result))
-}
-
-async fn query_range(broker: &Arc<Broker>, question: &Question) -> Answered {
-    let parsed = Query::parse(question.parameter("query").unwrap_or_default())?;
-    let missing = |name: &str| Failure::bad(format!("the parameter {name} is missing"));
-    let start_ms = time(question, "start")?.ok_or_else(|| missing("start"))?;
-    let end_ms = time(question, "end")?.ok_or_else(|| missing("end"))?;
-    let step = question.parameter("step").ok_or_else(|| missing("step"))?;
-    let step_ms = milliseconds(step).filter(|step_ms| *step_ms > 0);
-    let step_ms = step_ms.ok_or_else(|| {
-        Failure::bad(format!(
-            "step is {step:?}, expected seconds or a duration such as 1m"
-        ))
-    })?;
-    let count = end_ms
-        .saturating_sub(start_ms)
-        .div_euclid(step_ms)
-        .saturating_add(1);
-    if count < 1 {
-        return Err(Failure::bad("end is before start"));
-    }
-    if count > TIMES_MAX {
-        return Err(Failure::bad(format!(
-            "the answer would have {count} values for each series, and {TIMES_MAX} are allowed; \
-             take longer steps"
-        )));
-    }
-    let times = Times {
-        start_ms,
-        step_ms,
-        count: usize::try_from(count).unwrap_or(1),
-    };
-    let value = broker
-        .results
-        .evaluate(&parsed, times, clock::now_ms())
-        .await?;
-    let series = match value {
-        promql::Value::Vector(series) => series,
-        promql::Value::Scalar(number) => vec![Series {
-            labels: Labels::new(),
-            values: vec![Some(number); times.count],
-        }],
-    };
-    let mut result = String::from("[");
-    for Series { labels, values } in series {
-        if values.iter().all(Option::is_none) {
-            continue;
-        }
-        begin_series(&labels, &mut result);
-        result.push_str("\"values\":[");
-        let mut is_first = true;
-        for (time_ms, value) in times.iter().zip(values) {
-            let Some(value) = value else { continue };
-            if !std::mem::take(&mut is_first) {
-                result.push(',');
-            }
-            write_value(time_ms, value, &mut result);
-        }
-        result.push_str("]}");
-    }
-    result.push(']');
-    Ok(result_of("matrix", &result))
-}
-
-fn result_of(kind: &str, result: &str) -> Bytes {
-    let data = format!("{{\"resultType\":\"{kind}\",\"result\":{result}}}");
-    Bytes::from(format!("{{\"status\":\"success\",\"data\":{data}}}"))
-}
-
-/// Begins the object of a series, after the one before.
-fn begin_series(labels: &Labels, out: &mut String) {
-    if out.ends_with('}') {
-        out.push(',');
-    }
-    let labels = serde_json::to_string(labels).unwrap_or_default();
-    // Writing to a String cannot fail.
-    _ = write!(out, "{{\"metric\":{labels},");
-}
-
-fn write_value(time_ms: i64, value: f64, out: &mut String) {
-    let seconds = time_ms as f64 / 1000.0;
-    _ = match value {
-        f64::INFINITY => write!(out, "[{seconds},\"+Inf\"]"),
-        f64::NEG_INFINITY => write!(out, "[{seconds},\"-Inf\"]"),
-        _ => write!(out, "[{seconds},\"{value}\"]"),
-    };
-}
-
 async fn series(broker: &Arc<Broker>, question: &Question) -> Answered {
     let selectors = selectors(question)?;
     if selectors.is_empty() {
         return Err(Failure::bad("the parameter match[] is missing"));
     }
-    let (found, failures) = find_series(broker, question, &selectors).await?;
-    let mut warnings = texts(&failures);
+    if let Some(answer) = forwarded(broker, question, &selectors).await? {
+        return Ok(answer);
+    }
+    let mut warnings = Vec::new();
+    let found = find_series(broker, question, &selectors, &mut warnings).await?;
     success(limited(found, question, &mut warnings)?, warnings)
+}
+
+/// The answer of the broker that knows the alerts, if a selector names them and that is another.
+async fn forwarded(
+    broker: &Broker,
+    question: &Question,
+    selectors: &[Selector],
+) -> Result<Option<Answer>, Problem> {
+    match selectors.iter().any(Selector::names_alerts) {
+        true => alert_series::elsewhere(broker, question).await,
+        false => Ok(None),
+    }
 }
 
 async fn find_series(
     broker: &Arc<Broker>,
     question: &Question,
     selectors: &[Selector],
-) -> Result<(BTreeSet<Labels>, Vec<ResultsError>), Failure> {
+    warnings: &mut Vec<String>,
+) -> Result<BTreeSet<Labels>, Failure> {
     let now_ms = clock::now_ms();
     let end_ms = time(question, "end")?.unwrap_or(now_ms);
     let start_ms = time(question, "start")?.unwrap_or(end_ms - LOOK_BACK_MS);
     let results = &broker.results;
-    Ok(results.series(selectors, start_ms, end_ms, now_ms).await)
+    let (mut found, failures) = results.series(selectors, start_ms, end_ms, now_ms).await;
+    warnings.extend(failures.iter().map(ToString::to_string));
+    found.extend(alert_series::labels(broker, selectors, start_ms..=end_ms, warnings).await?);
+    Ok(found)
 }
 
-/// The labels follow from the declarations, so nothing is read.
-fn labels(broker: &Arc<Broker>, question: &Question) -> Answered {
-    let mut labels = BTreeSet::new();
-    for metric in matching(broker, question)? {
+/// The labels of results follow from the declarations, so no topic is read.
+async fn labels(broker: &Arc<Broker>, question: &Question) -> Answered {
+    let selectors = selectors(question)?;
+    if let Some(answer) = forwarded(broker, question, &selectors).await? {
+        return Ok(answer);
+    }
+    let mut warnings = Vec::new();
+    let alerts = alert_series::labels(broker, &selectors, i64::MIN..=i64::MAX, &mut warnings);
+    let mut labels = BTreeSet::from_iter(alerts.await?.into_iter().flat_map(Labels::into_keys));
+    for metric in matching(broker, &selectors) {
         labels.insert(METRIC_NAME.to_owned());
         labels.extend(metric.label_names().map(str::to_owned));
     }
-    let mut warnings = Vec::new();
     success(limited(labels, question, &mut warnings)?, warnings)
 }
 
 async fn values(broker: &Arc<Broker>, question: &Question, label: &str) -> Answered {
     let mut warnings = Vec::new();
+    let mut selectors = selectors(question)?;
     if label == METRIC_NAME {
-        let names = matching(broker, question)?;
-        let names: BTreeSet<String> = names.into_iter().map(|metric| metric.name).collect();
+        let names = metric_names(broker, &selectors);
         return success(limited(names, question, &mut warnings)?, warnings);
     }
-    let mut selectors = selectors(question)?;
+    if let Some(answer) = forwarded(broker, question, &selectors).await? {
+        return Ok(answer);
+    }
     if selectors.is_empty() {
         selectors.push(Selector::with_label(label));
     }
-    let (found, failures) = find_series(broker, question, &selectors).await?;
-    warnings.extend(texts(&failures));
+    let found = find_series(broker, question, &selectors, &mut warnings).await?;
     let values = found
         .into_iter()
         .filter_map(|mut labels| labels.remove(label));
     let values: BTreeSet<String> = values.collect();
     success(limited(values, question, &mut warnings)?, warnings)
+}
+
+fn metric_names(broker: &Broker, selectors: &[Selector]) -> BTreeSet<String> {
+    let has_alerts = match selectors {
+        [] => !alert_topics(&broker.node, &broker.notifier.receivers().topics).is_empty(),
+        _ => selectors.iter().any(Selector::names_alerts),
+    };
+    let names = matching(broker, selectors).into_iter();
+    let names = names.map(|metric| metric.name);
+    names.chain(has_alerts.then(|| ALERTS.to_owned())).collect()
 }
 
 fn metadata(broker: &Arc<Broker>, question: &Question) -> Answered {
@@ -375,13 +291,12 @@ fn build_info() -> Answered {
 }
 
 /// The metrics that the parameters `match[]` allow.
-fn matching(broker: &Arc<Broker>, question: &Question) -> Result<Vec<Metric>, Failure> {
-    let selectors = selectors(question)?;
+fn matching(broker: &Broker, selectors: &[Selector]) -> Vec<Metric> {
     let mut known = metrics(&broker.results.topics());
     if !selectors.is_empty() {
         known.retain(|metric| selectors.iter().any(|selector| metric.may_match(selector)));
     }
-    Ok(known)
+    known
 }
 
 fn selectors(question: &Question) -> Result<Vec<Selector>, Failure> {
@@ -411,10 +326,6 @@ fn limited<T>(
         warnings.push("results truncated due to limit".to_owned());
     }
     Ok(found)
-}
-
-fn texts(failures: &[ResultsError]) -> Vec<String> {
-    failures.iter().map(ToString::to_string).collect()
 }
 
 fn time(question: &Question, name: &str) -> Result<Option<i64>, Failure> {
@@ -456,19 +367,5 @@ mod tests {
         for text in ["", "NaN", "inf", "1e300", "soon"] {
             assert_eq!(milliseconds(text), None, "{text}");
         }
-    }
-
-    #[test]
-    fn values_are_written_as_prometheus_writes_them() {
-        let mut out = String::new();
-        for value in [1.0, 0.1, 1e21, f64::INFINITY, f64::NEG_INFINITY, f64::NAN] {
-            write_value(1_763_805_600_123, value, &mut out);
-        }
-        let time = "1763805600.123";
-        let texts = ["1", "0.1", "1000000000000000000000", "+Inf", "-Inf", "NaN"];
-        assert_eq!(
-            out,
-            texts.map(|text| format!("[{time},\"{text}\"]")).concat()
-        );
     }
 }

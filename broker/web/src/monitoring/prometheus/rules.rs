@@ -123,7 +123,7 @@ pub(super) async fn alerts(broker: &Arc<Broker>) -> Answered {
 }
 
 /// The alerts that are pending or firing.
-async fn going_on(broker: &Broker) -> Result<(Vec<Shown>, Vec<String>), Failure> {
+pub(super) async fn going_on(broker: &Broker) -> Result<(Vec<Shown>, Vec<String>), Failure> {
     let alerts_max = usize::try_from(alerts::ALERTS_MAX).unwrap_or(usize::MAX);
     let overview = alerts::overview(broker, alerts_max).await?;
     let more = (overview.firing + overview.pending).saturating_sub(overview.alerts.len());
@@ -440,13 +440,9 @@ impl Wanted {
     }
 
     fn takes_rule(&self, rule: &Rule) -> bool {
-        let label = |name: &str| rule.labels.get(name).map_or("", String::as_str);
         let mut selectors = self.selectors.iter();
-        let is_selected = self.selectors.is_empty()
-            || selectors.any(|selector| {
-                let mut matchers = selector.matchers.iter();
-                matchers.all(|matcher| matcher.takes(label(&matcher.label)))
-            });
+        let is_selected =
+            self.selectors.is_empty() || selectors.any(|selector| selector.takes(&rule.labels));
         self.alerting && takes(&self.rules, &rule.name) && is_selected
     }
 }

@@ -31,6 +31,7 @@ struct Statement {
     from: Option<i64>,
     to: Option<i64>,
     format: Option<String>,
+    time_zone: Option<String>,
     /// The derived topic of a proposed job.
     topic: Option<String>,
 }
@@ -70,11 +71,10 @@ struct Windows<'w> {
     groups: Vec<&'w str>,
 }
 
-async fn session(call: &Call) -> Result<Session, Failure> {
-    Ok(Session::new(
-        call.client().await?,
-        Some(Arc::clone(&call.broker.schemas)),
-    ))
+async fn session(call: &Call, time_zone: Option<&str>) -> Result<Session, Failure> {
+    let mut session = Session::new(call.client().await?, Some(Arc::clone(&call.broker.schemas)));
+    time_zone.map_or(Ok(()), |name| session.set_time_zone(name))?;
+    Ok(session)
 }
 
 fn options(call: &Call, statement: &Statement) -> QueryOptions {
@@ -96,7 +96,7 @@ fn options(call: &Call, statement: &Statement) -> QueryOptions {
 pub(super) async fn run(call: &Call) -> Result<Answer, Failure> {
     let statement: Statement = call.body()?;
     let _permit = call.permit(&call.broker.queries).await?;
-    let mut session = session(call).await?;
+    let mut session = session(call, statement.time_zone.as_deref()).await?;
     let mut query = Query::start(&mut session, &statement.sql, options(call, &statement)).await?;
     let (rows, summary) = (query.collect().await?, query.summary());
     let (plan, columns) = (Arc::clone(query.plan()), query.columns().map(<[_]>::to_vec));
@@ -170,9 +170,15 @@ impl<'o> Outcome<'o> {
 
 /// `POST /api/queries/validate`: the errors of a statement are a successful answer.
 pub(super) async fn validate(call: &Call) -> Result<Answer, Failure> {
-    let Statement { sql, format, .. } = call.body()?;
+    let Statement {
+        sql,
+        format,
+        time_zone,
+        ..
+    } = call.body()?;
     let _permit = call.permit(&call.broker.samples).await?;
-    let validated = preview::validate(&mut session(call).await?, &sql, format).await;
+    let mut session = session(call, time_zone.as_deref()).await?;
+    let validated = preview::validate(&mut session, &sql, format).await;
     let (errors, (topics, warnings)) = match validated {
         Err(OperationError::Invalid(errors)) => (errors, Default::default()),
         validated => (Vec::new(), validated?),
@@ -193,7 +199,8 @@ pub(super) async fn propose(call: &Call) -> Result<Answer, Failure> {
     let topic = statement.topic.as_deref();
     let topic = topic.ok_or_else(|| Problem::bad_request("topic must name the job"))?;
     let _permit = call.permit(&call.broker.queries).await?;
-    let (mut session, options) = (session(call).await?, options(call, &statement));
+    let mut session = session(call, statement.time_zone.as_deref()).await?;
+    let options = options(call, &statement);
     Ok(json(
         &preview::propose(&mut session, &statement.sql, topic, options).await?,
     )?)
@@ -206,7 +213,7 @@ pub(super) async fn fields(call: &Call) -> Result<Answer, Failure> {
         .parameter("format")
         .filter(|it| !it.is_empty());
     let _permit = call.permit(&call.broker.samples).await?;
-    let mut session = session(call).await?;
+    let mut session = session(call, None).await?;
     Ok(json(
         &preview::describe(&mut session, call.name(), format.map(str::to_owned)).await?,
     )?)

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 
+use super::moves::Moves;
 use super::{Counts, Functions};
 use crate::compiled::flow::Input;
 use crate::compiled::tree::{Action, Change};
@@ -25,8 +26,8 @@ pub(super) enum Entry {
         stamp: Stamp,
         is_matched: bool,
     },
-    /// A marker with a row whose primary key has become the entry's.
-    Moved(Image),
+    /// A marker with the rows whose primary key has become the entry's, or has been that.
+    Moves(Moves),
     /// A marker while it has no rows.
     Bag(Bag),
     /// The latest truncation of a table.
@@ -35,6 +36,8 @@ pub(super) enum Entry {
     Unmatched(u64),
     /// Says that an expendable row has been dropped, so that a delete need not match a row.
     HasDroppedRows,
+    /// Says that records of the topic were missing, so that a key may have had earlier versions.
+    HasGaps,
 }
 
 /// The place of a change among those of its table.
@@ -48,7 +51,7 @@ pub(super) struct Stamp {
 }
 
 /// A version of a row.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Image {
     pub stamp: Stamp,
     pub row: Vec<u8>,
@@ -104,13 +107,13 @@ impl Stamp {
         self.order[1..4] == other.order[1..4]
     }
 
-    fn encode(&self, out: &mut Vec<u8>) {
+    pub fn encode(&self, out: &mut Vec<u8>) {
         self.order.iter().for_each(|it| put_signed(out, *it));
         self.position.encode(out);
         put_unsigned(out, self.table);
     }
 
-    fn decode(reader: &mut Reader<'_>) -> Result<Stamp, CodecError> {
+    pub fn decode(reader: &mut Reader<'_>) -> Result<Stamp, CodecError> {
         let mut order = [0; 5];
         for number in &mut order {
             *number = reader.signed()?;
@@ -167,12 +170,12 @@ impl Image {
         self.kept.retain(|_, from| from.is_none());
     }
 
-    fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         let kept = self.kept.keys().map(|name| name.len() + 1_024);
         self.row.len() + 16 + self.document.as_ref().map_or(0, |it| it.len()) + kept.sum::<usize>()
     }
 
-    fn encode(&self, out: &mut Vec<u8>) {
+    pub fn encode(&self, out: &mut Vec<u8>) {
         self.stamp.encode(out);
         put_bytes(out, &self.row);
         put_optional_bytes(out, self.document.as_deref().map(str::as_bytes));
@@ -186,7 +189,7 @@ impl Image {
         }
     }
 
-    fn decode(reader: &mut Reader<'_>) -> Result<Image, CodecError> {
+    pub fn decode(reader: &mut Reader<'_>) -> Result<Image, CodecError> {
         let mut image = Image {
             stamp: Stamp::decode(reader)?,
             row: reader.bytes()?.to_vec(),
@@ -265,7 +268,8 @@ impl Entry {
     /// The latest change of a row with a key.
     pub fn stamp(&self) -> Option<&Stamp> {
         match self {
-            Entry::Row(image) | Entry::Moved(image) => Some(&image.stamp),
+            Entry::Row(image) => Some(&image.stamp),
+            Entry::Moves(moves) => moves.latest(),
             Entry::Deleted { stamp, .. } => Some(stamp),
             _ => None,
         }
@@ -289,7 +293,7 @@ impl Entry {
 
     fn is_marker(&self) -> bool {
         match self {
-            Entry::Deleted { .. } | Entry::Moved(_) => true,
+            Entry::Deleted { .. } | Entry::Moves(_) => true,
             Entry::Row(image) => image.is_expendable,
             Entry::Bag(bag) => bag.rows() == 0,
             _ => false,
@@ -325,7 +329,8 @@ impl Cell for Entry {
 
     fn bytes(&self) -> usize {
         match self {
-            Entry::Row(image) | Entry::Moved(image) => image.bytes(),
+            Entry::Row(image) => image.bytes(),
+            Entry::Moves(moves) => moves.bytes(),
             Entry::Bag(bag) => (bag.inserts.len() + bag.deletes.len() + 4) * size_of::<Stamp>(),
             _ => 0,
         }
@@ -334,9 +339,13 @@ impl Cell for Entry {
     fn encode(&self, out: &mut Vec<u8>) {
         match self {
             Entry::Gone => {}
-            Entry::Row(image) | Entry::Moved(image) => {
-                out.push(matches!(self, Entry::Moved(_)).into());
+            Entry::Row(image) => {
+                out.push(0);
                 image.encode(out);
+            }
+            Entry::Moves(moves) => {
+                out.push(1);
+                moves.encode(out);
             }
             Entry::Deleted { stamp, is_matched } => {
                 out.push(2);
@@ -360,6 +369,7 @@ impl Cell for Entry {
                 put_unsigned(out, *count);
             }
             Entry::HasDroppedRows => out.push(6),
+            Entry::HasGaps => out.push(7),
         }
     }
 
@@ -369,7 +379,7 @@ impl Cell for Entry {
         };
         Ok(match reader.byte()? {
             0 => Entry::Row(Image::decode(reader)?),
-            1 => Entry::Moved(Image::decode(reader)?),
+            1 => Entry::Moves(Moves::decode(reader)?),
             2 => Entry::Deleted {
                 stamp: Stamp::decode(reader)?,
                 is_matched: reader.bool()?,
@@ -387,6 +397,7 @@ impl Cell for Entry {
             4 => Entry::Truncated(Stamp::decode(reader)?),
             5 => Entry::Unmatched(reader.unsigned()?),
             6 => Entry::HasDroppedRows,
+            7 => Entry::HasGaps,
             other => return Err(reader.unknown(other.into())),
         })
     }

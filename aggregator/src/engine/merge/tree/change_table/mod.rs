@@ -11,16 +11,19 @@
 //! ```
 
 mod entry;
+mod moves;
+mod sequencer;
 mod truncation;
 
 use std::collections::VecDeque;
 use std::ops::{AddAssign, SubAssign};
+use std::sync::Arc;
 
 use super::Functions;
 use super::changes::{Changes, Head};
 use crate::compiled::failures::ChangeFaults;
 use crate::compiled::flow::{Input, with_numbered_key};
-use crate::compiled::tree::{Action, Change, Upsert};
+use crate::compiled::tree::{Action, Change, Peers, Stages, Tree, Upsert};
 use crate::engine::merge::forward::forward;
 use crate::engine::merge::operator::{Extent, StateSize};
 use crate::engine::merge::store::{AnyStore, Backing, Cache, Cached, Store};
@@ -29,6 +32,7 @@ use crate::formats::decode::rows::Unread;
 use crate::types::codec::{CodecError, Reader, put_bytes, put_unsigned};
 use crate::windowing::accumulator::Position;
 use entry::{Entry, Image, Stamp};
+use moves::Move;
 pub(super) use truncation::defer;
 use truncation::{Deferred, Truncation};
 
@@ -43,6 +47,7 @@ const MOVED: u8 = 3;
 const TRUNCATED: u8 = 4;
 const UNMATCHED: u8 = 5;
 const HAS_DROPPED_ROWS: u8 = 6;
+const HAS_GAPS: u8 = 7;
 
 /// See the top of this file.
 #[derive(Debug, Default)]
@@ -53,6 +58,12 @@ pub(super) struct ChangeTable {
     /// Both are empty between two reports.
     truncation: Option<Truncation>,
     deferred: VecDeque<Deferred>,
+    /// Set if other tasks have the rows of other identities.
+    peers: Option<Peers>,
+    /// The moves that the last event has made for them, each with its internal partition.
+    outgoing: Vec<(i32, Vec<u8>)>,
+    /// Set in a sequencer, which passes the changes on to these tasks.
+    divides_among: Option<Peers>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -82,6 +93,38 @@ pub(super) enum Target<'t> {
 }
 
 impl ChangeTable {
+    /// `None` unless the events of a scan are changes in this internal partition.
+    pub fn new(
+        tree: &Tree,
+        stages: Option<&Arc<Stages>>,
+        scan: usize,
+        partition: i32,
+    ) -> Option<ChangeTable> {
+        let takes_versions = stages.is_some_and(|it| {
+            it.sequenced[scan].is_some() && it.layout.stage_of(partition) > it.table_stage(scan)
+        });
+        (tree.scans[scan].has_ordered_changes() && !takes_versions).then(|| ChangeTable {
+            peers: stages.and_then(|it| it.peers_of(scan, partition)),
+            divides_among: stages.and_then(|it| it.divided_by(scan, partition)),
+            ..ChangeTable::default()
+        })
+    }
+
+    /// Takes [`Event::follows_gap`], and returns whether any gap precedes the event. A task that
+    /// awaits moves takes its events out of order, and its sequencer has told it that already.
+    ///
+    /// [`Event::follows_gap`]: crate::windowing::partial::Event::follows_gap
+    pub fn note_gap(&mut self, follows_gap: bool) -> bool {
+        if self.peers.as_ref().is_some_and(|it| it.is_sequenced) {
+            return follows_gap;
+        }
+        let had_gaps = self.entries.get(&[HAS_GAPS]).is_some();
+        if follows_gap && !had_gaps {
+            self.update(&[HAS_GAPS], |entry| *entry = Entry::HasGaps);
+        }
+        follows_gap || had_gaps
+    }
+
     /// Fails if a patch gives an unreadable row.
     pub fn apply(
         &mut self,
@@ -90,6 +133,23 @@ impl ChangeTable {
         out: &mut Output<'_>,
     ) -> Result<(), Unread> {
         position.event_time = change.time.unwrap_or(position.event_time);
+        let moving = self.change_rows(change, position, out)?;
+        if let Some(to) = change.moves_to() {
+            self.pass_on(change.scope(), (to, 0), moving, out);
+        }
+        if !self.is_truncating() {
+            self.drop_markers();
+        }
+        Ok(())
+    }
+
+    /// Returns the move of a deleted row whose primary key has changed.
+    fn change_rows(
+        &mut self,
+        change: &Change<'_>,
+        position: Position,
+        out: &mut Output<'_>,
+    ) -> Result<Option<Move>, Unread> {
         let (stamp, table) = (Stamp::new(change, position), change.table);
         let key = key_of(ROW, change.scope(), change.identity);
         let image = Image::of(change, stamp);
@@ -99,19 +159,16 @@ impl ChangeTable {
             if let Some(image) = image.filter(|_| !change.is_keyless) {
                 out.overtaken(&key, Some(&image), Some(truncation.position));
             }
-            return Ok(());
+            return Ok(None);
         }
         match (&change.action, image) {
             (Action::Truncate, _) => self.truncate(table, stamp, out),
             (_, image) if change.is_keyless => self.count(change, stamp, image, out),
             (_, Some(image)) => self.set(change, &key, image, out),
             (Action::Patch(description), _) => self.patch(change, &key, description, stamp, out)?,
-            (_, None) => self.delete(change, &key, stamp, out),
+            (_, None) => return Ok(self.delete(change, &key, stamp, out)),
         }
-        if !self.is_truncating() {
-            self.drop_markers();
-        }
-        Ok(())
+        Ok(None)
     }
 
     fn drop_markers(&mut self) {
@@ -128,13 +185,7 @@ impl ChangeTable {
     }
 
     fn set(&mut self, change: &Change<'_>, key: &[u8], mut image: Image, out: &mut Output<'_>) {
-        let moved_key = key_of(MOVED, change.scope(), change.identity);
-        if let Some(Entry::Moved(moved)) = self.entries.get(&moved_key)
-            && !image.stamp.precedes(&moved.stamp)
-        {
-            image.absorb(moved, out.input);
-            self.update(&moved_key, |entry| *entry = Entry::Gone);
-        }
+        self.inherit(change, &mut image, out.input);
         self.update(key, |entry| match entry {
             Entry::Row(current) if image.stamp.precedes(&current.stamp) => {
                 out.overtaken(key, Some(&image), None);
@@ -188,7 +239,13 @@ impl ChangeTable {
         Ok(())
     }
 
-    fn delete(&mut self, change: &Change<'_>, key: &[u8], stamp: Stamp, out: &mut Output<'_>) {
+    fn delete(
+        &mut self,
+        change: &Change<'_>,
+        key: &[u8],
+        stamp: Stamp,
+        out: &mut Output<'_>,
+    ) -> Option<Move> {
         let needs_no_row = matches!(change.action, Action::Tombstone)
             || self.entries.get(&[HAS_DROPPED_ROWS]).is_some();
         let old = self.update(key, |entry| {
@@ -204,24 +261,11 @@ impl ChangeTable {
             };
             std::mem::replace(entry, Entry::Deleted { stamp, is_matched })
         });
-        // The insert under the new key lacks the large values, and may have been read already.
-        if let (Entry::Row(mut old), Action::Delete { new_identity }) = (old, &change.action)
-            && let Some(identity) = new_identity
-        {
-            old.restamp(stamp);
-            let key = key_of(ROW, change.scope(), identity);
-            let is_read = self.update(&key, |entry| match entry {
-                Entry::Row(new) if !new.stamp.precedes(&stamp) => {
-                    out.complete(&key, new, &old);
-                    true
-                }
-                _ => false,
-            });
-            if !is_read {
-                let key = key_of(MOVED, change.scope(), identity);
-                self.update(&key, |entry| *entry = Entry::Moved(old));
-            }
-        }
+        let row = match old {
+            Entry::Row(row) => Some(row),
+            _ => None,
+        };
+        self.depart(change, (stamp, change.moves_to()?), row)
     }
 
     /// Adds a row without a key, or deletes one.

@@ -14,6 +14,9 @@ use crate::engine::merge::tree::{Context, Functions};
 use crate::types::codec::{CodecError, Reader, put_bool, put_bytes, put_unsigned};
 use crate::windowing::accumulator::Position;
 
+/// Searches try so many of the last rows before they bisect.
+const NEAR_END: usize = 8;
+
 #[derive(Debug, Default)]
 pub(super) struct Partners {
     /// In the order of their positions.
@@ -40,8 +43,9 @@ impl Partners {
     pub fn prefetch(&self, join: &Join, head: Head) {
         let other = 1 - head.side;
         if join.partner_times(head.side, head.time()).0 <= self.last_times[other] {
-            let ends = [self.sides[other].front(), self.sides[other].back()];
-            black_box(ends.map(|entry| entry.map(|it| it.position.event_time)));
+            for entry in self.sides[other].iter().rev().take(NEAR_END) {
+                black_box((entry.position.event_time, entry.partners));
+            }
         }
     }
 
@@ -242,7 +246,7 @@ impl Partners {
 /// Like [`VecDeque::partition_point`], but it reads few entries if the point is near the end.
 #[inline]
 fn count_before(entries: &VecDeque<Entry>, is_before: impl Fn(&Entry) -> bool) -> usize {
-    let near_end = entries.iter().rev().take(8).position(&is_before);
+    let near_end = entries.iter().rev().take(NEAR_END).position(&is_before);
     match near_end {
         Some(after) => entries.len() - after,
         None => entries.partition_point(is_before),

@@ -6,6 +6,7 @@ mod keys;
 mod rollup;
 mod rows;
 mod sessions;
+mod share;
 mod spans;
 mod windows;
 

@@ -5,7 +5,7 @@
 //! ```
 //!
 //! Nothing waits for the watermark here: the windows keep their rows and compute a changed group
-//! again, so the order of the keys does not matter.
+//! again, so the order of the keys does not matter. `share.rs` divides the work among tasks.
 //!
 //! **A reset of the source** writes results for windows that are closed here. Where the job goes by
 //! the source's watermark, these are dropped and not counted as late, because the broker starts a
@@ -15,10 +15,12 @@
 
 use super::keys::{Insert, LatestKeys};
 use super::rows::Rules;
+use super::share::{RowChange, Share};
 use super::windows::RetractingWindows;
 use crate::compiled::flow::Written;
 use crate::compiled::job::Job;
 use crate::compiled::upserts::Upserts;
+use crate::engine::merge::exchange::Item;
 use crate::engine::merge::operator::{Added, Due, Extent, Operator, Reporter, StateSize};
 use crate::engine::merge::store::{AnyStore, Backing, Cache, Cached, put_item, put_items};
 use crate::engine::merge::tree::Functions;
@@ -40,6 +42,7 @@ const FILTER_MEMORY_MS: i64 = 3_600_000;
 #[derive(Debug)]
 pub(in crate::engine::merge) struct LatestOperator {
     upserts: Upserts,
+    share: Share,
     keys: LatestKeys,
     /// `None` for a filter.
     windows: Option<RetractingWindows>,
@@ -52,9 +55,10 @@ pub(in crate::engine::merge) struct LatestOperator {
 }
 
 impl LatestOperator {
-    pub fn new(job: &impl Job, upserts: Upserts) -> LatestOperator {
+    pub fn new(job: &impl Job, upserts: Upserts, partition: i32) -> LatestOperator {
         LatestOperator {
             upserts,
+            share: Share::new(job, partition),
             keys: LatestKeys::new(upserts.key),
             windows: (!job.is_filter()).then(|| {
                 RetractingWindows::new(Rules {
@@ -132,12 +136,23 @@ impl Operator for LatestOperator {
         Err(Reader::new("partial row", &[]).invalid("the job takes upserts"))
     }
 
+    fn add_exchanged(&mut self, item: &Item<'_>) -> Result<(), CodecError> {
+        match item {
+            Item::Barrier(_) => Ok(()),
+            _ => Err(Reader::new("exchanged item", &[]).invalid("a rollup takes events")),
+        }
+    }
+
     fn add_event(
         &mut self,
         event: &Event<'_>,
         late_at: i64,
         reporter: &mut dyn Reporter,
     ) -> Result<Added, CodecError> {
+        if let (Share::Groups, Some(windows)) = (&self.share, &mut self.windows) {
+            RowChange::decode(event)?.apply(windows, late_at);
+            return Ok(Added::Counted);
+        }
         let upsert = Upsert::decode(event.payload)?;
         self.newest = self.newest.max(upsert.timestamp);
         let Some(windows) = &mut self.windows else {
@@ -157,11 +172,18 @@ impl Operator for LatestOperator {
             }
         }
         if let Some(changes) = self.keys.upsert(event.position, &upsert, insert, false) {
-            for row in &changes.retracted {
-                windows.retract(&row.group, row.id, late_at);
-            }
-            if let Some((insert, id)) = insert.zip(changes.inserted) {
-                windows.insert(insert.group, id, accumulators, late_at);
+            let retractions = changes.retracted.iter().map(|row| RowChange {
+                group: &row.group,
+                id: row.id,
+                accumulators: None,
+            });
+            let inserted = insert.zip(changes.inserted).map(|(insert, id)| RowChange {
+                group: insert.group,
+                id,
+                accumulators: Some(accumulators),
+            });
+            for change in retractions.chain(inserted) {
+                self.share.pass_on(&change, windows, late_at, reporter);
             }
         }
         Ok(late.map_or(Added::Counted, Added::Late))

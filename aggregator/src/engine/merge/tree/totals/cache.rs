@@ -154,7 +154,8 @@ impl Table {
             }
             let name = timer.key.to_vec();
             let id = self.find(&name).filter(|id| self.is_due(*id));
-            self.spill.as_mut()?.cold.pop_timer(TimerKind::Deadline);
+            let is_cached = |name: &[u8]| self.groups.find(name).is_some();
+            (self.spill.as_mut()?.cold).pop_timer(TimerKind::Deadline, is_cached);
             if id.is_some() {
                 return id;
             }

@@ -92,7 +92,10 @@ impl Table {
         let fetched = self.groups.fetch_hashed(&hashes).into_iter();
         match &self.spill {
             Some(spill) => {
-                spill.prefetch(fetched, names.filter(|it| self.groups.find(it).is_none()))
+                let all = names.zip(&hashes);
+                let missing =
+                    all.filter(|(it, hash)| self.groups.find_hashed(**hash, it).is_none());
+                spill.prefetch(fetched, missing.map(|(name, _)| name));
             }
             None => self.unsaved.fetch(fetched),
         }

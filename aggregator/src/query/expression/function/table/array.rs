@@ -6,13 +6,33 @@ use super::super::arguments::to_count;
 use super::super::nested::{as_element, json_of};
 use super::prelude::*;
 use crate::formats::decode::child_count;
+use crate::query::expression::Comparison;
+use crate::types::bounds::ELEMENTS_MAX;
+
+/// Flink has no literal for an empty array.
+const EMPTY_IN_FLINK: &str = "ARRAY_SLICE(ARRAY[CAST('' AS STRING)], 2, 1)";
+/// The longest series that an export writes out.
+const EXPORTED_SERIES_MAX: usize = 1_000;
 
 pub(super) const FUNCTIONS: &[Function] = &[
     ARRAY,
+    EMPTY_ARRAY,
     Function::new("split(s, separator)", &[Text, Text], Returns::Array, split)
         .doc("The parts of `s` between the separators; its characters if the separator is empty")
         .example("split('a,,b', ',')", r#"["a","","b"]"#),
+    Function::new(
+        "generate_series(start, stop[, step])",
+        &[Long, Long, Long],
+        Returns::Array,
+        series,
+    )
+    .optional(1)
+    .at_level_32()
+    .flink(Flink::Computed(series_in_flink))
+    .doc("The whole numbers from `start` up to `stop`, or down to it with a negative step")
+    .example("generate_series(1, 7, 3)", "[1,4,7]"),
     SUBSCRIPT,
+    SLICE,
     Function::new("cardinality(x)", &[Collection], Returns::Integer, |call| {
         let count = json_of(call.value(0)).and_then(child_count);
         count
@@ -47,6 +67,71 @@ pub(super) const FUNCTIONS: &[Function] = &[
     .accepts_null_from(1)
     .doc("True if an element equals `x`, which may be NULL")
     .example("array_contains(ARRAY['a', 'b'], 'b')", "true"),
+    Function::new(
+        "equals_any(x, array)",
+        &[Element, Array],
+        Returns::Boolean,
+        |call| {
+            if call.value(1).is_null() {
+                return Ok(Value::Null);
+            }
+            let (sought, elements) = (as_element(call.value(0)), call.elements(1)?);
+            let is_found = !sought.is_null() && elements.contains(&sought);
+            let is_unknown = elements.iter().any(|it| it.is_null() || sought.is_null());
+            Ok(if is_unknown && !is_found {
+                Value::Null
+            } else {
+                Value::Bool(is_found)
+            })
+        },
+    )
+    .accepts_null_from(0)
+    .at_level_32()
+    .flink(Flink::Template(
+        "CASE WHEN CARDINALITY({1}) = 0 THEN FALSE WHEN {0} IS NULL THEN CAST(NULL AS BOOLEAN) \
+         WHEN ARRAY_CONTAINS({1}, {0}) THEN TRUE \
+         WHEN NOT ARRAY_CONTAINS({1}, CAST(NULL AS STRING)) THEN FALSE END",
+    ))
+    .doc("Like `x IN (…)` over the elements; also `x = ANY(array)`, and negated `x <> ALL(array)`")
+    .example("equals_any(3, ARRAY[1, NULL])", "null"),
+    Function::new(
+        "compare_any(x, 'operator', array)",
+        &[Element, Choice(&["<", "<=", ">", ">=", "<>"]), Array],
+        Returns::Boolean,
+        compare_any,
+    )
+    .accepts_null_from(0)
+    .at_level_32()
+    .flink(Flink::OfArguments)
+    .doc("`x < ANY(array)` and the like; `x >= ALL(array)` is its negation")
+    .example("compare_any(2, '<', ARRAY[1, 3])", "true"),
+    Function::new(
+        "array_has_all(a, b)",
+        &[Array, Array],
+        Returns::Boolean,
+        |call| Ok(Value::Bool(!found_in_first(call)?.contains(&false))),
+    )
+    .aliases(&["list_has_all", "hasall"])
+    .at_level_32()
+    .flink(Flink::Template(
+        "(CARDINALITY(ARRAY_EXCEPT(ARRAY_DISTINCT({1}), \
+         ARRAY_REMOVE({0}, CAST(NULL AS STRING)))) = 0)",
+    ))
+    .doc("True if every element of `b` is in `a`, and none is NULL; also `a @> b` and `b <@ a`")
+    .example("array_has_all(ARRAY[1, 2, 3], ARRAY[3, 1])", "true"),
+    Function::new(
+        "array_has_any(a, b)",
+        &[Array, Array],
+        Returns::Boolean,
+        |call| Ok(Value::Bool(found_in_first(call)?.contains(&true))),
+    )
+    .aliases(&["list_has_any", "hasany"])
+    .at_level_32()
+    .flink(Flink::Template(
+        "(CARDINALITY(ARRAY_INTERSECT(ARRAY_REMOVE({0}, CAST(NULL AS STRING)), {1})) > 0)",
+    ))
+    .doc("True if the arrays share an element other than NULL; also `a && b`")
+    .example("array_has_any(ARRAY[1, 2], ARRAY[3])", "false"),
     Function::new(
         "array_position(array, x)",
         &[Array, Element],
@@ -89,24 +174,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
     .optional(1)
     .doc("The elements joined by the separator; NULL is skipped, or written as `null_text`")
     .example("array_join(ARRAY['a', 'b'], '+')", r#""a+b""#),
-    Function::new(
-        "array_append(array, x)",
-        &[Array, Element],
-        Returns::Array,
-        |call| call.array(call.elements(0)?.iter().chain([call.value(1)])),
-    )
-    .accepts_null_from(1)
-    .doc("The array with `x`, which may be NULL, at its end")
-    .example("array_append(ARRAY['a'], 'b')", r#"["a","b"]"#),
-    Function::new(
-        "array_prepend(array, x)",
-        &[Array, Element],
-        Returns::Array,
-        |call| call.array([call.value(1)].into_iter().chain(&call.elements(0)?)),
-    )
-    .accepts_null_from(1)
-    .doc("The array with `x`, which may be NULL, at its start")
-    .example("array_prepend(ARRAY['a'], 'b')", r#"["b","a"]"#),
+    ARRAY_APPEND,
+    ARRAY_PREPEND,
     Function::new(
         "array_remove(array, x)",
         &[Array, Element],
@@ -154,12 +223,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     })
     .doc("The array without repeated elements")
     .example("array_distinct(ARRAY[2, 1, 2])", "[2,1]"),
-    Function::new("array_concat(a, b, …)", &[Array], Returns::Array, |call| {
-        call.array(concatenated(call)?)
-    })
-    .repeated(1)
-    .doc("The elements of all arrays")
-    .example("array_concat(ARRAY[1, 2], ARRAY[2])", "[1,2,2]"),
+    ARRAY_CONCAT,
     Function::new(
         "array_union(a, b)",
         &[Array, Array],
@@ -196,6 +260,67 @@ pub(crate) const ARRAY: Function =
     .flink(Flink::Joined("ARRAY[", &[", "], "]"))
     .doc("An array of the arguments, which may be NULL")
     .example("ARRAY['a', 'b']", r#"["a","b"]"#);
+
+const ARRAY_APPEND: Function = Function::new(
+    "array_append(array, x)",
+    &[Array, Element],
+    Returns::Array,
+    |call| call.array(call.elements(0)?.iter().chain([call.value(1)])),
+)
+.accepts_null_from(1)
+.doc("The array with `x`, which may be NULL, at its end")
+.example("array_append(ARRAY['a'], 'b')", r#"["a","b"]"#);
+
+const ARRAY_PREPEND: Function = Function::new(
+    "array_prepend(array, x)",
+    &[Array, Element],
+    Returns::Array,
+    |call| call.array([call.value(1)].into_iter().chain(&call.elements(0)?)),
+)
+.accepts_null_from(1)
+.doc("The array with `x`, which may be NULL, at its start")
+.example("array_prepend(ARRAY['a'], 'b')", r#"["b","a"]"#);
+
+const ARRAY_CONCAT: Function =
+    Function::new("array_concat(a, b, …)", &[Array], Returns::Array, |call| {
+        call.array(concatenated(call)?)
+    })
+    .repeated(1)
+    .doc("The elements of all arrays")
+    .example("array_concat(ARRAY[1, 2], ARRAY[2])", "[1,2,2]");
+
+pub(crate) const EMPTY_ARRAY: Function = Function::new("ARRAY[]", &[], Returns::Array, |call| {
+    call.array(call.values)
+})
+.syntax("ARRAY")
+.at_level_32()
+.flink(Flink::Template(EMPTY_IN_FLINK))
+.doc("An array without elements")
+.example("ARRAY[]", "[]");
+
+pub(crate) const SLICE: Function = Function::new(
+    "array[from:to]",
+    &[Array, Long, Long],
+    Returns::Array,
+    |call| {
+        // PostgreSQL clamps a negative position, and DuckDB counts it from the end.
+        if call.whole(1)? < 0 || call.whole(2)? < 0 {
+            return Err(call.error("a position is negative; array_slice counts from the end"));
+        }
+        let up_to_end = call.elements(0)?.into_iter().take(call.count(2)?);
+        call.array(up_to_end.skip(call.count(1)?.saturating_sub(1)))
+    },
+)
+.syntax("slice")
+.at_level_32()
+// Flink takes position 0 for the first element.
+.flink(Flink::Template(
+    "CASE WHEN {1} >= 0 AND {2} >= 0 THEN ARRAY_SLICE({0}, \
+     CASE WHEN {2} = 0 THEN 2 ELSE CAST(LEAST({1}, 2147483647) AS INT) END, \
+     CAST(LEAST({2}, 2147483647) AS INT)) END",
+))
+.doc("The elements at the positions `from` to `to`, of which either can be left out")
+.example("ARRAY[1, 2, 3][2:]", "[2,3]");
 
 pub(crate) const SUBSCRIPT: Function = Function::new(
     "f(…)[n]",
@@ -259,6 +384,78 @@ fn sort<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
     }
     elements.sort_by_key(|element| element.is_null() != are_nulls_first);
     call.array(elements)
+}
+
+fn compare_any<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
+    if call.value(1).is_null() {
+        return Ok(Value::Null);
+    }
+    let comparison = match call.constant(0, Constant::choice)? {
+        "<" => Comparison::Less,
+        "<=" => Comparison::LessOrEqual,
+        ">" => Comparison::Greater,
+        ">=" => Comparison::GreaterOrEqual,
+        _ => Comparison::NotEqual,
+    };
+    let (value, mut result) = (call.value(0), Value::Bool(false));
+    for element in call.elements(1)? {
+        if value.is_null() || element.is_null() {
+            result = Value::Null;
+        } else if comparison.holds(call.compare(value, &element)?) {
+            return Ok(Value::Bool(true));
+        }
+    }
+    Ok(result)
+}
+
+/// For each element of the second array, whether the first has it. NULL is in no array.
+fn found_in_first(call: &Arguments<'_, '_>) -> Fallible<Vec<bool>> {
+    let first = call.elements(0)?;
+    let first: HashSet<Vec<u8>> = first.iter().filter(is_present).map(encoded).collect();
+    let second = call.elements(1)?;
+    Ok(Vec::from_iter(
+        second.iter().map(|it| first.contains(&encoded(it))),
+    ))
+}
+
+fn series<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
+    let (start, stop) = (call.whole(0)?, call.whole(1)?);
+    let step = call.optional(2, Arguments::whole)?.unwrap_or(1);
+    if step == 0 {
+        return Err(call.error("the step is 0"));
+    }
+    let numbers = numbers(start, stop, step);
+    call.check_elements(numbers.clone().take(ELEMENTS_MAX + 1).count())?;
+    call.array(numbers.map(Value::Int))
+}
+
+fn numbers(start: i64, stop: i64, step: i64) -> impl Iterator<Item = i64> + Clone {
+    let numbers = std::iter::successors(Some(start), move |number| number.checked_add(step));
+    numbers.take_while(move |it| if step > 0 { *it <= stop } else { *it >= stop })
+}
+
+/// Flink has no such function, so a series between literals is written out.
+fn series_in_flink(arguments: &[String]) -> Option<String> {
+    let literal = |sql: &String| {
+        let negative = sql
+            .strip_prefix("CAST((")
+            .and_then(|it| it.strip_suffix(") AS BIGINT)"));
+        negative.unwrap_or(sql).parse::<i64>().ok()
+    };
+    let step = arguments
+        .get(2)
+        .map_or(Some(1), literal)
+        .filter(|it| *it != 0)?;
+    let numbers = numbers(
+        literal(arguments.first()?)?,
+        literal(arguments.get(1)?)?,
+        step,
+    );
+    let elements = numbers.map(|number| format!("CAST('{number}' AS STRING)"));
+    match &Vec::from_iter(elements.take(EXPORTED_SERIES_MAX + 1))[..] {
+        [] => Some(EMPTY_IN_FLINK.to_owned()),
+        all => (all.len() <= EXPORTED_SERIES_MAX).then(|| format!("ARRAY[{}]", all.join(", "))),
+    }
 }
 
 /// As in Flink, position 0 is the first element too.

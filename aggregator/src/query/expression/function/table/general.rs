@@ -49,6 +49,19 @@ pub(super) const FUNCTIONS: &[Function] = &[
     .accepts_null_from(1)
     .doc("`a` if `n` is 1, `b` if it is 2, and so on; NULL if there is no such argument")
     .example("elt(2, 'low', 'high')", r#""high""#),
+    Function::new(
+        "throw_if(condition, message)",
+        &[Condition, Text],
+        Returns::Boolean,
+        |call| match call.boolean(0)? {
+            true => Err(call.error(call.text(1)?)),
+            false => Ok(Value::Bool(false)),
+        },
+    )
+    .at_level_32()
+    .flink(Flink::Template("NULLIF({0}, TRUE)"))
+    .doc("FALSE, unless the condition is true: the row is then unreadable, for that reason")
+    .example("throw_if(1 > 2, 'the order is wrong')", "false"),
     GREATEST,
     LEAST,
     Function::with_body("header('name')", &[Text], Returns::Scalar, Body::Header)

@@ -4,6 +4,9 @@ use super::super::json_path::JsonPath;
 use super::super::nested::Entries;
 use super::prelude::*;
 
+const ANY_VALUE_IN_FLINK: Flink =
+    Flink::Template("COALESCE(JSON_VALUE({0}, {1}), JSON_QUERY({0}, {1}))");
+
 pub(super) const FUNCTIONS: &[Function] = &[
     Function::new(
         "json_value(x, 'path'[ RETURNING type])",
@@ -25,6 +28,26 @@ pub(super) const FUNCTIONS: &[Function] = &[
     .doc("The object or array at the path, as a JSON string; NULL for a scalar")
     .example(r#"json_query('{"a":[7]}', '$.a')"#, r#""[7]""#),
     JSON_LIST,
+    Function::new(
+        "json_extract(x, 'path')",
+        &[Json, JsonPath],
+        Returns::Element,
+        |call| Ok(path(call)?.value(call.value(0))),
+    )
+    .at_level_32()
+    .flink(ANY_VALUE_IN_FLINK)
+    .doc("The value at the path, of any type; also `x -> 'key'`, `x -> 0` and `x #> '{key,0}'`")
+    .example(r#"'{"a":[7]}' -> 'a' -> 0"#, "7"),
+    Function::new(
+        "json_extract_string(x, 'path')",
+        &[Json, JsonPath],
+        Returns::Scalar,
+        |call| Ok(path(call)?.text(call.value(0))),
+    )
+    .at_level_32()
+    .flink(ANY_VALUE_IN_FLINK)
+    .doc("The same as a string; also `x ->> 'key'`, `x ->> 0` and `x #>> '{key,0}'`")
+    .example(r#"'{"a":[7]}' ->> 'a'"#, r#""[7]""#),
     Function::new(
         "json_exists(x, 'path')",
         &[Json, JsonPath],

@@ -2,6 +2,7 @@
 
 mod array;
 mod bits;
+mod bucket;
 mod encoding;
 mod general;
 mod ip;
@@ -15,18 +16,20 @@ mod url;
 
 use super::Function;
 
-pub(super) use array::{ARRAY, SUBSCRIPT};
+pub(super) use array::{ARRAY, EMPTY_ARRAY, SLICE, SUBSCRIPT};
+pub(crate) use bits::{binary_digits_in_flink, number_in_flink};
+pub(crate) use bucket::{AT_TIME_ZONE, WITH_TIME_ZONE};
 pub(crate) use encoding::HASH;
 pub(crate) use general::{GREATEST, LEAST, NULLIF};
 pub(super) use ip::read_subnet;
 pub(super) use json::JSON_LIST;
 pub(crate) use number::MOD;
 pub(super) use regexp::{NOT_SIMILAR_TO, SIMILAR_TO};
-pub(crate) use text::CONCAT;
+pub(crate) use text::LENGTH;
 pub(crate) use time::TO_TIMESTAMP;
 pub(super) use time::{ADD_INTERVAL, CAST_TO_DATE, CAST_TO_TIMESTAMP, CEIL_TO, FLOOR_TO, TO_DATE};
 
-pub(super) static SECTIONS: [(&str, &[Function]); 12] = [
+pub(super) static SECTIONS: [(&str, &[Function]); 13] = [
     ("general", general::FUNCTIONS),
     ("numeric", number::FUNCTIONS),
     ("bits", bits::FUNCTIONS),
@@ -36,6 +39,7 @@ pub(super) static SECTIONS: [(&str, &[Function]); 12] = [
     ("ip", ip::FUNCTIONS),
     ("encoding", encoding::FUNCTIONS),
     ("time", time::FUNCTIONS),
+    ("time", bucket::FUNCTIONS),
     ("json", json::FUNCTIONS),
     ("array", array::FUNCTIONS),
     ("map", map::FUNCTIONS),

@@ -69,6 +69,26 @@ pub(super) const FUNCTIONS: &[Function] = &[
     .at_every_level()
     .doc("`x` rounded towards zero to `digits` decimal places (default 0)")
     .example("truncate(12.349, 2)", "12.34"),
+    Function::new("div(x, y)", &[Number, Divisor], Returns::Number, |call| {
+        arithmetic(Arithmetic::DivideIntegers, call.value(0), call.value(1))
+    })
+    .at_level_32()
+    .flink(Flink::Template("(({0} - MOD({0}, {1})) / {1})"))
+    .doc("The quotient, rounded towards zero; also `x // y`")
+    .example("div(-7, 2)", "-3"),
+    Function::new(
+        "width_bucket(x, low, high, n)",
+        &[Number, Number, Number, Integer],
+        Returns::Integer,
+        width_bucket,
+    )
+    .at_level_32()
+    .flink(Flink::Template(
+        "CAST(LEAST(GREATEST(FLOOR(CAST(({0} - {1}) * {3} AS DOUBLE) / ({2} - {1})) + 1, 0), \
+         {3} + 1) AS BIGINT)",
+    ))
+    .doc("The number of the bucket of `x`, among `n` of equal width; 0 before them, `n + 1` after")
+    .example("width_bucket(35, 0, 100, 10)", "4"),
     MOD,
     Function::new("sqrt(x)", &[Number], Returns::Double, |call| {
         of_double(call, f64::sqrt)
@@ -76,6 +96,13 @@ pub(super) const FUNCTIONS: &[Function] = &[
     .at_every_level()
     .doc("The square root")
     .example("sqrt(6.25)", "2.5"),
+    Function::new("cbrt(x)", &[Number], Returns::Double, |call| {
+        of_double(call, libm::cbrt)
+    })
+    .at_level_32()
+    .flink(Flink::Unsupported)
+    .doc("The cube root")
+    .example("cbrt(-27)", "-3"),
     Function::new("power(x, y)", &[Number, Number], Returns::Double, |call| {
         Ok(double(libm::pow(call.double(0)?, call.double(1)?)))
     })
@@ -177,6 +204,27 @@ pub(super) const FUNCTIONS: &[Function] = &[
     })
     .doc("The hyperbolic tangent")
     .example("round(tanh(1), 4)", "0.7616"),
+    Function::new("asinh(x)", &[Number], Returns::Double, |call| {
+        of_double(call, libm::asinh)
+    })
+    .at_level_32()
+    .flink(Flink::Unsupported)
+    .doc("The inverse hyperbolic sine")
+    .example("round(asinh(1), 4)", "0.8814"),
+    Function::new("acosh(x)", &[Number], Returns::Double, |call| {
+        of_double(call, libm::acosh)
+    })
+    .at_level_32()
+    .flink(Flink::Unsupported)
+    .doc("The inverse hyperbolic cosine")
+    .example("acosh(1)", "0"),
+    Function::new("atanh(x)", &[Number], Returns::Double, |call| {
+        of_double(call, libm::atanh)
+    })
+    .at_level_32()
+    .flink(Flink::Unsupported)
+    .doc("The inverse hyperbolic tangent")
+    .example("round(atanh(0.5), 4)", "0.5493"),
     Function::new("radians(x)", &[Number], Returns::Double, |call| {
         of_double(call, radians)
     })
@@ -248,6 +296,30 @@ fn to_places(
         |x| of_decimal(x, digits),
         |x| of_double(x * power) / power,
     )
+}
+
+fn width_bucket<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
+    let (x, low, high, count) = (
+        call.number(0)?,
+        call.number(1)?,
+        call.number(2)?,
+        call.whole(3)?,
+    );
+    let direction = call.compare(&high, &low)?;
+    if direction.is_eq() || count < 1 {
+        return Err(call.error("needs two different bounds, and at least one bucket"));
+    }
+    if call.compare(&low, &x)? == direction {
+        return Ok(Value::Int(0));
+    }
+    if call.compare(&high, &x)? != direction {
+        return Ok(Value::Int(count.saturating_add(1)));
+    }
+    let from_low = |number: &Value<'_>| arithmetic(Arithmetic::Subtract, number, &low);
+    let scaled = arithmetic(Arithmetic::Multiply, &from_low(&x)?, &Value::Int(count))?;
+    let before = arithmetic(Arithmetic::DivideIntegers, &scaled, &from_low(&high)?)?;
+    let before = before.to_f64().unwrap_or_default() as i64;
+    Ok(Value::Int(before.min(count - 1) + 1))
 }
 
 fn radians(degrees: f64) -> f64 {

@@ -1,5 +1,7 @@
 //! Functions with a regular expression.
 
+use std::cell::RefCell;
+
 use regex::{Match, Regex};
 
 use super::prelude::*;
@@ -53,6 +55,20 @@ pub(super) const FUNCTIONS: &[Function] = &[
         r#"["1","22"]"#,
     ),
     Function::new(
+        "regexp_split_to_array(s, 'pattern')",
+        &[Text, Pattern],
+        Returns::Array,
+        split,
+    )
+    .aliases(&["string_split_regex"])
+    .at_level_32()
+    .flink(Flink::OfArguments)
+    .doc("The parts of `s` between the matches, as an array")
+    .example(
+        "regexp_split_to_array('a, b;c', '[,;] *')",
+        r#"["a","b","c"]"#,
+    ),
+    Function::new(
         "regexp_substr(s, 'pattern')",
         &[Text, Pattern],
         Returns::Text,
@@ -99,6 +115,19 @@ pub(super) const FUNCTIONS: &[Function] = &[
     )
     .doc("`s` with every match replaced by `new`; as in Flink, `$1` in `new` is not expanded")
     .example("regexp_replace('/u/42', '[0-9]+', ':id')", r#""/u/:id""#),
+    Function::new(
+        "regexp_replace(s, 'pattern', new, 'flags')",
+        &[Text, Pattern, Text, Choice(&["g", ""])],
+        Returns::Text,
+        replace_with_groups,
+    )
+    .at_level_32()
+    .flink(Flink::OfArguments)
+    .doc(
+        "Replaces the first match, or with the flag `g` all; `i` ignores letter case. `\\1` in \
+         `new` is the first group, also without flags if `new` is a literal",
+    )
+    .example(r"regexp_replace('a=1', '(.)=(.)', '\2=\1', '')", r#""1=a""#),
     SIMILAR_TO,
     NOT_SIMILAR_TO,
 ];
@@ -140,9 +169,18 @@ pub(super) fn matches<'t>(
     regex: &Regex,
     text: &'t str,
 ) -> impl Iterator<Item = Fallible<Match<'t>>> {
+    found_by(call, text, move |at| regex.find_at(text, at))
+}
+
+/// Like [`matches()`], with a search of one's own from a position on.
+fn found_by<'t>(
+    call: &Arguments<'_, '_>,
+    text: &'t str,
+    find: impl Fn(usize) -> Option<Match<'t>>,
+) -> impl Iterator<Item = Fallible<Match<'t>>> {
     let (mut next, mut searched_bytes) = (Some(0), 0_usize);
     std::iter::from_fn(move || {
-        let found = regex.find_at(text, next.take()?)?;
+        let found = find(next.take()?)?;
         searched_bytes = searched_bytes.saturating_add(text.len());
         if searched_bytes > SEARCHED_BYTES_MAX + text.len() {
             return Some(Err(call.error("the string is too long for so many matches")));
@@ -172,6 +210,20 @@ fn extract_all<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
     call.array(parts)
 }
 
+/// As in PostgreSQL, an empty match does not count at an end of the text or after another match.
+fn split<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
+    let (text, mut parts, mut start) = (call.text(0)?, Vec::new(), 0);
+    for found in matches(call, pattern(call)?, text) {
+        let found = found?;
+        if !found.is_empty() || (start + 1..text.len()).contains(&found.start()) {
+            parts.extend(text.get(start..found.start()));
+            start = found.end();
+        }
+    }
+    parts.extend(text.get(start..));
+    call.array(parts.into_iter().map(|part| Value::String(part.into())))
+}
+
 fn replace<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
     let (text, new) = (call.text(0)?, call.text(1)?);
     let (mut result, mut copied) = (String::new(), 0);
@@ -182,6 +234,42 @@ fn replace<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
             text.get(copied..found.start()).unwrap_or_default(),
         )?;
         call.append(&mut result, new)?;
+        copied = found.end();
+    }
+    call.append(&mut result, text.get(copied..).unwrap_or_default())?;
+    Ok(string(result))
+}
+
+fn replace_with_groups<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
+    let (regex, text, new) = (pattern(call)?, call.text(0)?, call.text(1)?);
+    let most = if call.constant(1, Constant::choice)? == "g" {
+        usize::MAX
+    } else {
+        1
+    };
+    let (groups, mut result, mut copied) =
+        (RefCell::new(regex.capture_locations()), String::new(), 0);
+    let find = |at| regex.captures_read_at(&mut groups.borrow_mut(), text, at);
+    for found in found_by(call, text, find).take(most) {
+        let (found, groups) = (found?, groups.borrow());
+        call.append(
+            &mut result,
+            text.get(copied..found.start()).unwrap_or_default(),
+        )?;
+        let mut rest = new;
+        while let Some((before, after)) = rest.split_once('\\') {
+            let (expanded, length) = match after.bytes().next() {
+                Some(digit @ b'0'..=b'9') => {
+                    let group = groups.get(usize::from(digit - b'0'));
+                    (group.and_then(|(start, end)| text.get(start..end)), 1)
+                }
+                next => (Some("\\"), usize::from(next == Some(b'\\'))),
+            };
+            call.append(&mut result, before)?;
+            call.append(&mut result, expanded.unwrap_or_default())?;
+            rest = after.get(length..).unwrap_or_default();
+        }
+        call.append(&mut result, rest)?;
         copied = found.end();
     }
     call.append(&mut result, text.get(copied..).unwrap_or_default())?;

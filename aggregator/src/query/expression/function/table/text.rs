@@ -2,6 +2,7 @@
 
 use super::super::arguments::to_count;
 use super::prelude::*;
+use crate::formats::decode::child_count;
 use crate::types::bounds::GROWN_BYTES_MAX;
 use crate::types::value::read_number;
 
@@ -9,14 +10,17 @@ use crate::types::value::read_number;
 const CHARACTER_SET_BYTES_MAX: usize = 1024;
 
 pub(super) const FUNCTIONS: &[Function] = &[
-    Function::new("length(s)", &[Text], Returns::Integer, |call| {
-        Ok(integer(call.text(0)?.chars().count()))
+    LENGTH,
+    Function::new("octet_length(s)", &[Bytes], Returns::Integer, |call| {
+        Ok(integer(call.bytes(0)?.len()))
     })
-    .aliases(&["char_length", "character_length"])
-    .at_every_level()
-    .flink(Flink::Named("CHAR_LENGTH"))
-    .doc("The number of characters")
-    .example("length('héé')", "3"),
+    .aliases(&["strlen"])
+    .at_level_32()
+    .flink(Flink::Template(
+        "(CHAR_LENGTH(HEX(CAST({0} AS STRING))) / 2)",
+    ))
+    .doc("The number of bytes in UTF-8")
+    .example("octet_length('héé')", "5"),
     Function::new("lower(s)", &[Text], Returns::Text, |call| {
         Ok(string(call.text(0)?.to_lowercase()))
     })
@@ -93,6 +97,16 @@ pub(super) const FUNCTIONS: &[Function] = &[
     .at_every_level()
     .doc("The part with the 0-based index `n`, or NULL if there is none")
     .example("split_index('a/b/c', '/', 1)", r#""b""#),
+    Function::new(
+        "split_part(s, separator, n)",
+        &[Text, Text, Integer],
+        Returns::Text,
+        split_part,
+    )
+    .at_level_32()
+    .flink(Flink::Computed(split_part_in_flink))
+    .doc("Part `n`, counted from 1, or from the end if it is negative; empty if there is none")
+    .example("split_part('a/b/c', '/', -1)", r#""c""#),
     Function::new("trim(s)", &[Text], Returns::Text, |call| {
         Ok(string(call.text(0)?.trim_matches(' ')))
     })
@@ -262,7 +276,20 @@ pub(super) const FUNCTIONS: &[Function] = &[
     .example("is_decimal('-1.5')", "true"),
 ];
 
-pub(crate) const CONCAT: Function =
+pub(crate) const LENGTH: Function = Function::new("length(s)", &[Text], Returns::Integer, |call| {
+    Ok(integer(match call.value(0) {
+        // With the legacy planner, an array is an error.
+        Value::List(json) if call.call.declared.is_some() => child_count(json).unwrap_or(0),
+        _ => call.text(0)?.chars().count(),
+    }))
+})
+.aliases(&["char_length", "character_length"])
+.at_every_level()
+.flink(Flink::Named("CHAR_LENGTH"))
+.doc("The number of characters, or of the elements of a computed or declared array")
+.example("length('héé')", "3");
+
+const CONCAT: Function =
     Function::with_body("concat(a, b, …)", &[AsText], Returns::Text, Body::Concat)
         .repeated(1)
         .at_every_level()
@@ -316,6 +343,39 @@ fn split_index<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
         _ => text.split(separator).nth(index),
     });
     Ok(part.map_or(Value::Null, string))
+}
+
+/// As in PostgreSQL, an empty separator does not split.
+fn split_part<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
+    let (separator, number) = (call.text(1)?, call.whole(2)?);
+    let skipped = to_count(number.saturating_abs()).checked_sub(1);
+    let skipped = skipped.ok_or_else(|| call.error("parts are counted from 1"))?;
+    call.part_of(0, |text| {
+        let part = match (separator, number < 0) {
+            ("", _) => (skipped == 0).then_some(text),
+            (_, false) => text.split(separator).nth(skipped),
+            (_, true) => {
+                let index = text
+                    .split(separator)
+                    .count()
+                    .checked_sub(skipped.saturating_add(1));
+                index.and_then(|index| text.split(separator).nth(index))
+            }
+        };
+        Some(part.unwrap_or_default())
+    })
+}
+
+fn split_part_in_flink(arguments: &[String]) -> Option<String> {
+    let [text, separator, number] = arguments else {
+        return None;
+    };
+    let parts = format!("SPLIT({text}, {separator})");
+    let index =
+        format!("CAST(IF({number} < 0, CARDINALITY({parts}) + {number}, {number} - 1) AS INT)");
+    let part = format!("COALESCE(SPLIT_INDEX({text}, {separator}, {index}), '')");
+    (separator != "''")
+        .then(|| format!("CASE WHEN {index} IS NOT NULL AND {text} IS NOT NULL THEN {part} END"))
 }
 
 /// `arrange` puts the text and its padding in order.

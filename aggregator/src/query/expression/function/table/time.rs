@@ -1,11 +1,14 @@
-//! Functions over times. All of them compute in UTC, to the millisecond.
+//! Functions over times, to the millisecond. They compute in UTC, unless the call has a zone.
 
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 
-use super::super::calendar::{TimePart, find_zone, from_milliseconds, time_of, to_milliseconds};
+use super::super::calendar::{
+    DAY_MS, TimePart, find_zone, from_milliseconds, time_of, to_milliseconds,
+};
+use super::super::zone::local;
 use super::prelude::*;
-use crate::query::expression::EvaluationError;
+
 use crate::types::decimal::Decimal;
 
 pub(super) const FUNCTIONS: &[Function] = &[
@@ -76,7 +79,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         |call| part(call, call.constant(0, Constant::part)?),
     )
     .flink(Flink::Template("EXTRACT({0} FROM {1})"))
-    .doc("A field of the time")
+    .doc("A field of the time. `EPOCH` is in whole seconds, as in Flink")
     .example("extract(EPOCH FROM '2026-03-02 10:00:00')", "1772445600"),
     FLOOR_TO,
     CEIL_TO,
@@ -98,7 +101,10 @@ pub(super) const FUNCTIONS: &[Function] = &[
         Returns::Integer,
         |call| {
             let unit = call.constant(0, Constant::unit)?;
-            Ok(Value::Int(unit.between(call.time(0)?, call.time(1)?)))
+            Ok(Value::Int(match unit.about_ms() {
+                unit_ms @ ..DAY_MS => -(call.instant(0)? - call.instant(1)?) / unit_ms,
+                _ => unit.between(call.time(0)?, call.time(1)?),
+            }))
         },
     )
     .at_every_level()
@@ -108,7 +114,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         "date_format(t, 'format')",
         &[Time, OutputFormat],
         Returns::TimeText,
-        |call| format(call, call.time(0)?),
+        |call| format(call, call.time(0)?, call.instant(0)?),
     )
     .at_every_level()
     .doc("`t` formatted as a string")
@@ -122,7 +128,9 @@ pub(super) const FUNCTIONS: &[Function] = &[
         Returns::TimeText,
         |call| {
             let time = from_epoch(call, 1000)?;
-            format(call, time.ok_or_else(|| out_of_range(call))?)
+            let time = time.ok_or_else(|| call.out_of_range())?;
+            let shown = call.call.zone().map_or(time, |zone| local(zone, time));
+            format(call, shown, to_milliseconds(time))
         },
     )
     .defaults(&["'yyyy-MM-dd HH:mm:ss'"])
@@ -148,7 +156,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         "to_timestamp(s, 'format')",
         &[AsText, InputFormat],
         Returns::Timestamp,
-        |call| Ok(read(call, None)?.map_or(Value::Null, timestamp)),
+        |call| Ok(read(call, call.call.zone())?.map_or(Value::Null, timestamp)),
     )
     .doc("The timestamp that `s` spells in this format, or NULL")
     .example(
@@ -178,8 +186,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         },
     )
     .flink(Flink::Template(
-        "CAST(TO_TIMESTAMP_LTZ(CAST({0} * CAST(IF({1} = 0, 1000, 1) AS BIGINT) AS BIGINT), 3) \
-         AS TIMESTAMP(3))",
+        "TO_TIMESTAMP_LTZ(CAST({0} * CAST(IF({1} = 0, 1000, 1) AS BIGINT) AS BIGINT), 3)",
     ))
     .doc(
         "The timestamp of `n` seconds (precision 0) or milliseconds (3) since the \
@@ -196,9 +203,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
         |call| Ok(read(call, Some(&zone(call, 1)?))?.map_or(Value::Null, timestamp)),
     )
     .defaults(&["'UTC'"])
-    .flink(Flink::Template(
-        "CAST(TO_TIMESTAMP_LTZ({0}, {1}, {2}) AS TIMESTAMP(3))",
-    ))
     .doc("Like `to_timestamp(s, 'format')`, for a string in the local time of a zone")
     .example(
         "to_timestamp_ltz('2026-03-02 19:00', 'yyyy-MM-dd HH:mm', 'Asia/Tokyo')",
@@ -215,7 +219,9 @@ pub(super) const FUNCTIONS: &[Function] = &[
     .doc("The date that `s` spells in this format, or NULL")
     .example("to_date('02.03.2026', 'dd.MM.yyyy')", r#""2026-03-02""#),
     Function::new("unix_timestamp(t)", &[Time], Returns::Integer, |call| {
-        Ok(time_of(call.value(0)).map_or(Value::Null, epoch_seconds))
+        Ok(call
+            .instant(0)
+            .map_or(Value::Null, |it| Value::Int(it / 1000)))
     })
     .flink(Flink::Template("EXTRACT(EPOCH FROM {0})"))
     .doc("The whole seconds since the epoch; NULL if `t` is no time")
@@ -224,7 +230,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         "unix_timestamp(s, 'format')",
         &[AsText, InputFormat],
         Returns::Integer,
-        |call| Ok(read(call, None)?.map_or(Value::Null, epoch_seconds)),
+        |call| Ok(read(call, call.call.zone())?.map_or(Value::Null, epoch_seconds)),
     )
     .flink(Flink::Template(
         "NULLIF(UNIX_TIMESTAMP({0}, {1}), -9223372036854775808)",
@@ -237,7 +243,10 @@ pub(crate) const FLOOR_TO: Function = Function::new(
     "floor(t TO unit)",
     &[Time, Unit],
     Returns::Timestamp,
-    |call| within_range(call, call.constant(0, Constant::unit)?.floor(call.time(0)?)),
+    |call| {
+        let unit = call.constant(0, Constant::unit)?;
+        call.timestamp(0, unit.floor(call.time(0)?), unit.about_ms())
+    },
 )
 .syntax("floor")
 .flink(Flink::Template("FLOOR({0} TO {1})"))
@@ -251,7 +260,10 @@ pub(crate) const CEIL_TO: Function = Function::new(
     "ceil(t TO unit)",
     &[Time, Unit],
     Returns::Timestamp,
-    |call| within_range(call, call.constant(0, Constant::unit)?.ceil(call.time(0)?)),
+    |call| {
+        let unit = call.constant(0, Constant::unit)?;
+        call.timestamp(0, unit.ceil(call.time(0)?), unit.about_ms())
+    },
 )
 .syntax("ceil")
 .flink(Flink::Template("CEIL({0} TO {1})"))
@@ -279,7 +291,7 @@ pub(crate) const CAST_TO_TIMESTAMP: Function = Function::new(
     "CAST(t AS TIMESTAMP)",
     &[Time],
     Returns::Timestamp,
-    |call| call.time(0).map(timestamp),
+    |call| call.timestamp(0, Some(call.time(0)?), 0),
 )
 .syntax("CAST")
 .flink(Flink::Template("{0}"))
@@ -309,7 +321,7 @@ pub(crate) const CAST_TO_DATE: Function =
     .example("CAST('2026-03-02 10:00:00' AS DATE)", r#""2026-03-02""#);
 
 pub(crate) const TO_DATE: Function = Function::new("to_date(t)", &[Time], Returns::Date, |call| {
-    Ok(time_of(call.value(0)).map_or(Value::Null, date))
+    Ok(call.time(0).map_or(Value::Null, date))
 })
 .flink(Flink::Template("CAST({0} AS DATE)"))
 .doc("Like the cast, but NULL if `t` is no time; also `TRY_CAST(t AS DATE)`")
@@ -327,17 +339,11 @@ fn epoch_seconds(time: DateTime) -> Value<'static> {
     Value::Int(TimePart::Epoch.of(time))
 }
 
-fn out_of_range(call: &Arguments<'_, '_>) -> EvaluationError {
-    call.error("the time is outside the years -9999 to 9999")
-}
-
-fn within_range(call: &Arguments<'_, '_>, time: Option<DateTime>) -> Outcome<'static> {
-    let time = time.and_then(|time| from_milliseconds(to_milliseconds(time)));
-    time.map(timestamp).ok_or_else(|| out_of_range(call))
-}
-
 fn part(call: &Arguments<'_, '_>, part: TimePart) -> Outcome<'static> {
-    use TimePart::{Hour, Millisecond, Minute, Second};
+    use TimePart::{Epoch, Hour, Millisecond, Minute, Second};
+    if part == Epoch {
+        return Ok(Value::Int(call.instant(0)? / 1000));
+    }
     let time = call.time(0).or_else(|error| {
         let is_of_clock = matches!(part, Hour | Minute | Second | Millisecond);
         let text = call.text(0).ok().filter(|text| text.contains(':'));
@@ -348,19 +354,25 @@ fn part(call: &Arguments<'_, '_>, part: TimePart) -> Outcome<'static> {
     Ok(Value::Int(part.of(time?)))
 }
 
-fn add<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
+pub(super) fn add<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
     let unit = call.constant(0, Constant::unit)?;
-    within_range(call, unit.add(call.time(1)?, call.whole(0)?))
+    // Hours elapse whatever the clocks show.
+    let step_ms = Some(unit.about_ms()).filter(|it| *it >= DAY_MS);
+    call.timestamp(
+        1,
+        unit.add(call.time(1)?, call.whole(0)?),
+        step_ms.unwrap_or(0),
+    )
 }
 
 fn try_timestamp<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
-    Ok(time_of(call.value(0)).map_or(Value::Null, timestamp))
+    call.time(0)
+        .map_or(Ok(Value::Null), |time| call.timestamp(0, Some(time), 0))
 }
 
-fn format(call: &Arguments<'_, '_>, time: DateTime) -> Outcome<'static> {
-    Ok(string(
-        call.constant(0, Constant::output_format)?.write(time),
-    ))
+fn format(call: &Arguments<'_, '_>, time: DateTime, instant_ms: i64) -> Outcome<'static> {
+    let format = call.constant(0, Constant::output_format)?;
+    Ok(string(format.write(time, instant_ms, call.call.zone())))
 }
 
 /// Reads the first argument by the call's format. `zone` applies if the text names none. If the
@@ -386,7 +398,7 @@ fn from_epoch(call: &Arguments<'_, '_>, unit_ms: i64) -> Fallible<Option<DateTim
     Ok(time.and_then(from_milliseconds))
 }
 
-fn zone(call: &Arguments<'_, '_>, at: usize) -> Fallible<TimeZone> {
+pub(super) fn zone(call: &Arguments<'_, '_>, at: usize) -> Fallible<TimeZone> {
     find_zone(call.text(at)?).ok_or_else(|| call.error("the time zone is unknown"))
 }
 

@@ -104,8 +104,26 @@ function job(node, what, warnings) {
     const clause = data.has_outer_where ? 'where' : 'having';
     if (job.leftOut && job.results) rest.push(`${plural(job.leftOut, 'result')} left out by ${clause}.`);
     if (job.onDisk) rest.push(`The state takes ${bytes(job.onDisk)} on disk and ${bytes(job.inMemory)} in memory.`);
+    rest.push(...stages(Object.values(data.merges)));
     keyed(advice, rest, (line) => line, (line) => h('li', {}, line));
   };
+}
+
+/**
+ * @param {{ broker?: number, progress?: { stage: number } }[]} tasks The job's merge tasks, by partition.
+ * @returns {string[]} A sentence for each stage, or none if the job has one task.
+ */
+function stages(tasks) {
+  if (tasks.length < 2) return [];
+  const stageOf = (task) => task.progress?.stage ?? 0;
+  const brokersOf = (some) => [...new Set(some.map((task) => task.broker))].sort((a, b) => a - b);
+  const all = [...new Set(tasks.map(stageOf))];
+  return all.map((stage) => {
+    const own = tasks.filter((task) => stageOf(task) === stage);
+    const brokers = brokersOf(own);
+    const where = brokersOf(tasks).length > 1 ? ` on ${brokers.length > 1 ? 'brokers' : 'broker'} ${brokers.join(', ')}` : '';
+    return `${all.length > 1 ? `Stage ${stage + 1}` : 'The job'} runs in ${plural(own.length, 'task')}${where}.`;
+  });
 }
 
 /** @returns {HTMLElement} A line for a warning, whose counts may change. */

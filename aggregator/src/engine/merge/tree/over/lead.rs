@@ -1,0 +1,211 @@
+//! LEAD on a stream. A row waits for its successors, or for the end of its partition's TTL.
+//!
+//! It then takes the time of that event, so that the emitted rows are never behind the watermark.
+//!
+//! ```text
+//! partition   latest signed | expiry | rows: count, each: position | columns bytes |
+//!             for each call: value | default
+//! ```
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use super::Arguments;
+use crate::compiled::tree::{Loaded, Node, Output, Over, OverCall};
+use crate::engine::merge::store::{Cell, Store, Timers, put_time, read_time};
+use crate::engine::merge::tree::changes::{Changes, Head};
+use crate::engine::merge::tree::{Context, Functions, Stage, State, StateMut, prefetch};
+use crate::query::logical::Firing;
+use crate::types::codec::{CodecError, Reader, put_bytes, put_signed, put_unsigned};
+use crate::windowing::accumulator::Position;
+use crate::windowing::accumulator::retractable::read_value;
+use crate::windowing::watermark::END_OF_TIME;
+
+/// The expiry of a partition without a TTL. Only a dry run reaches it, at the end of its records.
+const END_OF_INPUT: i64 = END_OF_TIME / 2 + 1;
+
+#[derive(Debug)]
+pub(super) struct LeadStage {
+    over: Arc<Over>,
+    partitions: Store<Partition>,
+    key: Vec<u8>,
+}
+
+#[derive(Debug, Default)]
+struct Partition {
+    rows: VecDeque<Waiting>,
+    latest: i64,
+    expiry: Option<i64>,
+    bytes: usize,
+}
+
+#[derive(Debug)]
+struct Waiting {
+    position: Position,
+    columns: Box<[u8]>,
+    /// One for each call.
+    arguments: Vec<Arguments>,
+}
+
+impl LeadStage {
+    pub fn new(over: &Arc<Over>) -> LeadStage {
+        LeadStage {
+            over: Arc::clone(over),
+            partitions: Store::default(),
+            key: Vec::new(),
+        }
+    }
+}
+
+impl Stage for LeadStage {
+    fn take(
+        &mut self,
+        head: Head,
+        row: &Loaded<'_>,
+        context: &mut Context<'_>,
+    ) -> Result<(), String> {
+        let (over, position) = (&*self.over, head.position);
+        Output::encode_key(&over.partition_by, row, position, &mut self.key)?;
+        let arguments = over.calls.iter().map(|it| Arguments::of(it, row, position));
+        let waiting = Waiting {
+            position,
+            columns: row.bytes.into(),
+            arguments: arguments.collect::<Result<_, _>>()?,
+        };
+        self.partitions.update(&self.key, |partition| {
+            // The watermark may not have come between the two rows.
+            if partition.expiry.is_some_and(|expiry| head.time() > expiry) {
+                partition.end(over, context.out);
+            }
+            partition.latest = match partition.rows.is_empty() {
+                true => head.time(),
+                false => partition.latest.max(head.time()),
+            };
+            partition.expiry = (over.time_to_live_ms).map(|ms| partition.latest.saturating_add(ms));
+            partition.push(waiting);
+            if partition.rows.len() > over.successors() {
+                partition.emit_first(over, partition.latest, context.out);
+            }
+        });
+        Ok(())
+    }
+
+    fn fire(&mut self, context: &mut Context<'_>) -> bool {
+        let late_at = context.clock.late_at;
+        (self.partitions).expire_first(late_at, |_, it| it.end(&self.over, context.out))
+    }
+
+    fn prefetch(&self, node: &Node, inbox: &Changes) {
+        prefetch::cells(&self.partitions, &self.over.partition_by, node, inbox);
+    }
+
+    fn firing(&self) -> Firing {
+        Firing::Continuous
+    }
+
+    fn state(&self) -> State<'_> {
+        State::Store(&self.partitions)
+    }
+
+    fn state_mut(&mut self) -> StateMut<'_> {
+        StateMut::Store(&mut self.partitions)
+    }
+}
+
+impl Partition {
+    fn push(&mut self, row: Waiting) {
+        self.bytes += row.bytes();
+        self.rows.push_back(row);
+    }
+
+    /// Emits all rows, with defaults for the successors that they lack.
+    fn end(&mut self, over: &Over, out: &mut Changes) {
+        while !self.rows.is_empty() {
+            self.emit_first(over, self.expiry.unwrap_or(self.latest), out);
+        }
+    }
+
+    fn emit_first(&mut self, over: &Over, event_time: i64, out: &mut Changes) {
+        let Some(first) = self.rows.front() else {
+            return;
+        };
+        let position = Position {
+            event_time,
+            ..first.position
+        };
+        out.write(Head::insert(position), |out| {
+            out.extend_from_slice(&first.columns);
+            for (at, (call, own)) in over.calls.iter().zip(&first.arguments).enumerate() {
+                let later = match call {
+                    OverCall::Lag { offset, .. } => self.rows.get(offset.unsigned_abs() as usize),
+                    _ => None,
+                };
+                let value = later.map_or(&own.by, |row| &row.arguments[at].value);
+                value.encode_typed(out);
+            }
+        });
+        self.bytes -= first.bytes();
+        self.rows.pop_front();
+    }
+}
+
+impl Waiting {
+    fn bytes(&self) -> usize {
+        let of_calls: usize = self.arguments.iter().map(Arguments::bytes).sum();
+        4 * size_of::<Waiting>() + self.columns.len() + of_calls
+    }
+}
+
+impl Cell for Partition {
+    type Context = Functions;
+
+    fn timers(&self) -> Option<Timers> {
+        (!self.rows.is_empty()).then_some(Timers {
+            deadline: None,
+            expiry: self.expiry.or(Some(END_OF_INPUT)),
+        })
+    }
+
+    fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    fn encode(&self, out: &mut Vec<u8>) {
+        put_signed(out, self.latest);
+        put_time(out, self.expiry);
+        put_unsigned(out, self.rows.len() as u64);
+        for row in &self.rows {
+            row.position.encode(out);
+            put_bytes(out, &row.columns);
+            for arguments in &row.arguments {
+                arguments.value.encode_typed(out);
+                arguments.by.encode_typed(out);
+            }
+        }
+    }
+
+    fn decode(functions: &Functions, reader: &mut Reader<'_>) -> Result<Partition, CodecError> {
+        let mut partition = Partition {
+            latest: reader.signed()?,
+            expiry: read_time(reader)?,
+            ..Partition::default()
+        };
+        for _ in 0..reader.count()? {
+            let position = Position::decode(reader)?;
+            let mut row = Waiting {
+                position,
+                columns: reader.bytes()?.into(),
+                arguments: Vec::with_capacity(functions.len()),
+            };
+            for _ in functions {
+                row.arguments.push(Arguments {
+                    value: read_value(reader)?,
+                    by: read_value(reader)?,
+                    position,
+                });
+            }
+            partition.push(row);
+        }
+        Ok(partition)
+    }
+}

@@ -1,0 +1,138 @@
+//! OVER: adds to each row what other rows of its partition amount to.
+//!
+//! For the rows of a stream that come in order, `stream.rs` has the functions of earlier rows, and
+//! `lead.rs` has LEAD. `revising.rs` takes them in any order. A query that ends has all functions
+//! and frames, in `bounded.rs`.
+
+mod bounded;
+mod frames;
+mod lead;
+mod revising;
+mod stream;
+
+use std::sync::Arc;
+
+use super::{Context, Stage};
+use crate::compiled::flow::failed_in;
+use crate::compiled::tree::{Loaded, Output, Over, OverCall};
+use crate::query::expression::Expression;
+use crate::types::value::Value;
+use crate::windowing::accumulator::retractable::Operands;
+use crate::windowing::accumulator::sliding::Outcome;
+use crate::windowing::accumulator::{AggregateFunction, Position};
+
+pub(super) fn stage(over: &Arc<Over>) -> Box<dyn Stage> {
+    if let Some(firing) = over.firing {
+        return Box::new(revising::RevisingStage::new(over, firing));
+    }
+    match (&over.order_by, over.successors()) {
+        (Some(_), _) => Box::new(bounded::BoundedStage::new(over)),
+        (None, 0) => Box::new(stream::StreamStage::new(over)),
+        (None, _) => Box::new(lead::LeadStage::new(over)),
+    }
+}
+
+/// The arguments of a call in one row.
+#[derive(Debug)]
+struct Arguments {
+    value: Value<'static>,
+    /// For LAG and LEAD, this is the default.
+    by: Value<'static>,
+    position: Position,
+}
+
+/// The results that have not been reported to the job's warnings yet.
+#[derive(Clone, Copy, Debug, Default)]
+struct Doubts {
+    /// Those that are NULL because their frames have too many values.
+    overflows: u64,
+    /// The number of results whose counter seems to be several series.
+    mixed_series: u64,
+}
+
+impl Arguments {
+    fn of(call: &OverCall, row: &Loaded<'_>, position: Position) -> Result<Arguments, String> {
+        let evaluate = |expression: &Option<Expression>, otherwise: Value<'static>| {
+            let value = expression.as_ref().map(|it| it.evaluate(&row.row));
+            let value = value.transpose().map_err(failed_in("OVER"))?;
+            Ok::<_, String>(value.map_or(otherwise, Value::into_owned))
+        };
+        let read = |output: &Output| output.value(row, position).map(Value::into_owned);
+        let (value, by) = match call {
+            OverCall::Aggregate {
+                function: AggregateFunction::Count,
+                argument: Some(it),
+                ..
+            } => match it.is_present(&row.row).map_err(failed_in("OVER"))? {
+                true => (Value::Int(1), Value::Null),
+                false => (Value::Null, Value::Null),
+            },
+            OverCall::Aggregate {
+                function,
+                argument,
+                by,
+                ..
+            } => {
+                let value = evaluate(argument, Value::Int(1))?;
+                if function.needs_numbers() {
+                    check_number(&value, row)?;
+                }
+                (value, evaluate(by, Value::Null)?)
+            }
+            OverCall::Lag { value, default, .. } => {
+                let default = default.as_ref().map(read).transpose()?;
+                (read(value)?, default.unwrap_or(Value::Null))
+            }
+            OverCall::Nth(value, _) => (read(value)?, Value::Null),
+            OverCall::Interpolate(value) => {
+                let value = read(value)?;
+                check_number(&value, row)?;
+                (value.to_number().unwrap_or(Value::Null), Value::Null)
+            }
+            OverCall::Number(_) | OverCall::Distribution(_) => (Value::Null, Value::Null),
+        };
+        Ok(Arguments {
+            value,
+            by,
+            position,
+        })
+    }
+
+    fn operands(&self) -> Operands<'_> {
+        Operands {
+            value: &self.value,
+            by: &self.by,
+            position: self.position,
+        }
+    }
+
+    /// With the spare room of its collection.
+    fn bytes(&self) -> usize {
+        2 * size_of::<Arguments>() + self.value.payload_bytes() + self.by.payload_bytes()
+    }
+}
+
+fn check_number(value: &Value<'_>, row: &Loaded<'_>) -> Result<(), String> {
+    if value.is_null() || value.to_number().is_some() {
+        return Ok(());
+    }
+    let reason = format!("OVER: needs a number, got {}", value.name_as_no_number());
+    row.row.tolerate(&reason).then_some(()).ok_or(reason)
+}
+
+impl Doubts {
+    /// Appends the result of an aggregate.
+    fn put(&mut self, outcome: &Outcome, out: &mut Vec<u8>) {
+        self.overflows += u64::from(outcome.has_overflowed);
+        self.mixed_series += u64::from(outcome.mixes_series);
+        outcome.value.encode_typed(out);
+    }
+
+    fn report(&mut self, context: &mut Context<'_>) {
+        let doubts = std::mem::take(self);
+        (0..doubts.mixed_series).for_each(|_| context.reporter.mixed_series());
+        if let count @ 1.. = doubts.overflows {
+            (context.reporter).failed(count, "OVER: the frame has too many values");
+        }
+    }
+}

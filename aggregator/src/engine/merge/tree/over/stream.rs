@@ -1,0 +1,381 @@
+//! OVER on a stream, for the functions that need only the rows so far.
+//!
+//! ```text
+//! partition   latest signed | expiry | each call
+//! call        flags u8 (1 running, 2 sliding) | accumulator, if running | retractable |
+//!             count signed | rank signed | rows: count, each: value | second value | position
+//! ```
+
+use std::collections::VecDeque;
+use std::hint::black_box;
+use std::sync::Arc;
+
+use super::{Arguments, Doubts};
+use crate::compiled::tree::{Loaded, Node, Output, Over, OverCall};
+use crate::engine::merge::store::{Cell, Store, Timers, put_time, read_time};
+use crate::engine::merge::tree::changes::{Changes, Head};
+use crate::engine::merge::tree::{Context, Functions, Stage, State, StateMut, prefetch};
+use crate::query::logical::{Firing, FrameUnit, RankFunction, Trailing};
+use crate::types::codec::{CodecError, Reader, put_bytes, put_signed, put_unsigned, put_written};
+use crate::types::value::Value;
+use crate::windowing::accumulator::retractable::{Retractable, read_value};
+use crate::windowing::accumulator::sliding::{Outcome, Running, Sliding};
+use crate::windowing::accumulator::{AggregateFunction, Position};
+
+const IS_RUNNING: u8 = 1;
+const IS_SLIDING: u8 = 2;
+
+#[derive(Debug)]
+pub(super) struct StreamStage {
+    over: Arc<Over>,
+    partitions: Store<Partition>,
+    /// The rows of the latest time, whose RANGE frames may still grow. Each has its key, its
+    /// columns, and the results that it has so far, all length-prefixed.
+    peers: Changes,
+    /// How long a partition is needed after its latest row; `None` for ever.
+    kept_ms: Option<i64>,
+    key: Vec<u8>,
+    /// Memory for the arguments of a row.
+    arguments: Vec<Arguments>,
+    doubts: Doubts,
+}
+
+#[derive(Debug, Default)]
+struct Partition {
+    /// One for each call.
+    calls: Vec<CallState>,
+    latest: i64,
+    expiry: Option<i64>,
+}
+
+/// Each kind of call uses its own part of this.
+#[derive(Debug, Default)]
+struct CallState {
+    /// Of a frame without a start.
+    running: Option<Running>,
+    /// Of a frame with a start. The legacy planner has only `retractable`, whose ties and estimates
+    /// a replay must repeat.
+    sliding: Option<Box<Sliding>>,
+    retractable: Retractable,
+    /// The rows that have yet to leave the frame or to enter it, or that LAG can still ask for.
+    rows: VecDeque<Arguments>,
+    /// For a rank, the rows so far. For an aggregate, the last `rows` not yet in its frame.
+    count: i64,
+    rank: i64,
+    bytes: usize,
+}
+
+impl StreamStage {
+    pub fn new(over: &Arc<Over>) -> StreamStage {
+        StreamStage {
+            kept_ms: over.kept_ms(),
+            over: Arc::clone(over),
+            partitions: Store::default(),
+            peers: Changes::default(),
+            key: Vec::new(),
+            arguments: Vec::new(),
+            doubts: Doubts::default(),
+        }
+    }
+
+    /// Emits the rows of the latest time.
+    fn emit_peers(&mut self, out: &mut Changes) {
+        let mut count = 0;
+        for (head, parts) in self.peers.iter() {
+            let mut parts = Reader::new("peer", parts);
+            let mut next = || parts.bytes().unwrap_or_default();
+            let states = self.partitions.get(next()).map_or(&[][..], |it| &it.calls);
+            out.write(head, |out| {
+                out.extend_from_slice(next());
+                for (call, state) in self.over.calls.iter().zip(states) {
+                    match call {
+                        OverCall::Aggregate {
+                            function, frame, ..
+                        } if frame.unit == FrameUnit::Range => {
+                            self.doubts.put(&state.outcome(*function), out);
+                        }
+                        _ => out.extend_from_slice(next()),
+                    }
+                }
+            });
+            count += 1;
+        }
+        self.peers.discard(count);
+    }
+}
+
+impl Stage for StreamStage {
+    fn take(
+        &mut self,
+        head: Head,
+        row: &Loaded<'_>,
+        context: &mut Context<'_>,
+    ) -> Result<(), String> {
+        if (self.peers.iter().next()).is_some_and(|(peer, _)| peer.time() != head.time()) {
+            self.emit_peers(context.out);
+        }
+        let over = &*self.over;
+        Output::encode_key(&over.partition_by, row, head.position, &mut self.key)?;
+        self.arguments.clear();
+        for call in &over.calls {
+            self.arguments
+                .push(Arguments::of(call, row, head.position)?);
+        }
+        self.partitions.update(&self.key, |partition| {
+            // The watermark may not have come between the two rows.
+            if partition.expiry.is_some_and(|expiry| head.time() > expiry) {
+                partition.calls.clear();
+            }
+            let is_new = partition.calls.is_empty();
+            let is_peer = !is_new && partition.latest == head.time();
+            if is_new {
+                let new = |call| CallState::new(call, context.has_legacy_planner);
+                partition.calls = over.calls.iter().map(new).collect();
+                partition.latest = head.time();
+            }
+            partition.latest = partition.latest.max(head.time());
+            partition.expiry = (self.kept_ms).map(|ms| partition.latest.saturating_add(ms));
+            self.peers.write(head, |out| {
+                put_bytes(out, &self.key);
+                put_bytes(out, row.bytes);
+                let states = over.calls.iter().zip(&mut partition.calls);
+                for ((call, state), arguments) in states.zip(self.arguments.drain(..)) {
+                    state.add(call, arguments, is_peer, &mut self.doubts, out);
+                }
+            });
+        });
+        Ok(())
+    }
+
+    fn fire(&mut self, context: &mut Context<'_>) -> bool {
+        self.emit_peers(context.out);
+        self.doubts.report(context);
+        let expire = |_: &[u8], partition: &mut Partition| partition.calls.clear();
+        context.is_paused = !self.partitions.expire_some(context.clock.late_at, expire);
+        context.is_paused
+    }
+
+    fn prefetch(&self, node: &Node, inbox: &Changes) {
+        for partition in prefetch::cells(&self.partitions, &self.over.partition_by, node, inbox) {
+            black_box(partition.calls.first().map(|call| call.running.is_some()));
+        }
+    }
+
+    fn firing(&self) -> Firing {
+        Firing::Continuous
+    }
+
+    fn state(&self) -> State<'_> {
+        State::Store(&self.partitions)
+    }
+
+    fn state_mut(&mut self) -> StateMut<'_> {
+        StateMut::Store(&mut self.partitions)
+    }
+}
+
+impl CallState {
+    fn new(call: &OverCall, has_legacy_planner: bool) -> CallState {
+        let mut state = CallState::default();
+        if let OverCall::Aggregate {
+            function, frame, ..
+        } = call
+        {
+            match frame.start {
+                None => state.running = Some(Running::new(*function)),
+                Some(_) if has_legacy_planner || Retractable::is_quick(*function) => {}
+                Some(_) => state.sliding = Some(Box::new(Sliding::new(*function))),
+            }
+        }
+        state
+    }
+
+    /// Takes a row. Appends its length-prefixed result, unless later rows may change that.
+    fn add(
+        &mut self,
+        call: &OverCall,
+        mut row: Arguments,
+        is_peer: bool,
+        doubts: &mut Doubts,
+        out: &mut Vec<u8>,
+    ) {
+        match call {
+            OverCall::Aggregate {
+                function, frame, ..
+            } => {
+                if let Some(frame) = frame.trailing() {
+                    self.slide(*function, frame, row);
+                }
+                if frame.unit != FrameUnit::Range {
+                    put_written(out, |out| doubts.put(&self.outcome(*function), out));
+                }
+            }
+            OverCall::Lag {
+                offset: offset @ 1..,
+                skips_nulls: true,
+                ..
+            } if row.value.is_null() => {
+                let earlier = (self.rows.front()).filter(|_| self.rows.len() as i64 == *offset);
+                let value = earlier.map_or(&row.by, |it| &it.value);
+                put_written(out, |out| value.encode_typed(out));
+            }
+            OverCall::Lag { offset, .. } => {
+                let default = std::mem::replace(&mut row.by, Value::Null);
+                self.push(row);
+                let is_due = self.rows.len() as i64 > *offset;
+                let earlier = is_due.then(|| self.pop()).flatten();
+                put_written(out, |out| {
+                    earlier.map_or(default, |it| it.value).encode_typed(out)
+                });
+            }
+            OverCall::Number(function) => {
+                self.count += 1;
+                self.rank = match function {
+                    RankFunction::Rank | RankFunction::DenseRank if is_peer => self.rank,
+                    RankFunction::DenseRank => self.rank + 1,
+                    RankFunction::Rank | RankFunction::RowNumber => self.count,
+                };
+                put_written(out, |out| Value::Int(self.rank).encode(out));
+            }
+            OverCall::Distribution(_) | OverCall::Nth(..) | OverCall::Interpolate(_) => {
+                unreachable!("the planner refuses {call:?} on a stream")
+            }
+        }
+    }
+
+    fn slide(&mut self, function: AggregateFunction, frame: Trailing, row: Arguments) {
+        if let (Some(running), 0) = (&mut self.running, frame.to) {
+            return running.add(row.operands());
+        }
+        let now = row.position.event_time;
+        self.push(row);
+        self.count += 1;
+        // The distance of a row from the current one.
+        let age = |rows: &VecDeque<Arguments>, at: usize| match frame.is_range {
+            true => now.saturating_sub(rows[at].position.event_time),
+            false => (rows.len() - 1 - at) as i64,
+        };
+        while self.count > 0 && (frame.to == 0 || age(&self.rows, self.entered()) >= frame.to) {
+            self.change(function, self.entered(), false);
+            self.count -= 1;
+        }
+        let has_left = |rows: &VecDeque<Arguments>| frame.from.is_none_or(|it| age(rows, 0) > it);
+        while self.entered() > 0 && has_left(&self.rows) {
+            self.change(function, 0, true);
+            self.pop();
+        }
+    }
+
+    /// The number of `rows` that are in the frame.
+    fn entered(&self) -> usize {
+        self.rows.len().saturating_sub(self.count as usize)
+    }
+
+    fn change(&mut self, function: AggregateFunction, at: usize, is_removal: bool) {
+        let operands = self.rows[at].operands();
+        match (&mut self.running, &mut self.sliding) {
+            (Some(_), _) if is_removal => {}
+            (Some(running), _) => running.add(operands),
+            (_, Some(sliding)) => sliding.change(0, operands, is_removal),
+            _ => self.retractable.change(function, operands, is_removal),
+        }
+    }
+
+    fn outcome(&self, function: AggregateFunction) -> Outcome {
+        match (&self.running, &self.sliding) {
+            (Some(running), _) => running.outcome(),
+            (_, Some(sliding)) => sliding.outcome(),
+            _ => Outcome::of(&self.retractable.accumulator(function)),
+        }
+    }
+
+    fn push(&mut self, row: Arguments) {
+        self.bytes += row.bytes();
+        self.rows.push_back(row);
+    }
+
+    fn pop(&mut self) -> Option<Arguments> {
+        (self.rows.pop_front()).inspect(|row| self.bytes -= row.bytes())
+    }
+
+    fn encode(&self, out: &mut Vec<u8>) {
+        out.push(match (&self.running, &self.sliding) {
+            (Some(_), _) => IS_RUNNING,
+            (_, Some(_)) => IS_SLIDING,
+            _ => 0,
+        });
+        self.running.iter().for_each(|running| running.encode(out));
+        self.retractable.encode(out);
+        put_signed(out, self.count);
+        put_signed(out, self.rank);
+        put_unsigned(out, self.rows.len() as u64);
+        for row in &self.rows {
+            row.value.encode_typed(out);
+            row.by.encode_typed(out);
+            row.position.encode(out);
+        }
+    }
+
+    fn decode(
+        function: AggregateFunction,
+        reader: &mut Reader<'_>,
+    ) -> Result<CallState, CodecError> {
+        let mut call = CallState::default();
+        match reader.byte()? {
+            0 => {}
+            IS_RUNNING => call.running = Some(Running::decode(function, reader)?),
+            IS_SLIDING => call.sliding = Some(Box::new(Sliding::new(function))),
+            other => return Err(reader.unknown(other.into())),
+        }
+        call.retractable = Retractable::decode(reader)?;
+        (call.count, call.rank) = (reader.signed()?, reader.signed()?);
+        for _ in 0..reader.count()? {
+            call.push(Arguments {
+                value: read_value(reader)?,
+                by: read_value(reader)?,
+                position: Position::decode(reader)?,
+            });
+        }
+        if call.sliding.is_some() {
+            (0..call.entered()).for_each(|at| call.change(function, at, false));
+        }
+        Ok(call)
+    }
+}
+
+impl Cell for Partition {
+    type Context = Functions;
+
+    fn timers(&self) -> Option<Timers> {
+        (!self.calls.is_empty()).then_some(Timers {
+            deadline: None,
+            expiry: self.expiry,
+        })
+    }
+
+    fn bytes(&self) -> usize {
+        let of_calls = self.calls.iter().map(|call| {
+            call.bytes
+                + call.retractable.bytes()
+                + call.sliding.as_deref().map_or(0, Sliding::bytes)
+                + call.running.as_ref().map_or(0, Running::heap_bytes)
+        });
+        size_of_val(&*self.calls) + of_calls.sum::<usize>()
+    }
+
+    fn encode(&self, out: &mut Vec<u8>) {
+        put_signed(out, self.latest);
+        put_time(out, self.expiry);
+        self.calls.iter().for_each(|call| call.encode(out));
+    }
+
+    fn decode(functions: &Functions, reader: &mut Reader<'_>) -> Result<Partition, CodecError> {
+        let (latest, expiry) = (reader.signed()?, read_time(reader)?);
+        let calls = functions.iter().map(|it| CallState::decode(*it, reader));
+        Ok(Partition {
+            calls: calls.collect::<Result<_, _>>()?,
+            latest,
+            expiry,
+        })
+    }
+}

@@ -1,0 +1,151 @@
+//! Compiles the times around `AT TIME ZONE` and `with_time_zone`.
+//!
+//! A computed timestamp is an instant. But `AT TIME ZONE` must know a wall-clock time as such, so
+//! the functions directly below and above it keep one as it is.
+
+use sqlparser::ast::{DataType, Expr, TimezoneInfo};
+
+use super::operands::time_literal;
+use super::{CompileError, Compiler, NULL, refuse};
+use crate::formats::decode::Row;
+use crate::query::expression::dialect::standard_root;
+use crate::query::expression::function::zone::is_wall_clock;
+use crate::query::expression::function::{
+    AT_TIME_ZONE, Call, Constant, Invocation, Parameter, Returns, WITH_TIME_ZONE,
+};
+use crate::query::expression::{EXPRESSION_DEPTH_MAX, Expression, Node};
+use crate::types::value::Value;
+
+/// The constant with which a call passes on a wall-clock time. `None` unless it computes a
+/// timestamp from a time.
+pub(super) fn wall_clock_mode(expr: &Expr, invocation: &Invocation) -> Option<Constant> {
+    let function = invocation.function;
+    if function.returns != Returns::Timestamp || invocation.time_argument().is_none() {
+        return None;
+    }
+    match expr {
+        Expr::Cast { data_type, .. } => {
+            is_without_zone(data_type).then_some(Constant::GivesWallClock)
+        }
+        _ => (function.name() != "to_timestamp_ltz").then_some(Constant::KeepsWallClock),
+    }
+}
+
+/// True if a call that computes a timestamp can pass on a wall-clock time.
+pub(crate) fn passes_wall_clock(expr: &Expr, invocation: &Invocation) -> bool {
+    wall_clock_mode(expr, invocation).is_some()
+}
+
+pub(crate) fn is_without_zone(data_type: &DataType) -> bool {
+    use TimezoneInfo::{None, WithoutTimeZone};
+    matches!(
+        data_type,
+        DataType::Timestamp(_, None | WithoutTimeZone) | DataType::Date
+    )
+}
+
+/// True for `AT TIME ZONE`, and for a call that rounds or moves its result.
+pub(crate) fn is_over_time_zone(expr: &Expr, invocation: &Invocation, depth: usize) -> bool {
+    let below = || {
+        wall_clock_mode(expr, invocation).filter(|_| depth <= EXPRESSION_DEPTH_MAX)?;
+        let time = standard_root(invocation.time_argument()?);
+        let inner = Invocation::of(&time).ok()??;
+        Some(is_over_time_zone(&time, &inner, depth + 1))
+    };
+    *invocation.function == AT_TIME_ZONE || below() == Some(true)
+}
+
+impl Compiler<'_, '_> {
+    /// Compiles a time so that a wall-clock time stays one. `has_zone` is true if the call has it.
+    pub(super) fn wall_clock_operand(
+        &mut self,
+        argument: &Expr,
+        user: &str,
+        depth: usize,
+        has_zone: bool,
+    ) -> Result<Node, CompileError> {
+        let time = standard_root(argument);
+        if let (Expr::TypedString(typed), Some((text, _))) = (&time, time_literal(&time))
+            && is_without_zone(&typed.data_type)
+            && is_wall_clock(text)
+        {
+            return Ok(Node::Literal(Value::String(text.to_owned().into())));
+        }
+        let inner = Invocation::of(&time)?.filter(|it| wall_clock_mode(&time, it).is_some());
+        if let Some(inner) = inner {
+            if depth > EXPRESSION_DEPTH_MAX {
+                return Err(refuse(argument, "is nested too deeply"));
+            }
+            let (node, _) = self.call_on(&time, &inner, depth + 1, true)?;
+            return Ok(self.coerced(node));
+        }
+        Ok(
+            match self.operand(argument, Parameter::Time, user, depth)? {
+                Node::EventTime(field, time) if has_zone || time.reading.reads_texts_as_usual() => {
+                    *field
+                }
+                other => other,
+            },
+        )
+    }
+
+    /// Simplifies a call of `with_time_zone` that is no argument of a function over times.
+    pub(super) fn in_time_zone(&mut self, mut node: Node) -> Node {
+        if let Node::Call(call) = &mut node
+            && *call.function == WITH_TIME_ZONE
+            && let [time] = &mut call.arguments[..]
+            && (time.is_timestamp() || self.has_own_spelling(time))
+        {
+            return self.as_time(std::mem::replace(time, NULL));
+        }
+        node
+    }
+
+    /// Computes a compared time once, if it is the same for all rows.
+    pub(super) fn folded(&self, node: Node) -> Node {
+        let is_time = node.is_timestamp()
+            || matches!(&node, Node::Call(call) if *call.function == WITH_TIME_ZONE);
+        let value = (is_time && !self.has_legacy_planner()).then(|| node.constant());
+        match value.flatten().as_ref().and_then(Value::instant) {
+            Some((time, "")) => Node::Literal(Value::Timestamp(time)),
+            _ => node,
+        }
+    }
+}
+
+impl Node {
+    /// The value, if it depends on no record.
+    pub(crate) fn constant(&self) -> Option<Value<'static>> {
+        use Node::{Field, Header, Key, Offset, Partition, Timestamp, Topic, WholeValue};
+        let mut reads_record = false;
+        self.visit(&mut |node| {
+            reads_record |= matches!(
+                node,
+                Field { .. }
+                    | Key
+                    | WholeValue
+                    | Timestamp
+                    | Partition
+                    | Offset
+                    | Topic
+                    | Header(_)
+            );
+        });
+        let expression = Expression::of_node((!reads_record).then(|| self.clone())?);
+        let row = Row::new();
+        let value = expression.evaluate(&row);
+        value.map(Value::into_owned).ok()
+    }
+
+    /// The wall-clock time of a timestamp that was computed in a zone. Any other node stays.
+    pub(super) fn on_its_clock(self) -> Node {
+        let zone = match &self {
+            Node::Call(call) if self.is_timestamp() => call.zone().and_then(|it| it.iana_name()),
+            _ => None,
+        };
+        match zone.map(|name| Node::Literal(Value::String(name.to_owned().into()))) {
+            Some(zone) => Call::node(&AT_TIME_ZONE, vec![self, zone], Vec::new()),
+            None => self,
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! The limits of one evaluation.
+//!
+//! Only operations that add data are charged. All others return at most as much as they consume.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+
+use super::PromqlError;
+use super::value::Labels;
+
+/// The most samples that the selectors of a query may return.
+const SELECTED_MAX: usize = 2_000_000;
+/// The most samples that its functions and operators may add. Also the most steps of a subquery.
+pub(super) const COMPUTED_MAX: usize = 2_000_000;
+/// The most text that they may add to labels.
+const LABEL_BYTES_MAX: usize = 32 << 20;
+
+#[derive(Debug, Default)]
+pub(super) struct Budget {
+    selected: AtomicUsize,
+    computed: AtomicUsize,
+    label_bytes: AtomicUsize,
+    is_cancelled: AtomicBool,
+}
+
+impl Budget {
+    pub fn select(&self, samples: usize) -> Result<(), PromqlError> {
+        charge(&self.selected, samples, SELECTED_MAX, "selects")
+    }
+
+    pub fn compute(&self, samples: usize) -> Result<(), PromqlError> {
+        charge(&self.computed, samples, COMPUTED_MAX, "computes")
+    }
+
+    /// Fails unless labels may grow by so much. It is called before they do.
+    pub fn check_label_bytes(&self, bytes: usize) -> Result<(), PromqlError> {
+        if self.label_bytes.load(Relaxed).saturating_add(bytes) <= LABEL_BYTES_MAX {
+            return Ok(());
+        }
+        Err(PromqlError::Failed(format!(
+            "the query adds more than {} MiB to labels; select fewer series",
+            LABEL_BYTES_MAX >> 20
+        )))
+    }
+
+    pub fn add_label(&self, name: &str, value: &str) -> Result<(), PromqlError> {
+        let bytes = name.len() + value.len();
+        self.check_label_bytes(bytes)?;
+        self.label_bytes.fetch_add(bytes, Relaxed);
+        Ok(())
+    }
+
+    pub fn add_series(&self, labels: &Labels, steps: usize) -> Result<(), PromqlError> {
+        self.compute(steps)?;
+        let mut labels = labels.iter();
+        labels.try_for_each(|(name, value)| self.add_label(name, value))
+    }
+
+    pub fn cancel(&self) {
+        self.is_cancelled.store(true, Relaxed);
+    }
+
+    /// Fails once the caller no longer waits. Long loops call it in each round.
+    pub fn check_cancelled(&self) -> Result<(), PromqlError> {
+        match self.is_cancelled.load(Relaxed) {
+            true => Err(PromqlError::Failed("the query was cancelled".to_owned())),
+            false => Ok(()),
+        }
+    }
+}
+
+fn charge(used: &AtomicUsize, samples: usize, max: usize, verb: &str) -> Result<(), PromqlError> {
+    if samples <= max && used.fetch_add(samples, Relaxed) + samples <= max {
+        return Ok(());
+    }
+    Err(PromqlError::Failed(format!(
+        "the query {verb} more than {max} samples; choose fewer series, a shorter time or longer \
+         steps"
+    )))
+}

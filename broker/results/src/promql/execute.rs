@@ -1,0 +1,209 @@
+//! Runs a query: waits for its topics to be read, and computes on blocking threads.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use tokio::task::JoinError;
+
+use super::alerts::{self, AlertSpan};
+use super::budget::Budget;
+use super::evaluate::evaluate;
+use super::metrics::{Metric, Times, metrics};
+use super::plan::{Bounds, Read, plan};
+use super::select::Selected;
+use super::tree::{Tree, Type};
+use super::{Data, Labels, PromqlError, Query, Selector, Value};
+use crate::watched::Contents;
+use crate::{Results, ResultsError};
+
+/// What a query is evaluated for.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Request {
+    pub times: Times,
+    /// The time of `@ end()`, which may lie after the last step.
+    pub end_ms: i64,
+    pub now_ms: i64,
+    /// Needed only by a query that [names them](Query::names_alerts).
+    pub alerts: Vec<AlertSpan>,
+    /// Alerts may be missing before this time.
+    pub alerts_from_ms: Option<i64>,
+}
+
+impl Request {
+    /// It ends with its last step, and has no alerts.
+    pub fn new(times: Times, now_ms: i64) -> Request {
+        Request {
+            times,
+            end_ms: times.last_ms(),
+            now_ms,
+            alerts: Vec::new(),
+            alerts_from_ms: None,
+        }
+    }
+}
+
+/// The outcome of a query.
+#[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
+pub struct Evaluation {
+    pub data: Data,
+    /// Why the data may be incomplete, or not what the query's author means.
+    pub warnings: Vec<String>,
+}
+
+/// Stops the blocking work of a query whose future is dropped.
+struct CancelOnDrop(Arc<Budget>);
+
+impl Drop for CancelOnDrop {
+    fn drop(&mut self) {
+        self.0.cancel();
+    }
+}
+
+impl Results {
+    /// Computes a scalar or an instant vector at the given times. `ALERTS` has no series here.
+    pub async fn evaluate(
+        &self,
+        query: &Query,
+        times: Times,
+        now_ms: i64,
+    ) -> Result<Value, PromqlError> {
+        match self.execute(query, Request::new(times, now_ms)).await?.data {
+            Data::Instant(value) => Ok(value),
+            _ => Err(wrong_type(query)),
+        }
+    }
+
+    /// Computes any query. Dropping the future stops the computation.
+    pub async fn execute(
+        &self,
+        query: &Query,
+        request: Request,
+    ) -> Result<Evaluation, PromqlError> {
+        let Request {
+            times,
+            end_ms,
+            now_ms,
+            alerts,
+            alerts_from_ms,
+        } = request;
+        let bounds = Bounds {
+            end_ms,
+            ..Bounds::of(times)
+        };
+        let tree = Arc::clone(&query.tree);
+        if times.count != 1 && matches!(tree.root.value_type(), Type::Range | Type::String) {
+            return Err(wrong_type(query));
+        }
+        let reads = plan(&tree, times, bounds)?;
+        let metrics = match reads.is_empty() {
+            true => Vec::new(),
+            false => metrics(&self.topics()),
+        };
+        let _turn = self.queries.acquire().await;
+        let budget = Arc::new(Budget::default());
+        let _cancel = CancelOnDrop(Arc::clone(&budget));
+        let mut selected = Vec::from_iter(reads.iter().map(|_| Selected::default()));
+        let mut of_alerts = Vec::new();
+        for read in reads.into_iter().filter(|read| read.times.count > 0) {
+            if tree.selections[read.selection].selector.names_alerts() {
+                of_alerts.push(read);
+                continue;
+            }
+            selected[read.selection] = self.select(&metrics, &tree, read, now_ms, &budget).await?;
+        }
+        let evaluating = blocking(move || {
+            for read in of_alerts {
+                let selector = &tree.selections[read.selection].selector;
+                let mut found = alerts::select(&alerts, selector, &read, now_ms, &budget)?;
+                (found.warnings).extend(alerts::incomplete(&read, alerts_from_ms, now_ms));
+                selected[read.selection] = found;
+            }
+            let warnings = selected.iter().flat_map(|selected| &selected.warnings);
+            let warnings = Vec::from_iter(BTreeSet::from_iter(warnings.cloned()));
+            let data = evaluate(&tree, times, bounds, selected, &budget)?;
+            Ok(Evaluation { data, warnings })
+        });
+        evaluating.await
+    }
+
+    async fn select(
+        &self,
+        metrics: &[Metric],
+        tree: &Arc<Tree>,
+        read: Read,
+        now_ms: i64,
+        budget: &Arc<Budget>,
+    ) -> Result<Selected, PromqlError> {
+        let selector = &tree.selections[read.selection].selector;
+        let mut selected = Selected::default();
+        for metric in metrics.iter().filter(|metric| metric.may_match(selector)) {
+            metric.check_shape(&read)?;
+            let (after_ms, until_ms) = (metric.needed_after_ms(&read), read.times.last_ms());
+            let (own, tree, budget) = (metric.clone(), Arc::clone(tree), Arc::clone(budget));
+            let take = move |contents: &Contents| {
+                let selector = &tree.selections[read.selection].selector;
+                let added = own.select(contents, selector, &read, now_ms, &budget, &mut selected);
+                added.map(|()| selected)
+            };
+            let refreshed = self
+                .refresh(&metric.topic, after_ms, until_ms, now_ms)
+                .await?;
+            selected = blocking(move || refreshed.take(take)).await?;
+        }
+        Ok(selected)
+    }
+
+    /// The labels of all series that one of the selectors takes and that have a value in this time.
+    /// Topics that cannot be read are left out, and the reasons returned.
+    pub async fn series(
+        &self,
+        selectors: &[Selector],
+        from_ms: i64,
+        to_ms: i64,
+        now_ms: i64,
+    ) -> (BTreeSet<Labels>, Vec<ResultsError>) {
+        let _turn = self.queries.acquire().await;
+        let selectors: Arc<[Selector]> = selectors.into();
+        let mut found = BTreeSet::new();
+        let mut failures = Vec::new();
+        for metric in metrics(&self.topics()) {
+            if !selectors.iter().any(|selector| metric.may_match(selector)) {
+                continue;
+            }
+            let after_ms = from_ms.saturating_sub(metric.holds_ms(from_ms));
+            let (topic, selectors) = (Arc::clone(&metric.topic), Arc::clone(&selectors));
+            let take = move |contents: &Contents| {
+                let groups = contents.table.groups().map(|(_, group)| group);
+                let groups = groups.filter(|group| metric.has_values(group, from_ms, to_ms));
+                let series = groups.map(|group| metric.labels_of(group));
+                let is_wanted = |labels: &Labels| selectors.iter().any(|it| it.takes(labels));
+                BTreeSet::from_iter(series.filter(is_wanted))
+            };
+            match self.refresh(&topic, after_ms, to_ms, now_ms).await {
+                Ok(refreshed) => found.append(&mut blocking(move || refreshed.take(take)).await),
+                Err(failure) if !failures.contains(&failure) => failures.push(failure),
+                Err(_) => {}
+            }
+        }
+        (found, failures)
+    }
+}
+
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    let done = tokio::task::spawn_blocking(work).await;
+    match done.map_err(JoinError::try_into_panic) {
+        Ok(value) => value,
+        Err(Ok(panic)) => std::panic::resume_unwind(panic),
+        // The runtime is shutting down, and drops this task too.
+        Err(Err(_)) => std::future::pending().await,
+    }
+}
+
+fn wrong_type(query: &Query) -> PromqlError {
+    PromqlError::Bad(format!(
+        "a range query needs a scalar or an instant vector, but got {}",
+        query.tree.root.value_type()
+    ))
+}

@@ -1,0 +1,183 @@
+//! Serves a connection in HTTP/1, and takes each request of either protocol through the guard and
+//! authentication to its route.
+
+use std::convert::Infallible;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use hyper::body::Incoming;
+use hyper::header::{self, HeaderValue};
+use hyper::service::service_fn;
+use hyper::{Method, Request, Response, StatusCode};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use streamgauge_process::logging;
+use streamgauge_registry::is_registry_path;
+use streamgauge_security::Principal;
+use streamgauge_transport::admission::Place;
+use streamgauge_transport::tls::Stream;
+
+use super::visitor::Visitor;
+use super::{
+    Body, HEAD_BYTES_MAX, Protocol, REQUEST_TIME_MAX, Shared, from_answer, guard, ingest, ready,
+    registry, route, text,
+};
+use crate::monitoring::Problem;
+
+/// What the requests of one connection share.
+pub(super) struct Connection {
+    pub shared: Arc<Shared>,
+    pub visitor: Visitor,
+    /// The protocol that the listener is for.
+    pub listener: Protocol,
+    admitted: Mutex<Admitted>,
+}
+
+impl Connection {
+    pub fn new(
+        shared: Arc<Shared>,
+        visitor: Visitor,
+        listener: Protocol,
+        place: Place,
+    ) -> Connection {
+        let admitted = Mutex::new(Admitted {
+            place,
+            user: Principal::anonymous(),
+            writes_records: false,
+        });
+        Connection {
+            shared,
+            visitor,
+            listener,
+            admitted,
+        }
+    }
+
+    /// Authenticates and answers a request, and counts it if it writes records.
+    pub async fn answer(
+        &self,
+        ingest: Option<ingest::Route>,
+        request: Request<Incoming>,
+    ) -> Response<Body> {
+        let visitor = Visitor {
+            authorization: request.headers().get(header::AUTHORIZATION).cloned(),
+            ..self.visitor.clone()
+        };
+        let (shared, admitted) = (&self.shared, &self.admitted);
+        let is_registry = is_registry_path(request.uri().path());
+        let response = respond(shared, visitor, admitted, ingest.as_ref(), request).await;
+        let response = response.unwrap_or_else(|problem| match &ingest {
+            Some(route) => route.refusal(problem.into()),
+            None if is_registry => from_answer(registry::refusal(problem)),
+            None => from_answer(problem.into()),
+        });
+        if let Some(route) = ingest {
+            let meters = &shared.broker.meters;
+            meters.count_ingest(route.name(), response.status().as_u16());
+        }
+        response
+    }
+}
+
+pub(super) async fn serve(connection: &Connection, stream: Stream) {
+    let (mut stopping, host) = (connection.shared.stopping.clone(), connection.visitor.host);
+    let service = service_fn(move |request: Request<Incoming>| async move {
+        let ingest = ingest::Route::of(&request);
+        let response = match connection.listener {
+            Protocol::Http => connection.answer(ingest, request).await,
+            Protocol::Grpc => ingest::refuse_http_1(ingest, request).await,
+        };
+        Ok::<_, Infallible>(finished(response))
+    });
+    let connection = hyper::server::conn::http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(REQUEST_TIME_MAX)
+        .max_buf_size(HEAD_BYTES_MAX)
+        .serve_connection(TokioIo::new(stream), service);
+    tokio::pin!(connection);
+    let served = tokio::select! {
+        served = connection.as_mut() => Some(served),
+        _ = stopping.wait_for(|stop| *stop) => None,
+    };
+    let served = match served {
+        Some(served) => served,
+        None => {
+            connection.as_mut().graceful_shutdown();
+            connection.await
+        }
+    };
+    if let Err(error) = served {
+        // Browsers come and go without goodbyes.
+        logging::debug!(%host, %error, "HTTP connection lost");
+    }
+}
+
+/// The standing of a connection.
+struct Admitted {
+    place: Place,
+    /// The user of the last request. The audit hears only of a new one.
+    user: Principal,
+    writes_records: bool,
+}
+
+async fn respond(
+    shared: &Arc<Shared>,
+    visitor: Visitor,
+    admitted: &Mutex<Admitted>,
+    ingest: Option<&ingest::Route>,
+    request: Request<Incoming>,
+) -> Result<Response<Body>, Problem> {
+    // Probes disclose nothing, and come under whatever name the orchestrator has for the broker.
+    match (request.method(), request.uri().path()) {
+        (&Method::GET | &Method::HEAD, "/healthz") => return Ok(text(StatusCode::OK, "ok")),
+        (&Method::GET | &Method::HEAD, "/readyz") => return Ok(ready(shared).await),
+        _ => {}
+    }
+    shared.guard.check(&request)?;
+    let caller = visitor.identify(shared).await?;
+    let is_anonymous = caller.principal == Principal::anonymous();
+    {
+        let mut admitted = admitted.lock().unwrap_or_else(PoisonError::into_inner);
+        admitted.place.keep();
+        if !is_anonymous && admitted.user != caller.principal {
+            admitted.user = caller.principal.clone();
+            shared.gate.admit(&shared.broker.node, &caller, "HTTP");
+        }
+    }
+    let admit_writer = || {
+        let mut admitted = admitted.lock().unwrap_or_else(PoisonError::into_inner);
+        if !admitted.writes_records {
+            let full = || Problem::unavailable("too many connections write records; retry later");
+            admitted.place = shared.ingest_places.admit(visitor.host).ok_or_else(full)?;
+            admitted.place.keep();
+            admitted.writes_records = true;
+        }
+        Ok(())
+    };
+    let mut response = match ingest {
+        Some(route) => {
+            let (ingest, broker) = (&shared.ingest, &shared.broker);
+            let responding = ingest.respond(broker, &caller, route, request, admit_writer);
+            responding.await
+        }
+        None => route(shared, visitor, caller, request).await,
+    };
+    if is_anonymous && response.status() == StatusCode::FORBIDDEN {
+        // Browsers then ask for a password.
+        *response.status_mut() = StatusCode::UNAUTHORIZED;
+    }
+    Ok(response)
+}
+
+fn finished(mut response: Response<Body>) -> Response<Body> {
+    if response.status() == StatusCode::UNAUTHORIZED {
+        let challenge = HeaderValue::from_static(r#"Basic realm="Streamgauge", charset="UTF-8""#);
+        response
+            .headers_mut()
+            .insert(header::WWW_AUTHENTICATE, challenge);
+    }
+    for (name, value) in guard::HEADERS {
+        response
+            .headers_mut()
+            .insert(name, HeaderValue::from_static(value));
+    }
+    response
+}

@@ -1,0 +1,116 @@
+//! A connection in HTTP/2, for OTLP over gRPC. `ingest/grpc` has the calls.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper::Request;
+use hyper::body::Incoming;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use streamgauge_process::logging;
+use streamgauge_transport::tls::Stream;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use super::connection::Connection;
+use super::ingest::grpc::{finish, route};
+use super::{Protocol, REQUEST_TIME_MAX, Shared};
+
+/// The most calls at a time. Clients queue further ones.
+const STREAMS_MAX: u32 = 4;
+/// What a client can send of a call that waits for its quota or for memory. The window of the
+/// connection has room for all streams, so that those that wait do not block the others.
+const STREAM_WINDOW_BYTES: u32 = 64 << 10;
+const HEADER_BYTES_MAX: u32 = 16 << 10;
+/// A connection is closed after so long without a call. Exporters then open another.
+const IDLE_TIME_MAX: Duration = Duration::from_secs(300);
+/// The time that a client has to read its last responses and acknowledge GOAWAY.
+const CLOSE_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// The protocol that a client begins to speak, so that one at the wrong port can be told so in its
+/// own protocol. `None` if the connection is to be closed.
+pub(super) async fn spoken_protocol(
+    shared: &Shared,
+    stream: &Stream,
+    listener: Protocol,
+) -> Option<Protocol> {
+    let Stream::Plain(stream) = stream else {
+        return Some(listener);
+    };
+    let (mut first, mut stopping) = ([0; 3], shared.stopping.clone());
+    let peeked = tokio::select! {
+        peeked = timeout(REQUEST_TIME_MAX, stream.peek(&mut first)) => peeked.ok()?.ok()?,
+        _ = stopping.wait_for(|stop| *stop) => return None,
+    };
+    Some(match &first {
+        _ if peeked < first.len() => listener,
+        // The preface of HTTP/2 begins with a method that HTTP/1 lacks.
+        b"PRI" => Protocol::Grpc,
+        _ => Protocol::Http,
+    })
+}
+
+pub(super) async fn serve(connection: Connection, stream: Stream) {
+    let (mut stopping, host) = (connection.shared.stopping.clone(), connection.visitor.host);
+    let (connection, (calls, mut open_calls)) = (Arc::new(connection), watch::channel(0));
+    let service = service_fn(move |request: Request<Incoming>| {
+        let (connection, call) = (Arc::clone(&connection), OpenCall::new(&calls));
+        async move {
+            let response = match route(&request, connection.listener == Protocol::Grpc) {
+                Ok(route) => connection.answer(Some(route), request).await,
+                Err(response) => *response,
+            };
+            drop(call);
+            Ok::<_, Infallible>(finish(response))
+        }
+    });
+    let serving = hyper::server::conn::http2::Builder::new(TokioExecutor::new())
+        .timer(TokioTimer::new())
+        .max_concurrent_streams(STREAMS_MAX)
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(STREAMS_MAX * STREAM_WINDOW_BYTES)
+        .max_header_list_size(HEADER_BYTES_MAX)
+        .serve_connection(TokioIo::new(stream), service);
+    tokio::pin!(serving);
+    let idle =
+        async { while let Ok(Ok(())) = timeout(IDLE_TIME_MAX, open_calls.changed()).await {} };
+    let served = tokio::select! {
+        served = serving.as_mut() => Some(served),
+        _ = stopping.wait_for(|stop| *stop) => None,
+        () = idle => None,
+    };
+    let served = match served {
+        Some(served) => served,
+        None => {
+            serving.as_mut().graceful_shutdown();
+            let drained = async {
+                drop(open_calls.wait_for(|count| *count == 0).await);
+                sleep(CLOSE_TIME_MAX).await;
+            };
+            tokio::select! {
+                served = serving => served,
+                () = drained => Ok(()),
+            }
+        }
+    };
+    if let Err(error) = served {
+        logging::debug!(%host, %error, "gRPC connection lost");
+    }
+}
+
+/// Counts a call until it is answered or cancelled.
+struct OpenCall(watch::Sender<usize>);
+
+impl OpenCall {
+    fn new(calls: &watch::Sender<usize>) -> OpenCall {
+        calls.send_modify(|count| *count += 1);
+        OpenCall(calls.clone())
+    }
+}
+
+impl Drop for OpenCall {
+    fn drop(&mut self) {
+        self.0.send_modify(|count| *count -= 1);
+    }
+}
