@@ -412,15 +412,18 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// Whether versions have a time field, how far they are ahead, and 0 if keys change partitions.
-type Versions = (bool, i64, i32);
+/// Whether versions have a time field, how far they are ahead with the resolution of their times,
+/// and 0 if keys change partitions.
+type Versions = (bool, (i64, i64), i32);
 
 fn versions() -> impl Strategy<Value = Versions> {
-    (any::<bool>(), select(&[0, 27, 500][..]), 0..4)
+    const CLOCKS: &[(i64, i64)] = &[(0, 1), (27, 1), (500, 1), (27, 16), (500, 64)];
+    (any::<bool>(), select(CLOCKS), 0..4)
 }
 
 /// Takes both jobs through a history, and ends it.
-fn run(rigs: &mut [Rig; 2], (has_times, shift, moves_keys): Versions, steps: Vec<Step>) {
+fn run(rigs: &mut [Rig; 2], versions: Versions, steps: Vec<Step>) {
+    let (has_times, (shift, resolution), moves_keys) = versions;
     let (plan, mut topics) = (Arc::clone(&rigs[0].plan), Topics::default());
     let (tables, streams): (Vec<usize>, Vec<usize>) =
         (0..plan.inputs().len()).partition(|input| plan.is_table(source_id(*input, 0)));
@@ -433,7 +436,7 @@ fn run(rigs: &mut [Rig; 2], (has_times, shift, moves_keys): Versions, steps: Vec
                 topics.append(source_id(input, partition), now, key, Some(json));
             }
             Step::Version(table, key, time, n) => {
-                let time = now + time + shift;
+                let time = (now + time + shift) / resolution * resolution;
                 let row = n.map(|n| {
                     let name = ["north", "a name that is longer than a cell"][n as usize % 2];
                     let id = ["1", "2", "'a'", "1"][(key + n as usize / 3) % 4];
@@ -580,6 +583,17 @@ fn the_stream_is_not_copied_even_by_a_worker_or_after_compaction() {
         pair.restart();
     }
     pair.check(&[]);
+}
+
+#[test]
+fn the_first_of_two_versions_with_one_timestamp_answers_earlier_lookups() {
+    let mut rigs = [true, false].map(|it| Rig::new(&format!("{BY_KEY}{WINDOWS}"), it, 1));
+    let version = |n| Step::Version(0, 0, 0, Some(n));
+    let steps = vec![version(1), version(3), Step::Event(0, 0, "1", "1")];
+    run(&mut rigs, (false, (500, 64), 1), steps);
+    let [own, shuffled] = rigs.each_ref().map(|it| format!("{:?}", it.seen()));
+    assert!(shuffled.contains(r#"s\":1"#), "{shuffled}");
+    assert_eq!(own, shuffled);
 }
 
 #[test]

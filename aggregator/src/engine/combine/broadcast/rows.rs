@@ -202,6 +202,8 @@ impl Rows {
                         *deleted_ms = last.map_or(*deleted_ms, |it| it.time.max(*deleted_ms));
                         key.checksum = 0;
                     }
+                    // The oldest version also answers the lookups before its time.
+                    Some(_) if key.versions.len() == 1 && time > i64::MIN => {}
                     Some(last) if last.time == time => _ = key.versions.pop(),
                     _ => {}
                 }
