@@ -18,7 +18,7 @@ const HOUR_MS: i64 = 3_600_000;
 const HORIZON_MS: i64 = 48 * HOUR_MS;
 
 /// Each with the number of windows that a record is in, if that is fixed.
-const WINDOWS: [(&str, Option<i64>); 4] = [
+pub(super) const WINDOWS: [(&str, Option<i64>); 4] = [
     (
         "TUMBLE(TABLE e, DESCRIPTOR(_timestamp), INTERVAL '2' SECOND)",
         Some(1),
@@ -37,7 +37,7 @@ const WINDOWS: [(&str, Option<i64>); 4] = [
     ),
 ];
 /// No record is late with any of these.
-const SETTINGS: [&str; 3] = [
+pub(super) const SETTINGS: [&str; 3] = [
     "time: { max_out_of_orderness: 4s }",
     "time: { max_out_of_orderness: 0s }\nallowed_lateness: 4s",
     "time: { max_out_of_orderness: 2s }\nallowed_lateness: 2s\nemit: on_change",
@@ -107,7 +107,7 @@ fn step(readings: &[Reading], at: usize) -> Option<(i64, i64)> {
     Some((value, reading.time - start))
 }
 
-fn plan_of(text: &str) -> Plan {
+pub(super) fn plan_of(text: &str) -> Plan {
     Plan::compile(&Declaration::parse_all(text, "t.yaml").unwrap()[0]).unwrap()
 }
 

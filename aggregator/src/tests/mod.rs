@@ -13,6 +13,7 @@ mod emission;
 pub mod epochs;
 mod exactly_once;
 mod flows;
+mod histograms;
 mod in_place;
 mod large_state;
 pub mod on_disk;

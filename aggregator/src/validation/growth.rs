@@ -185,6 +185,7 @@ fn keeps_values(function: AggregateFunction) -> bool {
             | Increase
             | Rate
     ) || function.multiset().is_some()
+        || function.is_histogram()
 }
 
 impl Growth<'_> {

@@ -2,7 +2,8 @@
 
 use super::{EventTime, GroupColumn, Plan};
 use crate::compiled::tree::{Aggregate, Kind, Tree};
-use crate::query::expression::{Node, Parameter};
+use crate::formats::decode::PathStep;
+use crate::query::expression::{COMMON_POINT_FIELDS, Node, POINT_FIELDS, Parameter};
 use crate::query::logical::{Firing, WINDOW_COLUMNS};
 use crate::windowing::accumulator::counter::{HORIZON_MS_MIN, horizon_ms};
 
@@ -19,6 +20,17 @@ impl Plan {
     pub(crate) fn has_counters(&self) -> bool {
         self.functions.iter().any(|it| it.is_counter())
             || self.tree.as_ref().is_some_and(|tree| tree.has_counters())
+    }
+
+    /// True for a field that `histogram_increase(*)` reads, and only some kinds of points have.
+    pub(crate) fn is_optional_for_histograms(&self, path: &[PathStep]) -> bool {
+        let mut optional = POINT_FIELDS.iter().skip(COMMON_POINT_FIELDS);
+        let nodes = self.tree.iter().flat_map(|tree| &tree.nodes);
+        let mut functions = nodes
+            .flat_map(|node| &node.functions)
+            .chain(&self.functions);
+        matches!(path, [PathStep::Field(name)] if optional.any(|it| it == name))
+            && functions.any(|it| it.is_counter() && it.is_histogram())
     }
 
     /// True if the job has counters in windows, and the legacy planner.

@@ -238,7 +238,7 @@ impl ResultColumns {
     }
 }
 
-/// Tells `failed` of the aggregates that are NULL because they have too many values.
+/// Tells `failed` of the aggregates that are NULL although they had values.
 #[inline]
 pub(super) fn note_overflows(
     aggregates: &[Aggregate],
@@ -246,11 +246,8 @@ pub(super) fn note_overflows(
     failed: &mut dyn FnMut(u64, String),
 ) {
     for (aggregate, accumulator) in aggregates.iter().zip(accumulators) {
-        if accumulator.has_overflowed() {
-            failed(
-                1,
-                format!("{}: the group has too many values", aggregate.name),
-            );
+        if let Some(reason) = accumulator.failure() {
+            failed(1, format!("{}: {reason}", aggregate.name));
         }
     }
 }

@@ -49,6 +49,8 @@ pub fn of_failures(failures: &Failures) -> Option<Warning> {
     let example = failures.example();
     let remedy = match example {
         _ if example.contains("division by zero") => "if NULL is meant, divide by NULLIF(x, 0)",
+        // These reasons have their remedies.
+        _ if example.contains("the histogram") || example.contains("many histograms") => "",
         _ if example.contains("too many values") => "give ARRAY_AGG a limit, or use smaller groups",
         _ if example.contains("-: needs a number") => TIME_AS_NUMBER,
         _ => "correct the expression; TRY_CAST gives NULL without a warning",
@@ -59,7 +61,7 @@ pub fn of_failures(failures: &Failures) -> Option<Warning> {
         Warning::new(
             WarningKind::BadValues,
             summary,
-            &format!("for example {example}; {remedy}"),
+            format!("for example {example}; {remedy}").trim_end_matches("; "),
         )
     })
 }

@@ -142,6 +142,7 @@ fn missing_in(plan: &Plan, observed: &Observed, input: usize) -> Vec<Missing> {
     };
     let paths =
         paths(decoder).filter(|(slot, path)| is_missing(*slot) && !is_absent(plan, input, path));
+    let paths = paths.filter(|(_, path)| !plan.is_optional_for_histograms(path));
     let missing = paths.map(|(_, path)| {
         let names = Vec::from_iter(names_in(path));
         Missing {

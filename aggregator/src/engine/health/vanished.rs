@@ -57,7 +57,8 @@ impl SampledFields {
             };
             let mut wanted: Vec<Vec<String>> = Vec::new();
             // A table has no time, and its latest changes do not stand for its rows.
-            for (_, path) in paths(decoder).filter(|_| time.is_some()) {
+            let is_needed = |path| time.is_some() && !plan.is_optional_for_histograms(path);
+            for (_, path) in paths(decoder).filter(|(_, path)| is_needed(path)) {
                 let names = path.iter().filter_map(|step| match step {
                     PathStep::Field(name) => Some(name.clone()),
                     PathStep::Element(_) => None,

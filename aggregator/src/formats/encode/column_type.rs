@@ -62,6 +62,7 @@ impl ColumnType {
                 _ if function.picks() => ColumnType::Any,
                 _ => ColumnType::Long,
             },
+            Combined(_) if function.is_histogram() => ColumnType::Any,
             Combined(_) => ColumnType::String,
             TopK { .. } | ApproxTopK { .. } => ColumnType::Ranking,
         }

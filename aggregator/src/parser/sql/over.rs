@@ -342,6 +342,10 @@ impl Call {
     fn function(&self, lowering: &Lowering) -> Result<OverCall, Refusal> {
         let (name, frame) = (&self.terms[0], self.window.frame);
         let function = name.name().unwrap_or_default().to_ascii_lowercase();
+        if function.starts_with("histogram_") && is_aggregate(&function) {
+            let refusal = name.refuse(format!("{function} is not supported in OVER"));
+            return Err(refusal.suggest("group by a hopping window: HOP(…)"));
+        }
         let is_end = matches!(&*function, "first_value" | "last_value");
         let skips_nulls = self.ignores_nulls.unwrap_or(is_end);
         let keeps_nulls = self.ignores_nulls == Some(false);

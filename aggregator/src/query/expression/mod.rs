@@ -63,6 +63,7 @@ pub(crate) use function::{
     AT_TIME_ZONE, Flink, GREATEST, Invocation, LEAST, LENGTH, MOD, Parameter, Returns,
     SharedRegexBudget, TimeForm, WITH_TIME_ZONE, binary_digits_in_flink, number_in_flink,
 };
+pub(crate) use function::{COMMON_POINT_FIELDS, POINT_FIELDS};
 pub use function::{FunctionReference, Signature, scalar_function_reference, scalar_functions};
 
 /// The window functions that are no aggregates. The SQL front end takes them out of expressions.

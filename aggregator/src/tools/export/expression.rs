@@ -452,6 +452,12 @@ impl<'d> Translator<'d> {
                     name.to_lowercase()
                 ));
             }
+            ("HISTOGRAM_INCREASE" | "HISTOGRAM_MERGE", _) => {
+                let name = name.to_lowercase();
+                return Err(format!(
+                    "the aggregate {name} is not exported; let Flink read this job's results"
+                ));
+            }
             ("INCREASE" | "RATE", _) if list.args.len() > 1 => {
                 let name = name.to_lowercase();
                 return Err(format!(

@@ -297,6 +297,10 @@ fn what_flink_sql_cannot_say_is_refused_by_name() {
         ),
         (count.replace("count(*)", "'top_k(x, 3)'"), "aggregate.n:"),
         (
+            count.replace("count(", "histogram_increase("),
+            "aggregate.n: the aggregate histogram_increase is not exported",
+        ),
+        (
             count.replace("tumbling:", "every: 7s, hopping:"),
             "window.every:",
         ),

@@ -28,6 +28,10 @@ pub enum Combination {
     Bivariate(Statistic),
     /// The further functions whose state is a [`super::tally::Tally`].
     Multiset(MultisetFunction),
+    /// `histogram_increase`, whose state is a [`super::counter::Counter`].
+    HistogramIncrease,
+    /// `histogram_merge`, whose state is a [`super::Histograms`].
+    HistogramMerge,
 }
 
 #[derive(Debug, Clone)]
@@ -39,7 +43,8 @@ pub struct Combined {
 impl Combination {
     /// True if the state is a [`Combined`].
     pub(crate) fn is_list(self) -> bool {
-        !matches!(self, Combination::Bivariate(_) | Combination::Multiset(_))
+        use Combination::{Array, JsonArray, JsonObject, Text};
+        matches!(self, Text { .. } | JsonArray | JsonObject | Array)
     }
 
     pub(crate) fn is_text(self) -> bool {
@@ -80,7 +85,10 @@ impl Combined {
                 text = text.get(separator_bytes.into()..).unwrap_or("").to_owned();
             }
             Combination::JsonArray => self.list.write_json(&mut text),
-            Combination::Bivariate(_) | Combination::Multiset(_) => return Value::Null,
+            Combination::Bivariate(_)
+            | Combination::Multiset(_)
+            | Combination::HistogramIncrease
+            | Combination::HistogramMerge => return Value::Null,
             Combination::Array => {
                 self.list.write_json(&mut text);
                 return Value::List(text.into());

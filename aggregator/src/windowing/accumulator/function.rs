@@ -97,6 +97,7 @@ impl AggregateFunction {
                 | Increase
                 | Rate
         ) && self.multiset().is_none()
+            && self != Combined(Combination::HistogramMerge)
     }
 
     /// True if the result is one of the values.
@@ -135,9 +136,22 @@ impl AggregateFunction {
         }
     }
 
-    /// True for `increase` and `rate`.
+    /// True for `increase`, `rate` and `histogram_increase`.
     pub(crate) fn is_counter(self) -> bool {
-        matches!(self, AggregateFunction::Increase | AggregateFunction::Rate)
+        use AggregateFunction::{Combined, Increase, Rate};
+        matches!(
+            self,
+            Increase | Rate | Combined(Combination::HistogramIncrease)
+        )
+    }
+
+    /// True if the result is a histogram.
+    pub(crate) fn is_histogram(self) -> bool {
+        use Combination::{HistogramIncrease, HistogramMerge};
+        matches!(
+            self,
+            AggregateFunction::Combined(HistogramIncrease | HistogramMerge)
+        )
     }
 
     /// True if the result is a list and not a single value.
@@ -155,7 +169,7 @@ impl AggregateFunction {
             AggregateFunction::Combined(Combination::Multiset(function)) => {
                 function.is_sorted_list()
             }
-            AggregateFunction::Combined(how) => how.is_list(),
+            AggregateFunction::Combined(how) => how.is_list() || self.is_histogram(),
             other => other.is_list() || other == AggregateFunction::Collect,
         }
     }
@@ -213,6 +227,8 @@ impl AggregateFunction {
             AggregateFunction::AvgDistinct => 30,
             AggregateFunction::Combined(Combination::Bivariate(_)) => 31,
             AggregateFunction::Combined(Combination::Multiset(_)) => 32,
+            AggregateFunction::Combined(Combination::HistogramIncrease) => 33,
+            AggregateFunction::Combined(Combination::HistogramMerge) => 34,
         }
     }
 }

@@ -18,6 +18,7 @@ pub mod distinct_sketch;
 pub mod exact;
 pub mod extreme;
 mod function;
+pub(crate) mod histogram;
 mod kept;
 pub mod list;
 pub(crate) mod multiset;
@@ -34,6 +35,7 @@ pub mod tally;
 
 pub use bivariate::{Bivariate, Statistic};
 pub use function::{AggregateFunction, LIST_BYTES_MAX, LIST_MAX, Share, TOP_MAX};
+pub use histogram::Histograms;
 pub use multiset::MultisetFunction;
 pub use position::Position;
 
@@ -71,6 +73,7 @@ pub enum Accumulator {
     Combined(Box<Combined>),
     Counter(Box<Counter>),
     Bivariate(Box<Bivariate>),
+    Histograms(Box<Histograms>),
 }
 
 impl Accumulator {
@@ -104,8 +107,11 @@ impl Accumulator {
             FirstValue | LastValue | MinBy | MaxBy => {
                 Accumulator::Pick(Box::new(Pick::new(function)))
             }
+            Increase | Rate | Combined(Combination::HistogramIncrease) => {
+                Accumulator::Counter(Box::new(Counter::new(function)))
+            }
+            Combined(Combination::HistogramMerge) => Accumulator::Histograms(Box::default()),
             Combined(how) => Accumulator::Combined(Box::new(combined::Combined::new(how))),
-            Increase | Rate => Accumulator::Counter(Box::new(Counter::new(function))),
             ArrayAgg { limit } => Accumulator::List(Box::new(List::new(limit, None))),
             ListBy { limit, order } => Accumulator::List(Box::new(List::new(limit, Some(order)))),
         }
@@ -126,6 +132,7 @@ impl Accumulator {
             Accumulator::Combined(combined) => combined.function(),
             Accumulator::Counter(counter) => counter.function(),
             Accumulator::Bivariate(pairs) => pairs.function(),
+            Accumulator::Histograms(_) => AggregateFunction::Combined(Combination::HistogramMerge),
         }
     }
 
@@ -144,6 +151,7 @@ impl Accumulator {
             Accumulator::Spread(spread) => spread.add(value),
             Accumulator::Tally(tally) => tally.add(value),
             Accumulator::DistinctSketch(sketch) => sketch.add(value),
+            Accumulator::Histograms(histograms) => histograms.add(value, &[]),
             Accumulator::Pick(_)
             | Accumulator::List(_)
             | Accumulator::Combined(_)
@@ -195,6 +203,7 @@ impl Accumulator {
             (Accumulator::Combined(left), Accumulator::Combined(right)) => left.merge(*right),
             (Accumulator::Counter(left), Accumulator::Counter(right)) => left.merge(*right),
             (Accumulator::Bivariate(left), Accumulator::Bivariate(right)) => left.merge(&right),
+            (Accumulator::Histograms(left), Accumulator::Histograms(right)) => left.merge(*right),
             _ => return false,
         }
         true
@@ -229,6 +238,7 @@ impl Accumulator {
             Accumulator::Combined(combined) => combined.result(),
             Accumulator::Counter(counter) => counter.result(),
             Accumulator::Bivariate(pairs) => pairs.result(),
+            Accumulator::Histograms(histograms) => histograms.result(),
         }
     }
 
@@ -267,6 +277,16 @@ impl Accumulator {
         }
     }
 
+    /// The reason why the result is NULL although there were values.
+    #[inline]
+    pub(crate) fn failure(&self) -> Option<&'static str> {
+        match self {
+            Accumulator::Histograms(histograms) => histograms.total().err(),
+            Accumulator::Counter(it) if it.function().is_histogram() => it.histogram().err(),
+            _ => (self.has_overflowed()).then_some("the group has too many values"),
+        }
+    }
+
     /// True for a counter that is reset so often that its group probably has several.
     #[inline]
     pub(crate) fn mixes_series(&self) -> bool {
@@ -289,6 +309,7 @@ impl Accumulator {
             Accumulator::Combined(combined) => combined.heap_bytes(),
             Accumulator::Counter(counter) => counter.heap_bytes(),
             Accumulator::Bivariate(pairs) => pairs.heap_bytes(),
+            Accumulator::Histograms(histograms) => histograms.heap_bytes(),
         }
     }
 
@@ -308,6 +329,7 @@ impl Accumulator {
             Accumulator::Combined(combined) => combined.encode(out),
             Accumulator::Counter(counter) => counter.encode(out),
             Accumulator::Bivariate(pairs) => pairs.encode(out),
+            Accumulator::Histograms(histograms) => histograms.encode(out),
         }
     }
 
@@ -348,10 +370,15 @@ impl Accumulator {
             FirstValue | LastValue | MinBy | MaxBy => {
                 Accumulator::Pick(Box::new(Pick::decode(function, reader)?))
             }
+            Increase | Rate | Combined(Combination::HistogramIncrease) => {
+                Accumulator::Counter(Box::new(Counter::decode(function, reader)?))
+            }
+            Combined(Combination::HistogramMerge) => {
+                Accumulator::Histograms(Box::new(Histograms::decode(reader)?))
+            }
             Combined(how) => {
                 Accumulator::Combined(Box::new(combined::Combined::decode(how, reader)?))
             }
-            Increase | Rate => Accumulator::Counter(Box::new(Counter::decode(function, reader)?)),
             ArrayAgg { limit } => Accumulator::List(Box::new(List::decode(limit, None, reader)?)),
             ListBy { limit, order } => {
                 Accumulator::List(Box::new(List::decode(limit, Some(order), reader)?))

@@ -84,6 +84,14 @@ const AGGREGATES: &[(&str, Arguments)] = &[
     ("increase", Arguments::Counter(AggregateFunction::Increase)),
     ("rate", Arguments::Counter(AggregateFunction::Rate)),
     (
+        "histogram_increase",
+        Arguments::Histogram(AggregateFunction::Combined(Combination::HistogramIncrease)),
+    ),
+    (
+        "histogram_merge",
+        Arguments::Histogram(AggregateFunction::Combined(Combination::HistogramMerge)),
+    ),
+    (
         "percentile_disc",
         Arguments::Share(|p| MultisetFunction::PercentileDisc(p).function()),
     ),
@@ -149,6 +157,8 @@ enum Arguments {
     Bits(MultisetFunction),
     /// `f(y, x)`
     Pair(Statistic),
+    /// `f(h)`. For a counter, `h` may be `*`, and a series may follow.
+    Histogram(AggregateFunction),
 }
 
 impl Arguments {
@@ -159,7 +169,8 @@ impl Arguments {
             }
             Arguments::Separated | Arguments::Array => 1..=2,
             Arguments::Two(..) => 2..=3,
-            Arguments::Counter(_) => 1..=ARGUMENTS_MAX,
+            Arguments::Histogram(function) if !function.is_counter() => 1..=1,
+            Arguments::Counter(_) | Arguments::Histogram(_) => 1..=ARGUMENTS_MAX,
             Arguments::Limited(..)
             | Arguments::Share(_)
             | Arguments::Member
@@ -180,6 +191,10 @@ impl Arguments {
             Arguments::Counter(_) => {
                 format!("{name}(x), {name}(x, series, …) or {name}(x, series, …, start => time)")
             }
+            Arguments::Histogram(function) if function.is_counter() => {
+                format!("{name}(*), {name}(h) or {name}(h, series, …)")
+            }
+            Arguments::Histogram(_) => format!("{name}(h)"),
             Arguments::Condition => format!("{name}(condition)"),
             Arguments::Two(..) => format!("{name}(x, y) or {name}(x, y, limit)"),
             Arguments::Limited(parameter, ..) => format!("{name}(x, {parameter})"),
@@ -214,6 +229,7 @@ pub fn result_type(
         function if function.picks() => {
             Some(argument.map_or(StaticType::Unknown, Expression::static_type))
         }
+        function if function.is_histogram() => Some(StaticType::Unknown),
         Collect
         | Combined(Combination::Array)
         | Combined(Combination::Multiset(MultisetFunction::Array { .. })) => {
@@ -307,6 +323,10 @@ pub(super) fn compile_call(
         return Err(error.pointing_from(&name));
     };
     let mut compiler = Compiler::new(Scope::Record(projection));
+    if let Arguments::Histogram(function) = *signature {
+        let usage = signature.usage(canonical_name);
+        return compiler.histogram(parsed, call, (canonical_name, &usage), function);
+    }
     let is_sorted = is_distinct(call) || !order_keys(call).is_empty();
     let statistic = match *signature {
         Arguments::Bits(function) => Some(Some(function.function())),
@@ -560,7 +580,7 @@ pub(super) fn compile_call(
     })
 }
 
-fn expressions(arguments: &[FunctionArgExpr]) -> impl Iterator<Item = &Expr> {
+pub(super) fn expressions(arguments: &[FunctionArgExpr]) -> impl Iterator<Item = &Expr> {
     arguments.iter().filter_map(|argument| match argument {
         FunctionArgExpr::Expr(expr) => Some(expr),
         _ => None,

@@ -79,7 +79,8 @@ impl Compiler<'_, '_> {
                     operands.push((parameter, self.text_or_array(argument, &user, depth)?));
                 }
                 None => {
-                    let node = self.operand(argument, parameter, &user, depth)?;
+                    let node = self.operand(argument, parameter, &user, depth);
+                    let node = node.map_err(|error| with_hint(error, function, parameter))?;
                     // The older functions accept such a literal, and fail for each record.
                     if function.required >= Required::Level31 {
                         check_literal(at, &node, parameter, &user)?;
@@ -187,6 +188,18 @@ impl Compiler<'_, '_> {
             ),
         }
     }
+}
+
+/// The usual remedy for a field in an expression over results is of no use for a histogram.
+fn with_hint(mut error: CompileError, function: &Function, parameter: Parameter) -> CompileError {
+    if let Some(suggestion) = &mut error.suggestion
+        && let Some((columns, _)) = suggestion.split_once("e.g. max(")
+        && function.name().starts_with("histogram_")
+        && parameter == Parameter::Json
+    {
+        *suggestion = format!("{columns}e.g. histogram_increase(*)");
+    }
+    error
 }
 
 /// False for an argument that stands for a keyword or a default.

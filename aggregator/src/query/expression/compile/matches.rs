@@ -273,6 +273,11 @@ impl MatchScope<'_> {
             }
         }
         let call = compile_call(expr, self.projection)?;
+        if call.function.is_histogram() {
+            let mut error = refuse(expr, "histograms cannot be aggregated in a pattern");
+            error.suggestion = Some("aggregate them in windows, and match those".to_owned());
+            return Err(error);
+        }
         let static_type = result_type(call.function, call.argument.as_ref());
         let register = Register {
             step: self.used_step(expr)?,

@@ -8,6 +8,7 @@ mod coerce;
 pub(super) mod conjuncts;
 mod counter;
 mod epochs;
+mod histogram;
 mod literals;
 pub(super) mod matches;
 mod names;

@@ -13,6 +13,7 @@ mod concatenation;
 mod constant;
 mod conversion;
 mod definition;
+mod histogram;
 mod json_path;
 pub(super) mod nested;
 mod order;
@@ -39,6 +40,7 @@ pub(crate) use constant::SharedRegexBudget;
 pub(crate) use conversion::TimeForm;
 pub(super) use definition::{ARGUMENTS_MAX, Body};
 pub(crate) use definition::{Flink, Function, Parameter, Returns};
+pub(crate) use histogram::{COMMON_POINT_FIELDS, POINT_FIELDS};
 pub(crate) use syntax::{Invocation, nearest_function};
 pub(crate) use table::{
     AT_TIME_ZONE, GREATEST, HASH, LEAST, LENGTH, MOD, NULLIF, TO_TIMESTAMP, WITH_TIME_ZONE,

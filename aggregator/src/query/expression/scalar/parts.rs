@@ -78,6 +78,20 @@ impl Scalar {
         is_strict && operands(&mut tree).is_some_and(|all| all.iter().all(is_leaf))
     }
 
+    /// True for `histogram_increase(*)`, which reads columns that it does not name.
+    pub fn has_unnamed_columns(&self) -> bool {
+        let Ok(Expr::Function(call)) = self.tree() else {
+            return false;
+        };
+        let FunctionArguments::List(list) = &call.args else {
+            return false;
+        };
+        let is_star =
+            |it: &FunctionArg| !matches!(it, FunctionArg::Unnamed(FunctionArgExpr::Expr(_)));
+        let name = call.name.to_string().to_ascii_lowercase();
+        name.starts_with("histogram_increase") && list.args.iter().any(is_star)
+    }
+
     fn with_parts(
         &self,
         is_replaced: fn(&Expr) -> bool,

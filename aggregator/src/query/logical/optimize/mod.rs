@@ -46,6 +46,9 @@ impl Relation {
     /// Rewrites an expression over this relation for the input that has all its columns, and
     /// returns that input's number too.
     pub(super) fn below(&self, expression: &Scalar) -> Option<(usize, Scalar)> {
+        if expression.has_unnamed_columns() {
+            return None;
+        }
         let (mut side, mut is_same) = (None, true);
         let rewritten = expression.with_columns(&mut |name| {
             let column = self.resolve(name);

@@ -14,6 +14,7 @@
 
 use std::collections::BTreeMap;
 
+use super::histograms::last_bound;
 use super::series::{NO_START, Reading, Series, Steps};
 use super::{Counter, Times};
 use crate::types::codec::{CodecError, Reader, put_bool, put_bytes, put_signed, put_unsigned};
@@ -90,14 +91,14 @@ impl LastReadings {
             for (search, counter) in searches.iter_mut().zip(counters(piece.as_ref())) {
                 // Nothing is known of the readings in a piece that had too many.
                 let times = counter.times.filter(|_| !counter.has_overflowed);
-                search.look(times, |name| counter.series.get(name)?.readings.last());
+                search.look(times, &counter.series, |series| series.readings.last());
             }
             if searches.iter().all(|search| search.is_over) {
                 break;
             }
         }
         for (search, last) in searches.iter_mut().zip(&self.0) {
-            search.look(last.times, |name| Some(&last.series.get(name)?.0));
+            search.look(last.times, &last.series, |(reading, _)| Some(reading));
         }
         searches.into_iter().for_each(Search::finish);
     }
@@ -217,6 +218,8 @@ impl Last {
             match self.series.get_mut(name) {
                 Some((known, steps)) if *known < *last => {
                     *steps = series.steps(Some(known)).after(*steps);
+                    self.bytes += last.value.payload_bytes();
+                    self.bytes -= known.value.payload_bytes();
                     known.clone_from(last);
                 }
                 Some(_) => {}
@@ -230,7 +233,7 @@ impl Last {
                 self.bytes -= if is_kept {
                     0
                 } else {
-                    name.len() + SERIES_BYTES
+                    name.len() + SERIES_BYTES + reading.value.payload_bytes()
                 };
                 is_kept
             });
@@ -238,7 +241,7 @@ impl Last {
     }
 
     fn insert(&mut self, name: &[u8], reading: Reading, steps: Steps) {
-        self.bytes += name.len() + SERIES_BYTES;
+        self.bytes += name.len() + SERIES_BYTES + reading.value.payload_bytes();
         self.series.insert(name.into(), (reading, steps));
     }
 
@@ -272,9 +275,10 @@ struct Search<'c> {
 impl<'c> Search<'c> {
     fn new(counter: &'c mut Counter, last: Option<&Last>, horizon_ms: i64) -> Search<'c> {
         let first = counter.times.map_or(i64::MAX, |times| times.first);
+        counter.is_linked = true;
         let open = counter.series.iter_mut().map(|(name, series)| {
             let known = last.and_then(|last| last.series.get(name));
-            series.origin = None;
+            (series.origin, series.origin_bound) = (None, None);
             series.earlier = known.map_or_else(Steps::default, |(_, steps)| *steps);
             (&**name, &mut **series)
         });
@@ -287,7 +291,12 @@ impl<'c> Search<'c> {
         }
     }
 
-    fn look<'p>(&mut self, times: Option<Times>, last_of: impl Fn(&[u8]) -> Option<&'p Reading>) {
+    fn look<S>(
+        &mut self,
+        times: Option<Times>,
+        piece: &BTreeMap<Box<[u8]>, S>,
+        last_of: fn(&S) -> Option<&Reading>,
+    ) {
         let horizon_ms = self.horizon_ms;
         let is_near = |times: &Times| self.since.saturating_sub(times.last) <= horizon_ms;
         let Some(times) = times.filter(|times| !self.is_over && is_near(times)) else {
@@ -295,8 +304,12 @@ impl<'c> Search<'c> {
             return;
         };
         self.since = self.since.min(times.first);
-        self.open
-            .retain_mut(|(name, series)| !series.follow(last_of(name).cloned(), horizon_ms));
+        self.open.retain_mut(|(name, series)| {
+            let is_found = series.follow(piece.get(*name).and_then(last_of).cloned(), horizon_ms);
+            series.origin_bound = (series.origin.as_ref())
+                .and_then(|origin| last_bound(name, origin, piece, last_of));
+            !is_found
+        });
         self.is_over = self.open.is_empty() || self.first.saturating_sub(self.since) > horizon_ms;
     }
 

@@ -13,13 +13,17 @@
 //! current   3 too many readings, or 2 | first time signed | last time signed | after 2:
 //!           count, each series: name bytes | count, each: position | kept value | start signed
 //! ```
+//!
+//! With `histogram_increase` (see histograms.rs), the deltas follow unless there are too many.
 
+mod histograms;
 mod last;
 mod series;
 mod sliding;
 
 use std::collections::BTreeMap;
 
+use super::histogram::{Histograms, STATE_BYTES_MAX, Total};
 use super::sum::Sum;
 use super::{AggregateFunction, Position, kept};
 use crate::types::codec::{CodecError, Reader, put_bytes, put_signed, put_unsigned};
@@ -45,6 +49,12 @@ pub struct Counter {
     readings: usize,
     series_bytes: usize,
     has_overflowed: bool,
+    /// The delta histograms of `histogram_increase`. `None` for other functions.
+    deltas: Option<Box<Histograms>>,
+    /// The size of the readings that are histograms.
+    sample_bytes: usize,
+    /// True if steps lead into this window and out of it. It is set for each report.
+    is_linked: bool,
 }
 
 /// The event times of a first and a last record.
@@ -87,6 +97,9 @@ impl Counter {
             readings: 0,
             series_bytes: 0,
             has_overflowed: false,
+            deltas: function.is_histogram().then(Box::default),
+            sample_bytes: 0,
+            is_linked: false,
         }
     }
 
@@ -105,7 +118,9 @@ impl Counter {
             first: time,
             last: time,
         }));
-        if let Some((name, reading)) = reading_of(value, series, position) {
+        if self.deltas.is_some() {
+            self.add_point(value, series, position);
+        } else if let Some((name, reading)) = reading_of(value, series, position) {
             self.insert(name, reading);
         }
     }
@@ -114,6 +129,11 @@ impl Counter {
         self.extend_times(other.times);
         if other.has_overflowed {
             return self.overflow();
+        }
+        if let Some((own, other)) = self.deltas.as_mut().zip(other.deltas)
+            && !self.has_overflowed
+        {
+            own.merge(*other);
         }
         for (name, series) in other.series {
             for reading in series.readings {
@@ -141,10 +161,13 @@ impl Counter {
                 self.series.entry(name.into()).or_default()
             }
         };
-        let before = series.heap_bytes();
-        self.readings += usize::from(series.insert(reading));
+        let (before, sample_bytes) = (series.heap_bytes(), reading.value.payload_bytes());
+        if series.insert(reading) {
+            self.readings += 1;
+            self.sample_bytes += sample_bytes;
+        }
         self.series_bytes = (self.series_bytes + series.heap_bytes()).saturating_sub(before);
-        if self.readings > READINGS_MAX {
+        if self.readings > READINGS_MAX || self.sample_bytes > STATE_BYTES_MAX {
             self.overflow();
         }
     }
@@ -167,6 +190,9 @@ impl Counter {
     }
 
     pub fn result(&self) -> Value<'static> {
+        if self.deltas.is_some() {
+            return self.histogram().map_or(Value::Null, Total::into_value);
+        }
         let mut total = Sum::default();
         for series in self.series.values() {
             let growth = match self.times {
@@ -185,7 +211,8 @@ impl Counter {
     }
 
     pub fn heap_bytes(&self) -> usize {
-        size_of::<Counter>() + self.series_bytes
+        let deltas = self.deltas.as_ref().map_or(0, |it| it.heap_bytes());
+        size_of::<Counter>() + self.series_bytes + self.sample_bytes + deltas
     }
 
     pub fn encode(&self, out: &mut Vec<u8>) {
@@ -203,14 +230,15 @@ impl Counter {
                 reading.position.encode(out);
                 kept::encode(Some(&reading.value), out);
             }
-            return;
+        } else {
+            put_unsigned(out, self.series.len() as u64);
+            for (name, series) in &self.series {
+                put_bytes(out, name);
+                put_unsigned(out, series.readings.len() as u64);
+                series.readings.iter().for_each(|it| it.encode(out));
+            }
         }
-        put_unsigned(out, self.series.len() as u64);
-        for (name, series) in &self.series {
-            put_bytes(out, name);
-            put_unsigned(out, series.readings.len() as u64);
-            series.readings.iter().for_each(|it| it.encode(out));
-        }
+        self.deltas.iter().for_each(|deltas| deltas.encode(out));
     }
 
     pub fn decode(
@@ -240,8 +268,22 @@ impl Counter {
                 counter.insert(name, Reading::decode(reader)?);
             }
         }
+        if let Some(deltas) = &mut counter.deltas {
+            **deltas = Histograms::decode(reader)?;
+        }
         Ok(counter)
     }
+}
+
+/// Reads a [`series_value`].
+fn start_and_name<'s>(series: &'s Value<'_>) -> (i64, &'s [u8]) {
+    let parts = match series {
+        Value::Bytes(bytes) => bytes.split_first_chunk(),
+        _ => None,
+    };
+    parts.map_or((NO_START, &[]), |(start, name)| {
+        (i64::from_le_bytes(*start), name)
+    })
 }
 
 /// The name of a record's series, and its reading. `None` if it has none.
@@ -250,13 +292,7 @@ fn reading_of<'s>(
     series: &'s Value<'_>,
     position: Position,
 ) -> Option<(&'s [u8], Reading)> {
-    let parts = match series {
-        Value::Bytes(bytes) => bytes.split_first_chunk(),
-        _ => None,
-    };
-    let (start, name) = parts.map_or((NO_START, &[][..]), |(start, name)| {
-        (i64::from_le_bytes(*start), name)
-    });
+    let (start, name) = start_and_name(series);
     let value = value.to_number()?;
     let is_finite = !matches!(value, Value::Double(number) if !number.is_finite());
     // In OpenTelemetry, a point that starts at its own time has an unknown start.

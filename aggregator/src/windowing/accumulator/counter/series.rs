@@ -27,6 +27,8 @@ pub(super) struct Series {
     /// The reading before the window, and the steps up to it. Both are set for each report.
     pub origin: Option<Reading>,
     pub earlier: Steps,
+    /// For the `+Inf` bucket of a histogram: the last finite bound of the origin's scrape.
+    pub origin_bound: Option<f64>,
 }
 
 /// Rows that come from one record share a position. They are ordered by value.

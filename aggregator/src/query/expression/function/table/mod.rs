@@ -5,6 +5,7 @@ mod bits;
 mod bucket;
 mod encoding;
 mod general;
+mod histogram;
 mod ip;
 mod json;
 mod map;
@@ -29,7 +30,7 @@ pub(crate) use text::LENGTH;
 pub(crate) use time::TO_TIMESTAMP;
 pub(super) use time::{ADD_INTERVAL, CAST_TO_DATE, CAST_TO_TIMESTAMP, CEIL_TO, FLOOR_TO, TO_DATE};
 
-pub(super) static SECTIONS: [(&str, &[Function]); 13] = [
+pub(super) static SECTIONS: [(&str, &[Function]); 14] = [
     ("general", general::FUNCTIONS),
     ("numeric", number::FUNCTIONS),
     ("bits", bits::FUNCTIONS),
@@ -43,6 +44,7 @@ pub(super) static SECTIONS: [(&str, &[Function]); 13] = [
     ("json", json::FUNCTIONS),
     ("array", array::FUNCTIONS),
     ("map", map::FUNCTIONS),
+    ("histogram", histogram::FUNCTIONS),
 ];
 
 /// The imports that all sections of the table share.
