@@ -8,6 +8,7 @@ mod prometheus;
 mod promql;
 mod rules;
 mod server;
+mod services;
 
 use std::time::Duration;
 
