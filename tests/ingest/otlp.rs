@@ -375,3 +375,31 @@ fn the_example_turns_spans_into_rates_and_an_alert() {
     };
     assert!(poll(TIME_MAX, || (dashboard().0 == 200).then_some(())).is_some());
 }
+
+/// The instrumentation has the old convention unless it is told otherwise.
+#[test]
+fn the_example_for_services_reads_what_an_instrumentation_sends() {
+    let Some(broker) = python("served.py").and_then(|_| start("otlp-services")) else {
+        return;
+    };
+    let (bootstrap, examples) = (broker.bootstrap(), Path::new(HERE).join("../../examples"));
+    cli(&bootstrap, "topic create metrics");
+    for (service, opt_in) in [("old", ""), ("stable", "http")] {
+        let mut python = python("served.py").unwrap();
+        python.env("OTEL_SERVICE_NAME", service);
+        python.env("OTEL_SEMCONV_STABILITY_OPT_IN", opt_in);
+        export(&broker, python, &[]);
+    }
+    let mut apply = command(&bootstrap, "apply -f http-services.yaml");
+    apply.current_dir(&examples);
+    run(apply, TIME_MAX).expect_success("apply");
+    let results = flat(&broker, "http-minutes", 6);
+    for service in ["old", "stable"] {
+        let own = Vec::from_iter(results.iter().filter(|it| it["service"] == service));
+        let row = ["convention", "requests", "errors", "error_rate"].map(|name| &own[1][name]);
+        assert_eq!(json!(row), json!([service, 30, 3, 0.1]));
+        assert!(own[1]["p99_ms"].is_number(), "{}", own[1]);
+    }
+    let described = cli(&bootstrap, "job describe http-minutes");
+    assert!(!described.contains("no record has"), "{described}");
+}
