@@ -316,7 +316,7 @@ fn sum_up(
     let tested = rules.iter().map(|rule| {
         let alerts = episodes
             .iter()
-            .filter(|episode| episode.alert == rule.alert);
+            .filter(|episode| rule.raises(&episode.alert, &episode.labels));
         let alerts: Vec<Episode> = alerts.cloned().collect();
         let fired = alerts
             .iter()

@@ -200,7 +200,7 @@ impl Judge {
     /// the rule does not go by that.
     pub fn usual_at(&self, rules: &Rules, alert: &str, starts_ms: &[i64]) -> Option<Vec<Usual>> {
         let mut known = rules.iter().zip(&self.alerts);
-        let (rule, alert) = known.find(|(rule, _)| rule.alert == alert)?;
+        let (rule, alert) = known.find(|(rule, _)| rule.alert == alert && rule.goes_by_usual())?;
         let usual = starts_ms.iter().map(|start_ms| {
             let window = Window::new(*start_ms, start_ms.saturating_add(1))?;
             alert.usual(rule, window)
@@ -237,8 +237,12 @@ impl Judge {
         self.alerts = later
             .iter()
             .map(|rule| {
-                let mut known = rules.iter();
-                let known = known.position(|known| known.alert == rule.alert);
+                // Of several rules with this name, one that continues is not relabelled.
+                let is_relabelled = |known: &Rule| {
+                    known.alert == rule.alert && !later.iter().any(|it| it.is_same_alert(known))
+                };
+                let known = rules.iter().position(|known| known.is_same_alert(rule));
+                let known = known.or_else(|| rules.iter().position(is_relabelled));
                 let Some((known, alert)) = known.and_then(|at| {
                     let alert = before.get_mut(at)?;
                     Some((rules.rules.get(at)?, alert))

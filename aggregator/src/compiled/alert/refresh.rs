@@ -48,7 +48,7 @@ impl Rules {
     /// `None` if the rule has changed since the record was written.
     fn rule_of(&self, change: &Change) -> Option<&Rule> {
         let mut rules = self.rules.iter();
-        rules.find(|rule| rule.alert == change.alert && rule.text == change.expr)
+        rules.find(|rule| rule.raises(&change.alert, &change.labels) && rule.text == change.expr)
     }
 
     fn refresh_by(&self, rule: &Rule, change: &mut Change, result: Option<&str>) {

@@ -1,6 +1,9 @@
 //! A compiled rule: what it says of a result, and how its alerts are written.
 
+use std::collections::BTreeMap;
+
 use super::baseline::{Season, Usual};
+use super::bounds::label;
 use super::columns::Columns;
 use super::state::{Patience, Verdict};
 use super::template::{Names, Template};
@@ -377,6 +380,13 @@ impl Rule {
     /// True if receivers take the alerts of both rules for the same ones.
     pub(super) fn is_same_alert(&self, other: &Rule) -> bool {
         self.alert == other.alert && self.labels == other.labels
+    }
+
+    /// True if an alert with this name and these labels is one of this rule's. Rules of one name
+    /// differ in a label.
+    pub fn raises(&self, alert: &str, labels: &BTreeMap<String, String>) -> bool {
+        let mut own = self.labels.iter();
+        self.alert == alert && own.all(|(name, text)| labels.get(name) == Some(&label(text)))
     }
 
     /// True if the rule looks at the zeros that stand for a window without records.

@@ -294,8 +294,12 @@ pub fn failing_rules(plan: &Plan, counters: &CombinerCounters) -> Option<Vec<Str
     let samples = counters.observed.samples.iter().rev();
     let results = samples.filter_map(|it| plan.decoder.to_json(it.value.as_deref()?).ok());
     let failures = Vec::from_iter(results.take(SAMPLES).map(|it| rules.failures(it.as_ref())));
-    let count = |alert: &str| failures.iter().flatten().filter(|it| it.0 == alert).count();
-    let failing = rules.iter().filter(|rule| count(&rule.alert) == SAMPLES);
+    let fails = |alert: &str| {
+        failures
+            .iter()
+            .all(|of_one| of_one.iter().any(|it| it.0 == alert))
+    };
+    let failing = rules.iter().filter(|rule| fails(&rule.alert));
     (failures.len() == SAMPLES).then(|| failing.map(|rule| rule.alert.clone()).collect())
 }
 

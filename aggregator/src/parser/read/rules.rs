@@ -1,7 +1,5 @@
 //! Reads a declaration with `rules`.
 
-use std::collections::HashSet;
-
 use indexmap::IndexMap;
 
 use super::{FIELDS, Kind, Mapping, Node, Reader};
@@ -10,6 +8,7 @@ use crate::formats::format::Format;
 use crate::formats::source::BadValues;
 use crate::query::declaration::rule::{Anomaly, Direction, NoData, RULES_MAX, Rule};
 use crate::query::declaration::{Declaration, ResultKey, Text, Time, is_column_name};
+use crate::types::required::Required;
 use crate::windowing::emission::Emission;
 
 /// The fields that mean something beside `rules`.
@@ -107,15 +106,7 @@ impl Reader<'_> {
             return None;
         }
         let read: Vec<Rule> = nodes.iter().filter_map(|node| self.rule(node)).collect();
-        let mut names = HashSet::new();
-        for rule in &read {
-            if !names.insert(&rule.alert.text) {
-                let path = format!("rules.{}", rule.alert.text);
-                let reason = "is the name of two alerts; receivers could not tell them apart, so \
-                              give each rule its own";
-                self.mistake(&rule.alert, &path, reason, None);
-            }
-        }
+        self.check_names(&read);
         let are_complete = read.len() == nodes.len() && head.topic.is_some() && from.is_some();
         // What windows and groups there are follows from the source topic's declaration.
         let declaration = Declaration {
@@ -168,6 +159,28 @@ impl Reader<'_> {
         }
         self.topics_differ(&declaration, mapping.place);
         Some(declaration)
+    }
+
+    /// Rules may share a name if a label has another value in each, so that every alert matches
+    /// the labels of only one of them.
+    fn check_names(&mut self, rules: &[Rule]) {
+        for (at, rule) in rules.iter().enumerate() {
+            let differs = |other: &Rule| {
+                let mut labels = rule.labels.iter();
+                labels
+                    .any(|(name, own)| other.labels.get(name).is_some_and(|it| it.text != own.text))
+            };
+            let mut namesakes = rules[..at]
+                .iter()
+                .filter(|it| it.alert.text == rule.alert.text);
+            (self.required).raise(Required::Level32.when(namesakes.clone().next().is_some()));
+            if !namesakes.all(differs) {
+                let path = format!("rules.{}", rule.alert.text);
+                let reason = "is the name of two alerts that receivers could not tell apart; give \
+                              each its own name, or its own value of a label such as severity";
+                self.mistake(&rule.alert, &path, reason, None);
+            }
+        }
     }
 
     fn rule(&mut self, node: &Node) -> Option<Rule> {

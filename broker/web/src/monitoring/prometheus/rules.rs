@@ -9,6 +9,7 @@ use std::sync::Arc;
 use indexmap::IndexMap;
 use serde::Serialize;
 use serde_json::json;
+use streamgauge_aggregator::alert::bounds;
 use streamgauge_aggregator::declaration::{Rule as DeclaredRule, Text};
 use streamgauge_aggregator::health::rule_error_summary;
 use streamgauge_alerting::alert::{State, Time, digest};
@@ -212,14 +213,16 @@ impl Known {
         let mut rules = match &declared {
             Some(declaration) => {
                 let compiled = derived.as_ref().and_then(|found| found.plan.rules.as_ref());
-                let text = |alert: &str| {
-                    let rule = compiled?.iter().find(|rule| rule.alert == alert)?;
+                let text = |declared: &DeclaredRule| {
+                    let labels = labels_of(declared);
+                    let mut rules = compiled?.iter();
+                    let rule = rules.find(|rule| rule.raises(&declared.alert.text, &labels))?;
                     Some(rule.text.as_str())
                 };
                 let source = &declaration.from.topic;
                 let rules = declaration.rules.iter();
                 rules
-                    .map(|rule| self.declared(name, source, rule, text(&rule.alert.text)))
+                    .map(|rule| self.declared(name, source, rule, text(rule)))
                     .collect()
             }
             None => self.undeclared(name),
@@ -253,6 +256,12 @@ impl Known {
         let about = rule.anomaly.as_ref().map(|anomaly| &anomaly.of);
         let written = rule.expr.as_ref().or(about).map_or("", |text| &text.text);
         let key = (topic.to_owned(), rule.alert.text.clone());
+        // Rules of one name differ in their labels.
+        let labels = labels_of(rule);
+        let alerts = self.alerts.get(&key).into_iter().flatten().filter(|shown| {
+            let mut labels = labels.iter();
+            labels.all(|(name, text)| shown.change.labels.get(name) == Some(text))
+        });
         Rule {
             name: rule.alert.text.clone(),
             query: self.promql(source, text.unwrap_or(written.trim())),
@@ -260,7 +269,7 @@ impl Known {
             keep_firing_for: seconds(rule.keep_firing_for_ms),
             annotations: texts(&rule.annotations),
             labels: texts(&rule.labels),
-            ..Rule::with(self.alerts.get(&key).into_iter().flatten())
+            ..Rule::with(alerts)
         }
     }
 
@@ -331,6 +340,12 @@ fn health(job: Option<&JobSummary>, is_declared: bool) -> (&'static str, Option<
             }
         },
     }
+}
+
+/// A rule's labels as its alerts have them.
+fn labels_of(rule: &DeclaredRule) -> BTreeMap<String, String> {
+    let labels = rule.labels.iter();
+    (labels.map(|(name, text)| (name.clone(), bounds::label(&text.text)))).collect()
 }
 
 fn texts(texts: &IndexMap<String, Text>) -> BTreeMap<String, String> {
