@@ -1,7 +1,31 @@
 # Who is told of alerts. Start each broker with `--set alert.receivers.file=receivers.yaml`, and test
 # a receiver with `streamgauge alert test-receiver ops`. docs/jobs/notifications.md explains the settings.
 
-route: { receiver: oncall }                 # gets the built-in alerts, such as BrokerDown
+# For built-in alerts, such as BrokerDown, and for rules without `notify`; see docs/jobs/routing.md.
+# Try it with `streamgauge alert route severity=page team=db`.
+route:
+  receiver: ops
+  routes:
+    - matchers: ['shop=~"test-.*"']
+      receiver: nobody
+    - matchers: ['severity=~"page|critical"']
+      receiver: oncall
+      continue: true                        # the database team hears of its pages too
+    - matchers: [team=db]
+      receiver: db-team
+      active_time_intervals: [office-hours] # anything else waits for the next morning
+
+inhibit_rules:
+  - source_matchers: [severity=page]        # no ticket for what already pages
+    target_matchers: [severity=ticket]
+    equal: [alertname, shop]
+
+time_intervals:
+  - name: office-hours
+    time_intervals:
+      - weekdays: ['monday:friday']
+        times: [{ start_time: '08:00', end_time: '18:00' }]
+        location: Europe/Berlin
 
 receivers:
   oncall:                                   # a rule names it: `notify: [oncall]`
@@ -12,6 +36,14 @@ receivers:
     slack: { url_file: secrets/slack }      # the address of an incoming webhook
     group_by: [alert]                       # one message for all shops whose revenue has dropped
     send_resolved: true
+
+  db-team:
+    teams: { url_file: secrets/teams }      # the address of a Workflows webhook
+    title: '{{ $labels.alertname }}: {{ $firing }} firing'
+    text: '{{ $labels.host }} is {{ $status }}: {{ $summary }}'
+
+  nobody:
+    discard: true
 
   shopkeepers:
     email:

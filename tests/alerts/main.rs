@@ -11,6 +11,7 @@ mod metrics_topic;
 mod outages;
 mod pager;
 mod routes;
+mod routing;
 mod shop;
 mod smtp;
 mod stopped;

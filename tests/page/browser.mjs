@@ -154,6 +154,12 @@ const checks = {
     await until(page, says, ['.panel .beside', /^current rowsbolt40<b>nut<\/b>2/]);
     await until(page, isFiring, 'true');
     await shoot(page, 'table-overview');
+    const list = await open([1440, 900], {}, '#/alerts?filter=item%3Dbolt');
+    await until(list, says, ['.alert-filter', /^0 of 1 alert$/]);
+    await list.getByLabel('Filter alerts').fill('lowstock item!=bolt');
+    await until(list, says, ['.alert .details', /not sent: the alert has no notify/]);
+    check(list.url().endsWith('filter=lowstock+item%21%3Dbolt'), `the filter is not in ${list.url()}`);
+    await list.context().close();
     await page.locator('.legend button').first().click();
     await until(page, says, ['.rows', /2 rows\..*itemstock<b>nut<\/b>2bolt40/]);
     await looksWell(page, 'a table');

@@ -90,6 +90,7 @@ impl Told {
     ) -> i64 {
         let due_at = match policy.manner {
             Manner::Messages => return self.message_due_at(policy, members),
+            Manner::Discarded => return NEVER,
             Manner::Refreshed => self.refresh_due_at(members, now_ms),
         };
         // After a longer pause, the alerts that the Alertmanager has would expire.

@@ -15,6 +15,7 @@ impl State {
         for (id, alert) in self.alerts.iter().filter(|it| it.1.topic_id == TOPIC_ID) {
             records.push(Record::Alert(*id, Some(alert.clone())));
             groups.extend(self.groups_of(&alert.change));
+            groups.extend(self.awaiting(*id).cloned());
         }
         for key in groups {
             if let Some(group) = self.groups.get(&key) {

@@ -105,5 +105,6 @@ fn message(receiver: &str, receivers: &Receivers, now_ms: i64) -> Message {
         }],
         left_out: 0,
         external_url: receivers.external_url.clone(),
+        ..Message::default()
     }
 }

@@ -13,10 +13,10 @@
 //! [`machine`] runs [`state`] over it, as [`streamgauge_coordinators::coordinator`] runs the
 //! coordinators of groups, so that a new leader goes on where the last one was.
 //!
-//! [`state`] decides by the rules of [`due`] and [`policy`]. [`send`] puts messages into the
-//! formats of the receivers, which [`receivers`] reads from the operator's file. [`blind`]
-//! adds an alert to the alert topics for each rule that is not evaluated. `monitor` raises
-//! the [`built_in`] alerts about the cluster itself.
+//! [`state`] decides by the rules of `routing`, [`due`] and [`policy`], and [`recipients`] explains
+//! its decisions. [`send`] puts messages into the formats of the receivers, which [`receivers`]
+//! reads from the operator's file. [`blind`] adds an alert to the alert topics for each rule that
+//! is not evaluated. `monitor` raises the [`built_in`] alerts about the cluster itself.
 
 mod monitor;
 
@@ -34,6 +34,8 @@ pub mod message;
 pub mod overview;
 pub mod receivers;
 
+pub mod recipients;
+
 pub mod state;
 
 mod legacy;
@@ -44,6 +46,7 @@ pub mod refresh;
 pub mod due;
 mod incident;
 
+mod routing;
 pub mod silence;
 
 pub mod blind;
@@ -52,6 +55,7 @@ pub mod health;
 pub mod history;
 pub mod matcher;
 pub mod policy;
+mod template;
 
 mod footprint;
 
@@ -84,6 +88,7 @@ use message::Message;
 use overview::{Health, Overview};
 use reader::{Mailbox, Resigned, Surroundings};
 use receivers::{Receivers, Target};
+use recipients::Recipients;
 use refresh::Refresher;
 use send::Progress;
 use silence::Silence;
@@ -232,6 +237,14 @@ impl Notifier {
         }
     }
 
+    /// Who would be notified of an alert at a time, under the present silences and inhibitions.
+    pub async fn preview(&self, change: Change, at_ms: i64) -> Result<Recipients, ErrorCode> {
+        match self.ask(Request::Preview(Box::new(change), at_ms)).await? {
+            Reply::Recipients(recipients) => Ok(*recipients),
+            _ => Err(ErrorCode::UnknownServerError),
+        }
+    }
+
     /// Returns the silence's id; `None` if there are too many.
     pub async fn silence(&self, silence: Silence) -> Result<Option<u64>, ErrorCode> {
         match self.ask(Request::Silence(silence)).await? {
@@ -272,7 +285,8 @@ impl Notifier {
             _ => &[true],
         };
         for is_firing in states {
-            let message = test_message(receiver, &receivers, *is_firing, now_ms);
+            let mut message = test_message(receiver, &receivers, *is_firing, now_ms);
+            message.templates = found.templates.clone();
             let attempt =
                 send::send(&found.target, &message, now_ms, &mut Progress::default()).await;
             let reason = attempt.result.err().map(|failure| failure.reason);
@@ -320,6 +334,7 @@ fn test_message(receiver: &str, receivers: &Receivers, is_firing: bool, now_ms: 
         }],
         left_out: 0,
         external_url: receivers.external_url.clone(),
+        ..Message::default()
     }
 }
 
@@ -353,9 +368,7 @@ async fn read_alerts(
 
 async fn pass_on_policies(mailbox: Mailbox, mut receivers: watch::Receiver<Arc<Receivers>>) {
     while receivers.changed().await.is_ok() {
-        let policies = Arc::new(receivers.borrow_and_update().policies());
-        let event = || Request::Event(Event::Policies(Arc::clone(&policies)));
-        if let Err(Resigned) = reader::ask(&mailbox, event).await {
+        if let Err(Resigned) = reader::ask(&mailbox, || Request::Reload).await {
             return;
         }
     }

@@ -12,6 +12,7 @@ use super::alert::Change;
 use super::built_in;
 use super::overview::{Health, Overview};
 use super::receivers::Receivers;
+use super::recipients::Recipients;
 use super::records::{Place, Record};
 use super::silence::Silence;
 use super::state::{Delivery, Event, State, Step};
@@ -35,6 +36,10 @@ pub enum Request {
     BuiltIn,
     /// Takes that state back from a standby.
     Adopt(Vec<Record>),
+    /// The receivers file has changed.
+    Reload,
+    /// Asks who would be notified of an alert at a time.
+    Preview(Box<Change>, i64),
 }
 
 impl Request {
@@ -62,6 +67,7 @@ pub enum Reply {
     /// Whether there was such a silence.
     Ended(bool),
     Overview(Box<Overview>),
+    Recipients(Box<Recipients>),
     BuiltIn(Vec<Record>),
     Receivers(BTreeMap<String, Health>),
     /// By the id of their alert topic.
@@ -83,9 +89,7 @@ impl Machine for NotifierMachine {
     type Effect = Delivery;
 
     fn new(receivers: Self::Settings, _now_ms: i64) -> Self {
-        let current = Arc::clone(&receivers.borrow());
-        let mut state = State::new(Arc::new(current.policies()));
-        state.route.clone_from(&current.route);
+        let state = receivers.borrow().empty_state();
         Self { state, receivers }
     }
 
@@ -103,9 +107,6 @@ impl Machine for NotifierMachine {
 
     fn handle(&mut self, request: Request, token: Token, now_ms: i64) -> DecisionOf<Self> {
         let state = &mut self.state;
-        if let Request::Event(Event::Policies(_)) = request {
-            state.route.clone_from(&self.receivers.borrow().route);
-        }
         let (step, reply) = match request {
             Request::BuiltIn => (
                 Step::default(),
@@ -113,6 +114,15 @@ impl Machine for NotifierMachine {
             ),
             Request::Adopt(records) => (state.adopt(records, now_ms), Reply::Done),
             Request::Event(event) => (state.step(event, now_ms), Reply::Done),
+            Request::Reload => {
+                let current = Arc::clone(&self.receivers.borrow());
+                let (policies, routing) = (current.policies(), Arc::clone(&current.routing));
+                (state.reload(policies, routing, now_ms), Reply::Done)
+            }
+            Request::Preview(change, at_ms) => {
+                let recipients = state.recipients(None, &change, at_ms);
+                (Step::default(), Reply::Recipients(Box::new(recipients)))
+            }
             Request::Positions => {
                 let positions = state.positions().clone();
                 (Step::default(), Reply::Positions(positions))

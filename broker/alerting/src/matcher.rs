@@ -11,7 +11,7 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use streamgauge_aggregator::regexp::{RegexBudget, from_go};
 
-use super::alert::{ALERT, ALERT_NAME, Change};
+use super::alert::{ALERT, ALERT_NAME, Change, NULL};
 
 #[derive(Debug, Clone)]
 pub struct Matcher {
@@ -39,6 +39,38 @@ impl Matcher {
             test: Test::Equal,
             bytes: 0,
         }
+    }
+
+    /// The label matches this regular expression.
+    pub(crate) fn like(name: &str, value: &str, budget: &mut RegexBudget) -> Result<Self, String> {
+        let equal = Matcher::equal("_", value).to_string();
+        let like = Matcher::parse_within(&equal.replacen('=', "=~", 1), budget)?;
+        let name = known_name(name).to_owned();
+        Ok(Matcher { name, ..like })
+    }
+
+    /// Reads conditions that commas separate and braces may enclose: `{shop="a", team=db}`.
+    pub(crate) fn parse_list(text: &str, budget: &mut RegexBudget) -> Result<Vec<Self>, String> {
+        let text = text.trim();
+        let inner = text.strip_prefix('{').and_then(|it| it.strip_suffix('}'));
+        let (mut is_quoted, mut is_escaped) = (false, false);
+        let parts = inner.unwrap_or(text).split(|letter| {
+            is_quoted ^= letter == '"' && !is_escaped;
+            is_escaped = letter == '\\' && !is_escaped;
+            letter == ',' && !is_quoted
+        });
+        let parts = parts.filter(|part| !part.trim().is_empty());
+        let matchers = parts.map(|part| {
+            let mut matcher = Matcher::parse_within(part, budget)?;
+            // Any other name would be read, and then match nothing.
+            let is_plain = !matcher.name.contains(['{', '}', '\'', ' ']);
+            let name = unquoted(&matcher.name).filter(|name| is_plain || *name != matcher.name);
+            let name =
+                name.ok_or_else(|| format!("{part:?} does not begin with a label's name"))?;
+            matcher.name = known_name(&name).to_owned();
+            Ok(matcher)
+        });
+        matchers.collect()
     }
 
     pub fn parse(text: &str) -> Result<Matcher, String> {
@@ -110,6 +142,16 @@ impl Matcher {
             Test::NotLike(_) => "!~",
         }
     }
+}
+
+/// NULL counts as a missing label, except for a matcher that mentions `null`.
+pub(crate) fn all_match(matchers: &[Matcher], change: &Change) -> bool {
+    matchers.iter().all(|matcher| {
+        match change.is_null(&matcher.name) && !matcher.value.contains(NULL) {
+            true => matcher.matches_nothing(),
+            false => matcher.matches(change),
+        }
+    })
 }
 
 /// The alert's name has two names.

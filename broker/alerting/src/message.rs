@@ -6,12 +6,16 @@ use std::fmt::Write;
 use super::alert::bounds::truncated;
 use super::alert::{ALERT_NAME, Change, Time, rounded_text};
 use super::incident::is_unnotified;
+use super::records::ROUTE;
 use super::state::{Delivery, Reported};
+use super::template::{Field, Place, Templates, as_text};
 
 /// The plain text names this many alerts, and counts the rest.
 const ALERTS_IN_TEXT_MAX: usize = 200;
 /// The limit for the alerts' names in a title, and again for their labels.
 const TITLE_PART_BYTES_MAX: usize = 200;
+/// The longest title from a template, which is the limit of PagerDuty.
+const TITLE_BYTES_MAX: usize = 1_024;
 /// The longest line of the plain text.
 const LINE_BYTES_MAX: usize = 4_096;
 
@@ -47,6 +51,7 @@ impl Severity {
 }
 
 /// What a receiver is told. The formats of the receivers are made from this.
+#[derive(Default)]
 pub struct Message {
     pub receiver: String,
     /// What the alerts have in common by the receiver's `group_by`.
@@ -57,11 +62,16 @@ pub struct Message {
     pub left_out: usize,
     /// Where people find the page.
     pub external_url: String,
+    /// The id of the group's route, if it has one.
+    pub(crate) route: Option<String>,
+    pub(crate) templates: Templates,
 }
 
 impl Message {
-    pub fn new(delivery: Delivery, external_url: String) -> Message {
+    pub fn new(mut delivery: Delivery, external_url: String) -> Message {
         Message {
+            route: delivery.group.labels.remove(ROUTE),
+            templates: Templates::default(),
             receiver: delivery.group.receiver,
             group: delivery.group.labels,
             alerts: delivery.alerts,
@@ -105,7 +115,9 @@ impl Message {
         let labels: Vec<String> = labels
             .map(|(name, value)| format!("{name}={value:?}"))
             .collect();
-        format!("{}:{{{}}}", self.receiver, labels.join(","))
+        let route = self.route.as_ref().map(|id| format!("/{id}"));
+        let route = route.unwrap_or_default();
+        format!("{}{route}:{{{}}}", self.receiver, labels.join(","))
     }
 
     /// The entries that are the same in the labels or annotations of all alerts.
@@ -130,8 +142,51 @@ impl Message {
         format!("{}/#/alerts", self.external_url)
     }
 
+    /// The value of a placeholder. Of several alerts, it has only what they have in common.
+    fn field(&self, field: &Field, alerts: &[Reported]) -> String {
+        let count = |is_firing| {
+            self.alerts
+                .iter()
+                .filter(|it| it.is_firing == is_firing)
+                .count()
+        };
+        match field {
+            Field::Status if alerts.iter().any(|alert| alert.is_firing) => "firing".to_owned(),
+            Field::Status => "resolved".to_owned(),
+            Field::Firing => count(true).to_string(),
+            Field::Resolved => count(false).to_string(),
+            Field::Link => self.link(),
+            _ => {
+                let mut values = alerts.iter().map(|alert| field.of(&alert.change));
+                let first = values.next().filter(|first| values.all(|it| it == *first));
+                first.unwrap_or_default()
+            }
+        }
+    }
+
+    /// An alert by the receiver's template `text`, if it has one.
+    pub(crate) fn templated_text(
+        &self,
+        alert: &Reported,
+        escape: fn(&str, Place) -> String,
+        values_bytes_max: usize,
+    ) -> Option<String> {
+        let value = |field: &Field| self.field(field, std::slice::from_ref(alert));
+        Some((self.templates.text.as_ref()?).render(value, escape, values_bytes_max))
+    }
+
+    /// `None` also if it would be blank. No format has markup in its title.
+    fn templated_title(&self) -> Option<String> {
+        let value = |field: &Field| self.field(field, &self.alerts);
+        let title = (self.templates.title.as_ref()?).render(value, as_text, TITLE_BYTES_MAX);
+        Some(truncated(title.trim(), TITLE_BYTES_MAX)).filter(|title| !title.is_empty())
+    }
+
     /// What happened, in a line: `RevenueDropped (shop amber) is firing`.
     pub fn title(&self) -> String {
+        if let Some(title) = self.templated_title() {
+            return title;
+        }
         let firing = self.alerts.iter().filter(|alert| alert.is_firing).count();
         let over = self.alerts.len() - firing;
         let name = self.names();
@@ -164,7 +219,12 @@ impl Message {
     /// The message as plain text.
     pub fn text(&self) -> String {
         let mut text = String::new();
-        for Reported { change, is_firing } in self.by_importance().take(ALERTS_IN_TEXT_MAX) {
+        for alert in self.by_importance().take(ALERTS_IN_TEXT_MAX) {
+            if let Some(templated) = self.templated_text(alert, as_text, 2 * LINE_BYTES_MAX) {
+                text.extend([templated.as_str(), "\n\n"]);
+                continue;
+            }
+            let Reported { change, is_firing } = alert;
             // Writing to a string cannot fail.
             let mut line = |indent: &str, line: &str| {
                 let _ = writeln!(text, "{indent}{}", truncated(line, LINE_BYTES_MAX));
@@ -255,6 +315,7 @@ pub(super) mod tests {
             alerts: alerts.collect(),
             left_out: 0,
             external_url: "http://gauge.example:9644".to_owned(),
+            ..Message::default()
         }
     }
 

@@ -8,9 +8,10 @@ use uuid::Uuid;
 
 use super::alert::{Change, State as AlertState};
 use super::blind::is_blind_alert;
-use super::records::Alert;
+use super::recipients::Recipients;
 use super::silence::Silence;
 use super::state::State;
+use super::template::runbook;
 
 /// Times are in milliseconds since the epoch.
 #[derive(Debug, Default)]
@@ -36,6 +37,9 @@ pub struct Shown {
     pub silence: Option<u64>,
     /// The receivers that know of the alert, each with the time of the last message.
     pub told: BTreeMap<String, i64>,
+    pub recipients: Recipients,
+    /// The URL of the alert's runbook.
+    pub runbook: Option<String>,
 }
 
 /// How it goes with the messages to a receiver.
@@ -70,7 +74,7 @@ impl State {
         );
         let mut ranked: Vec<_> = going_on
             .map(|(id, alert)| {
-                let silence = self.silence_over(alert, now_ms);
+                let silence = self.silence_over(&alert.change, now_ms);
                 let is_loud = alert.change.state.is_firing() && silence.is_none();
                 // The latest first.
                 let age = std::cmp::Reverse(alert.change.began_at());
@@ -91,6 +95,8 @@ impl State {
                 change: Arc::clone(&alert.change),
                 silence,
                 told: told.collect(),
+                recipients: self.recipients(Some(*id), &alert.change, now_ms),
+                runbook: runbook(&alert.change),
             })
         });
         Overview {
@@ -118,14 +124,6 @@ impl State {
             }
         }
         by_topic
-    }
-
-    fn silence_over(&self, alert: &Alert, now_ms: i64) -> Option<u64> {
-        let silences = self.silences.iter();
-        let active = silences
-            .filter(|(_, silence)| silence.is_active(now_ms) && silence.matches(&alert.change));
-        let longest = active.max_by_key(|(_, silence)| silence.ends_at);
-        longest.map(|(id, _)| *id)
     }
 
     pub(super) fn receivers(&self, now_ms: i64) -> BTreeMap<String, Health> {

@@ -33,6 +33,8 @@ pub enum Manner {
     /// The receiver hears of all alerts again and again, and groups them itself. This is what an
     /// Alertmanager expects.
     Refreshed,
+    /// The receiver gets nothing.
+    Discarded,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

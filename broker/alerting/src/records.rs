@@ -36,8 +36,28 @@ pub struct Place {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct GroupKey {
     pub receiver: String,
-    /// What the alerts have in common.
+    /// What the alerts have in common, and the id of their route.
     pub labels: BTreeMap<String, String>,
+}
+
+/// The label that has the id of a group's route. To an earlier release, such a group is one without
+/// alerts, so routes need no new format.
+pub(crate) const ROUTE: &str = "__route__";
+
+impl GroupKey {
+    /// `route` is empty for the groups that follow the receiver's own settings.
+    pub(crate) fn new(receiver: &str, route: &str, mut labels: BTreeMap<String, String>) -> Self {
+        match route {
+            "" => labels.remove(ROUTE),
+            id => labels.insert(ROUTE.to_owned(), id.to_owned()),
+        };
+        let receiver = receiver.to_owned();
+        GroupKey { receiver, labels }
+    }
+
+    pub(crate) fn route(&self) -> Option<&str> {
+        self.labels.get(ROUTE).map(String::as_str)
+    }
 }
 
 /// An alert as it was last heard of.

@@ -3,8 +3,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::alert::{Change, NULL};
-use super::matcher::Matcher;
+use super::alert::Change;
+use super::matcher::{Matcher, all_match};
 
 /// For how long a silence is remembered after its end. An alert that was silenced and still fires
 /// is told again when the silence ends, also if another broker has taken over meanwhile.
@@ -37,12 +37,7 @@ impl Silence {
 
     /// NULL counts as a missing label, except for a matcher that mentions `null`.
     pub fn matches(&self, change: &Change) -> bool {
-        self.matchers.iter().all(|matcher| {
-            match change.is_null(&matcher.name) && !matcher.value.contains(NULL) {
-                true => matcher.matches_nothing(),
-                false => matcher.matches(change),
-            }
-        })
+        all_match(&self.matchers, change)
     }
 
     /// Whether it would silence alerts that have none of its labels, and so perhaps all.

@@ -1,4 +1,4 @@
-//! `alert list|history|silence|test|test-receiver`: what fires, what fired, and who is told of it.
+//! `alert list|history|route|silence|test|test-receiver`: what fires, what fired, and who is told.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,11 +10,12 @@ use streamgauge_alerting::alert::{ALERT, rounded_text};
 use streamgauge_alerting::matcher::Matcher;
 use streamgauge_process::clock;
 
+use super::alert_route::Recipients;
 use super::ask::{self, AnswerArgs, Format, parse, print_json};
 use super::error::CommandError;
 use super::terminal::{duration_text, or_dash, print, printable, table, time_text};
 use super::topic::row;
-use super::{ConnectArgs, backtest};
+use super::{ConnectArgs, alert_route, backtest};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum AlertCommand {
@@ -22,6 +23,8 @@ pub(super) enum AlertCommand {
     List(AnswerArgs),
     /// List when alerts fired and resolved, most recent first.
     History(HistoryArgs),
+    /// Show which receivers would be notified of an alert with these labels.
+    Route(alert_route::RouteArgs),
     /// Add, list and remove silences, which suppress notifications for a limited time.
     #[command(subcommand)]
     Silence(SilenceCommand),
@@ -88,6 +91,7 @@ pub(super) async fn run(command: AlertCommand) -> Result<(), CommandError> {
     match command {
         AlertCommand::List(args) => list(&args).await,
         AlertCommand::History(args) => history(&args).await,
+        AlertCommand::Route(args) => alert_route::run(&args).await,
         AlertCommand::Silence(SilenceCommand::Add(args)) => silence(&args).await,
         AlertCommand::Silence(SilenceCommand::List(args)) => list_silences(&args).await,
         AlertCommand::Silence(SilenceCommand::Remove(args)) => {
@@ -134,6 +138,8 @@ struct Alert {
     summary: String,
     silenced: Option<Silence>,
     told: BTreeMap<String, i64>,
+    #[serde(flatten)]
+    recipients: Recipients,
 }
 
 #[derive(Debug, Deserialize)]
@@ -195,7 +201,10 @@ fn alert_rows(alerts: &[Alert], now_ms: i64) -> Vec<Vec<String>> {
     rows.extend(alerts.iter().map(|alert| {
         let state = match &alert.silenced {
             Some(silence) => format!("{}, silence {}", alert.state, silence.id),
-            None => alert.state.clone(),
+            None => match alert.recipients.hold().filter(|_| alert.state != "pending") {
+                Some(hold) => format!("{}, {}", alert.state, printable(&hold)),
+                None => alert.state.clone(),
+            },
         };
         let told: Vec<&str> = alert.told.keys().map(String::as_str).collect();
         vec![

@@ -7,6 +7,7 @@
 
 mod acl;
 mod alert;
+mod alert_route;
 mod apply;
 mod ask;
 mod backtest;

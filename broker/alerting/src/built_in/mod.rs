@@ -99,10 +99,7 @@ impl Key {
     }
 }
 
-/// The receivers of an alert. `route` has those of the brokers' own alerts that name none.
-pub(crate) fn receivers_of<'a>(change: &'a Change, route: &'a [String]) -> &'a [String] {
-    let is_routed = change.notify.is_empty()
-        && change.source.is_empty()
-        && (change.alert == LINK_DOWN || Kind::named(&change.alert).is_some());
-    if is_routed { route } else { &change.notify }
+/// True for a built-in alert and `LinkDown`, but not for the alert of a rule with such a name.
+pub(crate) fn is_brokers_own(change: &Change) -> bool {
+    change.source.is_empty() && (change.alert == LINK_DOWN || Kind::named(&change.alert).is_some())
 }

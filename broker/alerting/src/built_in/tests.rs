@@ -213,16 +213,12 @@ fn a_broker_without_a_majority_resolves_nothing_that_it_cannot_see() {
 }
 
 #[test]
-fn the_route_takes_only_the_brokers_own_alerts_without_receivers() {
-    let route = ["ops".to_owned()];
+fn a_rule_with_the_name_of_a_built_in_alert_is_not_one() {
     let mut change = crate::alert::tests::change("elm", crate::alert::State::Firing);
-    change.notify.clear();
     LINK_DOWN.clone_into(&mut change.alert);
-    assert!(receivers_of(&change, &route).is_empty(), "that of a rule");
+    assert!(!is_brokers_own(&change));
     change.source.clear();
-    assert_eq!(receivers_of(&change, &route), route);
-    change.notify.push("own".to_owned());
-    assert_eq!(receivers_of(&change, &route), ["own"]);
+    assert!(is_brokers_own(&change));
 }
 
 proptest! {

@@ -10,7 +10,6 @@ use crate::delivery::{self, Unfinished};
 use crate::machine::{NotifierMachine, Reply, Request};
 use crate::receivers::Receivers;
 use crate::records::Record;
-use crate::state::Event;
 
 /// It has no timer: a notification that is due is sent at the next request.
 pub struct Standby {
@@ -41,10 +40,10 @@ impl Standby {
             .unwrap_or_else(PoisonError::into_inner);
         let has_changed = following.has_changed().unwrap_or(false);
         let receivers = Arc::clone(&following.borrow_and_update());
-        let policies = has_changed.then(|| Event::Policies(Arc::new(receivers.policies())));
+        let reload = has_changed.then_some(Request::Reload);
         let mut machine = self.machine.lock().unwrap_or_else(PoisonError::into_inner);
         let mut last_reply = None;
-        for request in policies.map(Request::Event).into_iter().chain([request]) {
+        for request in reload.into_iter().chain([request]) {
             let mut decision = machine.handle(request, 0, clock::now_ms());
             last_reply = decision.replies.pop();
             for delivery in decision.effects {

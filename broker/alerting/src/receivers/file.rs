@@ -9,6 +9,7 @@
 //! ```
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::Uri;
@@ -21,8 +22,12 @@ use streamgauge_security::Secret;
 use streamgauge_transport::tls::Trust;
 use streamgauge_transport::tls::http::Proxy;
 
-use super::{Email, Endpoint, PagerDuty, Receiver, Receivers, Slack, Target};
+use super::intervals::{self, Intervals};
+use super::settings::Mistake;
+use super::{Email, Endpoint, PagerDuty, Receiver, Receivers, Slack, Target, routes};
 use crate::policy::{GroupBy, Manner, Policy, REFRESHED_FOR_MS};
+use crate::routing::Routing;
+use crate::template::{Template, Templates};
 
 const PAGERDUTY_URL: &str = "https://events.pagerduty.com/v2/enqueue";
 const RECEIVERS_MAX: usize = 200;
@@ -57,6 +62,8 @@ pub(super) fn parse(
     let entries = entries(root).ok_or_else(|| wrong(1, "expected `receivers:`".to_owned()))?;
     let mut receivers = Receivers::default();
     let mut mistakes = Vec::new();
+    // A route is not blamed for naming what could not be read.
+    let (mut time_intervals, mut has_all_intervals, mut has_names) = (Intervals::new(), true, true);
     for (key, node) in entries {
         let mut mistake = |line, reason| mistakes.extend(wrong(line, reason));
         match key.text.as_str() {
@@ -70,16 +77,30 @@ pub(super) fn parse(
                 Ok(List(topics)) => receivers.topics = topics,
                 Err(reason) => mistake(key.line, format!("topics: {reason}")),
             },
-            "route" => match route(node, entries) {
-                Ok(receiver) => receivers.route = vec![receiver],
-                Err(reason) => mistake(key.line, format!("route: {reason}")),
-            },
+            // These refer to the receivers, and are read after them.
+            "route" | "inhibit_rules" => {}
+            // The second is the name in Alertmanager before 0.24.
+            "time_intervals" | "mute_time_intervals" => {
+                if let Err(Mistake { line, reason }) = intervals::read(node, &mut time_intervals) {
+                    has_all_intervals = false;
+                    mistake(line, format!("{}: {reason}", key.text));
+                }
+            }
+            "global" => mistake(
+                key.line,
+                "global is not supported; set addresses and logins in each receiver".to_owned(),
+            ),
+            "templates" => mistake(
+                key.line,
+                "templates is not supported; give a receiver a title and a text".to_owned(),
+            ),
             "receivers" => {
                 let Some(named) = self::entries(node) else {
-                    mistake(
-                        key.line,
-                        "receivers: expected names with settings".to_owned(),
-                    );
+                    has_names = false;
+                    let reason = "receivers: expected names with settings; write Alertmanager's \
+                                  `- name: ops` with `slack_configs` as `ops: { slack: URL }`, \
+                                  and a receiver without configs as `ops: { discard: true }`";
+                    mistake(key.line, reason.to_owned());
                     continue;
                 };
                 if named.len() > RECEIVERS_MAX {
@@ -108,9 +129,16 @@ pub(super) fn parse(
             other => mistake(
                 key.line,
                 format!(
-                    "unknown setting {other}; there are receivers, route, topics and external_url"
+                    "unknown setting {other}; there are receivers, route, inhibit_rules, \
+                     time_intervals, topics and external_url"
                 ),
             ),
+        }
+    }
+    if has_all_intervals && has_names {
+        match routing(entries, &receivers, &time_intervals) {
+            Ok(routing) => receivers.routing = Arc::new(routing),
+            Err(Mistake { line, reason }) => mistakes.extend(wrong(line, reason)),
         }
     }
     match mistakes.is_empty() {
@@ -119,28 +147,26 @@ pub(super) fn parse(
     }
 }
 
-/// The receiver that `route` names. `file` has the top-level settings.
-fn route(node: &Node, file: &Entries) -> Result<String, String> {
-    let expected = "expected `{ receiver: NAME }`";
-    let settings = entries(node).unwrap_or_default();
-    if let Some((other, _)) = settings.iter().find(|(key, _)| key.text != "receiver") {
-        return Err(format!(
-            "unknown setting {}; {expected}. Grouping and timing are settings of a receiver, and \
-             rules name their receivers in notify",
-            other.text
-        ));
-    }
-    let [(_, name)] = settings else {
-        return Err(expected.to_owned());
-    };
-    let name: String = read(name).map_err(|_| expected)?;
+/// Reads `route` and `inhibit_rules` among the top-level settings in `file`.
+fn routing(file: &Entries, receivers: &Receivers, known: &Intervals) -> Result<Routing, Mistake> {
     let lists = file.iter().filter(|(key, _)| key.text == "receivers");
     let named = lists.filter_map(|(_, node)| entries(node)).flatten();
     let names: Vec<&str> = named.map(|(key, _)| key.text.as_str()).collect();
-    match names.contains(&name.as_str()) {
-        true => Ok(name),
-        false => Err(format!("there is no receiver {name:?} among {names:?}")),
+    let mut reader = routes::Reader::new(&names, &receivers.by_name, known);
+    let (mut routing, mut inhibit_rules) = (Routing::default(), Vec::new());
+    for (key, node) in file {
+        let named = |Mistake { line, reason }| Mistake {
+            line,
+            reason: format!("{}: {reason}", key.text),
+        };
+        match key.text.as_str() {
+            "route" => routing = reader.tree(node).map_err(named)?,
+            "inhibit_rules" => inhibit_rules.extend(reader.inhibit_rules(node).map_err(named)?),
+            _ => {}
+        }
     }
+    routing.inhibit_rules = inhibit_rules;
+    Ok(routing)
 }
 
 type Entries = [(streamgauge_aggregator::declaration::Text, Node)];
@@ -167,6 +193,10 @@ struct Written {
     slack: Option<WrittenSlack>,
     pagerduty: Option<WrittenPagerDuty>,
     email: Option<WrittenEmail>,
+    teams: Option<WrittenEndpoint>,
+    discard: Option<Flag>,
+    title: Option<String>,
+    text: Option<String>,
     group_by: Option<List>,
     group_wait: Option<Span>,
     group_interval: Option<Span>,
@@ -234,7 +264,7 @@ fn receiver(
 ) -> Result<(Receiver, Option<Duration>), String> {
     let mut value = node.to_json();
     // `webhook: http://…` is short for `webhook: { url: http://… }`.
-    for kind in ["webhook", "alertmanager", "slack"] {
+    for kind in ["webhook", "alertmanager", "slack", "teams"] {
         if let Some(address) = value.get_mut(kind).filter(|address| address.is_string()) {
             *address = serde_json::json!({ "url": address.take() });
         }
@@ -249,6 +279,10 @@ fn receiver(
         slack,
         pagerduty,
         email,
+        teams,
+        discard,
+        title,
+        text,
         group_by,
         group_wait,
         group_interval,
@@ -267,10 +301,12 @@ fn receiver(
         slack.map(|written| slack_of(written, read_secret)),
         pagerduty.map(|written| pagerduty_of(written, read_secret)),
         email.map(|written| email_of(written, read_secret)),
+        teams.map(|written| Ok(Target::Teams(endpoint(written, read_secret)?))),
+        discard.filter(|flag| flag.0).map(|_| Ok(Target::Discard)),
     ];
     let mut targets = targets.into_iter().flatten();
     let (Some(target), None) = (targets.next(), targets.next()) else {
-        let kinds = "webhook, alertmanager, slack, pagerduty and email";
+        let kinds = "webhook, alertmanager, slack, pagerduty, email, teams and `discard: true`";
         return Err(format!("needs exactly one of {kinds}"));
     };
     let target: Target = target?;
@@ -302,13 +338,36 @@ fn receiver(
         }
         policy.manner = Manner::Refreshed;
     }
+    if matches!(target, Target::Discard) {
+        policy.manner = Manner::Discarded;
+    }
     let heartbeat = heartbeat.map(|span| heartbeat_of(&span, &target));
-    Ok((Receiver { policy, target }, heartbeat.transpose()?))
+    let templates = Templates {
+        title: template("title", title, &target)?,
+        text: template("text", text, &target)?,
+    };
+    let receiver = Receiver {
+        policy,
+        target,
+        templates,
+    };
+    Ok((receiver, heartbeat.transpose()?))
+}
+
+fn template(name: &str, text: Option<String>, target: &Target) -> Result<Option<Template>, String> {
+    let parsed = text.map(|text| match target {
+        Target::Webhook(_) | Target::Alertmanager(_) | Target::Discard => {
+            Err("has an effect only with slack, teams, pagerduty and email".to_owned())
+        }
+        _ => Template::parse(&text),
+    });
+    (parsed.transpose()).map_err(|reason| format!("{name}: {reason}"))
 }
 
 fn heartbeat_of(span: &Span, target: &Target) -> Result<Duration, String> {
     let reason = match target {
         _ if span.0 < HEARTBEAT_MS_MIN => "must be at least 1s",
+        Target::Discard => "would be discarded; use a webhook",
         Target::PagerDuty(_) => "would open an incident in PagerDuty; use a webhook",
         Target::Alertmanager(_) if span.0 >= REFRESHED_FOR_MS => {
             "must be less than 4m, after which an Alertmanager resolves the alert"
@@ -547,7 +606,7 @@ impl<'de> Deserialize<'de> for Mailbox {
 }
 
 /// One text or several.
-struct List(Vec<String>);
+pub(super) struct List(pub Vec<String>);
 
 impl<'de> Deserialize<'de> for List {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<List, D::Error> {
@@ -561,7 +620,7 @@ impl<'de> Deserialize<'de> for List {
 }
 
 /// A length of time in milliseconds.
-struct Span(i64);
+pub(super) struct Span(pub i64);
 
 impl<'de> Deserialize<'de> for Span {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Span, D::Error> {
@@ -577,7 +636,7 @@ impl<'de> Deserialize<'de> for Span {
     }
 }
 
-struct Flag(bool);
+pub(super) struct Flag(pub bool);
 
 impl<'de> Deserialize<'de> for Flag {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Flag, D::Error> {
@@ -612,8 +671,9 @@ mod tests {
         let receivers = receivers
             .map_err(|mistakes| mistakes.join("\n"))
             .unwrap_or_default();
-        assert_eq!(receivers.by_name.len(), 6);
-        assert_eq!(receivers.route, ["oncall"]);
+        assert_eq!(receivers.by_name.len(), 8);
+        let alert = crate::recipients::imagined(&["BrokerDown", "severity=critical"], &[], 0);
+        assert_eq!(receivers.names_of(&alert.unwrap()), ["oncall"]);
         assert_eq!(receivers.heartbeats["watchdog"], Duration::from_secs(60));
     }
 
@@ -624,7 +684,7 @@ mod tests {
             ("{ receiver: opps }", hook, "1: route: there is no receiver"),
             ("ops", hook, "route: expected `{ receiver: NAME }`"),
             ("{ receiver: [ops] }", hook, "route: expected"),
-            ("{ receiver: ops, routes: [] }", hook, "setting routes;"),
+            ("{ receiver: ops, paths: [] }", hook, "setting paths;"),
             ("{ receiver: ops }", "slack: http://a, heartbeat: 0s", "1s"),
             (
                 "{ receiver: ops }",

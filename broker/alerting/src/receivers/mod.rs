@@ -4,8 +4,13 @@
 //! may create topics could otherwise make the broker call addresses and read files.
 
 mod file;
+mod intervals;
+mod routes;
+mod settings;
+#[cfg(test)]
+mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -20,9 +25,11 @@ use streamgauge_transport::tls::http::Proxy;
 use tokio::sync::watch;
 
 use super::alert::Change;
-use super::built_in;
 use super::policy::Policy;
-use super::state::{Delivery, Failure, Policies};
+use super::recipients::Recipients;
+use super::routing::Routing;
+use super::state::{Delivery, Failure, Policies, State};
+use super::template::Templates;
 
 /// How often the file and those that it names are read again.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
@@ -40,8 +47,7 @@ pub struct Receivers {
     pub topics: Vec<String>,
     /// Where people find the page; empty if it is nowhere.
     pub external_url: String,
-    /// The receivers of the brokers' own alerts.
-    pub(crate) route: Vec<String>,
+    pub(crate) routing: Arc<Routing>,
     /// The intervals of the receivers that get heartbeats.
     pub(crate) heartbeats: BTreeMap<String, Duration>,
     pub(crate) sender: Option<Sender>,
@@ -53,6 +59,7 @@ pub struct Receivers {
 pub struct Receiver {
     pub policy: Policy,
     pub target: Target,
+    pub(crate) templates: Templates,
 }
 
 /// Where messages go.
@@ -63,6 +70,9 @@ pub enum Target {
     Slack(Slack),
     PagerDuty(PagerDuty),
     Email(Email),
+    Teams(Endpoint),
+    /// For routes whose alerts nobody is to get.
+    Discard,
 }
 
 /// An address that takes POST requests.
@@ -113,6 +123,8 @@ impl Target {
             Self::Slack(_) => "Slack",
             Self::PagerDuty(_) => "PagerDuty",
             Self::Email(_) => "e-mail",
+            Self::Teams(_) => "Teams",
+            Self::Discard => "discards",
         }
     }
 }
@@ -153,14 +165,42 @@ impl Receivers {
         self.sender = Some(sender);
     }
 
-    /// The names of an alert's receivers.
+    /// The receivers in an alert's `notify`, or else that of its first route.
+    #[deprecated(note = "use names_of, which has the receivers of all routes")]
     pub fn of<'a>(&'a self, change: &'a Change) -> &'a [String] {
-        built_in::receivers_of(change, &self.route)
+        let destinations = self.routing.destinations(change, |_| true);
+        match destinations.first().and_then(|to| to.route) {
+            Some(route) => std::slice::from_ref(&route.receiver),
+            None => &change.notify,
+        }
+    }
+
+    /// The names of an alert's receivers: those in its `notify`, or else those of its routes.
+    pub fn names_of<'a>(&'a self, change: &'a Change) -> Vec<&'a str> {
+        let destinations = self.routing.destinations(change, |_| true).into_iter();
+        let mut seen = BTreeSet::new();
+        let names = destinations.map(|to| to.receiver);
+        names.filter(|name| seen.insert(*name)).collect()
+    }
+
+    /// Who would be notified of an alert at a time, if there were no other alert and no silence.
+    pub fn preview(&self, change: &Change, at_ms: i64) -> Recipients {
+        (self.empty_state()).recipients(None, change, at_ms)
+    }
+
+    pub(crate) fn empty_state(&self) -> State {
+        State::with_routing(Arc::new(self.policies()), Arc::clone(&self.routing))
+    }
+
+    #[cfg(test)]
+    pub(crate) fn parse(text: &str) -> Result<Receivers, String> {
+        let parsed = file::parse("r.yaml", text, |_| Ok("https://a.example".to_owned()));
+        parsed.map_err(|mistakes| mistakes.join("\n"))
     }
 
     /// Whether the notifier must run although the cluster has no alert topic.
     pub fn need_notifier(&self) -> bool {
-        !self.route.is_empty() || !self.heartbeats.is_empty()
+        self.routing.has_route() || !self.heartbeats.is_empty()
     }
 
     pub fn policies(&self) -> Policies {

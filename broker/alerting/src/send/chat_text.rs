@@ -3,6 +3,8 @@
 //! Slack has no escape for its formatting characters, and Mattermost renders the same fields as
 //! Markdown. Both leave code spans alone, so a word that could be markup goes into one.
 
+use crate::template::Place;
+
 /// Invisible, and ends a mention or a link before it begins.
 const ZERO_WIDTH_SPACE: char = '\u{200b}';
 
@@ -36,6 +38,16 @@ pub fn literal(text: &str) -> String {
         }
     });
     words.collect::<Vec<_>>().join(" ")
+}
+
+/// A value in a template, for a field with formatting.
+pub fn escaped(value: &str, place: Place) -> String {
+    match place {
+        // `1.` would begin a list, but `1.5` does not.
+        Place::Prose if value.parse::<f64>().is_ok() && !value.ends_with('.') => value.to_owned(),
+        Place::Prose => literal(value),
+        Place::Code | Place::Url => plain(value).replace('`', "'"),
+    }
 }
 
 fn is_number(word: &str) -> bool {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::chat_text::{literal, plain};
+use super::chat_text::{escaped, literal, plain};
 use super::label_names::with_valid_names;
 use crate::alert::bounds::truncated;
 use crate::alert::{Change, Time, digest};
@@ -12,14 +12,15 @@ use crate::incident::is_unnotified;
 use crate::message::{Message, Severity, condition, details, ended_at};
 use crate::policy::REFRESHED_FOR_MS;
 use crate::state::Reported;
+use crate::template::as_text;
 
 /// What Alertmanager writes where a time is not known yet.
 const NO_TIME: &str = "0001-01-01T00:00:00Z";
 /// People read this many alerts in a message to Slack, and PagerDuty keeps as many.
-const ALERTS_TO_READ_MAX: usize = 20;
+pub const ALERTS_TO_READ_MAX: usize = 20;
 /// The longest title or line in Slack and PagerDuty, before escaping. Twenty alerts then stay below
 /// PagerDuty's limit of 512 KB for an event.
-const LINE_BYTES_MAX: usize = 1_024;
+pub const LINE_BYTES_MAX: usize = 1_024;
 /// No more alerts are added to a text in Slack that would then be longer than this.
 const SLACK_TEXT_BYTES_MAX: usize = 7_500;
 
@@ -100,7 +101,7 @@ pub fn alertmanager(message: &Message, now_ms: i64) -> impl Fn(&[&Reported]) -> 
 }
 
 /// The summary, the details and the condition of an alert, each within [`LINE_BYTES_MAX`].
-fn lines(alert: &Reported) -> [String; 3] {
+pub fn lines(alert: &Reported) -> [String; 3] {
     let Reported { change, is_firing } = alert;
     let lines = [
         change.summary(),
@@ -114,8 +115,11 @@ fn lines(alert: &Reported) -> [String; 3] {
 pub fn slack(message: &Message, channel: Option<&str>) -> Value {
     let (mut entries, mut bytes) = (Vec::new(), 0);
     for alert in message.by_importance().take(ALERTS_TO_READ_MAX) {
-        let [summary, details, condition] = lines(alert).map(|line| literal(&line));
-        let entry = format!("*{summary}*\n{details}\n{condition}");
+        let templated = message.templated_text(alert, escaped, 3 * LINE_BYTES_MAX);
+        let entry = templated.unwrap_or_else(|| {
+            let [summary, details, condition] = lines(alert).map(|line| literal(&line));
+            format!("*{summary}*\n{details}\n{condition}")
+        });
         bytes += entry.len();
         if bytes > SLACK_TEXT_BYTES_MAX && !entries.is_empty() {
             break;
@@ -161,6 +165,9 @@ pub fn pagerduty_trigger(message: &Message, routing_key: &str) -> Value {
         .by_importance()
         .take(ALERTS_TO_READ_MAX)
         .map(|alert| {
+            if let Some(text) = message.templated_text(alert, as_text, 3 * LINE_BYTES_MAX) {
+                return json!(text);
+            }
             let [summary, details, condition] = lines(alert);
             json!({ "summary": summary, "details": details, "condition": condition })
         });
@@ -237,6 +244,31 @@ mod tests {
         assert_eq!(body["channel"], "#ops");
         let text = body["attachments"][0]["text"].as_str().unwrap();
         assert!(text.ends_with("and 10 more"), "{text}");
+    }
+
+    #[test]
+    fn a_template_has_markup_and_its_values_have_none() {
+        use crate::template::Template;
+        let mut message = message(&[("*a* <!here>`", true), ("elm", false)]);
+        let change = std::sync::Arc::make_mut(&mut message.alerts[0].change);
+        (change.annotations).insert("runbook".into(), "https://wiki/?a=1&b=|x>".into());
+        let title = "[{{ $status }}:{{$firing}}] {{ $labels.alertname }} {{ $labels.shop }}";
+        let text = "*{{ $labels.shop }}* `{{ $labels.shop }}` {{ $values.orders }} {{ $status }}\n\
+                    <https://a/{{ $labels.shop }}|{{ $value }}> <{{ $runbook }}|Runbook>\n";
+        message.templates.title = Template::parse(title).ok();
+        message.templates.text = Template::parse(text).ok();
+        let body = slack(&message, None);
+        let expected = "*`*a*` `&lt;!here&gt;'`* `*a* &lt;!here&gt;'` 3 firing\n\
+                        <https://a/%2Aa%2A%20%3C%21here%3E%60|12.3> \
+                        <https://wiki/?a=1&amp;b=%7Cx%3E|Runbook>\n*elm* `elm` 3 resolved\n";
+        let text = body["attachments"][0]["text"].as_str().unwrap();
+        assert!(text.starts_with(expected), "{text}");
+        let event = &pagerduty(&message, "key")["payload"];
+        assert_eq!(event["summary"], "[firing:1] RevenueDropped");
+        let first = event["custom_details"]["alerts"][0].as_str().unwrap();
+        assert!(first.starts_with("**a* <!here>`*") && message.text().starts_with(first));
+        message.templates.title = Template::parse("{{ $labels.shop }}").ok();
+        assert_eq!(message.title(), "RevenueDropped: 1 firing, 1 resolved");
     }
 
     #[test]

@@ -9,6 +9,7 @@ mod mail;
 mod post;
 mod smtp;
 mod smtp_stream;
+mod teams;
 
 pub use attempt::{Attempt, Progress, doubtful, refused};
 
@@ -54,6 +55,11 @@ pub async fn send(
                 .await
                 .attempt
         }
+        Target::Teams(endpoint) => {
+            let body = teams::card(message).to_string();
+            post::post_json(endpoint, body).await.attempt
+        }
+        Target::Discard => refused("it has `discard: true`, so it gets no messages").into(),
         Target::Email(email) => smtp::send(email, message, now_ms, progress).await,
     };
     if let Err(failure) = &mut attempt.result {

@@ -103,10 +103,12 @@ impl State {
     fn note_incident(&mut self, id: AlertId, mut ended: Change, now_ms: i64, step: &mut Step) {
         self.shorten_if_crowded(&mut ended);
         for key in self.groups_of(&ended) {
-            let Some(policy) = self.policies.get(&key.receiver) else {
+            let Some(policy) = self.policy_of(&key) else {
                 continue;
             };
-            if incident::duration_ms(&ended) < policy.group_wait_ms {
+            if incident::duration_ms(&ended) < policy.group_wait_ms
+                || self.was_suppressed(id, &ended, &key, policy.group_wait_ms, now_ms)
+            {
                 continue;
             }
             let told = self.groups.get(&key).map(|group| &group.told);
@@ -163,14 +165,14 @@ impl State {
 
     /// Whether the alert goes on, or somebody is still to be told that it is over.
     pub(super) fn is_kept(&self, id: AlertId, alert: &Alert, now_ms: i64) -> bool {
-        let is_awaited = |key: GroupKey| match self.manner(&key) {
-            Some(Manner::Refreshed) => now_ms < alert.changed_at + RESOLVED_KEPT_MS,
-            _ => {
-                let group = self.groups.get(&key);
-                group.is_some_and(|group| group.told.awaits_end(id))
-            }
+        let has = |key: &GroupKey, manner| self.manner(key) == Some(manner);
+        let is_refreshed = || {
+            let groups = self.groups_of(&alert.change);
+            groups.iter().any(|key| has(key, Manner::Refreshed))
         };
-        !alert.change.state.is_over() || self.groups_of(&alert.change).into_iter().any(is_awaited)
+        !alert.change.state.is_over()
+            || self.awaiting(id).any(|key| has(key, Manner::Messages))
+            || now_ms < alert.changed_at + RESOLVED_KEPT_MS && is_refreshed()
     }
 
     pub(super) fn report_missing(&mut self, change: &Change) {
@@ -180,7 +182,7 @@ impl State {
                     alert = change.alert,
                     receiver,
                     "the receiver of an alert is not in the file that alert.receivers.file names, \
-                     so the receiver of `route` is notified instead, if the file has one"
+                     so the alert follows `route`, if the file has one"
                 );
             }
         }

@@ -9,7 +9,9 @@
 //! moment, and again for each attempt. Each receiver takes only some at a time, and does not hold
 //! up others.
 
+mod groups;
 mod intake;
+mod routes;
 mod sending;
 #[cfg(test)]
 mod tests;
@@ -20,14 +22,15 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::alert::{AlertId, Change};
-use super::built_in;
-use super::due::{Member, NEVER, Told};
+use super::due::{NEVER, Told};
 use super::footprint;
 use super::health::{Feedback, ReceiverState};
 use super::legacy::LegacyIds;
 use super::policy::{Manner, Policy};
 use super::records::{Alert, GroupKey, Place, Record};
+use super::routing::Routing;
 use super::silence::{self, Silence};
+use routes::Inhibitions;
 
 /// The most alerts that are kept at a time. An alert takes about 2 KiB.
 pub const ALERTS_MAX: usize = if cfg!(test) { 50 } else { 20_000 };
@@ -142,9 +145,9 @@ pub(super) struct Group {
 #[derive(Debug)]
 pub struct State {
     pub(super) policies: Arc<Policies>,
-    /// The receivers of built-in alerts, and of those whose own are missing. A change must be
-    /// followed by [`Event::Policies`].
-    pub(super) route: Vec<String>,
+    /// Changes only in [`State::reload`].
+    pub(super) routing: Arc<Routing>,
+    inhibitions: Inhibitions,
     pub(super) alerts: BTreeMap<AlertId, Alert>,
     /// The memory that `alerts` take.
     alert_bytes: usize,
@@ -157,6 +160,11 @@ pub struct State {
     held_incidents: BTreeMap<AlertId, Arc<Change>>,
     pub(super) silences: BTreeMap<u64, Silence>,
     pub(super) groups: BTreeMap<GroupKey, Group>,
+    /// The groups whose receivers have to hear when an alert is over. The alert may have left such
+    /// a group, because its rule or the routes have changed.
+    awaited_by: BTreeMap<AlertId, Vec<Arc<GroupKey>>>,
+    /// Alerts that may be over and in no group, so that no group would drop them.
+    strays: BTreeSet<AlertId>,
     pub(super) sent: BTreeMap<String, i64>,
     pub(super) receiver_states: BTreeMap<String, ReceiverState>,
     positions: BTreeMap<Place, i64>,
@@ -175,9 +183,16 @@ pub struct State {
 
 impl State {
     pub fn new(policies: Arc<Policies>) -> State {
+        State::with_routing(policies, Arc::default())
+    }
+
+    pub(crate) fn with_routing(policies: Arc<Policies>, routing: Arc<Routing>) -> State {
         State {
             policies,
-            route: Vec::new(),
+            routing,
+            inhibitions: Inhibitions::default(),
+            awaited_by: BTreeMap::new(),
+            strays: BTreeSet::new(),
             alerts: BTreeMap::new(),
             alert_bytes: 0,
             has_shortened: false,
@@ -218,6 +233,9 @@ impl State {
     pub fn apply(&mut self, record: Record) {
         match record {
             Record::Alert(id, alert) => {
+                self.note_for_inhibition(id, alert.as_ref());
+                let awaiting = Vec::from_iter(self.awaiting(id).cloned());
+                self.changed.extend(awaiting);
                 if let Some(before) = self.alerts.remove(&id) {
                     self.alert_bytes -= footprint::bytes(&before.change);
                     for key in self.groups_of(&before.change) {
@@ -235,15 +253,18 @@ impl State {
                     self.alert_bytes += footprint::bytes(&alert.change);
                     self.legacy_ids.insert(id, &alert);
                     self.alerts.insert(id, alert);
+                    self.strays.insert(id);
                 } else {
+                    self.strays.remove(&id);
                     self.legacy_ids.remove(id);
                     self.incidents.remove(&id);
                     self.held_incidents.remove(&id);
                 }
             }
             Record::Told(key, told) => {
-                let group = self.groups.entry(key.clone()).or_default();
-                group.told = told.unwrap_or_default();
+                let told = told.unwrap_or_default();
+                self.index_awaited(&key, &told);
+                self.groups.entry(key.clone()).or_default().told = told;
                 self.changed.insert(key);
             }
             Record::Position(place, offset) => set(&mut self.positions, place, offset),
@@ -255,8 +276,22 @@ impl State {
         }
     }
 
+    /// Goes on with another receivers file.
+    pub(crate) fn reload(
+        &mut self,
+        policies: Policies,
+        routing: Arc<Routing>,
+        now_ms: i64,
+    ) -> Step {
+        self.routing = routing;
+        self.index_sources();
+        self.step(Event::Policies(Arc::new(policies)), now_ms)
+    }
+
     pub fn step(&mut self, event: Event, now_ms: i64) -> Step {
         let mut step = Step::default();
+        // Records of the log or of a standby may have been applied since the last step.
+        self.update_inhibitions(now_ms);
         match event {
             Event::Read {
                 topic,
@@ -295,6 +330,7 @@ impl State {
             }
             Event::Tick => self.forget_silences(now_ms, &mut step),
         }
+        self.update_inhibitions(now_ms);
         self.look_at_changed(now_ms, &mut step);
         if now_ms >= self.held_until {
             self.send_due(now_ms, &mut step);
@@ -349,23 +385,6 @@ impl State {
         Some(self.policies.get(&key.receiver)?.manner)
     }
 
-    /// The groups that the alert belongs to, one for each receiver that is configured. The route's
-    /// receiver stands in for one that is not, so that a misspelt name still pages somebody.
-    pub(super) fn groups_of(&self, change: &Change) -> BTreeSet<GroupKey> {
-        let receivers = built_in::receivers_of(change, &self.route);
-        let is_missing = |name: &String| !self.policies.contains_key(name);
-        let has_missing = receivers.iter().any(is_missing);
-        let fallback = self.route.iter().filter(|_| has_missing);
-        let groups = receivers.iter().chain(fallback).filter_map(|receiver| {
-            let policy = self.policies.get(receiver)?;
-            Some(GroupKey {
-                receiver: receiver.clone(),
-                labels: policy.group_of(change),
-            })
-        });
-        groups.collect()
-    }
-
     fn set_policies(&mut self, policies: Arc<Policies>) {
         self.policies = policies;
         self.reported.clear();
@@ -384,6 +403,7 @@ impl State {
             .collect();
         for (id, change) in alerts {
             self.report_missing(&change);
+            self.strays.insert(id);
             for key in self.groups_of(&change) {
                 self.groups.entry(key).or_default().members.insert(id);
             }
@@ -412,67 +432,6 @@ impl State {
         match self.manner(key) {
             Some(Manner::Refreshed) => self.apply(record),
             _ => self.write(record, step),
-        }
-    }
-
-    pub(super) fn members<'s>(
-        &'s self,
-        group: &'s Group,
-        now_ms: i64,
-    ) -> impl Iterator<Item = Member> + 's {
-        group.members.iter().filter_map(move |id| {
-            let alert = self.alerts.get(id)?;
-            Some(Member {
-                id: *id,
-                is_firing: alert.change.state.is_firing(),
-                changed_at: alert.changed_at,
-                hush: silence::hush(self.silences.values(), &alert.change, now_ms),
-            })
-        })
-    }
-
-    /// Finds out when the groups that have changed are due, and drops what is no longer needed.
-    fn look_at_changed(&mut self, now_ms: i64, step: &mut Step) {
-        while let Some(key) = self.changed.pop_first() {
-            let (Some(group), Some(policy)) =
-                (self.groups.get(&key), self.policies.get(&key.receiver))
-            else {
-                // The receiver may come back.
-                if let Some(group) = self.groups.get_mut(&key) {
-                    group.due_at = NEVER;
-                }
-                continue;
-            };
-            let members = group.members.iter().copied();
-            let done = members.filter(|id| {
-                let alert = self.alerts.get(id);
-                alert.is_none_or(|alert| !self.is_kept(*id, alert, now_ms))
-            });
-            let done: Vec<AlertId> = done.collect();
-            let mut told = group.told.clone();
-            told.retain(|id| group.members.contains(id));
-            if group.members.is_empty() && !self.sending.contains_key(&key) {
-                told = Told::default();
-            }
-            if told != group.told {
-                self.set_told(key, told, step);
-                continue;
-            }
-            if !done.is_empty() {
-                // This changes the group, so that it is looked at again.
-                for id in done {
-                    self.write(Record::Alert(id, None), step);
-                }
-                continue;
-            }
-            let due_at = group
-                .told
-                .due_at(policy, self.members(group, now_ms), now_ms);
-            if group.members.is_empty() && group.told == Told::default() {
-                self.groups.remove(&key);
-            } else if let Some(group) = self.groups.get_mut(&key) {
-                group.due_at = due_at;
-            }
         }
     }
 }

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use super::routes::Inhibited;
 use super::{Content, Delivery, Outcome, Reported, State, Step};
 use crate::alert::AlertId;
-use crate::due::{Member, Told, is_refreshed};
+use crate::due::{Member, NEVER, Told, is_refreshed};
 use crate::health::Feedback;
 use crate::incident;
 use crate::policy::{Manner, REFRESH_INTERVAL_MS};
@@ -111,6 +112,12 @@ impl State {
         receiver.and_then(|it| it.paused_until).unwrap_or(i64::MIN)
     }
 
+    /// The earliest time at which the group's next message can leave.
+    pub(crate) fn next_attempt(&self, key: &GroupKey) -> i64 {
+        let due_at = self.groups.get(key).map_or(NEVER, |group| group.due_at);
+        due_at.max(self.paused_until(key)).max(self.held_until)
+    }
+
     pub(super) fn send_due(&mut self, now_ms: i64, step: &mut Step) {
         let due = self
             .groups
@@ -128,14 +135,14 @@ impl State {
     }
 
     fn send(&mut self, key: GroupKey, now_ms: i64, step: &mut Step) {
-        let (Some(group), Some(policy)) = (self.groups.get(&key), self.policies.get(&key.receiver))
-        else {
+        let (Some(group), Some(policy)) = (self.groups.get(&key), &self.policy_of(&key)) else {
             return;
         };
         let told = &group.told;
-        let members: Vec<Member> = self.members(group, now_ms).collect();
-        if told.due_at(policy, members.iter().copied(), now_ms) > now_ms {
-            // A silence has begun or ended since, so that the group is to be looked at again.
+        let members = self.members(group, policy.manner, now_ms);
+        let is_muted = (self.route_of(&key)).is_some_and(|it| it.schedule.is_muted(now_ms));
+        if is_muted || told.due_at(policy, members.iter().copied(), now_ms) > now_ms {
+            // A silence or a mute has begun or ended since, so the group is looked at again.
             self.changed.insert(key);
             return;
         }
@@ -145,6 +152,7 @@ impl State {
                 !is_hushed && (member.is_firing || told.awaits_end(member.id))
             }
             Manner::Refreshed => is_refreshed(member, now_ms),
+            Manner::Discarded => false,
         };
         let chosen = members.iter().filter(is_told);
         let (firing, over): (Vec<&Member>, Vec<&Member>) =
@@ -200,6 +208,14 @@ impl State {
         told.firing.retain(|id| !has(&content.over, id));
         told.maybe
             .extend(content.new.into_iter().chain(content.known));
+        // A receiver may take an alert that a message omits for resolved, as PagerDuty does. So
+        // such an alert is news again when its inhibition ends.
+        for member in members.iter().filter(|_| policy.manner == Manner::Messages) {
+            let inhibited = self.inhibitions.targets.get(&member.id);
+            if matches!(inhibited, Some(Inhibited::Since(_))) && told.firing.remove(&member.id) {
+                told.maybe.insert(member.id);
+            }
+        }
         told.tries = told.tries.saturating_add(1);
         told.tried_at = now_ms;
         self.set_told(key, told, step);

@@ -49,6 +49,7 @@ static ASSETS: &[Asset] = assets![
     "vendor/uPlot.LICENSE.txt",
     "vendor/uPlot.esm.js",
     "vendor/uPlot.min.css",
+    "views/alert-details.js",
     "views/alerts.js",
     "views/apply.js",
     "views/brokers.js",

@@ -78,10 +78,12 @@ impl Now {
             "all_labels": change.labels,
             "fingerprint": change.fingerprint(),
             "silenced": over,
-            "notify": self.receivers.of(change),
+            "notify": self.receivers.names_of(change),
             "told": shown.told,
             "missing_receivers": missing.collect::<Vec<_>>(),
+            "runbook": shown.runbook,
         })));
+        alert.extend(fields(json!(shown.recipients)));
         Value::Object(alert)
     }
 

@@ -8,9 +8,10 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use streamgauge_aggregator::regexp::RegexBudget;
 use streamgauge_alerting::TestError;
-use streamgauge_alerting::alert::AlertId;
+use streamgauge_alerting::alert::{AlertId, Time};
 use streamgauge_alerting::matcher::Matcher;
 use streamgauge_alerting::overview::Overview;
+use streamgauge_alerting::recipients::imagined;
 use streamgauge_alerting::silence::Silence;
 use streamgauge_alerting::topics::alert_topics;
 use streamgauge_node::services::Broker;
@@ -143,6 +144,29 @@ pub(super) async fn history(broker: &Arc<Broker>, question: &Question) -> Result
         history.topics.retain(|topic| topic.name == wanted);
     }
     json(&history.into_json())
+}
+
+/// `GET /api/alerts/route?label=NAME=VALUE&notify=&time=`: who would be notified of such an alert.
+pub(super) async fn route(broker: &Arc<Broker>, question: &Question) -> Result<Answer, Problem> {
+    if let Some(answer) = elsewhere(broker, question, PATIENCE).await? {
+        return Ok(answer);
+    }
+    let all = |wanted: &str| {
+        let found = question.parameters.iter().filter(|it| it.0 == wanted);
+        Vec::from_iter(found.map(|(_, value)| value.as_str()))
+    };
+    let mut names = question.parameters.iter().map(|(name, _)| name.as_str());
+    if let Some(name) = names.find(|name| !["label", "notify", "time"].contains(name)) {
+        let reason = format!("unknown parameter {name}; write a label as label={name}=VALUE");
+        return Err(Problem::bad_request(reason));
+    }
+    let now_ms = clock::now_ms();
+    let at_ms = Time::new(question.time("time", now_ms)?.unwrap_or(now_ms)).milliseconds();
+    let change = imagined(&all("label"), &all("notify"), at_ms).map_err(Problem::bad_request)?;
+    json(&match broker.notifier_place() {
+        NotifierPlace::Nowhere => broker.notifier.receivers().preview(&change, at_ms),
+        _ => ask(|| broker.notifier.preview(change.clone(), at_ms)).await?,
+    })
 }
 
 #[derive(Deserialize)]

@@ -150,6 +150,7 @@ async fn route(broker: &Arc<Broker>, rights: &Rights, question: &Question) -> An
     let answered = match (question.method.as_str(), path.as_slice()) {
         ("GET", ["api", "alerts"]) => alerts::list(broker, question).await,
         ("GET", ["api", "alerts", "history"]) => alerts::history(broker, question).await,
+        ("GET", ["api", "alerts", "route"]) => alerts::route(broker, question).await,
         ("POST", ["api", "silences"]) => alerts::silence(broker, question).await,
         ("DELETE", ["api", "silences", id]) => alerts::end_silence(broker, question, id).await,
         ("POST", ["api", "receivers", name, "test"]) => alerts::test(broker, question, name).await,

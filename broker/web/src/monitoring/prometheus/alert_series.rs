@@ -114,6 +114,8 @@ mod tests {
             change("Ahead", "pending", 900),
         ];
         let current = current.map(|change| Shown {
+            recipients: Default::default(),
+            runbook: None,
             topic: "alerts".to_owned(),
             change,
             silence: None,

@@ -5,6 +5,7 @@ import { duration, formatFor, minute, plural, second } from '../format.js';
 import { api, now, send } from '../live.js';
 import { command, part } from '../part.js';
 import { link } from '../state.js';
+import { alertFilter, withDetails } from './alert-details.js';
 
 const HISTORY_HOURS = 6;
 const CHANGES_SHOWN = 30;
@@ -56,6 +57,13 @@ function valueOf(a) {
   return a.limit == null ? value : `${a.aggregate} ${value}`;
 }
 
+/**
+ * Rules of one name have alerts of one group, which differ in other labels.
+ * @param {{ alert_topic: string, fingerprint: string }} a
+ * @returns {string}
+ */
+export const keyOf = (a) => `${a.alert_topic}/${a.fingerprint}`;
+
 /** One alert, wherever it is shown: what, whose, how bad, since when, and the way to silence it. */
 export function alertRow() {
   const sign = h('span', {});
@@ -102,6 +110,9 @@ function current(node) {
   const title = h('h1', {});
   const problem = h('p', { class: 'answer', 'data-warn': true });
   const rows = h('ul', { class: 'alert-rows' });
+  let latest = null;
+  const list = () => keyed(rows, filter.apply(latest), keyOf, () => withDetails(alertRow()));
+  const filter = alertFilter(list);
   const silenced = h('ul', { class: 'lines' });
   const heading = h('h2', {}, 'Silences');
   const messages = h('ul', { class: 'lines' });
@@ -109,6 +120,7 @@ function current(node) {
   node.append(
     title,
     problem,
+    filter.node,
     rows,
     h(
       'div',
@@ -128,7 +140,8 @@ function current(node) {
           ? 'No alert is firing'
           : 'No rule is declared yet',
     );
-    keyed(rows, data.now, (a) => a.topic + a.alert + JSON.stringify(a.labels), alertRow);
+    latest = data;
+    list();
     problem.hidden = !data.problem;
     text(problem, data.problem ?? '');
     heading.hidden = !data.silences.length;
@@ -237,7 +250,7 @@ function history(node) {
             keyed(
               this.lastChild,
               lane.spans.filter((x) => x.state === 'firing'),
-              (x) => x.from + JSON.stringify(x.labels),
+              (x) => x.from + x.expr + JSON.stringify(x.labels),
               (x) =>
                 live(h('i', { title: `${labelsOf(x.labels)}, ${second(x.from)}` }), function (span) {
                   this.style.left = at(span.from);
@@ -262,7 +275,7 @@ function history(node) {
     keyed(
       body,
       changes.slice(0, CHANGES_SHOWN),
-      (c) => `${c.t}${c.state}${c.alert}${JSON.stringify(c.labels)}`,
+      (c) => `${c.t}${c.state}${c.alert}${c.expr}${JSON.stringify(c.labels)}`,
       (c) =>
         h(
           'tr',

@@ -7,7 +7,7 @@ import { api } from '../live.js';
 import { part } from '../part.js';
 import { spark } from '../spark.js';
 import { link } from '../state.js';
-import { alertRow, BUILT_IN, LINK_ALERTS } from './alerts.js';
+import { alertRow, BUILT_IN, keyOf, LINK_ALERTS } from './alerts.js';
 import { charts } from './charts.js';
 import { choice } from './dashboard.js';
 
@@ -68,7 +68,7 @@ function alertsNow(node, on) {
     content(trouble, marked.map(problemOf), () => troubleLine(marked));
     undelivered.hidden = !failing.length;
     content(undelivered, failing.map(failureOf), failureLine);
-    keyed(rows, loud.slice(0, 2), (a) => a.alert + JSON.stringify(a.labels), alertRow);
+    keyed(rows, loud.slice(0, 2), keyOf, alertRow);
     const ofRules = loud.filter((a) => ![BUILT_IN, LINK_ALERTS].includes(a.alert_topic));
     const named = new Set(ofRules.map((a) => (a.is_blind ? a.labels.rule : a.alert)));
     const unnamed = idle.filter(({ rule }) => !named.has(rule));

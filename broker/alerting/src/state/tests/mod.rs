@@ -1,6 +1,8 @@
 //! The notifier's rules, in a world whose clock the tests move. Its receivers remember what they
 //! were told, and its log is read back at every restart.
 
+mod routing;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
@@ -12,6 +14,7 @@ use crate::alert::{State as AlertState, Time};
 use crate::incident;
 use crate::matcher::Matcher;
 use crate::policy::GroupBy;
+use crate::routing::Route;
 
 const SECOND: i64 = 1_000;
 const MINUTE: i64 = 60 * SECOND;
@@ -35,7 +38,9 @@ struct World {
     now: i64,
     next_offset: i64,
     policies: Arc<Policies>,
+    routing: Arc<Routing>,
     fates: BTreeMap<String, Fate>,
+    arrived: Vec<Delivery>,
     /// The firing alerts that each receiver knows of, by shop.
     known: BTreeMap<String, BTreeSet<String>>,
     /// What was sent: when, to whom, and which shops fire or are over.
@@ -58,7 +63,9 @@ impl World {
             now: HOUR,
             next_offset: 0,
             policies,
+            routing: Arc::default(),
             fates: BTreeMap::new(),
+            arrived: Vec::new(),
             known: BTreeMap::new(),
             sent: Vec::new(),
         }
@@ -72,13 +79,15 @@ impl World {
         let mut events = vec![event];
         while let Some(event) = events.pop() {
             let step = self.state.step(event, self.now);
-            self.log.extend(step.records);
-            let sent = step
-                .deliveries
-                .into_iter()
-                .filter_map(|delivery| self.send(delivery));
-            events.extend(sent.collect::<Vec<_>>());
+            events.extend(self.carry_out(step));
         }
+    }
+
+    /// Returns the outcomes of the step's messages.
+    fn carry_out(&mut self, step: Step) -> Vec<Event> {
+        self.log.extend(step.records);
+        let deliveries = step.deliveries.into_iter();
+        deliveries.filter_map(|it| self.send(it)).collect()
     }
 
     fn send(&mut self, delivery: Delivery) -> Option<Event> {
@@ -98,6 +107,7 @@ impl World {
                 text.push_str(&format!(" {again}{sign}{shop}"));
             }
             self.sent.push((self.now, text));
+            self.arrived.push(delivery.clone());
         }
         let result = match fate {
             Fate::Arrives => Ok(()),
@@ -148,7 +158,7 @@ impl World {
 
     /// Another broker takes over, with what the log has.
     fn restart(&mut self) {
-        self.state = State::new(Arc::clone(&self.policies));
+        self.state = State::with_routing(Arc::clone(&self.policies), Arc::clone(&self.routing));
         for record in &self.log {
             let (key, value) = (record.encode_key(), record.encode_value());
             let read = Record::decode(&key, value.as_deref()).unwrap().unwrap();
@@ -657,7 +667,11 @@ fn the_receiver_of_the_route_stands_in_for_a_missing_one() {
         (&[][..], &[][..]),
     ] {
         let mut world = World::new(&[("ops", Policy::default()), ("pager", Policy::default())]);
-        world.state.route = vec!["pager".to_owned()];
+        let root = Route {
+            receiver: "pager".to_owned(),
+            ..Route::default()
+        };
+        world.state.routing = Arc::new(Routing::new(root, false));
         for state in [Firing, Resolved] {
             world.read_changes(vec![Change {
                 notify: notify.iter().map(|name| (*name).to_owned()).collect(),

@@ -1,0 +1,234 @@
+//! Reads `route` and `inhibit_rules`, in Alertmanager's syntax.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use streamgauge_aggregator::declaration::yaml::{Kind, Node};
+use streamgauge_aggregator::regexp::RegexBudget;
+
+use super::file::{Flag, List, Span};
+use super::intervals::Intervals;
+use super::settings::{Mistake, Settings, items, scalar};
+use super::{Receiver, Target};
+use crate::alert::bounds::truncated;
+use crate::alert::digest;
+use crate::matcher::Matcher;
+use crate::policy::GroupBy;
+use crate::routing::inhibition::InhibitRule;
+use crate::routing::intervals::{Named, Schedule};
+use crate::routing::{Route, Routing, Timing};
+
+const ROUTES_MAX: usize = 1_000;
+const INHIBIT_RULES_MAX: usize = 100;
+const PATH_BYTES_MAX: usize = 512;
+
+const ROUTE: [&str; 12] = [
+    "receiver",
+    "routes",
+    "group_by",
+    "group_wait",
+    "group_interval",
+    "repeat_interval",
+    "continue",
+    "matchers",
+    "match",
+    "match_re",
+    "mute_time_intervals",
+    "active_time_intervals",
+];
+const INHIBIT_RULE: [&str; 8] = [
+    "name",
+    "source_matchers",
+    "source_match",
+    "source_match_re",
+    "target_matchers",
+    "target_match",
+    "target_match_re",
+    "equal",
+];
+
+pub(super) struct Reader<'f> {
+    /// Those with mistakes included, so that these are reported only once.
+    names: &'f [&'f str],
+    receivers: &'f BTreeMap<String, Receiver>,
+    intervals: &'f Intervals,
+    regexes: RegexBudget,
+    /// The number of routes so far with the same matchers and receiver.
+    alike: BTreeMap<String, usize>,
+    count: usize,
+}
+
+impl<'f> Reader<'f> {
+    pub fn new(
+        names: &'f [&'f str],
+        receivers: &'f BTreeMap<String, Receiver>,
+        intervals: &'f Intervals,
+    ) -> Reader<'f> {
+        Reader {
+            names,
+            receivers,
+            intervals,
+            regexes: RegexBudget::for_declaration(),
+            alike: BTreeMap::new(),
+            count: 0,
+        }
+    }
+
+    pub fn tree(&mut self, node: &Node) -> Result<Routing, Mistake> {
+        let expected = || Mistake::at(node, "expected `{ receiver: NAME }`");
+        if !matches!(node.kind, Kind::Map(_)) {
+            return Err(expected());
+        }
+        let settings = Settings::of(node, &ROUTE)?;
+        settings.written("receiver").ok_or_else(expected)?;
+        let mut root = self.route(node, &Route::default(), "")?;
+        if !root.matchers.is_empty() || !root.schedule.is_empty() || root.continues {
+            let reason = "the root takes all alerts at all times; move its matchers, time \
+                          intervals and continue to a route below `routes`";
+            return Err(Mistake::at(node, reason));
+        }
+        if root.timing == Timing::default() {
+            root.id.clear();
+        }
+        Ok(Routing::new(root, settings.0.len() > 1))
+    }
+
+    /// `lineage` is a hash of the matchers of all ancestors.
+    fn route(&mut self, node: &Node, parent: &Route, lineage: &str) -> Result<Route, Mistake> {
+        self.count += 1;
+        if self.count > ROUTES_MAX {
+            let reason = format!("there are more than {ROUTES_MAX} routes; merge some with =~");
+            return Err(Mistake::at(node, reason));
+        }
+        let settings = Settings::of(node, &ROUTE)?;
+        let receiver = match settings.written("receiver") {
+            Some(name) => self.receiver(name)?,
+            None => parent.receiver.clone(),
+        };
+        let matchers = self.matchers(&settings, "")?;
+        let mut texts = Vec::from_iter(matchers.iter().map(Matcher::to_string));
+        let path = match (parent.path.as_str(), texts.join(", ")) {
+            ("", own) => own,
+            (above, own) if own.is_empty() => above.to_owned(),
+            (above, own) => format!("{above}, {own}"),
+        };
+        texts.sort();
+        let lineage = digest(&format!("{lineage}{texts:?}"));
+        let alike = self
+            .alike
+            .entry(format!("{lineage}{receiver}"))
+            .or_default();
+        *alike += 1;
+        let mut route = Route {
+            id: digest(&format!("{lineage}{alike}/{receiver}")),
+            path: truncated(&path, PATH_BYTES_MAX),
+            receiver,
+            matchers,
+            continues: settings.read("continue")?.is_some_and(|Flag(it)| it),
+            timing: timing(node, &settings, &parent.timing)?,
+            schedule: Schedule::new(
+                self.intervals(settings.items("mute_time_intervals"))?,
+                self.intervals(settings.items("active_time_intervals"))?,
+            ),
+            routes: Vec::new(),
+        };
+        let target = self.receivers.get(&route.receiver).map(|it| &it.target);
+        if matches!(target, Some(Target::Alertmanager(_))) && !route.schedule.is_empty() {
+            let reason = "an Alertmanager would take muted alerts for resolved; set the time \
+                          intervals in that Alertmanager";
+            return Err(Mistake::at(node, reason));
+        }
+        for child in settings.items("routes") {
+            let child = self.route(child, &route, &lineage)?;
+            route.routes.push(Arc::new(child));
+        }
+        Ok(route)
+    }
+
+    fn receiver(&self, node: &Node) -> Result<String, Mistake> {
+        let reason = match scalar(node) {
+            Some(name) if self.names.contains(&name) => return Ok(name.to_owned()),
+            Some(name) => format!("there is no receiver {name:?} among {:?}", self.names),
+            None => "expected the name of one receiver; 'null' needs quotes".to_owned(),
+        };
+        Err(Mistake::at(node, reason))
+    }
+
+    fn intervals(&self, names: &[Node]) -> Result<Vec<Arc<Named>>, Mistake> {
+        let find = |node: &Node| {
+            let name = scalar(node).unwrap_or_default();
+            self.intervals.get(name).cloned().ok_or_else(|| {
+                let known = Vec::from_iter(self.intervals.keys());
+                Mistake::at(
+                    node,
+                    format!("time_intervals has no {name:?}, only {known:?}"),
+                )
+            })
+        };
+        names.iter().map(find).collect()
+    }
+
+    /// Reads `matchers` and its older forms `match` and `match_re`, each after `prefix`.
+    fn matchers(&mut self, settings: &Settings<'_>, prefix: &str) -> Result<Vec<Matcher>, Mistake> {
+        let mut matchers = Vec::new();
+        for node in settings.items(&format!("{prefix}matchers")) {
+            let expected = "a matcher is a text such as 'team=\"db\"'; put it in single quotes";
+            let text = scalar(node).ok_or_else(|| Mistake::at(node, expected))?;
+            let read = Matcher::parse_list(text, &mut self.regexes);
+            matchers.extend(read.map_err(|reason| Mistake::at(node, reason))?);
+        }
+        for (form, is_pattern) in [("match", false), ("match_re", true)] {
+            let form = format!("{prefix}{form}");
+            let labels: Option<BTreeMap<String, String>> = settings.read(&form)?;
+            for (name, value) in labels.unwrap_or_default() {
+                let matcher = match is_pattern {
+                    true => Matcher::like(&name, &value, &mut self.regexes),
+                    false => Ok(Matcher::equal(&name, &value)),
+                };
+                let line = settings.get(&form).map_or(1, |node| node.place.line);
+                matchers.push(matcher.map_err(|reason| Mistake { line, reason })?);
+            }
+        }
+        Ok(matchers)
+    }
+
+    pub fn inhibit_rules(&mut self, list: &Node) -> Result<Vec<InhibitRule>, Mistake> {
+        if items(list).len() > INHIBIT_RULES_MAX {
+            let reason = format!("there are more than {INHIBIT_RULES_MAX}; merge some with =~");
+            return Err(Mistake::at(list, reason));
+        }
+        let rules = items(list).iter().map(|node| {
+            let settings = Settings::of(node, &INHIBIT_RULE)?;
+            Ok(InhibitRule {
+                source: self.matchers(&settings, "source_")?,
+                target: self.matchers(&settings, "target_")?,
+                equal: settings.read("equal")?.map_or(Vec::new(), |List(it)| it),
+            })
+        });
+        rules.collect()
+    }
+}
+
+fn timing(node: &Node, settings: &Settings<'_>, parent: &Timing) -> Result<Timing, Mistake> {
+    let group_by = match settings.read("group_by")? {
+        Some(List(labels)) if labels == ["..."] => Some(Arc::new(GroupBy::Everything)),
+        Some(List(labels)) if labels.iter().any(|label| label == "...") => {
+            let reason = "group_by: '...' stands for all labels; remove it or the others";
+            return Err(Mistake::at(node, reason));
+        }
+        Some(List(labels)) => Some(Arc::new(GroupBy::Labels(labels))),
+        None => parent.group_by.clone(),
+    };
+    let span = |name: &str, inherited: Option<i64>| match settings.read(name)? {
+        Some(Span(0)) if name != "group_wait" => {
+            Err(Mistake::at(node, format!("{name} must be greater than 0")))
+        }
+        own => Ok(own.map(|Span(span_ms)| span_ms).or(inherited)),
+    };
+    Ok(Timing {
+        group_by,
+        group_wait_ms: span("group_wait", parent.group_wait_ms)?,
+        group_interval_ms: span("group_interval", parent.group_interval_ms)?,
+        repeat_interval_ms: span("repeat_interval", parent.repeat_interval_ms)?,
+    })
+}

@@ -1,0 +1,84 @@
+//! Reads the mappings of routes, inhibit rules and time intervals, so that a mistake has its line.
+
+use serde::de::DeserializeOwned;
+use streamgauge_aggregator::declaration::Text;
+use streamgauge_aggregator::declaration::yaml::{Kind, Node};
+use streamgauge_aggregator::diagnostic::did_you_mean;
+
+#[derive(Debug)]
+pub(super) struct Mistake {
+    pub line: usize,
+    pub reason: String,
+}
+
+impl Mistake {
+    pub fn at(node: &Node, reason: impl Into<String>) -> Mistake {
+        Mistake {
+            line: node.place.line,
+            reason: reason.into(),
+        }
+    }
+}
+
+/// A mapping whose keys are all known and distinct.
+pub(super) struct Settings<'n>(pub &'n [(Text, Node)]);
+
+impl<'n> Settings<'n> {
+    pub fn of(node: &'n Node, known: &[&str]) -> Result<Settings<'n>, Mistake> {
+        let all = known.join(", ");
+        let Kind::Map(entries) = &node.kind else {
+            return Err(Mistake::at(node, format!("expected settings among {all}")));
+        };
+        for (at, (key, _)) in entries.iter().enumerate() {
+            let name = key.text.as_str();
+            let reason = if !known.contains(&name) {
+                let hint = did_you_mean(name, known.iter().copied());
+                let hint = hint.unwrap_or_else(|| format!("there are {all}"));
+                format!("unknown setting {name}; {hint}")
+            } else if entries[..at].iter().any(|(other, _)| other.text == name) {
+                format!("{name} is there twice; remove one")
+            } else {
+                continue;
+            };
+            let line = key.line;
+            return Err(Mistake { line, reason });
+        }
+        Ok(Settings(entries))
+    }
+
+    /// A setting without a value counts as missing.
+    pub fn get(&self, name: &str) -> Option<&'n Node> {
+        self.written(name)
+            .filter(|node| !matches!(node.kind, Kind::Null))
+    }
+
+    pub fn written(&self, name: &str) -> Option<&'n Node> {
+        let (_, node) = self.0.iter().find(|(key, _)| key.text == name)?;
+        Some(node)
+    }
+
+    pub fn read<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, Mistake> {
+        let read = |node: &Node| {
+            let value = serde_json::from_value(node.to_json());
+            value.map_err(|error| Mistake::at(node, format!("{name}: {error}")))
+        };
+        self.get(name).map(read).transpose()
+    }
+
+    pub fn items(&self, name: &str) -> &'n [Node] {
+        self.get(name).map_or(&[], items)
+    }
+}
+
+/// The items of a list. Anything else is a list of one.
+pub(super) fn items(node: &Node) -> &[Node] {
+    match &node.kind {
+        Kind::List(items) => items,
+        Kind::Null => &[],
+        Kind::Scalar | Kind::Map(_) => std::slice::from_ref(node),
+    }
+}
+
+pub(super) fn scalar(node: &Node) -> Option<&str> {
+    matches!(node.kind, Kind::Scalar).then_some(node.place.text.as_str())
+}

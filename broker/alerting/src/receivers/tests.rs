@@ -1,0 +1,204 @@
+//! Reads routes, inhibit rules and time intervals as they stand in an `alertmanager.yml`.
+
+use proptest::prelude::*;
+
+use super::Receivers;
+use crate::recipients::{Status, imagined};
+use crate::routing::intervals::Schedule;
+
+const RECEIVERS: &str = "
+receivers: { a: { webhook: http://a }, b: { webhook: http://a }, am: { alertmanager: http://a } }";
+
+fn with_interval(fields: &str) -> String {
+    format!(
+        "route: {{ receiver: a, routes: [{{ mute_time_intervals: [i] }}] }}\n\
+         time_intervals: [{{ name: i, time_intervals: [{{ {fields} }}] }}]{RECEIVERS}"
+    )
+}
+
+fn schedule<'r>(receivers: &'r Receivers, change: &'r crate::alert::Change) -> &'r Schedule {
+    let destinations = receivers.routing.destinations(change, |_| true);
+    &destinations[0].route.unwrap().schedule
+}
+
+fn time_ms(text: &str) -> i64 {
+    text.parse::<jiff::Timestamp>().unwrap().as_millisecond()
+}
+
+#[test]
+fn matchers_have_all_of_alertmanagers_forms() {
+    for matchers in [
+        r#"matchers: [team="db", 'note = "x, \"y\""']"#,
+        r#"matchers: ['{team=~"d.|web", note!=""}']"#,
+        r#"matchers: ['team=db,alertname=Full,']"#,
+        r#"matchers: ['"team"="db"']"#,
+        r#"match: { team: db, note: 'x, "y"' }"#,
+        r#"match_re: { team: '^\w[b]$', note: '.*"' }"#,
+    ] {
+        let text = format!("route: {{ receiver: a, routes: [{{ receiver: b, {matchers} }}] }}");
+        let receivers = Receivers::parse(&(text + RECEIVERS)).unwrap();
+        for (team, expected) in [("team=db", "b"), ("team=dba", "a")] {
+            let alert = imagined(&["Full", team, r#"note=x, "y""#], &[], 0).unwrap();
+            assert_eq!(receivers.names_of(&alert), [expected], "{matchers}");
+        }
+    }
+}
+
+#[test]
+fn what_cannot_work_is_refused_with_its_line_and_the_remedy() {
+    let child = |settings: &str| format!("route:\n  receiver: a\n  routes:\n  - {settings}");
+    let night = "\ntime_intervals: [{ name: n }]";
+    let files = [
+        (
+            child("reciever: b"),
+            ":4: route: unknown setting reciever; did you mean 'receiver'",
+        ),
+        (
+            child("receiver: c"),
+            ":4: route: there is no receiver \"c\"",
+        ),
+        (child("receiver: null"), "'null' needs quotes"),
+        (child("matchers: [{ team: db }]"), "single quotes"),
+        (child("matchers: [team]"), "no condition on a label"),
+        (child("matchers: ['{team=db']"), "a label's name"),
+        (child("match_re: { team: '(' }"), ":4: route: "),
+        (child("group_by: [a, '...']"), "remove it or the others"),
+        (child("repeat_interval: 0s"), "greater than 0"),
+        (child("{ continue: true, continue: false }"), "there twice"),
+        (
+            child("active_time_intervals: [day]") + night,
+            "no \"day\", only [\"n\"]",
+        ),
+        (
+            child("{ receiver: am, mute_time_intervals: [n] }") + night,
+            "in that Alertmanager",
+        ),
+        (
+            child("{}\n  - ") + &"{}\n  - ".repeat(999) + "{}",
+            "1000 routes",
+        ),
+        (
+            "route: { receiver: a, matchers: [a=b] }".to_owned(),
+            "below `routes`",
+        ),
+        (
+            "inhibit_rules: [{ equals: [a] }]".to_owned(),
+            "did you mean 'equal'",
+        ),
+        (
+            "global: { resolve_timeout: 5m }".to_owned(),
+            "in each receiver",
+        ),
+        ("templates: [a.tmpl]".to_owned(), "a title and a text"),
+    ];
+    let intervals = [
+        ("weekdays: ['saturday:sunday']", "[saturday, sunday]"),
+        ("weekdays: []", "matches no time"),
+        ("days_of_month: ['0']", "days_of_month"),
+        ("days_of_month: ['-1:3']", "days_of_month"),
+        ("months: ['13']", "months"),
+        (
+            "times: [{ start_time: '22:00', end_time: '06:00' }]",
+            "split a night",
+        ),
+        (
+            "times: [{ start_time: '22:00', end_time: '24:01' }]",
+            "end_time must",
+        ),
+        ("location: Local", "differ between brokers"),
+        ("location: Mars/Olympus", "no time zone"),
+    ];
+    let receivers = [
+        (
+            "route: { receiver: a }\nreceivers: [{ name: a }]",
+            "discard: true",
+        ),
+        (
+            "receivers: { a: { slack: http://a, title: '{{ .Status }}' } }",
+            "no Go templates",
+        ),
+        (
+            "receivers: { a: { webhook: http://a, text: x } }",
+            "only with slack",
+        ),
+    ];
+    let files = files.map(|(text, expected)| (text + RECEIVERS, expected));
+    let intervals = intervals.map(|(fields, expected)| (with_interval(fields), expected));
+    let receivers = receivers.map(|(text, expected)| (text.to_owned(), expected));
+    for (text, expected) in files.into_iter().chain(intervals).chain(receivers) {
+        let mistakes = Receivers::parse(&text).err().unwrap_or_default();
+        let is_only = mistakes.lines().count() == 1;
+        assert!(is_only && mistakes.contains(expected), "{text}\n{mistakes}");
+    }
+}
+
+#[test]
+fn a_mute_ends_by_the_clock_and_the_calendar_of_its_location() {
+    let berlin = "location: Europe/Berlin, times: [{ start_time: '00:00', end_time: '02:30' }]";
+    for (fields, at, until) in [
+        (berlin, "2027-01-05T23:00:00Z", Some("2027-01-06T01:30:00Z")),
+        (berlin, "2027-01-06T01:30:00Z", None),
+        // The clock jumps from 02:00 to 03:00 in March, and has 02:00 twice in October.
+        (berlin, "2027-03-28T00:00:00Z", Some("2027-03-28T01:00:00Z")),
+        (berlin, "2027-10-31T00:00:00Z", Some("2027-10-31T00:30:00Z")),
+        (berlin, "2027-10-31T01:00:00Z", Some("2027-10-31T01:30:00Z")),
+        (
+            "weekdays: [Saturday, sunday]",
+            "2027-01-02T09:00:00Z",
+            Some("2027-01-04T00:00:00Z"),
+        ),
+        ("days_of_month: ['-2:-1']", "2028-02-27T09:00:00Z", None),
+        (
+            "days_of_month: ['-2:-1']",
+            "2028-02-28T09:00:00Z",
+            Some("2028-03-01T00:00:00Z"),
+        ),
+        (
+            "months: ['may:7'], years: [2027]",
+            "2027-05-01T00:00:00Z",
+            Some("2027-08-01T00:00:00Z"),
+        ),
+        (
+            "months: ['may:7'], years: [2027]",
+            "2028-05-01T00:00:00Z",
+            None,
+        ),
+    ] {
+        let receivers = Receivers::parse(&with_interval(fields)).unwrap();
+        let preview = receivers.preview(&imagined(&[], &[], 0).unwrap(), time_ms(at));
+        let found = &preview.receivers[0];
+        let status = until.map_or(Status::WouldSend, |_| Status::Muted);
+        assert_eq!(
+            (found.status, found.until),
+            (status, until.map(time_ms)),
+            "{fields} {at}"
+        );
+    }
+}
+
+const ZONES: [&str; 3] = ["Europe/Berlin", "America/Havana", "Australia/Lord_Howe"];
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(ProptestConfig::default().cases / 4))]
+
+    /// The days are those around changes of the zones' offsets.
+    #[test]
+    fn the_end_of_a_mute_is_its_first_minute_that_is_not_muted(
+        zone in prop::sample::select(&ZONES[..]),
+        day in prop::sample::select(vec!["03-13", "03-27", "04-03", "10-02", "10-30", "11-06"]),
+        from_ms in 0..2 * 86_400_000i64,
+        (start, end) in (0..150, prop_oneof![150..200, Just(1_440)]),
+    ) {
+        let time = |minutes: i32| format!("'{:02}:{:02}'", minutes / 60, minutes % 60);
+        let times = format!("[{{ start_time: {}, end_time: {} }}]", time(start), time(end));
+        let fields = format!("location: {zone}, weekdays: [saturday, sunday], times: {times}");
+        let receivers = Receivers::parse(&with_interval(&fields)).unwrap();
+        let change = imagined(&[], &[], 0).unwrap();
+        let schedule = schedule(&receivers, &change);
+        let from_ms = from_ms + time_ms(&format!("2027-{day}T00:00:00Z"));
+        let mut minutes = (from_ms / 60_000..).map(|minute| minute * 60_000);
+        let expected = minutes.find(|at_ms| !schedule.is_muted(*at_ms));
+        let expected = expected.filter(|at_ms| *at_ms > from_ms);
+        prop_assert_eq!(schedule.muted_until(from_ms), expected);
+    }
+}

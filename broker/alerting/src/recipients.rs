@@ -1,0 +1,224 @@
+//! Explains who is notified of an alert, and why the others are not.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+use streamgauge_cluster::built_in_alert;
+
+use super::alert::{ALERT, ALERT_NAME, AlertId, Change};
+use super::due::NEVER;
+use super::policy::{GroupBy, Manner, Policy};
+use super::routing::Destination;
+use super::state::State;
+
+/// Where an alert goes. Times are in milliseconds since the epoch.
+#[derive(Debug, Default, Serialize)]
+#[non_exhaustive]
+pub struct Recipients {
+    pub receivers: Vec<Recipient>,
+    pub inhibited_by: Option<Inhibitor>,
+    /// Why `receivers` is empty, and the remedy.
+    pub no_receiver: Option<&'static str>,
+}
+
+#[derive(Debug, Serialize)]
+#[non_exhaustive]
+pub struct Recipient {
+    pub name: String,
+    /// The matchers of the route and its ancestors; `None` if the rule names the receiver.
+    pub route: Option<String>,
+    pub status: Status,
+    /// Why nothing is sent at present.
+    pub reason: Option<String>,
+    /// When that ends, if it is known.
+    pub until: Option<i64>,
+    /// Only in a preview, and not for an Alertmanager.
+    #[serde(flatten)]
+    pub grouping: Option<Grouping>,
+}
+
+/// The first that applies.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Status {
+    Missing,
+    Discarded,
+    Pending,
+    Silenced,
+    Inhibited,
+    Muted,
+    /// Only in a preview.
+    WouldSend,
+    Sent,
+    Failing,
+    Waiting,
+}
+
+#[derive(Debug, Serialize)]
+#[non_exhaustive]
+pub struct Grouping {
+    pub group_by: Vec<String>,
+    pub group_wait_ms: i64,
+    pub group_interval_ms: i64,
+    pub repeat_interval_ms: i64,
+}
+
+#[derive(Debug, Serialize)]
+#[non_exhaustive]
+pub struct Inhibitor {
+    pub alert: String,
+    pub labels: BTreeMap<String, String>,
+    pub fingerprint: String,
+}
+
+/// A status, its reason and its end.
+type Finding = (Status, Option<String>, Option<i64>);
+
+/// A firing alert for a preview. A label is written as `name=value`, and a text without `=` is the
+/// alert's name.
+pub fn imagined(labels: &[&str], notify: &[&str], at_ms: i64) -> Result<Change, String> {
+    let mut all = BTreeMap::new();
+    for text in labels {
+        let (name, value) = text.split_once('=').unwrap_or((ALERT, text));
+        if name.is_empty() || name.ends_with('!') || value.starts_with('~') {
+            return Err(format!("{text:?} is no label such as severity=page"));
+        }
+        let name = if name == ALERT_NAME { ALERT } else { name };
+        let unquoted = value.strip_prefix('"').and_then(|it| it.strip_suffix('"'));
+        let value = unquoted.unwrap_or(value).to_owned();
+        if all.insert(name.to_owned(), value).is_some() {
+            return Err(format!("the label {name} is there twice; remove one"));
+        }
+    }
+    let name = all.remove(ALERT).unwrap_or_default();
+    let mut change = built_in_alert::firing(&name, all, String::new(), None, at_ms, at_ms);
+    change.notify = notify.iter().map(|&name| name.to_owned()).collect();
+    change.truncate();
+    Ok(change)
+}
+
+impl State {
+    /// `id` is `None` for a preview of an alert that does not exist.
+    pub(crate) fn recipients(
+        &self,
+        id: Option<AlertId>,
+        change: &Change,
+        now_ms: i64,
+    ) -> Recipients {
+        let source = self.inhibitor(change);
+        let source = source.and_then(|source| self.alerts.get(&source.id));
+        let inhibited_by = source.map(|source| Inhibitor {
+            alert: source.change.alert.clone(),
+            labels: source.change.labels.clone(),
+            fingerprint: source.change.fingerprint(),
+        });
+        let of_alert = self.hold(change, inhibited_by.as_ref(), now_ms);
+        let receivers = self.destinations(change).into_iter().map(|to| {
+            let key = self.group_at(to, change);
+            let policy = key.as_ref().and_then(|key| self.policy_of(key));
+            let found = self.refusal(to).or_else(|| of_alert.clone());
+            let found = found.or_else(|| mute(to, now_ms));
+            let (status, reason, until) = found.unwrap_or_else(|| match id {
+                Some(id) => self.progress(id, to, change, now_ms),
+                None => (Status::WouldSend, None, None),
+            });
+            Recipient {
+                name: to.receiver.to_owned(),
+                route: to.route.map(|route| route.path.clone()),
+                status,
+                reason,
+                until,
+                grouping: policy.filter(|_| id.is_none()).and_then(grouping),
+            }
+        });
+        let receivers = Vec::from_iter(receivers);
+        let no_receiver = match self.routing.has_route() {
+            true => {
+                "the rule has no notify, and a route with only a receiver serves only built-in \
+                 alerts; add `routes: []` to it"
+            }
+            false => "the alert has no notify, and the receivers file has no route; add one",
+        };
+        Recipients {
+            no_receiver: receivers.is_empty().then_some(no_receiver),
+            receivers,
+            inhibited_by,
+        }
+    }
+
+    /// The silence over an alert that lasts longest.
+    pub(crate) fn silence_over(&self, change: &Change, now_ms: i64) -> Option<u64> {
+        let silences = self.silences.iter();
+        let active = silences.filter(|(_, it)| it.is_active(now_ms) && it.matches(change));
+        let longest = active.max_by_key(|(_, silence)| silence.ends_at);
+        longest.map(|(id, _)| *id)
+    }
+
+    /// What keeps the alert from all its receivers.
+    fn hold(&self, change: &Change, source: Option<&Inhibitor>, now_ms: i64) -> Option<Finding> {
+        if !change.state.is_firing() {
+            return Some((Status::Pending, Some("not firing yet".to_owned()), None));
+        }
+        if let Some(id) = self.silence_over(change, now_ms) {
+            let until = self.silences.get(&id).map(|silence| silence.ends_at);
+            return Some((
+                Status::Silenced,
+                Some(format!("silenced by silence {id}")),
+                until,
+            ));
+        }
+        let source = source?;
+        let mut reason = format!("inhibited by {}", source.alert);
+        // The labels that the two share are known to the reader.
+        let labels = source.labels.iter();
+        for (name, value) in labels.filter(|it| change.labels.get(it.0) != Some(it.1)) {
+            reason.extend([" ", name, "=", value]);
+        }
+        Some((Status::Inhibited, Some(reason), None))
+    }
+
+    /// What keeps all alerts from a receiver.
+    fn refusal(&self, to: Destination<'_>) -> Option<Finding> {
+        let (status, reason) = match self.policies.get(to.receiver).map(|it| it.manner) {
+            None => (Status::Missing, "not in the receivers file"),
+            Some(Manner::Discarded) => (Status::Discarded, "discarded"),
+            Some(_) => return None,
+        };
+        Some((status, Some(reason.to_owned()), None))
+    }
+
+    /// How far the notification of an alert that nothing holds back has come.
+    fn progress(&self, id: AlertId, to: Destination<'_>, change: &Change, now_ms: i64) -> Finding {
+        let key = self.group_at(to, change);
+        let group = key.as_ref().and_then(|key| self.groups.get(key));
+        let due_at = key.as_ref().map(|key| self.next_attempt(key));
+        let until = due_at.filter(|at| (now_ms + 1..NEVER).contains(at));
+        match group.map(|group| &group.told) {
+            Some(told) if told.firing.contains(&id) => (Status::Sent, None, None),
+            Some(told) if told.error.is_some() => {
+                let reason = told.error.as_ref().map(|it| format!("failing: {it}"));
+                (Status::Failing, reason, None)
+            }
+            _ => (Status::Waiting, Some("waiting".to_owned()), until),
+        }
+    }
+}
+
+fn mute(to: Destination<'_>, now_ms: i64) -> Option<Finding> {
+    let schedule = &to.route?.schedule;
+    let until = Some(schedule.muted_until(now_ms)?).filter(|until| !schedule.is_muted(*until));
+    Some((Status::Muted, Some(schedule.reason(now_ms)), until))
+}
+
+fn grouping(policy: Policy) -> Option<Grouping> {
+    (policy.manner == Manner::Messages).then(|| Grouping {
+        group_by: match policy.group_by {
+            GroupBy::Labels(labels) => labels,
+            GroupBy::Everything => vec!["...".to_owned()],
+        },
+        group_wait_ms: policy.group_wait_ms,
+        group_interval_ms: policy.group_interval_ms,
+        repeat_interval_ms: policy.repeat_interval_ms,
+    })
+}

@@ -1,0 +1,150 @@
+//! Time intervals, and the times at which they mute a route.
+
+use std::ops::{Range, RangeInclusive};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
+
+pub const DAY_MINUTES: i32 = 24 * 60;
+/// The search for the end of a mute passes at most so many edges of intervals and midnights. A
+/// longer mute is examined again from there.
+const EDGES_MAX: usize = 128;
+
+/// A route's `mute_time_intervals` and `active_time_intervals`.
+#[derive(Debug, Default)]
+pub struct Schedule {
+    mute: Vec<Arc<Named>>,
+    active: Vec<Arc<Named>>,
+    /// The mute that was found last. Every alert and group of the route asks for the same one.
+    known: Mutex<Range<i64>>,
+}
+
+/// Contains a time if one of its intervals does.
+#[derive(Debug)]
+pub struct Named {
+    pub name: String,
+    pub intervals: Vec<Interval>,
+}
+
+/// Contains a time if each list is empty or has a range with it.
+#[derive(Debug)]
+pub struct Interval {
+    /// In minutes after midnight.
+    pub times: Vec<Range<i32>>,
+    /// Sunday is 0.
+    pub weekdays: Vec<RangeInclusive<i32>>,
+    /// -1 is the last day.
+    pub days_of_month: Vec<RangeInclusive<i32>>,
+    pub months: Vec<RangeInclusive<i32>>,
+    pub years: Vec<RangeInclusive<i32>>,
+    pub location: TimeZone,
+}
+
+impl Schedule {
+    pub fn new(mute: Vec<Arc<Named>>, active: Vec<Arc<Named>>) -> Schedule {
+        let known = Mutex::default();
+        Schedule {
+            mute,
+            active,
+            known,
+        }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.mute.is_empty() && self.active.is_empty()
+    }
+
+    pub fn is_muted(&self, at_ms: i64) -> bool {
+        let contains = |named: &Arc<Named>| named.contains(at_ms);
+        self.mute.iter().any(contains)
+            || !self.active.is_empty() && !self.active.iter().any(contains)
+    }
+
+    /// Why the route is muted, for people.
+    pub fn reason(&self, at_ms: i64) -> String {
+        let muting = self.mute.iter().filter(|named| named.contains(at_ms));
+        let muting = Vec::from_iter(muting.map(|named| named.name.as_str()));
+        let active = Vec::from_iter(self.active.iter().map(|named| named.name.as_str()));
+        match muting.is_empty() {
+            true => format!("muted outside {}", active.join(", ")),
+            false => format!("muted by {}", muting.join(", ")),
+        }
+    }
+
+    /// `None` if the route is not muted at that time. Otherwise a later time up to which it stays
+    /// muted, which is the end of the mute unless that lies beyond [`EDGES_MAX`].
+    pub fn muted_until(&self, at_ms: i64) -> Option<i64> {
+        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        if !known.contains(&at_ms) {
+            *known = at_ms..self.search(at_ms, i64::MAX)?;
+        }
+        Some(known.end)
+    }
+
+    pub fn is_muted_throughout(&self, from_ms: i64, to_ms: i64) -> bool {
+        self.search(from_ms, to_ms) >= Some(to_ms)
+    }
+
+    /// Like [`Schedule::muted_until`], but stops once it has passed `to_ms`.
+    fn search(&self, from_ms: i64, to_ms: i64) -> Option<i64> {
+        let mut at_ms = from_ms;
+        for _ in 0..EDGES_MAX {
+            if at_ms > to_ms || !self.is_muted(at_ms) {
+                break;
+            }
+            let named = self.mute.iter().chain(&self.active);
+            let intervals = named.flat_map(|named| &named.intervals);
+            let edges = intervals.filter_map(|interval| interval.next_edge(at_ms));
+            at_ms = edges.min().unwrap_or(i64::MAX);
+        }
+        (at_ms > from_ms).then_some(at_ms)
+    }
+}
+
+impl Named {
+    fn contains(&self, at_ms: i64) -> bool {
+        let at = Timestamp::from_millisecond(at_ms);
+        at.is_ok_and(|at| self.intervals.iter().any(|it| it.contains(at)))
+    }
+}
+
+impl Interval {
+    fn contains(&self, at: Timestamp) -> bool {
+        let local = self.location.to_datetime(at);
+        let has = |ranges: &[RangeInclusive<i32>], value: i32| {
+            ranges.is_empty() || ranges.iter().any(|range| range.contains(&value))
+        };
+        let minute = i32::from(local.hour()) * 60 + i32::from(local.minute());
+        let day = |written: &i32| match *written < 0 {
+            true => i32::from(local.days_in_month()) + 1 + written,
+            false => *written,
+        };
+        let days = self.days_of_month.iter();
+        let days = Vec::from_iter(days.map(|range| day(range.start())..=day(range.end())));
+        (self.times.is_empty() || self.times.iter().any(|range| range.contains(&minute)))
+            && has(
+                &self.weekdays,
+                local.weekday().to_sunday_zero_offset().into(),
+            )
+            && has(&days, local.day().into())
+            && has(&self.months, local.month().into())
+            && has(&self.years, local.year().into())
+    }
+
+    /// The next time at which [`Interval::contains`] can change: an edge of `times`, midnight, or a
+    /// change of the zone's offset.
+    fn next_edge(&self, after_ms: i64) -> Option<i64> {
+        let after = Timestamp::from_millisecond(after_ms).ok()?;
+        let offset_ms = i64::from(self.location.to_offset(after).seconds()) * 1_000;
+        let in_ms = |minutes: i32| i64::from(minutes) * 60_000;
+        let of_day_ms = (after_ms + offset_ms).rem_euclid(in_ms(DAY_MINUTES));
+        let edges = self.times.iter().flat_map(|range| [range.start, range.end]);
+        let edges = edges.chain([DAY_MINUTES]).map(in_ms);
+        let edge_ms = after_ms - of_day_ms + edges.filter(|it| *it > of_day_ms).min()?;
+        let transitions = self.location.following(after);
+        let mut transitions = transitions.map(|it| it.timestamp().as_millisecond());
+        let transition_ms = transitions.find(|at_ms| *at_ms > after_ms);
+        Some(edge_ms.min(transition_ms.unwrap_or(edge_ms)))
+    }
+}

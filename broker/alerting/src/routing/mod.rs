@@ -1,0 +1,142 @@
+//! Decides which receivers an alert goes to, with the names and meanings of Alertmanager's `route`,
+//! `inhibit_rules` and `time_intervals`. Nothing here has I/O or a clock.
+
+pub mod inhibition;
+pub mod intervals;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::alert::Change;
+use super::built_in;
+use super::matcher::{Matcher, all_match};
+use super::policy::{GroupBy, Policy};
+use inhibition::InhibitRule;
+use intervals::Schedule;
+
+/// The routes and inhibit rules of the receivers file.
+#[derive(Debug, Default)]
+pub struct Routing {
+    root: Option<Arc<Route>>,
+    /// False for a `route` that has only a `receiver`. That serves the built-in alerts alone, as it
+    /// did before there were trees.
+    serves_rules: bool,
+    by_id: BTreeMap<String, Arc<Route>>,
+    pub inhibit_rules: Vec<InhibitRule>,
+}
+
+/// A node of the routing tree, with what it inherits.
+#[derive(Debug, Default)]
+pub struct Route {
+    /// Keeps the route's groups apart from those of other routes. It survives edits of other routes
+    /// and of the timing. It is empty for a root without a timing, which shares the groups of
+    /// `notify`.
+    pub id: String,
+    /// The matchers from the root to this route, for people.
+    pub path: String,
+    pub receiver: String,
+    pub matchers: Vec<Matcher>,
+    /// Whether an alert that matches is also offered to the next siblings.
+    pub continues: bool,
+    pub timing: Timing,
+    /// Not inherited.
+    pub schedule: Schedule,
+    pub routes: Vec<Arc<Route>>,
+}
+
+/// The settings of a route that replace those of its receiver.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Timing {
+    pub group_by: Option<Arc<GroupBy>>,
+    pub group_wait_ms: Option<i64>,
+    pub group_interval_ms: Option<i64>,
+    pub repeat_interval_ms: Option<i64>,
+}
+
+/// A receiver of an alert.
+#[derive(Debug, Clone, Copy)]
+pub struct Destination<'r> {
+    pub receiver: &'r str,
+    /// `None` if the alert's rule names the receiver.
+    pub route: Option<&'r Route>,
+}
+
+impl Routing {
+    pub fn new(root: Route, serves_rules: bool) -> Routing {
+        let root = Arc::new(root);
+        let (mut by_id, mut left) = (BTreeMap::new(), vec![&root]);
+        while let Some(route) = left.pop() {
+            by_id.insert(route.id.clone(), Arc::clone(route));
+            left.extend(&route.routes);
+        }
+        Routing {
+            root: Some(root),
+            serves_rules,
+            by_id,
+            inhibit_rules: Vec::new(),
+        }
+    }
+
+    pub fn has_route(&self) -> bool {
+        self.root.is_some()
+    }
+
+    pub fn route(&self, id: &str) -> Option<&Route> {
+        self.by_id.get(id).map(Arc::as_ref)
+    }
+
+    /// The receivers that the alert names, or else those of its routes. The routes also stand in
+    /// for a receiver that is not defined, so that a misspelt name still pages somebody.
+    pub fn destinations<'r>(
+        &'r self,
+        change: &'r Change,
+        is_defined: impl Fn(&str) -> bool,
+    ) -> Vec<Destination<'r>> {
+        let is_routed = match change.notify.as_slice() {
+            [] => self.serves_rules || built_in::is_brokers_own(change),
+            named => !named.iter().all(|name| is_defined(name)),
+        };
+        let mut routes = Vec::new();
+        if let Some(root) = self.root.as_ref().filter(|_| is_routed) {
+            root.find(change, &mut routes);
+        }
+        routes.retain(|route| !change.notify.contains(&route.receiver));
+        let named = change.notify.iter().map(|receiver| (receiver, None));
+        let routed = routes.into_iter().map(|it| (&it.receiver, Some(it)));
+        let all = named.chain(routed);
+        all.map(|(receiver, route)| Destination { receiver, route })
+            .collect()
+    }
+}
+
+impl Route {
+    /// Adds the deepest routes that match. This route itself is known to match.
+    fn find<'r>(&'r self, change: &Change, found: &mut Vec<&'r Route>) {
+        let count_before = found.len();
+        for child in &self.routes {
+            if all_match(&child.matchers, change) {
+                child.find(change, found);
+                if !child.continues {
+                    break;
+                }
+            }
+        }
+        if found.len() == count_before {
+            found.push(self);
+        }
+    }
+}
+
+impl Timing {
+    /// A receiver's policy on a route with this timing.
+    pub fn over(&self, own: &Policy) -> Policy {
+        Policy {
+            group_by: self.group_by.as_deref().unwrap_or(&own.group_by).clone(),
+            group_wait_ms: self.group_wait_ms.unwrap_or(own.group_wait_ms),
+            group_interval_ms: self.group_interval_ms.unwrap_or(own.group_interval_ms),
+            repeat_interval_ms: self.repeat_interval_ms.unwrap_or(own.repeat_interval_ms),
+            manner: own.manner,
+            send_resolved: own.send_resolved,
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! An Adaptive Card for a Workflows webhook of Microsoft Teams.
+//!
+//! A `TextBlock` is rendered as Markdown. All texts are `TextRun`s instead, which are not.
+
+use serde_json::{Value, json};
+
+use super::formats::{ALERTS_TO_READ_MAX, LINE_BYTES_MAX, lines};
+use crate::message::Message;
+use crate::template::{as_text, runbook};
+
+/// No more alerts are added to a card that would then be larger. Teams accepts 28 KB.
+const ALERTS_BYTES_MAX: usize = 18_000;
+/// Further lines of an alert's templated text are joined to the last one.
+const LINES_MAX: usize = 20;
+
+pub fn card(message: &Message) -> Value {
+    let color = if message.is_firing() {
+        "Attention"
+    } else {
+        "Good"
+    };
+    let style = json!({ "weight": "Bolder", "size": "Medium", "color": color });
+    let mut body = vec![paragraph(&message.title(), style)];
+    let mut bytes = 0;
+    for alert in message.by_importance().take(ALERTS_TO_READ_MAX) {
+        let mut items = match message.templated_text(alert, as_text, 2 * LINE_BYTES_MAX) {
+            Some(text) => {
+                let lines = text.splitn(LINES_MAX, '\n').filter(|it| !it.is_empty());
+                Vec::from_iter(lines.map(|line| paragraph(line, json!({}))))
+            }
+            None => {
+                let styles = [json!({ "weight": "Bolder" }), json!({}), json!({})];
+                let lines = lines(alert).into_iter().zip(styles);
+                let lines = lines.filter(|(line, _)| !line.is_empty());
+                Vec::from_iter(lines.map(|(line, style)| paragraph(&line, style)))
+            }
+        };
+        let url = runbook(&alert.change).filter(|url| url.len() <= LINE_BYTES_MAX);
+        items.extend(url.map(|url| {
+            let open = json!({ "type": "Action.OpenUrl", "url": url });
+            paragraph("Runbook", json!({ "selectAction": open }))
+        }));
+        let entry = json!({ "type": "Container", "separator": true, "items": items });
+        bytes += entry.to_string().len();
+        if bytes > ALERTS_BYTES_MAX && body.len() > 1 {
+            break;
+        }
+        body.push(entry);
+    }
+    let more = message.left_out + message.alerts.len() + 1 - body.len();
+    if more > 0 {
+        body.push(paragraph(&format!("and {more} more"), json!({})));
+    }
+    let mut content = json!({
+        "$schema": "http://adaptivecards.io/schemas/adaptive-card.json",
+        "type": "AdaptiveCard",
+        "version": "1.2",
+        "msteams": { "width": "full" },
+        "body": body,
+    });
+    // A broker without an HTTP listener has no page to open.
+    if !message.external_url.is_empty() {
+        content["actions"] =
+            json!([{ "type": "Action.OpenUrl", "title": "Open", "url": message.link() }]);
+    }
+    json!({
+        "type": "message",
+        "attachments": [{
+            "contentType": "application/vnd.microsoft.card.adaptive",
+            "contentUrl": null,
+            "content": content,
+        }],
+    })
+}
+
+fn paragraph(text: &str, mut run: Value) -> Value {
+    // Even a `TextRun` evaluates `{{DATE(…)}}`, unless a zero-width space interrupts it.
+    let text = text.replace(char::is_control, " ");
+    run["text"] = json!(text.replace("{{", "{\u{200b}{\u{200b}"));
+    run["type"] = json!("TextRun");
+    json!({ "type": "RichTextBlock", "spacing": "Small", "inlines": [run] })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::message::tests::message;
+
+    #[test]
+    fn a_card_has_users_text_only_where_it_is_no_markup() {
+        let mut message = message(&[("[a](b) {{DATE(x)}}", true), ("elm", false)]);
+        let change = std::sync::Arc::make_mut(&mut message.alerts[0].change);
+        (change.annotations).insert("runbook_url".into(), "https://wiki/a b".into());
+        let card = card(&message);
+        let body = &card["attachments"][0]["content"]["body"];
+        assert_eq!(body[0]["inlines"][0]["text"], message.title());
+        assert_eq!(body[0]["inlines"][0]["color"], "Attention");
+        let run = |item: usize| &body[1]["items"][item]["inlines"][0];
+        assert!(run(0)["text"].as_str().unwrap().starts_with("[a](b) {"));
+        assert_eq!(run(3)["selectAction"]["url"], "https://wiki/a%20b");
+        let card = card.to_string();
+        assert!(!card.contains("\"TextBlock\"") && !card.contains("{{DATE"));
+    }
+
+    #[test]
+    fn a_card_stays_within_the_limit_of_teams() {
+        let mut message = message(&[("amber", true); 30]);
+        let long = "{{\"".repeat(10_000);
+        for alert in &mut message.alerts {
+            let change = std::sync::Arc::make_mut(&mut alert.change);
+            change.annotations.clear();
+            (change.alert, change.expr) = (long.clone(), long.clone());
+        }
+        let card = card(&message).to_string();
+        assert!(
+            card.len() < 28_000 && card.contains("and 29 more"),
+            "{}",
+            card.len()
+        );
+    }
+}

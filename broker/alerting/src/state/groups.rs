@@ -1,0 +1,152 @@
+//! Keeps each group up to date: its members, what its receiver awaits, and when it is due.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::routes::Inhibited;
+use super::{Group, State, Step};
+use crate::alert::AlertId;
+use crate::due::{Member, NEVER, Told};
+use crate::policy::Manner;
+use crate::records::{GroupKey, Record};
+use crate::silence::{self, Hush};
+
+impl State {
+    /// The groups whose receivers have to hear when the alert is over.
+    pub(crate) fn awaiting(&self, id: AlertId) -> impl Iterator<Item = &GroupKey> {
+        self.awaited_by
+            .get(&id)
+            .into_iter()
+            .flatten()
+            .map(Arc::as_ref)
+    }
+
+    /// Called before `next` replaces what a group's receiver knows.
+    pub(super) fn index_awaited(&mut self, key: &GroupKey, next: &Told) {
+        let nothing = Told::default();
+        let before = self.groups.get(key).map_or(&nothing, |group| &group.told);
+        for id in before.firing.union(&before.maybe) {
+            if !next.awaits_end(*id)
+                && let Some(keys) = self.awaited_by.get_mut(id)
+            {
+                keys.retain(|other| **other != *key);
+                if keys.is_empty() {
+                    self.awaited_by.remove(id);
+                    self.strays
+                        .extend(self.alerts.contains_key(id).then_some(*id));
+                }
+            }
+        }
+        let shared = Arc::new(key.clone());
+        for id in next.firing.union(&next.maybe) {
+            if !before.awaits_end(*id) {
+                let keys = self.awaited_by.entry(*id).or_default();
+                keys.push(Arc::clone(&shared));
+            }
+        }
+    }
+
+    /// In the order of their ids. An alert that has left the group is a member again once it no
+    /// longer fires, so that the receiver hears of its end.
+    pub(super) fn members(&self, group: &Group, manner: Manner, now_ms: i64) -> Vec<Member> {
+        let awaited = group.told.firing.union(&group.told.maybe);
+        let former: BTreeSet<AlertId> = awaited
+            .filter(|id| !group.members.contains(id))
+            .filter(|id| {
+                self.alerts
+                    .get(id)
+                    .is_some_and(|it| !it.change.state.is_firing())
+            })
+            .copied()
+            .collect();
+        let members = group.members.union(&former).filter_map(|id| {
+            let alert = self.alerts.get(id)?;
+            let mut member = Member {
+                id: *id,
+                is_firing: alert.change.state.is_firing(),
+                changed_at: alert.changed_at,
+                hush: silence::hush(self.silences.values(), &alert.change, now_ms),
+            };
+            match (self.inhibitions.targets.get(id).copied(), member.hush) {
+                (Some(Inhibited::Since(inhibited)), hush) => {
+                    let since = match hush {
+                        Hush::Lasts { since, .. } => since.min(inhibited),
+                        Hush::Over(_) => inhibited,
+                    };
+                    member.hush = Hush::Lasts {
+                        since,
+                        until: NEVER,
+                    };
+                }
+                (Some(Inhibited::EndedAt(at_ms)), _) if manner == Manner::Messages => {
+                    member.changed_at = at_ms;
+                }
+                _ => {}
+            }
+            Some(member)
+        });
+        members.collect()
+    }
+
+    /// Finds out when the groups that have changed are due, and drops what is no longer needed.
+    pub(super) fn look_at_changed(&mut self, now_ms: i64, step: &mut Step) {
+        loop {
+            if let Some(key) = self.changed.pop_first() {
+                self.look_at(key, now_ms, step);
+                continue;
+            }
+            let Some(id) = self.strays.pop_first() else {
+                return;
+            };
+            let is_done = |alert| !self.is_kept(id, alert, now_ms);
+            // A receiver that is missing from the file may come back.
+            if !self.awaited_by.contains_key(&id) && self.alerts.get(&id).is_some_and(is_done) {
+                self.write(Record::Alert(id, None), step);
+            }
+        }
+    }
+
+    fn look_at(&mut self, key: GroupKey, now_ms: i64, step: &mut Step) {
+        let (Some(group), Some(policy)) = (self.groups.get(&key), self.policy_of(&key)) else {
+            // The receiver may come back.
+            if let Some(group) = self.groups.get_mut(&key) {
+                group.due_at = NEVER;
+            }
+            return;
+        };
+        let members = self.members(group, policy.manner, now_ms);
+        let mut told = group.told.clone();
+        told.retain(|id| match policy.manner {
+            Manner::Messages => self.alerts.contains_key(id),
+            Manner::Refreshed | Manner::Discarded => group.members.contains(id),
+        });
+        if members.is_empty() && !self.sending.contains_key(&key) {
+            (told.tries, told.error) = (0, None);
+            if told.is_empty() {
+                told = Told::default();
+            }
+        }
+        if told != group.told {
+            return self.set_told(key, told, step);
+        }
+        let done = group.members.iter().copied().filter(|id| {
+            let alert = self.alerts.get(id);
+            alert.is_none_or(|alert| !self.is_kept(*id, alert, now_ms))
+        });
+        let done: Vec<AlertId> = done.collect();
+        if !done.is_empty() {
+            // This changes the group, so that it is looked at again.
+            for id in done {
+                self.write(Record::Alert(id, None), step);
+            }
+            return;
+        }
+        let due_at = group.told.due_at(&policy, members.into_iter(), now_ms);
+        let muted_until = (self.route_of(&key)).and_then(|it| it.schedule.muted_until(now_ms));
+        if group.members.is_empty() && group.told == Told::default() {
+            self.groups.remove(&key);
+        } else if let Some(group) = self.groups.get_mut(&key) {
+            group.due_at = due_at.max(muted_until.unwrap_or(i64::MIN));
+        }
+    }
+}
