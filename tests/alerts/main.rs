@@ -12,6 +12,7 @@ mod outages;
 mod pager;
 mod routes;
 mod routing;
+mod same_routing;
 mod shop;
 mod smtp;
 mod stopped;
