@@ -559,6 +559,47 @@ fn an_alert_about_what_is_usual_says_what_that_is() {
 }
 
 #[test]
+fn rules_of_one_name_are_told_apart_by_a_label() {
+    let rule = |limit: i64, labels: &str| {
+        format!("- {{ alert: Low, expr: revenue < {limit}, labels: {{ {labels} }} }}\n")
+    };
+    let (ticket, page) = (rule(100, "severity: ticket"), rule(10, "severity: page"));
+    let both = format!("{ticket}{page}");
+    let level = |rules: &str| {
+        declaration(&format!("topic: a\nfrom: {{ topic: b }}\nrules:\n{rules}")).required_level()
+    };
+    assert_eq!((level(&ticket), level(&both)), (29, 32));
+    for alike in ["", "severity: ticket", "team: db"] {
+        assert!(
+            rules_over(SOURCE, &(rule(5, alike) + &ticket)).is_err(),
+            "{alike}"
+        );
+    }
+
+    let mut shop = Shop::new(&ticket);
+    assert_eq!(shop.takes(0, 50), ["firing after inactive"]);
+    // A new namesake takes over nothing, and the order of the rules does not matter.
+    for (minute, later) in [(1, format!("{page}{ticket}")), (2, both)] {
+        let later = rules_over(SOURCE, &later).unwrap();
+        (shop.judge).change_rules(&shop.rules, &later, &shop.group, &mut shop.said);
+        shop.rules = later;
+        shop.takes(minute, 50);
+        assert_eq!(shop.said.len(), 1);
+    }
+    assert_eq!(shop.takes(3, 5), ["firing after inactive"]);
+    let said = shop.said.last().unwrap();
+    let change = change::Change::read(Some(&said.key), Some(&said.value));
+    let change = change.unwrap().unwrap();
+    let raises = shop
+        .rules
+        .iter()
+        .map(|it| it.raises(&change.alert, &change.labels));
+    assert_eq!(Vec::from_iter(raises), [false, true]);
+    assert_eq!(shop.takes(4, 50), ["resolved after firing"]);
+    assert_eq!(shop.last().1["labels"]["severity"], "page");
+}
+
+#[test]
 fn an_alert_goes_on_under_a_changed_rule_and_ends_without_one() {
     let rules = |first: &str, second: &str| {
         let text = format!("- {{ alert: Low, expr: {first} }}\n{second}");
