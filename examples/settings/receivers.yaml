@@ -18,7 +18,7 @@ route:
 inhibit_rules:
   - source_matchers: [severity=page]        # no ticket for what already pages
     target_matchers: [severity=ticket]
-    equal: [alertname, shop]
+    equal: [alertname, shop, rule, topic]   # the last two keep RuleBlind alerts apart
 
 time_intervals:
   - name: office-hours

@@ -90,8 +90,7 @@ time_intervals: [{{ name: freeze, time_intervals: [{{ years: ['{muted_in}'] }}] 
             "tickets yes (notify) - 30s 5m 4h",
         ),
     ] {
-        let said = shop.run(&[&["alert", "route"], labels].concat(), "");
-        let said = said.expect_success("alert route");
+        let said = shop.until(&[&["alert", "route"], labels].concat(), &["NOTIFIED"]);
         let words = Vec::from_iter(said.split_whitespace()).join(" ");
         assert!(words.contains(expected), "{labels:?}: {said}");
     }

@@ -109,8 +109,8 @@ async fn attempt(delivery: Delivery, receivers: Arc<Receivers>, unfinished: Unfi
     let kept_ms = receiver.policy.repeat_interval_ms.max(PROGRESS_KEPT_MS_MIN);
     let earlier = unfinished.take(&group, now_ms);
     let (mut progress, expires_at) = earlier.unwrap_or((Progress::default(), now_ms + kept_ms));
-    let mut message = Message::new(delivery, receivers.external_url.clone());
-    message.templates = receiver.templates.clone();
+    let message = Message::new(delivery, receivers.external_url.clone());
+    let message = receivers.notification(message, group.route());
     let attempt = send::send(&receiver.target, &message, now_ms, &mut progress).await;
     if attempt.result.is_err() && !progress.is_empty() {
         unfinished.lock().insert(group, (progress, expires_at));

@@ -48,7 +48,7 @@ async fn beat(mailbox: Mailbox, receivers: Arc<Receivers>, name: String, interva
     let Some(receiver) = receivers.by_name.get(&name) else {
         return;
     };
-    let message = message(&name, &receivers, clock::now_ms());
+    let message = message(&name, &receivers, clock::now_ms()).into();
     // The outcomes count for the receiver's health, under a group that no alert belongs to.
     let group = GroupKey {
         receiver: name.clone(),
@@ -105,6 +105,5 @@ fn message(receiver: &str, receivers: &Receivers, now_ms: i64) -> Message {
         }],
         left_out: 0,
         external_url: receivers.external_url.clone(),
-        ..Message::default()
     }
 }

@@ -31,6 +31,7 @@ mod send;
 
 mod handover;
 pub mod message;
+mod notification;
 pub mod overview;
 pub mod receivers;
 
@@ -285,8 +286,8 @@ impl Notifier {
             _ => &[true],
         };
         for is_firing in states {
-            let mut message = test_message(receiver, &receivers, *is_firing, now_ms);
-            message.templates = found.templates.clone();
+            let message = test_message(receiver, &receivers, *is_firing, now_ms);
+            let message = receivers.notification(message, None);
             let attempt =
                 send::send(&found.target, &message, now_ms, &mut Progress::default()).await;
             let reason = attempt.result.err().map(|failure| failure.reason);
@@ -334,7 +335,6 @@ fn test_message(receiver: &str, receivers: &Receivers, is_firing: bool, now_ms: 
         }],
         left_out: 0,
         external_url: receivers.external_url.clone(),
-        ..Message::default()
     }
 }
 

@@ -8,16 +8,13 @@ use super::alert::{ALERT_NAME, Change, Time, rounded_text};
 use super::incident::is_unnotified;
 use super::records::ROUTE;
 use super::state::{Delivery, Reported};
-use super::template::{Field, Place, Templates, as_text};
 
 /// The plain text names this many alerts, and counts the rest.
 const ALERTS_IN_TEXT_MAX: usize = 200;
 /// The limit for the alerts' names in a title, and again for their labels.
 const TITLE_PART_BYTES_MAX: usize = 200;
-/// The longest title from a template, which is the limit of PagerDuty.
-const TITLE_BYTES_MAX: usize = 1_024;
 /// The longest line of the plain text.
-const LINE_BYTES_MAX: usize = 4_096;
+pub(crate) const LINE_BYTES_MAX: usize = 4_096;
 
 /// PagerDuty's severities, the highest first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -51,7 +48,6 @@ impl Severity {
 }
 
 /// What a receiver is told. The formats of the receivers are made from this.
-#[derive(Default)]
 pub struct Message {
     pub receiver: String,
     /// What the alerts have in common by the receiver's `group_by`.
@@ -62,16 +58,12 @@ pub struct Message {
     pub left_out: usize,
     /// Where people find the page.
     pub external_url: String,
-    /// The id of the group's route, if it has one.
-    pub(crate) route: Option<String>,
-    pub(crate) templates: Templates,
 }
 
 impl Message {
     pub fn new(mut delivery: Delivery, external_url: String) -> Message {
+        delivery.group.labels.remove(ROUTE);
         Message {
-            route: delivery.group.labels.remove(ROUTE),
-            templates: Templates::default(),
             receiver: delivery.group.receiver,
             group: delivery.group.labels,
             alerts: delivery.alerts,
@@ -111,11 +103,15 @@ impl Message {
 
     /// Stays the same for all messages about a group.
     pub fn group_key(&self) -> String {
+        self.group_key_in(None)
+    }
+
+    pub(crate) fn group_key_in(&self, route: Option<&str>) -> String {
         let labels = self.group.iter();
         let labels: Vec<String> = labels
             .map(|(name, value)| format!("{name}={value:?}"))
             .collect();
-        let route = self.route.as_ref().map(|id| format!("/{id}"));
+        let route = route.map(|id| format!("/{id}"));
         let route = route.unwrap_or_default();
         format!("{}{route}:{{{}}}", self.receiver, labels.join(","))
     }
@@ -142,51 +138,8 @@ impl Message {
         format!("{}/#/alerts", self.external_url)
     }
 
-    /// The value of a placeholder. Of several alerts, it has only what they have in common.
-    fn field(&self, field: &Field, alerts: &[Reported]) -> String {
-        let count = |is_firing| {
-            self.alerts
-                .iter()
-                .filter(|it| it.is_firing == is_firing)
-                .count()
-        };
-        match field {
-            Field::Status if alerts.iter().any(|alert| alert.is_firing) => "firing".to_owned(),
-            Field::Status => "resolved".to_owned(),
-            Field::Firing => count(true).to_string(),
-            Field::Resolved => count(false).to_string(),
-            Field::Link => self.link(),
-            _ => {
-                let mut values = alerts.iter().map(|alert| field.of(&alert.change));
-                let first = values.next().filter(|first| values.all(|it| it == *first));
-                first.unwrap_or_default()
-            }
-        }
-    }
-
-    /// An alert by the receiver's template `text`, if it has one.
-    pub(crate) fn templated_text(
-        &self,
-        alert: &Reported,
-        escape: fn(&str, Place) -> String,
-        values_bytes_max: usize,
-    ) -> Option<String> {
-        let value = |field: &Field| self.field(field, std::slice::from_ref(alert));
-        Some((self.templates.text.as_ref()?).render(value, escape, values_bytes_max))
-    }
-
-    /// `None` also if it would be blank. No format has markup in its title.
-    fn templated_title(&self) -> Option<String> {
-        let value = |field: &Field| self.field(field, &self.alerts);
-        let title = (self.templates.title.as_ref()?).render(value, as_text, TITLE_BYTES_MAX);
-        Some(truncated(title.trim(), TITLE_BYTES_MAX)).filter(|title| !title.is_empty())
-    }
-
     /// What happened, in a line: `RevenueDropped (shop amber) is firing`.
     pub fn title(&self) -> String {
-        if let Some(title) = self.templated_title() {
-            return title;
-        }
         let firing = self.alerts.iter().filter(|alert| alert.is_firing).count();
         let over = self.alerts.len() - firing;
         let name = self.names();
@@ -218,9 +171,14 @@ impl Message {
 
     /// The message as plain text.
     pub fn text(&self) -> String {
+        self.text_with(|_| None)
+    }
+
+    /// `templated` can replace the lines of an alert.
+    pub(crate) fn text_with(&self, templated: impl Fn(&Reported) -> Option<String>) -> String {
         let mut text = String::new();
         for alert in self.by_importance().take(ALERTS_IN_TEXT_MAX) {
-            if let Some(templated) = self.templated_text(alert, as_text, 2 * LINE_BYTES_MAX) {
+            if let Some(templated) = templated(alert) {
                 text.extend([templated.as_str(), "\n\n"]);
                 continue;
             }
@@ -315,7 +273,6 @@ pub(super) mod tests {
             alerts: alerts.collect(),
             left_out: 0,
             external_url: "http://gauge.example:9644".to_owned(),
-            ..Message::default()
         }
     }
 

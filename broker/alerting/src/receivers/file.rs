@@ -115,9 +115,10 @@ pub(super) fn parse(
                         mistake(name.line, format!("receiver {} is there twice", name.text));
                     }
                     match receiver(node, &mut read_secret) {
-                        Ok((receiver, heartbeat)) => {
+                        Ok((receiver, templates, heartbeat)) => {
                             let heartbeat = heartbeat.map(|every| (name.text.clone(), every));
                             receivers.heartbeats.extend(heartbeat);
+                            receivers.templates.insert(name.text.clone(), templates);
                             receivers.by_name.insert(name.text.clone(), receiver);
                         }
                         Err(reason) => {
@@ -257,11 +258,11 @@ struct WrittenEmail {
     ca_file: Option<String>,
 }
 
-/// Also returns the interval of the receiver's heartbeat.
+/// Also returns the receiver's templates, and the interval of its heartbeat.
 fn receiver(
     node: &Node,
     read_secret: &mut impl ReadSecret,
-) -> Result<(Receiver, Option<Duration>), String> {
+) -> Result<(Receiver, Templates, Option<Duration>), String> {
     let mut value = node.to_json();
     // `webhook: http://…` is short for `webhook: { url: http://… }`.
     for kind in ["webhook", "alertmanager", "slack", "teams"] {
@@ -346,12 +347,8 @@ fn receiver(
         title: template("title", title, &target)?,
         text: template("text", text, &target)?,
     };
-    let receiver = Receiver {
-        policy,
-        target,
-        templates,
-    };
-    Ok((receiver, heartbeat.transpose()?))
+    let receiver = Receiver { policy, target };
+    Ok((receiver, templates, heartbeat.transpose()?))
 }
 
 fn template(name: &str, text: Option<String>, target: &Target) -> Result<Option<Template>, String> {

@@ -25,6 +25,8 @@ use streamgauge_transport::tls::http::Proxy;
 use tokio::sync::watch;
 
 use super::alert::Change;
+use super::message::Message;
+use super::notification::Notification;
 use super::policy::Policy;
 use super::recipients::Recipients;
 use super::routing::Routing;
@@ -48,6 +50,8 @@ pub struct Receivers {
     /// Where people find the page; empty if it is nowhere.
     pub external_url: String,
     pub(crate) routing: Arc<Routing>,
+    /// By the name of their receiver.
+    templates: BTreeMap<String, Templates>,
     /// The intervals of the receivers that get heartbeats.
     pub(crate) heartbeats: BTreeMap<String, Duration>,
     pub(crate) sender: Option<Sender>,
@@ -59,7 +63,6 @@ pub struct Receivers {
 pub struct Receiver {
     pub policy: Policy,
     pub target: Target,
-    pub(crate) templates: Templates,
 }
 
 /// Where messages go.
@@ -186,6 +189,16 @@ impl Receivers {
     /// Who would be notified of an alert at a time, if there were no other alert and no silence.
     pub fn preview(&self, change: &Change, at_ms: i64) -> Recipients {
         (self.empty_state()).recipients(None, change, at_ms)
+    }
+
+    /// Adds the receiver's templates to a message.
+    pub(crate) fn notification(&self, message: Message, route: Option<&str>) -> Notification {
+        let templates = self.templates.get(&message.receiver).cloned();
+        Notification {
+            message,
+            route: route.map(str::to_owned),
+            templates: templates.unwrap_or_default(),
+        }
     }
 
     pub(crate) fn empty_state(&self) -> State {

@@ -9,7 +9,8 @@ use super::label_names::with_valid_names;
 use crate::alert::bounds::truncated;
 use crate::alert::{Change, Time, digest};
 use crate::incident::is_unnotified;
-use crate::message::{Message, Severity, condition, details, ended_at};
+use crate::message::{Severity, condition, details, ended_at};
+use crate::notification::Notification;
 use crate::policy::REFRESHED_FOR_MS;
 use crate::state::Reported;
 use crate::template::as_text;
@@ -33,7 +34,7 @@ fn status(is_firing: bool) -> &'static str {
 
 /// Alertmanager's format for webhooks, version 4, for any batch of the message's alerts. The status
 /// and the common entries are those of the whole message. Each alert also has its values.
-pub fn webhook(message: &Message) -> impl Fn(&[&Reported]) -> Value {
+pub fn webhook(message: &Notification) -> impl Fn(&[&Reported]) -> Value {
     let head = json!({
         "version": "4",
         "groupKey": message.group_key(),
@@ -76,7 +77,7 @@ fn annotations(change: &Change) -> BTreeMap<&str, &str> {
 }
 
 /// The body of a request to Alertmanager's API, version 2, for any batch of the message's alerts.
-pub fn alertmanager(message: &Message, now_ms: i64) -> impl Fn(&[&Reported]) -> Value {
+pub fn alertmanager(message: &Notification, now_ms: i64) -> impl Fn(&[&Reported]) -> Value {
     move |alerts| {
         let alerts = alerts.iter().map(|Reported { change, is_firing }| {
             // An Alertmanager would drop an incident that is over when it first hears of it.
@@ -112,7 +113,7 @@ pub fn lines(alert: &Reported) -> [String; 3] {
 }
 
 /// For an incoming webhook of Slack, and of what understands the same, such as Mattermost.
-pub fn slack(message: &Message, channel: Option<&str>) -> Value {
+pub fn slack(message: &Notification, channel: Option<&str>) -> Value {
     let (mut entries, mut bytes) = (Vec::new(), 0);
     for alert in message.by_importance().take(ALERTS_TO_READ_MAX) {
         let templated = message.templated_text(alert, escaped, 3 * LINE_BYTES_MAX);
@@ -148,7 +149,7 @@ pub fn slack(message: &Message, channel: Option<&str>) -> Value {
 }
 
 /// An event for PagerDuty's Events API, version 2. All events of a group are about one incident.
-pub fn pagerduty(message: &Message, routing_key: &str) -> Value {
+pub fn pagerduty(message: &Notification, routing_key: &str) -> Value {
     if message.is_firing() {
         return pagerduty_trigger(message, routing_key);
     }
@@ -159,7 +160,7 @@ pub fn pagerduty(message: &Message, routing_key: &str) -> Value {
     })
 }
 
-pub fn pagerduty_trigger(message: &Message, routing_key: &str) -> Value {
+pub fn pagerduty_trigger(message: &Notification, routing_key: &str) -> Value {
     let dedup_key = digest(&message.group_key());
     let named = message
         .by_importance()
@@ -196,7 +197,7 @@ pub fn pagerduty_trigger(message: &Message, routing_key: &str) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::message::tests::message;
+    use crate::notification::tests::message;
 
     #[test]
     fn a_webhook_gets_what_alertmanager_would_send() {

@@ -11,14 +11,14 @@ use lettre::message::{Body, Mailbox};
 use streamgauge_config::local_hostname;
 
 use crate::alert::{Time, digest};
-use crate::message::Message;
+use crate::notification::Notification;
 use crate::receivers::Email;
 
 /// The name of this machine in e-mails.
 pub static HOST: LazyLock<String> = LazyLock::new(local_hostname);
 
 /// All of it is ASCII, unless an address is not.
-pub fn compose(email: &Email, message: &Message, now_ms: i64) -> Result<Vec<u8>, String> {
+pub fn compose(email: &Email, message: &Notification, now_ms: i64) -> Result<Vec<u8>, String> {
     let host = &*HOST;
     let thread = digest(&message.group_key());
     let now = UNIX_EPOCH + Duration::from_millis(Time::new(now_ms).milliseconds().unsigned_abs());
@@ -64,7 +64,7 @@ mod tests {
     use streamgauge_transport::tls::Trust;
 
     use super::*;
-    use crate::message::tests::message;
+    use crate::notification::tests::message;
 
     /// The head and the body of the mail about a shop.
     fn mail(shop: &str) -> (String, String) {

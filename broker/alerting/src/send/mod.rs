@@ -13,14 +13,14 @@ mod teams;
 
 pub use attempt::{Attempt, Progress, doubtful, refused};
 
-use super::message::Message;
+use super::notification::Notification;
 use super::receivers::Target;
 
 /// Makes one attempt. `now_ms` is the time at which the alerts were as the message says. `progress`
 /// has the parts that earlier attempts have delivered, and gets those of this one.
 pub async fn send(
     target: &Target,
-    message: &Message,
+    message: &Notification,
     now_ms: i64,
     progress: &mut Progress,
 ) -> Attempt {

@@ -18,7 +18,7 @@ use super::mail::{self, HOST};
 use super::smtp_stream::SmtpStream;
 use crate::alert::bounds::truncated;
 use crate::alert::digest;
-use crate::message::Message;
+use crate::notification::Notification;
 use crate::receivers::Email;
 use crate::state::Failure;
 
@@ -39,7 +39,7 @@ struct Recipients<'e> {
 
 pub async fn send(
     email: &Email,
-    message: &Message,
+    message: &Notification,
     now_ms: i64,
     progress: &mut Progress,
 ) -> Attempt {
@@ -71,7 +71,7 @@ pub async fn send(
 async fn transfer<'e>(
     email: &Email,
     to: &[&'e str],
-    message: &Message,
+    message: &Notification,
     now_ms: i64,
 ) -> Result<Recipients<'e>, Failure> {
     let mail = mail::compose(email, message, now_ms).map_err(refused)?;

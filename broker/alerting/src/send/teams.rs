@@ -5,7 +5,7 @@
 use serde_json::{Value, json};
 
 use super::formats::{ALERTS_TO_READ_MAX, LINE_BYTES_MAX, lines};
-use crate::message::Message;
+use crate::notification::Notification;
 use crate::template::{as_text, runbook};
 
 /// No more alerts are added to a card that would then be larger. Teams accepts 28 KB.
@@ -13,7 +13,7 @@ const ALERTS_BYTES_MAX: usize = 18_000;
 /// Further lines of an alert's templated text are joined to the last one.
 const LINES_MAX: usize = 20;
 
-pub fn card(message: &Message) -> Value {
+pub fn card(message: &Notification) -> Value {
     let color = if message.is_firing() {
         "Attention"
     } else {
@@ -84,7 +84,7 @@ fn paragraph(text: &str, mut run: Value) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::message::tests::message;
+    use crate::notification::tests::message;
 
     #[test]
     fn a_card_has_users_text_only_where_it_is_no_markup() {

@@ -68,17 +68,19 @@ impl State {
                 hush: silence::hush(self.silences.values(), &alert.change, now_ms),
             };
             match (self.inhibitions.targets.get(id).copied(), member.hush) {
-                (Some(Inhibited::Since(inhibited)), hush) => {
+                // An Alertmanager would resolve an alert that it has and no longer gets.
+                _ if manner == Manner::Refreshed && group.told.awaits_end(*id) => {}
+                (Some(Inhibited::Since { since_ms, .. }), hush) => {
                     let since = match hush {
-                        Hush::Lasts { since, .. } => since.min(inhibited),
-                        Hush::Over(_) => inhibited,
+                        Hush::Lasts { since, .. } => since.min(since_ms),
+                        Hush::Over(_) => since_ms,
                     };
                     member.hush = Hush::Lasts {
                         since,
                         until: NEVER,
                     };
                 }
-                (Some(Inhibited::EndedAt(at_ms)), _) if manner == Manner::Messages => {
+                (Some(Inhibited::Ended { at_ms, .. }), _) if manner == Manner::Messages => {
                     member.changed_at = at_ms;
                 }
                 _ => {}

@@ -14,6 +14,9 @@ use crate::incident;
 use crate::policy::{Manner, RESOLVED_KEPT_MS};
 use crate::records::{Alert, GroupKey, Place, Record};
 
+/// The last change of each alert in one read, and the end of its longest recent incident.
+pub(super) type Latest = BTreeMap<AlertId, (Change, Option<Change>)>;
+
 impl State {
     pub(super) fn take(
         &mut self,
@@ -23,7 +26,9 @@ impl State {
         now_ms: i64,
         step: &mut Step,
     ) {
-        for (id, (mut change, ended)) in self.latest(topic, changes, now_ms) {
+        let latest = self.latest(topic, changes, now_ms);
+        let mut unsuppressed = self.unsuppressed_groups(&latest, now_ms);
+        for (id, (mut change, ended)) in latest {
             let before = self.alerts.get(&id);
             if before.is_none() && change.state.is_over() && ended.is_none() {
                 continue;
@@ -57,7 +62,8 @@ impl State {
             self.report_missing(&change);
             self.shorten_if_crowded(&mut change);
             if let Some(ended) = ended {
-                self.note_incident(id, ended, now_ms, step);
+                let groups = unsuppressed.remove(&id).unwrap_or_default();
+                self.note_incident(id, ended, groups, now_ms, step);
             }
             if is_firing {
                 self.held_incidents.remove(&id);
@@ -75,13 +81,8 @@ impl State {
 
     /// Of several changes that are read together, only the last counts for each alert, and the end
     /// of its longest recent incident.
-    fn latest(
-        &self,
-        topic: &str,
-        changes: Vec<Change>,
-        now_ms: i64,
-    ) -> BTreeMap<AlertId, (Change, Option<Change>)> {
-        let mut latest: BTreeMap<AlertId, (Change, Option<Change>)> = BTreeMap::new();
+    fn latest(&self, topic: &str, changes: Vec<Change>, now_ms: i64) -> Latest {
+        let mut latest = Latest::new();
         for change in changes {
             let (id, change) = self.identify(topic, change);
             let (before, mut ended) = match latest.remove(&id) {
@@ -100,15 +101,20 @@ impl State {
     }
 
     /// Makes an incident news for the receivers that would have heard of it live, and have not.
-    fn note_incident(&mut self, id: AlertId, mut ended: Change, now_ms: i64, step: &mut Step) {
+    fn note_incident(
+        &mut self,
+        id: AlertId,
+        mut ended: Change,
+        groups: BTreeSet<GroupKey>,
+        now_ms: i64,
+        step: &mut Step,
+    ) {
         self.shorten_if_crowded(&mut ended);
-        for key in self.groups_of(&ended) {
+        for key in groups {
             let Some(policy) = self.policy_of(&key) else {
                 continue;
             };
-            if incident::duration_ms(&ended) < policy.group_wait_ms
-                || self.was_suppressed(id, &ended, &key, policy.group_wait_ms, now_ms)
-            {
+            if incident::duration_ms(&ended) < policy.group_wait_ms {
                 continue;
             }
             let told = self.groups.get(&key).map(|group| &group.told);

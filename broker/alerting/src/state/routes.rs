@@ -5,7 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::State;
-use crate::alert::{AlertId, Change};
+use super::intake::Latest;
+use crate::alert::{AlertId, Change, State as AlertState};
 use crate::policy::{Manner, Policy};
 use crate::records::{Alert, GroupKey};
 use crate::routing::inhibition::{Source, Sources};
@@ -21,11 +22,18 @@ pub(super) struct Inhibitions {
     have_sources_changed: bool,
 }
 
+/// `began_ms` is when the first source began to fire, in event time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Inhibited {
-    Since(i64),
+    Since {
+        since_ms: i64,
+        began_ms: i64,
+    },
     /// A target often resolves just after its source, so it waits for `group_wait` from then.
-    EndedAt(i64),
+    Ended {
+        at_ms: i64,
+        began_ms: i64,
+    },
 }
 
 impl State {
@@ -124,9 +132,16 @@ impl State {
                 continue;
             };
             let inhibited = match (self.inhibitions.targets.get(&id), self.inhibitor(change)) {
-                (Some(Inhibited::Since(_)), None) => Inhibited::EndedAt(now_ms),
-                (Some(Inhibited::Since(_)), Some(_)) | (_, None) => continue,
-                (_, Some(source)) => Inhibited::Since(source.since_ms),
+                (Some(&Inhibited::Since { began_ms, .. }), None) => Inhibited::Ended {
+                    at_ms: now_ms,
+                    began_ms,
+                },
+                (Some(Inhibited::Since { .. }), Some(_)) | (_, None) => continue,
+                (_, Some(Source { since_ms, id })) => {
+                    let began = self.alerts.get(&id).map(|it| it.change.began_at());
+                    let began_ms = began.map_or(since_ms, |it| it.milliseconds());
+                    Inhibited::Since { since_ms, began_ms }
+                }
             };
             let groups = self.groups_of(change);
             self.changed.extend(groups);
@@ -134,25 +149,100 @@ impl State {
         }
     }
 
-    /// Whether an inhibition or a mute would have kept an incident that is over from a group.
-    pub(super) fn was_suppressed(
+    /// For each incident that ends in `read`, the groups from which no inhibition or mute would
+    /// have kept it. Called before `read` is applied, so that the order of ids does not matter.
+    pub(super) fn unsuppressed_groups(
         &self,
-        id: AlertId,
-        ended: &Change,
-        key: &GroupKey,
-        group_wait_ms: i64,
+        read: &Latest,
         now_ms: i64,
-    ) -> bool {
-        let was_inhibited = match self.inhibitions.targets.get(&id) {
-            Some(Inhibited::Since(_)) => true,
-            Some(Inhibited::EndedAt(at_ms)) => now_ms <= at_ms + group_wait_ms,
+    ) -> BTreeMap<AlertId, BTreeSet<GroupKey>> {
+        let mut sources = Sources::default();
+        for (&id, (change, _)) in read {
+            let source = Source { since_ms: 0, id };
+            sources.set(&self.routing.inhibit_rules, source, change, true);
+        }
+        let incidents = read.iter().filter_map(|(&id, (_, ended))| {
+            let ended = ended.as_ref()?;
+            let mut groups = self.groups_of(ended);
+            groups.retain(|key| {
+                let group_wait_ms = self.policy_of(key).map_or(0, |it| it.group_wait_ms);
+                let incident = Incident {
+                    due_ms: ended.began_at().milliseconds() + group_wait_ms,
+                    ended_ms: ended.window_end.milliseconds(),
+                    group_wait_ms,
+                };
+                let is_muted = self.route_of(key).is_some_and(|route| {
+                    (route.schedule).is_muted_throughout(incident.due_ms, incident.ended_ms)
+                });
+                !(is_muted
+                    || self.was_inhibited(id, incident, read, now_ms)
+                    || self.has_source(ended, incident, read, &sources))
+            });
+            Some((id, groups))
+        });
+        incidents.collect()
+    }
+
+    /// Whether the stored alert was inhibited since it was due, perhaps by sources that are gone.
+    fn was_inhibited(&self, id: AlertId, incident: Incident, read: &Latest, now_ms: i64) -> bool {
+        match self.inhibitions.targets.get(&id) {
+            Some(Inhibited::Since { began_ms, .. }) => {
+                let target = self.alerts.get(&id).map(|alert| &*alert.change);
+                let lasting = |id: AlertId| match read.get(&id) {
+                    Some((last, _)) => incident.ends_with(last).then_some(last),
+                    None => self.alerts.get(&id).map(|alert| &*alert.change),
+                };
+                let (sources, rules) = (&self.inhibitions.sources, &self.routing.inhibit_rules);
+                *began_ms <= incident.due_ms
+                    && target.is_some_and(|it| sources.inhibitor(rules, it, lasting).is_some())
+            }
+            Some(Inhibited::Ended { at_ms, began_ms }) => {
+                *began_ms <= incident.due_ms && now_ms <= at_ms + incident.group_wait_ms
+            }
             None => false,
+        }
+    }
+
+    /// Whether a stored alert, or one in `read`, inhibits the whole incident.
+    fn has_source(
+        &self,
+        ended: &Change,
+        incident: Incident,
+        read: &Latest,
+        sources_in_read: &Sources,
+    ) -> bool {
+        let rules = &self.routing.inhibit_rules;
+        let stored = |id: AlertId| {
+            let source = &*self.alerts.get(&id)?.change;
+            (!read.contains_key(&id) && incident.is_within(source)).then_some(source)
         };
-        let due_ms = ended.began_at().milliseconds() + group_wait_ms;
-        let ended_ms = ended.window_end.milliseconds();
-        let schedule = self.route_of(key).map(|route| &route.schedule);
-        was_inhibited
-            || schedule.is_some_and(|it| it.is_muted_throughout(due_ms, ended_ms))
-            || self.inhibitor(ended).is_some()
+        let in_read = |id: AlertId| {
+            let (last, ended) = read.get(&id)?;
+            ended.iter().chain([last]).find(|it| incident.is_within(it))
+        };
+        let source = self.inhibitions.sources.inhibitor(rules, ended, stored);
+        source.is_some() || sources_in_read.inhibitor(rules, ended, in_read).is_some()
+    }
+}
+
+/// An incident that is over, in event time.
+#[derive(Clone, Copy)]
+struct Incident {
+    /// When it would have been notified.
+    due_ms: i64,
+    ended_ms: i64,
+    group_wait_ms: i64,
+}
+
+impl Incident {
+    fn is_within(self, source: &Change) -> bool {
+        source.began_at().milliseconds() <= self.due_ms && self.ends_with(source)
+    }
+
+    /// Whether the source still fires, or did until `group_wait` before the incident's end.
+    fn ends_with(self, source: &Change) -> bool {
+        source.state.is_firing()
+            || source.state == AlertState::Resolved
+                && self.ended_ms <= source.window_end.milliseconds() + self.group_wait_ms
     }
 }

@@ -209,12 +209,16 @@ impl State {
         told.maybe
             .extend(content.new.into_iter().chain(content.known));
         // A receiver may take an alert that a message omits for resolved, as PagerDuty does. So
-        // such an alert is news again when its inhibition ends.
-        for member in members.iter().filter(|_| policy.manner == Manner::Messages) {
-            let inhibited = self.inhibitions.targets.get(&member.id);
-            if matches!(inhibited, Some(Inhibited::Since(_))) && told.firing.remove(&member.id) {
-                told.maybe.insert(member.id);
-            }
+        // such an alert is news again when its inhibition ends, or when it returns to the group.
+        if policy.manner == Manner::Messages {
+            let is_omitted = |id: &AlertId| {
+                let inhibited = self.inhibitions.targets.get(id);
+                matches!(inhibited, Some(Inhibited::Since { .. }))
+                    || members.binary_search_by_key(id, |it| it.id).is_err()
+            };
+            let omitted: Vec<AlertId> = told.firing.iter().copied().filter(is_omitted).collect();
+            told.firing.retain(|id| !has(&omitted, id));
+            told.maybe.extend(omitted);
         }
         told.tries = told.tries.saturating_add(1);
         told.tried_at = now_ms;

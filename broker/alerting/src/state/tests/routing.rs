@@ -51,7 +51,13 @@ impl World {
     }
 
     fn set(&mut self, names: &[&str], state: AlertState) {
-        self.read_changes(names.iter().map(|name| alert(name, state)).collect());
+        let now = Time::new(self.now);
+        let changes = names.iter().map(|name| Change {
+            fired_at: Some(now),
+            window_end: now,
+            ..alert(name, state)
+        });
+        self.read_changes(changes.collect());
     }
 
     /// Ends an alert that has fired for so long.
@@ -244,6 +250,76 @@ fn an_alertmanager_keeps_only_the_inhibited_alerts_that_it_had() {
         Vec::from_iter(&world.known["am"]),
         ["db-page", "db-ticket", "web-page"]
     );
+}
+
+#[test]
+fn an_alertmanager_keeps_an_alert_that_a_new_rule_inhibits() {
+    let to_am = "route: { receiver: am, routes: [] }";
+    let mut world = World::routed(&[to_am]);
+    for name in ["db-page", "db-ticket"] {
+        world.set(&[name], Firing);
+        world.pass(MINUTE);
+    }
+    world.reload(&[to_am, INHIBIT]);
+    world.known.clear();
+    world.pass(HOUR);
+    assert_eq!(Vec::from_iter(&world.known["am"]), ["db-page", "db-ticket"]);
+}
+
+#[test]
+fn a_late_incident_is_dropped_only_if_a_source_fired_throughout() {
+    // In minutes: when the page fires and resolves. The ticket lasts from 10 to 30.
+    let pages = [
+        (5, None, false),
+        (5, Some(30), false),
+        (5, Some(20), true),
+        (20, None, true),
+        (35, None, true),
+        (35, Some(40), true),
+    ];
+    // The teams vary the order of the ids.
+    for team in ["a", "b", "c", "d", "e", "f"] {
+        let (page, ticket) = (format!("{team}-page"), format!("{team}-ticket"));
+        let at = |name: &str, state, began: i64, now: i64| Change {
+            fired_at: Some(Time::new(began * MINUTE)),
+            window_end: Time::new(now * MINUTE),
+            ..alert(name, state)
+        };
+        for (began, ended, is_sent) in pages {
+            let mut changes = vec![at(&page, Firing, began, began), at(&ticket, Firing, 10, 10)];
+            changes.extend(ended.map(|ended| at(&page, Resolved, began, ended)));
+            changes.push(at(&ticket, Resolved, 10, 30));
+            for first_read in 0..3 {
+                let mut world = World::routed(&[ALL_TO_OPS, INHIBIT]);
+                world.read_changes(changes[..first_read].to_vec());
+                world.read_changes(changes[first_read..].to_vec());
+                world.pass(HOUR);
+                let told = world.told(0);
+                let has_ticket = told.iter().any(|it| it.1.contains(&ticket));
+                assert_eq!(
+                    has_ticket, is_sent,
+                    "{began} {ended:?} {first_read}: {told:?}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn an_alert_that_its_former_group_has_omitted_is_news_when_it_returns() {
+    let mut world = World::routed(&[ALL_TO_OPS]);
+    world.set(&["db-page", "web-page"], Firing);
+    world.pass(MINUTE);
+    world.reload(&["route: { receiver: 'null', routes: [] }"]);
+    // This message closes the group's incident in PagerDuty.
+    world.set(&["web-page"], Resolved);
+    world.pass(HOUR);
+    assert_eq!(world.told(0).last().unwrap().1, "ops -web-page");
+    world.restart();
+    let start = world.now;
+    world.reload(&[ALL_TO_OPS]);
+    world.pass(HOUR);
+    expect(world.told(start), &[(0, "ops again +db-page")]);
 }
 
 #[test]
