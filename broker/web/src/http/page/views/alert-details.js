@@ -25,7 +25,7 @@ import { place, set } from '../state.js';
  * @returns {string}
  */
 function statusOf({ name, status, reason, until }) {
-  const left = until > now() ? duration(until - now()) : null;
+  const left = until && until > now() ? duration(until - now()) : null;
   if (status === 'sent') return `sent to ${name}`;
   if (status === 'pending') return `will go to ${name}`;
   if (status === 'waiting') return `waiting for ${name}${left ? `, due in ${left}` : ''}`;
@@ -49,7 +49,7 @@ export function withDetails(row) {
     text(severity, a.severity ?? '');
     // Without such an annotation, the summary repeats the condition and the value.
     const isWritten = a.annotations.summary || a.annotations.description;
-    text(summary, isWritten && !row.querySelector('.value').textContent.includes(a.summary) ? a.summary : '');
+    text(summary, isWritten && !row.querySelector('.value')?.textContent?.includes(a.summary) ? a.summary : '');
     runbook.hidden = !a.runbook;
     if (a.runbook) runbook.href = a.runbook;
     const parts = a.no_receiver
@@ -92,6 +92,7 @@ export function alertFilter(redraw) {
   });
   const count = h('span', { class: 'quiet', role: 'status' });
   const node = h('p', { class: 'alert-filter' }, input, count);
+  /** @param {{ now: Alert[], firing: number, pending: number }} data */
   const apply = (data) => {
     const filter = place().params.get('filter') ?? '';
     if (input.value !== filter) input.value = filter;
