@@ -20,6 +20,7 @@ mod results;
 mod retention;
 mod rollups;
 mod seed_case;
+mod series;
 mod sql;
 mod table_readers;
 mod tables;

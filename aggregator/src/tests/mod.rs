@@ -21,6 +21,7 @@ mod over;
 mod partials;
 mod revisions;
 mod rewrites;
+mod series;
 mod spellings;
 mod stages;
 pub mod text_job;

@@ -11,8 +11,8 @@ pub use super::growth::state_warnings;
 use super::parallelism::fits_layout_of;
 use super::parsed::Parsed;
 use crate::compiled::plan::Plan;
-pub use crate::compiled::plan::alerts::compile_rules;
 use crate::compiled::plan::alerts::compile_rules_over;
+pub use crate::compiled::plan::alerts::{check_rules_among, compile_rules};
 use crate::query::declaration::{Declaration, bindings, legacy, planner};
 use crate::query::expression::Typing;
 use crate::types::diagnostic::Diagnostic;
@@ -22,7 +22,7 @@ use crate::types::diagnostic::Diagnostic;
 const FILE_NAME: &str = "aggregation";
 
 /// The most jobs of a chain that are looked at. Earlier releases accepted cycles of jobs.
-pub const CHAIN_JOBS_MAX: u32 = 16;
+pub const CHAIN_JOBS_MAX: u32 = crate::query::declaration::CHAIN_JOBS_MAX;
 
 /// What is known of the topic that alert rules are judged on.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -237,7 +237,7 @@ pub fn compile_skipping_rules(
     let SourceTopic::Derived(source) = find(&declaration.from.topic) else {
         return Err(failure);
     };
-    let skipped = remove_misfits(&mut declaration, &parse(&source)?);
+    let skipped = remove_misfits_over(&mut declaration, &parse(&source)?, &find);
     if declaration.rules.is_empty() {
         return Err(failure);
     }
@@ -251,10 +251,19 @@ pub fn compile_skipping_rules(
 /// Removes the rules and annotations that do not fit the results of `source`. Returns the names of
 /// these rules, each with the cause.
 pub fn remove_misfits(alerts: &mut Declaration, source: &Declaration) -> BTreeMap<String, String> {
+    remove_misfits_over(alerts, source, &|_| SourceTopic::Missing)
+}
+
+/// Like [`remove_misfits`]. `find` looks up the topics that `source` reads.
+pub fn remove_misfits_over(
+    alerts: &mut Declaration,
+    source: &Declaration,
+    find: &impl Fn(&str) -> SourceTopic,
+) -> BTreeMap<String, String> {
     let (mut fitting, mut removed) = (Vec::new(), BTreeMap::new());
     for mut rule in std::mem::take(&mut alerts.rules) {
         alerts.rules = vec![rule.clone()];
-        let mut mistakes = compile_rules(alerts, source).err().unwrap_or_default();
+        let mut mistakes = rules_plan(alerts, source, find).err().unwrap_or_default();
         let annotations = format!("rules.{}.annotations.", rule.alert.text);
         mistakes.retain(|mistake| {
             let annotation = mistake.field.strip_prefix(&annotations);
@@ -304,10 +313,49 @@ fn compile_parsed(
         ))
     };
     let made_by = parse(&text).map_err(of_source)?;
-    let plan = compile_rules_over(declaration, &made_by, |source| {
-        source_disorder_ms(source, find, &Cell::new(CHAIN_JOBS_MAX))
-    });
-    plan.map_err(|mistakes| in_lines(&mistakes))
+    let exists = |topic: &str| find(topic) != SourceTopic::Missing;
+    let plan = Plan::compile(&made_by).ok();
+    if let Some(missing) = plan.as_ref().and_then(|it| it.unknown_results(exists)) {
+        return Err(CompileFailure::NoSource(format!(
+            "'{source}' reads the results in '{missing}', which does not exist; apply the \
+             declaration that makes it"
+        )));
+    }
+    rules_plan(declaration, &made_by, find).map_err(|mistakes| in_lines(&mistakes))
+}
+
+/// Compiles alert rules over the results of `source`. `find` looks up the topics that lead to it.
+pub fn rules_plan(
+    alerts: &Declaration,
+    source: &Declaration,
+    find: &impl Fn(&str) -> SourceTopic,
+) -> Result<Plan, Vec<Diagnostic>> {
+    compile_rules_over(alerts, source, &|topic| job_of(find(topic)), |plan| {
+        let disorder_ms = source_disorder_ms(&plan, find, &Cell::new(CHAIN_JOBS_MAX));
+        (with_stored_layout(plan, source), disorder_ms)
+    })
+}
+
+/// The plan by which charts and PromQL read the results of a job. It shows the job's key as
+/// `group_by`, and must not be run. An error says why the rows are no time series, and what to add.
+pub fn series_plan(job: &Declaration, find: &impl Fn(&str) -> SourceTopic) -> Result<Plan, String> {
+    let plan = Plan::compile(job).map_err(|mistakes| in_lines(&mistakes).to_string())?;
+    with_stored_layout(plan, job).into_series(job, &|topic| job_of(find(topic)))
+}
+
+/// The layout tells whether several tasks write the rows of a series to one partition.
+fn with_stored_layout(plan: Plan, job: &Declaration) -> Plan {
+    match plan.writes_records() {
+        true => plan.clone().laid_out(&job.text).unwrap_or(plan),
+        false => plan,
+    }
+}
+
+fn job_of(topic: SourceTopic) -> Option<Declaration> {
+    match topic {
+        SourceTopic::Derived(text) => parse(&text).ok(),
+        SourceTopic::Missing | SourceTopic::Plain => None,
+    }
 }
 
 /// Compiles a job without rules so that it takes the revisions of its source, if that has any.

@@ -1,5 +1,6 @@
 //! What the tasks of a job share: its topics, its version and its compiled plan.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -43,6 +44,9 @@ pub struct JobSpec {
     pub source_declaration: Option<String>,
     /// See [`crate::state::internal::StartMark::allowed_lateness_ms`].
     pub allowed_lateness_ms: Option<i64>,
+    /// See [`crate::state::internal::StartMark::upstream_declarations`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub upstream_declarations: BTreeMap<String, String>,
     pub first_producer_id: i64,
 }
 

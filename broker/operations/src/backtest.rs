@@ -8,7 +8,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde_json::Value;
 use streamgauge_aggregator::alert::{PastResult, Rules, backtest_within};
-use streamgauge_aggregator::check::compile_rules;
+use streamgauge_aggregator::check::rules_plan;
 use streamgauge_aggregator::declaration::Declaration;
 use streamgauge_aggregator::health::{self, Warning};
 use streamgauge_aggregator::plan::Plan;
@@ -21,6 +21,7 @@ use streamgauge_protocol::memory::{BUDGET, Reservation, Shortage};
 
 use crate::ask;
 use crate::error::{OperationError, blocking};
+use crate::sources::Sources;
 
 const POLL_WAIT_MAX: Duration = Duration::from_millis(500);
 const FETCH_BYTES_MAX: i32 = 4 << 20;
@@ -61,7 +62,7 @@ pub async fn test(
         true => period.end,
         false => period
             .end
-            .min(reported_to(consumer.client(), source).await?),
+            .min(reported_to(consumer.client(), source, &rules).await?),
     };
     blocking(move || {
         let report = evaluate(&plan, &rules, (&results, memory), period, until);
@@ -137,15 +138,26 @@ async fn compile(client: &mut Client, declaration: &Declaration) -> Result<Plan,
             declaration.topic
         )));
     };
-    compile_rules(declaration, &made_by).map_err(OperationError::Invalid)
+    let sources = Sources::look_up(client, std::slice::from_ref(&made_by)).await;
+    let plan = rules_plan(declaration, &made_by, &|topic| sources.find(topic));
+    plan.map_err(OperationError::Invalid)
 }
 
 /// The end of the last window of which all results are there.
-async fn reported_to(client: &mut Client, source: &str) -> Result<i64, OperationError> {
+async fn reported_to(
+    client: &mut Client,
+    source: &str,
+    rules: &Rules,
+) -> Result<i64, OperationError> {
     let target = format!("/api/jobs/{}", ask::encoded(source));
     let job: JobStatus = ask::parse(&ask::call_with(client, "GET", &target, None).await?)?;
-    let merges = job.merges.values().map(|merge| merge.reported_to_ms);
-    Ok(merges.min().unwrap_or(i64::MIN))
+    let (merges, finality) = (job.merges.values(), rules.source().finality());
+    let times = merges.map(|merge| {
+        // Only the reported time is held back by the delay of joins.
+        let watermark_ms = merge.watermark_ms.min(merge.reported_to_ms);
+        finality.complete_to(watermark_ms, merge.reported_to_ms).1
+    });
+    Ok(times.min().unwrap_or(i64::MIN))
 }
 
 struct ReadResult {

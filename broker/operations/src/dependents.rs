@@ -1,15 +1,15 @@
 //! Names the jobs and the alert rules that a change of a job affects.
 
 use serde::Deserialize;
-use streamgauge_aggregator::check::{parse, remove_misfits};
+use streamgauge_aggregator::check::{SourceTopic, parse, remove_misfits_over, series_plan};
 use streamgauge_aggregator::declaration::Declaration;
-use streamgauge_aggregator::plan::Plan;
 use streamgauge_client::Client;
 use streamgauge_jobs::status::JobSummary;
 
 use crate::ask;
 use crate::error::OperationError;
 use crate::jobs::declaration_of;
+use crate::sources::Sources;
 
 /// A job, and the jobs that read its results directly or through others. Those that the caller may
 /// not describe are missing.
@@ -18,6 +18,8 @@ pub struct Dependents {
     topic: String,
     /// The job itself first. A declaration is `None` if the caller may not read it.
     jobs: Vec<(String, Option<Declaration>)>,
+    /// The topics that lead to the job, on which the columns of its rows may depend.
+    sources: Sources,
 }
 
 #[derive(Deserialize)]
@@ -48,8 +50,12 @@ impl Dependents {
             let declaration = declared(client, &name).await;
             jobs.push((name, declaration));
         }
-        let topic = topic.to_owned();
-        Ok(Dependents { topic, jobs })
+        let own = jobs.first().and_then(|(_, own)| own.clone());
+        Ok(Dependents {
+            topic: topic.to_owned(),
+            sources: Sources::look_up(client, own.as_slice()).await,
+            jobs,
+        })
     }
 
     /// What follows if the job is paused or deleted, a line for each job or alert topic.
@@ -72,8 +78,12 @@ impl Dependents {
         replaces_results: bool,
     ) -> Vec<String> {
         let old = self.jobs.first().and_then(|(_, old)| old.as_ref());
-        let mut removed = old.and_then(columns).unwrap_or_default();
-        let kept = columns(new);
+        let find = |topic: &str| match applied.iter().find(|job| job.topic == topic) {
+            Some(job) => SourceTopic::Derived(job.text.clone()),
+            None => self.sources.find(topic),
+        };
+        let removed = old.and_then(|old| columns(old, &|topic| self.sources.find(topic)));
+        let (mut removed, kept) = (removed.unwrap_or_default(), columns(new, &find));
         removed.retain(|column| kept.as_ref().is_some_and(|kept| !kept.contains(column)));
         let (mut notes, mut affected) = (Vec::new(), Vec::new());
         for (name, stored) in self.jobs.iter().skip(1) {
@@ -84,7 +94,7 @@ impl Dependents {
             let alerts = job.filter(|job| !job.rules.is_empty());
             affected.push(alerts.map_or_else(|| format!("job {name}"), rules_text));
             if let Some(reader) = job.filter(|job| job.sources().any(|it| it.topic == self.topic)) {
-                notes.extend(breaks(reader, new, &removed));
+                notes.extend(breaks(reader, new, &removed, &find));
             }
         }
         if replaces_results && !affected.is_empty() {
@@ -105,8 +115,8 @@ fn rules_text(alerts: &Declaration) -> String {
 }
 
 /// The group and result columns of a job.
-fn columns(job: &Declaration) -> Option<Vec<String>> {
-    let plan = Plan::compile(job).ok()?;
+fn columns(job: &Declaration, find: &impl Fn(&str) -> SourceTopic) -> Option<Vec<String>> {
+    let plan = series_plan(job, find).ok()?;
     let groups = plan.group_by.iter().map(|column| column.name.clone());
     let results = plan
         .results
@@ -117,10 +127,15 @@ fn columns(job: &Declaration) -> Option<Vec<String>> {
 }
 
 /// What no longer works in a job that reads the results of `source`.
-fn breaks(reader: &Declaration, source: &Declaration, removed: &[String]) -> Vec<String> {
+fn breaks(
+    reader: &Declaration,
+    source: &Declaration,
+    removed: &[String],
+    find: &impl Fn(&str) -> SourceTopic,
+) -> Vec<String> {
     let name = &reader.topic;
     if !reader.rules.is_empty() {
-        let misfits = remove_misfits(&mut reader.clone(), source).into_iter();
+        let misfits = remove_misfits_over(&mut reader.clone(), source, find).into_iter();
         let notes = misfits.map(|(rule, cause)| {
             format!("rule {rule} of {name} can no longer be evaluated: {cause}")
         });

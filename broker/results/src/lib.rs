@@ -22,6 +22,8 @@ pub mod list;
 
 pub mod watched;
 
+mod compiled;
+
 mod batches;
 pub mod filter;
 mod page;
@@ -35,13 +37,14 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use streamgauge_jobs::cluster::{DerivedTopic, JobCluster};
+use streamgauge_jobs::cluster::JobCluster;
 use streamgauge_jobs::log::LogError;
 use thiserror::Error;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use uuid::Uuid;
 
+use compiled::Compiled;
 use topic::ResultTopic;
 use watched::{Contents, Refreshed, Watched};
 
@@ -86,22 +89,27 @@ pub enum ResultsError {
     },
 }
 
+/// Why a topic has no chart.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum NoSeries {
+    #[error(transparent)]
+    Results(#[from] ResultsError),
+    /// Says what the job lacks.
+    #[error("topic {0}")]
+    NoKeyOrTime(String),
+}
+
 /// See the file's head.
 pub struct Results {
     cluster: Arc<dyn JobCluster>,
     /// The topics that were asked for, by name.
-    topics: Mutex<HashMap<String, Compiled>>,
+    topics: Mutex<HashMap<String, Arc<Compiled>>>,
     tables: Arc<Mutex<Tables>>,
     listings: Semaphore,
     queries: Semaphore,
     /// [`BYTES_MAX`], except in tests.
     bytes_max: usize,
-}
-
-/// What a declaration means. A mistake in it is remembered too, because listings ask every time.
-struct Compiled {
-    derived: DerivedTopic,
-    topic: Result<Arc<ResultTopic>, ResultsError>,
 }
 
 #[derive(Default)]
@@ -117,6 +125,8 @@ struct Key {
     topic_id: Uuid,
     /// A time that is over; `None` follows the end of the topic.
     past: Option<(i64, i64)>,
+    /// A topic can be read both as current rows and as time series.
+    is_table: bool,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -135,7 +145,18 @@ impl Results {
         }
     }
 
+    /// The topic for listing and following its results.
     pub fn topic(&self, name: &str) -> Result<Arc<ResultTopic>, ResultsError> {
+        self.compiled(name)?.topic.clone()
+    }
+
+    /// The topic for charts and PromQL. It differs from [`Results::topic`] for upserts such as
+    /// those of a top-N, which that lists by their record keys.
+    pub fn charted(&self, name: &str) -> Result<Arc<ResultTopic>, NoSeries> {
+        self.compiled(name)?.series.clone()
+    }
+
+    fn compiled(&self, name: &str) -> Result<Arc<Compiled>, ResultsError> {
         let Some(derived) = self.cluster.derived_topic(name) else {
             lock(&self.topics).remove(name);
             return Err(match self.cluster.topic(name) {
@@ -143,31 +164,28 @@ impl Results {
                 None => ResultsError::NoTopic(name.to_owned()),
             });
         };
-        if let Some(known) = lock(&self.topics).get(name)
-            && known.derived == derived
-        {
-            return known.topic.clone();
+        let known = lock(&self.topics).get(name).cloned();
+        if let Some(known) = known.filter(|known| known.is_current(&derived, &*self.cluster)) {
+            return Ok(known);
         }
-        let topic = ResultTopic::new(derived.clone()).map(Arc::new);
-        let compiled = Compiled {
-            derived,
-            topic: topic.clone(),
-        };
+        let compiled = Arc::new(Compiled::new(derived, &*self.cluster));
         let mut topics = lock(&self.topics);
         if topics.len() == topics.capacity() {
             topics.retain(|name, _| self.cluster.derived_topic(name).is_some());
         }
-        topics.insert(name.to_owned(), compiled);
-        topic
+        topics.insert(name.to_owned(), Arc::clone(&compiled));
+        Ok(compiled)
     }
 
-    /// Every topic with results, in the order of their names.
+    /// Every topic with results, in the order of their names. Each is that of [`Results::charted`]
+    /// if it has one.
     pub fn topics(&self) -> Vec<Arc<ResultTopic>> {
         let names = self.cluster.derived_topics().into_iter();
         let mut names: Vec<String> = names.map(|derived| derived.name).collect();
         names.sort_unstable();
         lock(&self.topics).retain(|name, _| names.binary_search(name).is_ok());
-        let topics = names.iter().filter_map(|name| self.topic(name).ok());
+        let compiled = names.iter().filter_map(|name| self.compiled(name).ok());
+        let topics = compiled.filter_map(|it| it.series.clone().or(it.topic.clone()).ok());
         topics.collect()
     }
 
@@ -216,6 +234,7 @@ impl Results {
         let mut key = Key {
             topic_id,
             past: None,
+            is_table: topic.is_table(),
         };
         let mut known = current(&tables, &key);
         // To follow the topic from there would take more than twice as many results.

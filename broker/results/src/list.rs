@@ -275,6 +275,7 @@ impl Listing<'_> {
             question,
             page,
             reader,
+            topic,
             ..
         } = self;
         let mut greatest_ms = i64::MIN;
@@ -286,6 +287,10 @@ impl Listing<'_> {
             if is_in_time && question.filter.takes_result(result) {
                 group.clear();
                 result.write_group(&mut group);
+                if topic.plan.has_simultaneous_rows() {
+                    // Each row needs a place of its own on the page.
+                    group.push_str(&format!(",{partition},{:020}", result.offset));
+                }
                 page.offer(end_ms, &group, result.offset, result.value);
             }
         });

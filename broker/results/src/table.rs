@@ -14,6 +14,8 @@ pub struct Table {
     rows: usize,
     /// True if the entries are changes of rows, not windows.
     has_changes: bool,
+    /// True if rows of one group and time stand beside each other.
+    has_simultaneous_rows: bool,
     /// True if the JSON of each current row is kept.
     has_texts: bool,
     /// The memory that groups take besides their rows.
@@ -37,7 +39,7 @@ pub struct Group {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Span {
     pub start: i64,
-    /// No two windows of a group have the same end.
+    /// No two windows of a group have the same end, unless the table has simultaneous rows.
     pub end: i64,
 }
 
@@ -52,6 +54,14 @@ impl Table {
         Table {
             columns,
             ..Table::default()
+        }
+    }
+
+    /// For a topic in which no row replaces another.
+    pub(super) fn of_simultaneous_rows(columns: usize) -> Table {
+        Table {
+            has_simultaneous_rows: true,
+            ..Table::new(columns)
         }
     }
 
@@ -163,7 +173,11 @@ impl Table {
         let columns = self.columns;
         let padded = values.into_iter().chain(std::iter::repeat(f64::NAN));
         let values = padded.take(columns);
-        match found.position(window.end) {
+        let position = match self.has_simultaneous_rows {
+            true => Err(found.windows.partition_point(|it| it.end <= window.end)),
+            false => found.position(window.end),
+        };
+        match position {
             Ok(at) => {
                 found.windows[at] = window;
                 let places = &mut found.values[at * columns..(at + 1) * columns];

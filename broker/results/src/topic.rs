@@ -73,6 +73,10 @@ impl ResultTopic {
         if plan.writes_records() && !plan.writes_rows() {
             return Err(ResultsError::HasRecords(derived.name));
         }
+        Ok(ResultTopic::of_plan(derived, plan))
+    }
+
+    pub(super) fn of_plan(derived: DerivedTopic, plan: Plan) -> ResultTopic {
         let function = |source: &ResultSource| match source {
             ResultSource::Aggregate(at) => plan.aggregates.get(*at),
             ResultSource::Expression(_) => None,
@@ -102,12 +106,12 @@ impl ResultTopic {
                 aggregate.function == AggregateFunction::Count && aggregate.argument.is_none()
             })
         });
-        Ok(ResultTopic {
+        ResultTopic {
             columns,
             records_column,
             derived,
             plan,
-        })
+        }
     }
 
     pub fn name(&self) -> &str {
@@ -174,7 +178,7 @@ impl ResultTopic {
         // A task may be any length of time behind the others that write to its partition.
         let versions = &self.derived.versions;
         let is_shared = versions.had_several_writers() || self.plan.shares_derived_partitions();
-        if versions.has_recomputed || is_shared {
+        if versions.has_recomputed || is_shared || self.plan.has_unordered_rows() {
             let end = log.offset_at(i64::MAX).await?;
             return Ok(end.min(
                 first_later.saturating_add(RECOMPUTED_MAX / i64::from(self.derived.partitions)),

@@ -402,6 +402,9 @@ impl Contents {
         Contents {
             table: match topic.is_table() {
                 true => Table::of_changes(topic.columns.len()),
+                false if topic.plan.has_simultaneous_rows() => {
+                    Table::of_simultaneous_rows(topic.columns.len())
+                }
                 false => Table::new(topic.columns.len()),
             },
             complete_after,
@@ -496,9 +499,13 @@ pub(super) async fn progress(topic: &ResultTopic, cluster: &dyn JobCluster) -> O
     let times = tokio::time::timeout(PROGRESS_PATIENCE, times).await.ok()?;
     let times: Result<Vec<_>, LogError> = times.into_iter().collect();
     let times = times.ok()?;
+    let (watermark, reported) = topic.plan.finality().complete_to(
+        times.iter().map(|time| time.watermark_ms).min()?,
+        times.iter().map(|time| time.reported_ms).min()?,
+    );
     let progress = Progress {
-        watermark: times.iter().map(|time| time.watermark_ms).min()?,
-        reported: times.iter().map(|time| time.reported_ms).min()?,
+        watermark,
+        reported,
         is_quiet: times.iter().all(|time| time.is_quiet),
     };
     // Before the first record, there is no watermark.

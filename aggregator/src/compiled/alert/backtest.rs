@@ -7,6 +7,7 @@ use std::convert::Infallible;
 use super::judge::{Judge, Said};
 use super::{RowAlerts, Rules};
 use crate::compiled::plan::Plan;
+use crate::types::value::write_json_string;
 use crate::windowing::window::Window;
 
 /// A record of the topic on whose results the rules are judged.
@@ -58,8 +59,12 @@ pub fn backtest_within<'r, E>(
     let mut groups: BTreeMap<Vec<u8>, BTreeMap<Window, Option<Cow<'_, str>>>> = BTreeMap::new();
     let mut end_ms = until_ms;
     for result in results {
-        let pane = rules.windows.pane_at(result.timestamp);
-        let group = plan.group_of_result(result.key, result.value);
+        let tombstone = result.key.filter(|_| result.value.is_none());
+        let (group, timestamp) = match tombstone.and_then(|key| plan.deleted_row(key)) {
+            Some((group, timestamp)) => (Some(group), timestamp),
+            None => (plan.group_of_result(result.key, result.value), None),
+        };
+        let pane = rules.windows.pane_at(timestamp.unwrap_or(result.timestamp));
         let (Some(pane), Some(group)) = (pane, group) else {
             continue;
         };
@@ -72,7 +77,17 @@ pub fn backtest_within<'r, E>(
             Some(last) if rules.are_over_table() => pane.span.max(*last),
             _ => pane.span,
         };
-        of_group.insert(window, json);
+        match json {
+            Some(json) if rules.columns.has_simultaneous_rows => {
+                let rows = of_group.entry(window).or_default().get_or_insert_default();
+                let rows = rows.to_mut();
+                let is_first = rows.pop().is_none();
+                rows.push(if is_first { '[' } else { ',' });
+                write_json_string(&json, rows);
+                rows.push(']');
+            }
+            json => drop(of_group.insert(window, json)),
+        }
     }
     let mut said = Vec::new();
     for (group, mut results) in groups {

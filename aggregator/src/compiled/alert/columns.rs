@@ -23,6 +23,8 @@ pub(super) struct Columns {
     projection: Projection,
     /// The planner of the rules, which may differ from their source's.
     pub has_legacy_planner: bool,
+    /// See [`Plan::has_simultaneous_rows`].
+    pub has_simultaneous_rows: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -88,6 +90,7 @@ impl Columns {
             first_value,
             projection,
             has_legacy_planner,
+            has_simultaneous_rows: source.has_simultaneous_rows(),
         }
     }
 
@@ -154,7 +157,7 @@ impl Columns {
         }
         let times = [window.start(), window.end(), window.max_timestamp()];
         // A timestamp does not tell where a session began.
-        let known = usize::from(source.window.is_session());
+        let known = usize::from(source.window.is_session() && !source.has_irregular_rows());
         for (field, time) in row.fields.iter_mut().zip(times).skip(known) {
             *field = Field::Value(Value::String(timestamp_text(time).into()));
         }

@@ -16,6 +16,7 @@ use super::columns::Columns;
 use super::history::{History, Verdicts};
 use super::record::{Sight, Transition, duration_text};
 use super::rule::Rule;
+use super::simultaneous;
 use super::state::{AlertState, Phase, Verdict};
 use crate::types::codec::{CodecError, Reader, put_bool, put_signed, put_unsigned};
 use crate::windowing::window::{Window, WindowAssigner};
@@ -270,6 +271,7 @@ impl Judge {
                 window,
                 json: None,
                 row: None,
+                deciding: &[],
                 is_silent: true,
                 has_failure: false,
                 usuals: &[],
@@ -306,13 +308,16 @@ impl Judge {
     fn judge_again(&mut self, sight: &Sight<'_>, verdicts: Verdicts, said: &mut Vec<Said>) {
         let Sight { rules, window, .. } = *sight;
         let before = self.history.clone();
-        let is_new = window.end() <= before.begin_ms();
+        let (is_new, was) = (window.end() <= before.begin_ms(), before.verdicts(window));
+        let verdicts = match rules.columns.has_simultaneous_rows && !is_new {
+            true => simultaneous::with_earlier(sight, was, verdicts),
+            false => verdicts,
+        };
         match is_new {
             true if !self.begin_earlier(sight, verdicts) => return,
             true => {}
             false => self.history.replace(window, verdicts),
         }
-        let was = before.verdicts(window);
         for (at, (rule, alert)) in rules.iter().zip(&mut self.alerts).enumerate() {
             if !is_new && was.get(at) == verdicts.get(at) {
                 continue;
@@ -467,6 +472,9 @@ pub(super) fn look<T>(
     usuals: &[Option<Usual>],
     then: impl FnOnce(&Sight<'_>, Verdicts) -> T,
 ) -> T {
+    if let Some(rows) = result.filter(|_| rules.columns.has_simultaneous_rows) {
+        return simultaneous::look(rules, group, window, rows, then);
+    }
     let needs_zeros = result.is_none() && rules.iter().any(Rule::looks_at_silence);
     let zeros = match needs_zeros {
         true => rules.silent_result(group, rules.shown(window)),
@@ -486,6 +494,7 @@ pub(super) fn look<T>(
         window,
         json,
         row: row.as_ref(),
+        deciding: &[],
         is_silent: result.is_none(),
         has_failure,
         usuals,

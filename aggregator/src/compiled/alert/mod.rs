@@ -13,6 +13,9 @@
 //! it says the same again, and merge's sequence numbers keep it from being written twice.
 //!
 //! Rules over a table are evaluated on its current rows instead, by the job's clock (`table`).
+//!
+//! A source that is no aggregation is read through its [view](Plan::is_series_view). If a group can
+//! have several rows in a window there, the "result" is a JSON array with the texts of them all.
 
 mod backtest;
 mod baseline;
@@ -25,6 +28,7 @@ mod judge;
 mod record;
 mod refresh;
 mod rule;
+mod simultaneous;
 mod state;
 mod table;
 mod template;
@@ -74,12 +78,18 @@ pub struct Rules {
     empty: Option<Vec<Accumulator>>,
     /// See [`Rules::skipped`].
     pub(crate) skipped: BTreeMap<String, String>,
+    /// How far a first result can lie behind an earlier one of its partition. The watermark keeps
+    /// this distance from the records, or the result's window would count as empty until it comes.
+    pub(crate) source_disorder_ms: i64,
 }
 
 impl Rules {
     pub(crate) fn required(&self) -> Required {
         let levels = self.rules.iter().map(Rule::required);
-        levels.max().unwrap_or_default()
+        levels.fold(
+            Required::Level32.when(self.source.is_series_view()),
+            Ord::max,
+        )
     }
 
     /// Compiles the rules of a declaration. `source` is the plan of the job that makes the source
@@ -98,11 +108,13 @@ impl Rules {
         let columns = Columns::of(source, declaration.has_legacy_planner());
         let silence = match (&source.window, &source.results.having) {
             _ if source.writes_table() => Silence::Unchanged,
+            _ if source.has_irregular_rows() => Silence::BetweenRows,
             (WindowAssigner::Session(_), _) => Silence::NoWindow,
             (_, Some(_)) => Silence::Unknown,
             (_, None) => Silence::NoRecords,
         };
-        let ticks = WindowAssigner::tumbling(table::TICK_MS, 0).filter(|_| source.writes_table());
+        let has_ticks = matches!(silence, Silence::Unchanged | Silence::BetweenRows);
+        let ticks = WindowAssigner::tumbling(table::TICK_MS, 0).filter(|_| has_ticks);
         let windows = ticks.unwrap_or_else(|| source.window.steps());
         let length_ms = match silence {
             // Sessions of a group end this far apart, or further.
@@ -140,7 +152,19 @@ impl Rules {
                 .then(|| empty_row(source.functions())),
             source,
             skipped: BTreeMap::new(),
+            source_disorder_ms: 0,
         })
+    }
+
+    /// The plan by which the rules read their source.
+    pub fn source(&self) -> &Plan {
+        &self.source
+    }
+
+    /// The declarations of the jobs before the source on which its key and time depend, by topic.
+    pub fn upstream_declarations(&self) -> BTreeMap<String, String> {
+        let view = self.source.series.as_ref();
+        view.map(|view| view.upstream.clone()).unwrap_or_default()
     }
 
     /// The declared rules that do not fit the source's results, each with the cause. See
@@ -292,16 +316,9 @@ fn why_not(source: &Plan) -> Option<String> {
             "'{topic}' has alerts itself; rules are judged on the results of an aggregation"
         ));
     }
-    if source.writes_rows() && !source.writes_table() {
-        return Some(format!(
-            "the outermost query of '{topic}' is no aggregation, so its rows have no groups to \
-             alert on; put the rules on a job that ends with GROUP BY"
-        ));
-    }
     if source.writes_records() && !source.writes_table() {
         return Some(format!(
-            "'{topic}' has single records; rules are judged on the results of an aggregation, so \
-             count its records in another job"
+            "'{topic}' is no aggregation, so its rules need the plan that series_plan makes of it"
         ));
     }
     let mut groups = source.group_by.iter();

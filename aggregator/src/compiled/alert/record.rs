@@ -28,6 +28,8 @@ pub(super) struct Sight<'s> {
     /// The result of the window, or the zeros that stand for it.
     pub json: Option<&'s str>,
     pub row: Option<&'s Row<'s>>,
+    /// If the group has several rows in the window: for each rule, the one that decides.
+    pub deciding: &'s [(&'s str, &'s Row<'s>)],
     /// True if there is no result.
     pub is_silent: bool,
     /// True if some rule cannot be evaluated on the result.
@@ -66,6 +68,18 @@ impl<'s> Sight<'s> {
         BAND.into_iter().zip(numbers.into_iter().map(rounded))
     }
 
+    /// What a rule sees of several rows.
+    pub fn of(&self, rule: &Rule) -> Sight<'s> {
+        match self.deciding.get(rule.position) {
+            Some(&(json, row)) => Sight {
+                json: Some(json),
+                row: Some(row),
+                ..*self
+            },
+            None => *self,
+        }
+    }
+
     pub fn record(&self, rule: &Rule, transition: Transition) -> Said {
         let mut key = String::from("{\"alert\":");
         write_json_string(&rule.alert, &mut key);
@@ -79,7 +93,7 @@ impl<'s> Sight<'s> {
         Said {
             window: self.window,
             key: key.into_bytes(),
-            value: self.value(rule, transition).into_bytes(),
+            value: self.of(rule).value(rule, transition).into_bytes(),
         }
     }
 

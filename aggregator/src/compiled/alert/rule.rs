@@ -27,6 +27,8 @@ pub struct Rule {
     /// What `$value` stands for.
     value: Expression,
     no_data: NoData,
+    /// True if only a row changes the state of an alert.
+    waits_for_rows: bool,
     pub(super) patience: Patience,
     /// The receivers of its alerts.
     pub(super) notify: Vec<String>,
@@ -148,6 +150,8 @@ pub(super) enum Silence {
     NoWindow,
     /// The row of a table has not changed.
     Unchanged,
+    /// Rows come at any time, so none is missing.
+    BetweenRows,
 }
 
 /// Checks the type of an expression.
@@ -224,6 +228,12 @@ impl Rule {
                 mistakes.add(declared, "anomaly", &anomaly.of, CompileError::new(reason));
                 None
             }
+            (None, Some(anomaly)) if columns.has_simultaneous_rows => {
+                let reason = "anomaly needs one result for each key and window, and the source can \
+                              have several; use expr, or aggregate its rows in a window";
+                mistakes.add(declared, "anomaly", &anomaly.of, CompileError::new(reason));
+                None
+            }
             (None, Some(anomaly)) => {
                 let of = expression("anomaly.of", &anomaly.of, Expression::must_be_number);
                 let season = Season::new(anomaly.season_ms, window_ms);
@@ -278,9 +288,17 @@ impl Rule {
                 mistakes.add(declared, "no_data", &declared.alert, error);
                 NoData::Ok
             }
+            (Some(NoData::Zero | NoData::Firing), Silence::BetweenRows) => {
+                let reason = "the rows of the source come at any time, so none is ever missing; to \
+                              detect silence, aggregate in a window, and order and join its \
+                              results by window_time";
+                let error = CompileError::new(reason);
+                mistakes.add(declared, "no_data", &declared.alert, error);
+                NoData::Ok
+            }
             (Some(no_data), _) => no_data,
-            (None, Silence::NoWindow | Silence::Unknown | Silence::Unchanged) => NoData::Ok,
             (None, Silence::NoRecords) => NoData::Zero,
+            (None, _) => NoData::Ok,
         };
         let is_of_sessions = silence == Silence::NoWindow;
         if is_of_sessions && no_data == NoData::Ok && declared.for_ms > 0 {
@@ -323,6 +341,7 @@ impl Rule {
             value: about.value,
             condition: about.condition,
             no_data,
+            waits_for_rows: silence == Silence::BetweenRows,
             patience: Patience {
                 for_ms: declared.for_ms,
                 keep_firing_for_ms,
@@ -402,7 +421,10 @@ impl Rule {
     /// the rule looks at zeros instead.
     pub(super) fn judge(&self, result: Option<&Row<'_>>, usual: Option<&Usual>) -> Verdict {
         let Some(row) = result else {
-            return self.without_data(None);
+            return match self.waits_for_rows {
+                true => Verdict::Unknown,
+                false => self.without_data(None),
+            };
         };
         let holds = match &self.condition {
             Condition::Threshold { holds, .. } => truth(holds, row),

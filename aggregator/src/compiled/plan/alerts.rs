@@ -1,17 +1,19 @@
 //! Plans of alert topics: they keep the latest result of each group in each window, for the judge.
+//! Where a group can have several rows in a window, they keep them all.
 
 use std::sync::Arc;
 
 use super::arguments::Arguments;
-use super::{Aggregate, GroupColumn, Plan, ResultColumns};
+use super::{Aggregate, FindJob, GroupColumn, Plan, ResultColumns};
 use crate::compiled::alert::Rules;
 use crate::formats::decode::{Decoder, Projection, RecordInput, Row, Schemas};
 use crate::query::declaration::{Declaration, ResultKey, Text};
 use crate::query::event_time::EventTime;
 use crate::query::expression::{Expression, Scalar};
 use crate::types::diagnostic::Diagnostic;
-use crate::windowing::accumulator::AggregateFunction;
+use crate::windowing::accumulator::{AggregateFunction, LIST_MAX};
 use crate::windowing::emission::Emission;
+use crate::windowing::watermark::UNORDERED;
 
 impl Plan {
     /// Compiles a declaration with `rules`. `source` is the plan of the job that makes the source
@@ -21,7 +23,12 @@ impl Plan {
         source: &Plan,
         source_disorder_ms: i64,
     ) -> Result<Plan, Vec<Diagnostic>> {
-        let rules = Rules::compile(declaration, source)?;
+        let mut rules = Rules::compile(declaration, source)?;
+        rules.source_disorder_ms = match source.has_unordered_rows() {
+            true => UNORDERED,
+            false if source.is_series_view() => source.result_disorder_ms(source_disorder_ms),
+            false => 0,
+        };
         let mistake = |error: crate::query::expression::CompileError| {
             let place = declaration.rules.first().map(|rule| rule.alert.clone());
             let place = place.unwrap_or_default();
@@ -44,7 +51,14 @@ impl Plan {
             argument: Some(Expression::whole_value()),
             by: Some(offset.compile(&mut projection).map_err(mistake)?),
         };
-        let aggregates = vec![latest];
+        let aggregates = vec![match source.has_simultaneous_rows() {
+            true => Aggregate {
+                function: AggregateFunction::ArrayAgg { limit: LIST_MAX },
+                by: None,
+                ..latest
+            },
+            false => latest,
+        }];
         let is_table = source.writes_table();
         Ok(Plan {
             topic: declaration.topic.clone(),
@@ -55,7 +69,7 @@ impl Plan {
             avro: None,
             predicate: None,
             group_by,
-            functions: vec![AggregateFunction::MaxBy],
+            functions: aggregates.iter().map(|it| it.function).collect(),
             arguments: Arguments::new(&aggregates, true),
             rows: Default::default(),
             flow: None,
@@ -64,6 +78,7 @@ impl Plan {
             declares_disorder: false,
             tree: None,
             stages: None,
+            series: None,
             wording: Default::default(),
             is_table: false,
             omitted_bounds: Vec::new(),
@@ -114,6 +129,13 @@ impl Plan {
         self.group_of_result(None, Some(columns.as_bytes()))
     }
 
+    /// If the rules read a job that is no aggregation: the group of one of its tombstones, and the
+    /// timestamp of the row that this deletes.
+    pub(crate) fn deleted_row(&self, key: &[u8]) -> Option<(Vec<u8>, Option<i64>)> {
+        let (columns, timestamp) = self.rules.as_ref()?.source().read_tombstone(key)?;
+        Some((self.group_of_columns(&columns)?, timestamp))
+    }
+
     /// The group of a result, given the record that has it; `None` if it is no result.
     pub(crate) fn group_of_result(
         &self,
@@ -151,23 +173,44 @@ pub fn compile_rules(
     declaration: &Declaration,
     source: &Declaration,
 ) -> Result<Plan, Vec<Diagnostic>> {
-    compile_rules_over(declaration, source, |_| 0)
+    compile_rules_over(declaration, source, &|_| None, |source| (source, 0))
 }
 
+/// Finds the mistakes in alert rules that show among some declarations, without a broker.
+pub fn check_rules_among<'d>(
+    alerts: &Declaration,
+    declared: impl Fn(&str) -> Option<&'d Declaration>,
+) -> Result<(), Vec<Diagnostic>> {
+    let Some(source) = declared(&alerts.from.topic).filter(|_| !alerts.rules.is_empty()) else {
+        return Ok(());
+    };
+    // The broker will check rules that depend on a job which only it knows.
+    let is_known = |topic: &str| declared(topic).is_some();
+    if Plan::compile(source).is_ok_and(|plan| plan.unknown_results(is_known).is_some()) {
+        return Ok(());
+    }
+    let find = |topic: &str| declared(topic).cloned();
+    compile_rules_over(alerts, source, &find, |source| (source, 0)).map(drop)
+}
+
+/// `complete` gives the plan of the source its layout, and tells the disorder of that job's input.
 pub(crate) fn compile_rules_over(
     declaration: &Declaration,
     source: &Declaration,
-    source_disorder_ms: impl FnOnce(&Plan) -> i64,
+    find: FindJob<'_>,
+    complete: impl FnOnce(Plan) -> (Plan, i64),
 ) -> Result<Plan, Vec<Diagnostic>> {
-    if !source.rules.is_empty() {
+    let refuse = |reason: String| {
         let place = declaration.rules.first().map(|rule| rule.alert.clone());
-        let reason = format!(
+        vec![declaration.diagnostic(&place.unwrap_or_default(), "from.topic", reason)]
+    };
+    if !source.rules.is_empty() {
+        return Err(refuse(format!(
             "'{}' has alerts itself; rules are judged on the results of an aggregation",
             source.topic
-        );
-        let place = place.unwrap_or_default();
-        return Err(vec![declaration.diagnostic(&place, "from.topic", reason)]);
+        )));
     }
-    let source = Plan::compile(source)?;
-    Plan::compile_rules(declaration, &source, source_disorder_ms(&source))
+    let (plan, source_disorder_ms) = complete(Plan::compile(source)?);
+    let series = plan.into_series(source, find).map_err(refuse)?;
+    Plan::compile_rules(declaration, &series, source_disorder_ms)
 }

@@ -90,7 +90,7 @@ impl Plan {
         })
     }
 
-    fn kinds(&self) -> impl Iterator<Item = &Kind> {
+    pub(super) fn kinds(&self) -> impl Iterator<Item = &Kind> {
         let nodes = self.tree.iter().flat_map(|tree| &tree.nodes);
         nodes.map(|node| &node.kind)
     }

@@ -287,10 +287,17 @@ impl Plan {
         };
         folding.decode(partition, record, value, row)?;
         scratch.decoded = Some(number);
-        let event_time = match folding.read(row, earliest_ms, group)? {
+        let mut event_time = match folding.read(row, earliest_ms, group)? {
             Reading::Row { event_time } => event_time,
             filtered => return Ok(filtered),
         };
+        if let (None, Some(key), Some(rules)) = (record.value, record.key, &self.rules)
+            && rules.source().is_series_view()
+        {
+            let deleted = self.deleted_row(key);
+            let (of_key, timestamp) = deleted.ok_or("the key of a tombstone names no row")?;
+            (*group, event_time) = (of_key, timestamp.unwrap_or(event_time));
+        }
         inputs.argument_bytes = folding.arguments.read(row, &mut inputs.computed)?;
         check_row(group.len() + inputs.argument_bytes)?;
         inputs.position = Position {

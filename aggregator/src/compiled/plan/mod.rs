@@ -25,6 +25,7 @@ mod large_records;
 mod latest;
 mod reader;
 mod result;
+mod series;
 mod stages;
 mod tree;
 mod wording;
@@ -52,6 +53,7 @@ pub(crate) use aggregation::Aggregation;
 pub(crate) use arguments::Arguments;
 pub(crate) use folding::{Folding, Readings};
 pub(crate) use history::PlainTime;
+pub(crate) use series::{FindJob, SeriesView};
 pub(crate) use wording::{Form, Wording};
 
 pub use crate::query::event_time::EventTime;
@@ -59,6 +61,7 @@ pub use crate::types::timestamp::{TimeReading, read_timestamp, timestamp_text};
 pub use latest::Latest;
 pub use reader::{ResultReader, StoredResult, group_text};
 pub use result::{ResultColumn, ResultColumns, ResultSource};
+pub use series::Finality;
 
 /// A compiled job.
 #[derive(Clone, Debug)]
@@ -102,6 +105,8 @@ pub struct Plan {
     pub(crate) tree: Option<Arc<Tree>>,
     /// See [`Plan::with_layout`].
     pub(crate) stages: Option<Arc<Stages>>,
+    /// See [`Plan::is_series_view`].
+    pub(crate) series: Option<Arc<SeriesView>>,
     pub(crate) wording: Wording,
     is_table: bool,
     /// The bounds of their windows that results have only in their keys.
@@ -179,6 +184,7 @@ impl Plan {
             flow: None,
             tree: None,
             stages: None,
+            series: None,
             wording: Wording::of(declaration),
             is_table,
             omitted_bounds: Vec::new(),
@@ -331,6 +337,7 @@ impl Plan {
     /// True if the job writes single records, not the results of windows.
     pub fn writes_records(&self) -> bool {
         match &self.tree {
+            _ if self.is_series_view() => false,
             Some(_) => self.aggregates.is_empty(),
             None => self.flow.as_ref().is_some_and(|flow| !flow.aggregates()),
         }

@@ -18,6 +18,8 @@ pub struct ResultReader {
     projection: Projection,
     avro: Option<Arc<AvroResults>>,
     layout: Layout,
+    /// Set if the keys of tombstones need [`Plan::read_tombstone`].
+    view: Option<Box<Plan>>,
     window_start: usize,
     window_end: usize,
     /// Set if results omit a bound, which then follows from their timestamps.
@@ -82,6 +84,7 @@ impl ResultReader {
             } else {
                 Layout::GroupAndWindow
             },
+            view: plan.is_series_view().then(|| Box::new(plan.clone())),
             window_start,
             window_end,
             windows: (!plan.omitted_bounds.is_empty()).then(|| plan.window.clone()),
@@ -107,14 +110,27 @@ impl ResultReader {
                     .map(|record| avro.to_json(record.value?)),
             );
         }
+        let mut deleted = Vec::new();
+        if let Some(view) = &self.view {
+            deleted.extend(
+                records.iter().map_while(Result::ok).map(|record| {
+                    view.read_tombstone(record.key.filter(|_| record.value.is_none())?)
+                }),
+            );
+        }
         let mut row = std::mem::take(&mut self.row).reuse();
         for (at, record) in records.iter().enumerate() {
             let mut record = record?;
             if let Some(Some(json)) = texts.get(at) {
                 record.value = Some(json.as_bytes());
             }
+            let key = record.key;
+            if let Some(Some((columns, timestamp))) = deleted.get(at) {
+                record.key = Some(columns.as_bytes());
+                record.timestamp = timestamp.unwrap_or(record.timestamp);
+            }
             if let Some(result) = self.read_one(&record, &mut row) {
-                take(&result);
+                take(&StoredResult { key, ..result });
             }
         }
         self.row = row.reuse();
@@ -138,7 +154,8 @@ impl ResultReader {
         row.approximate_numbers();
         let row: &'r Row<'a> = row;
         let time = |slot| match row.field(slot) {
-            _ if self.layout != Layout::GroupAndWindow => None,
+            // After a join, such a column may be of another window than the row.
+            _ if self.layout != Layout::GroupAndWindow || self.view.is_some() => None,
             Field::Value(Value::String(text)) => read_timestamp(text),
             _ => None,
         };

@@ -373,6 +373,15 @@ impl Tree {
         })
     }
 
+    /// How far behind the watermark the interval joins still take a record.
+    pub(crate) fn grace_ms(&self) -> i64 {
+        let graces = self.nodes.iter().filter_map(|node| match &node.kind {
+            Kind::Join(join) => join.bound.grace_ms(),
+            _ => None,
+        });
+        graces.fold(0, i64::saturating_add)
+    }
+
     /// How far the time of a result can lie from that of the record which completes it, as far as
     /// windows and intervals bound that.
     pub fn reach_ms(&self) -> i64 {

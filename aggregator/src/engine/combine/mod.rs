@@ -466,7 +466,7 @@ impl<J: Job> Combiner<J> {
             unconfirmed: true,
             is_quiet: false,
             reported_to: WATERMARK_MIN,
-            disorder_ms: 0,
+            disorder_ms: self.job.rules().map_or(0, |rules| rules.source_disorder_ms),
             newest_ms: WATERMARK_MIN,
             tally: Tally::default(),
             missed_ahead: Vec::new(),

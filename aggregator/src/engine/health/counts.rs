@@ -39,7 +39,7 @@ pub fn of_counts(plan: &Plan, counts: &Counts) -> Vec<Warning> {
         on_having(plan, counts),
         on_lookups(plan, counts),
         on_bad_values(plan, counts),
-        on_rules(counts),
+        on_rules(plan, counts),
     ];
     warnings.into_iter().flatten().collect()
 }
@@ -178,13 +178,21 @@ fn on_bad_values(plan: &Plan, counts: &Counts) -> Option<Warning> {
     })
 }
 
-fn on_rules(counts: &Counts) -> Option<Warning> {
+fn on_rules(plan: &Plan, counts: &Counts) -> Option<Warning> {
+    let mut rules = plan.rules.iter();
+    let advice = match rules.any(|rules| rules.source().has_simultaneous_rows()) {
+        true => {
+            "streamgauge alert test names the rule and the cause; if it names none, a key had \
+             more than 10,000 rows or 256 KiB at one time, so filter or aggregate them in the job"
+        }
+        false => "streamgauge alert test names the rule and the cause",
+    };
     (counts.rule_errors > 0).then(|| {
         let results = count_text(counts.rule_errors, "result");
         Warning::new(
             WarningKind::EarlierRuleErrors,
             format!("a rule could not be evaluated on {results}"),
-            "streamgauge alert test names the rule and the cause",
+            advice,
         )
     })
 }

@@ -93,11 +93,13 @@ impl GroupWindows for AlertsOfGroup {
         let Some(window) = self.next else {
             return;
         };
+        let mut lacks_rows = false;
         let latest = self.results.remove(&window).and_then(|mut result| {
             self.bytes = self.bytes.saturating_sub(result.heap_bytes());
             result.lend(reporter.layout, reporter.accumulators, |accumulators| {
-                match accumulators.first().map(Accumulator::result) {
-                    Some(Value::String(json)) => Some(json.into_owned()),
+                lacks_rows = accumulators.iter().any(Accumulator::is_cut_list);
+                match accumulators.first().map(Accumulator::value) {
+                    Some(Value::String(json) | Value::List(json)) => Some(json.into_owned()),
                     // A result that was taken back is NULL.
                     _ => None,
                 }
@@ -111,7 +113,7 @@ impl GroupWindows for AlertsOfGroup {
         let latest = latest.as_deref();
         self.judge
             .judge(rules, group, window, latest, silent_to_ms, &mut said);
-        if self.judge.take_failure()
+        if (self.judge.take_failure() || lacks_rows)
             && let Some(observed) = reporter.reporter.observed()
         {
             observed.rule_errors += 1;

@@ -27,7 +27,7 @@ use super::Documents;
 use super::sql::{Read, Refusal};
 use super::yaml::{Kind, Node, documents};
 use crate::compiled::plan::Plan;
-use crate::compiled::plan::alerts::compile_rules;
+use crate::compiled::plan::alerts::check_rules_among;
 use crate::query::declaration::bindings::Bindings;
 use crate::query::declaration::planner;
 use crate::query::declaration::{
@@ -159,11 +159,8 @@ pub(super) fn parse(written: &str, file: &str) -> Result<Documents, Vec<Diagnost
         declarations.push(declaration);
     }
     for declaration in &declarations {
-        let mut others = declarations.iter();
-        let source = others.find(|other| other.topic == declaration.from.topic);
-        if let Some(source) = source.filter(|_| !declaration.rules.is_empty())
-            && let Err(mut mistakes) = compile_rules(declaration, source)
-        {
+        let declared = |topic: &str| declarations.iter().find(|other| other.topic == topic);
+        if let Err(mut mistakes) = check_rules_among(declaration, declared) {
             // Some show without the source as well.
             mistakes.retain(|mistake| !reader.mistakes.contains(mistake));
             reader.mistakes.extend(mistakes);

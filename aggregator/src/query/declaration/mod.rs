@@ -71,6 +71,8 @@ pub const FORGET_AFTER_MS: i64 = 86_400_000;
 pub const COLUMNS_MAX: usize = 100;
 /// The greatest `parallelism`. Each task of a stage writes to every task of the next.
 pub const PARALLELISM_MAX: i32 = 64;
+/// See [`crate::check::CHAIN_JOBS_MAX`].
+pub(crate) const CHAIN_JOBS_MAX: u32 = 16;
 /// The event times that need no mapping.
 pub(crate) const TIMES: [&str; 3] = ["record", "append", "processing"];
 

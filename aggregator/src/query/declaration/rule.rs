@@ -37,7 +37,7 @@ pub struct Rule {
     /// How a window without records is evaluated. `zero`: counts and sums are 0, and all other
     /// columns are NULL; `firing`: the condition is true; `ok`: it is false; `keep`: the alert
     /// keeps its state. This also applies if the condition is NULL, where `zero` acts like `ok`.
-    /// Default: `zero`, or `ok` for session windows and for sources with `having`.
+    /// Default: `zero`, or `ok` for session windows and for sources that filter their results.
     pub no_data: Option<NoData>,
     /// Labels to add to the alert, in addition to its group columns.
     #[schemars(schema_with = "texts", default)]

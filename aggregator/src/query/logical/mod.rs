@@ -17,6 +17,7 @@ pub(crate) mod flat;
 mod optimize;
 mod over;
 mod revision;
+pub(crate) mod series;
 mod time;
 mod types;
 

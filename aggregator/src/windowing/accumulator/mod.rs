@@ -287,6 +287,11 @@ impl Accumulator {
         }
     }
 
+    /// True for a list with a limit that has left out values.
+    pub(crate) fn is_cut_list(&self) -> bool {
+        matches!(self, Accumulator::List(list) if list.complete().is_none())
+    }
+
     /// True for a counter that is reset so often that its group probably has several.
     #[inline]
     pub(crate) fn mixes_series(&self) -> bool {

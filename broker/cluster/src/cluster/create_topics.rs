@@ -104,7 +104,9 @@ fn decide(
     let mut outcomes = Vec::with_capacity(wanted.len());
     let layers = BrokerLayers::new(image, config.node_id, &config.settings);
     for mut new in wanted {
-        default_retention(&mut new.configs, &layers);
+        default_retention(&mut new.configs, &layers, &|name| {
+            declaration_of(&after, name)
+        });
         let outcome = check_configs(&layers, &new)
             .and_then(|()| {
                 let topic_id = topic_id_for(&new.name, streamgauge_process::ids::new_id());

@@ -1,6 +1,6 @@
 //! The default retention of new derived topics.
 
-use streamgauge_aggregator::check::parse;
+use streamgauge_aggregator::check::{SourceTopic, parse, series_plan};
 use streamgauge_aggregator::declaration::Declaration;
 use streamgauge_aggregator::plan::Plan;
 use streamgauge_config::{AGGREGATION, BrokerLayers, ConfigMap, topic_definition};
@@ -12,24 +12,32 @@ const HISTORY_MS: i64 = 35 * 24 * 3_600_000;
 
 /// Lets a new topic of windowed results or alerts keep [`HISTORY_MS`], unless its configs or the
 /// broker's settings have a retention time.
-pub(super) fn default_retention(configs: &mut ConfigMap, layers: &BrokerLayers<'_>) {
+pub(super) fn default_retention(
+    configs: &mut ConfigMap,
+    layers: &BrokerLayers<'_>,
+    find: &impl Fn(&str) -> SourceTopic,
+) {
     let synonyms = topic_definition(RETENTION_MS).map_or(&[][..], |it| it.synonyms);
     let of_broker = layers.said(synonyms.iter().map(|synonym| synonym.name));
     if configs.contains_key(RETENTION_MS) || !of_broker.is_empty() {
         return;
     }
     let job = configs.get(AGGREGATION).and_then(|text| parse(text).ok());
-    if job.is_some_and(|job| writes_history(&job)) {
+    if job.is_some_and(|job| writes_history(&job, find)) {
         configs.insert(RETENTION_MS.to_owned(), HISTORY_MS.to_string());
     }
 }
 
 /// False for tables, which do not expire, and for single records, which may be as many as the
 /// source's.
-fn writes_history(job: &Declaration) -> bool {
+fn writes_history(job: &Declaration, find: &impl Fn(&str) -> SourceTopic) -> bool {
+    let is_per_window = || series_plan(job, find).is_ok_and(|it| !it.has_simultaneous_rows());
     let is_windowed = |plan: Plan| {
         !plan.maintains_table()
-            && (job.window.is_some() || !plan.writes_records() || plan.writes_upserts())
+            && (job.window.is_some()
+                || !plan.writes_records()
+                || plan.writes_upserts()
+                || is_per_window())
     };
     !job.rules.is_empty() || Plan::compile(job).is_ok_and(is_windowed)
 }
@@ -58,7 +66,7 @@ mod tests {
             dynamic_default: &map(broker),
             ..BrokerLayers::of_static(&fixed)
         };
-        default_retention(&mut configs, &layers);
+        default_retention(&mut configs, &layers, &|_| SourceTopic::Plain);
         configs.remove(RETENTION_MS)
     }
 
@@ -70,8 +78,11 @@ mod tests {
             "sql: SELECT * FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY window_start, \
              window_end ORDER BY n DESC) AS place FROM ({counts})) WHERE place <= 3"
         );
+        let over = format!(
+            "sql: SELECT k, LAG(n) OVER (PARTITION BY k ORDER BY window_end) AS m FROM ({counts})"
+        );
         let rules = "rules: [{ alert: Few, expr: n < 5 }]";
-        for fields in [WINDOWS, rules, &format!("sql: {counts}"), &top] {
+        for fields in [WINDOWS, rules, &format!("sql: {counts}"), &top, &over] {
             let found = retention(fields, &[], &[]);
             assert_eq!(found.as_deref(), Some("3024000000"), "{fields}");
         }

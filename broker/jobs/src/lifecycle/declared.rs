@@ -6,7 +6,7 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use streamgauge_aggregator::check::compile_rules;
+use streamgauge_aggregator::check::check_rules_among;
 use streamgauge_aggregator::cycle::check_cycles;
 use streamgauge_aggregator::declaration::{
     DECLARATION_BYTES_MAX, Dashboard, Declaration, Documents,
@@ -58,17 +58,14 @@ impl Declared {
     /// Checks alert rules whose results are declared in another file.
     fn check_rules(&mut self) {
         let mut found = Vec::new();
-        let is_good = |(_, declaration): &(String, Declaration)| {
-            let source = self.find(&declaration.from.topic);
-            let Some(source) = source.filter(|_| !declaration.rules.is_empty()) else {
-                return true;
-            };
-            match compile_rules(declaration, source) {
-                Ok(_) => true,
-                Err(mistakes) => {
-                    found.extend(mistakes.iter().map(ToString::to_string));
-                    false
-                }
+        let is_good = |(_, declaration): &(String, Declaration)| match check_rules_among(
+            declaration,
+            |topic| self.find(topic),
+        ) {
+            Ok(()) => true,
+            Err(mistakes) => {
+                found.extend(mistakes.iter().map(ToString::to_string));
+                false
             }
         };
         let are_good: Vec<bool> = self.declarations.iter().map(is_good).collect();

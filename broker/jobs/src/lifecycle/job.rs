@@ -157,7 +157,7 @@ async fn start(
     let _restoring = cluster.state_budget().begin_restore();
     let (mut sources, mut times) = (BTreeMap::new(), Vec::new());
     for (number, (name, input)) in plan.source_topics().iter().zip(&spec.inputs).enumerate() {
-        let time = source_time(cluster, input.time).await?;
+        let time = source_time(cluster, plan, input.time).await?;
         for (partition, log) in (0..).zip(opening.logs(name, input.topic).await?) {
             sources.insert(source_id(number, partition), log);
             times.push((source_id(number, partition), time.clone()));
@@ -400,6 +400,7 @@ fn start_merges(
 
 async fn source_time(
     cluster: &Arc<dyn JobCluster>,
+    plan: &Plan,
     spec: TimeSpec,
 ) -> Result<SourceTime, JobError> {
     let first = |internal: TopicInfo| {
@@ -425,7 +426,10 @@ async fn source_time(
             job: first(internal)?,
             slack_ms,
         },
-        TimeSpec::Reports { internal } => SourceTime::Reports(first(internal)?),
+        TimeSpec::Reports { internal } => {
+            let finality = plan.rules.as_ref().map(|rules| rules.source().finality());
+            SourceTime::Reports(first(internal)?, finality.unwrap_or_default())
+        }
     })
 }
 

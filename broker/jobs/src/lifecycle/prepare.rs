@@ -189,6 +189,15 @@ pub async fn prepare(
     cluster
         .check_owner(topic.topic_id, plan)
         .map_err(NotYet::Waiting)?;
+    // Rules may have been declared before their source, when its kind was not known.
+    let mut rules = plan.rules.iter();
+    if rules.any(|rules| rules.source().is_series_view()) && !cluster.may_write_rule_marks() {
+        return Err(NotYet::Waiting(format!(
+            "rules on '{}', which is no aggregation, need metadata.version 32; raise it with \
+             kafka-features",
+            plan.source.topic
+        )));
+    }
     // A job gets its producer ids when it first starts.
     let has_started = topic.producer_id.is_some();
     let reset = reset_advice(&topic.name, plan);
@@ -264,6 +273,9 @@ pub async fn prepare(
         gate: topic.versions.gate(version.number),
         source_declaration,
         allowed_lateness_ms: plan.rules.as_ref().map(|_| plan.allowed_lateness_ms),
+        upstream_declarations: (plan.rules.as_ref())
+            .map(|rules| rules.upstream_declarations())
+            .unwrap_or_default(),
         first_producer_id,
     })
 }

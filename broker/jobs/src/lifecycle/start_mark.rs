@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
+use streamgauge_aggregator::alert::Rules;
 use streamgauge_aggregator::change::{Change, check_change};
-use streamgauge_aggregator::check::{SourceTopic, compile_over, compile_skipping_rules};
+use streamgauge_aggregator::check::{SourceTopic, compile_over};
 use streamgauge_aggregator::declaration::Start;
 use streamgauge_aggregator::flow::split_source;
 use streamgauge_aggregator::in_place::is_changed;
@@ -83,6 +84,7 @@ pub async fn start_mark(
         source_topic_id: from.topic_id,
         declaration: spec.version.declaration.clone(),
         source_declaration: spec.source_declaration.clone(),
+        upstream_declarations: spec.upstream_declarations.clone(),
         allowed_lateness_ms: spec.allowed_lateness_ms,
         expects_result_after_ms: None,
         start_offsets: from.start_offsets,
@@ -234,18 +236,29 @@ fn continued(spec: &JobSpec, plan: &Plan, mark: &StartMark) -> Result<StartMark,
     Ok(StartMark {
         declaration,
         source_declaration: spec.source_declaration.clone(),
+        upstream_declarations: spec.upstream_declarations.clone(),
         allowed_lateness_ms: spec.allowed_lateness_ms,
         levels: Levels::KNOWN,
         ..mark
     })
 }
 
-/// Rules over windows and rules over a table have different state and different clocks.
+/// Rules over windows and rules over a table have different state and different clocks. Rules that
+/// keep several rows of a key and time have another state too.
 fn check_kind_of_source(spec: &JobSpec, plan: &Plan, mark: &StartMark) -> Result<(), JobError> {
     let (Some(rules), Some(source)) = (&plan.rules, &mark.source_declaration) else {
         return Ok(());
     };
     let topic = &plan.source.topic;
+    let earlier = mark.plan(&spec.name, None).ok().and_then(|it| it.rules);
+    let has_several = |rules: &Rules| rules.source().has_simultaneous_rows();
+    if earlier.is_some_and(|earlier| has_several(&earlier) != has_several(rules)) {
+        return Err(JobError::Permanent(format!(
+            "source topic '{topic}' has changed between one row and several rows for each key and \
+             time; {}",
+            begin_anew(spec, plan)
+        )));
+    }
     match compile_over(topic, source, |_| SourceTopic::Missing) {
         Ok(earlier) if earlier.writes_table() != rules.are_over_table() => {
             Err(JobError::Permanent(format!(
@@ -260,8 +273,7 @@ fn check_kind_of_source(spec: &JobSpec, plan: &Plan, mark: &StartMark) -> Result
 /// Checks that the state of an earlier declaration means the same under the present one. This
 /// program compiles both, so it does not matter which version wrote the state.
 fn check_declaration(spec: &JobSpec, plan: &Plan, mark: &StartMark) -> Result<(), JobError> {
-    let earlier = &mark.declaration;
-    if *earlier == spec.version.declaration {
+    if mark.declaration == spec.version.declaration {
         return Ok(());
     }
     let begin_anew = begin_anew(spec, plan);
@@ -276,12 +288,8 @@ fn check_declaration(spec: &JobSpec, plan: &Plan, mark: &StartMark) -> Result<()
             ))),
         };
     }
-    let source = mark
-        .source_declaration
-        .as_ref()
-        .or(spec.source_declaration.as_ref());
-    let find = |_: &str| SourceTopic::of(source.map(String::as_str));
-    let earlier = compile_skipping_rules(&spec.name, earlier, find).map_err(|mistakes| {
+    let earlier = mark.plan(&spec.name, spec.source_declaration.as_deref());
+    let earlier = earlier.map_err(|mistakes| {
         JobError::Permanent(format!(
             "the state was made under a declaration that this version does not understand; {begin_anew}: {mistakes}"
         ))

@@ -17,7 +17,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use streamgauge_aggregator::combine::{CombineError, Combiner};
 use streamgauge_aggregator::flow::{source_id, split_source};
-use streamgauge_aggregator::plan::Plan;
+use streamgauge_aggregator::plan::{Finality, Plan};
 use streamgauge_aggregator::watermark::UNORDERED;
 use streamgauge_replica::shard::derived_times::DerivedTime;
 use streamgauge_replica::shard::event::TimeBound;
@@ -58,7 +58,7 @@ pub enum SourceTime {
         slack_ms: i64,
     },
     /// The same job, for alerts.
-    Reports(Arc<dyn JobLog>),
+    Reports(Arc<dyn JobLog>, Finality),
 }
 
 /// An answer: all records at or after `end_offset` have later times than `time_ms`.
@@ -101,13 +101,17 @@ fn of_results(time: BoxFuture<'static, Result<DerivedTime, LogError>>, slack_ms:
     })
 }
 
-fn of_reports(time: BoxFuture<'static, Result<DerivedTime, LogError>>) -> Question {
+fn of_reports(
+    time: BoxFuture<'static, Result<DerivedTime, LogError>>,
+    finality: Finality,
+) -> Question {
     Box::pin(async move {
         let time = time.await?;
+        let (time_ms, reported_ms) = finality.complete_to(time.watermark_ms, time.reported_ms);
         Ok(Promise {
             end_offset: time.end_offset,
-            time_ms: time.watermark_ms,
-            reported_ms: Some(time.reported_ms),
+            time_ms,
+            reported_ms: Some(reported_ms),
             is_quiet: false,
         })
     })
@@ -173,7 +177,7 @@ impl SourceTimes {
             .get(&partition)
             .is_some_and(|state| match state.time {
                 SourceTime::Records | SourceTime::Interleaved { .. } => true,
-                SourceTime::Append | SourceTime::Processing | SourceTime::Reports(_) => false,
+                SourceTime::Append | SourceTime::Processing | SourceTime::Reports(..) => false,
                 SourceTime::Results { .. } => state.is_quiet,
             })
     }
@@ -347,7 +351,11 @@ impl SourceTimes {
                         *slack_ms,
                     )
                 }
-                SourceTime::Reports(job) => of_reports(job.derived_time(partition, *wanted_ms)),
+                SourceTime::Reports(job, finality) => {
+                    let needed_ms = Some(finality.needed_ms(*wanted_ms)).filter(|it| *it < now_ms);
+                    let time = job.derived_time(partition, needed_ms.unwrap_or(*wanted_ms));
+                    of_reports(time, *finality)
+                }
             };
             state.is_asked = true;
             state.asked_at_ms = now_ms;

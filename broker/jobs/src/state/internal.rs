@@ -37,13 +37,17 @@
 //! checkpoint that needs nothing before its cut. A chunk may be copied to the log's end, so that
 //! the start can pass it. All batches with the same key then have the same value.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use streamgauge_aggregator::check::{CompileFailure, SourceTopic, compile_skipping_rules};
 use streamgauge_aggregator::combine::tally::Tallies;
 use streamgauge_aggregator::declaration::planner::{as_stored, if_any_as_stored};
 use streamgauge_aggregator::flow::split_source;
 use streamgauge_aggregator::levels::{Format, LevelError, Levels};
 use streamgauge_aggregator::merge::is_exchange_record;
+use streamgauge_aggregator::plan::Plan;
 use streamgauge_aggregator::runs::{RunChunk, RunId};
 use streamgauge_aggregator::snapshot::SnapshotChunk;
 use streamgauge_aggregator::version::{Offsets, Scope};
@@ -87,6 +91,9 @@ pub struct StartMark {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(with = "if_any_as_stored")]
     pub source_declaration: Option<String>,
+    /// Those of the jobs before the source on which the key and the time of its rows depend.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub upstream_declarations: BTreeMap<String, String>,
     /// For how long such a job takes revised results. That depends on all jobs that lead to them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub allowed_lateness_ms: Option<i64>,
@@ -175,7 +182,18 @@ impl StartMark {
     pub fn has_rules_of(&self, other: &StartMark) -> bool {
         self.declaration == other.declaration
             && self.source_declaration == other.source_declaration
+            && self.upstream_declarations == other.upstream_declarations
             && self.allowed_lateness_ms == other.allowed_lateness_ms
+    }
+
+    /// Compiles the mark's declaration over the jobs as they were then. `source` stands in for a
+    /// source declaration that the mark lacks.
+    pub fn plan(&self, topic: &str, source: Option<&str>) -> Result<Plan, CompileFailure> {
+        let source = self.source_declaration.as_deref().or(source);
+        compile_skipping_rules(topic, &self.declaration, |name| {
+            let upstream = self.upstream_declarations.get(name);
+            SourceTopic::of(upstream.map(String::as_str).or(source))
+        })
     }
 }
 

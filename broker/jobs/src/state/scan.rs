@@ -323,6 +323,7 @@ mod tests {
             source_topic_id: "s".to_owned(),
             declaration: declaration.to_owned(),
             source_declaration: None,
+            upstream_declarations: Default::default(),
             allowed_lateness_ms: None,
             expects_result_after_ms: None,
             start_offsets: vec![0],

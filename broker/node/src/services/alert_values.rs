@@ -53,7 +53,7 @@ async fn newest(broker: &Broker, mut alerts: Alerts, time_max: Duration) -> Aler
         let (Some(rules), false) = (derived.plan.rules.clone(), own.is_empty()) else {
             continue;
         };
-        if let Ok(results) = broker.results.topic(&derived.plan.source.topic) {
+        if let Ok(results) = broker.results.charted(&derived.plan.source.topic) {
             let lookup = of_topic(broker, rules, results, own);
             lookups.push(tokio::time::timeout(time_max, lookup));
         }

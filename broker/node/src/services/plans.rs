@@ -2,10 +2,10 @@
 //! compiling takes longer than everything else about such a description.
 
 use std::cell::RefCell;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use streamgauge_aggregator::check::{SourceTopic, compile_skipping_rules};
+use streamgauge_aggregator::check::{SourceTopic, compile_skipping_rules, series_plan};
 use streamgauge_aggregator::declaration::Declaration;
 use streamgauge_aggregator::plan::Plan;
 
@@ -32,8 +32,8 @@ pub struct Plans(Mutex<HashMap<String, Compiled>>);
 #[derive(Debug)]
 struct Compiled {
     text: String,
-    /// For alert rules: their source topic, as it was found.
-    judged: Option<(String, SourceTopic)>,
+    /// The topics on whose declarations the plans depend, as they were found.
+    sources: BTreeMap<String, SourceTopic>,
     known: Known,
 }
 
@@ -43,6 +43,8 @@ struct Known {
     declaration: Option<Arc<Declaration>>,
     /// `None` if the declaration has mistakes. Its job says which.
     derived: Option<Arc<Derived>>,
+    /// Set for a job that is no aggregation, if its rows are time series.
+    series: Option<Arc<Derived>>,
 }
 
 impl Plans {
@@ -50,35 +52,37 @@ impl Plans {
         let mut plans = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(compiled) = plans.get(topic)
             && compiled.text == text
-            && compiled
-                .judged
-                .as_ref()
-                .is_none_or(|(source, found)| find(source) == *found)
+            && (compiled.sources.iter()).all(|(source, found)| find(source) == *found)
         {
             return compiled.known.clone();
         }
-        let judged = RefCell::new(None);
-        let plan = compile_skipping_rules(topic, text, |source| {
-            let found = find(source);
-            judged.replace(Some((source.to_owned(), found.clone())));
-            found
-        });
+        let sources = RefCell::new(BTreeMap::new());
+        let find = |source: &str| {
+            let mut sources = sources.borrow_mut();
+            let found = sources.entry(source.to_owned());
+            found.or_insert_with(|| find(source)).clone()
+        };
+        let plan = compile_skipping_rules(topic, text, find).ok();
         let declared = Declaration::parse_all(text, topic).unwrap_or_default();
         let declaration = declared.into_iter().next();
-        let derived = plan.ok().map(|plan| {
+        let described = |plan| {
             let declaration = declaration.as_ref();
             Arc::new(Derived {
                 description: declaration.and_then(|declared| declared.description.clone()),
                 plan,
             })
-        });
+        };
+        let series = (declaration.as_ref())
+            .filter(|_| plan.as_ref().is_some_and(Plan::writes_records))
+            .and_then(|job| series_plan(job, &find).ok());
         let known = Known {
+            derived: plan.map(described),
+            series: series.map(described),
             declaration: declaration.map(Arc::new),
-            derived,
         };
         let compiled = Compiled {
             text: text.to_owned(),
-            judged: judged.into_inner(),
+            sources: sources.into_inner(),
             known: known.clone(),
         };
         plans.insert(topic.to_owned(), compiled);
@@ -99,6 +103,12 @@ impl Broker {
         self.known(topic)?.derived
     }
 
+    /// Like [`Broker::derived`], with the plan by which charts read the topic: see [`series_plan`].
+    pub fn charted(&self, topic: &str) -> Option<Arc<Derived>> {
+        let known = self.known(topic)?;
+        known.series.or(known.derived)
+    }
+
     /// The declaration of a derived topic as it was written, whether it can be compiled or not.
     pub fn declaration(&self, topic: &str) -> Option<Arc<Declaration>> {
         self.known(topic)?.declaration
@@ -115,7 +125,7 @@ impl Broker {
         Some(self.plans.get(topic, text, find))
     }
 
-    /// The names of all topics with results of windows or alerts, each in order.
+    /// The names of all topics with time series or alerts, each in order.
     pub fn derived_topics(&self) -> DerivedTopics {
         let mut found = DerivedTopics::default();
         let mut topics = self.node.topics.all();
@@ -126,7 +136,7 @@ impl Broker {
             found.is_ok()
         });
         for topic in topics {
-            match self.derived(&topic.name) {
+            match self.charted(&topic.name) {
                 Some(derived) if derived.has_alerts() => found.alerts.push(Arc::clone(&topic.name)),
                 Some(derived) if derived.plan.writes_records() => {}
                 _ => found.results.push(Arc::clone(&topic.name)),

@@ -134,6 +134,7 @@ impl Metric {
         let column = column.map_or("", |column| &column.name);
         let each = match topic.is_table() {
             true => "over all records of",
+            false if topic.plan.has_irregular_rows() => "for each row from",
             false => "for each window of",
         };
         format!(

@@ -77,7 +77,7 @@ pub(super) fn describe(broker: &Broker, name: &str) -> Result<Answer, Problem> {
     let dashboard = read(&text).map_err(Problem::unavailable)?;
     let charts = dashboard.charts.iter();
     let charts: Vec<_> = charts
-        .map(|chart| (chart, broker.derived(&chart.topic)))
+        .map(|chart| (chart, broker.charted(&chart.topic)))
         .collect();
     let alerts = broker.derived_topics().alerts;
     let alerts = alerts.iter().filter_map(|name| broker.derived(name));

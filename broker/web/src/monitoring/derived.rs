@@ -39,7 +39,7 @@ pub(super) fn list(
         .results
         .retain(|topic| rights.allow(Operation::Read, Resource::Topic(topic)));
     let of = |names: &[Arc<str>]| -> Vec<Arc<Derived>> {
-        let derived = names.iter().filter_map(|name| broker.derived(name));
+        let derived = names.iter().filter_map(|name| broker.charted(name));
         derived.collect()
     };
     let names = wanted.take(topics.results, |name| name);

@@ -7,12 +7,12 @@ use hyper::StatusCode;
 use serde::Serialize;
 use streamgauge_node::services::Broker;
 use streamgauge_process::clock;
-use streamgauge_results::ResultsError;
 use streamgauge_results::chart::{Chart, ChartQuestion, chart as chart_of};
 use streamgauge_results::filter::GroupFilter;
 use streamgauge_results::follow::{Begin, Follower, Position};
 use streamgauge_results::list::{List, ListQuestion, Order, Place};
 use streamgauge_results::topic::ResultTopic;
+use streamgauge_results::{NoSeries, ResultsError};
 use streamgauge_security::Rights;
 
 use super::marks::{self, Marks};
@@ -45,6 +45,15 @@ impl From<ResultsError> for Problem {
         Problem {
             status,
             reason: error.to_string(),
+        }
+    }
+}
+
+impl From<NoSeries> for Problem {
+    fn from(error: NoSeries) -> Problem {
+        match error {
+            NoSeries::Results(error) => error.into(),
+            other => Problem::not_found(other.to_string()),
         }
     }
 }
@@ -189,13 +198,7 @@ pub(super) async fn chart(
     question: &Question,
 ) -> Result<Answer, Problem> {
     const PARAMETERS: [&str; 6] = ["column", "from", "to", "top", "match", "points"];
-    let topic = broker.results.topic(topic)?;
-    if !topic.has_series() {
-        return Err(Problem::not_found(format!(
-            "topic {} has no chart: its outermost query is no aggregation; results lists its rows",
-            topic.name()
-        )));
-    }
+    let topic = broker.results.charted(topic)?;
     let now_ms = clock::now_ms();
     let to = question.time("to", now_ms)?.unwrap_or(now_ms);
     let from = question.time("from", now_ms)?;

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use streamgauge_aggregator::check::{SourceTopic, compile_skipping_rules};
 use streamgauge_aggregator::combine::partitioner::partition_for_key;
 use streamgauge_aggregator::job::Job;
 use streamgauge_aggregator::plan::Plan;
@@ -33,10 +32,7 @@ impl MergeTask {
         if mark.has_rules_of(&self.start) {
             return Ok(Arc::clone(&self.plan));
         }
-        let source = mark.source_declaration.as_deref();
-        let source = source.or(self.start.source_declaration.as_deref());
-        let find = |_: &str| SourceTopic::of(source);
-        let plan = compile_skipping_rules(&self.plan.topic, &mark.declaration, find);
+        let plan = mark.plan(&self.plan.topic, self.start.source_declaration.as_deref());
         let mut plan = plan.map_err(|failure| {
             JobError::Permanent(format!(
                 "earlier rules, by which the log still has to be judged, cannot be read: {failure}"

@@ -33,7 +33,7 @@ pub(super) async fn declaration(call: &Call) -> Result<Answer, Failure> {
             alerts.push(json!({ "topic": &*rules, "declaration": declaration }));
         }
     }
-    let known = broker.derived(topic).filter(|it| !it.has_alerts());
+    let known = broker.charted(topic).filter(|it| !it.has_alerts());
     let columns = known
         .as_ref()
         .map(|it| derived::columns(&it.plan))

@@ -112,10 +112,11 @@ function hasValues({ step, starts, open, groups }, from) {
 }
 
 /**
- * @param {{ window_start: string, window_end: string }} result
+ * A query may select no start. Without an end, the period is NaN and the notice stays hidden.
+ * @param {{ window_start?: string, window_end: string }} result
  * @returns {Period}
  */
 const windowOf = ({ window_start, window_end }) => ({
-  from: Date.parse(window_start),
+  from: Date.parse(window_start ?? window_end),
   to: Date.parse(window_end),
 });
