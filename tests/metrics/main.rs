@@ -4,6 +4,7 @@
 mod clients;
 mod cluster;
 mod dashboard;
+mod hosts;
 mod prometheus;
 mod promql;
 mod rules;
