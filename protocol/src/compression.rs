@@ -1,8 +1,8 @@
 //! The four codecs of record batches, each with a limit on what it may unpack.
 //!
 //! No claimed length is trusted: output grows as it is produced and stops at the limit, so a few
-//! bytes cannot claim memory. Snappy comes in two shapes: xerial frames (Java, librdkafka), which
-//! we write, and one raw block, which some clients send.
+//! bytes cannot claim more than a mebibyte. Snappy comes in two shapes: xerial frames (Java,
+//! librdkafka), which we write, and one raw block, which some clients send.
 //!
 //! ```text
 //! xerial: 82 'SNAPPY' 00 │ version i32 1 │ compatible i32 1 │ blocks…
@@ -75,6 +75,8 @@ const SNAPPY_EXPANSION_MAX: usize = 22;
 const ZSTD_WINDOW_BYTES_MAX: u64 = 1 << 27;
 /// A streaming decoder allocates the window that a frame asks for. Levels up to 19 need no more.
 const ZSTD_STREAM_WINDOW_LOG_MAX: u32 = 23;
+/// So many bytes are compressed and decompressed in one call, without a stream's window and copies.
+const ZSTD_SMALL_BYTES_MAX: usize = 1 << 20;
 /// `ZSTD_error_dstSize_tooSmall`, as functions return it.
 const ZSTD_BUFFER_TOO_SMALL: usize = 70usize.wrapping_neg();
 /// Higher levels would take up to 700 MiB for an encoder. With these parameters they take 30.
@@ -97,6 +99,11 @@ pub fn decompress(
     input: &[u8],
     bytes_max: usize,
 ) -> Result<Vec<u8>, CompressionError> {
+    if codec == Compression::Zstd
+        && let Some(out) = decompress_small_zstd(input, bytes_max)
+    {
+        return Ok(out);
+    }
     match codec {
         Compression::None if input.len() > bytes_max => Err(CompressionError::TooLarge {
             codec,
@@ -154,6 +161,18 @@ fn zstd_window_bytes(mut input: &[u8]) -> u64 {
     largest
 }
 
+/// `None` unless the input states a small size, is its own window, and decompresses to that size.
+fn decompress_small_zstd(input: &[u8], bytes_max: usize) -> Option<Vec<u8>> {
+    let claimed = zstd_safe::get_frame_content_size(input).ok()??;
+    let room = usize::try_from(claimed).ok()?;
+    if room > bytes_max.min(ZSTD_SMALL_BYTES_MAX) || zstd_window_bytes(input) != claimed {
+        return None;
+    }
+    let mut out = Vec::with_capacity(room);
+    zstd_safe::decompress(&mut out, input).ok()?;
+    Some(out)
+}
+
 /// The output serves as the window. Its size is unknown, so it doubles until it suffices.
 fn decompress_zstd_at_once(input: &[u8], bytes_max: usize) -> Result<Vec<u8>, CompressionError> {
     let (codec, limit) = (Compression::Zstd, bytes_max);
@@ -191,6 +210,9 @@ pub fn compress_at(
     input: &[u8],
 ) -> Result<Vec<u8>, CompressionError> {
     let encode = || {
+        if codec == Compression::Zstd && input.len() <= ZSTD_SMALL_BYTES_MAX {
+            return zstd::bulk::compress(input, level.unwrap_or(zstd::DEFAULT_COMPRESSION_LEVEL));
+        }
         let mut encoder = Encoder::new(codec, level, Vec::new())?;
         encoder.write_all(input)?;
         encoder.finish()
@@ -434,6 +456,22 @@ mod tests {
                     limit: zeros.len() - 1
                 })
             );
+        }
+    }
+
+    #[test]
+    fn the_size_that_a_zstd_frame_states_is_not_trusted() {
+        let frame = compress(Compression::Zstd, b"hello").unwrap();
+        assert_eq!(decompress_small_zstd(&frame, 5).unwrap(), b"hello");
+        let read = |input: &[u8], bytes_max| decompress(Compression::Zstd, input, bytes_max);
+        assert_eq!(read(&frame.repeat(2), 10).unwrap(), b"hellohello");
+        let result = read(&frame.repeat(2), 9);
+        assert!(matches!(result, Err(CompressionError::TooLarge { .. })));
+        // The size follows the magic number and the descriptor.
+        for size in [4, 6] {
+            let wrong = [&frame[..5], &[size], &frame[6..]].concat();
+            let result = read(&wrong, 100);
+            assert!(matches!(result, Err(CompressionError::Malformed { .. })));
         }
     }
 

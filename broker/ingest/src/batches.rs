@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use streamgauge_protocol::batch::validate::{ValidationError, ValidationRules, validate};
 use streamgauge_protocol::batch::{BatchBuilder, Header, TimestampType};
+use streamgauge_protocol::compression::Compression;
 use streamgauge_protocol::partitioner::partition_for_key;
 
 use crate::Error;
@@ -205,6 +206,7 @@ impl<'a> Batcher<'a> {
                 "is for partition {partition}, but the topic has partitions 0 to {}",
                 count - 1
             ))),
+            (None, Some(_)) if count == 1 => Ok(0),
             (None, Some(key)) => Ok(partition_for_key(key, count)),
             (None, None) => Ok(destination.partition),
         }
@@ -220,21 +222,35 @@ impl<'a> Batcher<'a> {
 }
 
 impl Batches {
-    /// Applies the topic's compression and timestamp type, as Produce does. The other checks of
-    /// [`validate`] were made for each record, so most batches are spared its second pass.
     fn add(&mut self, partition: i32, batch: BatchBuilder, to: &Destination) -> Result<(), Error> {
-        let (rules, records) = (&to.rules, batch.records_count() as i32);
-        let mut bytes = batch.build().map_err(ValidationError::Corrupt);
-        if rules.compression.is_some() || rules.timestamp_type == TimestampType::LogAppendTime {
-            bytes = bytes.and_then(|batch| Ok(validate(batch, rules, to.now_ms)?.batch));
-        }
-        let bytes = bytes.map_err(|error| {
+        let records = batch.records_count() as i32;
+        let bytes = build(batch, to).map_err(|error| {
             Error::Invalid(format!("ends a batch that the topic rejects: {error}"))
         })?;
         self.bytes += bytes.len();
         let batches = self.by_partition.entry(partition).or_default();
         batches.push(Batch { bytes, records });
         Ok(())
+    }
+}
+
+/// Applies the topic's compression and timestamp type, as Produce does. The other checks of
+/// [`validate`] were made for each record, so most batches are spared its second pass.
+fn build(batch: BatchBuilder, to: &Destination) -> Result<Bytes, ValidationError> {
+    let rules = &to.rules;
+    // `validate` reserves working memory to compress a large record.
+    let needs_memory = rules.compression.is_some() && batch.size_in_bytes() > BATCH_BYTES;
+    if needs_memory || rules.timestamp_type == TimestampType::LogAppendTime {
+        let plain = batch.build().map_err(ValidationError::Corrupt)?;
+        return Ok(validate(plain, rules, to.now_ms)?.batch);
+    }
+    let batch = batch.compression(rules.compression.unwrap_or(Compression::None));
+    let built = batch.compression_level(rules.compression_level).build();
+    let built = built.map_err(ValidationError::Corrupt)?;
+    let (bytes, limit) = (built.len(), rules.batch_bytes_max);
+    match bytes > limit {
+        true => Err(ValidationError::TooLarge { bytes, limit }),
+        false => Ok(built),
     }
 }
 

@@ -175,6 +175,14 @@ fn the_settings_of_the_topic_apply() {
     let batches = decode(b"{}", None, &LINES, &to, LIMIT).unwrap();
     let header = BatchHeader::parse(&batches.by_partition[&2][0].bytes).unwrap();
     assert_eq!(header.compression().unwrap(), Compression::Lz4);
+    to.rules.compression = Some(Compression::Zstd);
+    let lines = String::from_iter((0..40).map(|at| format!("{{\"square\":{}}}\n", at * at)));
+    let [loose, tight] = [-50, 3].map(|level| {
+        to.rules.compression_level = Some(level);
+        let batches = decode(lines.as_bytes(), None, &LINES, &to, LIMIT);
+        batches.unwrap().bytes
+    });
+    assert!(tight < loose, "{tight} {loose}");
     to.rules.compacted = true;
     let error = store_in(&to, &LINES, b"\n{}").unwrap_err().to_string();
     assert!(error.starts_with("line 2 has no key"), "{error}");

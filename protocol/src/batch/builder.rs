@@ -19,6 +19,7 @@ pub struct BatchBuilder {
     leader_epoch: i32,
     attributes: i16,
     compression: Compression,
+    compression_level: Option<i32>,
     producer_id: i64,
     producer_epoch: i16,
     base_sequence: i32,
@@ -43,6 +44,7 @@ impl BatchBuilder {
             leader_epoch: -1,
             attributes: 0,
             compression: Compression::None,
+            compression_level: None,
             producer_id: NO_PRODUCER_ID,
             producer_epoch: NO_PRODUCER_EPOCH,
             base_sequence: NO_SEQUENCE,
@@ -55,6 +57,12 @@ impl BatchBuilder {
 
     pub fn compression(mut self, compression: Compression) -> BatchBuilder {
         self.compression = compression;
+        self
+    }
+
+    /// `None` is the codec's own level.
+    pub fn compression_level(mut self, level: Option<i32>) -> BatchBuilder {
+        self.compression_level = level;
         self
     }
 
@@ -197,7 +205,8 @@ impl BatchBuilder {
         };
         let mut batch = self.bytes;
         if self.compression != Compression::None {
-            return assemble(header, self.compression, None, &batch[BATCH_HEADER_BYTES..]);
+            let records = &batch[BATCH_HEADER_BYTES..];
+            return assemble(header, self.compression, self.compression_level, records);
         }
         header.batch_length = batch_length(batch.len())?;
         batch[..BATCH_HEADER_BYTES].copy_from_slice(&header.to_bytes());

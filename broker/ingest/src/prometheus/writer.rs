@@ -223,9 +223,16 @@ impl TimeText {
 }
 
 fn put_string(out: &mut Vec<u8>, text: &[u8], separator: u8) -> Result<(), Fault> {
-    let is_plain = |byte: u8| (b' '..=b'~').contains(&byte) & (byte != b'"') & (byte != b'\\');
-    // Without an early exit, the loop is vectorized.
-    if text.iter().filter(|byte| !is_plain(**byte)).count() == 0 {
+    // Most labels are too short for vector instructions.
+    const IS_PLAIN: [bool; 256] = {
+        let (mut table, mut byte) = ([false; 256], b' ');
+        while byte <= b'~' {
+            table[byte as usize] = byte != b'"' && byte != b'\\';
+            byte += 1;
+        }
+        table
+    };
+    if text.iter().all(|byte| IS_PLAIN[usize::from(*byte)]) {
         out.push(b'"');
         out.extend_from_slice(text);
         out.extend_from_slice(&[b'"', separator]);
