@@ -43,3 +43,26 @@ impl Error {
         }
     }
 }
+
+/// An error in a request that can succeed in part, by what it costs.
+pub(crate) enum Fault {
+    Item(Error),
+    Request(Error),
+    /// The request is not protobuf. Each protocol has its own message for that.
+    Malformed,
+}
+
+impl Fault {
+    pub fn invalid_item(reason: impl Into<String>) -> Fault {
+        Fault::Item(Error::Invalid(reason.into()))
+    }
+}
+
+impl From<Error> for Fault {
+    fn from(error: Error) -> Fault {
+        match error {
+            Error::TooLarge(_) => Fault::Item(error),
+            _ => Fault::Request(error),
+        }
+    }
+}

@@ -1,8 +1,8 @@
 //! A `LogRecord` as a flat record without a key.
 
-use super::rejected::Fault;
 use super::wire::Message;
 use super::writer::{Origin, Writer};
+use crate::error::Fault;
 
 /// Each name stands for four severity numbers, from 1.
 pub(super) const SEVERITIES: [&str; 6] = ["TRACE", "DEBUG", "INFO", "WARN", "ERROR", "FATAL"];

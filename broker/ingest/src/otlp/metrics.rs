@@ -1,10 +1,10 @@
 //! Each data point of a `Metric` as a flat record. The key identifies the series, so that its
 //! points stay in order.
 
-use super::rejected::Fault;
 use super::wire::{FIXED_64, Message, VARINT};
 use super::writer::{Origin, Writer, hash_of};
 use crate::Error;
+use crate::error::Fault;
 
 type Result<E = Fault> = std::result::Result<(), E>;
 

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::wire::{Malformed, VARINT, put_bytes, put_tag, put_varint};
 use super::{Encoding, Signal};
-use crate::Error;
+use crate::error::{Error, Fault};
 
 /// The items of a request that were left out.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,38 +22,14 @@ pub struct Rejected {
     pub cause: Error,
 }
 
-/// An error while an item is written, by what it costs.
-pub(super) enum Fault {
-    Item(Error),
-    Request(Error),
-}
-
-impl From<Error> for Fault {
-    fn from(error: Error) -> Fault {
-        match error {
-            Error::TooLarge(_) => Fault::Item(error),
-            _ => Fault::Request(error),
-        }
-    }
-}
-
-impl From<Malformed> for Fault {
-    fn from(malformed: Malformed) -> Fault {
-        Fault::Request(malformed.into())
-    }
-}
-
 impl Fault {
-    pub fn invalid_item(reason: impl Into<String>) -> Fault {
-        Fault::Item(Error::Invalid(reason.into()))
-    }
-
     /// Separates the error that rejects items from the one that fails the request.
-    pub fn split(result: Result<(), Fault>) -> Result<Option<Error>, Error> {
+    pub(super) fn split(result: Result<(), Fault>) -> Result<Option<Error>, Error> {
         match result {
             Ok(()) => Ok(None),
             Err(Fault::Item(error)) => Ok(Some(error)),
             Err(Fault::Request(error)) => Err(error),
+            Err(Fault::Malformed) => Err(Malformed.into()),
         }
     }
 }

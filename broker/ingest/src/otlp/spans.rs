@@ -3,9 +3,9 @@
 //! The record's time is the span's end. A span is exported when it ends, so with its start as the
 //! event time, the slowest spans would be the late records.
 
-use super::rejected::Fault;
 use super::wire::Message;
 use super::writer::{Origin, Writer, hex_id};
+use crate::error::Fault;
 
 pub(super) const KINDS: [&str; 6] = [
     "unspecified",

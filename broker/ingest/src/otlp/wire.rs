@@ -1,6 +1,6 @@
 //! Protobuf's wire format, read in place. The bytes come from clients and are not trusted.
 
-use crate::Error;
+use crate::error::{Error, Fault};
 
 /// The bytes are not protobuf, or a field has another wire type than expected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -10,6 +10,12 @@ impl From<Malformed> for Error {
     fn from(_: Malformed) -> Error {
         let reason = "is not valid OTLP protobuf; check the route and the Content-Type";
         Error::Invalid(reason.to_owned())
+    }
+}
+
+impl From<Malformed> for Fault {
+    fn from(_: Malformed) -> Fault {
+        Fault::Malformed
     }
 }
 

@@ -7,10 +7,11 @@ use crc_fast::{CrcAlgorithm, checksum};
 use serde::Serialize;
 
 use super::Signal;
-use super::rejected::{Fault, Place, Rejected};
+use super::rejected::{Place, Rejected};
 use super::wire::{Message, Value};
 use crate::Error;
 use crate::batches::{Batcher, Record};
+use crate::error::Fault;
 use crate::json::BASE64;
 
 /// The deepest nesting of lists and maps in an attribute or a log body.

@@ -6,8 +6,8 @@
 
 use serde::Serialize;
 
-use super::Fault;
 use super::writer::{close, put_field, put_number};
+use crate::error::Fault;
 use crate::otlp::wire::{FIXED_64, Message, VARINT, unzigzag};
 
 /// The most buckets on one side of zero, with the empty ones in gaps. An exponential histogram
@@ -97,7 +97,7 @@ fn invalid_count() -> Fault {
 }
 
 fn invalid(reason: &str) -> Fault {
-    Fault::invalid(format!("has a histogram {reason}"))
+    Fault::invalid_item(format!("has a histogram {reason}"))
 }
 
 pub(super) fn put_type(histogram: &Message<'_>, out: &mut Vec<u8>) -> Result<(), Fault> {

@@ -20,8 +20,8 @@ mod writer;
 #[cfg(test)]
 mod tests;
 
-use crate::Error;
 use crate::batches::Batcher;
+use crate::error::{Error, Fault};
 use crate::otlp::Rejected;
 use crate::otlp::wire::{Fields, Malformed, Value};
 use series::Series;
@@ -59,46 +59,18 @@ impl Version {
     }
 }
 
-/// An error in a series or a sample, by what it costs.
-enum Fault {
-    Item(Error),
-    Request(Error),
-}
-
-impl Fault {
-    fn invalid(reason: impl Into<String>) -> Fault {
-        Fault::Item(Error::Invalid(reason.into()))
-    }
-
-    fn into_error(self) -> Error {
-        let (Fault::Item(error) | Fault::Request(error)) = self;
-        error
-    }
-}
-
-impl From<Error> for Fault {
-    fn from(error: Error) -> Fault {
-        match error {
-            Error::TooLarge(_) => Fault::Item(error),
-            _ => Fault::Request(error),
-        }
-    }
-}
-
-impl From<Malformed> for Fault {
-    fn from(_: Malformed) -> Fault {
-        let reason = "the body is not a remote write request in protobuf";
-        Fault::Request(Error::Invalid(reason.to_owned()))
-    }
-}
-
 /// Adds a record for each valid sample of a decompressed request.
 pub(crate) fn read(
     request: &[u8],
     version: Version,
     batcher: &mut Batcher<'_>,
 ) -> Result<(Accepted, Option<Rejected>), Error> {
-    read_series(request, version, batcher).map_err(Fault::into_error)
+    read_series(request, version, batcher).map_err(|fault| match fault {
+        Fault::Item(error) | Fault::Request(error) => error,
+        Fault::Malformed => {
+            Error::Invalid("the body is not a remote write request in protobuf".to_owned())
+        }
+    })
 }
 
 fn read_series(

@@ -1,6 +1,7 @@
 //! Reads a `TimeSeries` of either version, and checks its labels.
 
-use super::{Fault, Version, bytes, number};
+use super::{Version, bytes, number};
+use crate::error::Fault;
 use crate::otlp::wire::{Fields, Malformed, Message, Value};
 
 pub(super) const LABELS_MAX: usize = 1024;
@@ -166,7 +167,7 @@ impl<'b> Series<'b> {
     /// Sorts the labels by name, and checks that they identify a series.
     pub fn normalize(&mut self) -> Result<(), Fault> {
         if let Some(defect) = self.defect {
-            return Err(Fault::invalid(match defect {
+            return Err(Fault::invalid_item(match defect {
                 Defect::TooManyLabels => {
                     format!("has more than {LABELS_MAX} labels; drop some by relabeling")
                 }
@@ -179,14 +180,14 @@ impl<'b> Series<'b> {
             let mut pairs = self.labels.iter().zip(self.labels.iter().skip(1));
             if let Some((label, _)) = pairs.find(|(left, right)| left.0 == right.0) {
                 let reason = format!("has the label {} twice", quoted(label.0));
-                return Err(Fault::invalid(reason));
+                return Err(Fault::invalid_item(reason));
             }
         }
         if self.labels.first().is_some_and(|label| label.0.is_empty()) {
-            return Err(Fault::invalid("has a label without a name"));
+            return Err(Fault::invalid_item("has a label without a name"));
         }
         match self.label(NAME) {
-            [] => Err(Fault::invalid("has no label __name__")),
+            [] => Err(Fault::invalid_item("has no label __name__")),
             _ => Ok(()),
         }
     }

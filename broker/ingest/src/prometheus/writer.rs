@@ -10,9 +10,9 @@
 use std::io::Write;
 
 use super::series::{NAME, Point, Series, Type, quoted};
-use super::{Accepted, Fault, histogram, number};
-use crate::Error;
+use super::{Accepted, histogram, number};
 use crate::batches::{Batcher, Record};
+use crate::error::{Error, Fault};
 use crate::otlp::wire::{Fields, Message};
 use crate::otlp::{Rejected, hash_of};
 
@@ -207,7 +207,7 @@ impl TimeText {
                 .ok()
                 .filter(|_| ms >= 0);
             let time = time.ok_or_else(|| {
-                Fault::invalid(format!(
+                Fault::invalid_item(format!(
                     "has a sample with the {name} {ms}, which is outside the years 1970 to 9999; \
                      send milliseconds"
                 ))
@@ -239,7 +239,7 @@ fn put_string(out: &mut Vec<u8>, text: &[u8], separator: u8) -> Result<(), Fault
         return Ok(());
     }
     // Replacing invalid bytes could make one series of two.
-    let invalid = |_| Fault::invalid(format!("has {}, which is not UTF-8", quoted(text)));
+    let invalid = |_| Fault::invalid_item(format!("has {}, which is not UTF-8", quoted(text)));
     drop(serde_json::to_writer(
         &mut *out,
         str::from_utf8(text).map_err(invalid)?,
