@@ -107,7 +107,7 @@ pub struct Results {
     topics: Mutex<HashMap<String, Arc<Compiled>>>,
     tables: Arc<Mutex<Tables>>,
     listings: Semaphore,
-    queries: Semaphore,
+    queries: Arc<Semaphore>,
     /// [`BYTES_MAX`], except in tests.
     bytes_max: usize,
 }
@@ -140,7 +140,7 @@ impl Results {
             topics: Mutex::default(),
             tables: Arc::default(),
             listings: Semaphore::new(LISTINGS_MAX),
-            queries: Semaphore::new(QUERIES_MAX),
+            queries: Arc::new(Semaphore::new(QUERIES_MAX)),
             bytes_max: BYTES_MAX,
         }
     }

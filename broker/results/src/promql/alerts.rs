@@ -107,13 +107,18 @@ pub(super) fn select(
     Ok(selected)
 }
 
-/// A warning if a read begins before `from_ms`, from which all alerts are known. The current ones
-/// always are.
+/// The [`missing_alerts_warning`] for a read.
 pub(super) fn incomplete(read: &Read, from_ms: Option<i64>, now_ms: i64) -> Option<String> {
     let start_ms = match read.shape {
         Shape::RangeMs(range_ms) => read.times.start_ms.saturating_sub(range_ms),
         Shape::Values | Shape::Timestamps => read.times.start_ms,
     };
+    missing_alerts_warning(start_ms, from_ms, now_ms)
+}
+
+/// A warning if `start_ms` is before `from_ms`, from which all alerts are known. The current ones
+/// always are.
+pub fn missing_alerts_warning(start_ms: i64, from_ms: Option<i64>, now_ms: i64) -> Option<String> {
     let from_ms = from_ms.filter(|from_ms| start_ms < now_ms.min(*from_ms))?;
     Some(format!(
         "{ALERTS} may lack alerts before {}, because the alert history has only the latest state \

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::JoinError;
 
 use super::alerts::{self, AlertSpan};
@@ -52,6 +53,13 @@ pub struct Evaluation {
     pub warnings: Vec<String>,
 }
 
+/// A place among the queries that may run at a time. It is free once all its clones are dropped.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct QueryPermit {
+    _permit: Arc<Option<OwnedSemaphorePermit>>,
+}
+
 /// Stops the blocking work of a query whose future is dropped.
 struct CancelOnDrop(Arc<Budget>);
 
@@ -62,6 +70,15 @@ impl Drop for CancelOnDrop {
 }
 
 impl Results {
+    /// Waits until another query may run. With the permit, a caller can also bound its own work
+    /// for that query, such as parsing. It must not wait for a second one meanwhile.
+    pub async fn query_permit(&self) -> QueryPermit {
+        let permit = Arc::clone(&self.queries).acquire_owned().await;
+        QueryPermit {
+            _permit: Arc::new(permit.ok()),
+        }
+    }
+
     /// Computes a scalar or an instant vector at the given times. `ALERTS` has no series here.
     pub async fn evaluate(
         &self,
@@ -78,6 +95,17 @@ impl Results {
     /// Computes any query. Dropping the future stops the computation.
     pub async fn execute(
         &self,
+        query: &Query,
+        request: Request,
+    ) -> Result<Evaluation, PromqlError> {
+        let permit = self.query_permit().await;
+        self.execute_with(&permit, query, request).await
+    }
+
+    /// Like [`Results::execute`], for a caller that has a permit.
+    pub async fn execute_with(
+        &self,
+        _: &QueryPermit,
         query: &Query,
         request: Request,
     ) -> Result<Evaluation, PromqlError> {
@@ -101,7 +129,6 @@ impl Results {
             true => Vec::new(),
             false => metrics(&self.topics()),
         };
-        let _turn = self.queries.acquire().await;
         let budget = Arc::new(Budget::default());
         let _cancel = CancelOnDrop(Arc::clone(&budget));
         let mut selected = Vec::from_iter(reads.iter().map(|_| Selected::default()));
@@ -164,7 +191,19 @@ impl Results {
         to_ms: i64,
         now_ms: i64,
     ) -> (BTreeSet<Labels>, Vec<ResultsError>) {
-        let _turn = self.queries.acquire().await;
+        let permit = self.query_permit().await;
+        (self.series_with(&permit, selectors, from_ms, to_ms, now_ms)).await
+    }
+
+    /// Like [`Results::series`], for a caller that has a permit.
+    pub async fn series_with(
+        &self,
+        _: &QueryPermit,
+        selectors: &[Selector],
+        from_ms: i64,
+        to_ms: i64,
+        now_ms: i64,
+    ) -> (BTreeSet<Labels>, Vec<ResultsError>) {
         let selectors: Arc<[Selector]> = selectors.into();
         let mut found = BTreeSet::new();
         let mut failures = Vec::new();

@@ -36,8 +36,8 @@ mod tests;
 use thiserror::Error;
 
 use super::ResultsError;
-pub use alerts::{ALERTS, AlertSpan};
-pub use execute::{Evaluation, Request};
+pub use alerts::{ALERTS, AlertSpan, missing_alerts_warning};
+pub use execute::{Evaluation, QueryPermit, Request};
 pub use selector::{Matcher, Selector};
 pub use token::duration_ms;
 pub use tree::Query;

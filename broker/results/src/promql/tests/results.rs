@@ -297,6 +297,22 @@ async fn alerts_before_the_start_of_their_history_get_a_warning() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_permit_serves_its_query_and_is_free_when_its_last_clone_is_dropped() {
+    let results = World::new(TUMBLING).results;
+    let permit = || results.query_permit().now_or_never();
+    let permits = Vec::from_iter(std::iter::from_fn(permit).take(100));
+    assert_eq!(permits.len(), crate::QUERIES_MAX);
+    let (query, request) = (Query::parse("1").unwrap(), Request::new(minutes(T0, 1), 0));
+    let executing = results.execute_with(&permits[0], &query, request);
+    assert!(executing.await.is_ok());
+    results.series_with(&permits[0], &[], 0, 0, 0).await;
+    let _clone = permits[0].clone();
+    drop(permits);
+    let permits = Vec::from_iter(std::iter::from_fn(permit).take(100));
+    assert_eq!(permits.len(), crate::QUERIES_MAX - 1);
+}
+
 #[test]
 fn a_query_leaves_its_worker_free_and_stops_when_it_is_dropped() {
     let mut runtime = tokio::runtime::Builder::new_current_thread();

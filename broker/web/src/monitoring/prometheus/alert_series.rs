@@ -2,44 +2,49 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use streamgauge_alerting::alert::{AlertId, Change};
-use streamgauge_alerting::history::{History, Phase, Span};
+use streamgauge_alerting::history::{Phase, Span};
 use streamgauge_alerting::overview::Shown;
 use streamgauge_node::services::Broker;
 use streamgauge_process::clock;
-use streamgauge_results::promql::{AlertSpan, Labels, Selector};
+use streamgauge_results::promql::{
+    AlertSpan, Labels, QueryPermit, Selector, missing_alerts_warning,
+};
 
+use super::Failure;
+use super::admission::blocking;
 use super::rules::going_on;
-use super::{Failure, TIME_MAX};
-use crate::monitoring::{Answer, Problem, Question, alerts};
-
-/// Passes a request on if another broker has the notifier. That broker can read all results too.
-pub(super) async fn elsewhere(
-    broker: &Broker,
-    question: &Question,
-) -> Result<Option<Answer>, Problem> {
-    alerts::elsewhere(broker, question, TIME_MAX).await
-}
-
-/// The time before which [`spans`] may be incomplete. Ask afterwards, since the history moves on.
-pub(super) fn complete_from(broker: &Broker) -> Option<i64> {
-    broker.notifier.look_back(History::complete_from)
-}
 
 /// All known times in which alerts were pending or firing.
-pub(super) async fn spans(
-    broker: &Broker,
+pub(super) struct Known {
+    pub spans: Vec<AlertSpan>,
+    /// Spans may be missing before this time.
+    pub complete_from_ms: Option<i64>,
+}
+
+pub(super) async fn known(
+    broker: &Arc<Broker>,
+    permit: &QueryPermit,
     now_ms: i64,
     warnings: &mut Vec<String>,
-) -> Result<Vec<AlertSpan>, Failure> {
+) -> Result<Known, Failure> {
     let (current, missing) = going_on(broker).await?;
     warnings.extend(missing);
     if broker.notifier.standby_broker().is_some() {
         warnings.push("the notifier is down, so ALERTS lacks the alerts of rules".to_owned());
     }
-    let history = (broker.notifier).look_back(|history| history.spans(i64::MIN, i64::MAX));
-    Ok(merge(history.into_values().flatten(), &current, now_ms))
+    let broker = Arc::clone(broker);
+    let building = blocking(permit, move || {
+        let (history, complete_from_ms) = (broker.notifier)
+            .look_back(|history| (history.spans(i64::MIN, i64::MAX), history.complete_from()));
+        Known {
+            spans: merge(history.into_values().flatten(), &current, now_ms),
+            complete_from_ms,
+        }
+    });
+    Ok(building.await?)
 }
 
 /// The history may have dropped the start of an old alert, and lacks the end of one whose topic was
@@ -69,30 +74,48 @@ fn merge(history: impl Iterator<Item = Span>, current: &[Shown], now_ms: i64) ->
 
 /// The series of alerts that one of the selectors takes, and that have a value in this time.
 pub(super) async fn labels(
-    broker: &Broker,
+    broker: &Arc<Broker>,
+    permit: &QueryPermit,
     selectors: &[Selector],
     time_ms: RangeInclusive<i64>,
     warnings: &mut Vec<String>,
 ) -> Result<BTreeSet<Labels>, Failure> {
-    let selectors = Vec::from_iter(selectors.iter().filter(|it| it.names_alerts()));
+    let selectors = Vec::from_iter(selectors.iter().filter(|it| it.names_alerts()).cloned());
     if selectors.is_empty() {
         return Ok(BTreeSet::new());
     }
-    let mut spans = spans(broker, clock::now_ms(), warnings).await?;
-    spans.retain(|span| {
-        span.from_ms <= *time_ms.end()
-            && span.to_ms.is_none_or(|to_ms| to_ms > *time_ms.start())
-            && selectors.iter().any(|it| it.takes(&span.labels))
-    });
-    Ok(spans.into_iter().map(|span| span.labels).collect())
+    let now_ms = clock::now_ms();
+    let known = known(broker, permit, now_ms, warnings).await?;
+    let selecting = blocking(permit, move || known.labels(&selectors, &time_ms, now_ms));
+    let (labels, warning) = selecting.await?;
+    warnings.extend(warning);
+    Ok(labels)
+}
+
+impl Known {
+    /// The series, and a warning if the history does not reach back far enough.
+    fn labels(
+        mut self,
+        selectors: &[Selector],
+        time_ms: &RangeInclusive<i64>,
+        now_ms: i64,
+    ) -> (BTreeSet<Labels>, Option<String>) {
+        self.spans.retain(|span| {
+            span.from_ms <= *time_ms.end()
+                && span.to_ms.is_none_or(|to_ms| to_ms > *time_ms.start())
+                && selectors.iter().any(|it| it.takes(&span.labels))
+        });
+        let warning = missing_alerts_warning(*time_ms.start(), self.complete_from_ms, now_ms);
+        let labels = self.spans.into_iter().map(|span| span.labels);
+        (labels.collect(), warning)
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use serde_json::json;
     use streamgauge_alerting::alert::Time;
+    use streamgauge_alerting::history::History;
 
     use super::*;
 
@@ -100,6 +123,24 @@ mod tests {
         let time = Time::new(time_ms).to_string();
         let change = json!({ "alert": alert, "state": state, "window_end": time, "since": time });
         Arc::new(serde_json::from_value(change).unwrap())
+    }
+
+    #[test]
+    fn series_before_the_start_of_the_history_get_a_warning() {
+        let selectors = [Selector::parse("ALERTS").unwrap()];
+        for (complete_from_ms, start_ms, is_warned) in [
+            (None, i64::MIN, false),
+            (Some(50), i64::MIN, true),
+            (Some(50), 49, true),
+            (Some(50), 50, false),
+        ] {
+            let known = Known {
+                spans: vec![AlertSpan::new([("alertname", "Low")], "firing", 60, None)],
+                complete_from_ms,
+            };
+            let (labels, warning) = known.labels(&selectors, &(start_ms..=100), 100);
+            assert_eq!((labels.len(), warning.is_some()), (1, is_warned));
+        }
     }
 
     #[test]

@@ -3,6 +3,7 @@
 //!
 //! Answers have Prometheus' form, errors too. Times are seconds since the epoch with a fraction.
 
+mod admission;
 mod alert_series;
 mod query;
 mod rules;
@@ -21,9 +22,10 @@ use streamgauge_node::services::Broker;
 use streamgauge_process::clock;
 use streamgauge_results::promql::metrics::{Metric, metrics};
 use streamgauge_results::promql::{
-    ALERTS, Labels, METRIC_NAME, PromqlError, Selector, duration_ms,
+    ALERTS, Labels, METRIC_NAME, PromqlError, QueryPermit, Selector, duration_ms,
 };
 
+use self::admission::{Admitted, admit};
 use self::query::Kind;
 use super::{Answer, JSON, PATIENCE, Problem, Question, alerts};
 
@@ -174,32 +176,21 @@ async fn within(question: &Question, answering: impl Future<Output = Answered>) 
 }
 
 async fn series(broker: &Arc<Broker>, question: &Question) -> Answered {
-    let selectors = selectors(question)?;
+    let (permit, selectors) = match selectors(broker, question, Selector::names_alerts).await? {
+        Admitted::Here(permit, selectors) => (permit, selectors),
+        Admitted::Elsewhere(answer) => return Ok(answer),
+    };
     if selectors.is_empty() {
         return Err(Failure::bad("the parameter match[] is missing"));
     }
-    if let Some(answer) = forwarded(broker, question, &selectors).await? {
-        return Ok(answer);
-    }
     let mut warnings = Vec::new();
-    let found = find_series(broker, question, &selectors, &mut warnings).await?;
+    let found = find_series(broker, &permit, question, &selectors, &mut warnings).await?;
     success(limited(found, question, &mut warnings)?, warnings)
-}
-
-/// The answer of the broker that knows the alerts, if a selector names them and that is another.
-async fn forwarded(
-    broker: &Broker,
-    question: &Question,
-    selectors: &[Selector],
-) -> Result<Option<Answer>, Problem> {
-    match selectors.iter().any(Selector::names_alerts) {
-        true => alert_series::elsewhere(broker, question).await,
-        false => Ok(None),
-    }
 }
 
 async fn find_series(
     broker: &Arc<Broker>,
+    permit: &QueryPermit,
     question: &Question,
     selectors: &[Selector],
     warnings: &mut Vec<String>,
@@ -207,21 +198,24 @@ async fn find_series(
     let now_ms = clock::now_ms();
     let end_ms = time(question, "end")?.unwrap_or(now_ms);
     let start_ms = time(question, "start")?.unwrap_or(end_ms - LOOK_BACK_MS);
-    let results = &broker.results;
-    let (mut found, failures) = results.series(selectors, start_ms, end_ms, now_ms).await;
+    let finding = (broker.results).series_with(permit, selectors, start_ms, end_ms, now_ms);
+    let (mut found, failures) = finding.await;
     warnings.extend(failures.iter().map(ToString::to_string));
-    found.extend(alert_series::labels(broker, selectors, start_ms..=end_ms, warnings).await?);
+    let time_ms = start_ms..=end_ms;
+    found.extend(alert_series::labels(broker, permit, selectors, time_ms, warnings).await?);
     Ok(found)
 }
 
 /// The labels of results follow from the declarations, so no topic is read.
 async fn labels(broker: &Arc<Broker>, question: &Question) -> Answered {
-    let selectors = selectors(question)?;
-    if let Some(answer) = forwarded(broker, question, &selectors).await? {
-        return Ok(answer);
-    }
+    let (permit, selectors) = match selectors(broker, question, Selector::names_alerts).await? {
+        Admitted::Here(permit, selectors) => (permit, selectors),
+        Admitted::Elsewhere(answer) => return Ok(answer),
+    };
     let mut warnings = Vec::new();
-    let alerts = alert_series::labels(broker, &selectors, i64::MIN..=i64::MAX, &mut warnings);
+    let start_ms = time(question, "start").ok().flatten();
+    let time_ms = start_ms.unwrap_or(i64::MIN)..=i64::MAX;
+    let alerts = alert_series::labels(broker, &permit, &selectors, time_ms, &mut warnings);
     let mut labels = BTreeSet::from_iter(alerts.await?.into_iter().flat_map(Labels::into_keys));
     for metric in matching(broker, &selectors) {
         labels.insert(METRIC_NAME.to_owned());
@@ -232,18 +226,19 @@ async fn labels(broker: &Arc<Broker>, question: &Question) -> Answered {
 
 async fn values(broker: &Arc<Broker>, question: &Question, label: &str) -> Answered {
     let mut warnings = Vec::new();
-    let mut selectors = selectors(question)?;
+    let needs_alerts = |selector: &Selector| label != METRIC_NAME && selector.names_alerts();
+    let (permit, mut selectors) = match selectors(broker, question, needs_alerts).await? {
+        Admitted::Here(permit, selectors) => (permit, selectors),
+        Admitted::Elsewhere(answer) => return Ok(answer),
+    };
     if label == METRIC_NAME {
         let names = metric_names(broker, &selectors);
         return success(limited(names, question, &mut warnings)?, warnings);
     }
-    if let Some(answer) = forwarded(broker, question, &selectors).await? {
-        return Ok(answer);
-    }
     if selectors.is_empty() {
         selectors.push(Selector::with_label(label));
     }
-    let found = find_series(broker, question, &selectors, &mut warnings).await?;
+    let found = find_series(broker, &permit, question, &selectors, &mut warnings).await?;
     let values = found
         .into_iter()
         .filter_map(|mut labels| labels.remove(label));
@@ -299,11 +294,25 @@ fn matching(broker: &Broker, selectors: &[Selector]) -> Vec<Metric> {
     known
 }
 
-fn selectors(question: &Question) -> Result<Vec<Selector>, Failure> {
+/// Parses the parameters `match[]`.
+async fn selectors(
+    broker: &Broker,
+    question: &Question,
+    needs_alerts: impl Fn(&Selector) -> bool,
+) -> Result<Admitted<Vec<Selector>>, Failure> {
+    let texts = selector_texts(question);
+    let any = |all: &Vec<Selector>| all.iter().any(needs_alerts);
+    admit(broker, question, move || parse_selectors(&texts), any).await
+}
+
+fn selector_texts(question: &Question) -> Vec<String> {
     let parameters = question.parameters.iter();
     let selectors = parameters.filter(|(name, _)| matches!(&**name, "match[]" | "match"));
-    let selectors = selectors.map(|(_, selector)| Ok(Selector::parse(selector)?));
-    selectors.collect()
+    selectors.map(|(_, text)| text.clone()).collect()
+}
+
+fn parse_selectors(texts: &[String]) -> Result<Vec<Selector>, PromqlError> {
+    texts.iter().map(|text| Selector::parse(text)).collect()
 }
 
 /// Keeps as many as the parameter `limit` allows, and says if there are more.

@@ -10,8 +10,9 @@ use streamgauge_process::clock;
 use streamgauge_results::promql::metrics::Times;
 use streamgauge_results::promql::{Data, Labels, Query, Request, Series, Value};
 
+use super::admission::{Admitted, admit, blocking};
 use super::{Answered, Failure, alert_series, milliseconds, time};
-use crate::monitoring::{Problem, Question};
+use crate::monitoring::Question;
 
 /// The most points of a range query. Prometheus allows 11,000 steps between them.
 const TIMES_MAX: i64 = 11_001;
@@ -25,31 +26,25 @@ pub(super) enum Kind {
 pub(super) async fn answer(broker: &Arc<Broker>, question: &Question, kind: Kind) -> Answered {
     let now_ms = clock::now_ms();
     let text = question.parameter("query").unwrap_or_default().to_owned();
-    // Regular expressions can take long to compile.
-    let query = blocking(move || Query::parse(&text)).await??;
+    let parse = move || Query::parse(&text);
+    let (permit, query) = match admit(broker, question, parse, Query::names_alerts).await? {
+        Admitted::Here(permit, query) => (permit, query),
+        Admitted::Elsewhere(answer) => return Ok(answer),
+    };
     let mut request = match kind {
         Kind::Instant => instant_request(question, now_ms)?,
         Kind::Range => range_request(question, now_ms)?,
     };
     let (times, mut warnings) = (request.times, Vec::new());
     if query.names_alerts() {
-        if let Some(answer) = alert_series::elsewhere(broker, question).await? {
-            return Ok(answer);
-        }
-        request.alerts = alert_series::spans(broker, now_ms, &mut warnings).await?;
-        request.alerts_from_ms = alert_series::complete_from(broker);
+        let known = alert_series::known(broker, &permit, now_ms, &mut warnings).await?;
+        (request.alerts, request.alerts_from_ms) = (known.spans, known.complete_from_ms);
     }
-    let mut evaluation = broker.results.execute(&query, request).await?;
+    let executing = broker.results.execute_with(&permit, &query, request);
+    let mut evaluation = executing.await?;
     warnings.append(&mut evaluation.warnings);
-    let body = blocking(move || body(evaluation.data, kind, times, &warnings));
-    Ok(super::ok(body.await??))
-}
-
-async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, Problem> {
-    let done = tokio::task::spawn_blocking(work).await;
-    done.map_err(|error| Problem::unavailable(format!("the query was interrupted: {error}")))
+    let writing = move || body(evaluation.data, kind, times, &warnings);
+    Ok(super::ok(blocking(&permit, writing).await??))
 }
 
 fn instant_request(question: &Question, now_ms: i64) -> Result<Request, Failure> {

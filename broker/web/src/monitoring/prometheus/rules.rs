@@ -24,7 +24,8 @@ use streamgauge_process::clock;
 use streamgauge_results::promql::Selector;
 use streamgauge_results::promql::metrics::metrics;
 
-use super::{Answered, Failure, success};
+use super::admission::blocking;
+use super::{Answered, Failure, parse_selectors, selector_texts, success};
 use crate::monitoring::alert_json::Condition;
 use crate::monitoring::{Problem, Question, alerts};
 
@@ -134,7 +135,13 @@ pub(super) async fn going_on(broker: &Broker) -> Result<(Vec<Shown>, Vec<String>
 
 /// `/api/v1/rules`
 pub(super) async fn rules(broker: &Arc<Broker>, question: &Question) -> Answered {
-    let wanted = Wanted::of(question)?;
+    let (texts, mut selectors) = (selector_texts(question), Vec::new());
+    // Without selectors, the state of rules does not wait for queries.
+    if !texts.is_empty() {
+        let permit = broker.results.query_permit().await;
+        selectors = blocking(&permit, move || parse_selectors(&texts)).await??;
+    }
+    let wanted = Wanted::of(question, selectors)?;
     if broker.notifier.standby_broker().is_some() {
         let reason = "the notifier is down, so the state of rules is unknown; see /api/v1/alerts";
         return Err(Problem::unavailable(reason).into());
@@ -374,7 +381,7 @@ struct Wanted {
 }
 
 impl Wanted {
-    fn of(question: &Question) -> Result<Wanted, Failure> {
+    fn of(question: &Question, selectors: Vec<Selector>) -> Result<Wanted, Failure> {
         let all = |name: &str| {
             let parameters = question.parameters.iter();
             let found = parameters.filter(|(other, value)| other == name && !value.is_empty());
@@ -411,7 +418,7 @@ impl Wanted {
             rules: all("rule_name[]"),
             groups: all("rule_group[]"),
             files: all("file[]"),
-            selectors: super::selectors(question)?,
+            selectors,
             alerting,
             with_alerts,
             groups_max,
@@ -499,7 +506,9 @@ mod tests {
             group("b", &["Low"]),
             group("c", &["Gone"]),
         ];
-        let wanted = Wanted::of(&question).map_err(|failure| failure.reason)?;
+        let selectors = parse_selectors(&selector_texts(&question));
+        let selectors = selectors.map_err(|error| error.to_string())?;
+        let wanted = Wanted::of(&question, selectors).map_err(|failure| failure.reason)?;
         let (groups, next) = wanted
             .choose(groups.into_iter())
             .map_err(|failure| failure.reason)?;
