@@ -2,9 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::path::Path;
 
 use serde_json::json;
+use streamgauge_protocol::compression::{Compression, compress};
 use streamgauge_tests::broker::{Broker, free_port, only_streamgauge};
 use streamgauge_tests::fetch::{node_packages, python_with};
 use streamgauge_tests::process::{poll, run_with_input};
@@ -185,6 +188,68 @@ fn grpc_calls_end_with_the_status_codes_of_the_specification() {
     let (status, answer) = post(grpc.parse().unwrap(), "/v1/logs", &[], "{}");
     assert_eq!(status, 400);
     assert!(answer.to_string().contains("PROTOCOL=grpc"), "{answer}");
+}
+
+/// Python's gRPC has no zstd, so this writes the frames of HTTP/2 itself.
+#[test]
+fn a_grpc_message_may_be_compressed_with_zstd() {
+    const DATA: u8 = 0;
+    const HEADERS: u8 = 1;
+    const SETTINGS: u8 = 4;
+    const END_STREAM: u8 = 1;
+    const END_HEADERS: u8 = 4;
+    let (grpc, setting) = grpc_listener();
+    let Some(broker) = start_with("otlp-zstd", &[&setting]) else {
+        return;
+    };
+    // The log's body lies in a resource, a scope, a record and a value.
+    let field = |content: Vec<u8>, number: u8| {
+        [vec![number << 3 | 2, content.len() as u8], content].concat()
+    };
+    let logs = [1, 5, 2, 2, 1].into_iter().fold(b"packed".to_vec(), field);
+    let packed = compress(Compression::Zstd, &logs).unwrap();
+    let message = [&[1][..], &(packed.len() as u32).to_be_bytes(), &packed].concat();
+    let headers = [
+        (":method", "POST"),
+        (":scheme", "http"),
+        (":authority", &grpc),
+        (
+            ":path",
+            "/opentelemetry.proto.collector.logs.v1.LogsService/Export",
+        ),
+        ("content-type", "application/grpc"),
+        ("grpc-encoding", "zstd"),
+    ];
+    let text = |text: &str| [&[text.len() as u8][..], text.as_bytes()].concat();
+    let headers = headers.map(|(name, value)| [vec![0], text(name), text(value)].concat());
+    let frame = |kind: u8, flags: u8, stream: u8, payload: &[u8]| {
+        let head = [0, 0, payload.len() as u8, kind, flags, 0, 0, 0, stream];
+        [&head[..], payload].concat()
+    };
+    let call = [
+        b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(),
+        frame(SETTINGS, 0, 0, &[]),
+        frame(HEADERS, END_HEADERS, 1, &headers.concat()),
+        frame(DATA, END_STREAM, 1, &message),
+    ];
+    // The broker logs this address once all its listeners are open.
+    broker.http_address();
+    let mut connection = TcpStream::connect(&grpc).unwrap();
+    connection.set_read_timeout(Some(TIME_MAX)).unwrap();
+    connection.write_all(&call.concat()).unwrap();
+    let response = loop {
+        let mut head = [0; 9];
+        connection.read_exact(&mut head).unwrap();
+        let mut payload = vec![0; u16::from_be_bytes([head[1], head[2]]).into()];
+        connection.read_exact(&mut payload).unwrap();
+        match head[3] {
+            DATA => break payload,
+            HEADERS => assert_eq!(head[4] & END_STREAM, 0, "the call has failed"),
+            _ => {}
+        }
+    };
+    assert_eq!(response, [0; 5]);
+    assert_eq!(flat(&broker, "logs", 1)[0]["body"], "packed");
 }
 
 /// Each process of the sender starts its counters at zero, and reports after each amount.

@@ -4,18 +4,19 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hyper::Request;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
+use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use streamgauge_process::logging;
 use streamgauge_transport::tls::Stream;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::connection::Connection;
 use super::ingest::grpc::{finish, route};
-use super::{Protocol, REQUEST_TIME_MAX, Shared};
+use super::{Body, Protocol, REQUEST_TIME_MAX, Shared};
 
 /// The most calls at a time. Clients queue further ones.
 const STREAMS_MAX: u32 = 4;
@@ -52,17 +53,36 @@ pub(super) async fn spoken_protocol(
 }
 
 pub(super) async fn serve(connection: Connection, stream: Stream) {
-    let (mut stopping, host) = (connection.shared.stopping.clone(), connection.visitor.host);
-    let (connection, (calls, mut open_calls)) = (Arc::new(connection), watch::channel(0));
-    let service = service_fn(move |request: Request<Incoming>| {
-        let (connection, call) = (Arc::clone(&connection), OpenCall::new(&calls));
+    let (stopping, host) = (connection.shared.stopping.clone(), connection.visitor.host);
+    let connection = Arc::new(connection);
+    let answer = move |request: Request<Incoming>| {
+        let connection = Arc::clone(&connection);
         async move {
             let response = match route(&request, connection.listener == Protocol::Grpc) {
                 Ok(route) => connection.answer(Some(route), request).await,
                 Err(response) => *response,
             };
+            finish(response)
+        }
+    };
+    if let Err(error) = serve_calls(stream, stopping, answer).await {
+        logging::debug!(%host, %error, "gRPC connection lost");
+    }
+}
+
+/// Answers calls until the client leaves, the connection is idle, or the broker stops.
+async fn serve_calls<F: Future<Output = Response<Body>> + Send + 'static>(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    mut stopping: watch::Receiver<bool>,
+    answer: impl Fn(Request<Incoming>) -> F,
+) -> hyper::Result<()> {
+    let (calls, mut open_calls) = watch::channel(0);
+    let service = service_fn(move |request: Request<Incoming>| {
+        let (answering, call) = (answer(request), OpenCall::new(&calls));
+        async move {
+            let response = answering.await;
             drop(call);
-            Ok::<_, Infallible>(finish(response))
+            Ok::<_, Infallible>(response)
         }
     });
     let serving = hyper::server::conn::http2::Builder::new(TokioExecutor::new())
@@ -80,7 +100,7 @@ pub(super) async fn serve(connection: Connection, stream: Stream) {
         _ = stopping.wait_for(|stop| *stop) => None,
         () = idle => None,
     };
-    let served = match served {
+    match served {
         Some(served) => served,
         None => {
             serving.as_mut().graceful_shutdown();
@@ -93,9 +113,6 @@ pub(super) async fn serve(connection: Connection, stream: Stream) {
                 () = drained => Ok(()),
             }
         }
-    };
-    if let Err(error) = served {
-        logging::debug!(%host, %error, "gRPC connection lost");
     }
 }
 
@@ -112,5 +129,43 @@ impl OpenCall {
 impl Drop for OpenCall {
     fn drop(&mut self) {
         self.0.send_modify(|count| *count -= 1);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use http_body_util::{BodyExt, Empty};
+    use hyper::client::conn::http2::handshake;
+    use tokio::time::Instant;
+
+    use super::*;
+
+    fn nothing() -> Body {
+        Empty::new().boxed_unsync()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_connection_is_closed_when_idle_but_not_during_a_call() {
+        for call_time in [Duration::ZERO, 2 * IDLE_TIME_MAX] {
+            let (near, far) = tokio::io::duplex(1 << 16);
+            let (_stop, stopping) = watch::channel(false);
+            let server = tokio::spawn(serve_calls(far, stopping, move |_| async move {
+                sleep(call_time).await;
+                Response::new(nothing())
+            }));
+            let connecting = handshake(TokioExecutor::new(), TokioIo::new(near));
+            let (mut client, connection) = connecting.await.unwrap();
+            tokio::spawn(connection);
+
+            sleep(IDLE_TIME_MAX - CLOSE_TIME_MAX).await;
+            let began = Instant::now();
+            let request = Request::post("http://localhost/").body(nothing()).unwrap();
+            assert_eq!(client.send_request(request).await.unwrap().status(), 200);
+            let closed = timeout(2 * IDLE_TIME_MAX, server).await;
+            // The client may hang up before the last frame, which is an error of no consequence.
+            drop(closed.expect("it is closed").unwrap());
+            let due = call_time.max(IDLE_TIME_MAX);
+            assert!((due..=due + 2 * CLOSE_TIME_MAX).contains(&began.elapsed()));
+        }
     }
 }
