@@ -103,6 +103,13 @@ impl ChartQuestion {
         self.from.saturating_sub(step_ms.saturating_mul(2))
     }
 
+    /// The chart needs the results of windows that end at or before this time.
+    pub fn until_ms(&self, topic: &ResultTopic) -> i64 {
+        // The last step may end after the range.
+        let (step_ms, _) = self.step(topic);
+        self.to.saturating_add(step_ms)
+    }
+
     /// The width of a step, and whether a step may have several windows.
     fn step(&self, topic: &ResultTopic) -> (i64, bool) {
         let length_ms = self.to.saturating_sub(self.from).max(1);
@@ -122,27 +129,14 @@ impl ChartQuestion {
 
 /// Makes the chart from results in memory.
 pub fn chart(topic: &ResultTopic, contents: &Contents, question: &ChartQuestion) -> Chart {
-    let extent = contents.table.extent();
-    let last_end = extent.map(|(_, last)| last);
+    let last_end = contents.table.extent().map(|(_, last)| last);
     let closed_until = closed_until(topic, contents.progress, last_end, question.now_ms);
     let steps = Steps::new(topic, question, closed_until);
-    let merge = topic
-        .columns
-        .get(question.column)
-        .map(|column| column.merge);
-    let merge = merge.unwrap_or(Merge::Last);
-
     let mut groups: Vec<(f64, &str, &Group)> = contents
         .table
         .groups()
         .filter(|(_, group)| question.filter.takes(&group.labels))
-        .filter_map(|(name, group)| {
-            let size = match topic.is_table() {
-                true => steps.size_of_row(question.column, group)?,
-                false => steps.size(topic, question.column, group)?,
-            };
-            Some((size, name, group))
-        })
+        .filter_map(|(name, group)| Some((steps.rank(topic, question.column, group)?, name, group)))
         .collect();
     let more = groups.len().saturating_sub(question.groups_max);
     groups.sort_unstable_by(|(left, left_name, _), (right, right_name, _)| {
@@ -151,13 +145,29 @@ pub fn chart(topic: &ResultTopic, contents: &Contents, question: &ChartQuestion)
             .then_with(|| left_name.cmp(right_name))
     });
     groups.truncate(question.groups_max);
+    Chart {
+        more,
+        ..draw(topic, contents, question, closed_until, &groups)
+    }
+}
 
-    let is_zero_without_records = topic.plan.results.having.is_none()
-        && !topic.is_table()
-        && topic
-            .columns
-            .get(question.column)
-            .is_some_and(|column| column.adds_up);
+/// Makes the chart of the given groups, each with its size and name. They need not be those of
+/// `contents`.
+pub(super) fn draw(
+    topic: &ResultTopic,
+    contents: &Contents,
+    question: &ChartQuestion,
+    closed_until: i64,
+    groups: &[(f64, &str, &Group)],
+) -> Chart {
+    let extent = contents.table.extent();
+    let steps = Steps::new(topic, question, closed_until);
+    let merge = topic
+        .columns
+        .get(question.column)
+        .map(|column| column.merge);
+    let merge = merge.unwrap_or(Merge::Last);
+    let is_zero_without_records = topic.is_zero_without_records(question.column);
     // Nobody knows what was before the first result.
     let zero_from = extent
         .filter(|_| is_zero_without_records)
@@ -186,7 +196,7 @@ pub fn chart(topic: &ResultTopic, contents: &Contents, question: &ChartQuestion)
         starts: Vec::new(),
         open: Vec::new(),
         groups: Vec::new(),
-        more,
+        more: 0,
         lacks_groups: contents.lacks_groups,
     };
     let has_values = |at: usize| values.iter().any(|values| !values[at].is_nan());
@@ -249,16 +259,16 @@ pub(super) fn closed_until(
 
 /// The steps of a chart, in order. A step has the windows that end after its start, and at or
 /// before its end.
-struct Steps {
-    step_ms: i64,
+pub(super) struct Steps {
+    pub step_ms: i64,
     /// True if a step may have several windows.
-    are_merged: bool,
-    starts: Vec<i64>,
-    ends: Vec<i64>,
+    pub are_merged: bool,
+    pub starts: Vec<i64>,
+    pub ends: Vec<i64>,
 }
 
 impl Steps {
-    fn new(topic: &ResultTopic, question: &ChartQuestion, closed_until: i64) -> Steps {
+    pub fn new(topic: &ResultTopic, question: &ChartQuestion, closed_until: i64) -> Steps {
         let (step_ms, are_merged) = question.step(topic);
         let windows = &topic.plan.window;
         let next_window = |time: i64| windows.next_ending_after(time).map(|window| window.end());
@@ -319,7 +329,7 @@ impl Steps {
     }
 
     /// One value for each step; NaN if there is no result.
-    fn merge(
+    pub fn merge(
         &self,
         group: &Group,
         merge: Merge,
@@ -361,6 +371,14 @@ impl Steps {
             }
         }
         merged
+    }
+
+    /// The size by which a group is ranked. `None` if it has no value in these steps.
+    pub fn rank(&self, topic: &ResultTopic, column: usize, group: &Group) -> Option<f64> {
+        match topic.is_table() {
+            true => self.size_of_row(column, group),
+            false => self.size(topic, column, group),
+        }
     }
 
     /// For a table: the value at the end of each step; NaN if there is no row.

@@ -11,6 +11,7 @@
 //! A table has no windows, and its timestamps are not ordered. Its whole log is replayed into
 //! memory, where its current [`rows`] are listed as well.
 
+pub mod panel;
 pub mod promql;
 
 pub mod chart;
@@ -106,6 +107,7 @@ pub struct Results {
     /// The topics that were asked for, by name.
     topics: Mutex<HashMap<String, Arc<Compiled>>>,
     tables: Arc<Mutex<Tables>>,
+    histories: panel::Histories,
     listings: Semaphore,
     queries: Arc<Semaphore>,
     /// [`BYTES_MAX`], except in tests.
@@ -139,6 +141,7 @@ impl Results {
             cluster,
             topics: Mutex::default(),
             tables: Arc::default(),
+            histories: panel::Histories::default(),
             listings: Semaphore::new(LISTINGS_MAX),
             queries: Arc::new(Semaphore::new(QUERIES_MAX)),
             bytes_max: BYTES_MAX,

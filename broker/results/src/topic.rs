@@ -154,6 +154,12 @@ impl ResultTopic {
         (!self.is_table()).then_some(&self.plan.window)
     }
 
+    /// True if a window without a result has the value 0 in this column.
+    pub(super) fn is_zero_without_records(&self, column: usize) -> bool {
+        let adds_up = self.columns.get(column).is_some_and(|it| it.adds_up);
+        adds_up && self.plan.results.having.is_none() && !self.is_table()
+    }
+
     /// True if windows have results before they are over.
     pub fn has_early_results(&self) -> bool {
         self.plan.emission != Emission::OnClose

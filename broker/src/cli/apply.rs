@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use streamgauge_aggregator::declaration::{Dashboard, Declaration, Documents};
 use streamgauge_aggregator::version::Position;
 use streamgauge_client::{Client, ClientError};
+use streamgauge_cluster::controller::levels::Format;
 use streamgauge_jobs::declared::{Declared, scripts_in_directories};
 use streamgauge_operations::jobs::{Applied, Change};
 
@@ -126,7 +127,7 @@ pub(super) async fn run(args: &ApplyArgs) -> Result<(), CommandError> {
         }
     }
     for dashboard in &dashboards {
-        match apply_dashboard(&mut client, dashboard, args.dry_run).await {
+        match apply_dashboard(&mut client, dashboard, &taken, args.dry_run).await {
             Ok(applied) => print(&format!("dashboard {}: {applied}\n", dashboard.name))?,
             Err(error) => {
                 eprintln!("dashboard {}: {error}", dashboard.name);
@@ -181,16 +182,30 @@ pub(super) async fn run(args: &ApplyArgs) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// Returns what became of the dashboard.
+/// Returns what became of the dashboard, and prints its warnings. `jobs` are applied with it.
 pub(super) async fn apply_dashboard(
     client: &mut Client,
     dashboard: &Dashboard,
+    jobs: &[&Declaration],
     dry_run: bool,
 ) -> Result<String, CommandError> {
     let target = format!("/api/dashboards?dry_run={dry_run}");
-    let body = json!({ "declaration": dashboard.text });
+    // Earlier brokers refuse the field `jobs`, as they do the dashboards that need it.
+    let body = match dashboard.required_level >= Format::ChartOptions.level() {
+        true => {
+            let is_charted = |topic: &str| dashboard.charts.iter().any(|it| it.topic == topic);
+            let jobs = jobs.iter().filter(|job| is_charted(&job.topic));
+            let jobs = Vec::from_iter(jobs.map(|job| &job.text));
+            json!({ "declaration": dashboard.text, "jobs": jobs })
+        }
+        false => json!({ "declaration": dashboard.text }),
+    };
     let answer = ask::call_with(client, "POST", &target, Some(&body)).await?;
     let answer: Value = serde_json::from_slice(&answer).unwrap_or_default();
+    let warnings = answer["warnings"].as_array().into_iter().flatten();
+    for warning in warnings.filter_map(Value::as_str) {
+        eprintln!("dashboard {}: warning: {warning}", dashboard.name);
+    }
     let dry = if dry_run { " (dry run)" } else { "" };
     let done = answer["done"].as_str().unwrap_or("applied");
     Ok(format!("{done}{dry}"))

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use streamgauge_aggregator::check::state_warnings;
+use streamgauge_results::panel::{ChartedTopic, Review};
 
 use super::apply::read_documents;
 use super::error::CommandError;
@@ -38,8 +39,26 @@ pub(super) fn run(args: &ValidateArgs) -> Result<(), CommandError> {
             text.push_str(&format!("warning: {warning}\n"));
         }
     }
-    for dashboard in documents.dashboards {
-        text.push_str(&format!("dashboard {}: valid\n", dashboard.name));
+    let mut is_refused = false;
+    for dashboard in &documents.dashboards {
+        let name = format!("dashboard {}", dashboard.name);
+        let review = Review::of(dashboard, &name, |topic| {
+            let job = documents.declarations.iter().find(|job| job.topic == topic);
+            ChartedTopic::declared(job?, None)
+        });
+        for error in &review.errors {
+            eprintln!("{name}: {}: {}", error.field, error.reason);
+            is_refused = true;
+        }
+        if review.errors.is_empty() {
+            text.push_str(&format!("{name}: valid\n"));
+        }
+        for warning in &review.warnings {
+            text.push_str(&format!("warning: {name}: {warning}\n"));
+        }
+    }
+    if is_refused {
+        return Err(CommandError::Told);
     }
     print(&text)
 }

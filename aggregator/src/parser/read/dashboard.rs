@@ -1,12 +1,31 @@
 //! Reads a dashboard.
 
-use super::{Kind, Node, Reader};
+use indexmap::IndexMap;
+
+use super::{Kind, Mapping, Node, Reader};
 use crate::query::declaration::dashboard::{
-    CHARTS_MAX, ChartSize, Dashboard, DashboardChart, LARGEST_MAX,
+    CHARTS_MAX, ChartReduce, ChartSize, ChartType, ChartUnit, Dashboard, DashboardChart,
+    LARGEST_MAX, NAMES_MAX, ROWS_MAX,
 };
+use crate::types::required::Required;
 
 /// The field that only dashboards have.
 const DASHBOARD: &str = "dashboard";
+const VARIABLES: &str = "variables";
+const FIRST_CHART_FIELDS: [&str; 6] = ["topic", "column", "title", "groups", "largest", "size"];
+/// Brokers below level 32 refuse these fields, even if they are null.
+const NEWER_CHART_FIELDS: [&str; 6] = ["type", "columns", "by", "unit", "compare", "reduce"];
+
+/// The units that the web UI scales, each with its other spellings in lower case.
+const UNITS: [(&str, &[&str]); 6] = [
+    ("bytes", &["byte"]),
+    ("seconds", &["second", "sec"]),
+    ("milliseconds", &["millisecond", "ms"]),
+    ("percent", &["percentage", "%"]),
+    ("ratio", &["percentunit"]),
+    ("number", &[]),
+];
+const UNIT_CHARACTERS_MAX: usize = 16;
 
 pub(super) fn is_dashboard(root: &Node) -> bool {
     match &root.kind {
@@ -18,11 +37,15 @@ pub(super) fn is_dashboard(root: &Node) -> bool {
 impl Reader<'_> {
     /// `None` if a mistake makes the dashboard unusable; the mistakes are in `self.mistakes`.
     pub(super) fn dashboard(&mut self, root: &Node, text: String) -> Option<Dashboard> {
-        let mapping = self.mapping(root, "", &[DASHBOARD, "title", "description", "charts"])?;
+        let fields = [DASHBOARD, "title", "description", VARIABLES, "charts"];
+        let mapping = self.mapping(root, "", &fields)?;
+        self.required = Required::default();
+        self.note_level_32(&mapping, &[VARIABLES]);
         // The name is part of an address, as those of topics are.
         let name = self.topic(&mapping, DASHBOARD, true);
         let title = self.text(&mapping, "title", false);
         let description = self.text(&mapping, "description", false);
+        let variables = self.column_list(&mapping, VARIABLES);
         let charts = self.required(&mapping, "charts")?;
         let Kind::List(nodes) = &charts.kind else {
             let reason = "must be a list of charts, such as [{ topic: revenue-live }]";
@@ -34,31 +57,40 @@ impl Reader<'_> {
             self.mistake(&charts.place, "charts", reason, None);
         }
         let charts = nodes.iter().filter_map(|node| self.chart(node)).collect();
+        // A dashboard has no warnings, so an ambiguous duration such as `1M` is refused.
+        self.mistakes.append(&mut self.warnings);
         Some(Dashboard {
             name: name?,
             title: title.map(|title| title.text),
             description: description.map(|description| description.text),
+            variables: variables.unwrap_or_default(),
             charts,
             text,
+            required_level: self.required as i16,
         })
     }
 
     fn chart(&mut self, node: &Node) -> Option<DashboardChart> {
-        let fields = ["topic", "column", "title", "groups", "largest", "size"];
+        let fields = [FIRST_CHART_FIELDS, NEWER_CHART_FIELDS].concat();
         let mapping = self.mapping(node, "charts", &fields)?;
+        self.note_level_32(&mapping, &NEWER_CHART_FIELDS);
         let topic = self.topic(&mapping, "topic", true);
+        let kind = self.choice(&mapping, "type", ChartType::NAMED);
+        let kind = kind.unwrap_or_default();
         let column = self.text(&mapping, "column", false);
+        let columns = self.column_list(&mapping, "columns");
+        if let (Some(column), Some(_)) = (&column, &columns) {
+            let advice = Some("list all columns in columns".to_owned());
+            self.mistake(column, "charts.column", "is given beside columns", advice);
+        }
+        let by = self.column_list(&mapping, "by");
+        let unit = self.chart_unit(&mapping);
+        let compare = self.find(&mapping, "compare");
+        let compare_ms = compare.and_then(|_| self.positive_duration(&mapping, "compare"));
+        let reduce = self.choice(&mapping, "reduce", ChartReduce::NAMED);
         let title = self.text(&mapping, "title", false);
         let groups = self.text(&mapping, "groups", false);
-        let largest = self.text(&mapping, "largest", false).and_then(|text| {
-            let number = text.text.parse::<u8>().ok();
-            let number = number.filter(|number| (1..=LARGEST_MAX).contains(number));
-            if number.is_none() {
-                let reason = format!("'{}' is not a number from 1 to {LARGEST_MAX}", text.text);
-                self.mistake(&text, "charts.largest", reason, None);
-            }
-            number
-        });
+        let largest = self.largest_groups(&mapping, kind);
         let sizes = [
             ("normal", ChartSize::Normal),
             ("wide", ChartSize::Wide),
@@ -67,11 +99,101 @@ impl Reader<'_> {
         let size = self.choice(&mapping, "size", &sizes);
         Some(DashboardChart {
             topic: topic?,
+            kind,
             column: column.map(|column| column.text),
+            columns: columns.unwrap_or_default(),
+            by,
+            unit,
+            compare: compare.map(|compare| compare.place.text.clone()),
+            compare_ms,
+            reduce: reduce.unwrap_or_default(),
             title: title.map(|title| title.text),
             groups: groups.map(|groups| groups.text),
             largest,
             size: size.unwrap_or_default(),
+            place: (node.place.line, node.place.column),
         })
+    }
+
+    fn note_level_32(&mut self, mapping: &Mapping<'_>, fields: &[&str]) {
+        let mut entries = mapping.entries.iter();
+        let has_any = entries.any(|(key, _)| fields.contains(&key.text.as_str()));
+        self.required.raise(Required::Level32.when(has_any));
+    }
+
+    /// A list of distinct column names, or a single name.
+    fn column_list(&mut self, mapping: &Mapping<'_>, field: &str) -> Option<Vec<String>> {
+        let (node, path) = (self.find(mapping, field)?, mapping.path(field));
+        let items = match &node.kind {
+            Kind::List(items) => items.as_slice(),
+            _ => std::slice::from_ref(node),
+        };
+        if items.len() > NAMES_MAX {
+            let reason = format!("takes at most {NAMES_MAX} names, but has {}", items.len());
+            self.mistake(&node.place, &path, reason, None);
+            return None;
+        }
+        let mut names = Vec::new();
+        for item in items {
+            let name = &item.place.text;
+            if !matches!(item.kind, Kind::Scalar) || name.is_empty() {
+                let reason = "must be a list of column names, such as [shop, country]";
+                self.mistake(&item.place, &path, reason, None);
+            } else if names.contains(name) {
+                self.mistake(&item.place, &path, format!("has '{name}' twice"), None);
+            } else {
+                names.push(name.clone());
+            }
+        }
+        Some(names)
+    }
+
+    fn chart_unit(&mut self, mapping: &Mapping<'_>) -> Option<ChartUnit> {
+        let node = self.find(mapping, "unit")?;
+        let Kind::Map(entries) = &node.kind else {
+            return self.unit_name(node).map(ChartUnit::All);
+        };
+        let mut units = IndexMap::new();
+        for (column, node) in entries {
+            let unit = self.unit_name(node).unwrap_or_default();
+            if units.insert(column.text.clone(), unit).is_some() {
+                let reason = format!("has '{}' twice", column.text);
+                self.mistake(column, "charts.unit", reason, None);
+            }
+        }
+        Some(ChartUnit::ByColumn(units))
+    }
+
+    fn unit_name(&mut self, node: &Node) -> Option<String> {
+        let (written, lower) = (&node.place.text, node.place.text.to_lowercase());
+        let length = written.chars().count();
+        let reason: String = if !matches!(node.kind, Kind::Scalar) {
+            "must be a unit such as bytes, or one for each column, as in { revenue: EUR }".into()
+        } else if !(1..=UNIT_CHARACTERS_MAX).contains(&length) {
+            format!("needs 1 to {UNIT_CHARACTERS_MAX} characters, but has {length}")
+        } else if lower == "currency" {
+            "needs the code of the currency, such as EUR or USD".into()
+        } else {
+            let mut known = UNITS.iter();
+            let known = known.find(|(name, others)| *name == lower || others.contains(&&*lower));
+            return Some(known.map_or_else(|| written.clone(), |(name, _)| (*name).to_owned()));
+        };
+        self.mistake(&node.place, "charts.unit", reason, None);
+        None
+    }
+
+    fn largest_groups(&mut self, mapping: &Mapping<'_>, kind: ChartType) -> Option<u8> {
+        let text = self.text(mapping, "largest", false)?;
+        let most = match kind {
+            ChartType::Line | ChartType::Figure => LARGEST_MAX,
+            ChartType::Table | ChartType::Bars => ROWS_MAX,
+        };
+        let number = text.text.parse::<u8>().ok();
+        let number = number.filter(|number| (1..=most).contains(number));
+        if number.is_none() {
+            let reason = format!("'{}' is not a number from 1 to {most}", text.text);
+            self.mistake(&text, "charts.largest", reason, None);
+        }
+        number
     }
 }

@@ -42,7 +42,9 @@ use crate::types::diagnostic::Diagnostic;
 use crate::types::required::Required;
 use crate::windowing::emission::Emission;
 
-pub use dashboard::{CHARTS_MAX, ChartSize, Dashboard, DashboardChart};
+pub use dashboard::{
+    CHARTS_MAX, ChartReduce, ChartSize, ChartType, ChartUnit, Dashboard, DashboardChart,
+};
 pub use join::{JOINS_MAX, Join, JoinKind, JoinTime, Within};
 pub use path::UNNEST_STEPS_MAX;
 pub use pattern::{AfterMatch, PARTIAL_MATCHES_MAX, Pattern, Quantifier, STEPS_MAX, Step};

@@ -89,6 +89,8 @@ pub enum Format {
     Stages,
     /// Fences at which a job converts its state for another declaration.
     ChangesInPlace,
+    /// Dashboards with variables, or with charts that have a type, unit, `by` or comparison.
+    ChartOptions,
 }
 
 impl Format {
@@ -117,6 +119,7 @@ impl Format {
             | Self::RetentionClock
             | Self::Stages
             | Self::ChangesInPlace
+            | Self::ChartOptions
             | Self::Planner => 32,
         }
     }

@@ -25,6 +25,7 @@ use streamgauge_protocol::messages::{
     DescribeConfigsRequest, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
 };
 use streamgauge_security::Caller;
+use streamgauge_web::monitoring::check_dashboard;
 
 use crate::api::describe_configs::{self, RESOURCE_TOPIC};
 use crate::api::{self, Peer};
@@ -55,8 +56,9 @@ pub async fn apply_directory(broker: Arc<Broker>) {
     for mistake in &declared.mistakes {
         logging::error!(mistake, "a declaration is not applied");
     }
-    for (file, dashboard) in declared.dashboards {
-        apply_dashboard(&broker, &file, dashboard).await;
+    let jobs = Vec::from_iter(declared.declarations.iter().map(|(_, job)| job));
+    for (file, dashboard) in &declared.dashboards {
+        apply_dashboard(&broker, file, dashboard, &jobs).await;
     }
     let declarations = declared.declarations.into_iter();
     let mut waiting: Vec<Waiting> = declarations
@@ -108,16 +110,34 @@ pub async fn apply_directory(broker: Arc<Broker>) {
 }
 
 /// Creates or changes a dashboard. Tries again while the cluster is not ready.
-async fn apply_dashboard(broker: &Arc<Broker>, file: &str, dashboard: Dashboard) {
+async fn apply_dashboard(
+    broker: &Arc<Broker>,
+    file: &str,
+    dashboard: &Dashboard,
+    jobs: &[&Declaration],
+) {
     let Dashboard { name, text, .. } = dashboard;
     loop {
         let refusal = match broker.node.catch_up().await {
             Err(refusal) => refusal,
             Ok(()) => {
                 let image = &broker.node.controller;
-                if image.read(|image| image.dashboard(&name).is_some_and(|known| **known == *text))
+                if image.read(|image| image.dashboard(name).is_some_and(|known| **known == **text))
                 {
                     return;
+                }
+                match check_dashboard(broker, dashboard, file, jobs) {
+                    Ok(warnings) => {
+                        for warning in warnings {
+                            logging::warn!(file, dashboard = name, warning, "check a dashboard");
+                        }
+                    }
+                    Err(errors) => {
+                        for reason in errors.iter().map(ToString::to_string) {
+                            logging::error!(dashboard = name, reason, "a dashboard is refused");
+                        }
+                        return;
+                    }
                 }
                 let command = Command::SetDashboard {
                     name: name.clone(),

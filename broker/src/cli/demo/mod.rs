@@ -235,7 +235,7 @@ async fn show_all(
     if new > 0 {
         // Not later, because it may have been changed on the page.
         for dashboard in &dashboards() {
-            apply_dashboard(&mut client, dashboard, false).await?;
+            apply_dashboard(&mut client, dashboard, &[], false).await?;
         }
     }
     shown.sort();
@@ -430,6 +430,8 @@ fn dashboards() -> Vec<Dashboard> {
 
 #[cfg(test)]
 mod tests {
+    use streamgauge_results::panel::{ChartedTopic, Review};
+
     use super::*;
 
     #[test]
@@ -480,13 +482,11 @@ mod tests {
         let declarations = declarations();
         let dashboards = dashboards();
         assert_eq!(dashboards.len(), 1);
-        for chart in &dashboards[0].charts {
-            let mut declared = declarations.iter();
-            let topic = declared.find(|declared| declared.topic == chart.topic);
-            let mut columns = topic.unwrap().aggregate.iter();
-            let column = columns.find(|column| Some(&column.name) == chart.column.as_ref());
-            assert!(column.is_some(), "{chart:?}");
-        }
+        let review = Review::of(&dashboards[0], "shop.yaml", |topic| {
+            let job = declarations.iter().find(|job| job.topic == topic);
+            Some(ChartedTopic::declared(job.unwrap(), None).unwrap())
+        });
+        assert_eq!((review.errors, review.warnings), (vec![], vec![]));
     }
 
     #[test]

@@ -16,6 +16,9 @@ use streamgauge_security::{Caller, Operation, Principal, Resource, Rights};
 use super::workbench::Route;
 use super::{Problem, Question};
 
+/// The route that checks the draft of a dashboard, and stores nothing.
+const PREVIEW: [&str; 3] = ["api", "dashboards", "preview"];
+
 /// The rights by which answers are cut to what the caller may see.
 pub(super) fn rights_to_see(broker: &Broker, caller: &Arc<Caller>) -> Rights {
     broker
@@ -68,6 +71,7 @@ fn forbidden(reason: String) -> Problem {
 pub(super) fn is_change(question: &Question) -> bool {
     match Route::of(question) {
         Some(route) => route.is_change(),
+        None if question.method == Method::POST && question.path == PREVIEW => false,
         None => {
             question.method != Method::GET && question.path.get(1).is_none_or(|part| part != "v1")
         }
@@ -106,7 +110,7 @@ pub fn authorize(
             "api",
             "topics",
             topic,
-            "tail" | "schema" | "results" | "chart",
+            "tail" | "schema" | "results" | "chart" | "panel",
             ..,
         ] => need(Read, Resource::Topic(topic)),
         // These show records of the source.

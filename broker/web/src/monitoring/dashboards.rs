@@ -2,15 +2,23 @@
 
 use std::sync::Arc;
 
+use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
-use streamgauge_aggregator::declaration::{Dashboard, DashboardChart, Documents};
+use streamgauge_aggregator::declaration::{
+    CHARTS_MAX, Dashboard, DashboardChart, Declaration, Documents,
+};
+use streamgauge_aggregator::diagnostic::Diagnostic;
 use streamgauge_cluster::controller::command::Command;
+use streamgauge_cluster::controller::levels::{Format, METADATA_VERSION};
 use streamgauge_node::services::Broker;
 use streamgauge_protocol::error::ErrorCode;
+use streamgauge_results::panel::{ChartedTopic, Review};
+use streamgauge_security::Rights;
 
 use super::derived::DerivedTopic;
 use super::listing::Wanted;
-use super::{Answer, Problem, Question, derived, json};
+use super::workbench::errors_as_json;
+use super::{Answer, Problem, Question, derived, json, panel};
 
 /// Stands for the file in the mistakes of a dashboard.
 const FILE_NAME: &str = "dashboard";
@@ -27,9 +35,13 @@ struct ShownDashboard<'a> {
     name: &'a str,
     title: Option<&'a str>,
     description: Option<&'a str>,
+    variables: &'a [String],
     charts: Vec<ShownChart<'a>>,
     /// YAML, as it was written.
     declaration: &'a str,
+    /// Only for a draft.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warnings: Option<Vec<String>>,
 }
 
 #[derive(Debug, Serialize)]
@@ -45,6 +57,10 @@ struct ShownChart<'a> {
 struct Written {
     /// YAML.
     declaration: String,
+    /// The declarations of jobs that are applied with the dashboard. Its charts are checked against
+    /// these, since a dry run stores none of them.
+    #[serde(default)]
+    jobs: Vec<String>,
 }
 
 /// `GET /api/dashboards?filter=&limit=`, in the order of their names.
@@ -68,13 +84,80 @@ pub(super) fn list(broker: &Broker, question: &Question) -> Result<Answer, Probl
 
 /// `GET /api/dashboards/NAME`.
 pub(super) fn describe(broker: &Broker, name: &str) -> Result<Answer, Problem> {
+    show(broker, &stored(broker, name)?, None)
+}
+
+/// `GET /api/dashboards/NAME/variables`.
+pub(super) async fn variables(
+    broker: &Arc<Broker>,
+    rights: &Rights,
+    name: &str,
+    question: &Question,
+) -> Result<Answer, Problem> {
+    panel::variables(broker, rights, &stored(broker, name)?, question).await
+}
+
+/// `POST /api/dashboards/preview`: checks a draft, and describes it like a stored dashboard.
+pub(super) fn preview(broker: &Broker, question: &Question) -> Result<Answer, Problem> {
+    let written = written(question)?;
+    let checked = read(&written.declaration).and_then(|dashboard| {
+        let warnings = check_dashboard(broker, &dashboard, FILE_NAME, &[])?;
+        Ok((dashboard, warnings))
+    });
+    match checked {
+        Ok((dashboard, warnings)) => show(broker, &dashboard, Some(warnings)),
+        Err(errors) => refusal(&errors),
+    }
+}
+
+/// Checks that a dashboard may be stored, and returns its warnings. `jobs` take the place of the
+/// stored jobs of their topics. `file` names the dashboard's text in errors.
+pub fn check_dashboard(
+    broker: &Broker,
+    dashboard: &Dashboard,
+    file: &str,
+    jobs: &[&Declaration],
+) -> Result<Vec<String>, Vec<Diagnostic>> {
+    let (format, controller) = (Format::ChartOptions, &broker.node.controller);
+    let level = format.level();
+    if dashboard.required_level >= level && !controller.read(|image| image.may_write(format)) {
+        let reason = format!(
+            "{METADATA_VERSION} is too low for variables, and for a chart's type, columns, by, \
+             unit, compare and reduce; raise it to {level} with kafka-features"
+        );
+        return Err(vec![error(file, reason)]);
+    }
+    let review = Review::of(dashboard, file, |topic| {
+        let retention_ms = panel::retention_ms(broker, topic);
+        match jobs.iter().find(|job| job.topic == topic) {
+            Some(job) => ChartedTopic::declared(job, retention_ms),
+            None => Some(ChartedTopic::new(
+                broker.results.topic(topic).ok()?,
+                retention_ms,
+            )),
+        }
+    });
+    match review.errors.is_empty() {
+        true => Ok(review.warnings),
+        false => Err(review.errors),
+    }
+}
+
+fn stored(broker: &Broker, name: &str) -> Result<Dashboard, Problem> {
     let text = broker
         .node
         .controller
         .read(|image| image.dashboard(name).cloned());
     let text = text.ok_or_else(|| Problem::not_found(format!("there is no dashboard {name}")))?;
     // Another version of the program may have taken what this one cannot read.
-    let dashboard = read(&text).map_err(Problem::unavailable)?;
+    read(&text).map_err(|errors| Problem::unavailable(in_lines(&errors)))
+}
+
+fn show(
+    broker: &Broker,
+    dashboard: &Dashboard,
+    warnings: Option<Vec<String>>,
+) -> Result<Answer, Problem> {
     let charts = dashboard.charts.iter();
     let charts: Vec<_> = charts
         .map(|chart| (chart, broker.charted(&chart.topic)))
@@ -86,6 +169,7 @@ pub(super) fn describe(broker: &Broker, name: &str) -> Result<Answer, Problem> {
         name: &dashboard.name,
         title: dashboard.title.as_deref(),
         description: dashboard.description.as_deref(),
+        variables: &dashboard.variables,
         charts: charts
             .iter()
             .map(|(chart, derived)| ShownChart {
@@ -96,15 +180,24 @@ pub(super) fn describe(broker: &Broker, name: &str) -> Result<Answer, Problem> {
             })
             .collect(),
         declaration: &dashboard.text,
+        warnings,
     })
 }
 
 /// `POST /api/dashboards?dry_run=`: creates or changes a dashboard. The answer says which.
 pub(super) async fn write(broker: &Arc<Broker>, question: &Question) -> Result<Answer, Problem> {
-    let written: Written = serde_json::from_slice(&question.body).map_err(|error| {
-        Problem::bad_request(format!("expected a declaration in YAML: {error}"))
-    })?;
-    let Dashboard { name, text, .. } = read(&written.declaration).map_err(Problem::bad_request)?;
+    let written = written(question)?;
+    let jobs = written.jobs.iter().take(CHARTS_MAX);
+    let jobs = jobs.flat_map(|text| Declaration::parse_all(text, "job").unwrap_or_default());
+    let jobs: Vec<Declaration> = jobs.collect();
+    let checked = read(&written.declaration).and_then(|dashboard| {
+        let warnings = check_dashboard(broker, &dashboard, FILE_NAME, &Vec::from_iter(&jobs))?;
+        Ok((dashboard, warnings))
+    });
+    let (Dashboard { name, text, .. }, warnings) = match checked {
+        Ok(checked) => checked,
+        Err(errors) => return refusal(&errors),
+    };
     let before = broker
         .node
         .controller
@@ -117,7 +210,7 @@ pub(super) async fn write(broker: &Arc<Broker>, question: &Question) -> Result<A
     if done != "unchanged" && question.parameter("dry_run") != Some("true") {
         set(broker, &name, Some(text)).await?;
     }
-    json(&serde_json::json!({ "name": name, "done": done }))
+    json(&serde_json::json!({ "name": name, "done": done, "warnings": warnings }))
 }
 
 /// `DELETE /api/dashboards/NAME`.
@@ -139,19 +232,42 @@ async fn set(broker: &Arc<Broker>, name: &str, text: Option<String>) -> Result<(
     })
 }
 
-fn read(text: &str) -> Result<Dashboard, String> {
-    let documents = Documents::parse(text, FILE_NAME).map_err(|mistakes| {
-        let lines: Vec<String> = mistakes.iter().map(ToString::to_string).collect();
-        lines.join("\n")
-    })?;
-    let [dashboard] = documents.dashboards.as_slice() else {
-        return Err(format!(
-            "one dashboard is needed, not {}",
-            documents.dashboards.len()
-        ));
+fn written(question: &Question) -> Result<Written, Problem> {
+    serde_json::from_slice(&question.body)
+        .map_err(|error| Problem::bad_request(format!("expected a declaration in YAML: {error}")))
+}
+
+fn read(text: &str) -> Result<Dashboard, Vec<Diagnostic>> {
+    let documents = Documents::parse(text, FILE_NAME)?;
+    let reason = match documents.dashboards.as_slice() {
+        [dashboard] if documents.declarations.is_empty() => return Ok(dashboard.clone()),
+        [_] => "a derived topic is no part of a dashboard".to_owned(),
+        others => format!("one dashboard is needed, not {}", others.len()),
     };
-    match documents.declarations.is_empty() {
-        true => Ok(dashboard.clone()),
-        false => Err("a derived topic is no part of a dashboard".to_owned()),
+    Err(vec![error(FILE_NAME, reason)])
+}
+
+/// An error of the whole text.
+fn error(file: &str, reason: String) -> Diagnostic {
+    Diagnostic {
+        file: file.to_owned(),
+        line: 1,
+        column: 1,
+        field: String::new(),
+        reason,
+        suggestion: None,
     }
+}
+
+/// Status 400, with the places of the errors for the editor.
+fn refusal(errors: &[Diagnostic]) -> Result<Answer, Problem> {
+    let body = serde_json::json!({ "error": in_lines(errors), "errors": errors_as_json(errors) });
+    Ok(Answer {
+        status: StatusCode::BAD_REQUEST,
+        ..json(&body)?
+    })
+}
+
+fn in_lines(errors: &[Diagnostic]) -> String {
+    Vec::from_iter(errors.iter().map(ToString::to_string)).join("\n")
 }

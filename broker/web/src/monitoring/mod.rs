@@ -18,6 +18,7 @@ mod jobs;
 pub mod links;
 mod listing;
 mod marks;
+mod panel;
 mod prometheus;
 mod question;
 pub mod results;
@@ -35,6 +36,7 @@ use std::time::Duration;
 pub use access::authorize;
 pub(crate) use access::{check_may_change, is_viewer};
 use bytes::Bytes;
+pub use dashboards::check_dashboard;
 use futures_util::future::join_all;
 use hyper::StatusCode;
 pub use listing::Listed;
@@ -156,7 +158,11 @@ async fn route(broker: &Arc<Broker>, rights: &Rights, question: &Question) -> An
         ("POST", ["api", "receivers", name, "test"]) => alerts::test(broker, question, name).await,
         ("GET", ["api", "dashboards"]) => dashboards::list(broker, question),
         ("POST", ["api", "dashboards"]) => dashboards::write(broker, question).await,
+        ("POST", ["api", "dashboards", "preview"]) => dashboards::preview(broker, question),
         ("GET", ["api", "dashboards", name]) => dashboards::describe(broker, name),
+        ("GET", ["api", "dashboards", name, "variables"]) => {
+            dashboards::variables(broker, rights, name, question).await
+        }
         ("DELETE", ["api", "dashboards", name]) => dashboards::delete(broker, name).await,
         ("GET", ["api", "derived"]) => derived::list(broker, rights, question),
         ("GET", ["api", "groups"]) => groups::list(broker, question).await,
@@ -190,6 +196,9 @@ async fn route(broker: &Arc<Broker>, rights: &Rights, question: &Question) -> An
         }
         ("GET", ["api", "topics", topic, "chart"]) => {
             results::chart(broker, rights, topic, question).await
+        }
+        ("GET", ["api", "topics", topic, "panel"]) => {
+            panel::data(broker, rights, topic, question).await
         }
         ("GET" | "POST", ["api", "v1", rest @ ..]) => {
             return prometheus::answer(broker, rest, question).await;

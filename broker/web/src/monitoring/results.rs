@@ -21,7 +21,7 @@ use super::{Answer, JSON, Problem, Question, json};
 const RESULTS_DEFAULT: i64 = 100;
 const RESULTS_MAX: i64 = 10_000;
 const CHART_LENGTH_MS: i64 = 900_000;
-const GROUPS_DEFAULT: i64 = 5;
+const GROUPS_DEFAULT: usize = 5;
 const GROUPS_MAX: i64 = 50;
 const POINTS_DEFAULT: i64 = 400;
 const POINTS_MAX: i64 = 2_000;
@@ -199,34 +199,46 @@ pub(super) async fn chart(
 ) -> Result<Answer, Problem> {
     const PARAMETERS: [&str; 6] = ["column", "from", "to", "top", "match", "points"];
     let topic = broker.results.charted(topic)?;
-    let now_ms = clock::now_ms();
-    let to = question.time("to", now_ms)?.unwrap_or(now_ms);
-    let from = question.time("from", now_ms)?;
     let filter = GroupFilter {
         part: question.parameter("match").map(str::to_owned),
         ..filter(&topic, question, &PARAMETERS)?
     };
-    let wanted = ChartQuestion {
-        column: column(&topic, question.parameter("column"))?,
-        from: from.unwrap_or(to - CHART_LENGTH_MS),
-        to,
-        groups_max: amount(question, "top", GROUPS_DEFAULT, GROUPS_MAX)?,
-        points_max: amount(question, "points", POINTS_DEFAULT, POINTS_MAX)? as i64,
-        filter,
-        now_ms,
-    };
-    if wanted.from > wanted.to {
-        return Err(Problem::bad_request("from is after to"));
-    }
-    let after_ms = wanted.after_ms(&topic);
+    let column = column(&topic, question.parameter("column"))?;
+    let wanted = chart_question(question, column, GROUPS_DEFAULT, filter)?;
+    let (after_ms, until_ms) = (wanted.after_ms(&topic), wanted.until_ms(&topic));
     let made = broker
         .results
-        .read(&topic, after_ms, to, now_ms, |contents| {
+        .read(&topic, after_ms, until_ms, wanted.now_ms, |contents| {
             chart_of(&topic, contents, &wanted)
         });
     let chart = made.await?;
     let marks = marks::of(broker, rights, &topic, &wanted, &chart).await;
     json(&Drawing { chart, marks })
+}
+
+/// Reads the parameters `from`, `to`, `top` and `points`.
+pub(super) fn chart_question(
+    question: &Question,
+    column: usize,
+    groups_default: usize,
+    filter: GroupFilter,
+) -> Result<ChartQuestion, Problem> {
+    let now_ms = clock::now_ms();
+    let to = question.time("to", now_ms)?.unwrap_or(now_ms);
+    let from = question.time("from", now_ms)?;
+    let from = from.unwrap_or(to.saturating_sub(CHART_LENGTH_MS));
+    if from > to {
+        return Err(Problem::bad_request("from is after to"));
+    }
+    Ok(ChartQuestion {
+        column,
+        from,
+        to,
+        groups_max: amount(question, "top", groups_default as i64, GROUPS_MAX)?,
+        points_max: amount(question, "points", POINTS_DEFAULT, POINTS_MAX)? as i64,
+        filter,
+        now_ms,
+    })
 }
 
 fn column(topic: &ResultTopic, name: Option<&str>) -> Result<usize, Problem> {
@@ -283,7 +295,7 @@ fn amount(question: &Question, name: &str, default: i64, most: i64) -> Result<us
 }
 
 /// Every parameter that is none of `others` must name a group column.
-fn filter(
+pub(super) fn filter(
     topic: &ResultTopic,
     question: &Question,
     others: &[&str],

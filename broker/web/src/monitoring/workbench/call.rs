@@ -109,7 +109,7 @@ pub(super) struct Failure {
     pub lacks_memory: bool,
 }
 
-pub(super) fn errors_as_json(errors: &[Diagnostic]) -> Value {
+pub(in crate::monitoring) fn errors_as_json(errors: &[Diagnostic]) -> Value {
     let errors = errors.iter().map(|error| {
         let reason = match error.field.as_str() {
             "" => error.reason.clone(),

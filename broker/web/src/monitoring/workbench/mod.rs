@@ -19,6 +19,7 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{Answer, Problem, Question, access};
+pub(super) use call::errors_as_json;
 use call::{Call, Failure};
 
 const MEMORY_RETRY_BACKOFF: Duration = Duration::from_millis(200);

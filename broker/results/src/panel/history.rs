@@ -1,0 +1,115 @@
+//! Since when a topic has all its results. Before that, no result does not mean no records.
+
+use std::collections::HashMap;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use streamgauge_aggregator::plan::ResultReader;
+use streamgauge_jobs::log::LogError;
+use streamgauge_jobs::reader::PartitionReader;
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use crate::batches::read_results;
+use crate::topic::ResultTopic;
+use crate::watched::Contents;
+use crate::{Results, ResultsError, lock};
+
+const CACHE_TTL: Duration = Duration::from_secs(5);
+const READ_BYTES_MAX: usize = 4 * 1024;
+/// The first result of a partition is searched in this many reads.
+const READS_MAX: usize = 16;
+
+/// The histories of the topics that were recently requested.
+#[derive(Default)]
+pub(crate) struct Histories(Mutex<HashMap<Uuid, (Instant, History)>>);
+
+/// See the top of this file.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct History {
+    /// The end of the window of the first result.
+    first_end: i64,
+    /// Windows that end at or before this time may have lost results.
+    pub deleted_until: i64,
+}
+
+impl Default for History {
+    fn default() -> History {
+        History {
+            first_end: i64::MAX,
+            deleted_until: i64::MIN,
+        }
+    }
+}
+
+impl History {
+    /// `contents` has all results of the windows that end after this time.
+    pub fn known_after(&self, contents: &Contents) -> i64 {
+        // A reset may have written older results after the first one.
+        let in_memory = contents.table.extent().map_or(i64::MAX, |(first, _)| first);
+        let begins_after = self.first_end.min(in_memory).saturating_sub(1);
+        (begins_after.max(self.deleted_until)).max(contents.complete_after)
+    }
+}
+
+impl Results {
+    pub(super) async fn history(
+        &self,
+        topic: &ResultTopic,
+        expired_until: i64,
+    ) -> Result<History, ResultsError> {
+        let (cache, topic_id) = (&self.histories.0, topic.derived.topic_id);
+        let cached = lock(cache).get(&topic_id).copied();
+        if let Some((_, history)) = cached.filter(|(at, _)| at.elapsed() < CACHE_TTL) {
+            return Ok(history);
+        }
+        let logs = topic.logs(&*self.cluster);
+        let starts = join_all(logs.iter().map(|log| first_result(topic, log))).await;
+        let mut history = History::default();
+        for (partition, start) in (0..).zip(starts) {
+            let (offset, first_end) = start.map_err(|error| topic.unreadable(partition, error))?;
+            history.first_end = history.first_end.min(first_end);
+            if offset > 0 {
+                // A partition with few results may have had none for a long time.
+                let deleted_until = first_end.min(expired_until);
+                history.deleted_until = history.deleted_until.max(deleted_until);
+            }
+        }
+        let mut cache = lock(cache);
+        cache.retain(|_, (at, _)| at.elapsed() < CACHE_TTL);
+        if history.first_end < i64::MAX {
+            cache.insert(topic_id, (Instant::now(), history));
+        }
+        Ok(history)
+    }
+}
+
+/// The start offset of a partition, and the window end of its first result or else `i64::MAX`.
+async fn first_result(topic: &ResultTopic, log: &PartitionReader) -> Result<(i64, i64), LogError> {
+    let mut reader = ResultReader::new(&topic.plan);
+    // The log starts at 0 unless records were deleted, and then the error has its start.
+    let (mut start, mut offset, mut first_end) = (0, 0, None);
+    for _ in 0..READS_MAX {
+        let next_offset = match log.read(offset, READ_BYTES_MAX).await {
+            Ok(chunk) => {
+                read_results(&mut reader, &chunk.slices, |result| {
+                    if result.offset >= start {
+                        first_end.get_or_insert(result.window_end);
+                    }
+                })?;
+                chunk.next_offset
+            }
+            Err(LogError::OutOfRange { start_offset, .. }) => {
+                start = start_offset;
+                start_offset
+            }
+            Err(error) => return Err(error),
+        };
+        if first_end.is_some() || next_offset <= offset {
+            break;
+        }
+        offset = next_offset;
+    }
+    Ok((start, first_end.unwrap_or(i64::MAX)))
+}

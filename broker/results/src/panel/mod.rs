@@ -1,0 +1,274 @@
+//! The data of a dashboard's chart: several columns, groups that are combined, and an earlier
+//! period to compare with.
+//!
+//! A [`Panel`] is a chart that fits its topic, so only columns with an exact total are combined.
+//! Groups are combined window by window, before the largest are chosen and before windows are
+//! merged into steps. A value that would lack some of its results is null.
+
+mod review;
+mod shape;
+
+mod series;
+mod summary;
+
+mod history;
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use indexmap::IndexMap;
+use serde::Serialize;
+use streamgauge_aggregator::declaration::ChartType;
+
+use super::chart::{Chart, ChartQuestion, closed_until};
+use super::table::Group;
+use super::topic::ResultTopic;
+use super::watched::Contents;
+use super::{Results, ResultsError};
+pub(super) use history::Histories;
+use history::History;
+pub use review::{ChartedTopic, Review};
+use series::Series;
+pub use shape::{Panel, PanelOptions};
+use summary::Summary;
+
+/// The most values of a variable that are listed.
+const VALUES_MAX: usize = 1_000;
+
+/// See the top of this file.
+#[derive(Debug, Serialize)]
+pub struct PanelData {
+    /// For a line chart, and for the trend of a single figure: one for each column.
+    series: Vec<Series>,
+    /// For all types but lines.
+    summary: Option<Summary>,
+    /// True if a group of the panel may stand for several groups of the topic.
+    is_combined: bool,
+    /// True if the job leaves out groups by HAVING, so that combined values lack them.
+    has_having: bool,
+    /// True if some groups did not fit into memory. A combined panel then has no groups.
+    lacks_groups: bool,
+    watermark: Option<i64>,
+    is_quiet: bool,
+    /// The shown groups, in order.
+    #[serde(skip)]
+    keys: Vec<Vec<String>>,
+}
+
+impl PanelData {
+    /// The chart of the first column, if the thresholds of alert rules apply to its values.
+    pub fn uncombined_chart(&self) -> Option<&Chart> {
+        let first = self.series.first().map(|series| &series.chart);
+        first.filter(|_| !self.is_combined && self.summary.is_none())
+    }
+}
+
+/// The values that a group column has in some topics, for the picker of a variable.
+#[derive(Debug, Default, Serialize)]
+pub struct VariableValues {
+    values: BTreeSet<Box<str>>,
+    /// True if there are further values.
+    has_more: bool,
+}
+
+/// The groups of a topic that one group of a panel stands for.
+type Members<'c> = Vec<&'c Group>;
+/// The groups of a panel. The key has the labels of the kept columns, or the one name of a group
+/// that is not combined.
+type Selection<'c> = BTreeMap<Vec<&'c str>, Members<'c>>;
+
+impl Results {
+    /// Answers a question for all columns of the panel. `expired_until` is the time up to which
+    /// retention may have deleted results.
+    pub async fn panel(
+        &self,
+        panel: &Panel,
+        question: &ChartQuestion,
+        expired_until: i64,
+    ) -> Result<PanelData, ResultsError> {
+        let (topic, now_ms) = (&panel.topic, question.now_ms);
+        let mut question = question.clone();
+        if topic.is_table() && panel.kind != ChartType::Line {
+            // Compaction removes earlier rows, so only the current ones are known to be complete.
+            (question.from, question.to) = (now_ms, now_ms);
+        }
+        let history = match topic.is_table() || panel.is_plain_line() {
+            true => History::default(),
+            false => self.history(topic, expired_until).await?,
+        };
+        let (after_ms, until_ms) = (question.after_ms(topic), question.until_ms(topic));
+        let current = |contents: &Contents| panel.current(contents, &question, history);
+        let mut data = (self.read(topic, after_ms, until_ms, now_ms, current)).await?;
+        if let Some(shift_ms) = panel.compare_ms.filter(|_| !data.keys.is_empty()) {
+            // The shift is rounded to whole windows.
+            let margin_ms = topic.step_ms(question.from).unwrap_or(0);
+            let after_ms = after_ms.saturating_sub(shift_ms).saturating_sub(margin_ms);
+            let until_ms = until_ms.saturating_sub(shift_ms).saturating_add(margin_ms);
+            let earlier =
+                |contents: &Contents| panel.compare(&mut data, contents, &question, history);
+            (self.read(topic, after_ms, until_ms, now_ms, earlier)).await?;
+        }
+        Ok(data)
+    }
+
+    /// Adds the values that a group column has in the time of a chart.
+    pub async fn collect_values(
+        &self,
+        topic: &Arc<ResultTopic>,
+        group_column: usize,
+        question: &ChartQuestion,
+        found: &mut VariableValues,
+    ) -> Result<(), ResultsError> {
+        let (after_ms, until_ms) = (question.after_ms(topic), question.until_ms(topic));
+        let collect = |contents: &Contents| {
+            found.has_more |= contents.lacks_groups;
+            for (_, group) in contents.table.groups() {
+                let has_results =
+                    group.current().is_some() || group.rows(after_ms, until_ms).next().is_some();
+                if let Some(label) = group.labels.get(group_column).filter(|_| has_results) {
+                    found.values.insert(label.clone());
+                }
+                if found.values.len() > VALUES_MAX {
+                    found.values.pop_last();
+                    found.has_more = true;
+                }
+            }
+        };
+        (self.read(topic, after_ms, until_ms, question.now_ms, collect)).await
+    }
+}
+
+impl Panel {
+    fn current(
+        &self,
+        contents: &Contents,
+        question: &ChartQuestion,
+        history: History,
+    ) -> PanelData {
+        let mut selection = self.select(contents, question);
+        let closed_until = self.closed_until(contents, question.now_ms);
+        let is_combined = self.by.is_some();
+        let mut data = PanelData {
+            series: Vec::new(),
+            summary: None,
+            is_combined,
+            has_having: is_combined && self.topic.plan.results.having.is_some(),
+            lacks_groups: contents.lacks_groups,
+            watermark: contents.progress.map(|progress| progress.watermark),
+            is_quiet: contents.progress.is_some_and(|progress| progress.is_quiet),
+            keys: Vec::new(),
+        };
+        if self.kind != ChartType::Line {
+            let (summary, keys) =
+                self.summary(contents, &selection, question, closed_until, history);
+            (data.summary, data.keys) = (Some(summary), keys);
+            let is_single = data.keys.len() == 1 && self.columns.len() == 1;
+            if self.kind != ChartType::Figure || !is_single || self.topic.is_table() {
+                return data;
+            }
+            selection.retain(|key, _| data.keys.iter().any(|shown| shown == key));
+        }
+        let (series, keys) = self.series(contents, &selection, question, closed_until, history);
+        if self.kind == ChartType::Line {
+            data.keys.clone_from(&keys);
+        }
+        // The trend of a figure must be of the same group, and may have none.
+        if keys == data.keys {
+            data.series = series;
+        }
+        data
+    }
+
+    /// Adds the values of the earlier period, which `contents` has.
+    fn compare(
+        &self,
+        data: &mut PanelData,
+        contents: &Contents,
+        question: &ChartQuestion,
+        history: History,
+    ) {
+        let selection = self.select(contents, question);
+        let members = data.keys.iter().map(|key| {
+            let key: Vec<&str> = key.iter().map(String::as_str).collect();
+            selection.get(&key).cloned().unwrap_or_default()
+        });
+        let members: Vec<Members<'_>> = members.collect();
+        // A group that did not fit would pass for one without records.
+        let known_after = match contents.lacks_groups {
+            true => i64::MAX,
+            false => history.known_after(contents),
+        };
+        for series in &mut data.series {
+            self.compare_series(series, &members, known_after);
+        }
+        if let Some(summary) = &mut data.summary {
+            self.compare_summary(summary, &members, known_after);
+        }
+    }
+
+    fn select<'c>(&self, contents: &'c Contents, question: &ChartQuestion) -> Selection<'c> {
+        let mut selection = Selection::new();
+        if self.by.is_some() && contents.lacks_groups {
+            return selection;
+        }
+        let groups = contents.table.groups();
+        for (name, group) in groups.filter(|(_, group)| question.filter.takes(&group.labels)) {
+            let key = match &self.by {
+                Some(by) => by.iter().map(|at| label(group, *at)).collect(),
+                None => vec![name],
+            };
+            selection.entry(key).or_default().push(group);
+        }
+        selection
+    }
+
+    /// The last moment of the windows whose results are all there.
+    fn closed_until(&self, contents: &Contents, now_ms: i64) -> i64 {
+        match contents.progress {
+            // The result of one group does not mean that those of the others have arrived.
+            Some(progress) if self.by.is_some() || self.kind != ChartType::Line => {
+                progress.reported
+            }
+            progress => {
+                let last_end = contents.table.extent().map(|(_, last)| last);
+                closed_until(&self.topic, progress, last_end, now_ms)
+            }
+        }
+    }
+
+    /// The kept group columns of a group of the panel.
+    fn labels(&self, members: &[&Group]) -> IndexMap<String, String> {
+        let names: Vec<&str> = self.topic.group_columns().collect();
+        let kept = (self.by.clone()).unwrap_or_else(|| (0..names.len()).collect());
+        let labels = kept.into_iter().filter_map(|at| {
+            let value = label(members.first()?, at);
+            Some(((*names.get(at)?).to_owned(), value.to_owned()))
+        });
+        labels.collect()
+    }
+
+    /// The time that corresponds to the end of a window in the earlier period: the nearest end of a
+    /// window, since calendar windows differ in length.
+    fn earlier(&self, end_ms: i64) -> i64 {
+        let shifted = end_ms.saturating_sub(self.compare_ms.unwrap_or(0));
+        let half = self.topic.step_ms(shifted).map(|step| step - step / 2);
+        half.map_or(shifted, |half| self.next_end(shifted.saturating_sub(half)))
+    }
+
+    /// The first time after this one at which a window may end.
+    fn next_end(&self, time_ms: i64) -> i64 {
+        let window = self.topic.plan.window.next_ending_after(time_ms);
+        window.map_or(time_ms.saturating_add(1), |window| window.end())
+    }
+}
+
+fn label(group: &Group, at: usize) -> &str {
+    group.labels.get(at).map_or("", |label| label)
+}
+
+fn owned(key: &[&str]) -> Vec<String> {
+    key.iter().map(|part| (*part).to_owned()).collect()
+}

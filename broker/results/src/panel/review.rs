@@ -1,0 +1,154 @@
+//! Checks the charts of a dashboard against their topics, before the dashboard is stored.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use streamgauge_aggregator::declaration::{
+    ChartType, ChartUnit, Dashboard, DashboardChart, Declaration,
+};
+use streamgauge_aggregator::diagnostic::Diagnostic;
+use streamgauge_aggregator::version::Versions;
+use streamgauge_jobs::cluster::DerivedTopic;
+use uuid::Uuid;
+
+use super::shape::{Panel, PanelOptions};
+use crate::topic::ResultTopic;
+
+/// The time range with which the web UI opens.
+const RANGE_DEFAULT_MS: i64 = 900_000;
+
+/// What a review needs to know of a topic.
+#[derive(Debug, Clone)]
+pub struct ChartedTopic {
+    topic: Arc<ResultTopic>,
+    retention_ms: Option<i64>,
+}
+
+impl ChartedTopic {
+    /// `retention_ms` is `None` if it is unlimited or unknown.
+    pub fn new(topic: Arc<ResultTopic>, retention_ms: Option<i64>) -> ChartedTopic {
+        ChartedTopic {
+            topic,
+            retention_ms,
+        }
+    }
+
+    /// The topic as it will be once the job is applied. `retention_ms` counts unless the job has
+    /// that setting. `None` if the job has no results to chart.
+    pub fn declared(job: &Declaration, retention_ms: Option<i64>) -> Option<ChartedTopic> {
+        let topic = ResultTopic::new(DerivedTopic {
+            name: job.topic.clone(),
+            topic_id: Uuid::nil(),
+            partitions: 1,
+            replication_factor: 1,
+            versions: Versions::first(job.text.clone(), 1).into(),
+            declaration: job.text.clone(),
+            producer_id: None,
+        });
+        let declared = job.configs.get("retention.ms");
+        let declared = declared.and_then(|text| text.parse::<i64>().ok());
+        let retention_ms = declared.or(retention_ms).filter(|ms| *ms >= 0);
+        Some(ChartedTopic::new(Arc::new(topic.ok()?), retention_ms))
+    }
+}
+
+/// See the top of this file.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Review {
+    /// The dashboard must be refused if there are any.
+    pub errors: Vec<Diagnostic>,
+    pub warnings: Vec<String>,
+}
+
+impl Review {
+    /// Charts whose topic `find` does not know are not checked. `file` names the text in errors.
+    pub fn of(
+        dashboard: &Dashboard,
+        file: &str,
+        find: impl Fn(&str) -> Option<ChartedTopic>,
+    ) -> Review {
+        let mut review = Review::default();
+        let mut topics: HashMap<&str, Option<ChartedTopic>> = HashMap::new();
+        for (number, chart) in (1..).zip(&dashboard.charts) {
+            let known = topics.entry(&chart.topic);
+            let Some(known) = known.or_insert_with(|| find(&chart.topic)) else {
+                continue;
+            };
+            match check(chart, known) {
+                Ok(warnings) => {
+                    let warnings = warnings.iter().map(|it| format!("chart {number}: {it}"));
+                    review.warnings.extend(warnings);
+                }
+                // Earlier releases stored such charts unchecked.
+                Err(reason) if has_only_first_fields(chart) => {
+                    review.warnings.push(format!("chart {number}: {reason}"));
+                }
+                Err(reason) => review.errors.push(Diagnostic {
+                    file: file.to_owned(),
+                    line: chart.place.0,
+                    column: chart.place.1,
+                    field: format!("chart {number}"),
+                    reason,
+                    suggestion: None,
+                }),
+            }
+        }
+        for variable in &dashboard.variables {
+            let may_have = |known: &Option<ChartedTopic>| {
+                let has = |it: &ChartedTopic| it.topic.group_columns().any(|it| it == variable);
+                known.as_ref().is_none_or(has)
+            };
+            if !topics.values().any(may_have) {
+                review.warnings.push(format!(
+                    "variable {variable} filters nothing: no chart's topic has such a group column"
+                ));
+            }
+        }
+        review
+    }
+}
+
+fn has_only_first_fields(chart: &DashboardChart) -> bool {
+    let has_options = chart.by.is_some() || chart.compare.is_some() || chart.unit.is_some();
+    chart.kind == ChartType::Line && chart.columns.is_empty() && !has_options
+}
+
+/// Returns the warnings of a chart that fits its topic.
+fn check(chart: &DashboardChart, known: &ChartedTopic) -> Result<Vec<String>, String> {
+    let options = PanelOptions {
+        kind: chart.kind,
+        columns: chart.column.iter().chain(&chart.columns).cloned().collect(),
+        by: chart.by.clone(),
+        compare_ms: chart.compare_ms,
+        reduce: chart.reduce,
+    };
+    let (topic, name) = (&known.topic, &chart.topic);
+    let panel = Panel::new(Arc::clone(topic), &options)?;
+    if let Some(ChartUnit::ByColumn(units)) = &chart.unit {
+        let is_known = |name: &&String| topic.columns.iter().any(|column| column.name == **name);
+        if let Some(column) = units.keys().find(|column| !is_known(column)) {
+            return Err(format!(
+                "unit names {column}, but topic {name} has no such column"
+            ));
+        }
+    }
+    let mut warnings = Vec::new();
+    if panel.by.is_some() && topic.plan.results.having.is_some() {
+        warnings.push(format!(
+            "the job of topic {name} has a HAVING, so its totals lack the groups that do not pass"
+        ));
+    }
+    let shown_ms = topic.step_ms(0).unwrap_or(0).max(RANGE_DEFAULT_MS);
+    if let (Some(compare), Some(compare_ms)) = (&chart.compare, chart.compare_ms)
+        && let Some(retention_ms) = known.retention_ms
+        && retention_ms < compare_ms.saturating_add(shown_ms)
+    {
+        let wanted_ms = compare_ms.saturating_add(compare_ms.max(shown_ms));
+        warnings.push(format!(
+            "topic {name} has retention.ms {retention_ms}, which is too short for compare: \
+             {compare}; raise it in the job's configs, for example to {wanted_ms}"
+        ));
+    }
+    Ok(warnings)
+}

@@ -1,0 +1,129 @@
+//! The data of a dashboard's charts, and the values of its variables.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use indexmap::IndexMap;
+use serde::Serialize;
+use streamgauge_aggregator::declaration::{ChartReduce, ChartType, Dashboard};
+use streamgauge_node::services::Broker;
+use streamgauge_results::filter::GroupFilter;
+use streamgauge_results::panel::{Panel, PanelData, PanelOptions, VariableValues};
+use streamgauge_security::{Operation, Resource, Rights};
+
+use super::marks::{self, Marks};
+use super::results::{chart_question, filter};
+use super::{Answer, Problem, Question, json};
+
+const PARAMETERS: [&str; 10] = [
+    "type", "column", "by", "compare", "reduce", "from", "to", "top", "match", "points",
+];
+
+#[derive(Debug, Serialize)]
+struct Drawing {
+    #[serde(flatten)]
+    data: PanelData,
+    #[serde(flatten)]
+    marks: Marks,
+}
+
+/// `GET /api/topics/TOPIC/panel`.
+pub(super) async fn data(
+    broker: &Arc<Broker>,
+    rights: &Rights,
+    name: &str,
+    question: &Question,
+) -> Result<Answer, Problem> {
+    let topic = broker.results.topic(name)?;
+    let panel = Panel::new(Arc::clone(&topic), &options(question)?);
+    let panel = panel.map_err(Problem::bad_request)?;
+    let filter = GroupFilter {
+        part: question.parameter("match").map(str::to_owned),
+        ..filter(&topic, question, &PARAMETERS)?
+    };
+    let (column, groups) = (panel.first_column(), panel.groups_default());
+    let wanted = chart_question(question, column, groups, filter)?;
+    let expired_until = expired_until(broker, name, wanted.now_ms);
+    let data = broker.results.panel(&panel, &wanted, expired_until).await?;
+    let marks = match data.uncombined_chart() {
+        Some(chart) => marks::of(broker, rights, &topic, &wanted, chart).await,
+        None => Marks::default(),
+    };
+    json(&Drawing { data, marks })
+}
+
+fn options(question: &Question) -> Result<PanelOptions, Problem> {
+    let all = |wanted: &str| -> Vec<String> {
+        let given = question.parameters.iter();
+        let given = given.filter(|(name, value)| name == wanted && !value.is_empty());
+        given.map(|(_, value)| value.clone()).collect()
+    };
+    let mut options = PanelOptions::default();
+    options.kind = choice(question, "type", ChartType::NAMED)?;
+    options.reduce = choice(question, "reduce", ChartReduce::NAMED)?;
+    options.columns = all("column");
+    options.by = question.parameter("by").map(|_| all("by"));
+    options.compare_ms = question.number("compare")?;
+    Ok(options)
+}
+
+fn choice<T: Copy + Default>(
+    question: &Question,
+    name: &str,
+    choices: &[(&str, T)],
+) -> Result<T, Problem> {
+    let Some(given) = question.parameter(name).filter(|given| !given.is_empty()) else {
+        return Ok(T::default());
+    };
+    let chosen = choices.iter().find(|(known, _)| *known == given);
+    chosen.map(|(_, choice)| *choice).ok_or_else(|| {
+        let known = Vec::from_iter(choices.iter().map(|(known, _)| *known)).join(", ");
+        Problem::bad_request(format!("{name} is {given:?}, expected one of {known}"))
+    })
+}
+
+/// How long a topic keeps its records. `None` if that is unlimited, or if there is no such topic.
+pub(super) fn retention_ms(broker: &Broker, topic: &str) -> Option<i64> {
+    let config = broker.node.topics.by_name(topic)?.config();
+    (config.cleanup_policy.delete && config.retention_ms >= 0).then_some(config.retention_ms)
+}
+
+/// The time up to which retention may have deleted results.
+fn expired_until(broker: &Broker, topic: &str, now_ms: i64) -> i64 {
+    let found = broker.node.topics.by_name(topic);
+    match retention_ms(broker, topic) {
+        _ if found.is_some_and(|topic| topic.config().retention_bytes >= 0) => now_ms,
+        Some(retention_ms) => now_ms.saturating_sub(retention_ms),
+        None => i64::MIN,
+    }
+}
+
+/// `GET /api/dashboards/NAME/variables?from=&to=`, from the topics that the caller may read.
+pub(super) async fn variables(
+    broker: &Arc<Broker>,
+    rights: &Rights,
+    dashboard: &Dashboard,
+    question: &Question,
+) -> Result<Answer, Problem> {
+    let wanted = chart_question(question, 0, 1, GroupFilter::default())?;
+    let names: BTreeSet<&str> = dashboard.charts.iter().map(|it| &*it.topic).collect();
+    let mut topics = Vec::new();
+    for name in names {
+        if rights.allow(Operation::Read, Resource::Topic(name)) {
+            topics.extend(broker.results.topic(name).ok());
+        }
+    }
+    let mut variables = IndexMap::new();
+    for variable in &dashboard.variables {
+        let mut values = VariableValues::default();
+        for topic in &topics {
+            let at = topic.group_columns().position(|name| name == variable);
+            if let Some(at) = at {
+                let results = &broker.results;
+                (results.collect_values(topic, at, &wanted, &mut values)).await?;
+            }
+        }
+        variables.insert(variable, values);
+    }
+    json(&variables)
+}
