@@ -5,6 +5,7 @@
 import { createRequire } from 'node:module';
 import { join } from 'node:path';
 
+import { dashboards } from './dashboards.mjs';
 import { workbench } from './workbench.mjs';
 
 const [what, address, screenshots, executablePath, modules] = process.argv.slice(2);
@@ -85,7 +86,7 @@ const checks = {
     await keyboard(laptop);
     await lostConnection(laptop);
     await learning(laptop);
-    await dashboards(laptop);
+    await shopDashboard(laptop);
     await laptop.goto(`${address}#/`);
     await until(laptop, isFiring, 'true', 90_000);
     await shoot(laptop, 'firing');
@@ -189,6 +190,8 @@ const checks = {
     await page.getByRole('button', { name: 'Go to the results' }).click();
     await until(page, says, ['.panel .beside', /^current rowsbolt40/]);
   },
+
+  dashboards: () => dashboards({ address, complaints, open, shoot, check, until, looksWell, says }),
 
   workbench: () => workbench({ address, complaints, open, shoot, check, until, looksWell, says }),
 
@@ -296,12 +299,13 @@ async function learning(page) {
 }
 
 /** The dashboard of the examples, and one that is made of what is on screen. */
-async function dashboards(page) {
+async function shopDashboard(page) {
   const isChosen = (title) => document.querySelector('.boards [aria-pressed=true]')?.textContent === title;
   await page.goto(`${address}#/`);
   await page.getByRole('button', { name: 'The shop', exact: true }).click();
   await until(page, isChosen, 'The shop');
-  await until(page, chartsDrawn, 4);
+  await until(page, chartsDrawn, 2);
+  await until(page, says, ['.numbers', /€/]);
   await looksWell(page, 'the dashboard of the shop');
   await shoot(page, 'dashboard');
 

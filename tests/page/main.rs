@@ -1,6 +1,8 @@
 //! The page in a real browser: Chromium, driven by Playwright. `browser.mjs` has what a visitor
 //! does.
 
+mod dashboards;
+
 use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

@@ -35,6 +35,7 @@ function timeLabels(times, clock) {
 /**
  * Options: format(value), onZoom(from, to), onHover(time | null), onPick(time, group index).
  * Then `draw(data, from, to)` with data as `results` gives it: starts, open, groups, threshold, band, firing.
+ * If the groups have `previous`, these values of an earlier period are drawn dashed.
  */
 export function windowChart(place, { format, onZoom, onHover = (_start, _time) => {}, onPick, smooth = false }) {
   let plot = null;
@@ -52,6 +53,8 @@ export function windowChart(place, { format, onZoom, onHover = (_start, _time) =
   const narrow = (u) =>
     smooth || (data.step / 1000 / (range[1] - range[0])) * u.over.clientWidth < STEP_PX_MIN * unit();
   const path = (u, ...rest) => (narrow(u) ? linear : stepped)(u, ...rest);
+
+  const compared = () => data.groups.filter((group) => group.previous);
 
   function build() {
     plot?.destroy();
@@ -99,6 +102,13 @@ export function windowChart(place, { format, onZoom, onHover = (_start, _time) =
           ...groups.map((i) => ({
             stroke: strokeOf(i),
             width: 1.5 * unit(),
+            paths: path,
+            points: { show: false },
+          })),
+          ...compared().map((_, i) => ({
+            stroke: () => faded(colour(seriesToken(data.groups[i].slot ?? i)), focus != null && focus !== i ? 0.12 : 0.55),
+            width: 1.1 * unit(),
+            dash: [4, 3].map((length) => length * unit() * devicePixelRatio),
             paths: path,
             points: { show: false },
           })),
@@ -164,7 +174,7 @@ export function windowChart(place, { format, onZoom, onHover = (_start, _time) =
     const limit = data.threshold;
     data.groups.forEach((group, i) => {
       const value = group.values.at(-1);
-      const over = limit && (limit.op === '>' ? value > limit.value : value < limit.value);
+      const over = limit && !group.isUnjudged && (limit.op === '>' ? value > limit.value : value < limit.value);
       plot.series[i + 1].width = (over ? 2.8 : 1.5) * unit();
     });
   }
@@ -172,11 +182,9 @@ export function windowChart(place, { format, onZoom, onHover = (_start, _time) =
   /** Closed windows only, and the end of the last one: a step needs it. */
   function columns() {
     const { starts, groups, step } = data;
-    if (smooth || !starts.length) return [starts.map((t) => t / 1000), ...groups.map((g) => g.values)];
-    return [
-      [...starts, starts.at(-1) + step].map((t) => t / 1000),
-      ...groups.map((g) => [...g.values, g.values.at(-1)]),
-    ];
+    const lines = [...groups.map((g) => g.values), ...compared().map((g) => g.previous)];
+    if (smooth || !starts.length) return [starts.map((t) => t / 1000), ...lines];
+    return [[...starts, starts.at(-1) + step].map((t) => t / 1000), ...lines.map((line) => [...line, line.at(-1)])];
   }
 
   function yRange(min, max) {

@@ -1,6 +1,6 @@
 // A text area that underlines errors and offers completions.
 //
-// The area lies over an invisible copy of its text. The copy carries the underlines, sets the
+// The area lies over a copy of its text. The copy carries the colours and the underlines, sets the
 // height, and tells where the caret is on the screen.
 
 import { flag, h } from './dom.js';
@@ -31,9 +31,10 @@ let editors = 0;
  * @param {string} options.label
  * @param {() => void} options.onInput
  * @param {(value: string, caret: number, isAsked: boolean) => Completion} [options.complete]
+ * @param {(value: string) => (Span & { kind: string })[]} [options.highlight] In order.
  * @returns {Editor}
  */
-export function codeEditor({ label, onInput, complete }) {
+export function codeEditor({ label, onInput, complete, highlight }) {
   const id = `editor-${++editors}`;
   const copy = h('pre', { 'aria-hidden': 'true' });
   const messages = h('ul', { class: 'diagnostics', id: `${id}-messages`, 'aria-live': 'polite' });
@@ -48,7 +49,7 @@ export function codeEditor({ label, onInput, complete }) {
     rows: 1,
     oninput: () => (underline([]), onInput()),
   });
-  const frame = h('div', { class: 'code' }, copy, area);
+  const frame = h('div', { class: 'code', 'data-coloured': !!highlight }, copy, area);
 
   /** @param {Diagnostic[]} diagnostics */
   function underline(diagnostics) {
@@ -57,17 +58,25 @@ export function codeEditor({ label, onInput, complete }) {
     const marks = diagnostics.flatMap(({ spans, isError }) =>
       spans.map((span) => ({ ...span, isError })),
     );
+    const colours = highlight?.(area.value) ?? [];
+    /** @type {(from: number, to: number) => (string | HTMLElement)[]} */
+    const coloured = (from, to) => {
+      const pieces = [];
+      for (const { start, end, kind } of colours.filter((it) => it.end > from && it.start < to)) {
+        const [first, last] = [Math.max(start, from), Math.min(end, to)];
+        pieces.push(value.slice(from, first), h('span', { class: kind }, value.slice(first, last)));
+        from = last;
+      }
+      return [...pieces, value.slice(from, to)];
+    };
     const pieces = [];
     let done = 0;
     for (const { start, end, isError } of marks.sort((a, b) => a.start - b.start)) {
       if (start < done) continue;
-      pieces.push(
-        value.slice(done, start),
-        h('u', { 'data-error': isError }, value.slice(start, end)),
-      );
+      pieces.push(...coloured(done, start), h('u', { 'data-error': isError }, coloured(start, end)));
       done = end;
     }
-    copy.replaceChildren(...pieces, value.slice(done));
+    copy.replaceChildren(...pieces, ...coloured(done, value.length));
   }
 
   /** @param {Diagnostic} diagnostic */

@@ -1,4 +1,5 @@
-// Lexical helpers for SQL: completion, locating fields, and adding a window. Only the broker parses.
+// Lexical helpers for SQL: colours, completion, locating fields, and adding a window. Only the
+// broker parses.
 
 /**
  * @typedef {object} Token
@@ -54,6 +55,26 @@ function tokens(sql) {
     };
     if (text === '(') depth++;
     return token;
+  });
+}
+
+/** Words that are coloured beside the reserved ones. */
+const OTHER_KEYWORDS = new Set([
+  ...['ASC', 'CAST', 'CREATE', 'CROSS', 'DESCRIPTOR', 'EXCEPT', 'EXISTS', 'FILTER', 'FULL', 'INNER'],
+  ...['INSERT', 'INTERSECT', 'INTO', 'LEFT', 'OUTER', 'OVER', 'PARTITION', 'QUALIFY', 'RIGHT', 'USING'],
+]);
+
+/**
+ * The parts of a statement that the editor colours.
+ * @param {string} sql
+ * @returns {{ start: number, end: number, kind: string }[]}
+ */
+export function highlight(sql) {
+  return tokens(sql).flatMap(({ kind, text, start, end }) => {
+    const word = text.toUpperCase();
+    if (kind === 'comment') return [{ start, end, kind }];
+    if (kind === 'string' || /^\d/.test(text)) return [{ start, end, kind: 'literal' }];
+    return RESERVED.has(word) || OTHER_KEYWORDS.has(word) ? [{ start, end, kind: 'keyword' }] : [];
   });
 }
 

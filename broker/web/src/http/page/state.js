@@ -1,6 +1,8 @@
 // Where the reader is: the address holds all of it, so that a link shows a colleague the same thing.
 //   #/jobs/orders-per-minute?range=900          the last 15 minutes, live
 //   #/?from=1767268800000&to=1767269100000      a fixed stretch
+//   #/?board=shop&var.shop=amber&column.2=orders        a dashboard, a variable, the column of a chart
+//   #/jobs/sales?column=orders&match=nl&group.shop=amber   the column and the filters of a job's chart
 
 import { connection, now } from './live.js';
 
@@ -39,7 +41,7 @@ function decoded(name) {
 export function link(view, name, changes = {}) {
   const { params } = place();
   const kept = new URLSearchParams(
-    [...params].filter(([key]) => ['range', 'from', 'to', 'wall', 'board'].includes(key)),
+    [...params].filter(([key]) => ['range', 'from', 'to', 'wall', 'board'].includes(key) || key.startsWith('var.')),
   );
   change(kept, changes);
   const path = `#/${view === 'overview' ? '' : view}${name ? `/${encodeURIComponent(name)}` : ''}`;

@@ -1,16 +1,16 @@
-// Charts side by side: one for every derived topic, or those of a dashboard.
+// The charts of the overview: one for every derived topic, or those of a dashboard.
 
-import { content, h, keyed } from '../dom.js';
-import { api, refresh } from '../live.js';
+import { content, h, text } from '../dom.js';
+import { api, get, refresh } from '../live.js';
 import { command, nothing, part } from '../part.js';
 import { place } from '../state.js';
-import { editor, newDashboard } from './dashboard.js';
-import { topicPanel } from './panel.js';
+import { freeName } from './apply.js';
+import { openBoardEditor } from './board-editor.js';
+import { panelGrid } from './grid.js';
+import { pickers } from './variables.js';
 
 const SCREENFUL = 12;
-/** What fits on a wall. If there is more, the charts take turns. */
-const WALL_MAX = 4;
-const TURN_MS = 15_000;
+const CHARTS_MAX = 50;
 
 export function charts(context) {
   const { params } = place();
@@ -21,90 +21,65 @@ export function charts(context) {
 /** Panels are made as the reader comes to them: a thousand topics cost what a screenful does. */
 function allTopics(context) {
   let limit = SCREENFUL;
-  const grid = h('div', { class: 'charts' });
-  const draw = panels(grid, context, () => ((limit += SCREENFUL), refresh()));
-  const save = h('button', { class: 'plain', onclick: () => editor.open(newDashboard(grid)) }, 'Make a dashboard of these');
+  let drawn = [];
+  const grid = panelGrid({ onEnd: () => ((limit += SCREENFUL), refresh()) });
+  context.onLeave(grid.stop);
+  /** The charts with the columns that are on screen. */
+  const asSet = () => drawn.slice(0, CHARTS_MAX).map((chart, i) => ({ ...chart, column: grid.node.children[i].column() }));
+  const below = h(
+    'p',
+    { class: 'below' },
+    h('button', { class: 'plain', onclick: () => create(asSet()) }, 'Make a dashboard of these'),
+    h('button', { class: 'plain', onclick: () => create([]) }, 'New dashboard'),
+  );
   return part(
     context.on,
     () => api(['derived'], { limit }),
     (node) => {
-      node.append(grid, h('p', { class: 'below' }, save));
+      node.append(grid.node, below);
       return ({ items }) => {
-        const drawn = items.filter((topic) => topic.columns.length);
-        save.hidden = !drawn.length;
-        content(grid, !drawn.length, (isEmpty) => (isEmpty ? firstSteps() : []));
-        draw(drawn);
+        drawn = items.filter((topic) => topic.columns.length).map((derived) => ({ topic: derived.topic, derived }));
+        below.hidden = !drawn.length;
+        content(grid.node, !drawn.length, (isEmpty) => (isEmpty ? firstSteps() : []));
+        grid.draw(drawn);
       };
     },
     { rows: 4, className: 'chart-part' },
   );
 }
 
+async function create(charts) {
+  // Saving reports it if the dashboards cannot be read.
+  const { items } = await get(api(['dashboards'])).catch(() => ({ items: [] }));
+  const name = freeName('my-dashboard', items.map((item) => item.name));
+  openBoardEditor({ name, title: 'My dashboard', variables: [], charts });
+}
+
 function dashboard(context, name) {
-  const grid = h('div', { class: 'charts' });
-  const draw = panels(grid, context);
+  const grid = panelGrid({ isBoard: true });
+  context.onLeave(grid.stop);
+  const variables = pickers(name, context);
   const about = h('p', { class: 'quiet' });
   return part(
     context.on,
     api(['dashboards', name]),
     (node) => {
       let shown = null;
-      const edit = h('button', { class: 'plain', onclick: () => editor.open(shown.declaration, name) }, 'Change');
-      node.append(about, grid, h('p', { class: 'below' }, edit), command(`streamgauge dashboard show ${name}`));
+      const edit = h('button', { class: 'plain', onclick: () => openBoardEditor(shown) }, 'Change');
+      node.append(
+        h('div', { class: 'board-head' }, variables.node, about, edit),
+        grid.node,
+        command(`streamgauge dashboard show ${name}`),
+      );
       return (board) => {
         shown = board;
-        about.textContent = board.description ?? '';
-        draw(
-          board.charts.map((chart, i) => ({
-            ...chart.derived,
-            ...chart,
-            column: chart.column ?? chart.derived?.column,
-            number: i,
-          })),
-        );
+        text(about, board.description ?? '');
+        variables.update(board.variables);
+        grid.draw(board.charts, board.variables);
       };
     },
     { rows: 4, className: 'chart-part' },
   );
-}
-
-/** Returns what draws a list of charts. Those out of sight ask nothing. */
-function panels(grid, context, onEnd = () => {}) {
-  const seen = new IntersectionObserver(
-    (entries) => {
-      for (const { target, isIntersecting } of entries) {
-        target.see(isIntersecting);
-        if (isIntersecting && target === grid.lastChild) onEnd();
-      }
-    },
-    { rootMargin: '300px' },
-  );
-  const turns = setInterval(() => takeTurns(grid), TURN_MS);
-  context.onLeave(() => (seen.disconnect(), clearInterval(turns)));
-  return (topics) => {
-    keyed(grid, topics, JSON.stringify, (topic) => {
-      const panel = topic.columns ? topicPanel(topic, context) : missing(topic);
-      seen.observe(panel);
-      return panel;
-    });
-    if (!grid.turn) takeTurns(grid);
-  };
-}
-
-/** On a wall, shows the next few charts; elsewhere, all of them. */
-function takeTurns(grid) {
-  const all = [...grid.querySelectorAll('.panel')];
-  const isWall = document.documentElement.hasAttribute('data-wall') && all.length > WALL_MAX;
-  const turn = isWall ? (grid.turn ?? 0) % Math.ceil(all.length / WALL_MAX) : 0;
-  grid.turn = isWall ? turn + 1 : 0;
-  all.forEach((panel, i) => (panel.hidden = isWall && Math.floor(i / WALL_MAX) !== turn));
-}
-
-function missing({ topic }) {
-  const words = `There is no derived topic ${topic}. Its chart appears here once it is declared.`;
-  return Object.assign(h('article', { class: 'panel' }, h('header', {}, h('h2', {}, topic)), h('p', {}, words)), {
-    see() {},
-  });
 }
 
 const firstSteps = () =>

@@ -7,6 +7,7 @@ import { debounced, repeat } from '../request.js';
 import { range, zoom } from '../state.js';
 
 /** @typedef {{ from: number, to: number }} Period */
+/** @typedef {{ match: string, groups: [string, string][] }} Filter `groups` has parameters. */
 
 /**
  * @typedef {object} Chart
@@ -24,7 +25,7 @@ const MARGIN = 0.1;
 /**
  * A notice to lay over a plot. It requests results only while the chart is empty.
  * @param {{ topic: string, group_by: string[], is_table?: boolean }} topic
- * @returns {{ node: HTMLElement, update: (chart: Chart, match: string) => void, stop: () => void }}
+ * @returns {{ node: HTMLElement, update: (chart: Chart, filter: Filter) => void, stop: () => void }}
  */
 export function outsideNotice({ topic, group_by, is_table }) {
   const words = h('p', {});
@@ -32,7 +33,7 @@ export function outsideNotice({ topic, group_by, is_table }) {
   const node = h('div', { class: 'outside', role: 'status', hidden: true }, words, go);
   // The chart reports the broker's errors, so the notice only withdraws.
   const search = debounced((signal) => repeat(() => find(signal), signal), stop);
-  /** @type {?string} The group filter of the running search. */
+  /** @type {?Filter} The group filter of the running search. */
   let sought = null;
   /** @type {?{ oldest: Period, newest: Period }} The first and the last window with a result. */
   let extent = null;
@@ -41,10 +42,12 @@ export function outsideNotice({ topic, group_by, is_table }) {
   /** @param {AbortSignal} signal */
   async function find(signal) {
     // A group column named `match` takes the place of the parameter.
-    const match = group_by.includes('match') && !is_table ? null : sought;
+    const match = group_by.includes('match') && !is_table ? null : sought?.match;
+    const groups = new URLSearchParams(sought?.groups);
     /** @param {?string} order */
     const first = async (order) =>
-      (await get(api(['topics', topic, 'results'], { match, order, limit: 1 }))).results[0];
+      (await get(`${api(['topics', topic, 'results'], { match, order, limit: 1 })}&${groups}`))
+        .results[0];
     const newest = await first(null);
     const oldest = newest && !is_table && (await first('oldest'));
     if (signal.aborted) return;
@@ -86,13 +89,13 @@ export function outsideNotice({ topic, group_by, is_table }) {
   return {
     node,
     stop,
-    update(chart, match) {
+    update(chart, filter) {
       const { from, fixed } = range();
       // A live chart of a table has the current rows, however old they are.
       if (hasValues(chart, from) || (is_table && !fixed)) return stop();
-      if (match === sought) return draw();
+      if (JSON.stringify(filter) === JSON.stringify(sought)) return draw();
       stop();
-      sought = match;
+      sought = filter;
       search.start();
     },
   };

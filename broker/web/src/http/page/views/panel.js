@@ -2,49 +2,104 @@
 
 import { seriesToken } from '../colours.js';
 import { windowChart } from '../chart.js';
-import { flag, h, icon, keyed, live, text } from '../dom.js';
-import { duration, formatFor, moment, number, period } from '../format.js';
+import { content, flag, h, icon, keyed, live, text } from '../dom.js';
+import { duration, moment, number, period, short } from '../format.js';
 import { markOf, TROUBLED_JOBS } from '../health.js';
-import { api, get, refresh } from '../live.js';
+import { api, get, refresh, watch } from '../live.js';
 import { part } from '../part.js';
-import { link, range, span, zoom } from '../state.js';
+import { link, place, range, set, span, zoom } from '../state.js';
+import { change, formatOf } from '../units.js';
 import { outsideNotice } from './outside.js';
+import { caveats, values } from './values.js';
 import { openWindow } from './window.js';
 
 const BEHIND_MS_MAX = 30_000;
+/** Longer column names would not fit beside the title, so they become a list. */
+const TABS_CHARACTERS_MAX = 26;
+const TREND_POINTS = 60;
 
 /**
  * The chart of a topic for its own view, or that of its job.
  * @param {string} name
  * @param {{ on: Function, onLeave: Function }} context
- * @param {HTMLElement} place It stays empty if the topic has nothing to chart.
+ * @param {HTMLElement} holder It stays empty if the topic has nothing to chart.
  * @returns {Promise<void>}
  */
-export async function showChart(name, context, place) {
+export async function showChart(name, context, holder) {
   const { items } = await get(api(['derived'], { filter: name }));
-  const topic = items.find((known) => known.topic === name);
-  if (topic?.columns.length && place.isConnected) place.replaceChildren(topicPanel(topic, context, { isAlone: true }));
+  const derived = items.find((known) => known.topic === name);
+  if (!derived?.columns.length || !holder.isConnected) return;
+  const panel = topicPanel({ topic: name, derived }, { isAlone: true, columnKey: 'column' });
+  holder.firstChild?.stop();
+  holder.replaceChildren(panel);
+  context.onLeave(panel.stop);
 }
 
-/** A chart that stands alone has a filter for its groups. Others ask only while they are `seen`. */
-export function topicPanel(topic, { on, onLeave }, { isAlone = false } = {}) {
-  let column = topic.column ?? topic.columns[0];
-  let match = topic.groups ?? '';
+/**
+ * A chart that stands alone has a filter for its groups. Others ask only while they are seen. All
+ * that the reader chooses is in the URL.
+ * @param {any} options A chart of a dashboard, with the description of its topic in `derived`.
+ * @param {{ isAlone?: boolean, variables?: string[], columnKey: ?string }} setting `columnKey` is
+ *   the parameter of the URL for the chosen column.
+ * @returns {any} An element with the methods `see`, `stop` and `column`.
+ */
+export function topicPanel(options, { isAlone = false, variables = [], columnKey }) {
+  const { derived: topic, type = 'line', unit, compare } = options;
+  const stops = [];
+  const on = (question, callback) => stops.push(watch(question, callback));
+  const declared = options.column ? [options.column] : (options.columns ?? []);
+  const isPlain = type === 'line' && declared.length <= 1 && !options.by;
+  // A title or a unit would be wrong for another column.
+  const hasChoice = isPlain && columnKey && !options.title && !unit;
   let isSeen = isAlone;
   let last = null;
   let mark = '';
+
+  function column() {
+    const chosen = hasChoice && place().params.get(columnKey);
+    return topic.columns.includes(chosen) ? chosen : (declared[0] ?? topic.column ?? topic.columns[0]);
+  }
+  const match = () => (isAlone ? place().params.get('match') : options.groups) ?? '';
+  /** The group columns that the URL gives a value, whether the topic has them or not. */
+  function wanted() {
+    const { params } = place();
+    if (isAlone) return [...params].filter(([key]) => key.startsWith('group.')).map(([key, value]) => [key.slice(6), value]);
+    return variables.filter((name) => params.has(`var.${name}`)).map((name) => [name, params.get(`var.${name}`)]);
+  }
+  const applies = ([name]) => topic.group_by.includes(name);
+  const groupParameters = (labels = {}) =>
+    Object.entries({ ...Object.fromEntries(wanted().filter(applies)), ...labels }).map(([name, value]) => [`group.${name}`, value]);
+  const linkTo = (labels, column) =>
+    link('jobs', topic.topic, { column, match: match() || null, ...Object.fromEntries(groupParameters(labels)) });
+
+  function question() {
+    if (!isSeen) return null;
+    const { compare_ms, largest, reduce, by } = options;
+    const points = type === 'figure' ? TREND_POINTS : null;
+    const single = { type, match: match(), top: largest, compare: compare_ms, reduce, points, ...span() };
+    const repeated = [
+      ...(isPlain ? [column()] : declared).map((name) => ['column', name]),
+      ...(by?.length === 0 ? [''] : (by ?? [])).map((name) => ['by', name]),
+      ...groupParameters(),
+    ];
+    return `${api(['topics', topic.topic, 'panel'], single)}&${new URLSearchParams(repeated)}`;
+  }
+
   const behind = h('a', { class: 'behind' });
   const sign = h('span', { class: 'sign', hidden: true }, icon('firing', 'an alert is firing'));
-  const choices = h(
-    'div',
-    { class: 'choices', role: 'group', 'aria-label': 'Column' },
-    topic.columns.map((name) =>
-      h('button', { 'aria-pressed': name === column, onclick: (e) => choose(name, e.target) }, name),
-    ),
-  );
-  const body = h('div', {});
-  const outside = outsideNotice(topic);
-  onLeave(outside.stop);
+  const choose = (name) => set({ [columnKey]: name });
+  const hasTabs = isAlone || topic.columns.join('').length <= TABS_CHARACTERS_MAX;
+  const choices = hasTabs
+    ? h(
+        'div',
+        { class: 'choices', role: 'group', 'aria-label': 'Column' },
+        topic.columns.map((name) => h('button', { onclick: () => choose(name) }, name)),
+      )
+    : h(
+        'select',
+        { 'aria-label': 'Column', onchange: (e) => choose(e.target.value) },
+        topic.columns.map((value) => h('option', { value }, value)),
+      );
   const filter =
     isAlone &&
     topic.group_by.length > 0 &&
@@ -52,22 +107,36 @@ export function topicPanel(topic, { on, onLeave }, { isAlone = false } = {}) {
       type: 'search',
       placeholder: `Filter ${topic.group_by.join(', ')}`,
       'aria-label': 'Filter groups',
-      oninput: (e) => ((match = e.target.value), refresh()),
+      oninput: (e) => set({ match: e.target.value || null }),
     });
-  const title = h('a', { title: topic.description }, topic.title ?? topic.topic);
+  const filters = h('span', { class: 'filters' });
+  const what = isPlain && !hasChoice && !options.title && h('span', { class: 'quiet' }, column());
+  const title = h('a', { title: topic.description }, options.title ?? topic.topic);
+  const body = h('div', {});
+  const outside = outsideNotice(topic);
   const panel = h(
     'article',
-    { class: 'panel', 'data-size': topic.size },
-    h('header', {}, h('h2', {}, title, sign), choices, filter, behind),
+    { class: 'panel', 'data-type': type },
+    h('header', {}, h('h2', {}, title, sign), what, hasChoice ? choices : null, filter, filters, behind),
     body,
   );
 
-  const question = () =>
-    isSeen ? api(['topics', topic.topic, 'chart'], { column, match, top: topic.largest, ...span() }) : null;
-  function choose(name, button) {
-    column = name;
-    for (const b of choices.children) b.setAttribute('aria-pressed', b === button);
-    refresh();
+  /** Shows what the URL says. */
+  function follow() {
+    if (hasTabs) for (const tab of choices.children) tab.ariaPressed = String(tab.textContent === column());
+    else choices.value = column();
+    if (filter && filter.value !== match()) filter.value = match();
+    title.href = linkTo({}, isPlain ? column() : declared[0]);
+    content(filters, wanted(), (all) => {
+      const lacking = all.filter((each) => !applies(each)).map(([name]) => name);
+      const why = `${topic.topic} has no such group column`;
+      const clear = ([name, value]) =>
+        h('button', { title: 'Remove this filter', onclick: () => set({ [`group.${name}`]: null }, false) }, `${name}: ${value} `, icon('close'));
+      return [
+        ...(isAlone ? all.filter(applies).map(clear) : []),
+        ...(lacking.length ? [h('span', { class: 'unfiltered', title: why }, `not filtered by ${lacking.join(', ')}`)] : []),
+      ];
+    });
   }
 
   /** The corner says how fresh the chart is, unless the job sees nothing. */
@@ -75,9 +144,12 @@ export function topicPanel(topic, { on, onLeave }, { isAlone = false } = {}) {
     const { to, fixed } = range();
     const isKnown = !fixed && last?.watermark != null;
     const late = to - last?.watermark;
-    title.href = behind.href = link('jobs', topic.topic);
-    text(behind, mark || (!isKnown ? '' : last.is_quiet ? 'quiet' : `${duration(late)} behind`));
-    flag(behind, 'data-slow', mark || (isKnown && late > BEHIND_MS_MAX && !last.is_quiet));
+    behind.href = link('jobs', topic.topic);
+    const isSlow = mark || (isKnown && late > BEHIND_MS_MAX && !last.is_quiet);
+    // A figure names its time, and has no room for more unless something is wrong.
+    const isTold = isKnown && (isSlow || type !== 'figure');
+    text(behind, mark || (!isTold ? '' : last.is_quiet ? 'quiet' : `${duration(late)} behind`));
+    flag(behind, 'data-slow', isSlow);
   }
 
   function make(node) {
@@ -88,6 +160,15 @@ export function topicPanel(topic, { on, onLeave }, { isAlone = false } = {}) {
         corner();
       },
     );
+    const draw = type === 'line' ? lines(node) : values(node, { chart: options, linkTo });
+    return (data) => {
+      last = type === 'line' ? linesOf(data) : data;
+      draw(last);
+      corner();
+    };
+  }
+
+  function lines(node) {
     const plot = h('div', {
       class: 'plot',
       tabindex: 0,
@@ -100,11 +181,13 @@ export function topicPanel(topic, { on, onLeave }, { isAlone = false } = {}) {
     const when = h('p', { class: 'when' });
     const list = h('ol', { class: 'legend' });
     const more = h('a', { class: 'quiet' });
-    node.append(plot, outside.node, h('div', { class: 'beside' }, when, list, more));
+    const notes = h('p', { class: 'quiet' });
+    node.append(plot, outside.node, h('div', { class: 'beside' }, when, list, more, notes));
+    node.toggleAttribute('data-detailed', !!compare || declared.length > 1);
     const slots = [];
     let hovered = null;
     let chart = null;
-    let format = null;
+    let formats = new Map();
     let drawn = '';
 
     const starts = () => [...last.starts, ...last.open];
@@ -115,7 +198,9 @@ export function topicPanel(topic, { on, onLeave }, { isAlone = false } = {}) {
     };
     const open = (group, start) => {
       const at = start ?? last.starts.at(-1);
-      if (topic.is_table) location.hash = link('topics', topic.topic);
+      // The job's view has the groups of which a total is made.
+      if (last.is_combined) location.hash = linkTo(group.labels, group.column);
+      else if (topic.is_table) location.hash = link('topics', topic.topic);
       else if (at != null) openWindow(topic, group, ...bounds(at));
     };
 
@@ -153,7 +238,7 @@ export function topicPanel(topic, { on, onLeave }, { isAlone = false } = {}) {
       text(when, start == null ? 'no result in this time' : isOfSessions ? 'latest session of each' : words());
       keyed(
         list,
-        last.groups.map((g, i) => ({ ...g, i, value: [...g.values, ...g.open][placeOf(g)], start: starts()[placeOf(g)] })),
+        last.groups.map((g, i) => ({ ...g, i, value: [...g.values, ...g.open][placeOf(g)], earlier: g.previous?.[placeOf(g)], start: starts()[placeOf(g)] })),
         (g) => g.name,
         (g) => {
           const row = h(
@@ -162,55 +247,63 @@ export function topicPanel(topic, { on, onLeave }, { isAlone = false } = {}) {
             h(
               'button',
               {
-                title: topic.is_table ? 'All rows' : 'The records behind this value',
+                title: last.is_combined ? 'The groups of this value' : topic.is_table ? 'All rows' : 'The records behind this value',
                 onclick: () => open(row.group, hovered ?? row.group.start),
               },
               h('i', { class: 'swatch', style: { background: `var(--${seriesToken(g.slot)})` } }),
               h('span', { class: 'name', title: g.name }, g.name || 'all'),
               h('span', { class: 'value' }),
+              compare && h('small', {}),
             ),
           );
           return live(row, (item) => {
             row.group = item;
+            const format = formats.get(item.column);
             text(row.querySelector('.value'), format(item.value));
-            const limit = last.threshold;
+            if (compare) text(row.querySelector('small'), change(item.value, item.earlier, format));
+            const limit = !item.isUnjudged && last.threshold;
             const isOver =
               limit && item.value != null && (limit.op === '>' ? item.value > limit.value : item.value < limit.value);
             flag(row, 'data-over', isOver);
           });
         },
       );
-      more.hidden = !last.more && !last.lacks_groups;
+      more.hidden = !last.more;
       more.href = link('topics', topic.topic);
-      const smaller = `${number(last.more)} smaller${isAlone ? ' groups' : ''}`;
-      text(more, last.lacks_groups ? 'too many groups: larger ones may be missing' : smaller);
+      text(more, `${number(last.more)} smaller${isAlone ? ' groups' : ''}`);
+      const isCompared = last.groups.some((g) => g.previous?.some((value) => value != null));
+      const comparison = compare && (isCompared ? `dashed: ${compare} earlier` : `no values of ${compare} earlier`);
+      const cut = last.since != null && `too many results before ${moment(last.since)}`;
+      text(notes, [comparison, cut, ...caveats(last)].filter(Boolean).join(' · '));
     }
 
+    stops.push(() => chart?.destroy());
     return (data) => {
-      last = data;
       keepColours(data.groups);
-      if (drawn !== column) {
-        drawn = column;
-        format = formatFor(column);
+      const names = data.series.map((series) => series.column);
+      if (drawn !== JSON.stringify(names)) {
+        drawn = JSON.stringify(names);
+        formats = new Map(names.map((name) => [name, formatOf(name, unit)]));
+        // Columns with different units have an axis without one.
+        const isAlike = new Set([...formats.values()].map((format) => format(1))).size === 1;
         chart?.destroy();
         chart = windowChart(plot, {
-          format,
+          format: isAlike ? formats.get(names[0]) : short,
           onZoom: zoom,
           onHover: (start) => ((hovered = start), last && legend()),
-          onPick: (start, i) => open(last.groups[i], start),
+          onPick: (start, i) => last.groups[i] && open(last.groups[i], start),
         });
-        onLeave(chart.destroy);
       }
       const { from, to } = range();
       chart.draw(data, from, to);
       legend();
-      outside.update(data, match);
+      outside.update(data, { match: match(), groups: groupParameters() });
       sign.hidden = !data.firing?.some((span) => span.ongoing);
-      corner();
     };
   }
 
-  const start = () => body.firstChild ?? body.append(part(on, question, make, { className: 'result', rows: 4 }));
+  const className = type === 'line' ? 'result' : 'values';
+  const start = () => body.firstChild ?? body.append(part(on, question, make, { className, rows: type === 'figure' ? 2 : 4 }));
   panel.see = (yes) => {
     if (isSeen === yes) return;
     isSeen = yes;
@@ -218,8 +311,32 @@ export function topicPanel(topic, { on, onLeave }, { isAlone = false } = {}) {
     start();
     refresh();
   };
-  /** For a dashboard that is made of what is on screen. */
-  panel.chart = () => ({ topic: topic.topic, column, groups: match });
+  panel.column = column;
+  panel.stop = () => stops.splice(0).forEach((stop) => stop());
+  const listening = new AbortController();
+  for (const event of ['hashchange', 'statechange']) addEventListener(event, follow, { signal: listening.signal });
+  stops.push(outside.stop, () => listening.abort());
+  follow();
   if (isAlone) start();
   return panel;
+}
+
+/** A panel as one chart, with a line for each group and column. Rules mark the first column. */
+function linesOf(data) {
+  const { series } = data;
+  const open = [...new Set(series.flatMap((each) => each.open))].sort((a, b) => a - b);
+  const line = (each, i) => {
+    const group = each.groups[i];
+    const names = series.length === 1 ? [group.name] : Object.keys(group.labels).length ? [group.name, each.column] : [each.column];
+    return {
+      ...group,
+      name: names.join(' · '),
+      column: each.column,
+      open: open.map((start) => group.open[each.open.indexOf(start)] ?? null),
+      previous: each.previous[i],
+      isUnjudged: each !== series[0],
+    };
+  };
+  const groups = series[0].groups.flatMap((_, i) => series.map((each) => line(each, i)));
+  return { ...series[0], ...data, open, groups };
 }

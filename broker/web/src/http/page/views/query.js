@@ -7,7 +7,7 @@ import { duration, period } from '../format.js';
 import { api, post } from '../live.js';
 import { command, quoted } from '../part.js';
 import { debounced } from '../request.js';
-import { complete, firstQuery, sourcesOf, usesOf, withWindow } from '../sql.js';
+import { complete, firstQuery, highlight, sourcesOf, usesOf, withWindow } from '../sql.js';
 import { place, range, set } from '../state.js';
 import { catalog } from './fields.js';
 import { formatPicker } from './formats.js';
@@ -50,6 +50,7 @@ export function query(main, { onLeave }) {
   const editor = codeEditor({
     label: 'SQL statement',
     onInput: edited,
+    highlight,
     complete: (sql, caret, isAsked) =>
       complete(sql, caret, {
         topics: topics.names(),
