@@ -23,8 +23,10 @@ from: { topic: samples }
 time: { field: time, max_out_of_orderness: 30s }  # a scrape's timeout, and Prometheus' batching
 allowed_lateness: 10m                             # after an outage, its shards catch up unevenly
 # `up` is sent for a dead exporter too, so it is no sign of life. It makes a host known that has
-# never answered.
-where: name = 'node_exporter_build_info' or (name = 'up' and service like '%node%')
+# never answered; add the name of your scrape job if it is another.
+where: >
+  name = 'node_exporter_build_info'
+  or (name = 'up' and service in ('node', 'node-exporter', 'node_exporter'))
 group_by: [host: attributes.instance]
 window: { hopping: 2m, every: 1m }
 aggregate:

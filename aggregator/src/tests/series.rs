@@ -524,6 +524,32 @@ fn rows_beyond_the_limit_of_one_key_and_time_are_counted() {
 }
 
 #[test]
+fn rows_beyond_the_limit_do_not_resolve_an_alert() {
+    let rules = Jobs::over_sums(JOBS[18].1).rules("t", "{ alert: High, expr: v > 5 }");
+    let (rules, more) = (rules.unwrap(), "x".repeat(100_000));
+    let states = |values: &[i64]| {
+        let second = |at: i64, values: &[i64]| {
+            let row = |v| json!({ "k": "a", "v": v, "more": more });
+            let rows = values.iter().map(|v| sent("t", at, None, &row(v)));
+            (Vec::from_iter(rows), at + 999)
+        };
+        let steps = [second(BEGIN_MS, &[9]), second(BEGIN_MS + 1_000, values)];
+        let changes = live(&rules, &steps).into_values().flatten();
+        Vec::from_iter(changes.map(|it| it.0))
+    };
+    assert_eq!(states(&[1, 1]), ["firing", "resolved"]);
+    assert_eq!(states(&[1, 1, 9]), ["firing"]);
+}
+
+#[test]
+fn several_rows_in_a_window_cannot_have_a_rule_for_silence() {
+    let jobs = Jobs::over_sums(&format!("key: [window_end]\n{}", JOBS[0].1));
+    assert!(jobs.series("t").unwrap().has_simultaneous_rows());
+    let error = jobs.rules("t", "{ alert: High, expr: v > 5, no_data: firing }");
+    assert!(error.unwrap_err().contains("several rows for a key"));
+}
+
+#[test]
 fn a_row_that_waits_until_its_window_is_final_is_not_missing() {
     let (watermark_ms, lateness_ms) = (BEGIN_MS, 10 * MINUTE_MS);
     let complete_to = |job: usize, quiet_ms: i64| {
@@ -534,7 +560,7 @@ fn a_row_that_waits_until_its_window_is_final_is_not_missing() {
     };
     assert_eq!(complete_to(0, 0), -lateness_ms);
     assert_eq!(complete_to(0, MINUTE_MS), -lateness_ms);
-    assert_eq!(complete_to(0, 2 * MINUTE_MS), 2 * MINUTE_MS);
+    assert_eq!(complete_to(0, 2 * MINUTE_MS), 2 * MINUTE_MS - lateness_ms);
     // A join writes its rows by the clock too, and revises them.
     assert_eq!(complete_to(6, MINUTE_MS), MINUTE_MS);
 }

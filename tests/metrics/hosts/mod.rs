@@ -257,6 +257,9 @@ fn all_hosts_are_silent_if_prometheus_stops() {
     let (broker, begin_ms) = (start("hosts-silent"), this_minute_ms() - 10 * MINUTE_MS);
     let mut samples = samples_of(begin_ms, 0..3);
     samples.push(Sample::new("up", "stillborn", begin_ms, 0.0));
+    let mut no_host = Sample::new("up", "api", begin_ms, 1.0);
+    no_host.labels.insert("job".into(), "nodejs".into());
+    samples.push(no_host);
     write(&broker, &samples);
     let found = changes(&broker, "host-up-alerts", begin_ms, 4);
     let found = Vec::from_iter(found.iter().map(|it| (&*it.1, &*it.2, it.3)));

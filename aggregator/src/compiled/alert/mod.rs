@@ -110,6 +110,7 @@ impl Rules {
             _ if source.writes_table() => Silence::Unchanged,
             _ if source.has_irregular_rows() => Silence::BetweenRows,
             (WindowAssigner::Session(_), _) => Silence::NoWindow,
+            _ if source.has_simultaneous_rows() => Silence::NoRows,
             (_, Some(_)) => Silence::Unknown,
             (_, None) => Silence::NoRecords,
         };

@@ -152,6 +152,8 @@ pub(super) enum Silence {
     Unchanged,
     /// Rows come at any time, so none is missing.
     BetweenRows,
+    /// A window may have several rows, so a late row cannot tell whether the window was empty.
+    NoRows,
 }
 
 /// Checks the type of an expression.
@@ -292,6 +294,13 @@ impl Rule {
                 let reason = "the rows of the source come at any time, so none is ever missing; to \
                               detect silence, aggregate in a window, and order and join its \
                               results by window_time";
+                let error = CompileError::new(reason);
+                mistakes.add(declared, "no_data", &declared.alert, error);
+                NoData::Ok
+            }
+            (Some(NoData::Zero | NoData::Firing), Silence::NoRows) => {
+                let reason = "the source can have several rows for a key and a window; to detect \
+                              silence, put the rule on the aggregation that the source reads";
                 let error = CompileError::new(reason);
                 mistakes.add(declared, "no_data", &declared.alert, error);
                 NoData::Ok

@@ -8,7 +8,8 @@ use super::record::Sight;
 use super::state::Verdict;
 use crate::windowing::window::Window;
 
-/// Like [`super::judge::look`]. `rows` is a JSON array with the text of each row.
+/// Like [`super::judge::look`]. `rows` is a JSON array with the text of each row. If one of them
+/// cannot be read, it may be the alarming one, so only a condition that holds is known.
 pub(super) fn look<T>(
     rules: &Rules,
     group: &[u8],
@@ -28,7 +29,8 @@ pub(super) fn look<T>(
     for (at, rule) in rules.iter().enumerate() {
         let judged = rows.iter().map(|it| (rule.judge(Some(&it.1), None), it));
         let most_urgent = judged.max_by_key(|(verdict, _)| urgency(*verdict));
-        verdicts.set(at, most_urgent.map_or(Verdict::Unknown, |it| it.0));
+        let known = most_urgent.filter(|it| it.0 == Verdict::Holds || rows.len() == texts.len());
+        verdicts.set(at, known.map_or(Verdict::Unknown, |it| it.0));
         deciding.extend(most_urgent.map(|(_, (json, row))| (*json, row)));
     }
     let sight = Sight {
@@ -49,7 +51,7 @@ pub(super) fn look<T>(
 pub(super) fn with_earlier(sight: &Sight<'_>, earlier: Verdicts, mut late: Verdicts) -> Verdicts {
     for (at, rule) in sight.rules.iter().enumerate() {
         // A verdict that an empty window gets too may not stem from a row.
-        let is_of_row = earlier.get(at) != rule.judge(None, None) && !rule.looks_at_silence();
+        let is_of_row = earlier.get(at) != rule.judge(None, None);
         if is_of_row && urgency(earlier.get(at)) > urgency(late.get(at)) {
             late.set(at, earlier.get(at));
         }

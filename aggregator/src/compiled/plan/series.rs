@@ -45,11 +45,12 @@ pub struct Finality {
 impl Finality {
     /// The job's watermark and the time up to which it has reported, as they hold for its rows.
     /// Windows whose rows still wait count as empty only once the source has been silent for a
-    /// whole window. Otherwise each pause between two records would look like missing data.
+    /// whole window, and then one by one. Otherwise a short pause would look like a long outage.
     pub fn complete_to(self, watermark_ms: i64, reported_ms: i64) -> (i64, i64) {
-        let final_ms = watermark_ms.saturating_sub(self.lateness_ms);
         let is_silent = reported_ms.saturating_sub(watermark_ms) >= self.empty_after_ms;
-        (final_ms, if is_silent { reported_ms } else { final_ms })
+        let reported_ms = if is_silent { reported_ms } else { watermark_ms };
+        let of_rows = |time_ms: i64| time_ms.saturating_sub(self.lateness_ms);
+        (of_rows(watermark_ms), of_rows(reported_ms))
     }
 
     /// The time up to which a quiet job must report, so that its rows are complete to `time_ms`.
@@ -246,7 +247,7 @@ impl Plan {
                 && !is_known(&source.topic)
         });
         let topic = unknown.map(|((source, _), _)| source.topic.as_str());
-        topic.filter(|_| self.writes_records())
+        topic.filter(|_| self.writes_records() && !self.writes_table())
     }
 }
 

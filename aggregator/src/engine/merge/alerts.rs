@@ -105,6 +105,12 @@ impl GroupWindows for AlertsOfGroup {
                 }
             })
         });
+        // An unreadable row stands for those that the list has left out.
+        let latest = latest.map(|json| match json.strip_suffix(']') {
+            Some("[") if lacks_rows => r#"["?"]"#.to_owned(),
+            Some(rows) if lacks_rows => format!(r#"{rows},"?"]"#),
+            _ => json,
+        });
         let next = self.results.first_key_value().map(|(next, _)| next.start());
         let over_ms = reporter.over_at.saturating_add(1);
         let silent_to_ms = next.map_or(over_ms, |next| next.min(over_ms));

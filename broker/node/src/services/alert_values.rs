@@ -53,7 +53,10 @@ async fn newest(broker: &Broker, mut alerts: Alerts, time_max: Duration) -> Aler
         let (Some(rules), false) = (derived.plan.rules.clone(), own.is_empty()) else {
             continue;
         };
-        if let Ok(results) = broker.results.charted(&derived.plan.source.topic) {
+        // The newest of several rows need not be the one that made the alert fire.
+        if !rules.source().has_simultaneous_rows()
+            && let Ok(results) = broker.results.charted(&derived.plan.source.topic)
+        {
             let lookup = of_topic(broker, rules, results, own);
             lookups.push(tokio::time::timeout(time_max, lookup));
         }
