@@ -107,6 +107,59 @@ fn each_question_needs_its_rights() {
 }
 
 #[test]
+fn a_dashboard_draft_and_its_pickers_show_only_what_the_caller_may_read() {
+    let secured = Secured::start("draft", &[]);
+    let declared = [
+        "{ topic: sums, from: { topic: orders }, group_by: [shop], aggregate: { hidden: sum(n) } }",
+        "---",
+        "{ dashboard: d, variables: [shop], charts: [{ topic: sums, groups: amb }] }",
+    ];
+    secured.sh(&format!(
+        r#"printf '{{"shop":"%s","n":1}}\n' birch amber | as admin produce orders
+        echo '{}' | as admin apply -f -
+        as admin acl add alice describe --cluster"#,
+        declared.join("\n")
+    ));
+    let token = secured.token("first", json!({}));
+    let login = format!("Authorization: Bearer {token}");
+    let ask = |method: &str, path: &str, body: &str| {
+        let headers = [login.as_str(), "Content-Type: application/json"];
+        let address = secured.broker.http_address();
+        let (status, answer) = send(address, method, path, &headers, body.as_bytes());
+        (status, answer.body)
+    };
+    let preview = |topic: &str, column: &str| {
+        let text =
+            format!("{{ dashboard: e, charts: [{{ topic: {topic}, columns: [{column}] }}] }}");
+        let body = json!({ "declaration": text }).to_string();
+        let (status, answer) = ask("POST", "/api/dashboards/preview", &body);
+        (status, answer.replace(topic, "TOPIC"))
+    };
+    let pickers = || ask("GET", "/api/dashboards/d/variables", "").1;
+    let panel = || ask("GET", "/api/topics/sums/panel?type=table", "");
+    for column in ["hidden", "guess"] {
+        let unknown = preview("absent", column);
+        assert_eq!(unknown.0, 200, "{}", unknown.1);
+        assert_eq!(preview("sums", column), unknown);
+    }
+    assert_eq!(panel().0, 403);
+    let rows = || secured.sh("as admin topic rows sums");
+    let has_both = |text: String| (text.contains("amber") && text.contains("birch")).then_some(());
+    poll(TIME_MAX, || has_both(rows())).expect("the rows");
+    assert_eq!(pickers(), r#"{"shop":{"values":[],"has_more":false}}"#);
+
+    secured.sh("as admin acl add alice read --topic sums");
+    assert!(preview("sums", "hidden").1.contains("orders"));
+    assert!(preview("sums", "guess").1.contains("it has hidden"));
+    poll(TIME_MAX, || has_both(panel().1)).expect("the panel");
+    // The chart's `groups` leaves out birch.
+    assert_eq!(
+        pickers(),
+        r#"{"shop":{"values":["amber"],"has_more":false}}"#
+    );
+}
+
+#[test]
 fn a_job_stops_and_goes_on_with_the_rights_of_its_owner() {
     let mut secured = Secured::start("owner", &[]);
     secured.sh("as admin acl add alice all --topic counts");

@@ -3,6 +3,7 @@
 use serde::Serialize;
 use streamgauge_aggregator::accumulator::AggregateFunction;
 use streamgauge_aggregator::check::{CompileFailure, SourceTopic, compile_over};
+use streamgauge_aggregator::expression::{StaticType, result_type};
 use streamgauge_aggregator::job::Emission;
 use streamgauge_aggregator::plan::{Plan, ResultSource};
 use streamgauge_aggregator::window::WindowAssigner;
@@ -202,6 +203,23 @@ impl ResultTopic {
             error,
         }
     }
+}
+
+/// The columns that are numbers, or may be.
+pub fn drawn_columns(plan: &Plan) -> Vec<&str> {
+    let may_be_number = |source: &ResultSource| match source {
+        ResultSource::Expression(expression) => is_drawn(expression.static_type()),
+        ResultSource::Aggregate(at) => plan.aggregates.get(*at).is_some_and(|aggregate| {
+            result_type(aggregate.function, aggregate.argument.as_ref()).is_some_and(is_drawn)
+        }),
+    };
+    let columns = plan.results.columns.iter();
+    let drawn = columns.filter(|column| may_be_number(&column.source));
+    drawn.map(|column| &*column.name).collect()
+}
+
+fn is_drawn(static_type: StaticType) -> bool {
+    matches!(static_type, StaticType::Number | StaticType::Unknown)
 }
 
 fn merge_of(function: Option<AggregateFunction>, overlaps: bool) -> Merge {

@@ -71,8 +71,9 @@ impl Results {
             let (offset, first_end) = start.map_err(|error| topic.unreadable(partition, error))?;
             history.first_end = history.first_end.min(first_end);
             if offset > 0 {
-                // A partition with few results may have had none for a long time.
-                let deleted_until = first_end.min(expired_until);
+                // Today's retention need not explain a deletion, so it is only the last resort.
+                let has_result = first_end < i64::MAX;
+                let deleted_until = if has_result { first_end } else { expired_until };
                 history.deleted_until = history.deleted_until.max(deleted_until);
             }
         }

@@ -82,7 +82,7 @@ type Selection<'c> = BTreeMap<Vec<&'c str>, Members<'c>>;
 
 impl Results {
     /// Answers a question for all columns of the panel. `expired_until` is the time up to which
-    /// retention may have deleted results.
+    /// a partition that has no results left may have lost some.
     pub async fn panel(
         &self,
         panel: &Panel,
@@ -114,7 +114,7 @@ impl Results {
         Ok(data)
     }
 
-    /// Adds the values that a group column has in the time of a chart.
+    /// Adds the values that a group column has in the time and the groups of a chart.
     pub async fn collect_values(
         &self,
         topic: &Arc<ResultTopic>,
@@ -125,7 +125,8 @@ impl Results {
         let (after_ms, until_ms) = (question.after_ms(topic), question.until_ms(topic));
         let collect = |contents: &Contents| {
             found.has_more |= contents.lacks_groups;
-            for (_, group) in contents.table.groups() {
+            let groups = contents.table.groups();
+            for (_, group) in groups.filter(|(_, group)| question.filter.takes(&group.labels)) {
                 let has_results =
                     group.current().is_some() || group.rows(after_ms, until_ms).next().is_some();
                 if let Some(label) = group.labels.get(group_column).filter(|_| has_results) {

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use streamgauge_aggregator::declaration::{
-    ChartType, ChartUnit, Dashboard, DashboardChart, Declaration,
+    ChartReduce, ChartType, ChartUnit, Dashboard, DashboardChart, Declaration,
 };
 use streamgauge_aggregator::diagnostic::Diagnostic;
 use streamgauge_aggregator::version::Versions;
@@ -138,6 +138,15 @@ fn check(chart: &DashboardChart, known: &ChartedTopic) -> Result<Vec<String>, St
         warnings.push(format!(
             "the job of topic {name} has a HAVING, so its totals lack the groups that do not pass"
         ));
+    }
+    if chart.kind != ChartType::Line && chart.reduce != ChartReduce::Last {
+        for column in panel.columns.iter().filter(|column| column.misses_steps) {
+            warnings.push(format!(
+                "column {} of topic {name} misses the steps between windows, so the chart shows \
+                 the last window instead of a total; write reduce: last to accept that",
+                column.name
+            ));
+        }
     }
     let shown_ms = topic.step_ms(0).unwrap_or(0).max(RANGE_DEFAULT_MS);
     if let (Some(compare), Some(compare_ms)) = (&chart.compare, chart.compare_ms)

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use streamgauge_aggregator::accumulator::AggregateFunction;
 use streamgauge_aggregator::declaration::{ChartReduce, ChartType};
 use streamgauge_aggregator::plan::ResultSource;
+use streamgauge_aggregator::window::WindowAssigner;
 
-use crate::topic::{Merge, ResultTopic};
+use crate::topic::{Merge, ResultTopic, drawn_columns};
 
 /// The most columns of a panel.
 const COLUMNS_MAX: usize = 10;
@@ -47,6 +48,8 @@ pub(super) struct PanelColumn {
     /// Over the windows of the time range. `None` takes the last window.
     pub along: Option<Combine>,
     pub is_zero_without_records: bool,
+    /// True for an `increase` that misses the steps between windows.
+    pub misses_steps: bool,
 }
 
 /// An exact way to make one value of several.
@@ -148,13 +151,14 @@ fn columns(
     let known = numbers.map(|(at, column)| {
         let function = function_of(topic, &column.name);
         let across = function.and_then(across_groups);
+        let is_increase = function == Some(AggregateFunction::Increase);
         let along = match column.merge {
             _ if options.reduce == ChartReduce::Last => None,
             Merge::Sum => Some(Combine::Sum),
             Merge::Min => Some(Combine::Min),
             Merge::Max => Some(Combine::Max),
             // Overlapping windows would have `Merge::Last`.
-            Merge::Mean if function == Some(AggregateFunction::Increase) => Some(Combine::Sum),
+            Merge::Mean if is_increase && counts_every_step(topic) => Some(Combine::Sum),
             Merge::Mean | Merge::First | Merge::Last => None,
         };
         PanelColumn {
@@ -163,9 +167,14 @@ fn columns(
             across,
             along,
             is_zero_without_records: topic.is_zero_without_records(at),
+            misses_steps: is_increase && !topic.is_table() && !counts_every_step(topic),
         }
     });
     let mut known: Vec<PanelColumn> = known.collect();
+    if options.columns.is_empty() {
+        let drawn = drawn_columns(&topic.plan);
+        known.retain(|column| drawn.contains(&&*column.name));
+    }
     if options.columns.is_empty() && !known.is_empty() {
         if is_combined && known.iter().any(|column| column.across.is_some()) {
             known.retain(|column| column.across.is_some());
@@ -198,6 +207,16 @@ fn function_of(topic: &ResultTopic, name: &str) -> Option<AggregateFunction> {
         ResultSource::Aggregate(at) => Some(topic.plan.aggregates.get(at)?.function),
         ResultSource::Expression(_) => None,
     }
+}
+
+/// True if each step of a counter belongs to a window, so that increases add up over time.
+fn counts_every_step(topic: &ResultTopic) -> bool {
+    let windows = &topic.plan.window;
+    let next = windows.next_ending_after(0);
+    let has_gaps = next.is_some_and(|next| windows.pane_at(next.start() - 1).is_none());
+    let is_carried = !has_gaps && !matches!(windows, WindowAssigner::Steps(_));
+    // Only a job that carries readings into the next window looks back for them.
+    is_carried && topic.plan.look_back_ms() > 0
 }
 
 fn across_groups(function: AggregateFunction) -> Option<Combine> {

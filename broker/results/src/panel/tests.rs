@@ -4,18 +4,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use proptest::prelude::*;
-use streamgauge_aggregator::declaration::{ChartReduce, ChartType, Declaration, Documents};
+use streamgauge_aggregator::declaration::{
+    ChartReduce, ChartType, Declaration, Documents, planner,
+};
 use streamgauge_aggregator::plan::timestamp_text;
+use streamgauge_aggregator::version::Versions;
 use streamgauge_jobs::log::JobLog;
 use streamgauge_jobs::test_util::memory::MemoryCluster;
 use streamgauge_protocol::batch::BatchBuilder;
 
 use super::history::History;
+use super::shape::Combine;
 use super::{ChartedTopic, Panel, PanelData, PanelOptions, Review};
 use crate::Results;
 use crate::chart::{ChartQuestion, Number};
 use crate::filter::GroupFilter;
 use crate::table::{Span, Table};
+use crate::topic::ResultTopic;
 use crate::topic::tests::topic;
 use crate::watched::{Contents, Progress};
 
@@ -77,7 +82,8 @@ async fn ask(
 ) -> PanelData {
     let results = Results::new(cluster);
     let panel = Panel::new(results.topic("t").unwrap(), options).unwrap();
-    let data = results.panel(&panel, question, question.now_ms).await;
+    // The retention explains no deletion.
+    let data = results.panel(&panel, question, T0).await;
     data.unwrap()
 }
 
@@ -471,4 +477,51 @@ fn only_the_new_fields_require_level_32() {
     for field in ["type", "columns", "by", "unit", "compare", "reduce"] {
         assert_eq!(level("", &format!("{field}: null")), 32, "{field}");
     }
+}
+
+#[test]
+fn increases_are_added_over_time_only_if_no_step_lies_between_windows() {
+    for (window, is_legacy, is_total) in [
+        ("{ tumbling: 1m }", false, true),
+        ("{ tumbling: 1d, time_zone: Europe/Berlin }", false, true),
+        ("{ tumbling: 1m }", true, false),
+        ("{ hopping: 1m, every: 5m }", false, false),
+    ] {
+        let mut text = format!(
+            "topic: t\nfrom: {{ topic: s }}\ntime: record\nwindow: {window}\n\
+             aggregate: {{ n: increase(x) }}\n"
+        );
+        if is_legacy {
+            text = planner::marked(&text);
+        }
+        let mut derived = topic(&format!("window: {window}\n{COLUMNS}")).derived;
+        derived.versions = Versions::first(text, 1).into();
+        let topic = Arc::new(ResultTopic::new(derived).unwrap());
+        let panel = Panel::new(Arc::clone(&topic), &PanelOptions::default()).unwrap();
+        let along = panel.columns[0].along;
+        assert_eq!(along, is_total.then_some(Combine::Sum), "{window}");
+        for (reduce, is_warned) in [("", !is_total), ("reduce: last", false)] {
+            let text = format!("dashboard: d\ncharts: [{{ topic: t, type: figure, {reduce} }}]\n");
+            let dashboard = &Documents::parse(&text, "f").unwrap().dashboards[0];
+            let find = |_: &str| Some(ChartedTopic::new(Arc::clone(&topic), None));
+            let warnings = Review::of(dashboard, "f", find).warnings.join("\n");
+            assert_eq!(warnings.contains("misses the steps"), is_warned, "{window}");
+        }
+    }
+}
+
+#[test]
+fn a_column_of_text_is_no_default() {
+    let columns = "aggregate: { name: max(upper(page)), n: count(*), high: max(x) }";
+    let topic = Arc::new(topic(&format!("window: {{ tumbling: 1m }}\n{columns}\n")));
+    let names = |kind| {
+        let options = PanelOptions {
+            kind,
+            ..PanelOptions::default()
+        };
+        let panel = Panel::new(Arc::clone(&topic), &options).unwrap();
+        Vec::from_iter(panel.columns.into_iter().map(|column| column.name))
+    };
+    assert_eq!(names(ChartType::Figure), ["n"]);
+    assert_eq!(names(ChartType::Table), ["n", "high"]);
 }

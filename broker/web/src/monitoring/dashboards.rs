@@ -13,7 +13,7 @@ use streamgauge_cluster::controller::levels::{Format, METADATA_VERSION};
 use streamgauge_node::services::Broker;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_results::panel::{ChartedTopic, Review};
-use streamgauge_security::Rights;
+use streamgauge_security::{Operation, Resource, Rights};
 
 use super::derived::DerivedTopic;
 use super::listing::Wanted;
@@ -84,7 +84,7 @@ pub(super) fn list(broker: &Broker, question: &Question) -> Result<Answer, Probl
 
 /// `GET /api/dashboards/NAME`.
 pub(super) fn describe(broker: &Broker, name: &str) -> Result<Answer, Problem> {
-    show(broker, &stored(broker, name)?, None)
+    show(broker, &stored(broker, name)?, None, |_| true)
 }
 
 /// `GET /api/dashboards/NAME/variables`.
@@ -98,14 +98,20 @@ pub(super) async fn variables(
 }
 
 /// `POST /api/dashboards/preview`: checks a draft, and describes it like a stored dashboard.
-pub(super) fn preview(broker: &Broker, question: &Question) -> Result<Answer, Problem> {
+/// A draft can name any topic, so those that the caller may not read count as unknown.
+pub(super) fn preview(
+    broker: &Broker,
+    rights: &Rights,
+    question: &Question,
+) -> Result<Answer, Problem> {
+    let may_read = |topic: &str| rights.allow(Operation::Read, Resource::Topic(topic));
     let written = written(question)?;
     let checked = read(&written.declaration).and_then(|dashboard| {
-        let warnings = check_dashboard(broker, &dashboard, FILE_NAME, &[])?;
+        let warnings = check(broker, &dashboard, FILE_NAME, &[], may_read)?;
         Ok((dashboard, warnings))
     });
     match checked {
-        Ok((dashboard, warnings)) => show(broker, &dashboard, Some(warnings)),
+        Ok((dashboard, warnings)) => show(broker, &dashboard, Some(warnings), may_read),
         Err(errors) => refusal(&errors),
     }
 }
@@ -118,6 +124,16 @@ pub fn check_dashboard(
     file: &str,
     jobs: &[&Declaration],
 ) -> Result<Vec<String>, Vec<Diagnostic>> {
+    check(broker, dashboard, file, jobs, |_| true)
+}
+
+fn check(
+    broker: &Broker,
+    dashboard: &Dashboard,
+    file: &str,
+    jobs: &[&Declaration],
+    is_visible: impl Fn(&str) -> bool,
+) -> Result<Vec<String>, Vec<Diagnostic>> {
     let (format, controller) = (Format::ChartOptions, &broker.node.controller);
     let level = format.level();
     if dashboard.required_level >= level && !controller.read(|image| image.may_write(format)) {
@@ -128,6 +144,9 @@ pub fn check_dashboard(
         return Err(vec![error(file, reason)]);
     }
     let review = Review::of(dashboard, file, |topic| {
+        if !is_visible(topic) {
+            return None;
+        }
         let retention_ms = panel::retention_ms(broker, topic);
         match jobs.iter().find(|job| job.topic == topic) {
             Some(job) => ChartedTopic::declared(job, retention_ms),
@@ -157,10 +176,14 @@ fn show(
     broker: &Broker,
     dashboard: &Dashboard,
     warnings: Option<Vec<String>>,
+    is_visible: impl Fn(&str) -> bool,
 ) -> Result<Answer, Problem> {
     let charts = dashboard.charts.iter();
     let charts: Vec<_> = charts
-        .map(|chart| (chart, broker.charted(&chart.topic)))
+        .map(|chart| {
+            let derived = broker.charted(&chart.topic);
+            (chart, derived.filter(|_| is_visible(&chart.topic)))
+        })
         .collect();
     let alerts = broker.derived_topics().alerts;
     let alerts = alerts.iter().filter_map(|name| broker.derived(name));

@@ -3,10 +3,9 @@
 use std::sync::Arc;
 
 use serde::Serialize;
-use streamgauge_aggregator::expression::{StaticType, result_type};
-use streamgauge_aggregator::plan::{Plan, ResultSource};
 use streamgauge_node::services::Broker;
 use streamgauge_node::services::plans::Derived;
+use streamgauge_results::topic::drawn_columns;
 use streamgauge_security::{Operation, Resource, Rights};
 
 use super::listing::{Listed, Wanted};
@@ -55,7 +54,7 @@ pub(super) fn list(
 /// `alerts` are the declarations of alert topics.
 pub(super) fn describe<'a>(derived: &'a Derived, alerts: &[Arc<Derived>]) -> DerivedTopic<'a> {
     let plan = &derived.plan;
-    let columns = columns(plan);
+    let columns = drawn_columns(plan);
     let judges = alerts
         .iter()
         .filter(|alerts| alerts.plan.source.topic == plan.topic);
@@ -82,27 +81,11 @@ pub(super) fn describe<'a>(derived: &'a Derived, alerts: &[Arc<Derived>]) -> Der
     }
 }
 
-/// The columns that are numbers, or may be.
-pub(super) fn columns(plan: &Plan) -> Vec<&str> {
-    let may_be_number = |source: &ResultSource| match source {
-        ResultSource::Expression(expression) => is_drawn(expression.static_type()),
-        ResultSource::Aggregate(at) => plan.aggregates.get(*at).is_some_and(|aggregate| {
-            result_type(aggregate.function, aggregate.argument.as_ref()).is_some_and(is_drawn)
-        }),
-    };
-    let columns = plan.results.columns.iter();
-    let drawn = columns.filter(|column| may_be_number(&column.source));
-    drawn.map(|column| &*column.name).collect()
-}
-
-fn is_drawn(static_type: StaticType) -> bool {
-    matches!(static_type, StaticType::Number | StaticType::Unknown)
-}
-
 #[cfg(test)]
 mod tests {
     use streamgauge_aggregator::check::compile_rules;
     use streamgauge_aggregator::declaration::Declaration;
+    use streamgauge_aggregator::plan::Plan;
 
     use super::*;
 

@@ -158,7 +158,7 @@ async fn route(broker: &Arc<Broker>, rights: &Rights, question: &Question) -> An
         ("POST", ["api", "receivers", name, "test"]) => alerts::test(broker, question, name).await,
         ("GET", ["api", "dashboards"]) => dashboards::list(broker, question),
         ("POST", ["api", "dashboards"]) => dashboards::write(broker, question).await,
-        ("POST", ["api", "dashboards", "preview"]) => dashboards::preview(broker, question),
+        ("POST", ["api", "dashboards", "preview"]) => dashboards::preview(broker, rights, question),
         ("GET", ["api", "dashboards", name]) => dashboards::describe(broker, name),
         ("GET", ["api", "dashboards", name, "variables"]) => {
             dashboards::variables(broker, rights, name, question).await

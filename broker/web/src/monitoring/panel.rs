@@ -88,13 +88,14 @@ pub(super) fn retention_ms(broker: &Broker, topic: &str) -> Option<i64> {
     (config.cleanup_policy.delete && config.retention_ms >= 0).then_some(config.retention_ms)
 }
 
-/// The time up to which retention may have deleted results.
+/// The time up to which a partition that has no results left may have lost some. Only a retention
+/// by time alone bounds that.
 fn expired_until(broker: &Broker, topic: &str, now_ms: i64) -> i64 {
     let found = broker.node.topics.by_name(topic);
     match retention_ms(broker, topic) {
         _ if found.is_some_and(|topic| topic.config().retention_bytes >= 0) => now_ms,
         Some(retention_ms) => now_ms.saturating_sub(retention_ms),
-        None => i64::MIN,
+        None => now_ms,
     }
 }
 
@@ -106,21 +107,24 @@ pub(super) async fn variables(
     question: &Question,
 ) -> Result<Answer, Problem> {
     let wanted = chart_question(question, 0, 1, GroupFilter::default())?;
-    let names: BTreeSet<&str> = dashboard.charts.iter().map(|it| &*it.topic).collect();
+    let charts = dashboard.charts.iter();
+    let shown = BTreeSet::from_iter(charts.map(|chart| (&*chart.topic, &chart.groups)));
     let mut topics = Vec::new();
-    for name in names {
+    for (name, groups) in shown {
         if rights.allow(Operation::Read, Resource::Topic(name)) {
-            topics.extend(broker.results.topic(name).ok());
+            let mut wanted = wanted.clone();
+            wanted.filter.part.clone_from(groups);
+            topics.extend(broker.results.topic(name).ok().map(|topic| (topic, wanted)));
         }
     }
     let mut variables = IndexMap::new();
     for variable in &dashboard.variables {
         let mut values = VariableValues::default();
-        for topic in &topics {
+        for (topic, wanted) in &topics {
             let at = topic.group_columns().position(|name| name == variable);
             if let Some(at) = at {
                 let results = &broker.results;
-                (results.collect_values(topic, at, &wanted, &mut values)).await?;
+                (results.collect_values(topic, at, wanted, &mut values)).await?;
             }
         }
         variables.insert(variable, values);

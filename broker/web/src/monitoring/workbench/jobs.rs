@@ -9,8 +9,9 @@ use streamgauge_config::AGGREGATION_PAUSED;
 use streamgauge_operations::dependents::Dependents;
 use streamgauge_operations::jobs::{self, Applied, Change};
 use streamgauge_operations::{OperationError, backtest};
+use streamgauge_results::topic::drawn_columns;
 
-use super::super::{Answer, Problem, derived, json};
+use super::super::{Answer, Problem, json};
 use super::call::{Call, Failure, absolute};
 
 /// The default period of a test.
@@ -36,7 +37,7 @@ pub(super) async fn declaration(call: &Call) -> Result<Answer, Failure> {
     let known = broker.charted(topic).filter(|it| !it.has_alerts());
     let columns = known
         .as_ref()
-        .map(|it| derived::columns(&it.plan))
+        .map(|it| drawn_columns(&it.plan))
         .unwrap_or_default();
     let stops = match Dependents::of(&mut client, topic).await {
         Ok(dependents) => dependents.on_stop(),
