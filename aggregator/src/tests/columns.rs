@@ -50,7 +50,8 @@ const CONDITIONS: &[&str] = &[
     "o.x IS NOT NULL", "v BETWEEN 1 AND w", "w NOT BETWEEN 0.5 AND 2", "k LIKE '%e%'",
     "v / w > 1", "_key = 'a'", "b IS NOT TRUE", "t IS NOT NULL",
     "k = '2026-01-01'", "k ILIKE 'A'", "json_value(o, '$.x') IS NULL",
-    "v - w * 2 < 0.5", "w % 3 = 1",
+    "v - w * 2 < 0.5", "w % 3 = 1", "k <> 'sixteen letters?'",
+    "k IS DISTINCT FROM 'sixteen letters!'",
 ];
 #[rustfmt::skip]
 const GROUPS: &[&str] = &[

@@ -317,10 +317,18 @@ fn compared(
     let [less, equal, greater] = by_order;
     // Times of different spellings can be equal.
     let is_time = matches!(literal, Value::String(text) if read_instant(text).is_some());
-    if right.is_short_text() && less == greater && !is_time {
+    if let Some(wanted) = block.heaps.text(&right)
+        && less == greater
+        && !is_time
+    {
+        let of_null = any(&Cell::NULL);
         let truths = left.iter().map(|left| match left.is_short_text() {
             true => [less, equal][usize::from(*left == right)],
-            false => any(left),
+            false if *left == Cell::NULL => of_null,
+            false => match block.heaps.text(left) {
+                Some(text) => [less, equal][usize::from(text == wanted)],
+                None => any(left),
+            },
         });
         return Some(truths.collect());
     }

@@ -67,7 +67,9 @@ struct Times {
 /// The second value of a record: the time at which its counter started at zero, if that is known,
 /// and the values that name its series. Any other value stands for an unnamed series.
 pub(crate) fn series_value(start_ms: Option<i64>, names: &[Value<'_>]) -> Vec<u8> {
-    let mut bytes = Vec::from(start_ms.unwrap_or(NO_START).to_le_bytes());
+    let sizes = names.iter().map(|name| name.payload_bytes() + 16);
+    let mut bytes = Vec::with_capacity(size_of::<i64>() + sizes.sum::<usize>());
+    bytes.extend(start_ms.unwrap_or(NO_START).to_le_bytes());
     for name in names {
         match sorted_object(name) {
             Some(object) => Value::Object(object.into()).encode(&mut bytes),

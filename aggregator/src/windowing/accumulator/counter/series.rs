@@ -52,11 +52,17 @@ impl Series {
 
     /// Returns false if the series has the reading already.
     pub fn insert(&mut self, reading: Reading) -> bool {
-        let next = self.readings.range(&reading..).next();
+        let (previous, next) = match self.readings.last() {
+            Some(last) if *last >= reading => (
+                self.readings.range(..&reading).next_back(),
+                self.readings.range(&reading..).next(),
+            ),
+            last => (last, None),
+        };
         if next == Some(&reading) {
             return false;
         }
-        if let Some(previous) = self.readings.range(..&reading).next_back() {
+        if let Some(previous) = previous {
             match (
                 previous.precedes_reset(next),
                 previous.precedes_reset(Some(&reading)),
