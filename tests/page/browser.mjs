@@ -101,7 +101,7 @@ const checks = {
     await laptop.goto(`${address}#/`);
     await until(laptop, isFiring, 'false', 120_000);
     await laptop.locator('.panel', { hasText: 'visitor-sessions' }).scrollIntoViewIfNeeded();
-    await until(laptop, says, ['.panel .beside', /^latest session of each[^–]*$/]);
+    await until(laptop, says, ['.panel .beside', /^latest of each[^–]*$/]);
     await shoot(laptop, 'sessions');
     await laptop.goto(`${address}#/alerts`);
     await until(laptop, says, ['.changes [data-state=resolved]', /no longer (above|below)/]);

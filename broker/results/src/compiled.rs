@@ -53,7 +53,7 @@ impl Compiled {
     }
 }
 
-fn look_up(cluster: &dyn JobCluster, name: &str) -> SourceTopic {
+pub(super) fn look_up(cluster: &dyn JobCluster, name: &str) -> SourceTopic {
     let derived = cluster.derived_topic(name);
     SourceTopic::of(derived.as_ref().map(|it| &*it.versions.front().declaration))
 }

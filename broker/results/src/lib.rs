@@ -38,6 +38,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use streamgauge_aggregator::check::SourceTopic;
 use streamgauge_jobs::cluster::JobCluster;
 use streamgauge_jobs::log::LogError;
 use thiserror::Error;
@@ -157,6 +158,11 @@ impl Results {
     /// those of a top-N, which that lists by their record keys.
     pub fn charted(&self, name: &str) -> Result<Arc<ResultTopic>, NoSeries> {
         self.compiled(name)?.series.clone()
+    }
+
+    /// What a job that reads this topic knows of it.
+    pub fn source(&self, name: &str) -> SourceTopic {
+        compiled::look_up(&*self.cluster, name)
     }
 
     fn compiled(&self, name: &str) -> Result<Arc<Compiled>, ResultsError> {

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use streamgauge_aggregator::check::state_warnings;
+use streamgauge_aggregator::check::{SourceTopic, state_warnings};
 use streamgauge_results::panel::{ChartedTopic, Review};
 
 use super::apply::read_documents;
@@ -42,9 +42,12 @@ pub(super) fn run(args: &ValidateArgs) -> Result<(), CommandError> {
     let mut is_refused = false;
     for dashboard in &documents.dashboards {
         let name = format!("dashboard {}", dashboard.name);
+        let job = |topic: &str| documents.declarations.iter().find(|job| job.topic == topic);
+        let source = |topic: &str| {
+            job(topic).map_or(SourceTopic::Missing, |job| SourceTopic::of(Some(&job.text)))
+        };
         let review = Review::of(dashboard, &name, |topic| {
-            let job = documents.declarations.iter().find(|job| job.topic == topic);
-            ChartedTopic::declared(job?, None)
+            ChartedTopic::declared(job(topic)?, source, None)
         });
         for error in &review.errors {
             eprintln!("{name}: {}: {}", error.field, error.reason);

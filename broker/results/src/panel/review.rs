@@ -1,8 +1,10 @@
 //! Checks the charts of a dashboard against their topics, before the dashboard is stored.
 
+use std::cell::Cell;
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use streamgauge_aggregator::check::{SourceTopic, series_plan};
 use streamgauge_aggregator::declaration::{
     ChartReduce, ChartType, ChartUnit, Dashboard, DashboardChart, Declaration,
 };
@@ -34,9 +36,14 @@ impl ChartedTopic {
     }
 
     /// The topic as it will be once the job is applied. `retention_ms` counts unless the job has
-    /// that setting. `None` if the job has no results to chart.
-    pub fn declared(job: &Declaration, retention_ms: Option<i64>) -> Option<ChartedTopic> {
-        let topic = ResultTopic::new(DerivedTopic {
+    /// that setting. `None` if the job has no results to chart, or if their key and time may
+    /// depend on a topic that `find` does not know.
+    pub fn declared(
+        job: &Declaration,
+        find: impl Fn(&str) -> SourceTopic,
+        retention_ms: Option<i64>,
+    ) -> Option<ChartedTopic> {
+        let derived = DerivedTopic {
             name: job.topic.clone(),
             topic_id: Uuid::nil(),
             partitions: 1,
@@ -44,11 +51,24 @@ impl ChartedTopic {
             versions: Versions::first(job.text.clone(), 1).into(),
             declaration: job.text.clone(),
             producer_id: None,
-        });
+        };
+        let lacks_source = Cell::new(false);
+        let find = |source: &str| {
+            let found = find(source);
+            lacks_source.set(lacks_source.get() || found == SourceTopic::Missing);
+            found
+        };
+        let topic = match ResultTopic::new(derived.clone()) {
+            Ok(topic) if topic.has_series() => topic,
+            own => match series_plan(job, &find) {
+                Ok(plan) if plan.is_series_view() => ResultTopic::of_plan(derived, plan),
+                _ => own.ok().filter(|_| !lacks_source.get())?,
+            },
+        };
         let declared = job.configs.get("retention.ms");
         let declared = declared.and_then(|text| text.parse::<i64>().ok());
         let retention_ms = declared.or(retention_ms).filter(|ms| *ms >= 0);
-        Some(ChartedTopic::new(Arc::new(topic.ok()?), retention_ms))
+        Some(ChartedTopic::new(Arc::new(topic), retention_ms))
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use proptest::prelude::*;
+use streamgauge_aggregator::check::SourceTopic;
 use streamgauge_aggregator::declaration::{
     ChartReduce, ChartType, Declaration, Documents, planner,
 };
@@ -388,6 +389,9 @@ aggregate: { n: count(*) }
 ---
 topic: sets
 sql: SELECT shop, host, count(*) AS n FROM s GROUP BY ROLLUP (shop, host)
+---
+topic: steps
+sql: SELECT host, x - LAG(x) OVER (PARTITION BY host ORDER BY _timestamp) AS step FROM s
 ";
 
 /// The errors and warnings of a dashboard with one chart.
@@ -400,7 +404,7 @@ fn review(rest: &str) -> String {
     };
     let review = Review::of(&dashboard, "f", |topic| {
         let job = jobs.iter().find(|job| job.topic == topic)?;
-        Some(ChartedTopic::declared(job, None).unwrap())
+        Some(ChartedTopic::declared(job, |_| SourceTopic::Plain, None).unwrap())
     });
     let errors = review.errors.iter().map(|error| format!("error {error}"));
     let warnings = review.warnings.iter().map(|it| format!("warning {it}"));
@@ -452,6 +456,7 @@ fn a_chart_that_does_not_fit_its_topic_is_refused_or_warned_of() {
         ("rows, type: figure", "warning", "HAVING"),
         ("sessions, type: figure, reduce: last", "error", "in common"),
         ("sets, type: bars, by: [shop]", "error", "topic sets"),
+        ("steps, type: bars, by: [shop]", "error", "are [host]"),
     ] {
         let found = review(&format!("{{ topic: {chart} }}"));
         let is_expected = found.starts_with(start) && found.contains(part);

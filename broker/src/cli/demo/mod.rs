@@ -430,6 +430,7 @@ fn dashboards() -> Vec<Dashboard> {
 
 #[cfg(test)]
 mod tests {
+    use streamgauge_aggregator::check::SourceTopic;
     use streamgauge_results::panel::{ChartedTopic, Review};
 
     use super::*;
@@ -484,7 +485,7 @@ mod tests {
         assert_eq!(dashboards.len(), 1);
         let review = Review::of(&dashboards[0], "shop.yaml", |topic| {
             let job = declarations.iter().find(|job| job.topic == topic);
-            Some(ChartedTopic::declared(job.unwrap(), None).unwrap())
+            Some(ChartedTopic::declared(job.unwrap(), |_| SourceTopic::Plain, None).unwrap())
         });
         assert_eq!((review.errors, review.warnings), (vec![], vec![]));
     }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
+use streamgauge_aggregator::check::SourceTopic;
 use streamgauge_aggregator::declaration::{
     CHARTS_MAX, Dashboard, DashboardChart, Declaration, Documents,
 };
@@ -143,17 +144,22 @@ fn check(
         );
         return Err(vec![error(file, reason)]);
     }
+    let source = |topic: &str| match jobs.iter().find(|job| job.topic == topic) {
+        Some(job) => SourceTopic::of(Some(&job.text)),
+        None => broker.results.source(topic),
+    };
     let review = Review::of(dashboard, file, |topic| {
         if !is_visible(topic) {
             return None;
         }
         let retention_ms = panel::retention_ms(broker, topic);
         match jobs.iter().find(|job| job.topic == topic) {
-            Some(job) => ChartedTopic::declared(job, retention_ms),
-            None => Some(ChartedTopic::new(
-                broker.results.topic(topic).ok()?,
-                retention_ms,
-            )),
+            Some(job) => ChartedTopic::declared(job, source, retention_ms),
+            None => {
+                let charted = broker.results.charted(topic).ok();
+                let found = charted.or_else(|| broker.results.topic(topic).ok());
+                Some(ChartedTopic::new(found?, retention_ms))
+            }
         }
     });
     match review.errors.is_empty() {

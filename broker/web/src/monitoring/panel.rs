@@ -34,7 +34,7 @@ pub(super) async fn data(
     name: &str,
     question: &Question,
 ) -> Result<Answer, Problem> {
-    let topic = broker.results.topic(name)?;
+    let topic = broker.results.charted(name)?;
     let panel = Panel::new(Arc::clone(&topic), &options(question)?);
     let panel = panel.map_err(Problem::bad_request)?;
     let filter = GroupFilter {
@@ -114,7 +114,13 @@ pub(super) async fn variables(
         if rights.allow(Operation::Read, Resource::Topic(name)) {
             let mut wanted = wanted.clone();
             wanted.filter.part.clone_from(groups);
-            topics.extend(broker.results.topic(name).ok().map(|topic| (topic, wanted)));
+            topics.extend(
+                broker
+                    .results
+                    .charted(name)
+                    .ok()
+                    .map(|topic| (topic, wanted)),
+            );
         }
     }
     let mut variables = IndexMap::new();

@@ -235,7 +235,7 @@ export function topicPanel(options, { isAlone = false, variables = [], columnKey
       // Sessions end at any time, so few groups have one in the newest step.
       const isOfSessions = last.window == null && !topic.is_table && found < 0;
       const placeOf = (g) => (isOfSessions ? [...g.values, ...g.open].findLastIndex((value) => value != null) : at);
-      text(when, start == null ? 'no result in this time' : isOfSessions ? 'latest session of each' : words());
+      text(when, start == null ? 'no result in this time' : isOfSessions ? 'latest of each' : words());
       keyed(
         list,
         last.groups.map((g, i) => ({ ...g, i, value: [...g.values, ...g.open][placeOf(g)], earlier: g.previous?.[placeOf(g)], start: starts()[placeOf(g)] })),
