@@ -2,9 +2,14 @@
 # metrics, with alerts and a dashboard.
 #
 # It reads the histogram http.server.request.duration, and the older http.server.duration, which
-# many instrumentations still send by default. A service that sends both has figures for each. The
-# points can come over OTLP, or from a Prometheus that scrapes them and writes to the same topic.
+# many instrumentations still send by default. The points can come over OTLP, or from a Prometheus
+# that scrapes them and writes to the same topic. A service that sends several of these metrics has
+# figures for each, because they count the same requests.
 # Senders must report at least once a minute, as the SDKs do by default.
+#
+# A status has no series until its first request. If that series has no start time, as in most
+# scrapes, or one from before the job began, its first report is only a baseline: neither `requests`
+# nor `errors` has those requests. If it is the only series with a 5xx status, `errors` is NULL.
 #
 # To try it (if the broker says that port 9644 is in use, give curl the port that it names):
 #
@@ -24,6 +29,7 @@ where: >
            'http_server_duration_milliseconds_bucket')
 group_by:
   service: service
+  metric: name
   convention: if(name like '%request%', 'stable', 'old')   # in seconds, and in milliseconds
 window: { tumbling: 1m }
 aggregate:
@@ -33,11 +39,17 @@ aggregate:
   per_second: requests / 60
   # Unlike attributes['…'], json_value gives no warning about a name that no record has.
   errors: >
-    coalesce(histogram_count(histogram_increase(*) filter (where coalesce(
-      json_value(attributes, '$["http.response.status_code"]'),
-      json_value(attributes, '$["http.status_code"]'),
-      json_value(attributes, '$.http_response_status_code'),
-      json_value(attributes, '$.http_status_code')) like '5%')), 0 * requests)
+    if(count(*) filter (where coalesce(
+         json_value(attributes, '$["http.response.status_code"]'),
+         json_value(attributes, '$["http.status_code"]'),
+         json_value(attributes, '$.http_response_status_code'),
+         json_value(attributes, '$.http_status_code')) like '5%') = 0,
+       0 * requests,
+       histogram_count(histogram_increase(*) filter (where coalesce(
+         json_value(attributes, '$["http.response.status_code"]'),
+         json_value(attributes, '$["http.status_code"]'),
+         json_value(attributes, '$.http_response_status_code'),
+         json_value(attributes, '$.http_status_code')) like '5%')))
   error_rate: errors / nullif(requests, 0)
   p50_ms: histogram_quantile(0.5, latency) * if(convention = 'old', 1, 1000)
   p99_ms: histogram_quantile(0.99, latency) * if(convention = 'old', 1, 1000)
@@ -48,23 +60,23 @@ topic: http-burn
 description: How fast each service uses its error budget, over an hour and over five minutes.
 sql: |
   WITH ranges AS (
-    SELECT '1h' AS length, window_time AS t, service, convention, SUM(requests) AS requests,
+    SELECT '1h' AS length, window_time AS t, service, metric, SUM(requests) AS requests,
       SUM(errors) / NULLIF(SUM(requests), 0) / 0.001 AS burn
     FROM TABLE(HOP(TABLE `http-minutes`, DESCRIPTOR(_timestamp),
       INTERVAL '1' MINUTE, INTERVAL '1' HOUR))
-    GROUP BY window_start, window_end, window_time, service, convention
+    GROUP BY window_start, window_end, window_time, service, metric
     UNION ALL
-    SELECT '5m', window_time, service, convention, SUM(requests),
+    SELECT '5m', window_time, service, metric, SUM(requests),
       SUM(errors) / NULLIF(SUM(requests), 0) / 0.001
     FROM TABLE(HOP(TABLE `http-minutes`, DESCRIPTOR(_timestamp),
       INTERVAL '1' MINUTE, INTERVAL '5' MINUTE))
-    GROUP BY window_start, window_end, window_time, service, convention)
-  SELECT service, convention,
+    GROUP BY window_start, window_end, window_time, service, metric)
+  SELECT service, metric,
     MAX(requests) FILTER (WHERE length = '1h') AS requests_1h,
     MAX(burn) FILTER (WHERE length = '1h') AS burn_1h,
     MAX(burn) FILTER (WHERE length = '5m') AS burn_5m
   FROM ranges
-  GROUP BY service, convention, TUMBLE(t, INTERVAL '1' MINUTE)
+  GROUP BY service, metric, TUMBLE(t, INTERVAL '1' MINUTE)
 ---
 topic: http-alerts
 from: { topic: http-minutes }

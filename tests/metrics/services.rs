@@ -260,6 +260,10 @@ fn the_example_agrees_with_prometheus_through_a_reset_and_a_restart() {
     let bound = "max_out_of_orderness: 15s";
     assert!(EXAMPLE.contains(bound));
     let example = EXAMPLE.replace(bound, &format!("{bound}, idle_timeout: 1h"));
+    // Rules follow the time of the job that they read, and need no such setting.
+    let burn = "\ntopic: http-burn\n";
+    assert!(example.contains(burn));
+    let example = example.replace(burn, &format!("{burn}time: {{ idle_timeout: 1h }}\n"));
     let mut apply = streamgauge();
     apply.args(["apply", "-f", "-", "-b", &broker.bootstrap()]);
     run_with_input(apply, example.as_bytes(), TIME_MAX).expect_success("apply");

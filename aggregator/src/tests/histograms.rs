@@ -291,3 +291,75 @@ fn too_many_histograms_give_null_and_a_warning() {
         }
     }
 }
+
+fn results_of(declaration: &str, topic: &str, points: Vec<(i64, Value)>) -> Vec<Value> {
+    let sent = points.into_iter().map(|(time_ms, mut point)| {
+        point["time"] = json!(timestamp_text(time_ms));
+        Sent {
+            topic: topic.to_owned(),
+            time_ms,
+            key: None,
+            value: Some(point.to_string().into_bytes()),
+        }
+    });
+    let outputs = run(&plan_of(declaration), &Vec::from_iter(sent), 1, 1);
+    let values = outputs.results.iter().map(|it| it.value.as_ref().unwrap());
+    Vec::from_iter(values.map(|it| serde_json::from_slice::<Value>(it).unwrap()))
+}
+
+#[test]
+fn too_many_values_of_le_give_null() {
+    for (bounds, count) in [(100, json!(1)), (101, Value::Null)] {
+        let mut points = Vec::new();
+        for value in [0, 1] {
+            for le in (0..bounds)
+                .map(|it: i32| it.to_string())
+                .chain(["+Inf".to_owned()])
+            {
+                let point = json!({ "attributes": { "le": le }, "value": value });
+                points.push((START_MS + value, point));
+            }
+        }
+        let job = "topic: t\nsql: SELECT histogram_increase(*) AS h FROM e";
+        let results = results_of(job, "e", points);
+        assert_eq!(results.last().unwrap()["h"]["count"], count);
+    }
+}
+
+/// The sender has two forms of one histogram, and its first errors in the third minute.
+#[test]
+fn the_example_counts_requests_once_and_does_not_deny_first_errors() {
+    let path = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../examples/http-services.yaml"
+    );
+    let example = std::fs::read_to_string(path).unwrap();
+    let mut points = Vec::new();
+    for minute in 0..4 {
+        for name in [
+            "http.server.request.duration",
+            "http_server_request_duration_seconds",
+        ] {
+            for status in [200, 503].into_iter().filter(|it| *it == 200 || minute > 1) {
+                let point = json!({
+                    "name": name,
+                    "service": "shop",
+                    "attributes": { "http.response.status_code": status },
+                    "temporality": "cumulative",
+                    "bounds": [1],
+                    "bucket_counts": [10 * minute, 0],
+                });
+                points.push((START_MS + 60_000 * minute, point));
+            }
+        }
+    }
+    let results = results_of(example.split("\n---").next().unwrap(), "metrics", points);
+    let own = results
+        .iter()
+        .filter(|it| it["metric"] == "http.server.request.duration");
+    let figures = Vec::from_iter(own.map(|it| json!([it["requests"], it["errors"]])));
+    assert_eq!(
+        json!(figures),
+        json!([[null, null], [10, 0], [10, null], [20, 10]])
+    );
+}

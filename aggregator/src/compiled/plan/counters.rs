@@ -22,15 +22,19 @@ impl Plan {
             || self.tree.as_ref().is_some_and(|tree| tree.has_counters())
     }
 
-    /// True for a field that `histogram_increase(*)` reads, and only some kinds of points have.
-    pub(crate) fn is_optional_for_histograms(&self, path: &[PathStep]) -> bool {
-        let mut optional = POINT_FIELDS.iter().skip(COMMON_POINT_FIELDS);
+    pub(crate) fn has_histogram_counters(&self) -> bool {
         let nodes = self.tree.iter().flat_map(|tree| &tree.nodes);
         let mut functions = nodes
             .flat_map(|node| &node.functions)
             .chain(&self.functions);
+        functions.any(|it| it.is_counter() && it.is_histogram())
+    }
+
+    /// True for a field that `histogram_increase(*)` reads, and only some kinds of points have.
+    pub(crate) fn is_optional_for_histograms(&self, path: &[PathStep]) -> bool {
+        let mut optional = POINT_FIELDS.iter().skip(COMMON_POINT_FIELDS);
         matches!(path, [PathStep::Field(name)] if optional.any(|it| it == name))
-            && functions.any(|it| it.is_counter() && it.is_histogram())
+            && self.has_histogram_counters()
     }
 
     /// True if the job has counters in windows, and the legacy planner.

@@ -1,4 +1,4 @@
-//! The warnings about `increase` and `rate`.
+//! The warnings about `increase`, `rate` and `histogram_increase`.
 
 use super::{Warning, WarningKind, count_text};
 use crate::compiled::observed::{Observed, Sample};
@@ -7,6 +7,13 @@ use crate::engine::merge::Failures;
 use crate::formats::decode::children;
 use crate::query::expression::value_of;
 use crate::types::timestamp::Epoch;
+
+fn functions(plan: &Plan) -> &'static str {
+    match plan.has_histogram_counters() {
+        true => "increase, rate and histogram_increase",
+        false => "increase and rate",
+    }
+}
 
 /// The warning for counters whose results lack the steps between them.
 pub(super) fn missing_steps(plan: &Plan) -> Option<Warning> {
@@ -23,7 +30,7 @@ pub(super) fn missing_steps(plan: &Plan) -> Option<Warning> {
     } else {
         return None;
     };
-    let summary = "increase and rate miss the steps between windows".to_owned();
+    let summary = format!("{} miss the steps between windows", functions(plan));
     Some(Warning::new(WarningKind::Declaration, summary, &advice))
 }
 
@@ -36,7 +43,10 @@ pub(super) fn without_time(plan: &Plan, observed: &Observed) -> Option<Warning> 
     let mut samples = observed.samples.iter().filter(|it| it.input() == 0);
     let has_times = samples.any(|it| has_time(plan, it) == Some(true));
     has_times.then(|| {
-        let summary = "increase and rate went by the timestamps of the Kafka records".to_owned();
+        let summary = format!(
+            "{} went by the timestamps of the Kafka records",
+            functions(plan)
+        );
         let advice = format!(
             "to go by a field t, group by TUMBLE(t, …), or begin the query with: \
              CREATE TABLE `{}` (WATERMARK FOR t AS t);",
@@ -62,9 +72,10 @@ pub fn of_mixed_series(failures: &Failures) -> Option<Warning> {
         let results = count_text(failures.mixed_series(), "result");
         Warning::new(
             WarningKind::BadValues,
-            format!("increase or rate saw frequent resets in {results}"),
+            format!("increase, rate or histogram_increase saw frequent resets in {results}"),
             "if a group has several counters, the figure is wrong: name the series, as in \
-             increase(x, host), or increase(value, _key, start => start_time) for OpenTelemetry",
+             increase(x, host) and histogram_increase(h, host), or \
+             increase(value, _key, start => start_time) for OpenTelemetry",
         )
     })
 }

@@ -8,18 +8,17 @@
 //! name of a series   the call's names | series of the point | start i64 LE | kind u8 | le f64 LE
 //! ```
 
-use std::collections::BTreeMap;
-use std::ops::Bound;
-
 use super::series::{NO_START, Reading, Series};
 use super::{Counter, start_and_name};
 use crate::types::value::Value;
 use crate::windowing::accumulator::Position;
 use crate::windowing::accumulator::histogram::{
-    Buckets, Explicit, Histogram, Kind, Point, Sample, TOO_MANY, Total,
+    BUCKETS_MAX, Buckets, Explicit, Histogram, Kind, Point, Sample, TOO_MANY, Total,
 };
 
 const LACKS_INFINITY: &str = "the histograms lack their bucket le=\"+Inf\": select all buckets";
+const TOO_MANY_BOUNDS: &str = "the histograms have more than 4096 values of le: use fewer buckets";
+const BOUNDS_MAX: usize = if cfg!(test) { 100 } else { BUCKETS_MAX };
 
 /// The samples of all `le` series of a histogram at one time.
 struct Scrape {
@@ -27,7 +26,7 @@ struct Scrape {
     all: Histogram,
     /// The other bounds in ascending order, each with its count.
     up_to: Vec<(f64, f64)>,
-    /// The last of them. An origin's is known even if the window has no sample of it.
+    /// The histogram's highest bound between two resets, even if this scrape lacks it.
     last_bound: Option<f64>,
     /// True for the zeros at the histogram's start.
     is_start: bool,
@@ -73,15 +72,18 @@ impl Counter {
             let Some(((name, le, last), others)) = group.split_last() else {
                 continue;
             };
+            if others.len() > BOUNDS_MAX {
+                return Err(TOO_MANY_BOUNDS);
+            }
             let samples = last.samples(since);
             if name.last() != Some(&(Kind::Bucket as u8)) {
                 add_steps(&samples, &mut total)?;
             } else if *le == f64::INFINITY {
                 let others = others.iter().map(|it| (it.1, it.2.samples(since)));
                 let mut scrapes = scrapes(samples, &Vec::from_iter(others));
-                if let Some(origin) = scrapes.first_mut() {
-                    origin.last_bound = last.origin_bound.or(origin.last_bound);
-                }
+                let name = [*name, &le.to_le_bytes()[..]].concat();
+                let known = self.last_bounds.get(name.as_slice()).and_then(|it| it.le);
+                share_last_bounds(&mut scrapes, known);
                 add_scrapes(&without_incomplete(&scrapes, self.is_linked), &mut total)?;
             } else if last.readings.len() > 2 {
                 return Err(LACKS_INFINITY);
@@ -97,25 +99,14 @@ impl Counter {
     }
 }
 
-/// If `name` is that of a `+Inf` bucket: the last finite bound that was scraped with its `origin`,
-/// among the series of a piece.
-pub(super) fn last_bound<S>(
-    name: &[u8],
-    origin: &Reading,
-    piece: &BTreeMap<Box<[u8]>, S>,
-    last_of: fn(&S) -> Option<&Reading>,
-) -> Option<f64> {
-    let time = |reading: &Reading| match &reading.value {
-        Value::Bytes(bytes) => Some(Sample::time_of(bytes).unwrap_or(reading.position.event_time)),
-        _ => None,
-    };
-    let scraped = time(origin)?;
-    let histogram = name.strip_suffix(&f64::INFINITY.to_le_bytes())?;
-    let later = piece.range::<[u8], _>((Bound::Included(histogram), Bound::Unbounded));
-    let buckets = later.map_while(|(name, series)| Some((name.strip_prefix(histogram)?, series)));
-    let buckets = buckets.filter(|(_, series)| last_of(series).and_then(time) == Some(scraped));
-    let bounds = buckets.filter_map(|(le, _)| Some(f64::from_le_bytes(le.try_into().ok()?)));
-    bounds.filter(|le| le.is_finite()).reduce(f64::max)
+/// Gives the scrapes between two resets the highest of their bounds. `known` is that of the scrapes
+/// before the first.
+fn share_last_bounds(scrapes: &mut [Scrape], mut known: Option<f64>) {
+    for run in scrapes.chunk_by_mut(|one, next| one.all.count() <= next.all.count()) {
+        let bounds = run.iter().filter_map(|it| it.last_bound);
+        let last_bound = bounds.chain(known.take()).reduce(f64::max);
+        run.iter_mut().for_each(|it| it.last_bound = last_bound);
+    }
 }
 
 /// A time, and the histogram at that time. `None` stands for the zeros at a series' start.
@@ -208,9 +199,8 @@ impl Scrape {
         );
         if earlier.is_start || count < 0.0 || up_to.iter().any(|it| it.1 < 0.0) {
             (up_to, count) = (self.up_to.clone(), self.all.count());
-        } else if self.last_bound != earlier.last_bound
-            && up_to.last().is_some_and(|it| it.1 < count)
-        {
+        }
+        if (up_to.last()).is_some_and(|it| Some(it.0) < self.last_bound && it.1 < count) {
             // The observations of the missing buckets would pass for being at the last bound.
             up_to.clear();
         }

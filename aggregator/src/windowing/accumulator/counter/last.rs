@@ -14,7 +14,7 @@
 
 use std::collections::BTreeMap;
 
-use super::histograms::last_bound;
+use super::bounds::{LastBound, before_reset, finite_buckets, is_infinite, scraped};
 use super::series::{NO_START, Reading, Series, Steps};
 use super::{Counter, Times};
 use crate::types::codec::{CodecError, Reader, put_bool, put_bytes, put_signed, put_unsigned};
@@ -92,13 +92,22 @@ impl LastReadings {
                 // Nothing is known of the readings in a piece that had too many.
                 let times = counter.times.filter(|_| !counter.has_overflowed);
                 search.look(times, &counter.series, |series| series.readings.last());
+                for (name, bound) in search.last_bounds.iter_mut() {
+                    let own = counter.series.get(name).into_iter();
+                    let own = own.flat_map(|series| series.readings.iter().rev());
+                    bound.look(name, own, &counter.series, |series| series.readings.last());
+                }
             }
-            if searches.iter().all(|search| search.is_over) {
+            if searches.iter().all(Search::is_done) {
                 break;
             }
         }
         for (search, last) in searches.iter_mut().zip(&self.0) {
             search.look(last.times, &last.series, |(reading, _)| Some(reading));
+            for (name, bound) in search.last_bounds.iter_mut() {
+                let own = last.series.get(name).map(|it| &it.0).into_iter();
+                bound.look(name, own, &last.series, |(reading, _)| Some(reading));
+            }
         }
         searches.into_iter().for_each(Search::finish);
     }
@@ -211,10 +220,16 @@ impl Last {
             },
             last: known.last.max(times.last),
         });
+        let mut resets = Vec::new();
         for (name, series) in &piece.series {
             let Some(last) = series.readings.last() else {
                 continue;
             };
+            if piece.deltas.is_some() && is_infinite(name) {
+                let known = self.series.get(name).map(|it| &it.0);
+                let earlier = series.readings.iter().rev().skip(1).chain(known);
+                resets.extend(before_reset(last, earlier).map(|time| (name, time)));
+            }
             match self.series.get_mut(name) {
                 Some((known, steps)) if *known < *last => {
                     *steps = series.steps(Some(known)).after(*steps);
@@ -225,6 +240,9 @@ impl Last {
                 Some(_) => {}
                 None => self.insert(name, last.clone(), series.steps(None)),
             }
+        }
+        for (name, time) in resets {
+            self.forget_buckets(name, time);
         }
         // A pass over all series for each piece would cost too much if the panes are short.
         if times.last.div_euclid(HOUR_MS) > known.last.div_euclid(HOUR_MS) {
@@ -237,6 +255,17 @@ impl Last {
                 };
                 is_kept
             });
+        }
+    }
+
+    /// A restarted sender may have other bounds. So this forgets the `le` series beside the `+Inf`
+    /// series `name` that have no sample after `time`.
+    fn forget_buckets(&mut self, name: &[u8], time: i64) {
+        let ended = finite_buckets(name, &self.series).filter(|it| scraped(&it.2.0) <= time);
+        for name in Vec::from_iter(ended.map(|it| it.0.to_vec())) {
+            if let Some((reading, _)) = self.series.remove(name.as_slice()) {
+                self.bytes -= name.len() + SERIES_BYTES + reading.value.payload_bytes();
+            }
         }
     }
 
@@ -265,6 +294,7 @@ impl Last {
 struct Search<'c> {
     /// The series that have none yet.
     open: Vec<(&'c [u8], &'c mut Series)>,
+    last_bounds: &'c mut BTreeMap<Box<[u8]>, LastBound>,
     /// The first time of the window's records, and that of the pieces seen so far.
     first: i64,
     since: i64,
@@ -276,14 +306,23 @@ impl<'c> Search<'c> {
     fn new(counter: &'c mut Counter, last: Option<&Last>, horizon_ms: i64) -> Search<'c> {
         let first = counter.times.map_or(i64::MAX, |times| times.first);
         counter.is_linked = true;
+        if counter.deltas.is_some() {
+            let infinite = counter.series.iter().filter(|(name, _)| is_infinite(name));
+            let bounds = infinite.filter_map(|(name, series)| {
+                let bound = LastBound::new(series.readings.first()?, horizon_ms);
+                Some((name.clone(), bound))
+            });
+            counter.last_bounds = bounds.collect();
+        }
         let open = counter.series.iter_mut().map(|(name, series)| {
             let known = last.and_then(|last| last.series.get(name));
-            (series.origin, series.origin_bound) = (None, None);
+            series.origin = None;
             series.earlier = known.map_or_else(Steps::default, |(_, steps)| *steps);
             (&**name, &mut **series)
         });
         Search {
             open: open.collect(),
+            last_bounds: &mut counter.last_bounds,
             first,
             since: first,
             horizon_ms,
@@ -305,12 +344,13 @@ impl<'c> Search<'c> {
         };
         self.since = self.since.min(times.first);
         self.open.retain_mut(|(name, series)| {
-            let is_found = series.follow(piece.get(*name).and_then(last_of).cloned(), horizon_ms);
-            series.origin_bound = (series.origin.as_ref())
-                .and_then(|origin| last_bound(name, origin, piece, last_of));
-            !is_found
+            !series.follow(piece.get(*name).and_then(last_of).cloned(), horizon_ms)
         });
         self.is_over = self.open.is_empty() || self.first.saturating_sub(self.since) > horizon_ms;
+    }
+
+    fn is_done(&self) -> bool {
+        self.is_over && self.last_bounds.values().all(LastBound::is_final)
     }
 
     fn finish(self) {

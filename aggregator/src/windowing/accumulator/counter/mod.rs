@@ -16,6 +16,7 @@
 //!
 //! With `histogram_increase` (see histograms.rs), the deltas follow unless there are too many.
 
+mod bounds;
 mod histograms;
 mod last;
 mod series;
@@ -29,6 +30,7 @@ use super::{AggregateFunction, Position, kept};
 use crate::types::codec::{CodecError, Reader, put_bytes, put_signed, put_unsigned};
 use crate::types::decimal::Decimal;
 use crate::types::value::Value;
+use bounds::LastBound;
 pub(crate) use last::{HORIZON_MS_MIN, LastReadings, horizon_ms, successors};
 use series::{NO_START, Reading, Series};
 pub(super) use sliding::SlidingCounter;
@@ -55,6 +57,8 @@ pub struct Counter {
     sample_bytes: usize,
     /// True if steps lead into this window and out of it. It is set for each report.
     is_linked: bool,
+    /// By the name of each `+Inf` series. They are set for each report.
+    last_bounds: BTreeMap<Box<[u8]>, LastBound>,
 }
 
 /// The event times of a first and a last record.
@@ -102,6 +106,7 @@ impl Counter {
             deltas: function.is_histogram().then(Box::default),
             sample_bytes: 0,
             is_linked: false,
+            last_bounds: BTreeMap::new(),
         }
     }
 

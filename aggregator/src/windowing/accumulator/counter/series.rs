@@ -27,8 +27,6 @@ pub(super) struct Series {
     /// The reading before the window, and the steps up to it. Both are set for each report.
     pub origin: Option<Reading>,
     pub earlier: Steps,
-    /// For the `+Inf` bucket of a histogram: the last finite bound of the origin's scrape.
-    pub origin_bound: Option<f64>,
 }
 
 /// Rows that come from one record share a position. They are ordered by value.
@@ -179,7 +177,7 @@ impl Steps {
 }
 
 impl Reading {
-    fn precedes_reset(&self, next: Option<&Reading>) -> bool {
+    pub fn precedes_reset(&self, next: Option<&Reading>) -> bool {
         next.is_some_and(|next| {
             self.cmp_starts(next).is_ne() || next.value.total_cmp(&self.value).is_lt()
         })

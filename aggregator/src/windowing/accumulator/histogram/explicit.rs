@@ -91,6 +91,20 @@ impl Explicit {
         }
     }
 
+    /// Divides the observations above another histogram's last bound like those that these buckets
+    /// have above it, as the Kaplan-Meier estimator does.
+    fn spread_open(&mut self, bucket: &Bucket) {
+        let first = self.bounds.partition_point(|bound| *bound <= bucket.lower);
+        let above: f64 = self.counts.iter().skip(first).sum();
+        if above > 0.0 && first < self.bounds.len() {
+            for count in self.counts.iter_mut().skip(first) {
+                *count += *count * bucket.count / above;
+            }
+        } else if let Some(open) = self.counts.last_mut() {
+            *open += bucket.count;
+        }
+    }
+
     pub(super) fn write_members(&self, out: &mut String) {
         write_array("bounds", self.bounds.iter().copied(), out);
         write_array("bucket_counts", self.counts.iter().copied(), out);
@@ -133,7 +147,7 @@ impl Layouts {
     }
 
     /// The sum of all and of some exponential buckets. It has the bounds of each, up to the first
-    /// above which the place of some observations is unknown.
+    /// above which there are only observations whose place is unknown.
     pub fn total(&self, exponential: &[Bucket]) -> Explicit {
         let mut buckets = Vec::from_iter(self.0.values().flat_map(Explicit::filled));
         buckets.extend_from_slice(exponential);
@@ -142,16 +156,24 @@ impl Layouts {
         if bounds.iter().any(|it| *it < 0.0) && buckets.iter().any(|it| it.lower == 0.0) {
             bounds.push(0.0);
         }
-        let open = buckets.iter().filter(|it| it.upper == f64::INFINITY);
-        let last = open.map(|it| it.lower).fold(f64::INFINITY, f64::min);
-        bounds.retain(|bound| *bound <= last);
+        let (mut open, closed): (Vec<Bucket>, Vec<Bucket>) =
+            (buckets.into_iter()).partition(|it| it.upper == f64::INFINITY);
+        open.sort_by(|one, other| other.lower.total_cmp(&one.lower));
+        if self.0.values().any(|it| it.bounds.is_empty()) {
+            bounds.clear();
+        } else if let Some(last) = open.first()
+            && closed.iter().all(|it| it.upper <= last.lower)
+        {
+            bounds.retain(|bound| *bound <= last.lower);
+        }
         bounds.sort_by(|one, other| other.total_cmp(one));
         bounds.dedup();
         let step = bounds.len().div_ceil(BUCKETS_MAX).max(1);
         let bounds = Vec::from_iter(bounds.into_iter().step_by(step).rev());
         let counts = vec![0.0; bounds.len() + 1];
         let mut total = Explicit { bounds, counts };
-        buckets.iter().for_each(|bucket| total.spread(bucket));
+        closed.iter().for_each(|bucket| total.spread(bucket));
+        open.iter().for_each(|bucket| total.spread_open(bucket));
         total
     }
 }

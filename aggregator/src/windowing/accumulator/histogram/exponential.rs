@@ -20,6 +20,8 @@ const SCALES: std::ops::RangeInclusive<i64> = -10..=20;
 const SCALE_MAX: i64 = 8;
 /// No double is further from 1 than so many powers of two.
 const EXPONENT_MAX: i64 = 1_100;
+/// The relative error of a bound that a sender has computed, as for its zero threshold.
+const BOUND_ERROR: f64 = 1e-12;
 
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Exponential {
@@ -168,7 +170,7 @@ impl Exponential {
         let mut sides = std::mem::take(&mut self.sides);
         for side in &mut sides {
             while let Some(first) = side.first_entry()
-                && self.bound(first.key() + 1) <= threshold
+                && self.bound(first.key() + 1) <= threshold * (1.0 + BOUND_ERROR)
             {
                 self.zero_count += first.remove();
             }

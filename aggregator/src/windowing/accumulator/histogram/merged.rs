@@ -13,7 +13,7 @@ use super::{Point, STATE_BYTES_MAX, Sample, TOO_MANY, Total};
 use crate::types::codec::{CodecError, Reader, put_bool, put_bytes, put_unsigned};
 use crate::types::value::Value;
 
-/// An encoded sample, and its series.
+/// An encoded sample, and its series with its start.
 type Key = (Box<[u8]>, Box<[u8]>);
 
 /// The memory of an entry in a B-tree that is half full, beside its bytes.
@@ -30,7 +30,9 @@ impl Histograms {
     /// `names` tell series apart, beside the point's own fields.
     pub(crate) fn add(&mut self, value: &Value<'_>, names: &[u8]) {
         if let Some(point) = Point::of(value) {
-            let series = [names, &point.series].concat();
+            let start = point.start_ms.map(i64::to_le_bytes);
+            let start = start.as_ref().map_or(&[][..], |it| &it[..]);
+            let series = [names, &point.series, start].concat();
             self.insert((point.sample.into(), series.into()), 1);
         }
     }
