@@ -302,7 +302,7 @@ fn results_of(declaration: &str, topic: &str, points: Vec<(i64, Value)>) -> Vec<
             value: Some(point.to_string().into_bytes()),
         }
     });
-    let outputs = run(&plan_of(declaration), &Vec::from_iter(sent), 1, 1);
+    let outputs = run(&plan_of(declaration), &Vec::from_iter(sent), usize::MAX, 1);
     let values = outputs.results.iter().map(|it| it.value.as_ref().unwrap());
     Vec::from_iter(values.map(|it| serde_json::from_slice::<Value>(it).unwrap()))
 }
@@ -362,4 +362,14 @@ fn the_example_counts_requests_once_and_does_not_deny_first_errors() {
         json!(figures),
         json!([[null, null], [10, 0], [10, null], [20, 10]])
     );
+}
+
+#[test]
+fn only_the_star_makes_the_fields_of_points_optional() {
+    let path = [crate::formats::decode::PathStep::Field("value".into())];
+    for (argument, is_optional) in [("*", true), ("h", false)] {
+        let query = format!("SELECT histogram_increase({argument}) AS x, sum(value) AS y FROM e");
+        let plan = plan_of(&format!("topic: t\nsql: {query}"));
+        assert_eq!(plan.is_optional_for_histograms(&path), is_optional);
+    }
 }

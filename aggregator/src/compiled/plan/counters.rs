@@ -34,7 +34,23 @@ impl Plan {
     pub(crate) fn is_optional_for_histograms(&self, path: &[PathStep]) -> bool {
         let mut optional = POINT_FIELDS.iter().skip(COMMON_POINT_FIELDS);
         matches!(path, [PathStep::Field(name)] if optional.any(|it| it == name))
-            && self.has_histogram_counters()
+            && self.reads_point_fields()
+    }
+
+    /// True if a call of `histogram_increase` has the `*`, and not a field with the histogram.
+    fn reads_point_fields(&self) -> bool {
+        let inner = self.tree.iter().flat_map(|tree| tree.counters());
+        let all = inner.flat_map(|it| &it.aggregation.aggregates);
+        let all = all.chain(&self.aggregates);
+        let histograms = all.filter(|it| it.function.is_histogram());
+        let mut has_star = false;
+        for argument in histograms.filter_map(|it| it.argument.as_ref()) {
+            argument.node.visit(&mut |node| {
+                has_star |= matches!(node, Node::Call(call)
+                    if call.function.name() == "histogram_increase" && call.arguments.len() > 1);
+            });
+        }
+        has_star
     }
 
     /// True if the job has counters in windows, and the legacy planner.
