@@ -30,10 +30,12 @@ pub mod machine;
 mod send;
 
 mod handover;
-pub mod message;
-mod notification;
 pub mod overview;
 pub mod receivers;
+
+mod notification;
+
+pub mod message;
 
 pub mod recipients;
 
