@@ -11,8 +11,10 @@
 # To try it (the first results take two minutes):
 #
 #   streamgauge serve --set streamgauge.ingest.prometheus.topic=samples &
+#   prometheus --config.file prometheus.yml &
 #   streamgauge apply -f examples/hosts.yaml
-#   prometheus --config.file prometheus.yml
+#
+# The first samples create their topic. Until then, the rules raise RuleBlind.
 #
 # Windows span several scrapes, so that jitter leaves none empty. A sample that Prometheus has sent
 # twice changes no counter, maximum or last value, and the forecast drops it. A stale marker has no

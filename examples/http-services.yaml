@@ -56,6 +56,7 @@ aggregate:
   within_250ms: histogram_fraction(0, if(convention = 'old', 250, 0.25), latency)
 ---
 # At a burn rate of 1, the errors use up exactly the budget of an objective of 99.9 %.
+# Each AVG has one row. With MAX, a dashboard's figure would show the peak of its time range.
 topic: http-burn
 description: How fast each service uses its error budget, over an hour and over five minutes.
 sql: |
@@ -72,9 +73,9 @@ sql: |
       INTERVAL '1' MINUTE, INTERVAL '5' MINUTE))
     GROUP BY window_start, window_end, window_time, service, metric)
   SELECT service, metric,
-    MAX(requests) FILTER (WHERE length = '1h') AS requests_1h,
-    MAX(burn) FILTER (WHERE length = '1h') AS burn_1h,
-    MAX(burn) FILTER (WHERE length = '5m') AS burn_5m
+    AVG(requests) FILTER (WHERE length = '1h') AS requests_1h,
+    AVG(burn) FILTER (WHERE length = '1h') AS burn_1h,
+    AVG(burn) FILTER (WHERE length = '5m') AS burn_5m
   FROM ranges
   GROUP BY service, metric, TUMBLE(t, INTERVAL '1' MINUTE)
 ---
