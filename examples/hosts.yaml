@@ -19,7 +19,7 @@
 # Windows span several scrapes, so that jitter leaves none empty. A sample that Prometheus has sent
 # twice changes no counter, maximum or last value, and the forecast drops it. A stale marker has no
 # value. For notifications, add `notify: [ops]` to each alert topic.
-topic: host-up
+topic: hosts
 description: 1 if node exporter has answered in the last two minutes.
 from: { topic: samples }
 time: { field: time, max_out_of_orderness: 30s }  # a scrape's timeout, and Prometheus' batching
@@ -34,8 +34,8 @@ window: { hopping: 2m, every: 1m }
 aggregate:
   up: least(count(value) filter (where name <> 'up'), 1)
 ---
-topic: host-up-alerts
-from: { topic: host-up }
+topic: hosts-alerts
+from: { topic: hosts }
 forget_after: 7d  # for a host that Prometheus no longer scrapes; silence it until then
 rules:
   # Empty windows count as 0, so this also fires, for every host, if Prometheus stops.
@@ -198,4 +198,4 @@ charts:
   - { topic: host-disks, column: written_bytes_per_second, title: Disk writes per second }
   - { topic: host-network, column: received_bytes_per_second, title: Received per second }
   - { topic: host-network, column: sent_bytes_per_second, title: Sent per second }
-  - { topic: host-up, column: up, title: Answering, size: wide }
+  - { topic: hosts, column: up, title: Answering, size: wide }

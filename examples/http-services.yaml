@@ -18,7 +18,7 @@
 #   streamgauge apply -f examples/http-services.yaml
 #   examples/recent.sh examples/data/otlp-metrics.jsonl | curl --json @- localhost:9644/v1/metrics
 #   streamgauge consume http-alerts --from-beginning
-topic: http-minutes
+topic: http-services
 description: Requests, errors and latency per service and minute.
 from: { topic: metrics }
 time: { field: time, max_out_of_orderness: 15s }
@@ -63,13 +63,13 @@ sql: |
   WITH ranges AS (
     SELECT '1h' AS length, window_time AS t, service, metric, SUM(requests) AS requests,
       SUM(errors) / NULLIF(SUM(requests), 0) / 0.001 AS burn
-    FROM TABLE(HOP(TABLE `http-minutes`, DESCRIPTOR(_timestamp),
+    FROM TABLE(HOP(TABLE `http-services`, DESCRIPTOR(_timestamp),
       INTERVAL '1' MINUTE, INTERVAL '1' HOUR))
     GROUP BY window_start, window_end, window_time, service, metric
     UNION ALL
     SELECT '5m', window_time, service, metric, SUM(requests),
       SUM(errors) / NULLIF(SUM(requests), 0) / 0.001
-    FROM TABLE(HOP(TABLE `http-minutes`, DESCRIPTOR(_timestamp),
+    FROM TABLE(HOP(TABLE `http-services`, DESCRIPTOR(_timestamp),
       INTERVAL '1' MINUTE, INTERVAL '5' MINUTE))
     GROUP BY window_start, window_end, window_time, service, metric)
   SELECT service, metric,
@@ -80,7 +80,7 @@ sql: |
   GROUP BY service, metric, TUMBLE(t, INTERVAL '1' MINUTE)
 ---
 topic: http-alerts
-from: { topic: http-minutes }
+from: { topic: http-services }
 rules:
   - alert: HighErrorRate
     expr: error_rate > 0.05 and requests >= 20
@@ -116,10 +116,10 @@ rules:
 dashboard: http-services
 title: HTTP services
 charts:
-  - { topic: http-minutes, column: per_second, title: Requests per second, size: wide }
-  - { topic: http-minutes, column: error_rate }
-  - { topic: http-minutes, column: p99_ms, title: p99 latency in ms }
-  - { topic: http-minutes, column: p50_ms, title: Median latency in ms }
-  - { topic: http-minutes, column: within_250ms, title: Share of requests within 250 ms }
+  - { topic: http-services, column: per_second, title: Requests per second, size: wide }
+  - { topic: http-services, column: error_rate }
+  - { topic: http-services, column: p99_ms, title: p99 latency in ms }
+  - { topic: http-services, column: p50_ms, title: Median latency in ms }
+  - { topic: http-services, column: within_250ms, title: Share of requests within 250 ms }
   - { topic: http-burn, column: burn_1h, title: Burn rate over an hour }
   - { topic: http-burn, column: burn_5m, title: Burn rate over five minutes }

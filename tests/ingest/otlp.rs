@@ -458,13 +458,13 @@ fn the_example_for_services_reads_what_an_instrumentation_sends() {
     let mut apply = command(&bootstrap, "apply -f http-services.yaml");
     apply.current_dir(&examples);
     run(apply, TIME_MAX).expect_success("apply");
-    let results = flat(&broker, "http-minutes", 6);
+    let results = flat(&broker, "http-services", 6);
     for service in ["old", "stable"] {
         let own = Vec::from_iter(results.iter().filter(|it| it["service"] == service));
         let row = ["convention", "requests", "errors", "error_rate"].map(|name| &own[1][name]);
         assert_eq!(json!(row), json!([service, 30, 3, 0.1]));
         assert!(own[1]["p99_ms"].is_number(), "{}", own[1]);
     }
-    let described = cli(&bootstrap, "job describe http-minutes");
+    let described = cli(&bootstrap, "job describe http-services");
     assert!(!described.contains("no record has"), "{described}");
 }

@@ -232,12 +232,12 @@ fn figures() -> [(&'static str, &'static str, String); 8] {
     let quantile = |p| format!("1000 * histogram_quantile({p}, {buckets})");
     let fast = format!("{} / {}", rate("le='0.25'", "1m"), all("1m"));
     [
-        ("http-minutes", "per_second", all("1m")),
-        ("http-minutes", "errors", format!("60 * {}", errors("1m"))),
-        ("http-minutes", "error_rate", share("1m")),
-        ("http-minutes", "p50_ms", quantile(0.5)),
-        ("http-minutes", "p99_ms", quantile(0.99)),
-        ("http-minutes", "within_250ms", fast),
+        ("http-services", "per_second", all("1m")),
+        ("http-services", "errors", format!("60 * {}", errors("1m"))),
+        ("http-services", "error_rate", share("1m")),
+        ("http-services", "p50_ms", quantile(0.5)),
+        ("http-services", "p99_ms", quantile(0.99)),
+        ("http-services", "within_250ms", fast),
         ("http-burn", "burn_5m", format!("1000 * {}", share("5m"))),
         ("http-burn", "burn_1h", format!("1000 * {}", share("1h"))),
     ]
@@ -269,7 +269,7 @@ fn the_example_agrees_with_prometheus_through_a_reset_and_a_restart() {
     run_with_input(apply, example.as_bytes(), TIME_MAX).expect_success("apply");
     let reports = reports();
     (0..7).for_each(|minute| send_minute(&broker, &reports, minute));
-    records_with(&broker, "http-minutes", |it| {
+    records_with(&broker, "http-services", |it| {
         it["window_end"] == window_end(5)
     });
     broker.kill_and_restart();
@@ -278,7 +278,7 @@ fn the_example_agrees_with_prometheus_through_a_reset_and_a_restart() {
 
     let (text, flag) = (open_metrics(&reports), "--query.lookback-delta=1m");
     let prometheus = Prometheus::with_samples(&package, broker.scratch_dir(), &text, flag);
-    let results = BTreeMap::from(["http-minutes", "http-burn"].map(|topic| {
+    let results = BTreeMap::from(["http-services", "http-burn"].map(|topic| {
         let is_last = |it: &Value| it["window_end"] == window_end(MINUTES - 1);
         (topic, records_with(&broker, topic, is_last))
     }));

@@ -242,7 +242,7 @@ fn the_example_for_hosts_has_the_figures_of_prometheus_and_alerts() {
     };
     // A window of two minutes must be empty twice.
     let silent = episodes("HostSilent", DEAD.start + 3, DEAD.end + 1);
-    assert_eq!(changes(&broker, "host-up-alerts", begin_ms, 4), silent);
+    assert_eq!(changes(&broker, "hosts-alerts", begin_ms, 4), silent);
     // The fifth window with 15 minutes of samples; the first one after the cleanup.
     let full = episodes("DiskFullInFourHours", 20, FILLING.end + 1);
     let found = changes(&broker, "host-forecast-alerts", begin_ms, 4);
@@ -261,7 +261,7 @@ fn all_hosts_are_silent_if_prometheus_stops() {
     no_host.labels.insert("job".into(), "nodejs".into());
     samples.push(no_host);
     write(&broker, &samples);
-    let found = changes(&broker, "host-up-alerts", begin_ms, 4);
+    let found = changes(&broker, "hosts-alerts", begin_ms, 4);
     let found = Vec::from_iter(found.iter().map(|it| (&*it.1, &*it.2, it.3)));
     let expected = [("fast", 6), ("slow", 6), ("stillborn", 2), ("well", 6)];
     assert_eq!(
@@ -365,5 +365,5 @@ fn the_example_for_hosts_reads_a_real_node_exporter() {
             "{column}: {results:?}"
         );
     }
-    assert_eq!(results(&broker, "host-up", end_ms)[0]["up"], 1);
+    assert_eq!(results(&broker, "hosts", end_ms)[0]["up"], 1);
 }
