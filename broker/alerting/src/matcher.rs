@@ -67,6 +67,10 @@ impl Matcher {
             let name = unquoted(&matcher.name).filter(|name| is_plain || *name != matcher.name);
             let name =
                 name.ok_or_else(|| format!("{part:?} does not begin with a label's name"))?;
+            let is_doubled = part.split_once('=').is_some_and(|it| it.1.starts_with('='));
+            if is_doubled && matcher.value.starts_with('=') {
+                return Err(format!("{part:?}: the operator is =, not =="));
+            }
             matcher.name = known_name(&name).to_owned();
             Ok(matcher)
         });
@@ -216,6 +220,17 @@ mod tests {
     use super::*;
     use crate::alert::State;
     use crate::alert::tests::change;
+
+    #[test]
+    fn a_doubled_equals_sign_in_a_list_is_refused() {
+        let parse = |text| Matcher::parse_list(text, &mut RegexBudget::for_request());
+        for text in ["team==db", "team == db", "a=b, team==\"db\""] {
+            assert!(parse(text).unwrap_err().contains("not =="), "{text}");
+        }
+        for text in ["team=\"=db\"", "team!~a==b"] {
+            assert!(parse(text).is_ok(), "{text}");
+        }
+    }
 
     #[test]
     fn all_four_kinds_match_as_in_alertmanager() {
