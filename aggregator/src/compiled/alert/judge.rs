@@ -238,7 +238,7 @@ impl Judge {
         self.alerts = later
             .iter()
             .map(|rule| {
-                // Of several rules with this name, one that continues is not relabelled.
+                // A rule is relabelled only if no new rule has its name and labels.
                 let is_relabelled = |known: &Rule| {
                     known.alert == rule.alert && !later.iter().any(|it| it.is_same_alert(known))
                 };

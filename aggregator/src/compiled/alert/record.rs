@@ -68,7 +68,7 @@ impl<'s> Sight<'s> {
         BAND.into_iter().zip(numbers.into_iter().map(rounded))
     }
 
-    /// What a rule sees of several rows.
+    /// This sight with the row that decided the rule's verdict, if the window has several.
     pub fn of(&self, rule: &Rule) -> Sight<'s> {
         match self.deciding.get(rule.position) {
             Some(&(json, row)) => Sight {

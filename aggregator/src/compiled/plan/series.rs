@@ -24,7 +24,7 @@ const GAP_MS: i64 = 1_000;
 /// Looks up the declaration of the job that makes a topic.
 pub(crate) type FindJob<'f> = &'f dyn Fn(&str) -> Option<Declaration>;
 
-/// What the plan for readers has beyond that of an aggregation.
+/// The time series of a job that is no aggregation, for rules, charts and PromQL.
 #[derive(Debug)]
 pub(crate) struct SeriesView {
     series: Series,
@@ -178,7 +178,7 @@ impl Plan {
         })
     }
 
-    /// That of an aggregation changes nothing.
+    /// The delay of the job's rows behind its progress. An aggregation has none.
     pub fn finality(&self) -> Finality {
         (self.series.as_ref()).map_or_else(Finality::default, |view| view.finality)
     }

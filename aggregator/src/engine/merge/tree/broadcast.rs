@@ -12,10 +12,10 @@ use crate::windowing::partial::Event;
 /// A node's handling of the rows of joined events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Bypass {
-    /// It gets none, or queues them like any other rows.
+    /// The node gets no joined rows, or queues them like any other rows.
     None,
     Pass,
-    /// It passes them on without their first byte.
+    /// The node passes joined rows on without their first byte.
     End,
 }
 
