@@ -114,7 +114,6 @@ const FIGURES: [(&str, &str, &str); 13] = [
 
 fn start(name: &str) -> Broker {
     let topic = "streamgauge.ingest.prometheus.topic=samples";
-    // A partition without results would hold the rules back until the clock reaches the samples.
     let broker = Broker::start_with(name, &[topic, "num.partitions=1"]);
     let mut apply = streamgauge();
     apply.args(["apply", "-f", "-", "-b", &broker.bootstrap()]);

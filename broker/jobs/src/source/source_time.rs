@@ -267,6 +267,13 @@ impl SourceTimes {
             .source_watermarks()
             .map(|(partition, state)| (partition, state.watermark))
             .collect();
+        // Results may be ahead of the clock, and then in some partitions of their topic only.
+        let mut newest_by_input: BTreeMap<usize, i64> = BTreeMap::new();
+        for (partition, _) in &watermarks {
+            let newest = newest_by_input.entry(split_source(*partition).0);
+            let newest = newest.or_insert(i64::MIN);
+            *newest = combiner.newest_ms(*partition).max(*newest);
+        }
         let mut again_at_ms: Option<i64> = None;
         let mut call_again = |at_ms: i64| {
             again_at_ms = Some(again_at_ms.map_or(at_ms, |other| other.min(at_ms)));
@@ -308,11 +315,11 @@ impl SourceTimes {
             state.forget_slow_clock(now_ms);
             let clock_ms = match state.time {
                 // These records do not move the watermark, and may be ahead of the clock.
-                SourceTime::Interleaved { .. }
-                | SourceTime::Results {
-                    disorder_ms: UNORDERED,
-                    ..
-                } => now_ms.max(newest_ms.saturating_add(1)),
+                SourceTime::Interleaved { .. } => now_ms.max(newest_ms.saturating_add(1)),
+                SourceTime::Results { .. } | SourceTime::Reports(..) => {
+                    let newest_ms = newest_by_input.get(&split_source(partition).0);
+                    now_ms.max(newest_ms.map_or(now_ms, |it| it.saturating_add(1)))
+                }
                 _ => now_ms.saturating_add(state.ahead_ms),
             };
             let to_come = || targets.iter().filter(|target| **target > watermark);
@@ -352,8 +359,11 @@ impl SourceTimes {
                     )
                 }
                 SourceTime::Reports(job, finality) => {
-                    let needed_ms = Some(finality.needed_ms(*wanted_ms)).filter(|it| *it < now_ms);
-                    let time = job.derived_time(partition, needed_ms.unwrap_or(*wanted_ms));
+                    // The other job is asked to report by the clock only what is past.
+                    let past_ms = to_come().copied().filter(|target| *target < now_ms).max();
+                    let needed_ms = past_ms.map(|it| finality.needed_ms(it));
+                    let wish_ms = needed_ms.filter(|it| *it < now_ms).or(past_ms);
+                    let time = job.derived_time(partition, wish_ms.unwrap_or(i64::MIN));
                     of_reports(time, *finality)
                 }
             };
