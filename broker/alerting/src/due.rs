@@ -60,6 +60,14 @@ impl Told {
         self.firing.contains(&id) || self.maybe.contains(&id)
     }
 
+    /// The alerts that the receiver may take for firing, without times and attempts.
+    pub(crate) fn awaited(&self) -> Told {
+        Told {
+            maybe: &self.firing | &self.maybe,
+            ..Told::default()
+        }
+    }
+
     /// Whether there is nothing to remember.
     pub fn is_empty(&self) -> bool {
         self.firing.is_empty() && self.maybe.is_empty() && self.tries == 0

@@ -361,10 +361,14 @@ impl State {
     pub fn all_records(&self) -> Vec<Record> {
         let alerts = self.alerts.iter();
         let alerts = alerts.map(|(id, alert)| Record::Alert(*id, Some(alert.clone())));
-        let told = self.groups.iter().filter(|(key, group)| {
-            self.manner(key) == Some(Manner::Messages) && group.told != Told::default()
+        let told = self.groups.iter().filter_map(|(key, group)| {
+            let told = match self.manner(key)? {
+                Manner::Messages => group.told.clone(),
+                Manner::Refreshed => group.told.awaited(),
+                Manner::Discarded => return None,
+            };
+            (told != Told::default()).then(|| Record::Told(key.clone(), Some(told)))
         });
-        let told = told.map(|(key, group)| Record::Told(key.clone(), Some(group.told.clone())));
         let silences = self.silences.iter();
         let silences = silences.map(|(id, silence)| Record::Silence(*id, Some(silence.clone())));
         let sent = self.sent.iter();
@@ -422,12 +426,19 @@ impl State {
 
     fn set_told(&mut self, key: GroupKey, told: Told, step: &mut Step) {
         let is_needed = !told.is_empty() || self.manner(&key) == Some(Manner::Refreshed);
+        if self.manner(&key) == Some(Manner::Refreshed) {
+            let (before, awaited) = (self.groups.get(&key), told.awaited());
+            if before.map(|it| it.told.awaited()).unwrap_or_default() != awaited {
+                let awaited = Some(awaited).filter(|it| !it.is_empty());
+                step.records.push(Record::Told(key.clone(), awaited));
+            }
+        }
         let record = Record::Told(key.clone(), is_needed.then_some(told));
         self.write_for(&key, record, step);
     }
 
-    /// Writes a record about a group. What an Alertmanager knows is not logged: after a change of
-    /// leader it hears of everything again anyway.
+    /// Writes a record about a group. For an Alertmanager, the log has only [`Told::awaited`]:
+    /// after a change of leader it gets all alerts again, also inhibited ones that it already has.
     fn write_for(&mut self, key: &GroupKey, record: Record, step: &mut Step) {
         match self.manner(key) {
             Some(Manner::Refreshed) => self.apply(record),

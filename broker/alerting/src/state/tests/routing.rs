@@ -255,15 +255,38 @@ fn an_alertmanager_keeps_only_the_inhibited_alerts_that_it_had() {
 #[test]
 fn an_alertmanager_keeps_an_alert_that_a_new_rule_inhibits() {
     let to_am = "route: { receiver: am, routes: [] }";
-    let mut world = World::routed(&[to_am]);
-    for name in ["db-page", "db-ticket"] {
-        world.set(&[name], Firing);
+    let reload: &dyn Fn(&mut World) = &|world| world.reload(&[to_am, INHIBIT]);
+    let restart: &dyn Fn(&mut World) = &World::restart;
+    let write_all: &dyn Fn(&mut World) = &|world| world.log = world.state.all_records();
+    // The next leader is the first to have the new file.
+    let edit: &dyn Fn(&mut World) =
+        &|world| world.routing = World::routed(&[to_am, INHIBIT]).routing;
+    for steps in [
+        &[reload][..],
+        &[reload, restart, restart],
+        &[reload, write_all, restart],
+        &[edit, restart],
+    ] {
+        let mut world = World::routed(&[to_am]);
+        for name in ["db-page", "db-ticket"] {
+            world.set(&[name], Firing);
+            world.pass(MINUTE);
+        }
+        steps.iter().for_each(|step| step(&mut world));
+        world.known.clear();
+        let logged = world.log.len();
+        world.pass(HOUR);
+        assert_eq!(Vec::from_iter(&world.known["am"]), ["db-page", "db-ticket"]);
+        assert_eq!(world.log.len(), logged, "refreshes are not logged");
+
+        // The next episode is new to the Alertmanager.
+        world.set(&["db-ticket"], Resolved);
         world.pass(MINUTE);
+        world.set(&["db-ticket"], Firing);
+        world.restart();
+        world.pass(HOUR);
+        assert_eq!(Vec::from_iter(&world.known["am"]), ["db-page"]);
     }
-    world.reload(&[to_am, INHIBIT]);
-    world.known.clear();
-    world.pass(HOUR);
-    assert_eq!(Vec::from_iter(&world.known["am"]), ["db-page", "db-ticket"]);
 }
 
 #[test]
