@@ -61,7 +61,8 @@ impl Matcher {
         });
         let parts = parts.filter(|part| !part.trim().is_empty());
         let matchers = parts.map(|part| {
-            let mut matcher = Matcher::parse_within(part, budget)?;
+            let part = with_double_quotes(part);
+            let mut matcher = Matcher::parse_within(&part, budget)?;
             // Any other name would be read, and then match nothing.
             let is_plain = !matcher.name.contains(['{', '}', '\'', ' ']);
             let name = unquoted(&matcher.name).filter(|name| is_plain || *name != matcher.name);
@@ -70,6 +71,9 @@ impl Matcher {
             let is_doubled = part.split_once('=').is_some_and(|it| it.1.starts_with('='));
             if is_doubled && matcher.value.starts_with('=') {
                 return Err(format!("{part:?}: the operator is =, not =="));
+            }
+            if !part.trim_end().ends_with('"') {
+                refuse_several(&part, &matcher.value)?;
             }
             matcher.name = known_name(&name).to_owned();
             Ok(matcher)
@@ -156,6 +160,37 @@ pub(crate) fn all_match(matchers: &[Matcher], change: &Change) -> bool {
             false => matcher.matches(change),
         }
     })
+}
+
+/// Replaces single or typographic quotes around the value of a label or a matcher.
+pub(crate) fn with_double_quotes(text: &str) -> String {
+    let quotes = [('\'', '\''), ('‘', '’'), ('“', '”'), ('„', '“')];
+    let replaced = quotes.into_iter().find_map(|(open, close)| {
+        let (head, value) = text.trim_end().strip_suffix(close)?.split_once(open)?;
+        let is_value = head.trim_end().ends_with(['=', '~']) && !text.contains('"');
+        is_value.then(|| format!("{head}\"{value}\""))
+    });
+    replaced.unwrap_or_else(|| text.to_owned())
+}
+
+/// Refuses a value without quotes in which another label follows, as in `a=b c=d`.
+pub(crate) fn refuse_several(text: &str, value: &str) -> Result<(), String> {
+    match value.split([' ', ';']).skip(1).any(begins_with_label) {
+        true => Err(format!(
+            "{text:?} seems to hold several labels; separate them with commas, or put the value \
+             in double quotes"
+        )),
+        false => Ok(()),
+    }
+}
+
+pub(crate) fn begins_with_label(text: &str) -> bool {
+    let name = text.split_once('=').map(|(name, _)| name);
+    name.is_some_and(|name| is_name(name.trim_end_matches('!').trim()))
+}
+
+pub(crate) fn is_name(text: &str) -> bool {
+    !text.is_empty() && !text.contains(|it: char| it.is_whitespace() || "!:;,{}'\"".contains(it))
 }
 
 /// The alert's name has two names.

@@ -7,6 +7,7 @@ use streamgauge_cluster::built_in_alert;
 
 use super::alert::{ALERT, ALERT_NAME, AlertId, Change};
 use super::due::NEVER;
+use super::matcher::{begins_with_label, is_name, refuse_several, with_double_quotes};
 use super::policy::{GroupBy, Manner, Policy};
 use super::routing::Destination;
 use super::state::State;
@@ -76,18 +77,13 @@ pub struct Inhibitor {
 type Finding = (Status, Option<String>, Option<i64>);
 
 /// A firing alert for a preview. A label is written as `name=value`, and a text without `=` is the
-/// alert's name.
+/// alert's name. One text can hold several labels, as in `{team=db, severity="page"}`.
 pub fn imagined(labels: &[&str], notify: &[&str], at_ms: i64) -> Result<Change, String> {
     let mut all = BTreeMap::new();
-    for text in labels {
-        let (name, value) = text.split_once('=').unwrap_or((ALERT, text));
-        if name.is_empty() || name.ends_with('!') || value.starts_with('~') {
-            return Err(format!("{text:?} is no label such as severity=page"));
-        }
-        let name = if name == ALERT_NAME { ALERT } else { name };
-        let unquoted = value.strip_prefix('"').and_then(|it| it.strip_suffix('"'));
-        let value = unquoted.unwrap_or(value).to_owned();
-        if all.insert(name.to_owned(), value).is_some() {
+    for text in labels.iter().flat_map(|text| split_labels(text)) {
+        let text = with_double_quotes(text);
+        let (name, value) = parse_label(&text)?;
+        if all.insert(name.to_owned(), value.to_owned()).is_some() {
             return Err(format!("the label {name} is there twice; remove one"));
         }
     }
@@ -96,6 +92,48 @@ pub fn imagined(labels: &[&str], notify: &[&str], at_ms: i64) -> Result<Change, 
     change.notify = notify.iter().map(|&name| name.to_owned()).collect();
     change.truncate();
     Ok(change)
+}
+
+/// Splits at each comma outside of quotes that another label follows.
+fn split_labels(text: &str) -> Vec<&str> {
+    let text = text.trim();
+    let inner = text.strip_prefix('{').and_then(|it| it.strip_suffix('}'));
+    let text = inner.unwrap_or(text);
+    let (mut parts, mut start, mut is_quoted) = (Vec::new(), 0, false);
+    for (at, letter) in text.char_indices() {
+        is_quoted ^= letter == '"';
+        if letter == ',' && !is_quoted && begins_with_label(&text[at + 1..]) {
+            parts.push(&text[start..at]);
+            start = at + 1;
+        }
+    }
+    parts.push(&text[start..]);
+    parts
+}
+
+/// Refuses what is probably mistyped, because it would match no route and look like a result.
+fn parse_label(text: &str) -> Result<(&str, &str), String> {
+    let Some((name, value)) = text.split_once('=') else {
+        return match is_name(text.trim()) {
+            true => Ok((ALERT, text.trim())),
+            false => Err(format!(
+                "{text:?} is no label such as severity=page; if it is the alert's name, put \
+                 {ALERT_NAME}= before it"
+            )),
+        };
+    };
+    let (name, value) = (name.trim(), value.trim());
+    let name = if name == ALERT_NAME { ALERT } else { name };
+    if !is_name(name) || value.starts_with(['~', '=']) {
+        return Err(format!("{text:?} is no label such as severity=page"));
+    }
+    if let Some(quoted) = value.strip_prefix('"').and_then(|it| it.strip_suffix('"'))
+        && !quoted.contains("=\"")
+    {
+        return Ok((name, quoted));
+    }
+    refuse_several(text, value)?;
+    Ok((name, value))
 }
 
 impl State {

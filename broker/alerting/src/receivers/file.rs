@@ -198,7 +198,7 @@ struct Written {
     discard: Option<Flag>,
     title: Option<String>,
     text: Option<String>,
-    group_by: Option<List>,
+    group_by: Option<Labels>,
     group_wait: Option<Span>,
     group_interval: Option<Span>,
     repeat_interval: Option<Span>,
@@ -319,8 +319,8 @@ fn receiver(
     let mut policy = Policy {
         manner: Manner::Messages,
         group_by: match &group_by {
-            Some(List(labels)) if *labels == ["..."] => GroupBy::Everything,
-            Some(List(labels)) => GroupBy::Labels(labels.clone()),
+            Some(Labels(labels)) if *labels == ["..."] => GroupBy::Everything,
+            Some(Labels(labels)) => GroupBy::Labels(labels.clone()),
             None => defaults.group_by,
         },
         group_wait_ms: or(&group_wait, defaults.group_wait_ms),
@@ -613,6 +613,18 @@ impl<'de> Deserialize<'de> for List {
                 .map(List)
                 .map_err(|_| D::Error::custom("expected a list of texts")),
         }
+    }
+}
+
+/// Names of labels, as a list or separated by commas.
+pub(super) struct Labels(pub Vec<String>);
+
+impl<'de> Deserialize<'de> for Labels {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Labels, D::Error> {
+        let List(texts) = List::deserialize(deserializer)?;
+        let names = texts.iter().flat_map(|text| text.split(',')).map(str::trim);
+        let names = names.filter(|name| !name.is_empty());
+        Ok(Labels(names.map(str::to_owned).collect()))
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use streamgauge_aggregator::declaration::yaml::{Kind, Node};
 use streamgauge_aggregator::regexp::RegexBudget;
 
-use super::file::{Flag, List, Span};
+use super::file::{Flag, Labels, Span};
 use super::intervals::Intervals;
 use super::settings::{Mistake, Settings, items, scalar};
 use super::{Receiver, Target};
@@ -202,7 +202,7 @@ impl<'f> Reader<'f> {
             Ok(InhibitRule {
                 source: self.matchers(&settings, "source_")?,
                 target: self.matchers(&settings, "target_")?,
-                equal: settings.read("equal")?.map_or(Vec::new(), |List(it)| it),
+                equal: settings.read("equal")?.map_or(Vec::new(), |Labels(it)| it),
             })
         });
         rules.collect()
@@ -211,12 +211,12 @@ impl<'f> Reader<'f> {
 
 fn timing(node: &Node, settings: &Settings<'_>, parent: &Timing) -> Result<Timing, Mistake> {
     let group_by = match settings.read("group_by")? {
-        Some(List(labels)) if labels == ["..."] => Some(Arc::new(GroupBy::Everything)),
-        Some(List(labels)) if labels.iter().any(|label| label == "...") => {
+        Some(Labels(labels)) if labels == ["..."] => Some(Arc::new(GroupBy::Everything)),
+        Some(Labels(labels)) if labels.iter().any(|label| label == "...") => {
             let reason = "group_by: '...' stands for all labels; remove it or the others";
             return Err(Mistake::at(node, reason));
         }
-        Some(List(labels)) => Some(Arc::new(GroupBy::Labels(labels))),
+        Some(Labels(labels)) => Some(Arc::new(GroupBy::Labels(labels))),
         None => parent.group_by.clone(),
     };
     let span = |name: &str, inherited: Option<i64>| match settings.read(name)? {

@@ -32,6 +32,7 @@ fn matchers_have_all_of_alertmanagers_forms() {
         r#"matchers: ['{team=~"d.|web", note!=""}']"#,
         r#"matchers: ['team=db,alertname=Full,']"#,
         r#"matchers: ['"team"="db"']"#,
+        r#"matchers: ["team='db'", team =~ “d.”]"#,
         r#"match: { team: db, note: 'x, "y"' }"#,
         r#"match_re: { team: '^\w[b]$', note: '.*"' }"#,
     ] {
@@ -61,6 +62,7 @@ fn what_cannot_work_is_refused_with_its_line_and_the_remedy() {
         (child("matchers: [{ team: db }]"), "single quotes"),
         (child("matchers: [team]"), "no condition on a label"),
         (child("matchers: ['{team=db']"), "a label's name"),
+        (child("matchers: [team=db env=test]"), "with commas"),
         (child("match_re: { team: '(' }"), ":4: route: "),
         (child("group_by: [a, '...']"), "remove it or the others"),
         (child("repeat_interval: 0s"), "greater than 0"),
@@ -200,5 +202,55 @@ proptest! {
         let expected = minutes.find(|at_ms| !schedule.is_muted(*at_ms));
         let expected = expected.filter(|at_ms| *at_ms > from_ms);
         prop_assert_eq!(schedule.muted_until(from_ms), expected);
+    }
+}
+
+#[test]
+fn the_labels_of_a_preview_are_read_as_a_list_or_refused() {
+    let expected = imagined(&["Full", "a=b", "c=d"], &[], 0).unwrap();
+    for texts in [
+        &["Full", "a=b,c=d"][..],
+        &["Full", "a='b'", "c=“d”"],
+        &["Full, a = b, c=\"d\""],
+        &["{alertname=\"Full\", a=\"b\", c=\"d\"}"],
+    ] {
+        assert_eq!(imagined(texts, &[], 0).unwrap(), expected, "{texts:?}");
+    }
+    for (text, value) in [
+        ("a=\"b,c=d\"", "b,c=d"),
+        ("a=b, c", "b, c"),
+        ("a=h:80/?c=d", "h:80/?c=d"),
+    ] {
+        assert_eq!(imagined(&[text], &[], 0).unwrap().label("a"), Some(value));
+    }
+    assert_eq!(imagined(&["alertname=a:b"], &[], 0).unwrap().alert, "a:b");
+    for text in [
+        "a:b",
+        "a: b",
+        "a b",
+        "a==b",
+        "a=b c=d",
+        "a=\"b\" c=\"d\"",
+        "a=b;c=d",
+        "a=b,c!=d",
+        "{a=b",
+        "Full a=b",
+    ] {
+        let refusal = imagined(&[text], &[], 0).unwrap_err();
+        assert!(refusal.contains("label"), "{text}: {refusal}");
+    }
+}
+
+#[test]
+fn commas_separate_the_names_of_labels_without_brackets_too() {
+    let text = "route: { receiver: a, routes: [{ group_by: 'shop, team' }] }\n\
+                inhibit_rules: [{ equal: 'shop, team' }]\n\
+                receivers: { a: { webhook: http://a, group_by: 'shop, team' } }";
+    let receivers = Receivers::parse(text).unwrap();
+    assert_eq!(receivers.routing.inhibit_rules[0].equal, ["shop", "team"]);
+    for notify in [&[][..], &["a"]] {
+        let mut preview = receivers.preview(&imagined(&[], notify, 0).unwrap(), 0);
+        let grouping = preview.receivers.remove(0).grouping;
+        assert_eq!(grouping.unwrap().group_by, ["shop", "team"]);
     }
 }
