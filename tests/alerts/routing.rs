@@ -1,10 +1,13 @@
 //! Routes as an operator meets them: two severities of one rule, a mute, Teams, and `alert route`.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use streamgauge_tests::broker::only_streamgauge;
+use streamgauge_tests::http::get_json;
+use streamgauge_tests::process::poll;
 use streamgauge_tests::web_server::WebServer;
 
 use super::hook::Hook;
+use super::pager::TIME_MAX;
 use super::shop::Shop;
 
 const JOBS: &str = "
@@ -75,6 +78,7 @@ time_intervals: [{{ name: freeze, time_intervals: [{{ years: ['{muted_in}'] }}] 
             &["severity=page", "team=db"][..],
             "oncall yes severity=\"page\" host 1ms 1ms 4h",
         ),
+        (&["team=db,severity=page"], "oncall yes"),
         (&["Other"], "tickets yes (default)"),
         (
             &["severity=ticket", "host=a"],
@@ -94,9 +98,35 @@ time_intervals: [{{ name: freeze, time_intervals: [{{ years: ['{muted_in}'] }}] 
         let words = Vec::from_iter(said.split_whitespace()).join(" ");
         assert!(words.contains(expected), "{labels:?}: {said}");
     }
+    let refused = shop.run(&["alert", "route", "severity:page"], "");
+    assert!(refused.stderr.contains("is no label"), "{}", refused.stderr);
     assert_eq!(tickets.taken(), Vec::<Value>::new());
 
     shop.set_receivers(&file("1999"));
     let message = tickets.next();
-    assert_eq!(message["groupLabels"], serde_json::json!({ "host": "b" }));
+    assert_eq!(message["groupLabels"], json!({ "host": "b" }));
+}
+
+#[test]
+fn a_rule_that_fails_does_not_make_another_of_its_name_blind() {
+    if only_streamgauge("alerts") {
+        return;
+    }
+    let shop = Shop::open("alerts-namesakes", "  nobody: { discard: true }\n");
+    let jobs = JOBS.replace("max(used)", "max(used), note: max(note)");
+    let jobs = jobs.replace("used > 95", "note > 95");
+    (shop.run(&["topic", "create", "readings"], "")).expect_success("topic create");
+    (shop.run(&["apply", "-f", "-"], &jobs)).expect_success("apply");
+    let mut hosts = 0..;
+    let rules = poll(TIME_MAX, || {
+        let reading = json!({ "host": hosts.next(), "used": 1, "note": "-" }).to_string();
+        (shop.run(&["produce", "readings"], &reading)).expect_success("produce");
+        let listed = shop.run(&["alert", "list"], "").stdout;
+        let is_blind = listed.contains("Rule DiskFull{severity=\"page\"} is blind");
+        is_blind.then(|| get_json(shop.broker.http_address(), "/api/v1/rules"))
+    });
+    let rules = &rules.expect("a blind rule")["data"]["groups"][0]["rules"];
+    assert_ne!(rules[0]["health"], "err", "{rules}");
+    assert_eq!(rules[1]["health"], "err", "{rules}");
+    assert_eq!(shop.alerts()["firing"], 1);
 }

@@ -81,6 +81,41 @@ fn messages_and_lists_have_the_newest_value() {
 }
 
 #[test]
+fn a_summary_without_any_of_its_values_says_that_there_is_no_data() {
+    if only_streamgauge("alerts") {
+        return;
+    }
+    let (hook, now) = (Hook::start(), Timestamp::now());
+    let timing = "group_wait: 1ms, group_interval: 1ms";
+    let ops = format!(
+        "  ops: {{ webhook: 'http://{}', {timing} }}\n",
+        hook.address
+    );
+    let shop = open("alerts-no-data", &ops);
+    produce(&shop, now, "a", 20, &[131.0, 131.0]);
+    produce(&shop, now, "b", 18, &[1.0, 1.0, 1.0]);
+    apply(&shop, MINUTES, ", keep_firing_for: 5m");
+    let expected = "No data in temps for host a";
+    // The alert that goes on gets this summary when it is shown, and its resolution in its record.
+    shop.until(&["alert", "list"], &[expected]);
+    assert_eq!(hook.next()["status"], "firing");
+    produce(&shop, now, "b", 15, &[1.0; 8]);
+    let resolved = hook.next();
+    assert_eq!(resolved["status"], "resolved");
+    assert_eq!(resolved["alerts"][0]["annotations"]["summary"], expected);
+
+    // An alert that ends with its rule has no values either, although there is data.
+    produce(&shop, now, "b", 7, &[131.0; 3]);
+    assert_eq!(hook.next()["status"], "firing");
+    apply(&shop, MINUTES, ", labels: { team: db }");
+    let ended = "Resolved for host b: the rule was changed or taken away";
+    let has_ended = poll(TIME_MAX, || {
+        hook.next().to_string().contains(ended).then_some(())
+    });
+    assert!(has_ended.is_some());
+}
+
+#[test]
 fn a_recent_incident_within_one_delivery_is_notified_once_as_over() {
     if only_streamgauge("alerts") {
         return;

@@ -10,6 +10,7 @@ use super::changelog::upserts_of;
 pub use super::growth::state_warnings;
 use super::parallelism::fits_layout_of;
 use super::parsed::Parsed;
+use crate::compiled::alert::rule_title;
 use crate::compiled::plan::Plan;
 use crate::compiled::plan::alerts::compile_rules_over;
 pub use crate::compiled::plan::alerts::{check_rules_among, compile_rules};
@@ -248,7 +249,7 @@ pub fn compile_skipping_rules(
     Ok(plan)
 }
 
-/// Removes the rules and annotations that do not fit the results of `source`. Returns the names of
+/// Removes the rules and annotations that do not fit the results of `source`. Returns the titles of
 /// these rules, each with the cause.
 pub fn remove_misfits(alerts: &mut Declaration, source: &Declaration) -> BTreeMap<String, String> {
     remove_misfits_over(alerts, source, &|_| SourceTopic::Missing)
@@ -261,7 +262,8 @@ pub fn remove_misfits_over(
     find: &impl Fn(&str) -> SourceTopic,
 ) -> BTreeMap<String, String> {
     let (mut fitting, mut removed) = (Vec::new(), BTreeMap::new());
-    for mut rule in std::mem::take(&mut alerts.rules) {
+    let titles = Vec::from_iter(alerts.rules.iter().map(|rule| rule_title(alerts, rule)));
+    for (mut rule, title) in std::mem::take(&mut alerts.rules).into_iter().zip(titles) {
         alerts.rules = vec![rule.clone()];
         let mut mistakes = rules_plan(alerts, source, find).err().unwrap_or_default();
         let annotations = format!("rules.{}.annotations.", rule.alert.text);
@@ -270,7 +272,7 @@ pub fn remove_misfits_over(
             annotation.is_none_or(|name| rule.annotations.shift_remove(name).is_none())
         });
         match mistakes.into_iter().next() {
-            Some(mistake) => drop(removed.insert(rule.alert.text, mistake.reason)),
+            Some(mistake) => drop(removed.insert(title, mistake.reason)),
             None => fitting.push(rule),
         }
     }

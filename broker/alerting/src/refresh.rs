@@ -9,7 +9,7 @@ use arc_swap::ArcSwap;
 use futures_util::future::BoxFuture;
 
 use super::alert::{AlertId, Change};
-use super::blind::{Fault, RULE, is_blind_alert};
+use super::blind::{Fault, is_blind_alert};
 use super::topics::AlertTopic;
 
 /// The most alerts of a message or a list that get their newest values.
@@ -77,11 +77,8 @@ impl Refresher {
     fn refresh_blind(&self, change: &mut Arc<Change>) {
         let known = self.faults.load();
         let faults = change.label("topic").and_then(|topic| known.get(topic));
-        let mut faults = faults.into_iter().flatten();
-        let fault = faults.find(|fault| Some(fault.rule.as_str()) == change.label(RULE));
-        if let Some(now) = fault.and_then(|fault| fault.alert.as_ref())
-            && now.labels == change.labels
-        {
+        let mut alerts = faults.into_iter().flatten().flat_map(|fault| &fault.alert);
+        if let Some(now) = alerts.find(|now| now.labels == change.labels) {
             *change = Arc::new(Change {
                 since: change.since,
                 fired_at: change.fired_at,

@@ -126,6 +126,8 @@ struct Alerts {
 struct Unevaluated {
     topic: String,
     rule: String,
+    /// Missing in earlier releases.
+    title: Option<String>,
     reason: String,
 }
 
@@ -233,7 +235,9 @@ fn notes(alerts: &Alerts, now_ms: i64) -> Vec<String> {
     notes.extend(alerts.unevaluated.iter().map(|it| {
         let note = format!(
             "rule {} of {} is not evaluated: {}",
-            it.rule, it.topic, it.reason
+            it.title.as_ref().unwrap_or(&it.rule),
+            it.topic,
+            it.reason
         );
         printable(&note)
     }));

@@ -48,12 +48,12 @@ use crate::windowing::window::{Window, WindowAssigner};
 
 use columns::Columns;
 use rule::{Mistakes, Silence};
-use template::Names;
+use template::{Names, Values};
 
 pub use backtest::{PastResult, backtest, backtest_within};
 pub use baseline::{Band, Usual};
 pub use judge::{Judge, Said};
-pub use rule::{Limit, Rule};
+pub use rule::{Limit, Rule, rule_title};
 pub use state::{AlertState, Patience, Phase, Verdict};
 pub(crate) use table::RowAlerts;
 
@@ -168,7 +168,7 @@ impl Rules {
         view.map(|view| view.upstream.clone()).unwrap_or_default()
     }
 
-    /// The declared rules that do not fit the source's results, each with the cause. See
+    /// The [titles](rule_title) of the rules that do not fit the source, each with the cause. See
     /// [`crate::validation::check::compile_skipping_rules`].
     pub fn skipped(&self) -> &BTreeMap<String, String> {
         &self.skipped
@@ -176,7 +176,8 @@ impl Rules {
 
     /// The `reason` for the alerts of an earlier rule that end when these rules take over.
     fn end_reason(&self, earlier: &Rule) -> String {
-        match self.skipped.contains_key(&earlier.alert) {
+        let mut titles = [&earlier.alert, &earlier.title].into_iter();
+        match titles.any(|title| self.skipped.contains_key(title)) {
             true => "the rule can no longer be evaluated".to_owned(),
             false => "the rule was changed or taken away".to_owned(),
         }
@@ -202,14 +203,15 @@ impl Rules {
         self.source.writes_table()
     }
 
-    /// The rules that cannot be evaluated on a result, which is JSON, each with the cause.
+    /// The [titles](rule_title) of the rules that cannot be evaluated on a result, which is JSON,
+    /// each with the cause.
     pub fn failures(&self, result: &str) -> Vec<(&str, String)> {
         let Some(mut row) = self.columns.decode(result) else {
             return Vec::new();
         };
         let rules = self.rules.iter();
         rules
-            .filter_map(|rule| Some((rule.alert.as_str(), rule.failure(&mut row)?)))
+            .filter_map(|rule| Some((rule.title.as_str(), rule.failure(&mut row)?)))
             .collect()
     }
 
@@ -271,6 +273,43 @@ impl Rules {
             season_ms.max(for_ms.saturating_add(keep_firing_for_ms))
         });
         of_rules.max().unwrap_or(0).max(self.forget_after_ms)
+    }
+
+    /// Renders the annotations of a rule. A sentence about values makes no sense without any of
+    /// them, so such a summary or description gives the `reason` of the alert's end instead, or
+    /// says that the group has no data.
+    fn annotations<'r>(
+        &self,
+        rule: &'r Rule,
+        values: &impl Values,
+        reason: Option<&str>,
+    ) -> Vec<(&'r str, String)> {
+        let bytes_max = bounds::annotation_bytes_max(rule.annotations.len());
+        let annotations = rule.annotations.iter().map(|(name, template)| {
+            let is_sentence = ["summary", "description"].contains(&name.as_str());
+            let text = match is_sentence && template.lacks_values(values) {
+                true => bounds::truncated(&self.text_without_values(values, reason), bytes_max),
+                false => template.render(values, bytes_max),
+            };
+            (name.as_str(), text)
+        });
+        annotations.collect()
+    }
+
+    fn text_without_values(&self, values: &impl Values, reason: Option<&str>) -> String {
+        let group = self.source.group_by.iter().filter_map(|column| {
+            let label = values.label(&column.name).filter(|it| !it.is_empty())?;
+            Some(format!("{} {label}", column.name))
+        });
+        let (source, group) = (&self.source.topic, Vec::from_iter(group).join(", "));
+        let of_group = match group.is_empty() {
+            true => group,
+            false => format!(" for {group}"),
+        };
+        match reason {
+            Some(reason) => format!("Resolved{of_group}: {reason}"),
+            None => format!("No data in {source}{of_group}"),
+        }
     }
 
     /// The result that stands for a window without records.

@@ -105,14 +105,10 @@ impl<'s> Sight<'s> {
             sight: self,
             rule,
             labels: &labels,
-            value: for_people(&value),
+            value: (!value.is_null()).then(|| for_people(&value)),
             columns: OnceCell::new(),
         };
-        let bytes_max = bounds::annotation_bytes_max(rule.annotations.len());
-        let annotations = rule.annotations.iter();
-        let annotations = annotations
-            .map(|(name, template)| (name.as_str(), template.render(&told, bytes_max)))
-            .collect();
+        let annotations = (self.rules).annotations(rule, &told, transition.reason.as_deref());
         let mut values = String::new();
         self.write_values(rule, row, &mut values);
         let (window_start, window_end) = self.bounds();
@@ -121,7 +117,7 @@ impl<'s> Sight<'s> {
             alert: rule.alert.clone(),
             state: transition.state,
             labels,
-            annotations,
+            annotations: annotations.into_iter().collect(),
             value: Verbatim(value.to_json()),
             values: Verbatim(values),
             expr: rule.text.clone(),
@@ -213,7 +209,7 @@ struct Told<'t, 's> {
     sight: &'t Sight<'s>,
     rule: &'t Rule,
     labels: &'t IndexMap<&'t str, String>,
-    value: String,
+    value: Option<String>,
     /// Formatted once, however often the templates name them.
     columns: OnceCell<Vec<(String, String)>>,
 }
@@ -224,6 +220,7 @@ impl Told<'_, '_> {
             return Vec::new();
         };
         let columns = self.sight.rules.columns.values(row);
+        let columns = columns.filter(|(_, value)| !value.is_some_and(Value::is_null));
         let columns = columns.map(|(name, value)| {
             let text = value.map_or_else(|| self.sight.list(name), for_people);
             (name.to_owned(), text)
@@ -240,7 +237,7 @@ impl Values for Told<'_, '_> {
     }
 
     fn value(&self) -> Option<&str> {
-        Some(&self.value)
+        self.value.as_deref()
     }
 
     fn column(&self, name: &str) -> Option<&str> {

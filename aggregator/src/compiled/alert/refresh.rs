@@ -3,10 +3,10 @@
 
 use serde_json::Value as Json;
 
+use super::Rules;
 use super::change::{Change, rounded_text};
 use super::rule::Rule;
 use super::template::Values;
-use super::{Rules, bounds};
 use crate::types::value::Value;
 
 impl Rules {
@@ -76,12 +76,8 @@ impl Rules {
                 .filter_map(|(name, value)| Some((name.as_str(), known(value)?)))
                 .collect(),
         };
-        let bytes_max = bounds::annotation_bytes_max(rule.annotations.len());
-        let annotations = rule.annotations.iter();
-        let annotations = annotations
-            .map(|(name, template)| (name.clone(), template.render(&texts, bytes_max)))
-            .collect();
-        change.annotations = annotations;
+        let annotations = self.annotations(rule, &texts, None).into_iter();
+        change.annotations = annotations.map(|(name, it)| (name.into(), it)).collect();
         change.truncate();
     }
 }

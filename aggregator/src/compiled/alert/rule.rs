@@ -19,6 +19,8 @@ use crate::types::value::Value;
 #[derive(Debug, Clone)]
 pub struct Rule {
     pub alert: String,
+    /// See [`rule_title`].
+    pub(crate) title: String,
     /// Among the rules of the topic.
     pub(super) position: usize,
     /// The condition as it was written.
@@ -345,6 +347,7 @@ impl Rule {
         let about = about?;
         Some(Rule {
             alert: declared.alert.text.clone(),
+            title: rule_title(mistakes.declaration, declared),
             position: 0,
             text: about.text,
             value: about.value,
@@ -520,6 +523,19 @@ impl Rule {
         let value = result.and_then(|row| self.value.evaluate(row).ok().map(Value::into_owned));
         value.unwrap_or(Value::Null)
     }
+}
+
+/// Identifies a rule in its declaration: its name, and its labels if another rule has that name, as
+/// in `DiskFull{severity="page"}`.
+pub fn rule_title(declaration: &Declaration, rule: &DeclaredRule) -> String {
+    let name = &rule.alert.text;
+    let named = declaration.rules.iter().filter(|it| it.alert.text == *name);
+    if named.count() < 2 {
+        return name.clone();
+    }
+    let labels = rule.labels.iter();
+    let labels = labels.map(|(name, value)| format!("{name}={:?}", label(&value.text)));
+    format!("{name}{{{}}}", Vec::from_iter(labels).join(","))
 }
 
 /// Says if a second threshold lies on the wrong side of the first one.

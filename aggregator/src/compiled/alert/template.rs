@@ -73,6 +73,17 @@ impl Template {
         }
         text
     }
+
+    /// True if the text has placeholders for values, and all of these values are missing.
+    pub fn lacks_values(&self, values: &impl Values) -> bool {
+        let found = self.0.iter().filter_map(|piece| match piece {
+            Piece::Value => Some(values.value()),
+            Piece::Column(name) => Some(values.column(name)),
+            Piece::Text(_) | Piece::Label(_) => None,
+        });
+        let mut found = found.peekable();
+        found.peek().is_some() && found.all(|value| value.is_none())
+    }
 }
 
 fn piece(inside: &str, names: Names<'_>) -> Result<Piece, (String, Option<String>)> {

@@ -299,8 +299,8 @@ pub fn failing_rules(plan: &Plan, counters: &CombinerCounters) -> Option<Vec<Str
             .iter()
             .all(|of_one| of_one.iter().any(|it| it.0 == alert))
     };
-    let failing = rules.iter().filter(|rule| fails(&rule.alert));
-    (failures.len() == SAMPLES).then(|| failing.map(|rule| rule.alert.clone()).collect())
+    let failing = rules.iter().filter(|rule| fails(&rule.title));
+    (failures.len() == SAMPLES).then(|| failing.map(|rule| rule.title.clone()).collect())
 }
 
 /// How many records combine has read, where each element of an unnested list is one.

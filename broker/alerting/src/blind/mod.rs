@@ -25,6 +25,7 @@ use std::sync::Arc;
 
 use serde::Serialize;
 use serde_json::{Map, Value, json};
+use streamgauge_aggregator::alert::rule_title;
 use streamgauge_aggregator::declaration::{Declaration, Rule};
 use streamgauge_aggregator::health::{Sight, rule_error_summary};
 use streamgauge_jobs::status::JobSummary;
@@ -63,6 +64,8 @@ pub struct Fault {
     /// The alert topic.
     pub topic: String,
     pub rule: String,
+    /// The rule's name, with its labels if another rule of the topic has that name.
+    pub title: String,
     /// The job at fault.
     pub job: String,
     pub reason: String,
@@ -78,6 +81,7 @@ impl Fault {
         Fault {
             topic: topic.to_owned(),
             rule: rule.to_owned(),
+            title: rule.to_owned(),
             job: job.to_owned(),
             reason: bounds::truncated(reason, REASON_BYTES_MAX),
             is_blind: false,
@@ -137,9 +141,13 @@ pub(crate) fn assess(
         let (name, labels) = (&rule.alert.text, labels(declaration, rule));
         let is_its = |before: &mut &Arc<Change>| declaration.blind_alert && before.labels == labels;
         let before = left.extract_if(.., is_its).next();
-        let fault = |job: &str, reason: &str| Fault::doubt(topic, name, job, reason);
+        let title = rule_title(declaration, rule);
+        let fault = |job: &str, reason: &str| Fault {
+            title: title.clone(),
+            ..Fault::doubt(topic, name, job, reason)
+        };
         let open = Causes::open(before.map(|before| &**before), &chain);
-        if let Some(cause) = cause(monitor, &chain, name) {
+        if let Some(cause) = cause(monitor, &chain, &title) {
             let mut change = fired(declaration, rule, &cause, now_ms);
             open.write_to(&mut change);
             if let Some(before) = before {
@@ -163,7 +171,7 @@ pub(crate) fn assess(
         let doubt = doubt.or(of_causes);
         match before {
             Some(before) if doubt.is_none() && has_recovered(monitor, &chain, before) => {
-                let summary = format!("Rule {name} sees again (before: {})", reason_of(before));
+                let summary = format!("Rule {title} sees again (before: {})", reason_of(before));
                 assessment
                     .changes
                     .push(resolved(before, summary, RECOVERED, now_ms));
@@ -176,7 +184,7 @@ pub(crate) fn assess(
                 });
             }
             None => {
-                let error = rule_error_summary(name);
+                let error = rule_error_summary(&title);
                 let mut warnings = chain.iter().take(1).flat_map(|own| &own.warnings);
                 let has_error = warnings.any(|warning| warning.summary == error);
                 let of_error = has_error.then(|| fault(topic, &error));
@@ -321,7 +329,8 @@ fn labels(declaration: &Declaration, rule: &Rule) -> BTreeMap<String, String> {
 fn fired(declaration: &Declaration, rule: &Rule, cause: &Cause<'_>, now_ms: i64) -> Change {
     let (name, job, now) = (&rule.alert.text, cause.job, Time::new(now_ms));
     let reason = bounds::truncated(&cause.reason, REASON_BYTES_MAX);
-    let summary = format!("Rule {name}{IS_BLIND}{reason}{SEE}{job}");
+    let title = rule_title(declaration, rule);
+    let summary = format!("Rule {title}{IS_BLIND}{reason}{SEE}{job}");
     let values = cause.values.iter().cloned();
     Change {
         alert: NAME.to_owned(),

@@ -1,7 +1,7 @@
 //! Blind rules over a chain of jobs, whose reports the tests make up.
 
 use proptest::prelude::*;
-use streamgauge_aggregator::check::parse;
+use streamgauge_aggregator::check::{SourceTopic, compile_skipping_rules, parse};
 use streamgauge_aggregator::health::Fates;
 use streamgauge_jobs::status::progress::Progress;
 use streamgauge_jobs::status::{Blindness, JobState};
@@ -434,4 +434,29 @@ fn the_end_of_the_alert_names_the_job_and_the_cause() {
         step(RULES, &jobs(Sight::Sees), &firing, 1)[0].summary(),
         "Rule Many sees again (before: in job minutes, all of the last 5 records are unreadable)"
     );
+}
+
+#[test]
+fn of_two_rules_with_one_name_only_the_one_that_does_not_fit_is_blind() {
+    let text = "topic: alerts\nfrom: { topic: hours }\nrules:\n\
+                - { alert: Many, expr: n > 5, labels: { severity: ticket } }\n\
+                - { alert: Many, expr: gone > 9, labels: { severity: page } }\n";
+    let hours = "topic: hours\nfrom: { topic: minutes }\ntime: record\n\
+                 window: { tumbling: 1h }\naggregate: { n: count(*) }\n";
+    let plan = compile_skipping_rules("alerts", text, |_| SourceTopic::of(Some(hours))).unwrap();
+    let (mut world, rules) = (World::default(), parse(text).unwrap());
+    let mut jobs = world.jobs(0, Behaviour::Works);
+    let progress = jobs.get_mut("alerts").unwrap().progress.as_mut().unwrap();
+    progress.skipped_rules = plan.rules.unwrap().skipped().clone();
+    world.poll(&rules, &jobs);
+    let [blind] = &world.firing[..] else {
+        panic!("{:?}", world.firing);
+    };
+    assert_eq!(blind.label("severity"), Some("page"));
+    let summary = blind.summary();
+    assert!(
+        summary.starts_with(r#"Rule Many{severity="page"} is blind"#),
+        "{summary}"
+    );
+    assert_eq!(world.faults.len(), 1);
 }

@@ -10,6 +10,7 @@ use indexmap::IndexMap;
 use serde::Serialize;
 use serde_json::json;
 use streamgauge_aggregator::alert::bounds;
+use streamgauge_aggregator::alert::rule_title;
 use streamgauge_aggregator::declaration::{Rule as DeclaredRule, Text};
 use streamgauge_aggregator::health::rule_error_summary;
 use streamgauge_alerting::alert::{State, Time, digest};
@@ -235,11 +236,16 @@ impl Known {
             None => self.undeclared(name),
         };
         let (health, last_error) = health(job, declared.is_some());
-        for rule in &mut rules {
+        for (at, rule) in rules.iter_mut().enumerate() {
+            let title = (declared.as_ref()).and_then(|it| Some(rule_title(it, it.rules.get(at)?)));
+            // A rule that is not checked yet is listed by its name.
+            let is_its = |it: &Fault| it.title == rule.name || Some(&it.title) == title.as_ref();
             let mut faults = self.faults.iter();
-            let fault = faults.find(|fault| fault.topic == *name && fault.rule == rule.name);
+            let fault = faults.find(|fault| fault.topic == *name && is_its(fault));
             (rule.health, rule.last_error) = match fault {
-                Some(fault) if fault.is_blind || fault.reason == rule_error_summary(&rule.name) => {
+                Some(fault)
+                    if fault.is_blind || fault.reason == rule_error_summary(&fault.title) =>
+                {
                     ("err", Some(fault.reason.clone()))
                 }
                 Some(fault) if health == "ok" => ("unknown", Some(fault.reason.clone())),
