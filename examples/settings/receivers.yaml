@@ -13,18 +13,19 @@ route:
       continue: true                        # the database team hears of its pages too
     - matchers: [team=db]
       receiver: db-team
-      active_time_intervals: [office-hours] # anything else waits for the next morning
+      mute_time_intervals: [night]          # what still fires is sent in the morning
 
 inhibit_rules:
   - source_matchers: [severity=page]        # no ticket for what already pages
     target_matchers: [severity=ticket]
-    equal: [alertname, shop, rule, topic]   # the last two keep RuleBlind alerts apart
+    equal: [alertname, shop, country, rule, topic]  # the last two keep RuleBlind alerts apart
 
 time_intervals:
-  - name: office-hours
+  - name: night
     time_intervals:
-      - weekdays: ['monday:friday']
-        times: [{ start_time: '08:00', end_time: '18:00' }]
+      - times:
+          - { start_time: '22:00', end_time: '24:00' }
+          - { start_time: '00:00', end_time: '07:00' }
         location: Europe/Berlin
 
 receivers:
@@ -40,7 +41,7 @@ receivers:
   db-team:
     teams: { url_file: secrets/teams }      # the address of a Workflows webhook
     title: '{{ $labels.alertname }}: {{ $firing }} firing'
-    text: '{{ $labels.host }} is {{ $status }}: {{ $summary }}'
+    text: '{{ $summary }} ({{ $status }})'
 
   nobody:
     discard: true

@@ -4,6 +4,7 @@ mod alertmanager;
 mod blind;
 mod built_in;
 mod delivery;
+mod examples;
 mod failover;
 mod hook;
 mod mail;
