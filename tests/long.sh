@@ -94,7 +94,7 @@ simulate() {
   step brokers-more-seeds env SIMULATION_FIRST=8 SIMULATION_SEEDS=52 \
     nice -n 19 cargo test --workspace --test simulation-brokers -- whatever_fails
   step alerts-more-seeds env SIMULATION_FIRST=7 SIMULATION_SEEDS=21 \
-    nice -n 19 cargo test --workspace --test simulation-brokers -- receivers_hear
+    nice -n 19 cargo test --workspace --test simulation-brokers -- receivers_hear alerts_follow
 }
 
 run_ignored() {

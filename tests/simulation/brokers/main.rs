@@ -3,6 +3,7 @@
 //!
 //! Each seed is one run. `SIMULATION_SEEDS=1000` runs more of them, starting at `SIMULATION_FIRST`.
 //! `SIMULATION_SEED=17` repeats one run, and `ALERTS_SEED=17` one of the scenario of alerts.
+//! `ROUTING_SEED=17` does so for the scenario of routes.
 
 // `host` replaces functions of Linux's C library.
 #![cfg(target_os = "linux")]
@@ -61,6 +62,12 @@ const ALERTS: Scenario = Scenario {
     test: "receivers_hear_of_alerts_or_of_blindness",
     variable: "ALERTS_SEED",
     seeds: alerts::SEEDS,
+};
+
+const ROUTING: Scenario = Scenario {
+    test: "alerts_follow_their_routes",
+    variable: "ROUTING_SEED",
+    seeds: alerts::routing::SEEDS,
 };
 
 /// Every fourth seed has a single broker.
@@ -184,6 +191,13 @@ fn receivers_hear_of_alerts_or_of_blindness() {
             sum.alerts > seeds && sum.blind_alerts > 0,
             "little was heard"
         );
+    }
+}
+
+#[test]
+fn alerts_follow_their_routes() {
+    if let Some((seeds, sum)) = run_all(ROUTING, alerts::routing::run) {
+        assert!(sum.alerts > seeds, "little was heard");
     }
 }
 

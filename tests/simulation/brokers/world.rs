@@ -1014,6 +1014,16 @@ impl World {
         })
     }
 
+    /// The node that leads a partition, if exactly one believes so.
+    pub fn leading_node(&self, topic: &str, index: i32) -> Option<usize> {
+        let mut leading = (0..self.nodes.len()).filter(|node| {
+            let broker = self.nodes[*node].broker();
+            let partition = broker.and_then(|it| it.node.topics.by_name(topic)?.partition(index));
+            partition.is_some_and(|partition| partition.view().is_serving())
+        });
+        leading.next().filter(|_| leading.next().is_none())
+    }
+
     pub fn leader(&self, topic_id: Uuid, index: i32) -> Option<PartitionHandle> {
         let mut led: Vec<PartitionHandle> = self
             .brokers()

@@ -5,6 +5,7 @@ mod faults;
 
 mod model;
 mod pipeline;
+pub mod routing;
 
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
