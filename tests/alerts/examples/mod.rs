@@ -12,13 +12,12 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use serde_json::Value;
-use streamgauge_tests::broker::{Broker, NO_DISK_ALERT, only_streamgauge};
+use streamgauge_tests::broker::{Broker, NO_DISK_ALERT, only_streamgauge, streamgauge};
 use streamgauge_tests::cluster::{Cluster, NODES};
 use streamgauge_tests::http::send;
-use streamgauge_tests::process::poll;
+use streamgauge_tests::process::{poll, run_with_input};
 
 use super::pager::wait_for_alerts;
-use super::shop::run_on;
 use on_call::{Notice, OnCall, offset_hours, zone};
 use records::{INCIDENT, MINUTE_MS, Records};
 
@@ -38,8 +37,10 @@ fn example(name: &str, replacements: &[(&str, &str)]) -> String {
 }
 
 fn on(broker: &Broker, command: &str, input: &str) -> String {
-    let arguments = Vec::from_iter(command.split(' '));
-    run_on(&broker.bootstrap(), &arguments, input).expect_success(command)
+    let mut program = streamgauge();
+    program.args(command.split(' '));
+    program.args(["--bootstrap-server", &broker.bootstrap()]);
+    run_with_input(program, input.as_bytes(), TIME_MAX).expect_success(command)
 }
 
 const NOTICES: [Notice; 11] = [
