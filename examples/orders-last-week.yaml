@@ -23,9 +23,11 @@ sql: |
 ---
 topic: last-week-alerts
 from: { topic: orders-last-week }
+forget_after: 7d  # the default of one day would resolve the alert during a longer outage
 rules:
   - alert: OrdersHalved
     expr: orders < last_week / 2 and last_week >= 20
+    no_data: keep  # an hour without any order must not resolve the alert
     labels: { severity: ticket }
     annotations:
       summary: "{{ $labels.shop }} had {{ $value }} orders, and {{ $values.last_week }} a week ago"

@@ -1,5 +1,9 @@
 # An alert for a shop without orders, between 09:00 and 20:00 local time.
 #
+# The alert resolves after 20:00 even if orders are still missing, and fires again the next morning.
+# To keep it firing until orders return, remove the hours from `expr`, and set
+# `active_time_intervals` on its route instead. It then also fires in quiet nights, but is muted.
+#
 # To try it (within those hours, the alert fires some 20 minutes after the sample):
 #
 #   streamgauge topic create orders --partitions 4
