@@ -275,19 +275,20 @@ impl Rules {
         of_rules.max().unwrap_or(0).max(self.forget_after_ms)
     }
 
-    /// Renders the annotations of a rule. A sentence about values makes no sense without any of
-    /// them, so such a summary or description gives the `reason` of the alert's end instead, or
-    /// says that the group has no data.
+    /// Renders the annotations of a rule. If the group has no result, a summary or description
+    /// that lacks all its values gives the `reason` of the alert's end instead, or says that the
+    /// group has no data. The zeros that stand for an empty window are no result.
     fn annotations<'r>(
         &self,
         rule: &'r Rule,
         values: &impl Values,
+        has_result: bool,
         reason: Option<&str>,
     ) -> Vec<(&'r str, String)> {
         let bytes_max = bounds::annotation_bytes_max(rule.annotations.len());
         let annotations = rule.annotations.iter().map(|(name, template)| {
             let is_sentence = ["summary", "description"].contains(&name.as_str());
-            let text = match is_sentence && template.lacks_values(values) {
+            let text = match is_sentence && !has_result && template.lacks_values(values) {
                 true => bounds::truncated(&self.text_without_values(values, reason), bytes_max),
                 false => template.render(values, bytes_max),
             };

@@ -108,7 +108,9 @@ impl<'s> Sight<'s> {
             value: (!value.is_null()).then(|| for_people(&value)),
             columns: OnceCell::new(),
         };
-        let annotations = (self.rules).annotations(rule, &told, transition.reason.as_deref());
+        let has_result = row.is_some() && !self.is_silent;
+        let reason = transition.reason.as_deref();
+        let annotations = self.rules.annotations(rule, &told, has_result, reason);
         let mut values = String::new();
         self.write_values(rule, row, &mut values);
         let (window_start, window_end) = self.bounds();

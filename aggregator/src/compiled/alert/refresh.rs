@@ -13,7 +13,7 @@ impl Rules {
     /// Gives an alert the values of a result of its group, which is JSON.
     pub fn refresh(&self, change: &mut Change, result: &str) {
         if let Some(rule) = self.rule_of(change) {
-            self.refresh_by(rule, change, Some(result));
+            self.refresh_by(rule, change, Some(result), true);
         }
     }
 
@@ -42,7 +42,7 @@ impl Rules {
             .next_ending_after(end_ms.saturating_sub(1));
         let window = window.filter(|_| rule.looks_at_silence());
         let zeros = window.and_then(|window| self.silent_result(&group, window));
-        self.refresh_by(rule, change, zeros.as_deref());
+        self.refresh_by(rule, change, zeros.as_deref(), false);
     }
 
     /// `None` if the rule has changed since the record was written.
@@ -51,7 +51,7 @@ impl Rules {
         rules.find(|rule| rule.raises(&change.alert, &change.labels) && rule.text == change.expr)
     }
 
-    fn refresh_by(&self, rule: &Rule, change: &mut Change, result: Option<&str>) {
+    fn refresh_by(&self, rule: &Rule, change: &mut Change, result: Option<&str>, has_result: bool) {
         let row = result.and_then(|result| self.columns.decode(result));
         let value = rule.value(row.as_ref()).to_json();
         change.value = serde_json::from_str(&value).unwrap_or_default();
@@ -76,7 +76,7 @@ impl Rules {
                 .filter_map(|(name, value)| Some((name.as_str(), known(value)?)))
                 .collect(),
         };
-        let annotations = self.annotations(rule, &texts, None).into_iter();
+        let annotations = self.annotations(rule, &texts, has_result, None).into_iter();
         change.annotations = annotations.map(|(name, it)| (name.into(), it)).collect();
         change.truncate();
     }
@@ -135,5 +135,23 @@ mod tests {
         assert!(rules.evaluates_silence(&change));
         rules.refresh_silent(&mut change, 60_000);
         assert_eq!(change.summary(), "h 0 no data");
+    }
+
+    #[test]
+    fn a_summary_is_replaced_for_an_empty_window_but_not_for_a_null_in_a_result() {
+        let source = "topic: s\nfrom: { topic: e }\ntime: record\nwindow: { tumbling: 1m }\n\
+                      group_by: [host]\naggregate: { n: count(*), load: avg(load) }\n";
+        let rules = "topic: a\nfrom: { topic: s }\nrules:\n- alert: Few\n  expr: n < 5\n  \
+                     annotations:\n    summary: 'load is {{ $values.load }}'";
+        let plan = compile_over("a", rules, |_| SourceTopic::of(Some(source))).unwrap();
+        let rules = plan.rules.unwrap();
+        let value = br#"{"alert":"Few","state":"firing","expr":"n < 5","labels":{"host":"h"}}"#;
+        let read = Change::read(Some(br#"{"host":"h"}"#), Some(value));
+        let mut change = read.unwrap().unwrap();
+
+        rules.refresh(&mut change, r#"{"host":"h","n":3,"load":null}"#);
+        assert_eq!(change.summary(), "load is no data");
+        rules.refresh_silent(&mut change, 60_000);
+        assert_eq!(change.summary(), "No data in s for host h");
     }
 }
