@@ -29,7 +29,7 @@ pub use compiled::{alert, flow, job, layout, plan, tree};
 pub use engine::{combine, health, merge, runs, snapshot, version};
 pub use formats::{decode, encode, schema};
 pub use query::expression;
-pub use tools::{adhoc, explain, export, remedy, trial};
+pub use tools::{adhoc, explain, export, remedy, source_query, trial};
 pub use types::{codec, decimal, diagnostic, levels, regexp, value};
 pub use validation::{binding, change, changelog, check, cycle, in_place, parallelism};
 pub use windowing::{accumulator, partial, watermark, window};

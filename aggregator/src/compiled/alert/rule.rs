@@ -390,6 +390,15 @@ impl Rule {
         }
     }
 
+    /// The number with which the condition, or a part of it, compares a column by size.
+    pub fn limit_on(&self, column: &str) -> Option<Limit> {
+        let Condition::Threshold { holds, .. } = &self.condition else {
+            return None;
+        };
+        let (is_above, value) = holds.limit_on(column)?;
+        Some(Limit { is_above, value })
+    }
+
     /// True if the rule is about values that are not usual.
     pub fn goes_by_usual(&self) -> bool {
         matches!(self.condition, Condition::Anomaly { .. })

@@ -10,11 +10,11 @@ use crate::formats::decode::naming::{Metadata, Naming, Origin};
 use crate::formats::decode::{Decoder, PathStep, Projection};
 use crate::formats::format::{Format, LineFormat};
 use crate::formats::source::Source;
+use crate::query::declaration::Time;
 use crate::query::declaration::bindings::Bindings;
-use crate::query::declaration::{Clock, Time};
 use crate::query::event_time::EventTime;
 use crate::query::expression::Expression;
-use crate::query::logical::{self, ChangelogMode, Relation, Scalar, ScanTime};
+use crate::query::logical::{self, ChangelogMode, Relation, Scalar};
 use crate::types::regexp::RegexBudget;
 
 impl Compiler<'_> {
@@ -263,24 +263,7 @@ impl Compiler<'_> {
         }
     }
 
-    /// The settings that a scan leaves out are those of the job.
     pub fn time_of(&self, scan: &logical::Scan) -> Time {
-        let job = self.declaration.time.clone();
-        match &scan.time {
-            Some(ScanTime::Processing) => Time {
-                clock: Some(Clock::Processing),
-                field: None,
-                ..job
-            },
-            Some(ScanTime::Event(own)) if own.field.is_some() || job.clock.is_none() => Time {
-                clock: None,
-                field: own.field.clone(),
-                unit: own.unit.or(job.unit),
-                format: own.format.clone().or(job.format.clone()),
-                time_zone: own.time_zone.clone().or(job.time_zone.clone()),
-                ..job
-            },
-            _ => job,
-        }
+        scan.time_in(&self.declaration.time)
     }
 }

@@ -192,23 +192,20 @@ impl Expression {
     /// If a condition does nothing but compare a field with a number by size: the field, whether
     /// the condition holds above the number, and the number.
     pub(crate) fn limit(&self) -> Option<(&str, bool, f64)> {
-        let Node::Compare(comparison, left, right, _) = &self.node else {
-            return None;
-        };
-        let is_greater = match comparison {
-            Comparison::Greater | Comparison::GreaterOrEqual => true,
-            Comparison::Less | Comparison::LessOrEqual => false,
-            _ => return None,
-        };
-        match (&**left, &**right) {
-            (Node::Field { name, .. }, Node::Literal(number)) => {
-                Some((name, is_greater, number.to_f64()?))
+        self.node.limit()
+    }
+
+    /// The first [limit](Expression::limit) on a field among the parts that AND and OR connect.
+    pub(crate) fn limit_on(&self, field: &str) -> Option<(bool, f64)> {
+        let mut open = vec![&self.node];
+        while let Some(node) = open.pop() {
+            if let Node::And(parts) | Node::Or(parts) = node {
+                open.extend(parts.iter().rev());
+            } else if let Some((_, is_above, value)) = node.limit().filter(|it| it.0 == field) {
+                return Some((is_above, value));
             }
-            (Node::Literal(number), Node::Field { name, .. }) => {
-                Some((name, !is_greater, number.to_f64()?))
-            }
-            _ => None,
         }
+        None
     }
 
     /// Returns an error if the expression is known to be no number.
@@ -372,6 +369,27 @@ impl Node {
                 call.function.returns == Returns::Timestamp && !call.may_give_wall_clock()
             }
             other => matches!(other, Node::Literal(Value::Timestamp(_))),
+        }
+    }
+
+    /// See [`Expression::limit`].
+    fn limit(&self) -> Option<(&str, bool, f64)> {
+        let Node::Compare(comparison, left, right, _) = self else {
+            return None;
+        };
+        let is_greater = match comparison {
+            Comparison::Greater | Comparison::GreaterOrEqual => true,
+            Comparison::Less | Comparison::LessOrEqual => false,
+            _ => return None,
+        };
+        match (&**left, &**right) {
+            (Node::Field { name, .. }, Node::Literal(number)) => {
+                Some((name, is_greater, number.to_f64()?))
+            }
+            (Node::Literal(number), Node::Field { name, .. }) => {
+                Some((name, !is_greater, number.to_f64()?))
+            }
+            _ => None,
         }
     }
 

@@ -6,7 +6,7 @@ use super::{
     ColumnRef, Firing, Join, JoinBound, Operator, PlanError, Relation, Role, Scalar, Scan, ScanTime,
 };
 use crate::formats::decode::naming::{Metadata, Origin, PROCTIME, RECORD_TIME};
-use crate::query::declaration::{JoinTime, Text, WindowKind};
+use crate::query::declaration::{Clock, JoinTime, Text, Time, WindowKind};
 use crate::types::declared::DeclaredType;
 use crate::windowing::window::Length;
 
@@ -246,6 +246,27 @@ impl Join {
 }
 
 impl Scan {
+    /// The settings that a scan leaves out are those of the job.
+    pub fn time_in(&self, job: &Time) -> Time {
+        let job = job.clone();
+        match &self.time {
+            Some(ScanTime::Processing) => Time {
+                clock: Some(Clock::Processing),
+                field: None,
+                ..job
+            },
+            Some(ScanTime::Event(own)) if own.field.is_some() || job.clock.is_none() => Time {
+                clock: None,
+                field: own.field.clone(),
+                unit: own.unit.or(job.unit),
+                format: own.format.clone().or(job.format.clone()),
+                time_zone: own.time_zone.clone().or(job.time_zone.clone()),
+                ..job
+            },
+            _ => job,
+        }
+    }
+
     /// The time that a column of this topic gives; `None` if it gives none.
     pub fn time_of(&self, column: &ColumnRef, place: &Text) -> Option<ScanTime> {
         let name = column.name();

@@ -151,7 +151,7 @@ impl Scalar {
     }
 
     /// The tree, in parentheses unless it reads the same beside any operator.
-    pub(super) fn operand(&self) -> Result<Expr, CompileError> {
+    pub fn operand(&self) -> Result<Expr, CompileError> {
         Ok(match self.tree()?.clone() {
             tree @ (Expr::Identifier(_)
             | Expr::CompoundIdentifier(_)

@@ -60,6 +60,17 @@ impl Scalar {
         Some(if is_same { self.clone() } else { new })
     }
 
+    /// The calls of aggregates, and the columns outside them, from left to right.
+    pub fn aggregates_and_columns(&self) -> Vec<Scalar> {
+        let mut parts = Vec::new();
+        let is_part = |tree: &Expr| is_column(tree) || is_call_of_aggregate(tree);
+        self.with_parts(is_part, &mut |part| {
+            parts.push(part.clone());
+            Some(part.clone())
+        });
+        parts
+    }
+
     /// True for a column, and for a comparison or an aggregate of columns and literals. No value of
     /// one column then spares the evaluation of another.
     pub fn reads_all_columns(&self) -> bool {
@@ -115,7 +126,8 @@ impl Scalar {
         Some(Scalar::of_tree(self, words, Ok(tree))).filter(|new| new.tree().is_ok())
     }
 
-    pub(super) fn part(&self, tree: &Expr) -> Scalar {
+    /// A node of the tree, or one that is made of its nodes.
+    pub fn part(&self, tree: &Expr) -> Scalar {
         let start = tree.span().start;
         let (line, column) = match start.line {
             0 => self.place_at(0),

@@ -1,0 +1,97 @@
+//! Writes the ad hoc queries for the source records behind one value of a job's results.
+//!
+//! `trace` follows the value, its group and its window down the job's logical plan, and rewrites
+//! all conditions on the way for the scans. `statement` writes what arrives there as a flat SELECT,
+//! and `table` declares the topics as the job reads them.
+
+mod statement;
+mod table;
+mod trace;
+
+use std::ops::Range;
+
+use serde::Serialize;
+
+use super::adhoc::{AdHoc, Settings};
+use crate::compiled::plan::Plan;
+use crate::query::declaration::Declaration;
+use trace::Selection;
+
+/// A query for some of the records behind a value.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct SourceQuery {
+    /// The filter of one of the value's aggregates. `None` for all records of the group.
+    pub filter: Option<String>,
+    pub sql: String,
+    /// The format of the topics, as in a declaration. `None` if the query needs none.
+    pub format: Option<String>,
+    /// How the rows differ from the records behind the value.
+    pub notes: Vec<String>,
+}
+
+/// Returns a query for each filter among the aggregates of `column`, in the order of its
+/// expression, and last one without a filter. `group` has the name and the JSON text of each group
+/// column, and `times` are event times. An error says why no query gives these records.
+pub fn source_queries(
+    job: &Declaration,
+    column: &str,
+    group: &[(&str, &str)],
+    times: Range<i64>,
+) -> Result<Vec<SourceQuery>, String> {
+    let plan = job.logical_plan();
+    let mut by_filter: Vec<Vec<Selection<'_>>> = Vec::new();
+    for selection in trace::selections(&plan.root, column, group, times)? {
+        let is_same = |all: &&mut Vec<Selection<'_>>| all[0].filter == selection.filter;
+        match by_filter.iter_mut().find(is_same) {
+            None => by_filter.push(vec![selection]),
+            Some(all) if all.iter().any(|it| std::ptr::eq(it.scan, selection.scan)) => {}
+            // The parts of a union.
+            Some(all) => all.push(selection),
+        }
+    }
+    by_filter.sort_by_key(|all| all[0].filter.is_none());
+    let queries = by_filter.iter().map(|all| {
+        let query = statement::write(job, all)?;
+        check(&query, all).map(|()| query)
+    });
+    queries.collect()
+}
+
+/// The joined conditions may exceed the limits of one expression.
+fn check(query: &SourceQuery, selections: &[Selection<'_>]) -> Result<(), String> {
+    let mut settings = Settings::default();
+    for source in selections.iter().flat_map(|it| it.scan.sources()) {
+        let format = query.format.clone().map(|it| (source.topic.clone(), it));
+        let is_new = |format: &(String, String)| !settings.formats.contains(format);
+        let format = format.filter(is_new);
+        settings.formats.extend(format);
+    }
+    let parsed = AdHoc::parse(&query.sql).map_err(|error| vec![error]);
+    let declared = parsed.and_then(|statement| statement.declaration(&settings));
+    match declared.and_then(|declared| Plan::compile(&declared)) {
+        Ok(_) => Ok(()),
+        Err(errors) => {
+            let reason = errors.first().map_or("", |error| &error.reason);
+            Err(format!(
+                "the job's conditions do not fit into one query: {reason}"
+            ))
+        }
+    }
+}
+
+/// A string literal. Editors change control characters, so those become calls of `chr`.
+fn string(text: &str) -> String {
+    let mut parts = Vec::new();
+    for piece in text.split_inclusive(char::is_control) {
+        let plain = piece.trim_end_matches(char::is_control);
+        parts.extend((!plain.is_empty()).then(|| format!("'{}'", plain.replace('\'', "''"))));
+        let control = piece.chars().next_back().filter(|it| it.is_control());
+        parts.extend(control.map(|it| format!("chr({})", u32::from(it))));
+    }
+    match parts.as_slice() {
+        [] => "''".to_owned(),
+        [only] => only.clone(),
+        all => format!("concat({})", all.join(", ")),
+    }
+}

@@ -1,0 +1,177 @@
+//! Makes a query read the topics of some scans as their job does: by a format, or by CREATE TABLE
+//! if they have declared types or other options.
+
+use serde_json::json;
+
+use super::string;
+use crate::formats::decode::naming::Schema;
+use crate::formats::format::{CSV_TYPES, Csv, CsvType, FORMATS, Format};
+use crate::formats::source::{BadValues, Source};
+use crate::query::logical::{ChangelogMode, Scan, quoted};
+use crate::types::declared::DeclaredType;
+
+#[derive(Default)]
+pub(super) struct Table {
+    /// The statements before the SELECT.
+    pub script: String,
+    /// As in a declaration.
+    pub format: Option<String>,
+    /// For each scan, the table of each of its topics.
+    pub names: Vec<Vec<String>>,
+}
+
+pub(super) fn declare<'s>(scans: impl Iterator<Item = &'s Scan>) -> Result<Table, String> {
+    let scans = Vec::from_iter(scans);
+    let mut all = Vec::new();
+    for scan in &scans {
+        if scan.changelog != ChangelogMode::Append && !scan.has_results {
+            return Err("the job reads a changelog, whose records replace each other".to_owned());
+        }
+        all.extend(sources(scan));
+    }
+    if all.iter().any(|source| !source.unnest.is_empty()) {
+        return Err("the job reads the elements of a list, by from.unnest".to_owned());
+    }
+    if all.iter().any(|source| source.key_format.is_some()) {
+        return Err("the job decodes record keys, and a query has no key_format".to_owned());
+    }
+    let format = all.first().map(|source| &source.format);
+    let needs_script = scans.iter().any(|scan| scan.schema.is_closed)
+        || (all.iter()).any(|it| it.bad_values == BadValues::Null || Some(&it.format) != format);
+    let mut table = Table {
+        format: format.filter(|_| !needs_script).map(format_text),
+        ..Table::default()
+    };
+    for scan in scans {
+        let mut names = Vec::new();
+        for source in sources(scan) {
+            let mut name = source.topic.clone();
+            if needs_script {
+                let taken = table.names.iter().flatten().chain(&names);
+                if taken.clone().any(|known| *known == name) {
+                    name = format!("{name} {}", taken.count() + 1);
+                }
+                table.script += &create_table(&name, &scan.schema, source)?;
+            }
+            names.push(name);
+        }
+        table.names.push(names);
+    }
+    Ok(table)
+}
+
+fn sources(scan: &Scan) -> impl Iterator<Item = &Source> {
+    let discovered = scan.discovered.iter().map(|(_, source)| source);
+    scan.sources.iter().chain(discovered)
+}
+
+/// One line of YAML.
+fn format_text(format: &Format) -> String {
+    let Format::Csv(csv) = format else {
+        let named = FORMATS.iter().find(|(_, known)| *known == format);
+        return named.map_or("json", |(name, _)| name).to_owned();
+    };
+    let typed = |(name, kind): &(String, CsvType)| {
+        let kind = CSV_TYPES.iter().find(|(_, known)| known == kind);
+        format!("{}: {}", json!(name), kind.map_or("text", |it| it.0))
+    };
+    if let Some(pattern) = csv.pattern() {
+        let types = Vec::from_iter(csv.cells().iter().map(typed)).join(", ");
+        return format!("{{ regex: {}, types: {{ {types} }} }}", json!(pattern));
+    }
+    let columns = csv.columns.iter().map(|column| match column.0.as_str() {
+        Csv::SKIPPED => "skip: 1".to_owned(),
+        Csv::REST => "skip: rest".to_owned(),
+        _ => typed(column),
+    });
+    let (columns, delimiter) = (
+        Vec::from_iter(columns).join(", "),
+        char::from(csv.delimiter),
+    );
+    format!("{{ csv: [{columns}], delimiter: {} }}", json!(delimiter))
+}
+
+fn create_table(name: &str, schema: &Schema, source: &Source) -> Result<String, String> {
+    let mut columns = Vec::new();
+    let mut options = vec![("topic".to_owned(), source.topic.clone())];
+    let mut option = |name: &str, value: &str| options.push((name.to_owned(), value.to_owned()));
+    let format = match &source.format {
+        Format::Avro => "avro-confluent".to_owned(),
+        Format::Protobuf => "protobuf-confluent".to_owned(),
+        Format::JsonSchema => "json-registry".to_owned(),
+        Format::Json | Format::Lines(_) => format_text(&source.format),
+        Format::Plain(_) | Format::ConnectJson => {
+            let format = format_text(&source.format);
+            return Err(format!(
+                "a query cannot declare the job's table in the format {format}"
+            ));
+        }
+        Format::Csv(csv) => {
+            columns.extend(
+                (1..)
+                    .zip(csv.cells())
+                    .map(|(at, cell)| csv_column(schema, at, cell)),
+            );
+            match (csv.pattern(), csv.delimiter) {
+                (Some(pattern), _) => option("regex.pattern", pattern),
+                (None, b'\t') => option("csv.field-delimiter", "\\t"),
+                (None, other) => option("csv.field-delimiter", &char::from(other).to_string()),
+            }
+            if csv.skips_rest() {
+                option("csv.skip-rest", "true");
+            }
+            csv.pattern().map_or("csv", |_| "regex").to_owned()
+        }
+    };
+    option("format", &format);
+    if source.bad_values == BadValues::Null {
+        option(&format!("{format}.ignore-parse-errors"), "true");
+    }
+    let has_cells = !columns.is_empty();
+    for name in &schema.columns {
+        let column = quoted(name);
+        match schema.computed.iter().find(|(known, _)| known == name) {
+            Some((_, it)) => columns.extend(it.tree.iter().map(|it| format!("{column} AS {it}"))),
+            None if has_cells => {}
+            None => columns.push(format!("{column} {}", type_text(&schema.type_of(name)))),
+        }
+    }
+    let columns = match columns.is_empty() {
+        true => String::new(),
+        false => format!(" (\n  {}\n)", columns.join(",\n  ")),
+    };
+    let options = options
+        .iter()
+        .map(|(name, value)| format!("'{name}' = {}", string(value)));
+    let options = Vec::from_iter(options).join(", ");
+    Ok(format!(
+        "CREATE TABLE {}{columns} WITH ({options});\n",
+        quoted(name)
+    ))
+}
+
+fn csv_column(schema: &Schema, position: usize, (name, kind): &(String, CsvType)) -> String {
+    let declared = match (schema.type_of(name), kind) {
+        _ if name == Csv::SKIPPED => return format!("skipped_{position} STRING"),
+        (DeclaredType::Unknown, CsvType::Text) => DeclaredType::String,
+        (DeclaredType::Unknown, CsvType::Number) => DeclaredType::Double,
+        (DeclaredType::Unknown, CsvType::Boolean) => DeclaredType::Boolean,
+        (declared, _) => declared,
+    };
+    format!("{} {}", quoted(name), type_text(&declared))
+}
+
+fn type_text(declared: &DeclaredType) -> String {
+    match declared {
+        DeclaredType::Timestamp { digits, .. } => format!("{declared}({digits})"),
+        DeclaredType::Array(element) => format!("ARRAY<{}>", type_text(element)),
+        DeclaredType::Map(value) => format!("MAP<STRING, {}>", type_text(value)),
+        DeclaredType::Row(fields) => {
+            let fields = fields
+                .iter()
+                .map(|it| format!("{} {}", quoted(&it.0), type_text(&it.1)));
+            format!("ROW({})", Vec::from_iter(fields).join(", "))
+        }
+        other => other.to_string(),
+    }
+}
