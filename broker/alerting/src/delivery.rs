@@ -110,7 +110,8 @@ async fn attempt(delivery: Delivery, receivers: Arc<Receivers>, unfinished: Unfi
     let earlier = unfinished.take(&group, now_ms);
     let (mut progress, expires_at) = earlier.unwrap_or((Progress::default(), now_ms + kept_ms));
     let message = Message::new(delivery, receivers.external_url.clone());
-    let message = receivers.notification(message, group.route());
+    let mut message = receivers.notification(message, group.route());
+    message.now_ms = now_ms;
     let attempt = send::send(&receiver.target, &message, now_ms, &mut progress).await;
     if attempt.result.is_err() && !progress.is_empty() {
         unfinished.lock().insert(group, (progress, expires_at));

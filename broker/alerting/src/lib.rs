@@ -38,6 +38,7 @@ mod notification;
 pub mod message;
 
 pub mod recipients;
+pub mod view;
 
 pub mod state;
 

@@ -8,6 +8,7 @@ use super::alert::{ALERT_NAME, Change, Time, rounded_text};
 use super::incident::is_unnotified;
 use super::records::ROUTE;
 use super::state::{Delivery, Reported};
+use super::view;
 
 /// The plain text names this many alerts, and counts the rest.
 const ALERTS_IN_TEXT_MAX: usize = 200;
@@ -133,9 +134,18 @@ impl Message {
         self.common(Change::all_labels)
     }
 
-    /// The page's section of alerts.
+    /// The view of the message's only alert, or else the list of alerts. Empty without a web UI.
     pub fn link(&self) -> String {
-        format!("{}/#/alerts", self.external_url)
+        self.link_to(&self.alerts, 0)
+    }
+
+    /// Like [`Message::link`] for some of the alerts. A time range reaches up to `now_ms`.
+    pub(crate) fn link_to(&self, alerts: &[Reported], now_ms: i64) -> String {
+        match (self.external_url.as_str(), alerts) {
+            ("", _) => String::new(),
+            (url, [alert]) => format!("{url}/{}", view::fragment(&alert.change, now_ms)),
+            (url, _) => format!("{url}/{}", view::ALERTS),
+        }
     }
 
     /// What happened, in a line: `RevenueDropped (shop amber) is firing`.
@@ -171,11 +181,15 @@ impl Message {
 
     /// The message as plain text.
     pub fn text(&self) -> String {
-        self.text_with(|_| None)
+        self.text_with(0, |_| None)
     }
 
     /// `templated` can replace the lines of an alert.
-    pub(crate) fn text_with(&self, templated: impl Fn(&Reported) -> Option<String>) -> String {
+    pub(crate) fn text_with(
+        &self,
+        now_ms: i64,
+        templated: impl Fn(&Reported) -> Option<String>,
+    ) -> String {
         let mut text = String::new();
         for alert in self.by_importance().take(ALERTS_IN_TEXT_MAX) {
             if let Some(templated) = templated(alert) {
@@ -195,13 +209,16 @@ impl Message {
             if let Some(reason) = change.reason.as_ref().filter(|_| !is_firing) {
                 line("  ", reason);
             }
+            if self.alerts.len() > 1 && !self.external_url.is_empty() {
+                line("  ", &self.link_to(std::slice::from_ref(alert), now_ms));
+            }
             text.push('\n');
         }
         let more = self.left_out + self.alerts.len().saturating_sub(ALERTS_IN_TEXT_MAX);
         if more > 0 {
             let _ = writeln!(text, "and {more} more\n");
         }
-        let _ = writeln!(text, "{}", self.link());
+        let _ = writeln!(text, "{}", self.link_to(&self.alerts, now_ms));
         text
     }
 }

@@ -15,9 +15,21 @@ pub struct Notification {
     /// The id of the group's route, if it has one.
     pub route: Option<String>,
     pub templates: Templates,
+    /// The time of sending, up to which the charts of firing alerts reach.
+    pub now_ms: i64,
 }
 
 impl Notification {
+    /// See [`Message::link`].
+    pub fn link(&self) -> String {
+        self.link_to(&self.alerts, self.now_ms)
+    }
+
+    /// The view that explains one alert. Empty without a web UI.
+    pub fn link_of(&self, alert: &Reported) -> String {
+        self.link_to(std::slice::from_ref(alert), self.now_ms)
+    }
+
     /// Stays the same for all messages about a group, and differs between routes.
     pub fn group_key(&self) -> String {
         self.message.group_key_in(self.route.as_deref())
@@ -29,7 +41,9 @@ impl Notification {
     }
 
     pub fn text(&self) -> String {
-        (self.message).text_with(|alert| self.templated_text(alert, as_text, 2 * LINE_BYTES_MAX))
+        (self.message).text_with(self.now_ms, |alert| {
+            self.templated_text(alert, as_text, 2 * LINE_BYTES_MAX)
+        })
     }
 
     /// The value of a placeholder. Of several alerts, it has only what they have in common.
@@ -45,7 +59,7 @@ impl Notification {
             Field::Status => "resolved".to_owned(),
             Field::Firing => count(true).to_string(),
             Field::Resolved => count(false).to_string(),
-            Field::Link => self.link(),
+            Field::Link => self.link_to(alerts, self.now_ms),
             _ => {
                 let mut values = alerts.iter().map(|alert| field.of(&alert.change));
                 let first = values.next().filter(|first| values.all(|it| it == *first));
@@ -79,6 +93,7 @@ impl From<Message> for Notification {
             message,
             route: None,
             templates: Templates::default(),
+            now_ms: 0,
         }
     }
 }

@@ -10,7 +10,7 @@ use super::alert::{Change, rounded_text};
 
 const TEMPLATE_BYTES_MAX: usize = 4_096;
 /// What is encoded in a part of a URL.
-const IN_URL: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
+pub(crate) const IN_URL: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
 /// What is encoded in a whole URL, so that it cannot end a link in any markup.
 const URL: &AsciiSet = &IN_URL
     .remove(b':')
@@ -99,7 +99,11 @@ impl Template {
     ) -> String {
         let mut text = String::new();
         for (before, field, place) in &self.pieces {
-            let value = truncated(&value(field), bytes_max / self.pieces.len());
+            let value = match field {
+                // It has a bound of its own, and a part of it would lead elsewhere.
+                Field::Link => value(field),
+                _ => truncated(&value(field), bytes_max / self.pieces.len()),
+            };
             text.push_str(before);
             text.push_str(&match (field, place) {
                 (Field::Link | Field::Runbook, _) => escape(&value, Place::Url),

@@ -198,6 +198,7 @@ impl Receivers {
             message,
             route: route.map(str::to_owned),
             templates: templates.unwrap_or_default(),
+            now_ms: 0,
         }
     }
 

@@ -22,6 +22,8 @@ pub const ALERTS_TO_READ_MAX: usize = 20;
 /// The longest title or line in Slack and PagerDuty, before escaping. Twenty alerts then stay below
 /// PagerDuty's limit of 512 KB for an event.
 pub const LINE_BYTES_MAX: usize = 1_024;
+/// The longest text of a link in PagerDuty.
+const LINK_TEXT_BYTES_MAX: usize = 200;
 /// No more alerts are added to a text in Slack that would then be longer than this.
 const SLACK_TEXT_BYTES_MAX: usize = 7_500;
 
@@ -47,7 +49,8 @@ pub fn webhook(message: &Notification) -> impl Fn(&[&Reported]) -> Value {
         "externalURL": message.external_url,
     });
     move |alerts| {
-        let alerts = alerts.iter().map(|Reported { change, is_firing }| {
+        let alerts = alerts.iter().map(|alert| {
+            let Reported { change, is_firing } = alert;
             json!({
                 "status": status(*is_firing),
                 "labels": change.all_labels(),
@@ -57,7 +60,7 @@ pub fn webhook(message: &Notification) -> impl Fn(&[&Reported]) -> Value {
                     true => NO_TIME.to_owned(),
                     false => ended_at(change).to_string(),
                 },
-                "generatorURL": message.link(),
+                "generatorURL": message.link_of(alert),
                 "fingerprint": change.fingerprint(),
                 "value": change.value,
                 "values": change.values,
@@ -79,7 +82,8 @@ fn annotations(change: &Change) -> BTreeMap<&str, &str> {
 /// The body of a request to Alertmanager's API, version 2, for any batch of the message's alerts.
 pub fn alertmanager(message: &Notification, now_ms: i64) -> impl Fn(&[&Reported]) -> Value {
     move |alerts| {
-        let alerts = alerts.iter().map(|Reported { change, is_firing }| {
+        let alerts = alerts.iter().map(|alert| {
+            let Reported { change, is_firing } = alert;
             // An Alertmanager would drop an incident that is over when it first hears of it.
             let ended = is_unnotified(change).then(|| ended_at(change).to_string());
             let mut annotations = annotations(change);
@@ -94,7 +98,7 @@ pub fn alertmanager(message: &Notification, now_ms: i64) -> impl Fn(&[&Reported]
                 "annotations": with_valid_names(annotations),
                 "startsAt": change.began_at().min(ends_at),
                 "endsAt": ends_at,
-                "generatorURL": message.link(),
+                "generatorURL": message.link_of(alert),
             })
         });
         Value::Array(alerts.collect())
@@ -119,7 +123,12 @@ pub fn slack(message: &Notification, channel: Option<&str>) -> Value {
         let templated = message.templated_text(alert, escaped, 3 * LINE_BYTES_MAX);
         let entry = templated.unwrap_or_else(|| {
             let [summary, details, condition] = lines(alert).map(|line| literal(&line));
-            format!("*{summary}*\n{details}\n{condition}")
+            // The title links to a message's only alert.
+            let link = match plain(&message.link_of(alert)) {
+                link if link.is_empty() || message.alerts.len() == 1 => String::new(),
+                link => format!(" <{link}|Open>"),
+            };
+            format!("*{summary}*{link}\n{details}\n{condition}")
         });
         bytes += entry.len();
         if bytes > SLACK_TEXT_BYTES_MAX && !entries.is_empty() {
@@ -137,11 +146,13 @@ pub fn slack(message: &Notification, channel: Option<&str>) -> Value {
             "color": if message.is_firing() { "danger" } else { "good" },
             "fallback": title,
             "title": title,
-            "title_link": message.link(),
             "text": entries.join("\n"),
             "mrkdwn_in": ["text"],
         }],
     });
+    if !message.external_url.is_empty() {
+        body["attachments"][0]["title_link"] = json!(message.link());
+    }
     if let Some(channel) = channel {
         body["channel"] = json!(channel);
     }
@@ -176,12 +187,11 @@ pub fn pagerduty_trigger(message: &Notification, routing_key: &str) -> Value {
     let source = first.map(|change| truncated(&change.source, LINE_BYTES_MAX));
     let source = source.filter(|source| !source.is_empty());
     let severity = first.map_or(Severity::Error, |change| Severity::of(change));
-    json!({
+    let mut event = json!({
         "routing_key": routing_key,
         "event_action": "trigger",
         "dedup_key": dedup_key,
         "client": "Streamgauge",
-        "client_url": message.link(),
         "payload": {
             "summary": message.title(),
             "source": source.as_deref().unwrap_or("streamgauge"),
@@ -191,13 +201,26 @@ pub fn pagerduty_trigger(message: &Notification, routing_key: &str) -> Value {
                 "count": message.alerts.len() + message.left_out,
             },
         },
-    })
+    });
+    if !message.external_url.is_empty() {
+        let links = message
+            .by_importance()
+            .take(ALERTS_TO_READ_MAX)
+            .map(|alert| {
+                let text = truncated(&alert.change.summary(), LINK_TEXT_BYTES_MAX);
+                json!({ "href": message.link_of(alert), "text": text })
+            });
+        event["client_url"] = json!(message.link());
+        event["links"] = links.collect();
+    }
+    event
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::notification::tests::message;
+    use crate::template::Template;
 
     #[test]
     fn a_webhook_gets_what_alertmanager_would_send() {
@@ -249,7 +272,6 @@ mod tests {
 
     #[test]
     fn a_template_has_markup_and_its_values_have_none() {
-        use crate::template::Template;
         let mut message = message(&[("*a* <!here>`", true), ("elm", false)]);
         let change = std::sync::Arc::make_mut(&mut message.alerts[0].change);
         (change.annotations).insert("runbook".into(), "https://wiki/?a=1&b=|x>".into());
@@ -287,6 +309,42 @@ mod tests {
         let summary = event["payload"]["summary"].as_str().unwrap();
         assert!(summary.len() <= 1_024 && summary.ends_with("30 firing"));
         assert!(slack(&message, None).to_string().len() < 16_000);
+    }
+
+    /// A message in the format of each type of receiver.
+    fn in_all_formats(message: &Notification) -> [String; 6] {
+        let alerts = Vec::from_iter(&message.alerts);
+        [
+            webhook(message)(&alerts).to_string(),
+            alertmanager(message, 0)(&alerts).to_string(),
+            slack(message, None).to_string().replace("&amp;", "&"),
+            pagerduty(message, "key").to_string(),
+            crate::send::teams::card(message).to_string(),
+            message.text(),
+        ]
+    }
+
+    #[test]
+    fn every_format_links_to_the_chart_of_each_alert() {
+        let alerts = [("a&b |>", true), ("elm", false)];
+        for count in 1..=2 {
+            let mut message = message(&alerts[..count]);
+            let links = Vec::from_iter(message.alerts.iter().map(|it| message.link_of(it)));
+            let chart = "http://gauge.example:9644/#/jobs/orders-per-minute?alert=RevenueDropped&";
+            assert!(links[0].starts_with(chart), "{}", links[0]);
+            assert!(links[0].contains("&column=revenue&group.shop=a%26b%20%7C%3E&from="));
+            for template in [
+                None,
+                Some("{{ $link }}".to_owned() + &"{{ $value }}".repeat(99)),
+            ] {
+                message.templates.text = template.map(|it| Template::parse(&it).unwrap());
+                for text in in_all_formats(&message) {
+                    assert!(links.iter().all(|link| text.contains(link)), "{text}");
+                }
+            }
+            message.external_url.clear();
+            assert!(in_all_formats(&message).iter().all(|it| !it.contains("#/")));
+        }
     }
 
     #[test]

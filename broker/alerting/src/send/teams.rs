@@ -36,10 +36,13 @@ pub fn card(message: &Notification) -> Value {
             }
         };
         let url = runbook(&alert.change).filter(|url| url.len() <= LINE_BYTES_MAX);
-        items.extend(url.map(|url| {
-            let open = json!({ "type": "Action.OpenUrl", "url": url });
-            paragraph("Runbook", json!({ "selectAction": open }))
-        }));
+        // The card's own button opens a message's only alert.
+        let view = Some(message.link_of(alert));
+        let view = view.filter(|url| !url.is_empty() && message.alerts.len() > 1);
+        for (text, url) in [("Runbook", url), ("Open", view)] {
+            let open = url.map(|url| json!({ "type": "Action.OpenUrl", "url": url }));
+            items.extend(open.map(|open| paragraph(text, json!({ "selectAction": open }))));
+        }
         let entry = json!({ "type": "Container", "separator": true, "items": items });
         bytes += entry.to_string().len();
         if bytes > ALERTS_BYTES_MAX && body.len() > 1 {
