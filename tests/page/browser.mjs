@@ -6,6 +6,7 @@ import { createRequire } from 'node:module';
 import { join } from 'node:path';
 
 import { dashboards } from './dashboards.mjs';
+import { incident } from './incident.mjs';
 import { workbench } from './workbench.mjs';
 
 const [what, address, screenshots, executablePath, modules] = process.argv.slice(2);
@@ -192,6 +193,8 @@ const checks = {
   },
 
   dashboards: () => dashboards({ address, complaints, open, shoot, check, until, looksWell, says }),
+
+  incident: () => incident({ address, complaints, open, shoot, check, until, looksWell, says }),
 
   workbench: () => workbench({ address, complaints, open, shoot, check, until, looksWell, says }),
 

@@ -2,6 +2,10 @@
 //! does.
 
 mod dashboards;
+#[allow(dead_code, reason = "the suite `alerts` uses the rest")]
+#[path = "../alerts/hook.rs"]
+mod hook;
+mod incident;
 
 use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;

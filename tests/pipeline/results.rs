@@ -149,7 +149,7 @@ fn results_are_found_by_time_and_group() {
         .map(|back| end_ms - back * MINUTE_MS)
         .collect();
     assert_eq!(chart["starts"], json!(starts), "{chart}");
-    let amber = json!([{ "name": "amber", "labels": { "shop": "amber" },
+    let amber = json!([{ "name": "amber", "labels": { "shop": "amber" }, "key": "\"amber\"",
         "values": [40, 45, 50], "open": [] }]);
     assert_eq!(
         (&chart["groups"], &chart["more"]),

@@ -4,6 +4,7 @@ mod command;
 mod detection;
 mod memory;
 mod routes;
+mod source_records;
 
 use std::time::Duration;
 

@@ -68,7 +68,7 @@ pub struct Chart {
 #[derive(Debug, Serialize)]
 pub struct ChartGroup {
     /// See `StoredResult::write_group`.
-    #[serde(skip)]
+    #[serde(rename = "key")]
     pub values_json: String,
     pub name: String,
     pub labels: IndexMap<String, String>,

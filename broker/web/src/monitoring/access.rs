@@ -114,7 +114,7 @@ pub fn authorize(
             ..,
         ] => need(Read, Resource::Topic(topic)),
         // These show records of the source.
-        ["api", "topics", topic, "window"] | ["api", "jobs", topic, ..] => {
+        ["api", "topics", topic, "window", ..] | ["api", "jobs", topic, ..] => {
             need(Describe, Resource::Topic(topic))?;
             let versions = broker
                 .node

@@ -13,6 +13,7 @@ use streamgauge_alerting::overview::{Overview, Shown};
 use streamgauge_alerting::receivers::Receivers;
 use streamgauge_alerting::silence::Silence;
 use streamgauge_alerting::topics::AlertTopic;
+use streamgauge_alerting::view;
 
 /// The most changes of the history that are listed.
 const CHANGES_MAX: usize = 500;
@@ -55,7 +56,7 @@ impl Now {
 
     fn alert(&self, shown: &Shown) -> Value {
         let change = &shown.change;
-        let mut alert = described(change, &shown.topic);
+        let mut alert = described(change, &shown.topic, self.now_ms);
         let from = match change.state.is_firing() {
             true => change.began_at(),
             false => change.since,
@@ -138,7 +139,7 @@ impl History {
         let spans = self.spans.values().flatten();
         for found in spans.filter(|span| span.phase == Phase::Firing) {
             let mut note = |at: i64, state: &str, change: &Change| {
-                let mut entry = described(change, &found.topic);
+                let mut entry = described(change, &found.topic, found.to.unwrap_or(self.to));
                 entry.insert("t".to_owned(), json!(at));
                 entry.insert("state".to_owned(), json!(state));
                 entry.insert("summary".to_owned(), json!(change.summary()));
@@ -173,7 +174,7 @@ impl History {
 
 /// An alert that goes on ends `now_ms`.
 fn span(span: &Span, now_ms: i64) -> Value {
-    let mut described = described(&span.first, &span.topic);
+    let mut described = described(&span.first, &span.topic, span.to.unwrap_or(now_ms));
     described.extend(fields(json!({
         "state": span.phase.name(),
         "from": span.from,
@@ -218,8 +219,8 @@ fn fields(value: Value) -> Map<String, Value> {
     }
 }
 
-/// What an alert is about: its name, group and condition.
-fn described(change: &Change, alert_topic: &str) -> Map<String, Value> {
+/// What an alert is about: its name, group and condition. It has lasted until `until_ms`.
+fn described(change: &Change, alert_topic: &str, until_ms: i64) -> Map<String, Value> {
     let judged = match change.source.is_empty() {
         true => alert_topic,
         false => &change.source,
@@ -243,6 +244,7 @@ fn described(change: &Change, alert_topic: &str) -> Map<String, Value> {
         "limit": usual.cloned().or(condition.limit.map(|limit| json!(limit))),
         "anomaly": usual.is_some(),
         "is_blind": is_blind_alert(change),
+        "view": view::fragment(change, until_ms),
     }))
 }
 

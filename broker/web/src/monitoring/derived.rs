@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use serde::Serialize;
+use streamgauge_alerting::view;
 use streamgauge_node::services::Broker;
 use streamgauge_node::services::plans::Derived;
 use streamgauge_results::topic::drawn_columns;
@@ -59,16 +60,9 @@ pub(super) fn describe<'a>(derived: &'a Derived, alerts: &[Arc<Derived>]) -> Der
         .iter()
         .filter(|alerts| alerts.plan.source.topic == plan.topic);
     let mut rules = judges.filter_map(|alerts| alerts.plan.rules.as_ref());
-    let names = |text: &str, column: &str| {
-        let mut words = text.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
-        words.any(|word| word == column)
-    };
     let watched = rules.find_map(|rules| {
-        let rule = rules.iter().next()?;
-        columns
-            .iter()
-            .copied()
-            .find(|column| names(&rule.text, column))
+        let mut names = view::names(&rules.iter().next()?.text).into_iter();
+        names.find_map(|name| columns.iter().copied().find(|column| *column == name))
     });
     DerivedTopic {
         topic: &plan.topic,
@@ -101,7 +95,7 @@ mod tests {
         };
         let described = describe(&derived, &[]);
         assert_eq!(described.columns, ["pages", "longest", "share"]);
-        let text = "topic: a\nfrom: { topic: t }\nrules: [{ alert: Short, expr: longest < 5 }]\n";
+        let text = "topic: a\nfrom: { topic: t }\nrules: [{ alert: Short, expr: longest < 5 and pages > 1 }]\n";
         let rules = Declaration::parse_all(text, "a").unwrap().remove(0);
         let alerts = Derived {
             description: None,

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use streamgauge_aggregator::alert::{Limit, Rule};
+use streamgauge_alerting::view;
 use streamgauge_node::services::Broker;
 use streamgauge_node::services::plans::Derived;
 use streamgauge_results::chart::{Chart, ChartGroup, ChartQuestion};
@@ -24,6 +25,26 @@ pub(super) struct Marks {
     band: Option<Band>,
     learning: Option<Learning>,
     firing: Vec<Firing>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rule: Option<Shown>,
+}
+
+/// The rule that the chart is to explain. Its marks are on all its columns, and hide those of
+/// other rules.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Focus<'q> {
+    pub alert: &'q str,
+    /// See [`view::rule_id`].
+    pub id: Option<&'q str>,
+}
+
+/// The rule of a [`Focus`].
+#[derive(Debug, PartialEq, Serialize)]
+struct Shown {
+    alert: String,
+    expr: String,
+    /// True if the alert was raised by another condition.
+    has_changed: bool,
 }
 
 #[derive(Debug, PartialEq, Serialize)]
@@ -90,33 +111,49 @@ pub(super) async fn of(
     topic: &ResultTopic,
     question: &ChartQuestion,
     chart: &Chart,
+    focus: Option<Focus<'_>>,
 ) -> Marks {
     let mut marks = Marks::default();
     let Some(column) = topic.columns.get(question.column) else {
         return marks;
     };
-    for name in broker.derived_topics().alerts {
-        let Some(derived) = broker.derived(&name) else {
-            continue;
+    let names = broker.derived_topics().alerts.into_iter();
+    let names = names.filter(|name| rights.allow(Operation::Read, Resource::Topic(name)));
+    let all = names.filter_map(|name| broker.derived(&name));
+    let all = Vec::from_iter(all.filter(|it| it.plan.source.topic == topic.name()));
+    let focused = focus.and_then(|focus| focus.find(&all));
+    marks.rule = focus.zip(focused).map(|(focus, rule)| Shown {
+        alert: rule.alert.clone(),
+        expr: rule.text.clone(),
+        has_changed: focus.id.is_some_and(|id| id != view::rule_id(&rule.text)),
+    });
+    let focused = focused.filter(|rule| view::names(&rule.text).contains(&&*column.name));
+    for derived in &all {
+        let name = &derived.plan.topic;
+        let is_marked = |rule: &&Rule| match focused {
+            Some(focused) => std::ptr::eq(*rule, focused),
+            None => first_column(rule, topic) == Some(&*column.name),
         };
-        let rules = rules_about(&derived, topic.name(), &column.name);
-        if rules.is_empty() || !rights.allow(Operation::Read, Resource::Topic(&name)) {
+        let rules = Vec::from_iter(rules_of(derived).filter(is_marked));
+        if rules.is_empty() {
             continue;
         }
         // A sum over several windows is beyond what is usual for one.
         if chart.merged != Some(Merge::Sum) {
-            let limit = rules.iter().find_map(|rule| threshold(rule));
+            let limit = rules.iter().find_map(|rule| threshold(rule, &column.name));
             marks.threshold = marks.threshold.or(limit);
-            let unusual = rules.iter().find(|rule| rule.goes_by_usual());
+            let unusual = rules
+                .iter()
+                .find(|rule| rule.goes_by_usual() && rule.column() == Some(&*column.name));
             if let Some(rule) = unusual
                 && marks.band.is_none()
                 && marks.learning.is_none()
             {
-                let known = usual_of_first(broker, topic, &name, &rule.alert, chart).await;
+                let known = usual_of_first(broker, topic, name, &rule.alert, chart).await;
                 (marks.band, marks.learning) = drawn(&rule.alert, &known.unwrap_or_default());
             }
         }
-        let fired = history(broker, &name, question).await.unwrap_or_default();
+        let fired = history(broker, name, question).await.unwrap_or_default();
         let is_shown = |firing: &Firing| {
             rules.iter().any(|rule| rule.alert == firing.alert)
                 && is_of_groups(firing, topic, &question.filter)
@@ -126,16 +163,28 @@ pub(super) async fn of(
     marks
 }
 
-/// The rules of an alert topic about a column of these results.
-fn rules_about<'d>(derived: &'d Derived, topic: &str, column: &str) -> Vec<&'d Rule> {
-    let rules = derived.plan.rules.iter();
-    let rules = rules.filter(|_| derived.plan.source.topic == topic);
-    let rules = rules.flat_map(|rules| rules.iter());
-    rules.filter(|rule| rule.column() == Some(column)).collect()
+impl Focus<'_> {
+    /// The rule of this name and id, or else the first of this name.
+    fn find(self, all: &[Arc<Derived>]) -> Option<&Rule> {
+        let rules = all.iter().flat_map(|derived| rules_of(derived));
+        let rules = rules.filter(|rule| rule.alert == self.alert);
+        rules.min_by_key(|rule| self.id != Some(&view::rule_id(&rule.text)))
+    }
 }
 
-fn threshold(rule: &Rule) -> Option<Threshold> {
-    let Limit { is_above, value } = rule.limit()?;
+fn rules_of(derived: &Derived) -> impl Iterator<Item = &Rule> {
+    derived.plan.rules.iter().flat_map(|rules| rules.iter())
+}
+
+/// The column that a rule is about. Further ones mostly guard it, as `requests > 50` does.
+fn first_column<'r>(rule: &'r Rule, topic: &ResultTopic) -> Option<&'r str> {
+    let is_column = |name: &&str| topic.columns.iter().any(|column| &*column.name == *name);
+    let mut names = rule.column().into_iter().chain(view::names(&rule.text));
+    names.find(is_column)
+}
+
+fn threshold(rule: &Rule, column: &str) -> Option<Threshold> {
+    let Limit { is_above, value } = rule.limit_on(column)?;
     Some(Threshold {
         alert: rule.alert.clone(),
         op: if is_above { ">" } else { "<" },

@@ -23,6 +23,7 @@ mod prometheus;
 mod question;
 pub mod results;
 mod schemas;
+mod source_query;
 mod summary;
 mod tail;
 mod topics;
@@ -191,6 +192,9 @@ async fn route(broker: &Arc<Broker>, rights: &Rights, question: &Question) -> An
             schemas::of_record(broker, question, topic).await
         }
         ("GET", ["api", "topics", topic, "window"]) => window::find(broker, question, topic).await,
+        ("GET", ["api", "topics", topic, "window", "queries"]) => {
+            source_query::write(broker, question, topic).await
+        }
         ("GET", ["api", "topics", topic, "results"]) => {
             results::list(broker, topic, question).await
         }

@@ -11,12 +11,13 @@ use streamgauge_results::filter::GroupFilter;
 use streamgauge_results::panel::{Panel, PanelData, PanelOptions, VariableValues};
 use streamgauge_security::{Operation, Resource, Rights};
 
-use super::marks::{self, Marks};
+use super::marks::{self, Focus, Marks};
 use super::results::{chart_question, filter};
 use super::{Answer, Problem, Question, json};
 
-const PARAMETERS: [&str; 10] = [
-    "type", "column", "by", "compare", "reduce", "from", "to", "top", "match", "points",
+const PARAMETERS: [&str; 12] = [
+    "type", "column", "by", "compare", "reduce", "from", "to", "top", "match", "points", "alert",
+    "rule",
 ];
 
 #[derive(Debug, Serialize)]
@@ -45,8 +46,10 @@ pub(super) async fn data(
     let wanted = chart_question(question, column, groups, filter)?;
     let expired_until = expired_until(broker, name, wanted.now_ms);
     let data = broker.results.panel(&panel, &wanted, expired_until).await?;
+    let id = question.parameter("rule");
+    let focus = question.parameter("alert").map(|alert| Focus { alert, id });
     let marks = match data.uncombined_chart() {
-        Some(chart) => marks::of(broker, rights, &topic, &wanted, chart).await,
+        Some(chart) => marks::of(broker, rights, &topic, &wanted, chart, focus).await,
         None => Marks::default(),
     };
     json(&Drawing { data, marks })

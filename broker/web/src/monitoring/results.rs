@@ -212,7 +212,7 @@ pub(super) async fn chart(
             chart_of(&topic, contents, &wanted)
         });
     let chart = made.await?;
-    let marks = marks::of(broker, rights, &topic, &wanted, &chart).await;
+    let marks = marks::of(broker, rights, &topic, &wanted, &chart, None).await;
     json(&Drawing { chart, marks })
 }
 

@@ -20,7 +20,7 @@ use streamgauge_node::services::records::{self, ShownRecord};
 use streamgauge_protocol::batch::{ReadError, RecordRef};
 use streamgauge_replica::shard::handle::PartitionHandle;
 
-use super::{Answer, Problem, Question, Scope, ask_others, json, schemas, topics};
+use super::{Answer, Problem, Question, Scope, ask_others, json, schemas, source_query, topics};
 
 /// How many records are shown.
 const SHOWN_MAX: usize = 40;
@@ -47,6 +47,15 @@ pub struct WindowRecords {
     pub is_complete: bool,
     /// The first of them, by their event time.
     pub records: Vec<ShownRecord>,
+}
+
+/// The answer of one broker, or of all.
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Found {
+    #[serde(flatten)]
+    window: WindowRecords,
+    /// The least and the greatest Kafka timestamp of the records. They bound a query for them.
+    timestamps: Option<[i64; 2]>,
 }
 
 /// `GET /api/topics/TOPIC/window?start=&end=&group=`. The bounds are event times; without an end, it
@@ -85,12 +94,9 @@ pub(super) async fn find(
     let source = topics::find(broker, &wanted.derived.plan.source.topic)?;
     let mut partitions = source.handles();
     partitions.retain(|partition| partition.view().is_serving());
-    let mut found = WindowRecords {
-        start_ms: wanted.times.start,
-        end_ms: wanted.times.end,
-        is_complete: true,
-        ..WindowRecords::default()
-    };
+    let mut found = Found::default();
+    (found.window.start_ms, found.window.end_ms) = (wanted.times.start, wanted.times.end);
+    found.window.is_complete = true;
     for partition in &partitions {
         let more = search(partition, &wanted, &*broker.schemas).await;
         add(
@@ -101,24 +107,34 @@ pub(super) async fn find(
     schemas::show_as_json(
         broker,
         &wanted.derived.plan.source.topic,
-        &mut found.records,
+        &mut found.window.records,
     )
     .await;
     let are_all_here = i32::try_from(partitions.len()) == Ok(source.partition_count());
     if question.scope == Scope::Cluster && !are_all_here {
         let (answers, silent) = ask_others(broker, question).await;
-        found.is_complete &= silent.is_empty();
+        found.window.is_complete &= silent.is_empty();
         for (_, answer) in answers {
             match serde_json::from_slice(&answer.body) {
                 Ok(more) => add(&mut found, more),
-                Err(_) => found.is_complete = false,
+                Err(_) => found.window.is_complete = false,
             }
         }
     }
     json(&found)
 }
 
-fn add(found: &mut WindowRecords, more: WindowRecords) {
+fn add(found: &mut Found, more: Found) {
+    found.timestamps = match (found.window.count, more.window.count) {
+        (_, 0) => found.timestamps,
+        (0, _) => more.timestamps,
+        // A broker of an earlier release reports none.
+        _ => found
+            .timestamps
+            .zip(more.timestamps)
+            .map(|(one, other)| hull(one, other)),
+    };
+    let (found, more) = (&mut found.window, more.window);
     found.count += more.count;
     found.is_complete &= more.is_complete;
     found.records.extend(more.records);
@@ -128,10 +144,16 @@ fn add(found: &mut WindowRecords, more: WindowRecords) {
     found.records.truncate(SHOWN_MAX);
 }
 
+fn hull(one: [i64; 2], other: [i64; 2]) -> [i64; 2] {
+    [one[0].min(other[0]), one[1].max(other[1])]
+}
+
 struct Wanted {
     derived: Arc<Derived>,
     times: Range<i64>,
-    group: Value,
+    group: Vec<(String, Value)>,
+    /// False if a value may also be given as its text, as `"null"` for NULL.
+    is_typed: bool,
     /// How far out of order the records may be that the job has counted.
     disorder_ms: i64,
 }
@@ -151,25 +173,15 @@ fn wanted(question: &Question, derived: Arc<Derived>) -> Result<Wanted, Problem>
     let end_ms = question.number("end")?;
     let end_ms = end_ms.or(window.map(|window| window.end()));
     let end_ms = end_ms.filter(|end_ms| *end_ms > start_ms);
-    let group = question.parameter("group").unwrap_or("{}");
-    let group: Value = serde_json::from_str(group)
-        .map_err(|error| Problem::bad_request(format!("group is no JSON object: {error}")))?;
-    let columns = derived.plan.group_by.iter();
-    let columns: Vec<&str> = columns.map(|column| &*column.name).collect();
-    let has_all = |group: &Value| columns.iter().all(|column| group.get(column).is_some());
-    if !has_all(&group) {
-        return Err(Problem::bad_request(format!(
-            "group must have the columns {}, as in {{\"{}\":…}}",
-            columns.join(", "),
-            columns.first().copied().unwrap_or_default()
-        )));
-    }
+    let group = source_query::group(question, &derived.plan)?.into_iter();
+    let group = group.map(|(name, json)| (name, json.get().parse().unwrap_or_default()));
     Ok(Wanted {
         times: start_ms
             ..end_ms.ok_or_else(|| Problem::bad_request("end must be later than start"))?,
         disorder_ms: derived.plan.max_out_of_orderness_ms,
+        group: group.collect(),
+        is_typed: question.parameter("key").is_some(),
         derived,
-        group,
     })
 }
 
@@ -177,7 +189,7 @@ async fn search(
     partition: &PartitionHandle,
     wanted: &Arc<Wanted>,
     registry: &dyn SchemaRegistry,
-) -> Result<WindowRecords, LogError> {
+) -> Result<Found, LogError> {
     let view = partition.view();
     let index = view.key().index;
     let end = view.last_stable_offset();
@@ -194,7 +206,10 @@ async fn search(
         next = read_to;
     }
     searched.found.is_complete = next >= end || searched.is_past_window();
-    Ok(searched.found)
+    Ok(Found {
+        window: searched.found,
+        timestamps: searched.timestamps,
+    })
 }
 
 /// Decompresses and decodes on a thread that may take its time.
@@ -255,6 +270,7 @@ struct Searched {
     wanted: Arc<Wanted>,
     partition: i32,
     found: WindowRecords,
+    timestamps: Option<[i64; 2]>,
     /// The latest event time.
     newest_ms: Option<i64>,
     /// The bytes of the group, once a record of it was found.
@@ -267,6 +283,7 @@ impl Searched {
             wanted,
             partition,
             found: WindowRecords::default(),
+            timestamps: None,
             newest_ms: None,
             group: None,
         }
@@ -339,6 +356,8 @@ impl Searched {
         self.newest_ms = Some(event_time.max(earliest_ms));
         if is_kept && self.wanted.times.contains(&event_time) && self.is_wanted(group) {
             self.found.count += 1;
+            let own = [row.timestamp; 2];
+            self.timestamps = Some(hull(self.timestamps.unwrap_or(own), own));
             if self.found.records.len() < SHOWN_MAX {
                 self.found.records.push(ShownRecord {
                     time_ms: event_time,
@@ -355,10 +374,10 @@ impl Searched {
         }
         let plan = &self.wanted.derived.plan;
         let key: Value = serde_json::from_str(&plan.group_key(group)).unwrap_or_default();
-        let mut columns = plan.group_by.iter();
-        let is_wanted = columns.all(|column| {
-            let (own, wanted) = (key.get(&column.name), self.wanted.group.get(&column.name));
-            own.map(text) == wanted.map(text)
+        let is_wanted = self.wanted.group.iter().all(|(name, wanted)| {
+            let is_same =
+                |own: &Value| own == wanted || !self.wanted.is_typed && text(own) == text(wanted);
+            key.get(name).is_some_and(is_same)
         });
         if is_wanted {
             self.group = Some(group.to_vec());

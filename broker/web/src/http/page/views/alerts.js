@@ -12,11 +12,11 @@ const CHANGES_SHOWN = 30;
 export const LINK_ALERTS = '__link_alerts';
 export const BUILT_IN = '(built-in)';
 
-/** @param {{ topic: string, labels: Record<string, string> }} a */
-function originOf(a) {
-  if (a.topic === BUILT_IN) return a.labels.job ? link('jobs', a.labels.job) : link('brokers');
-  return a.topic === LINK_ALERTS ? link('links', a.labels.link) : link('jobs', a.topic);
-}
+/**
+ * The broker decides, so that notifications lead to the same place. One of an earlier release does not.
+ * @param {{ view?: string, topic: string }} a
+ */
+const viewOf = (a) => a.view ?? link('jobs', a.topic);
 
 const labelsOf = (labels) =>
   Object.entries(labels)
@@ -87,7 +87,7 @@ export function alertRow() {
     row.alert = a;
     const state = a.silenced ? 'silenced' : a.state;
     if (row.dataset.state !== state) ((row.dataset.state = state), sign.replaceChildren(icon(state, state)));
-    what.href = originOf(a);
+    what.href = viewOf(a);
     text(name, a.alert);
     text(whose, labelsOf(a.labels));
     what.title = a.summary || a.expr;
@@ -282,7 +282,7 @@ function history(node) {
           { 'data-state': c.state },
           h('td', {}, second(c.t)),
           h('td', {}, icon(c.state === 'resolved' ? 'fine' : c.state), h('span', {}, c.state)),
-          h('td', {}, h('a', { href: originOf(c) }, c.alert)),
+          h('td', {}, h('a', { href: viewOf(c) }, c.alert)),
           h('td', {}, labelsOf(c.labels)),
           h(
             'td',

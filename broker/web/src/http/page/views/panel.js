@@ -5,10 +5,11 @@ import { windowChart } from '../chart.js';
 import { content, flag, h, icon, keyed, live, text } from '../dom.js';
 import { duration, moment, number, period, short } from '../format.js';
 import { markOf, TROUBLED_JOBS } from '../health.js';
-import { api, get, refresh, watch } from '../live.js';
+import { api, get, now, refresh, watch } from '../live.js';
 import { part } from '../part.js';
 import { link, place, range, set, span, zoom } from '../state.js';
 import { change, formatOf } from '../units.js';
+import { firedAt, ruleLine, ruleParameters } from './alert-rule.js';
 import { outsideNotice } from './outside.js';
 import { caveats, values } from './values.js';
 import { openWindow } from './window.js';
@@ -55,10 +56,12 @@ export function topicPanel(options, { isAlone = false, variables = [], columnKey
   let last = null;
   let mark = '';
 
-  function column() {
-    const chosen = hasChoice && place().params.get(columnKey);
-    return topic.columns.includes(chosen) ? chosen : (declared[0] ?? topic.column ?? topic.columns[0]);
+  /** An alert's link has several if its rule compares them with each other. */
+  function columns() {
+    const chosen = hasChoice ? place().params.getAll(columnKey).filter((name) => topic.columns.includes(name)) : [];
+    return chosen.length ? [...new Set(chosen)] : [declared[0] ?? topic.column ?? topic.columns[0]];
   }
+  const column = () => columns()[0];
   const match = () => (isAlone ? place().params.get('match') : options.groups) ?? '';
   /** The group columns that the URL gives a value, whether the topic has them or not. */
   function wanted() {
@@ -76,9 +79,9 @@ export function topicPanel(options, { isAlone = false, variables = [], columnKey
     if (!isSeen) return null;
     const { compare_ms, largest, reduce, by } = options;
     const points = type === 'figure' ? TREND_POINTS : null;
-    const single = { type, match: match(), top: largest, compare: compare_ms, reduce, points, ...span() };
+    const single = { type, match: match(), top: largest, compare: compare_ms, reduce, points, ...span(), ...(isAlone && ruleParameters()) };
     const repeated = [
-      ...(isPlain ? [column()] : declared).map((name) => ['column', name]),
+      ...(isPlain ? columns() : declared).map((name) => ['column', name]),
       ...(by?.length === 0 ? [''] : (by ?? [])).map((name) => ['by', name]),
       ...groupParameters(),
     ];
@@ -114,16 +117,18 @@ export function topicPanel(options, { isAlone = false, variables = [], columnKey
   const title = h('a', { title: topic.description }, options.title ?? topic.topic);
   const body = h('div', {});
   const outside = outsideNotice(topic);
+  const rule = isAlone ? ruleLine(topic.columns, choose) : null;
   const panel = h(
     'article',
     { class: 'panel', 'data-type': type },
     h('header', {}, h('h2', {}, title, sign), what, hasChoice ? choices : null, filter, filters, behind),
+    rule?.node,
     body,
   );
 
   /** Shows what the URL says. */
   function follow() {
-    if (hasTabs) for (const tab of choices.children) tab.ariaPressed = String(tab.textContent === column());
+    if (hasTabs) for (const tab of choices.children) tab.ariaPressed = String(columns().includes(tab.textContent));
     else choices.value = column();
     if (filter && filter.value !== match()) filter.value = match();
     title.href = linkTo({}, isPlain ? column() : declared[0]);
@@ -191,17 +196,19 @@ export function topicPanel(options, { isAlone = false, variables = [], columnKey
     let drawn = '';
 
     const starts = () => [...last.starts, ...last.open];
+    /** The step in which the alert of the URL has fired. */
+    const fired = () => (isAlone && starts().find((start) => start < firedAt() && firedAt() <= start + last.step)) || null;
     /** A value belongs to the step in which its window ends. Windows may be longer than that. */
     const bounds = (start) => {
       const end = start + last.step;
       return [last.window && !last.merged ? end - last.window : start, end];
     };
     const open = (group, start) => {
-      const at = start ?? last.starts.at(-1);
+      const at = start ?? fired() ?? last.starts.at(-1);
       // The job's view has the groups of which a total is made.
       if (last.is_combined) location.hash = linkTo(group.labels, group.column);
       else if (topic.is_table) location.hash = link('topics', topic.topic);
-      else if (at != null) openWindow(topic, group, ...bounds(at));
+      else if (at != null) openWindow(topic, group, bounds(at), { start: at, length: last.step, merged: last.window && last.merged });
     };
 
     function keys(e) {
@@ -223,7 +230,7 @@ export function topicPanel(options, { isAlone = false, variables = [], columnKey
     }
 
     function legend() {
-      const found = starts().indexOf(hovered);
+      const found = starts().indexOf(hovered ?? fired());
       const isAllOpen = last.open.length > 0 && last.groups.every((g) => g.values.every((value) => value == null));
       const at = found < 0 ? last.starts.length - (isAllOpen ? 0 : 1) : found;
       const start = starts()[at];
@@ -297,6 +304,11 @@ export function topicPanel(options, { isAlone = false, variables = [], columnKey
       const { from, to } = range();
       chart.draw(data, from, to);
       legend();
+      const at = starts().indexOf(fired());
+      const isOfOneGroup = at >= 0 && !data.more && data.groups.length === names.length;
+      const lacksValue = isOfOneGroup && data.groups.every((g) => [...g.values, ...g.open][at] == null);
+      const openRecords = isOfOneGroup && !topic.is_table ? () => open(last.groups[0], fired()) : null;
+      rule?.update(data.rule, { shown: names, lacksValue, openRecords });
       outside.update(data, { match: match(), groups: groupParameters() });
       sign.hidden = !data.firing?.some((span) => span.ongoing);
     };
@@ -327,7 +339,9 @@ function linesOf(data) {
   const open = [...new Set(series.flatMap((each) => each.open))].sort((a, b) => a - b);
   const line = (each, i) => {
     const group = each.groups[i];
-    const names = series.length === 1 ? [group.name] : Object.keys(group.labels).length ? [group.name, each.column] : [each.column];
+    // The filter above an alert's chart names its only group.
+    const isNamed = Object.keys(group.labels).length > 0 && !(data.rule && each.groups.length === 1);
+    const names = series.length === 1 ? [group.name] : isNamed ? [group.name, each.column] : [each.column];
     return {
       ...group,
       name: names.join(' · '),
@@ -338,5 +352,7 @@ function linesOf(data) {
     };
   };
   const groups = series[0].groups.flatMap((_, i) => series.map((each) => line(each, i)));
-  return { ...series[0], ...data, open, groups };
+  // A fixed range may end in the future.
+  const firing = data.firing?.map((span) => ({ ...span, to: Math.min(span.to, Math.max(span.from, now())) }));
+  return { ...series[0], ...data, open, groups, firing };
 }

@@ -5,6 +5,7 @@ import { formatFor, period, plural } from '../format.js';
 import { api, get } from '../live.js';
 import { command, nothing, quoted } from '../part.js';
 import { recordTable } from './records.js';
+import { queryOffer } from './source-query.js';
 
 const dialog = h('dialog', {
   class: 'drawer',
@@ -12,32 +13,63 @@ const dialog = h('dialog', {
   onclick: (e) => e.target === dialog && dialog.close(),
 });
 document.body.append(dialog);
+// A link in the drawer leads to another view.
+addEventListener('hashchange', () => dialog.close());
 
-/** `group` is one of a chart, with its name and its columns. */
-export function openWindow(topic, group, start, end) {
-  const labels = JSON.stringify(group.labels ?? {});
+/**
+ * @param {{ topic: string, columns: string[] }} topic
+ * @param {{ labels: Record<string, string>, key: string, column: string }} group A line of a chart.
+ * @param {[number, number]} bounds Those of the value, as far as the chart knows them.
+ * @param {{ start: number, length: number, merged: ?string }} step The chart's step with the value.
+ */
+export async function openWindow(topic, group, bounds, step) {
   const head = h(
     'header',
     {},
     h('h2', {}, topic.topic),
     h('button', { class: 'plain', onclick: () => dialog.close(), autofocus: true }, 'Close'),
   );
-  const lead = h('p', { class: 'lead' }, h('b', {}, group.name || 'All records'), `, ${period(start, end)}`);
-  const result = h('dl', { class: 'figures' });
+  const name = Object.values(group.labels).join(' · ') || 'All records';
   const made = h('div', { 'aria-busy': 'true' }, h('p', { class: 'quiet' }, 'Looking for the records…'));
-  dialog.replaceChildren(head, lead, result, made, command(inTerminal(topic, group, start, end)));
+  dialog.replaceChildren(head, made);
   if (!dialog.open) dialog.showModal();
 
-  // A column may be called like another parameter.
-  const columns = Object.entries(group.labels ?? {}).map(([name, value]) => [`group.${name}`, value]);
-  const ask = { from: start, to: end, limit: 1, ...Object.fromEntries(columns) };
-  get(api(['topics', topic.topic, 'results'], ask))
-    .then((answer) => result.replaceChildren(...figures(topic, answer)))
-    .catch(() => result.remove()); // The records tell as much.
-  get(api(['topics', topic.topic, 'window'], { start, end, group: labels }))
+  const result = await resultIn(topic, group, step);
+  if (!made.isConnected) return;
+  // Only a result has the bounds of a session, or of a cumulative or calendar window.
+  const isOfOne = !step.merged || step.merged === 'last';
+  const own = [result?.window_start, result?.window_end].map(Date.parse);
+  const [start, end] = isOfOne && own.every(Number.isFinite) ? own : bounds;
+  const asked = { start, end, key: group.key };
+  const found = get(api(['topics', topic.topic, 'window'], asked));
+  const timestamps = found.then((answer) => (answer.is_complete ? answer.timestamps : null)).catch(() => null);
+  made.before(
+    h('p', { class: 'lead' }, h('b', {}, name), `, ${period(start, end)}`),
+    h('dl', { class: 'figures' }, isOfOne && result ? figures(topic, result) : []),
+    queryOffer(api(['topics', topic.topic, 'window', 'queries'], { ...asked, column: group.column }), timestamps),
+  );
+  made.after(command(inTerminal(topic, group, start, end)));
+  found
     .then((answer) => made.replaceChildren(...records(answer)))
-    .catch((error) => made.replaceChildren(nothing(`The records are not available: ${error.message}.`)))
+    .catch((error) => made.replaceChildren(nothing(`The records cannot be listed here: ${error.message}.`)))
     .finally(() => made.removeAttribute('aria-busy'));
+}
+
+/**
+ * The group's last result in a step. Without one, the records tell as much.
+ * @param {{ topic: string }} topic
+ * @param {{ labels: Record<string, string> }} group
+ * @param {{ start: number, length: number }} step
+ * @returns {Promise<?Record<string, any>>}
+ */
+function resultIn(topic, group, { start, length }) {
+  // A column may be called like another parameter, and its value may be empty.
+  const columns = new URLSearchParams(Object.entries(group.labels).map(([name, value]) => [`group.${name}`, value]));
+  const question = api(['topics', topic.topic, 'results'], { from: start, to: start + length, limit: 1 });
+  return get(`${question}&${columns}`).then(
+    (answer) => answer.results[0],
+    () => null,
+  );
 }
 
 function inTerminal(topic, group, start, end) {
@@ -46,15 +78,13 @@ function inTerminal(topic, group, start, end) {
   return `streamgauge topic window ${quoted(topic.topic)} ${times}${columns.join('')}`;
 }
 
-function figures(topic, answer) {
-  const [newest] = answer.results ?? [];
-  if (!newest) return [];
-  const shown = Object.entries(newest).filter(([name]) => topic.columns.includes(name));
+function figures(topic, result) {
+  const shown = Object.entries(result).filter(([name]) => topic.columns.includes(name));
   return shown.map(([name, value]) => h('div', {}, h('dt', {}, name), h('dd', {}, formatFor(name)(value))));
 }
 
 function records({ count, is_complete, records }) {
-  if (!count) return [nothing(is_complete ? 'No record of this group is left in the source topic.' : 'None was found in the part of the topic that was searched.')];
+  if (!count) return [nothing(is_complete ? 'The source topic has no record of this group and window.' : 'None was found in the part of the topic that was searched.')];
   const parts = [
     is_complete ? '' : ', or more',
     count > records.length ? `, here the first ${records.length}` : '',
