@@ -44,6 +44,7 @@ export async function incident({ address, complaints, open, shoot, check, until,
     await page.getByRole('button', { name: 'Records at that time' }).click();
     await sees('.drawer h3', /^Made of 60 records/);
     await sees('.query-offer', /^Query these recordsstatus >= 500All records of the group/);
+    await sees('.query-offer', /dropped as late or unreadable/);
     await look('records');
     await runs(12);
     await look('query');

@@ -208,7 +208,7 @@ export function topicPanel(options, { isAlone = false, variables = [], columnKey
       // The job's view has the groups of which a total is made.
       if (last.is_combined) location.hash = linkTo(group.labels, group.column);
       else if (topic.is_table) location.hash = link('topics', topic.topic);
-      else if (at != null) openWindow(topic, group, bounds(at), { start: at, length: last.step, merged: last.window && last.merged });
+      else if (at != null) openWindow(topic, group, bounds(at), { start: at, length: last.step, merged: group.merged });
     };
 
     function keys(e) {
@@ -346,6 +346,7 @@ function linesOf(data) {
       ...group,
       name: names.join(' · '),
       column: each.column,
+      merged: each.merged,
       open: open.map((start) => group.open[each.open.indexOf(start)] ?? null),
       previous: each.previous[i],
       isUnjudged: each !== series[0],

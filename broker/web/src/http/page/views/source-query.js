@@ -9,6 +9,7 @@ import { link } from '../state.js';
 
 /** The bounds of the time range that the query reads are multiples of this. */
 const RANGE_UNIT_MS = 10_000;
+const DROPPED_NOTE = 'The query also lists any records that the job dropped as late or unreadable.';
 
 /**
  * @param {string} question The request for the queries.
@@ -42,7 +43,7 @@ function offer(queries, timestamps) {
   /** @param {SourceQuery} query */
   function choose({ sql, format, notes: own }) {
     go.href = link('query', undefined, { ...period, format, sql });
-    notes.textContent = own.join(' ');
+    notes.textContent = [...own, DROPPED_NOTE].join(' ');
   }
 
   const options = queries.map((query, i) =>

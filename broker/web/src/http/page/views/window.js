@@ -34,12 +34,15 @@ export async function openWindow(topic, group, bounds, step) {
   dialog.replaceChildren(head, made);
   if (!dialog.open) dialog.showModal();
 
-  const result = await resultIn(topic, group, step);
+  // A merged value is made of all windows that end in the step. They may begin before it.
+  const isMerged = step.merged && step.merged !== 'last';
+  const newest = resultIn(topic, group, step, 'newest');
+  const [first, result] = await Promise.all([isMerged ? resultIn(topic, group, step, 'oldest') : newest, newest]);
   if (!made.isConnected) return;
   // Only a result has the bounds of a session, or of a cumulative or calendar window.
-  const isOfOne = !step.merged || step.merged === 'last';
-  const own = [result?.window_start, result?.window_end].map(Date.parse);
-  const [start, end] = isOfOne && own.every(Number.isFinite) ? own : bounds;
+  const isOfOne = first?.window_end === result?.window_end;
+  const own = [first?.window_start, result?.window_end].map(Date.parse);
+  const [start, end] = own.every(Number.isFinite) ? own : bounds;
   const asked = { start, end, key: group.key };
   const found = get(api(['topics', topic.topic, 'window'], asked));
   const timestamps = found.then((answer) => (answer.is_complete ? answer.timestamps : null)).catch(() => null);
@@ -56,16 +59,17 @@ export async function openWindow(topic, group, bounds, step) {
 }
 
 /**
- * The group's last result in a step. Without one, the records tell as much.
+ * The group's first or last result in a step. Without one, the records tell as much.
  * @param {{ topic: string }} topic
  * @param {{ labels: Record<string, string> }} group
  * @param {{ start: number, length: number }} step
+ * @param {'oldest' | 'newest'} order
  * @returns {Promise<?Record<string, any>>}
  */
-function resultIn(topic, group, { start, length }) {
+function resultIn(topic, group, { start, length }, order) {
   // A column may be called like another parameter, and its value may be empty.
   const columns = new URLSearchParams(Object.entries(group.labels).map(([name, value]) => [`group.${name}`, value]));
-  const question = api(['topics', topic.topic, 'results'], { from: start, to: start + length, limit: 1 });
+  const question = api(['topics', topic.topic, 'results'], { from: start, to: start + length, order, limit: 1 });
   return get(`${question}&${columns}`).then(
     (answer) => answer.results[0],
     () => null,
