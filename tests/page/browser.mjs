@@ -7,6 +7,7 @@ import { join } from 'node:path';
 
 import { dashboards } from './dashboards.mjs';
 import { incident } from './incident.mjs';
+import { alerts, freshness } from './on-call.mjs';
 import { workbench } from './workbench.mjs';
 
 const [what, address, screenshots, executablePath, modules] = process.argv.slice(2);
@@ -172,6 +173,7 @@ const checks = {
     check(sent.ok, `a record was refused: ${await sent.text()}`);
     await until(page, says, ['.rows', /1 row\..*itemstockbolt40/]);
     await page.getByLabel('Filter rows').fill('screw');
+    await page.reload();
     await until(page, says, ['.rows', /No key has this text/]);
     await page.goto(`${address}#/alerts`);
     await until(page, says, ['.changes [data-state=resolved]', /LowStock.*the row was deleted/]);
@@ -197,6 +199,10 @@ const checks = {
   incident: () => incident({ address, complaints, open, shoot, check, until, looksWell, says }),
 
   workbench: () => workbench({ address, complaints, open, shoot, check, until, looksWell, says }),
+
+  alerts: () => alerts({ address, complaints, open, shoot, check, until, looksWell, says }),
+
+  freshness: () => freshness({ address, open, shoot, check, until, says }),
 
   async many() {
     const page = await open([1440, 900], {}, '#/topics');
@@ -328,8 +334,8 @@ async function shopDashboard(page) {
 async function silence(page) {
   await page.locator('.alerts-now .alert button').first().click();
   await page.getByLabel('Comment').fill('Somebody looks into it');
-  await page.locator('dialog.silence .main').click();
-  await until(page, () => !document.querySelector('dialog.silence').open);
+  await page.locator('dialog[open] .main').click();
+  await until(page, () => !document.querySelector('dialog[open]'));
   await page.goto(`${address}#/alerts`);
   await until(page, () => document.querySelector('.alert[data-state=silenced]'));
   await looksWell(page, 'a silenced alert');

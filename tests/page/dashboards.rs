@@ -45,7 +45,7 @@ const ORDERS: [(&str, &str, &str, u32); 7] = [
     ("12:30", "birch", "DE", 1),
 ];
 
-fn on(broker: &Broker, line: &str, input: &str) -> Finished {
+pub fn on(broker: &Broker, line: &str, input: &str) -> Finished {
     let mut command = streamgauge();
     command.args(line.split(' '));
     command.args(["-b", &broker.bootstrap()]);

@@ -6,6 +6,7 @@ mod dashboards;
 #[path = "../alerts/hook.rs"]
 mod hook;
 mod incident;
+mod on_call;
 
 use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;

@@ -105,7 +105,11 @@ impl History {
 
     /// Notes that changes before this one are unknown.
     pub(crate) fn note_missing_until(&mut self, change: &Change) {
-        let time_ms = change.window_end.milliseconds();
+        self.note_missing_before(change.window_end.milliseconds());
+    }
+
+    /// Notes that changes before this time are unknown.
+    pub(crate) fn note_missing_before(&mut self, time_ms: i64) {
         self.missing_until = self.missing_until.max(Some(time_ms));
     }
 

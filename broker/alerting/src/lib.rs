@@ -95,7 +95,7 @@ use receivers::{Receivers, Target};
 use recipients::Recipients;
 use refresh::Refresher;
 use send::Progress;
-use silence::Silence;
+use silence::{Matched, Silence};
 use state::{Delivery, Event, Reported};
 
 /// The notifier's topic has one partition.
@@ -253,6 +253,22 @@ impl Notifier {
     pub async fn silence(&self, silence: Silence) -> Result<Option<u64>, ErrorCode> {
         match self.ask(Request::Silence(silence)).await? {
             Reply::Silenced(id) => Ok(id),
+            _ => Err(ErrorCode::UnknownServerError),
+        }
+    }
+
+    /// The pending and the active silences, and those that expired within [`silence::KEPT_MS`].
+    pub async fn silences(&self) -> Result<BTreeMap<u64, Silence>, ErrorCode> {
+        match self.ask(Request::Silences).await? {
+            Reply::Silences(silences) => Ok(silences),
+            _ => Err(ErrorCode::UnknownServerError),
+        }
+    }
+
+    /// The active alerts that a silence would match, whenever it starts.
+    pub async fn matched_by(&self, silence: Silence) -> Result<Matched, ErrorCode> {
+        match self.ask(Request::Matched(silence)).await? {
+            Reply::Matched(matched) => Ok(matched),
             _ => Err(ErrorCode::UnknownServerError),
         }
     }

@@ -14,7 +14,7 @@ use super::overview::{Health, Overview};
 use super::receivers::Receivers;
 use super::recipients::Recipients;
 use super::records::{Place, Record};
-use super::silence::Silence;
+use super::silence::{Matched, Silence};
 use super::state::{Delivery, Event, State, Step};
 
 #[derive(Debug)]
@@ -40,6 +40,10 @@ pub enum Request {
     Reload,
     /// Asks who would be notified of an alert at a time.
     Preview(Box<Change>, i64),
+    /// Asks for all silences, also the expired ones.
+    Silences,
+    /// Asks for the active alerts that a silence would match.
+    Matched(Silence),
 }
 
 impl Request {
@@ -72,6 +76,8 @@ pub enum Reply {
     Receivers(BTreeMap<String, Health>),
     /// By the id of their alert topic.
     BlindAlerts(BTreeMap<Uuid, Vec<Arc<Change>>>),
+    Silences(BTreeMap<u64, Silence>),
+    Matched(Matched),
 }
 
 /// Runs on the broker that leads the partition of the notifier's topic.
@@ -127,12 +133,17 @@ impl Machine for NotifierMachine {
                 let positions = state.positions().clone();
                 (Step::default(), Reply::Positions(positions))
             }
-            Request::Silence(silence) if state.takes_silences() => {
-                let id = state.next_silence_id();
-                let step = state.step(Event::Silence(silence), now_ms);
-                (step, Reply::Silenced(Some(id)))
+            Request::Silence(silence) => {
+                let (step, id) = state.add_silence(silence, now_ms);
+                (step, Reply::Silenced(id))
             }
-            Request::Silence(_) => (Step::default(), Reply::Silenced(None)),
+            Request::Silences => (
+                Step::default(),
+                Reply::Silences(state.kept_silences(now_ms)),
+            ),
+            Request::Matched(silence) => {
+                (Step::default(), Reply::Matched(state.matched_by(&silence)))
+            }
             Request::EndSilence(id) => {
                 let is_there = state.silences.get(&id);
                 let is_there = is_there.is_some_and(|silence| now_ms < silence.ends_at);

@@ -13,7 +13,7 @@ use streamgauge_coordinators::coordinator::runtime::Envelope;
 use streamgauge_jobs::BrokerCluster;
 use streamgauge_jobs::cluster::JobCluster;
 use streamgauge_jobs::log::{Chunk, JobLog, LogError};
-use streamgauge_process::logging;
+use streamgauge_process::{clock, logging};
 use streamgauge_protocol::batch::{BatchIter, Pieces};
 use tokio::sync::{Notify, mpsc, watch};
 use uuid::Uuid;
@@ -183,15 +183,34 @@ impl Reader {
         let of_history = of_history.max(start);
         let known_offset = self.positions.get(&place).copied().unwrap_or(of_history);
         let next_offset = known_offset.clamp(start, of_history);
+        let mut is_cut = next_offset > start;
+        if start > 0 {
+            // The log has lost its oldest changes. Without a retention time to tell their age, they
+            // may reach up to the first change that is left, or up to now.
+            let is_empty = start >= log.stable_offset();
+            match self.retention_ms(topic).or(is_empty.then_some(0)) {
+                Some(age_ms) => {
+                    let mut history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
+                    history.note_missing_before(clock::now_ms().saturating_sub(age_ms));
+                }
+                None => is_cut = true,
+            }
+        }
         let source = Source {
             topic: topic.to_owned(),
             log,
             next_offset,
             known_offset,
-            is_cut: next_offset > start,
+            is_cut,
         };
         self.sources.insert(place, source);
         true
+    }
+
+    /// `None` unless the topic's retention goes by time alone.
+    fn retention_ms(&self, topic: &str) -> Option<i64> {
+        let config = self.surroundings.node.topics.by_name(topic)?.config();
+        (config.retention_ms >= 0 && config.retention_bytes < 0).then_some(config.retention_ms)
     }
 
     /// Reads a piece of each partition. Returns whether there was anything to read.

@@ -1,6 +1,8 @@
 //! Silences: for some time, nobody is told of the alerts that they match. The alerts are judged and
 //! listed all the same.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 
 use super::alert::Change;
@@ -19,6 +21,15 @@ pub struct Silence {
     pub ends_at: i64,
     pub by: String,
     pub comment: String,
+}
+
+/// The active alerts that a silence would match.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Matched {
+    pub count: usize,
+    /// Some of them, if there are many.
+    pub alerts: Vec<Arc<Change>>,
 }
 
 /// What the silences say about an alert at a moment.

@@ -24,6 +24,8 @@ const RECORDS_MAX: i64 = 500_000;
 /// Backwards, the log is read in pieces of about this many results at most.
 const PIECE_RECORDS_MAX: i64 = 20_000;
 const READ_BYTES_MAX: usize = 256 * 1024;
+/// The size of the pages that find an extent. Their first results may have been deleted.
+const EXTENT_RESULTS: usize = 20;
 /// The first piece of a topic with sessions.
 const SESSIONS_PIECE_MS: i64 = 60_000;
 
@@ -68,8 +70,40 @@ impl Results {
     pub async fn list(
         &self,
         topic: &ResultTopic,
-        mut question: ListQuestion,
+        question: ListQuestion,
     ) -> Result<List, ResultsError> {
+        let (results, next) = self.page(topic, question).await?.finish();
+        Ok(List { results, next })
+    }
+
+    /// The ends of the oldest and of the newest window with a result, whether or not the results
+    /// have a column for that.
+    pub async fn extent(
+        &self,
+        topic: &ResultTopic,
+        filter: &GroupFilter,
+    ) -> Result<Option<(i64, i64)>, ResultsError> {
+        let question = |order| ListQuestion {
+            after_ms: i64::MIN,
+            until_ms: i64::MAX,
+            order,
+            results_max: EXTENT_RESULTS,
+            place: None,
+            filter: filter.clone(),
+        };
+        let newest = self.page(topic, question(Order::NewestFirst)).await?;
+        let Some(newest_ms) = newest.first_time() else {
+            return Ok(None);
+        };
+        let oldest = self.page(topic, question(Order::OldestFirst)).await?;
+        Ok(Some((oldest.first_time().unwrap_or(newest_ms), newest_ms)))
+    }
+
+    async fn page(
+        &self,
+        topic: &ResultTopic,
+        mut question: ListQuestion,
+    ) -> Result<Page, ResultsError> {
         // Whoever holds a turn may keep a core busy for a moment.
         let _turn = self.listings.acquire().await;
         if let Some(place) = &question.place {
@@ -89,12 +123,10 @@ impl Results {
             topic,
             question,
         };
-        let page = match listing.question.order {
-            Order::NewestFirst => listing.newest_first().await?,
-            Order::OldestFirst => listing.oldest_first().await?,
-        };
-        let (results, next) = page.finish();
-        Ok(List { results, next })
+        match listing.question.order {
+            Order::NewestFirst => listing.newest_first().await,
+            Order::OldestFirst => listing.oldest_first().await,
+        }
     }
 }
 

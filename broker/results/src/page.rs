@@ -119,6 +119,12 @@ impl Page {
         end.map(|end| end.window_end(self.order))
     }
 
+    /// The window's end of the first result on the page.
+    pub fn first_time(&self) -> Option<i64> {
+        let (place, _) = self.found.iter().find(|(_, found)| found.value.is_some())?;
+        Some(place.window_end(self.order))
+    }
+
     /// Ends the page here, unless it ends before.
     pub fn cut(&mut self, at: Place) {
         if self.end.as_ref().is_none_or(|end| at < *end) {

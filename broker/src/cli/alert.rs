@@ -1,13 +1,11 @@
 //! `alert list|history|route|silence|test|test-receiver`: what fires, what fired, and who is told.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use serde::Deserialize;
-use serde_json::{Value, json};
-use streamgauge_alerting::alert::{ALERT, rounded_text};
-use streamgauge_alerting::matcher::Matcher;
+use serde_json::Value;
+use streamgauge_alerting::alert::rounded_text;
 use streamgauge_process::clock;
 
 use super::alert_route::Recipients;
@@ -15,7 +13,7 @@ use super::ask::{self, AnswerArgs, Format, parse, print_json};
 use super::error::CommandError;
 use super::terminal::{duration_text, or_dash, print, printable, table, time_text};
 use super::topic::row;
-use super::{ConnectArgs, alert_route, backtest};
+use super::{ConnectArgs, alert_route, backtest, silence};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum AlertCommand {
@@ -27,7 +25,7 @@ pub(super) enum AlertCommand {
     Route(alert_route::RouteArgs),
     /// Add, list and remove silences, which suppress notifications for a limited time.
     #[command(subcommand)]
-    Silence(SilenceCommand),
+    Silence(silence::SilenceCommand),
     /// Backtest alert rules against past results, without changing anything.
     Test(backtest::TestArgs),
     /// Send a test notification to a receiver.
@@ -43,42 +41,6 @@ pub(super) struct HistoryArgs {
     answer: AnswerArgs,
 }
 
-#[derive(Debug, Subcommand)]
-pub(super) enum SilenceCommand {
-    /// Silence the alerts that match all conditions.
-    Add(AddArgs),
-    /// List all silences.
-    List(AnswerArgs),
-    /// End a silence immediately.
-    Remove(RemoveArgs),
-}
-
-#[derive(Debug, Args)]
-pub(super) struct AddArgs {
-    /// An alert name and label matchers, such as shop=elm, shop!=elm, 'shop=~a|b' or 'shop!~a.*'.
-    #[arg(required = true, value_name = "NAME|CONDITION")]
-    conditions: Vec<String>,
-    /// The duration of the silence, such as 30m, 4h or 2d.
-    #[arg(long = "for", value_name = "TIME", default_value = "1h", value_parser = humantime::parse_duration)]
-    duration: Duration,
-    /// A comment that explains the silence.
-    #[arg(long, default_value = "")]
-    comment: String,
-    /// The author of the silence.
-    #[arg(long, env = "USER", default_value = "")]
-    by: String,
-    #[command(flatten)]
-    connect: ConnectArgs,
-}
-
-#[derive(Debug, Args)]
-pub(super) struct RemoveArgs {
-    /// The id of the silence, as shown by `silence list`.
-    id: u64,
-    #[command(flatten)]
-    connect: ConnectArgs,
-}
-
 #[derive(Debug, Args)]
 pub(super) struct TestReceiverArgs {
     /// The name of a receiver in the broker's alert.receivers.file.
@@ -92,13 +54,7 @@ pub(super) async fn run(command: AlertCommand) -> Result<(), CommandError> {
         AlertCommand::List(args) => list(&args).await,
         AlertCommand::History(args) => history(&args).await,
         AlertCommand::Route(args) => alert_route::run(&args).await,
-        AlertCommand::Silence(SilenceCommand::Add(args)) => silence(&args).await,
-        AlertCommand::Silence(SilenceCommand::List(args)) => list_silences(&args).await,
-        AlertCommand::Silence(SilenceCommand::Remove(args)) => {
-            let target = format!("/api/silences/{}", args.id);
-            ask::call(&args.connect, "DELETE", &target, None).await?;
-            print(&format!("silence {} has ended\n", args.id))
-        }
+        AlertCommand::Silence(command) => silence::run(command).await,
         AlertCommand::Test(args) => backtest::run(&args).await,
         AlertCommand::TestReceiver(args) => {
             let target = format!("/api/receivers/{}/test", ask::encoded(&args.name));
@@ -115,7 +71,6 @@ struct Alerts {
     firing: usize,
     pending: usize,
     left_out: u64,
-    silences: Vec<Silence>,
     receivers: Vec<Receiver>,
     problem: Option<String>,
     #[serde(default)]
@@ -147,11 +102,6 @@ struct Alert {
 #[derive(Debug, Deserialize)]
 struct Silence {
     id: u64,
-    conditions: Vec<String>,
-    from: i64,
-    until: i64,
-    by: String,
-    comment: String,
 }
 
 #[derive(Debug, Deserialize)]
@@ -165,6 +115,10 @@ struct Receiver {
 #[derive(Debug, Deserialize)]
 struct History {
     changes: Vec<Change>,
+    from: i64,
+    complete_from: Option<i64>,
+    #[serde(default)]
+    more: usize,
 }
 
 #[derive(Debug, Deserialize)]
@@ -286,7 +240,17 @@ async fn history(args: &HistoryArgs) -> Result<(), CommandError> {
             value_text(&change.value),
         ]
     }));
-    print(&table(&rows))
+    print(&table(&rows))?;
+    if history.more > 0 {
+        eprintln!("{} earlier changes are not listed", history.more);
+    }
+    if let Some(time_ms) = history.complete_from.filter(|it| *it > history.from) {
+        eprintln!(
+            "changes before {} have expired or were dropped",
+            time_text(time_ms)
+        );
+    }
+    Ok(())
 }
 
 pub(super) fn value_text(value: &Value) -> String {
@@ -297,51 +261,10 @@ pub(super) fn value_text(value: &Value) -> String {
     }
 }
 
-async fn silence(args: &AddArgs) -> Result<(), CommandError> {
-    let conditions = args.conditions.iter().enumerate();
-    let conditions: Vec<String> = conditions
-        .map(
-            |(index, condition)| match condition.contains('=') || condition.contains("!~") {
-                false if index == 0 => Matcher::equal(ALERT, condition).to_string(),
-                _ => condition.clone(),
-            },
-        )
-        .collect();
-    let body = json!({
-        "matchers": conditions,
-        "hours": args.duration.as_secs_f64() / 3_600.0,
-        "comment": args.comment,
-        "by": args.by,
-    });
-    let answer = ask::call(&args.connect, "POST", "/api/silences", Some(&body)).await?;
-    let silence: Silence = parse(&answer)?;
-    let until = time_text(silence.until);
-    print(&format!("silence {} lasts until {until}\n", silence.id))
-}
-
-async fn list_silences(args: &AnswerArgs) -> Result<(), CommandError> {
-    let json = ask::get(&args.connect, "/api/alerts?limit=0").await?;
-    if args.format == Format::Json {
-        let alerts: Value = parse(&json)?;
-        return print(&format!("{}\n", alerts["silences"]));
-    }
-    let alerts: Alerts = parse(&json)?;
-    let mut rows = vec![row(["ID", "CONDITIONS", "FROM", "UNTIL", "BY", "COMMENT"])];
-    rows.extend(alerts.silences.iter().map(|silence| {
-        vec![
-            silence.id.to_string(),
-            printable(&silence.conditions.join(" ")),
-            time_text(silence.from),
-            time_text(silence.until),
-            or_dash(printable(&silence.by)),
-            printable(&silence.comment),
-        ]
-    }));
-    print(&table(&rows))
-}
-
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]

@@ -5,3 +5,5 @@ pub mod http;
 pub mod monitoring;
 
 pub mod metrics;
+
+mod freshness;

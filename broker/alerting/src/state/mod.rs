@@ -13,6 +13,7 @@ mod groups;
 mod intake;
 mod routes;
 mod sending;
+mod silences;
 #[cfg(test)]
 mod tests;
 
@@ -29,7 +30,7 @@ use super::legacy::LegacyIds;
 use super::policy::{Manner, Policy};
 use super::records::{Alert, GroupKey, Place, Record};
 use super::routing::Routing;
-use super::silence::{self, Silence};
+use super::silence::Silence;
 use routes::Inhibitions;
 
 /// The most alerts that are kept at a time. An alert takes about 2 KiB.
@@ -37,10 +38,6 @@ pub const ALERTS_MAX: usize = if cfg!(test) { 50 } else { 20_000 };
 /// Once the alerts take this much memory, further changes are kept without their details. At twice
 /// as much, there is no room for more alerts.
 const DETAILED_BYTES_MAX: usize = if cfg!(test) { 128 << 10 } else { 48 << 20 };
-/// The most silences that are kept at a time.
-const SILENCES_MAX: usize = 1_000;
-/// The memory of all silences' patterns from which on no further silence is accepted.
-const SILENCE_PATTERN_BYTES_MAX: usize = 64 << 20;
 /// After a change of leader, nothing is sent until the alert topics have been read to their end:
 /// some alerts may be over. If a topic cannot be read, the others do not wait longer than this.
 const CATCH_UP_MS_MAX: i64 = 30_000;
@@ -159,6 +156,8 @@ pub struct State {
     /// The same for Alertmanagers; see [`incident::HELD_MS`].
     held_incidents: BTreeMap<AlertId, Arc<Change>>,
     pub(super) silences: BTreeMap<u64, Silence>,
+    /// The groups know of the silences that began up to this time.
+    silences_begun_to: i64,
     pub(super) groups: BTreeMap<GroupKey, Group>,
     /// The groups whose receivers have to hear when an alert is over. The alert may have left such
     /// a group, because its rule or the routes have changed.
@@ -200,6 +199,7 @@ impl State {
             incidents: BTreeMap::new(),
             held_incidents: BTreeMap::new(),
             silences: BTreeMap::new(),
+            silences_begun_to: i64::MIN,
             groups: BTreeMap::new(),
             sent: BTreeMap::new(),
             receiver_states: BTreeMap::new(),
@@ -292,6 +292,7 @@ impl State {
         let mut step = Step::default();
         // Records of the log or of a standby may have been applied since the last step.
         self.update_inhibitions(now_ms);
+        self.begin_silences(now_ms);
         match event {
             Event::Read {
                 topic,
@@ -341,20 +342,11 @@ impl State {
         let next_due = waiting
             .map(|(key, group)| group.due_at.max(self.paused_until(key)))
             .min();
-        self.next_due = next_due.unwrap_or(NEVER).max(self.held_until);
+        let next_due = next_due
+            .unwrap_or(NEVER)
+            .min(self.next_silence_start(now_ms));
+        self.next_due = next_due.max(self.held_until);
         step
-    }
-
-    /// The id that the next silence gets.
-    pub fn next_silence_id(&self) -> u64 {
-        self.silences.keys().next_back().map_or(1, |last| last + 1)
-    }
-
-    /// Whether there is room for one more silence.
-    pub fn takes_silences(&self) -> bool {
-        let matchers = self.silences.values().flat_map(|silence| &silence.matchers);
-        let bytes: usize = matchers.map(|matcher| matcher.pattern_bytes()).sum();
-        self.silences.len() < SILENCES_MAX && bytes < SILENCE_PATTERN_BYTES_MAX
     }
 
     /// Everything as records, to begin the log anew.
@@ -413,15 +405,6 @@ impl State {
             }
         }
         self.changed.extend(self.groups.keys().cloned());
-    }
-
-    fn forget_silences(&mut self, now_ms: i64, step: &mut Step) {
-        let silences = self.silences.iter();
-        let old = silences.filter(|(_, silence)| silence.ends_at + silence::KEPT_MS <= now_ms);
-        let old: Vec<u64> = old.map(|(id, _)| *id).collect();
-        for id in old {
-            self.write(Record::Silence(id, None), step);
-        }
     }
 
     fn set_told(&mut self, key: GroupKey, told: Told, step: &mut Step) {

@@ -517,6 +517,7 @@ impl StatusCell {
             }
             let mut progress = kept.tracker.progress(plan, progress_ms());
             kept.health.report_causes(&mut progress);
+            progress.overdue_ms = plan.map(|_| progress::overdue_ms(&status));
             status.progress = Some(progress);
             status
         })

@@ -39,6 +39,8 @@ pub struct Progress {
     /// The delay that the job's own windows and time settings explain, and the open and recent
     /// transactions in its sources.
     pub expected_delay_ms: i64,
+    /// How far the clock is past the time of the job's next result; 0 if it awaits none.
+    pub overdue_ms: Option<i64>,
     /// True if only records end the job's windows, so that no result is due by the clock.
     pub waits_for_records: bool,
     /// True while the job works off the backlog that it found when it started on its broker.
@@ -305,6 +307,15 @@ impl Tracker {
             ..Progress::default()
         }
     }
+}
+
+/// See [`Progress::overdue_ms`].
+pub(super) fn overdue_ms(status: &JobStatus) -> i64 {
+    let merges = status.merges.values();
+    let due_ms = merges.filter_map(|merge| merge.progress.due_ms).min();
+    due_ms.map_or(0, |due_ms| {
+        status.reported_at_ms.saturating_sub(due_ms).max(0)
+    })
 }
 
 /// All stages as one queue, in source offsets. It shows rows that wait although no log has a lag.

@@ -27,6 +27,7 @@ macro_rules! assets {
 
 /// Every file of the folder `page`; a test compares them.
 static ASSETS: &[Asset] = assets![
+    "alerts.css",
     "app.js",
     "board.css",
     "chart.js",
@@ -52,6 +53,7 @@ static ASSETS: &[Asset] = assets![
     "vendor/uPlot.esm.js",
     "vendor/uPlot.min.css",
     "views/alert-details.js",
+    "views/alert-lanes.js",
     "views/alert-rule.js",
     "views/alerts.js",
     "views/apply.js",
@@ -80,6 +82,8 @@ static ASSETS: &[Asset] = assets![
     "views/rows.js",
     "views/rule.js",
     "views/save.js",
+    "views/silence-form.js",
+    "views/silences.js",
     "views/source-query.js",
     "views/topic-tools.js",
     "views/topics.js",

@@ -16,6 +16,7 @@ use streamgauge_process::meters::{Recorded, seconds};
 use tokio::runtime::Handle;
 
 use super::process::Process;
+use crate::freshness::Freshness;
 
 /// Runs until the broker stops.
 pub async fn run(broker: Arc<Broker>) {
@@ -96,8 +97,10 @@ impl Totals {
                 continue;
             }
             job.reported_at_ms = now_ms;
-            let delay_ms = job.delay_ms(job.combine.watermark_ms);
-            behind_ms = behind_ms.max(delay_ms.unwrap_or(0));
+            let summary = job.summary();
+            if !summary.is_quiet {
+                behind_ms = behind_ms.max(Freshness::of(broker, &summary).behind_ms.unwrap_or(0));
+            }
             let written = job.merges.values().map(|merge| merge.results).sum();
             results.insert(job.name, written);
         }

@@ -16,8 +16,11 @@ use streamgauge_security::{Caller, Operation, Principal, Resource, Rights};
 use super::workbench::Route;
 use super::{Problem, Question};
 
-/// The route that checks the draft of a dashboard, and stores nothing.
-const PREVIEW: [&str; 3] = ["api", "dashboards", "preview"];
+/// The routes that check a draft, and store nothing.
+const PREVIEWS: [[&str; 3]; 2] = [
+    ["api", "dashboards", "preview"],
+    ["api", "silences", "preview"],
+];
 
 /// The rights by which answers are cut to what the caller may see.
 pub(super) fn rights_to_see(broker: &Broker, caller: &Arc<Caller>) -> Rights {
@@ -71,7 +74,11 @@ fn forbidden(reason: String) -> Problem {
 pub(super) fn is_change(question: &Question) -> bool {
     match Route::of(question) {
         Some(route) => route.is_change(),
-        None if question.method == Method::POST && question.path == PREVIEW => false,
+        None if question.method == Method::POST
+            && PREVIEWS.iter().any(|it| question.path == it) =>
+        {
+            false
+        }
         None => {
             question.method != Method::GET && question.path.get(1).is_none_or(|part| part != "v1")
         }
@@ -110,7 +117,7 @@ pub fn authorize(
             "api",
             "topics",
             topic,
-            "tail" | "schema" | "results" | "chart" | "panel",
+            "tail" | "schema" | "results" | "extent" | "chart" | "panel",
             ..,
         ] => need(Read, Resource::Topic(topic)),
         // These show records of the source.

@@ -1,22 +1,19 @@
 //! Alerts as the page draws them, and as programs read them. Times are in milliseconds since the
 //! epoch.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde_json::{Map, Value, json};
 use streamgauge_alerting::alert::Change;
 use streamgauge_alerting::blind::{Fault, is_blind_alert};
-use streamgauge_alerting::history::{Phase, Span};
+use streamgauge_alerting::history::Span;
 use streamgauge_alerting::matcher::Matcher;
 use streamgauge_alerting::overview::{Overview, Shown};
 use streamgauge_alerting::receivers::Receivers;
 use streamgauge_alerting::silence::Silence;
 use streamgauge_alerting::topics::AlertTopic;
 use streamgauge_alerting::view;
-
-/// The most changes of the history that are listed.
-const CHANGES_MAX: usize = 500;
 
 /// The answer to `GET /api/alerts`.
 pub(super) struct Now {
@@ -48,7 +45,7 @@ impl Now {
             "rules": rules,
             "unevaluated": self.faults,
             "last": self.last.as_ref().map(|last| span(last, self.now_ms)),
-            "silences": silences.map(|(id, silenced)| silence(*id, silenced)).collect::<Vec<_>>(),
+            "silences": silences.map(|(id, silenced)| silence(*id, silenced, self.now_ms)).collect::<Vec<_>>(),
             "receivers": self.receivers(),
             "problem": self.problem,
         })
@@ -63,7 +60,7 @@ impl Now {
         };
         let over = shown.silence.and_then(|id| {
             let found = self.overview.silences.get(&id)?;
-            Some(silence(id, found))
+            Some(silence(id, found, self.now_ms))
         });
         let missing = change.notify.iter();
         let missing = missing.filter(|name| !self.receivers.by_name.contains_key(*name));
@@ -118,62 +115,8 @@ impl Now {
     }
 }
 
-/// The answer to `GET /api/alerts/history`.
-pub(super) struct History {
-    pub spans: BTreeMap<(String, String), Vec<Span>>,
-    pub topics: Vec<AlertTopic>,
-    pub from: i64,
-    pub to: i64,
-}
-
-impl History {
-    pub fn into_json(mut self) -> Value {
-        // Rules that have not fired have an empty lane.
-        for topic in &self.topics {
-            for rule in &topic.rules {
-                let name = (topic.name.clone(), rule.clone());
-                self.spans.entry(name).or_default();
-            }
-        }
-        let mut changes: Vec<(i64, Value)> = Vec::new();
-        let spans = self.spans.values().flatten();
-        for found in spans.filter(|span| span.phase == Phase::Firing) {
-            let mut note = |at: i64, state: &str, change: &Change| {
-                let mut entry = described(change, &found.topic, found.to.unwrap_or(self.to));
-                entry.insert("t".to_owned(), json!(at));
-                entry.insert("state".to_owned(), json!(state));
-                entry.insert("summary".to_owned(), json!(change.summary()));
-                if let Some(reason) = &change.reason {
-                    entry.insert("reason".to_owned(), json!(reason));
-                }
-                changes.push((at, Value::Object(entry)));
-            };
-            note(found.from, Phase::Firing.name(), &found.first);
-            if let (Some(to), Some(last)) = (found.to, &found.last) {
-                note(to, Phase::Over.name(), last);
-            }
-        }
-        changes.retain(|(at, _)| (self.from..=self.to).contains(at));
-        changes.sort_by_key(|(at, _)| std::cmp::Reverse(*at));
-        changes.truncate(CHANGES_MAX);
-        let lanes = self.spans.iter().map(|((topic, alert), spans)| {
-            json!({
-                "alert": alert,
-                "topic": topic,
-                "spans": spans.iter().map(|found| span(found, self.to)).collect::<Vec<_>>(),
-            })
-        });
-        json!({
-            "from": self.from,
-            "to": self.to,
-            "lanes": lanes.collect::<Vec<_>>(),
-            "changes": changes.into_iter().map(|(_, change)| change).collect::<Vec<_>>(),
-        })
-    }
-}
-
 /// An alert that goes on ends `now_ms`.
-fn span(span: &Span, now_ms: i64) -> Value {
+pub(super) fn span(span: &Span, now_ms: i64) -> Value {
     let mut described = described(&span.first, &span.topic, span.to.unwrap_or(now_ms));
     described.extend(fields(json!({
         "state": span.phase.name(),
@@ -186,7 +129,7 @@ fn span(span: &Span, now_ms: i64) -> Value {
     Value::Object(described)
 }
 
-pub(super) fn silence(id: u64, silence: &Silence) -> Value {
+pub(super) fn silence(id: u64, silence: &Silence, now_ms: i64) -> Value {
     let mut matchers: Map<String, Value> = Map::new();
     for matcher in &silence.matchers {
         // The usual matcher is shown by its value alone.
@@ -201,8 +144,14 @@ pub(super) fn silence(id: u64, silence: &Silence) -> Value {
         matchers.insert(matcher.name.clone(), json!(shown));
     }
     let conditions: Vec<String> = silence.matchers.iter().map(Matcher::to_string).collect();
+    let state = match silence.is_active(now_ms) {
+        true => "active",
+        false if now_ms < silence.ends_at => "pending",
+        false => "expired",
+    };
     json!({
         "id": id,
+        "state": state,
         "matchers": matchers,
         "conditions": conditions,
         "from": silence.starts_at,
@@ -220,7 +169,7 @@ fn fields(value: Value) -> Map<String, Value> {
 }
 
 /// What an alert is about: its name, group and condition. It has lasted until `until_ms`.
-fn described(change: &Change, alert_topic: &str, until_ms: i64) -> Map<String, Value> {
+pub(super) fn described(change: &Change, alert_topic: &str, until_ms: i64) -> Map<String, Value> {
     let judged = match change.source.is_empty() {
         true => alert_topic,
         false => &change.source,
@@ -325,6 +274,7 @@ mod tests {
                 by: String::new(),
                 comment: String::new(),
             },
+            1,
         );
         assert_eq!(
             shown["matchers"],

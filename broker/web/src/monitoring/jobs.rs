@@ -20,13 +20,20 @@ use streamgauge_security::{Operation, Resource, Rights};
 
 use super::listing::Wanted;
 use super::{Answer, Problem, Question, json};
+use crate::freshness::Freshness;
 
-/// A job whose watermark is further behind than this needs a look.
-const DELAY_MS_MAX: i64 = 30_000;
 /// The most windows that the description of a job names.
 const WINDOWS_MAX: usize = 30;
 /// The shortest time of which a description names the windows.
 const NAMED_MS_MIN: i64 = 24_000;
+
+#[derive(Debug, Serialize)]
+struct ListedJob {
+    #[serde(flatten)]
+    summary: JobSummary,
+    #[serde(flatten)]
+    freshness: Freshness,
+}
 
 /// `GET /api/jobs?filter=&limit=`: a line about each job, in the order of their topics. With a
 /// limit, those come first that are in trouble.
@@ -38,10 +45,14 @@ pub(super) async fn list(
     let wanted = Wanted::of(question)?;
     let mut jobs = overview::list(&broker.node, &broker.jobs).await;
     jobs.retain(|job| rights.allow(Operation::Describe, Resource::Topic(&job.topic)));
+    let mut jobs = Vec::from_iter(jobs.into_iter().map(|summary| ListedJob {
+        freshness: Freshness::of(broker, &summary),
+        summary,
+    }));
     if wanted.is_limited() {
-        jobs.sort_by_key(trouble);
+        jobs.sort_by_key(|job| trouble(&job.summary, job.freshness.is_behind));
     }
-    json(&wanted.take(jobs, |job| &job.topic))
+    json(&wanted.take(jobs, |job| &job.summary.topic))
 }
 
 /// `POST /api/jobs/TOPIC/accept-gap`: ends the warning of the records that a job has missed.
@@ -74,8 +85,7 @@ pub(super) async fn accept_gap(
 }
 
 /// Sorts jobs in trouble before those that do their work.
-fn trouble(job: &JobSummary) -> u8 {
-    let is_behind = job.watermark_delay_ms > Some(DELAY_MS_MAX) && !job.is_quiet;
+fn trouble(job: &JobSummary, is_behind: bool) -> u8 {
     match job.state {
         JobState::Failed => 0,
         JobState::Restarting | JobState::Unknown => 1,
@@ -278,20 +288,20 @@ mod tests {
     }
 
     #[test]
-    fn jobs_in_trouble_come_first_and_quiet_ones_are_not_in_trouble() {
-        let job = |state, watermark_delay_ms, is_quiet| JobSummary {
-            state,
-            watermark_delay_ms: Some(watermark_delay_ms),
-            is_quiet,
-            ..JobSummary::default()
-        };
+    fn jobs_in_trouble_come_first() {
         let order = [
-            job(JobState::Failed, 0, false),
-            job(JobState::Waiting, 0, false),
-            job(JobState::Running, 60_000, false),
-            job(JobState::Running, 60_000, true),
+            (JobState::Failed, false),
+            (JobState::Waiting, false),
+            (JobState::Running, true),
+            (JobState::Running, false),
         ];
-        let troubles = order.map(|job| trouble(&job));
+        let troubles = order.map(|(state, is_behind)| {
+            let job = JobSummary {
+                state,
+                ..JobSummary::default()
+            };
+            trouble(&job, is_behind)
+        });
         assert_eq!(troubles, [0, 2, 3, 4]);
     }
 }

@@ -16,7 +16,7 @@ use streamgauge_results::topic::{Merge, ResultTopic};
 use streamgauge_security::{Operation, Resource, Rights};
 
 use super::usual::{self, UsualAt};
-use super::{Question, alerts};
+use super::{Question, alert_history};
 
 /// See the file's head. Times are milliseconds since the epoch.
 #[derive(Debug, Default, PartialEq, Serialize)]
@@ -238,7 +238,7 @@ async fn history(
     let (from, to) = (question.from, question.to);
     let target = format!("/api/alerts/history?from={from}&to={to}&topic={alert_topic}");
     let question = Question::new("GET", &target, Bytes::new()).ok()?;
-    let answer = alerts::history(broker, &question).await.ok()?;
+    let answer = alert_history::find(broker, &question).await.ok()?;
     let history: History = serde_json::from_slice(&answer.body).ok()?;
     let spans = history.lanes.into_iter().flat_map(|lane| lane.spans);
     let firing = spans.filter(|span| span.state == "firing");

@@ -8,6 +8,7 @@
 //! Each then answers for itself alone ([`Scope::Broker`]).
 
 mod access;
+mod alert_history;
 mod alert_json;
 mod alerts;
 pub mod brokers;
@@ -23,6 +24,7 @@ mod prometheus;
 mod question;
 pub mod results;
 mod schemas;
+mod silences;
 mod source_query;
 mod summary;
 mod tail;
@@ -152,10 +154,12 @@ async fn route(broker: &Arc<Broker>, rights: &Rights, question: &Question) -> An
     let path: Vec<&str> = question.path.iter().map(String::as_str).collect();
     let answered = match (question.method.as_str(), path.as_slice()) {
         ("GET", ["api", "alerts"]) => alerts::list(broker, question).await,
-        ("GET", ["api", "alerts", "history"]) => alerts::history(broker, question).await,
+        ("GET", ["api", "alerts", "history"]) => alert_history::find(broker, question).await,
         ("GET", ["api", "alerts", "route"]) => alerts::route(broker, question).await,
-        ("POST", ["api", "silences"]) => alerts::silence(broker, question).await,
-        ("DELETE", ["api", "silences", id]) => alerts::end_silence(broker, question, id).await,
+        ("GET", ["api", "silences"]) => silences::list(broker, question).await,
+        ("POST", ["api", "silences"]) => silences::add(broker, question).await,
+        ("POST", ["api", "silences", "preview"]) => silences::preview(broker, question).await,
+        ("DELETE", ["api", "silences", id]) => silences::end(broker, question, id).await,
         ("POST", ["api", "receivers", name, "test"]) => alerts::test(broker, question, name).await,
         ("GET", ["api", "dashboards"]) => dashboards::list(broker, question),
         ("POST", ["api", "dashboards"]) => dashboards::write(broker, question).await,
@@ -197,6 +201,9 @@ async fn route(broker: &Arc<Broker>, rights: &Rights, question: &Question) -> An
         }
         ("GET", ["api", "topics", topic, "results"]) => {
             results::list(broker, topic, question).await
+        }
+        ("GET", ["api", "topics", topic, "extent"]) => {
+            results::extent(broker, topic, question).await
         }
         ("GET", ["api", "topics", topic, "chart"]) => {
             results::chart(broker, rights, topic, question).await

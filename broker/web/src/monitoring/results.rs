@@ -129,6 +129,31 @@ pub(super) async fn list(
     })
 }
 
+/// `GET /api/topics/TOPIC/extent`: the oldest and the newest step of a chart that has results.
+pub(super) async fn extent(
+    broker: &Arc<Broker>,
+    topic: &str,
+    question: &Question,
+) -> Result<Answer, Problem> {
+    /// Sessions and single rows have no step of their own.
+    const STEP_MS_MIN: i64 = 1_000;
+    let topic = broker.results.charted(topic)?;
+    if topic.plan.writes_table() {
+        let reason = format!("topic {} is a table; results lists its rows", topic.name());
+        return Err(Problem::bad_request(reason));
+    }
+    let filter = GroupFilter {
+        part: question.parameter("match").map(str::to_owned),
+        ..filter(&topic, question, &["match"])?
+    };
+    let step = |end_ms: i64| {
+        let step_ms = topic.step_ms(end_ms).unwrap_or(0).max(STEP_MS_MIN);
+        serde_json::json!({ "from": end_ms.saturating_sub(step_ms), "to": end_ms })
+    };
+    let (oldest, newest) = broker.results.extent(&topic, &filter).await?.unzip();
+    json(&serde_json::json!({ "oldest": oldest.map(step), "newest": newest.map(step) }))
+}
+
 /// The address of the next page. Times that counted from now are written out.
 fn address(
     question: &Question,

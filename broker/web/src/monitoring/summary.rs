@@ -9,6 +9,7 @@ use streamgauge_process::clock;
 use streamgauge_process::meters::history::{SAMPLE_INTERVAL_MS, SAMPLES_MAX, Sample};
 
 use super::{Answer, Problem, Question, Scope, ask_others, json};
+use crate::freshness::Freshness;
 
 /// Maximum number of jobs in an answer.
 const JOBS_MAX: usize = 20;
@@ -30,6 +31,12 @@ struct Part {
 struct Behind {
     topic: String,
     behind: i64,
+    /// True if the source is idle, so that `behind` is the age of its last record.
+    #[serde(default)]
+    is_quiet: bool,
+    /// True if the job keeps up with another job, and so is as fresh as that one.
+    #[serde(default)]
+    follows_source: bool,
 }
 
 /// The answer for the whole cluster. The lines have a value for each five seconds, the last one for
@@ -41,7 +48,8 @@ struct Summary {
     records_line: Vec<f64>,
     /// Results a second.
     results: f64,
-    /// The jobs that are furthest behind.
+    /// The jobs that are furthest behind, then the quiet ones by their last record, and then those
+    /// that follow their source.
     jobs: Vec<Behind>,
     /// Of the job that was furthest behind at that time, in milliseconds.
     behind_line: Vec<f64>,
@@ -63,10 +71,13 @@ fn part(broker: &Broker) -> Part {
     let now_ms = clock::now_ms();
     let delays = broker.jobs.all().into_iter().filter_map(|mut job| {
         job.reported_at_ms = now_ms;
-        let behind = job.delay_ms(job.combine.watermark_ms)?;
+        let job = job.summary();
+        let freshness = Freshness::of(broker, &job);
         (job.state != JobState::Elsewhere).then_some(Behind {
-            topic: job.name,
-            behind,
+            topic: job.topic,
+            behind: freshness.behind_ms?,
+            is_quiet: job.is_quiet,
+            follows_source: freshness.follows_source,
         })
     });
     let jobs = furthest_behind(delays.collect());
@@ -119,7 +130,11 @@ fn joined(lines: &[&[f64]], add: fn(f64, f64) -> f64) -> Vec<f64> {
 }
 
 fn furthest_behind(mut jobs: Vec<Behind>) -> Vec<Behind> {
-    jobs.sort_by(|one, other| (other.behind, &one.topic).cmp(&(one.behind, &other.topic)));
+    let rank = |job: &Behind| match job.is_quiet {
+        true => (job.follows_source, true, job.behind),
+        false => (job.follows_source, false, job.behind.saturating_neg()),
+    };
+    jobs.sort_by(|one, other| (rank(one), &one.topic).cmp(&(rank(other), &other.topic)));
     jobs.truncate(JOBS_MAX);
     jobs
 }
@@ -144,6 +159,8 @@ mod tests {
                 .map(|(topic, behind)| Behind {
                     topic: (*topic).to_owned(),
                     behind: *behind,
+                    is_quiet: *topic == "archive",
+                    follows_source: *topic == "rules",
                 })
                 .collect(),
         }
@@ -152,7 +169,11 @@ mod tests {
     #[test]
     fn brokers_are_added_up_time_by_time() {
         let summary = sum_up(vec![
-            part(7, &[1.0, 2.0, 3.0], &[("orders", 5)]),
+            part(
+                7,
+                &[1.0, 2.0, 3.0],
+                &[("orders", 5), ("archive", 99), ("rules", 9)],
+            ),
             // This broker has taken its next sample already.
             part(8, &[10.0, 20.0, 30.0, 99.0], &[("views", 7), ("clicks", 5)]),
             // This one has started a moment ago.
@@ -164,7 +185,7 @@ mod tests {
         assert_eq!(summary.behind_line, [10.0, 20.0, 100.0]);
         assert_eq!((summary.records_in, summary.results), (133.0, 6.0));
         let jobs: Vec<&str> = summary.jobs.iter().map(|job| &*job.topic).collect();
-        assert_eq!(jobs, ["views", "clicks", "orders"]);
+        assert_eq!(jobs, ["views", "clicks", "orders", "archive", "rules"]);
     }
 
     #[test]

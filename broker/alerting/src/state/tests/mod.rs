@@ -2,6 +2,7 @@
 //! were told, and its log is read back at every restart.
 
 mod routing;
+mod silences;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,6 +16,7 @@ use crate::incident;
 use crate::matcher::Matcher;
 use crate::policy::GroupBy;
 use crate::routing::Route;
+use crate::silence;
 
 const SECOND: i64 = 1_000;
 const MINUTE: i64 = 60 * SECOND;

@@ -5,11 +5,11 @@ import { forgetColours } from './colours.js';
 import { repaint } from './chart.js';
 import { api, connection, now, onConnection, pause, refresh, retry, watch } from './live.js';
 import { duration, period, second } from './format.js';
-import { RANGES, link, place, range, set, setRange, zoom } from './state.js';
+import { RANGES, fillInputs, link, place, range, set, setRange, zoom } from './state.js';
 import { finder, keysHelp } from './finder.js';
 import { overview } from './views/overview.js';
 import { jobs } from './views/jobs.js';
-import { alerts } from './views/alerts.js';
+import { alerts, isLoud } from './views/alerts.js';
 import { groups } from './views/groups.js';
 import { topics } from './views/topics.js';
 import { brokers } from './views/brokers.js';
@@ -124,6 +124,7 @@ function mark() {
   for (const button of ranges)
     button.setAttribute('aria-pressed', !fixed && +button.dataset.seconds === seconds);
   document.documentElement.toggleAttribute('data-wall', params.has('wall'));
+  fillInputs();
   tick();
 }
 
@@ -165,7 +166,7 @@ onConnection(({ lost, since }) => {
 
 watch(api(['alerts']), ({ data }) => {
   if (!data) return;
-  const loud = data.now.filter((a) => a.state === 'firing' && !a.silenced);
+  const loud = data.now.filter(isLoud);
   firing.hidden = !loud.length;
   text(firing, String(loud.length));
   document.title = loud.length ? `(${loud.length}) ${loud[0].alert} – Streamgauge` : 'Streamgauge';

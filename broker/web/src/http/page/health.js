@@ -8,6 +8,8 @@ import { api } from './live.js';
  * @typedef {object} JobSummary
  * @property {string} topic
  * @property {string} state
+ * @property {?number} [behind_ms]
+ * @property {boolean} [is_behind] True if the job's declaration does not explain `behind_ms`.
  * @property {?{ text: string }} [blindness] Set while most recent records are unreadable or late.
  * @property {{ kind: string, summary: string }[]} [warnings] The most serious first.
  */
@@ -35,6 +37,12 @@ export function markOf(job) {
   if (!job?.warnings?.length) return '';
   return warningOf(job) ? 'warning' : 'all left out';
 }
+
+/**
+ * @param {JobSummary} job
+ * @returns {boolean}
+ */
+export const isTroubled = (job) => job.state !== 'running' || !!markOf(job) || !!job.is_behind;
 
 /**
  * A message of the broker, with what stands in backticks as code.

@@ -3,6 +3,7 @@
 //   #/?from=1767268800000&to=1767269100000      a fixed stretch
 //   #/?board=shop&var.shop=amber&column.2=orders        a dashboard, a variable, the column of a chart
 //   #/jobs/sales?column=orders&match=nl&group.shop=amber   the column and the filters of a job's chart
+//   #/topics/orders?filter=ord&tab=Fields&search=amber     the list's filter, a tab, a search in records
 
 import { connection, now } from './live.js';
 
@@ -21,6 +22,44 @@ export function place() {
   const [path, query] = location.hash.slice(1).split('?');
   const [, view = '', name = ''] = path.split('/');
   return { view: view || 'overview', name: decoded(name), params: new URLSearchParams(query) };
+}
+
+/**
+ * @param {string} key
+ * @returns {string} Empty if the address lacks the parameter.
+ */
+export const parameter = (key) => place().params.get(key) ?? '';
+
+/**
+ * The properties of a text input whose value is a parameter of the address.
+ * @param {string} key
+ * @param {Record<string, null>} [others] Parameters that an edit removes.
+ * @returns {Record<string, unknown>}
+ */
+export const boundTo = (key, others = {}) => ({
+  'data-parameter': key,
+  value: parameter(key),
+  oninput: (e) => set({ ...others, [key]: e.target.value || null }),
+});
+
+/**
+ * Calls back now, and whenever the address changes, until the reader leaves the view.
+ * @param {{ onLeave: Function }} context
+ * @param {() => void} follow
+ */
+export function onAddress({ onLeave }, follow) {
+  const listening = new AbortController();
+  for (const event of ['hashchange', 'statechange']) addEventListener(event, follow, { signal: listening.signal });
+  onLeave(() => listening.abort());
+  follow();
+}
+
+/** Gives such inputs their values again, as after the browser's Back. */
+export function fillInputs() {
+  for (const input of document.querySelectorAll('[data-parameter]')) {
+    const value = parameter(input.dataset.parameter);
+    if (input.value !== value) input.value = value;
+  }
 }
 
 function decoded(name) {

@@ -1,14 +1,19 @@
 // What fires now, what fired when, and what is silenced.
 
 import { flag, h, icon, keyed, live, text } from '../dom.js';
-import { duration, formatFor, minute, plural, second } from '../format.js';
-import { api, now, send } from '../live.js';
+import { duration, formatFor, minute, moment, period, plural, second } from '../format.js';
+import { api, now, refresh, send } from '../live.js';
 import { command, part } from '../part.js';
-import { link } from '../state.js';
+import { link, range, span } from '../state.js';
 import { alertFilter, withDetails } from './alert-details.js';
+import { alertLanes } from './alert-lanes.js';
+import { openSilence } from './silence-form.js';
+import { silences } from './silences.js';
 
-const HISTORY_HOURS = 6;
 const CHANGES_SHOWN = 30;
+/** The broker lists no more. */
+const CHANGES_MAX = 500;
+const LANE_POINTS = 400;
 export const LINK_ALERTS = '__link_alerts';
 export const BUILT_IN = '(built-in)';
 
@@ -64,6 +69,13 @@ function valueOf(a) {
  */
 export const keyOf = (a) => `${a.alert_topic}/${a.fingerprint}`;
 
+/**
+ * An alert that is recovering still fires.
+ * @param {{ state: string, silenced: ?object }} a
+ * @returns {boolean}
+ */
+export const isLoud = (a) => a.state !== 'pending' && !a.silenced;
+
 /** One alert, wherever it is shown: what, whose, how bad, since when, and the way to silence it. */
 export function alertRow() {
   const sign = h('span', {});
@@ -72,7 +84,7 @@ export function alertRow() {
   const value = h('b', {});
   const limit = h('span', {});
   const since = h('span', { class: 'since' });
-  const button = h('button', { onclick: () => ask(row.alert) }, 'Silence');
+  const button = h('button', { onclick: () => openSilence({ alert: row.alert.alert, ...row.alert.labels }) }, 'Silence');
   const what = h('a', {}, name, whose);
   const row = h(
     'li',
@@ -93,15 +105,23 @@ export function alertRow() {
     what.title = a.summary || a.expr;
     text(value, a.topic === LINK_ALERTS ? (a.labels.cause ?? 'down') : valueOf(a));
     text(limit, `, ${limitOf(a)}`);
-    text(since, `${state === 'firing' ? 'for' : `${state} for`} ${duration(now() - a.from)}`);
+    // The duration is the alert's age, whatever has happened to it since.
+    const note = a.silenced ? `silenced until ${moment(a.silenced.until, minute)}` : a.state === 'recovering' && a.state;
+    const age = `for ${duration(now() - a.from)}`;
+    text(since, [state === 'firing' ? age : `${a.state === 'pending' ? 'pending' : 'firing'} ${age}`, note].filter(Boolean).join(', '));
     button.hidden = !!a.silenced;
   });
 }
 
-export function alerts(main, { on }) {
+export function alerts(main, context) {
+  const { on } = context;
+  let limit = CHANGES_SHOWN;
+  const past = () => api(['alerts', 'history'], { ...span(), limit, points: LANE_POINTS });
+  const showMore = () => ((limit = CHANGES_MAX), refresh());
   main.append(
     part(on, api(['alerts']), current, { className: 'page' }),
-    part(on, api(['alerts', 'history'], { hours: HISTORY_HOURS }), history, { className: 'page', rows: 6 }),
+    h('div', { class: 'page halves' }, silences(context), part(on, api(['alerts']), receivers, { rows: 0 })),
+    part(on, past, (node) => history(node, showMore), { className: 'page', rows: 6 }),
     command('streamgauge alert list'),
   );
 }
@@ -113,66 +133,34 @@ function current(node) {
   let latest = null;
   const list = () => keyed(rows, filter.apply(latest), keyOf, () => withDetails(alertRow()));
   const filter = alertFilter(list);
-  const silenced = h('ul', { class: 'lines' });
-  const heading = h('h2', {}, 'Silences');
-  const messages = h('ul', { class: 'lines' });
-  const messagesTitle = h('h2', {}, 'Messages go to');
-  node.append(
-    title,
-    problem,
-    filter.node,
-    rows,
-    h(
-      'div',
-      { class: 'halves' },
-      h('section', {}, heading, silenced),
-      h('section', {}, messagesTitle, messages),
-    ),
-  );
+  node.append(title, problem, filter.node, rows);
   return (data) => {
-    const loud = data.now.filter((a) => a.state === 'firing' && !a.silenced).length;
+    const loud = data.now.filter(isLoud).length;
+    const hasSilenced = data.now.some((a) => a.state !== 'pending' && a.silenced);
     node.dataset.firing = loud > 0;
     text(
       title,
       loud
         ? plural(loud, 'alert is firing', 'alerts are firing')
-        : data.rules
-          ? 'No alert is firing'
-          : 'No rule is declared yet',
+        : hasSilenced
+          ? 'Only silenced alerts are firing'
+          : data.rules
+            ? 'No alert is firing'
+            : 'No rule is declared yet',
     );
     latest = data;
     list();
     problem.hidden = !data.problem;
     text(problem, data.problem ?? '');
-    heading.hidden = !data.silences.length;
-    messagesTitle.hidden = !data.receivers.length;
-    keyed(
-      messages,
-      data.receivers,
-      (r) => r.name,
-      receiver,
-    );
-    keyed(
-      silenced,
-      data.silences,
-      (x) => x.id,
-      (x) =>
-        live(
-          h(
-            'li',
-            {},
-            icon('silenced'),
-            h('b', {}, x.matchers.alert ?? 'All alerts'),
-            h('span', { class: 'quiet' }, labelsOf({ ...x.matchers, alert: undefined })),
-            h('span', { class: 'left' }),
-            h('span', { class: 'quiet' }, [x.by, x.comment].filter(Boolean).join(': ')),
-            h('button', { onclick: () => send('DELETE', api(['silences', String(x.id)])) }, 'End now'),
-          ),
-          function (item) {
-            text(this.querySelector('.left'), `${duration(item.until - now())} left`);
-          },
-        ),
-    );
+  };
+}
+
+function receivers(node) {
+  const rows = h('ul', { class: 'lines' });
+  node.append(h('h2', {}, 'Messages go to'), rows);
+  return (data) => {
+    node.hidden = !data.receivers.length;
+    keyed(rows, data.receivers, (r) => r.name, receiver);
   };
 }
 
@@ -205,15 +193,16 @@ function receiver(r) {
   });
 }
 
-/** One lane for each rule: when it fired in the last hours, and how often, at a glance. */
-function history(node) {
-  const lanes = h('div', { class: 'lanes' });
-  const axis = h('div', { class: 'lane-axis', 'aria-hidden': 'true' });
+/** When each rule fired in the page's time range, and the newest changes in it. */
+function history(node, showMore) {
+  const title = h('h2', {});
+  const lanes = alertLanes();
   const body = h('tbody', {});
+  const unlisted = h('span', {});
+  const more = h('button', { class: 'plain', onclick: showMore }, 'Show more');
   node.append(
-    h('h2', {}, `Last ${HISTORY_HOURS} hours`),
-    lanes,
-    axis,
+    title,
+    lanes.node,
     h(
       'table',
       { class: 'changes' },
@@ -230,57 +219,33 @@ function history(node) {
       ),
       body,
     ),
+    h('p', { class: 'unlisted' }, unlisted, ' ', more),
+    h(
+      'p',
+      { class: 'quiet' },
+      'The history has the latest 10,000 changes that the alert topics retain. A restart drops resolved built-in alerts.',
+    ),
   );
-  return ({ from, to, lanes: items, changes }) => {
-    const at = (t) => `${(Math.max(0, t - from) / (to - from)) * 100}%`;
-    node.hidden = !items.length;
-    keyed(
-      lanes,
-      items,
-      (l) => `${l.topic}/${l.alert}`,
-      (l) =>
-        live(
-          h(
-            'div',
-            { class: 'lane' },
-            h('span', {}, l.alert),
-            h('div', {}),
-          ),
-          function (lane) {
-            keyed(
-              this.lastChild,
-              lane.spans.filter((x) => x.state === 'firing'),
-              (x) => x.from + x.expr + JSON.stringify(x.labels),
-              (x) =>
-                live(h('i', { title: `${labelsOf(x.labels)}, ${second(x.from)}` }), function (span) {
-                  this.style.left = at(span.from);
-                  this.style.width = `max(3px, ${((Math.min(to, span.to) - Math.max(from, span.from)) / (to - from)) * 100}%)`;
-                }),
-            );
-          },
-        ),
-    );
-    const hours = Array.from({ length: 7 }, (_, i) => Math.ceil(from / 3.6e6 + i) * 3.6e6).filter(
-      (t) => t < to,
-    );
-    keyed(
-      axis,
-      hours,
-      (t) => t,
-      (t) =>
-        live(h('span', {}, minute(t)), function () {
-          this.style.left = at(t);
-        }),
-    );
+  return (data) => {
+    const { changes } = data;
+    const { from, to, seconds } = range();
+    text(title, `History, ${seconds ? `last ${duration(seconds * 1000)}` : period(from, to)}`);
+    lanes.update(data);
+    body.parentNode.hidden = !changes.length;
+    const isFull = changes.length >= CHANGES_MAX;
+    const earlier = `${plural(data.more, 'earlier change is', 'earlier changes are')} not listed.`;
+    const none = changes.length ? '' : 'No change in this time range.';
+    text(unlisted, data.more ? `${earlier}${isFull ? ' Choose a shorter time range.' : ''}` : none);
+    more.hidden = !data.more || isFull;
     keyed(
       body,
-      changes.slice(0, CHANGES_SHOWN),
-      (c) => `${c.t}${c.state}${c.alert}${c.expr}${JSON.stringify(c.labels)}`,
+      changes,
+      (c) => `${c.t}${c.state}${c.alert_topic}${c.severity}${c.alert}${c.expr}${JSON.stringify(c.labels)}`,
       (c) =>
         h(
           'tr',
           { 'data-state': c.state },
-          h('td', {}, second(c.t)),
+          h('td', {}, moment(c.t)),
           h('td', {}, icon(c.state === 'resolved' ? 'fine' : c.state), h('span', {}, c.state)),
           h('td', {}, h('a', { href: viewOf(c) }, c.alert)),
           h('td', {}, labelsOf(c.labels)),
@@ -293,72 +258,4 @@ function history(node) {
         ),
     );
   };
-}
-
-// ---- silencing
-
-const dialog = h('dialog', { class: 'silence', onclick: (e) => e.target === dialog && dialog.close() });
-document.body.append(dialog);
-
-function ask(alert) {
-  const comment = h('input', {
-    name: 'comment',
-    placeholder: 'Why? Others will read it',
-    'aria-label': 'Comment',
-  });
-  const by = h('input', {
-    name: 'by',
-    placeholder: 'Your name',
-    'aria-label': 'Your name',
-    value: localStorage.getItem('name') ?? '',
-  });
-  const refusal = h('p', { role: 'alert', 'data-warn': true });
-  const hours = h(
-    'div',
-    { class: 'choices', role: 'radiogroup', 'aria-label': 'For how long' },
-    [
-      [1, '1 hour'],
-      [4, '4 hours'],
-      [24, '1 day'],
-      [168, '1 week'],
-    ].map(([n, name], i) =>
-      h('label', {}, h('input', { type: 'radio', name: 'hours', value: n, checked: i === 0 }), name),
-    ),
-  );
-  const form = h(
-    'form',
-    {
-      onsubmit: (e) => {
-        e.preventDefault();
-        localStorage.setItem('name', by.value);
-        const silence = {
-          matchers: { alert: alert.alert, ...alert.labels },
-          hours: +new FormData(form).get('hours'),
-          by: by.value,
-          comment: comment.value,
-        };
-        send('POST', api(['silences']), silence)
-          .then(() => dialog.close())
-          .catch((error) => text(refusal, error.message));
-      },
-    },
-    h('h2', {}, `Silence ${alert.alert}`),
-    h(
-      'p',
-      {},
-      `No message is sent for ${labelsOf(alert.labels)}. The alert is judged and kept in the history as before.`,
-    ),
-    hours,
-    comment,
-    by,
-    refusal,
-    h(
-      'footer',
-      {},
-      h('button', { type: 'button', class: 'plain', onclick: () => dialog.close() }, 'Cancel'),
-      h('button', { class: 'main' }, 'Silence'),
-    ),
-  );
-  dialog.replaceChildren(form);
-  dialog.showModal();
 }

@@ -59,6 +59,7 @@ function dashboard(context, name) {
   const grid = panelGrid({ isBoard: true });
   context.onLeave(grid.stop);
   const variables = pickers(name, context);
+  const title = h('h2', { class: 'wall-title' });
   const about = h('p', { class: 'quiet' });
   return part(
     context.on,
@@ -67,12 +68,13 @@ function dashboard(context, name) {
       let shown = null;
       const edit = h('button', { class: 'plain', onclick: () => openBoardEditor(shown) }, 'Change');
       node.append(
-        h('div', { class: 'board-head' }, variables.node, about, edit),
+        h('div', { class: 'board-head' }, title, variables.node, about, edit),
         grid.node,
         command(`streamgauge dashboard show ${name}`),
       );
       return (board) => {
         shown = board;
+        text(title, board.title ?? name);
         text(about, board.description ?? '');
         variables.update(board.variables);
         grid.draw(board.charts, board.variables);

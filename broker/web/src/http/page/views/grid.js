@@ -39,7 +39,9 @@ export function panelGrid({ isBoard, onEnd, frame }) {
     const isWall = document.documentElement.hasAttribute('data-wall') && !frame;
     const others = [...node.querySelectorAll('.panel:not([data-type=figure])')];
     const shown = turn % Math.ceil(others.length / WALL_MAX);
-    others.forEach((panel, i) => (panel.hidden = isWall && Math.floor(i / WALL_MAX) !== shown));
+    // The last turn repeats some charts, so that the wall is always full.
+    const first = Math.min(shown * WALL_MAX, others.length - WALL_MAX);
+    others.forEach((panel, i) => (panel.hidden = isWall && (i < first || i >= first + WALL_MAX)));
   }
 
   /** @param {Panel} panel */

@@ -2,7 +2,7 @@
 
 import { content, flag, h, keyed, live, s, text } from '../dom.js';
 import { bytes, duration, moment, number, period, plural, second } from '../format.js';
-import { markOf, withCode } from '../health.js';
+import { isTroubled, markOf, withCode } from '../health.js';
 import { api } from '../live.js';
 import { command, part, quoted } from '../part.js';
 import { link } from '../state.js';
@@ -19,7 +19,6 @@ const STATES = {
   unknown: 'no answer',
   elsewhere: 'moving',
 };
-const BEHIND_MS_MAX = 30_000;
 
 export function jobs(main, context) {
   listAndDetail(main, context, {
@@ -28,8 +27,8 @@ export function jobs(main, context) {
     nameOf: (job) => job.topic,
     emptyText: 'No job runs. Each derived topic has one.',
     figure: (job) =>
-      job.state !== 'running' ? STATES[job.state] : markOf(job) || (job.is_quiet ? 'quiet' : delay(job.watermark_delay_ms)),
-    warn: (job) => job.state !== 'running' || markOf(job) || (job.watermark_delay_ms > BEHIND_MS_MAX && !job.is_quiet),
+      job.state !== 'running' ? STATES[job.state] : markOf(job) || (job.is_quiet ? 'quiet' : delay(job.behind_ms)),
+    warn: isTroubled,
     detail: (node, name) => node.append(...detail(name, context)),
   });
 }

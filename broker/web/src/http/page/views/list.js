@@ -4,7 +4,7 @@ import { flag, h, keyed, live, text } from '../dom.js';
 import { number } from '../format.js';
 import { api, refresh } from '../live.js';
 import { part } from '../part.js';
-import { link } from '../state.js';
+import { boundTo, link, parameter } from '../state.js';
 
 const PAGE = 100;
 
@@ -22,16 +22,16 @@ export function listAndDetail(
   let limit = PAGE;
   let order = [];
   const count = h('small', {});
-  const ask = (change) => (change(), refresh());
-  const search = h('input', {
-    type: 'search',
-    placeholder: 'Filter',
-    'aria-label': `Filter ${view}`,
-    oninput: (e) => ask(() => ((filter = e.target.value.trim()), (limit = PAGE), (order = []))),
-  });
+  const search = h('input', { type: 'search', placeholder: 'Filter', 'aria-label': `Filter ${view}`, ...boundTo('filter') });
+  const linkTo = (name) => link(view, name, { filter: parameter('filter') || null });
+  function question() {
+    const wanted = parameter('filter').trim();
+    if (wanted !== filter) [filter, limit, order] = [wanted, PAGE, []];
+    return api([view], { filter, limit });
+  }
   const rows = h('ul', {});
   const none = h('p', { class: 'quiet' });
-  const more = h('button', { class: 'plain', hidden: true, onclick: () => ask(() => (limit += PAGE)) });
+  const more = h('button', { class: 'plain', hidden: true, onclick: () => ((limit += PAGE), refresh()) });
   const content = h('div', { class: 'detail' });
   let open = name;
 
@@ -47,13 +47,13 @@ export function listAndDetail(
       nameOf,
       (item) =>
         live(
-          h('li', {}, h('a', { href: link(view, nameOf(item)) }, h('span', {}, nameOf(item)), h('data', {}))),
+          h('li', {}, h('a', { href: linkTo(nameOf(item)) }, h('span', {}, nameOf(item)), h('data', {}))),
           function (item) {
             text(this.querySelector('data'), figure(item));
             flag(this, 'data-warn', warn(item));
             flag(this.firstChild, 'aria-current', nameOf(item) === open);
             // The link keeps the time range, which may have changed.
-            this.firstChild.href = link(view, nameOf(item));
+            this.firstChild.href = linkTo(nameOf(item));
           },
         ),
     );
@@ -63,7 +63,7 @@ export function listAndDetail(
 
   const list = part(
     on,
-    () => api([view], { filter, limit }),
+    question,
     (node) => {
       node.append(rows, none, more);
       return (listed) => {
@@ -86,7 +86,7 @@ export function listAndDetail(
     ),
   );
   if (name) {
-    content.append(h('a', { class: 'back', href: link(view) }, `All ${view}`));
+    content.append(h('a', { class: 'back', href: linkTo() }, `All ${view}`));
     detail(content, name);
   }
 }

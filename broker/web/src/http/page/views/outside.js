@@ -19,15 +19,15 @@ import { range, zoom } from '../state.js';
 
 /** The range that the button selects has at most this many windows, unless it was longer. */
 const WINDOWS_MAX = 60;
-/** The share of that range which is added on each side. */
+/** The share of that range which is added before it. It ends with the newest result. */
 const MARGIN = 0.1;
 
 /**
  * A notice to lay over a plot. It requests results only while the chart is empty.
- * @param {{ topic: string, group_by: string[], is_table?: boolean }} topic
- * @returns {{ node: HTMLElement, update: (chart: Chart, filter: Filter) => void, stop: () => void }}
+ * @param {{ topic: string, is_table?: boolean }} topic
+ * @returns {{ node: HTMLElement, update: (isEmpty: boolean, filter: Filter) => void, stop: () => void }}
  */
-export function outsideNotice({ topic, group_by, is_table }) {
+export function outsideNotice({ topic, is_table }) {
   const words = h('p', {});
   const go = h('button', { onclick: goThere }, 'Go to the results');
   const node = h('div', { class: 'outside', role: 'status', hidden: true }, words, go);
@@ -41,18 +41,15 @@ export function outsideNotice({ topic, group_by, is_table }) {
 
   /** @param {AbortSignal} signal */
   async function find(signal) {
-    // A group column named `match` takes the place of the parameter.
-    const match = group_by.includes('match') && !is_table ? null : sought?.match;
+    const match = sought?.match;
+    const route = is_table
+      ? api(['topics', topic, 'results'], { match, limit: 1 })
+      : api(['topics', topic, 'extent'], { match });
     const groups = new URLSearchParams(sought?.groups);
-    /** @param {?string} order */
-    const first = async (order) =>
-      (await get(`${api(['topics', topic, 'results'], { match, order, limit: 1 })}&${groups}`))
-        .results[0];
-    const newest = await first(null);
-    const oldest = newest && !is_table && (await first('oldest'));
+    const found = await get(`${route}${route.includes('?') ? '&' : '?'}${groups}`);
     if (signal.aborted) return;
-    hasRows = !!newest && !!is_table;
-    extent = oldest ? { oldest: windowOf(oldest), newest: windowOf(newest) } : null;
+    hasRows = found.results?.length > 0;
+    extent = found.newest ? found : null;
     draw();
   }
 
@@ -76,7 +73,7 @@ export function outsideNotice({ topic, group_by, is_table }) {
     const length = Math.max(shown.to - shown.from, WINDOWS_MAX * (newest.to - newest.from));
     const from = Math.max(oldest.from, newest.to - length);
     const margin = (newest.to - from) * MARGIN;
-    zoom(Math.max(1, from - margin), newest.to + margin);
+    zoom(Math.max(1, from - margin), newest.to);
   }
 
   function stop() {
@@ -89,10 +86,10 @@ export function outsideNotice({ topic, group_by, is_table }) {
   return {
     node,
     stop,
-    update(chart, filter) {
-      const { from, fixed } = range();
+    update(isEmpty, filter) {
+      const { fixed } = range();
       // A live chart of a table has the current rows, however old they are.
-      if (hasValues(chart, from) || (is_table && !fixed)) return stop();
+      if (!isEmpty || (is_table && !fixed)) return stop();
       if (JSON.stringify(filter) === JSON.stringify(sought)) return draw();
       stop();
       sought = filter;
@@ -107,19 +104,9 @@ export function outsideNotice({ topic, group_by, is_table }) {
  * @param {number} from
  * @returns {boolean}
  */
-function hasValues({ step, starts, open, groups }, from) {
+export function hasValues({ step, starts, open, groups }, from) {
   const isDrawn = [...starts, ...open].map((start) => start + step > from);
   return groups.some((group) =>
     [group.values, group.open].flat().some((value, i) => value != null && isDrawn[i]),
   );
 }
-
-/**
- * A query may select no start. Without an end, the period is NaN and the notice stays hidden.
- * @param {{ window_start?: string, window_end: string }} result
- * @returns {Period}
- */
-const windowOf = ({ window_start, window_end }) => ({
-  from: Date.parse(window_start ?? window_end),
-  to: Date.parse(window_end),
-});

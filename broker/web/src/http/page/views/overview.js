@@ -1,13 +1,13 @@
 // Is all well? Firing alerts, records per second, freshness; then a chart for every derived topic.
 
 import { content, h, keyed, text } from '../dom.js';
-import { duration, number, plural, second } from '../format.js';
+import { duration, moment, number, plural } from '../format.js';
 import { TROUBLED_JOBS, warningOf, withCode } from '../health.js';
 import { api } from '../live.js';
 import { part } from '../part.js';
 import { spark } from '../spark.js';
 import { link } from '../state.js';
-import { alertRow, BUILT_IN, keyOf, LINK_ALERTS } from './alerts.js';
+import { alertRow, BUILT_IN, isLoud, keyOf, LINK_ALERTS } from './alerts.js';
 import { charts } from './charts.js';
 import { choice } from './dashboard.js';
 
@@ -51,8 +51,8 @@ function alertsNow(node, on) {
     const { now: current, rules, last } = alerts;
     const blind = jobs.filter((job) => job.blindness);
     const marked = blind.length ? blind : jobs.filter(warningOf);
-    const loud = current.filter((a) => !a.silenced && a.state !== 'pending');
-    const muted = current.filter((a) => a.silenced && a.state === 'firing').length;
+    const loud = current.filter(isLoud);
+    const muted = current.filter((a) => a.silenced && a.state !== 'pending').length;
     const calm = muted ? 'Only silenced alerts are firing' : 'No alert is firing';
     const firing = plural(loud.length, 'alert is firing', 'alerts are firing');
     const failing = alerts.receivers.filter((receiver) => receiver.error);
@@ -84,7 +84,7 @@ function alertsNow(node, on) {
         : marked.length
           ? `${calm}, but rules over ${marked.length > 1 ? 'these jobs' : 'this job'} may miss what they watch for.`
           : last
-            ? `${watching} ${last.alert} was the last to fire, until ${second(last.to)}.`
+            ? `${watching} ${last.alert} was the last to fire, until ${moment(last.to)}.`
             : watching;
     text(rest, more + quiet);
     // The lines about jobs and receivers take its room.
@@ -127,7 +127,7 @@ function troubleLine(jobs) {
 /** @returns {[string, string]} The name of a receiver, and what is wrong. */
 const failureOf = ({ name, error, failing_since }) => [
   name,
-  ` is failing${failing_since ? ` since ${second(failing_since)}` : ''}: ${error}`,
+  ` is failing${failing_since ? ` since ${moment(failing_since)}` : ''}: ${error}`,
 ];
 
 /**
@@ -157,7 +157,7 @@ function flow(node) {
     text(value, number(Math.round(records_in)));
     text(unit, 'a second');
     line.update(records_line);
-    text(note, `${number(Math.round(results * 10) / 10)} results a second out`);
+    text(note, `${plural(Math.round(results * 10) / 10, 'result')} a second out`);
   };
 }
 
@@ -168,13 +168,22 @@ function freshness(node) {
   note.before(line);
   return ({ jobs, behind_line }) => {
     const [worst] = jobs;
-    // Minutes with seconds would wrap, and move the charts.
-    const rounded = (ms) => (ms < 60_000 ? ms : Math.round(ms / 60_000) * 60_000);
-    text(value, worst ? duration(rounded(worst.behind)) : '–');
-    text(unit, worst ? 'behind' : '');
+    text(value, worst ? roughly(worst.behind) : '–');
+    // The first job is quiet only if no job gets records.
+    text(unit, !worst ? '' : worst.is_quiet ? 'quiet' : 'behind');
     line.update(behind_line);
     content(note, worst?.topic ?? '', (topic) =>
       topic ? h('a', { class: 'why', href: link('jobs', topic) }, topic) : 'no job runs',
     );
   };
+}
+
+/**
+ * A duration in one unit. Two would wrap, and move the charts.
+ * @param {number} ms
+ * @returns {string}
+ */
+function roughly(ms) {
+  const unit = [3_600_000, 60_000].find((size) => ms >= size) ?? 1000;
+  return ms < 1000 ? '<\u00a01\u00a0s' : duration(Math.round(ms / unit) * unit);
 }

@@ -4,19 +4,19 @@ import { seriesToken } from '../colours.js';
 import { windowChart } from '../chart.js';
 import { content, flag, h, icon, keyed, live, text } from '../dom.js';
 import { duration, moment, number, period, short } from '../format.js';
-import { markOf, TROUBLED_JOBS } from '../health.js';
+import { isTroubled, markOf, TROUBLED_JOBS } from '../health.js';
 import { api, get, now, refresh, watch } from '../live.js';
 import { part } from '../part.js';
 import { link, place, range, set, span, zoom } from '../state.js';
 import { change, formatOf } from '../units.js';
 import { firedAt, ruleLine, ruleParameters } from './alert-rule.js';
-import { outsideNotice } from './outside.js';
+import { hasValues, outsideNotice } from './outside.js';
 import { caveats, values } from './values.js';
 import { openWindow } from './window.js';
 
 const BEHIND_MS_MAX = 30_000;
 /** Longer column names would not fit beside the title, so they become a list. */
-const TABS_CHARACTERS_MAX = 26;
+const TABS_CHARACTERS_MAX = 30;
 const TREND_POINTS = 60;
 
 /**
@@ -54,7 +54,8 @@ export function topicPanel(options, { isAlone = false, variables = [], columnKey
   const hasChoice = isPlain && columnKey && !options.title && !unit;
   let isSeen = isAlone;
   let last = null;
-  let mark = '';
+  /** The jobs in trouble, and as many others as the list has room for. */
+  let jobs = [];
 
   /** An alert's link has several if its rule compares them with each other. */
   function columns() {
@@ -91,7 +92,7 @@ export function topicPanel(options, { isAlone = false, variables = [], columnKey
   const behind = h('a', { class: 'behind' });
   const sign = h('span', { class: 'sign', hidden: true }, icon('firing', 'an alert is firing'));
   const choose = (name) => set({ [columnKey]: name });
-  const hasTabs = isAlone || topic.columns.join('').length <= TABS_CHARACTERS_MAX;
+  const hasTabs = isAlone || topic.columns.join('  ').length <= TABS_CHARACTERS_MAX;
   const choices = hasTabs
     ? h(
         'div',
@@ -148,9 +149,14 @@ export function topicPanel(options, { isAlone = false, variables = [], columnKey
   function corner() {
     const { to, fixed } = range();
     const isKnown = !fixed && last?.watermark != null;
-    const late = to - last?.watermark;
+    const job = jobs.find((known) => known.topic === topic.topic);
+    const mark = markOf(job);
+    const isRunning = job?.state === 'running';
+    const late = Math.max(0, (isRunning ? job.behind_ms : null) ?? to - last?.watermark);
+    // If the list ends with a healthy job, those that it leaves out are healthy too.
+    const isFine = job ? isRunning && !job.is_behind : jobs.length > 0 && !isTroubled(jobs.at(-1));
     behind.href = link('jobs', topic.topic);
-    const isSlow = mark || (isKnown && late > BEHIND_MS_MAX && !last.is_quiet);
+    const isSlow = mark || (isKnown && !isFine && late > BEHIND_MS_MAX && !last.is_quiet);
     // A figure names its time, and has no room for more unless something is wrong.
     const isTold = isKnown && (isSlow || type !== 'figure');
     text(behind, mark || (!isTold ? '' : last.is_quiet ? 'quiet' : `${duration(late)} behind`));
@@ -161,14 +167,17 @@ export function topicPanel(options, { isAlone = false, variables = [], columnKey
     on(
       () => (isSeen ? TROUBLED_JOBS : null),
       ({ data }) => {
-        if (data) mark = markOf(data.items.find((job) => job.topic === topic.topic));
+        if (data) jobs = data.items;
         corner();
       },
     );
     const draw = type === 'line' ? lines(node) : values(node, { chart: options, linkTo });
+    if (type !== 'line') node.append(outside.node);
     return (data) => {
       last = type === 'line' ? linesOf(data) : data;
       draw(last);
+      const isEmpty = type === 'line' ? !hasValues(last, range().from) : !data.summary.groups.length && !data.lacks_groups;
+      outside.update(isEmpty, { match: match(), groups: groupParameters() });
       corner();
     };
   }
@@ -309,7 +318,6 @@ export function topicPanel(options, { isAlone = false, variables = [], columnKey
       const lacksValue = isOfOneGroup && data.groups.every((g) => [...g.values, ...g.open][at] == null);
       const openRecords = isOfOneGroup && !topic.is_table ? () => open(last.groups[0], fired()) : null;
       rule?.update(data.rule, { shown: names, lacksValue, openRecords });
-      outside.update(data, { match: match(), groups: groupParameters() });
       sign.hidden = !data.firing?.some((span) => span.ongoing);
     };
   }

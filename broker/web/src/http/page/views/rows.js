@@ -4,6 +4,7 @@ import { content, h, text } from '../dom.js';
 import { number, plural } from '../format.js';
 import { api, refresh } from '../live.js';
 import { command, part, quoted } from '../part.js';
+import { boundTo, parameter } from '../state.js';
 
 const ROWS_MAX = 100;
 
@@ -24,9 +25,12 @@ export function currentRows(topic, { on }) {
     type: 'search',
     placeholder: 'Filter by key',
     'aria-label': 'Filter rows',
-    oninput: () => ((match = search.value), load()),
+    ...boundTo('key'),
   });
-  const request = () => (isHeld ? null : api(['topics', topic, 'results'], { limit: ROWS_MAX, match }));
+  function request() {
+    if (match !== parameter('key')) [match, isHeld] = [parameter('key'), false];
+    return isHeld ? null : api(['topics', topic, 'results'], { limit: ROWS_MAX, match });
+  }
 
   /** @param {HTMLElement} node */
   function make(node) {

@@ -1,17 +1,20 @@
 // What is in a topic, as it comes.
 
-import { h, text } from '../dom.js';
+import { content, h, text } from '../dom.js';
 import { bytes, duration, moment, number, plural, rate } from '../format.js';
-import { api, refresh, renew } from '../live.js';
+import { api, renew } from '../live.js';
 import { command, part, quoted } from '../part.js';
 import { firstQuery } from '../sql.js';
-import { link } from '../state.js';
+import { boundTo, link, onAddress, parameter, set } from '../state.js';
 import { fieldTable } from './fields.js';
 import { listAndDetail } from './list.js';
 import { showChart } from './panel.js';
 import { recordTable } from './records.js';
 import { currentRows } from './rows.js';
 import { createTopic, recordsFrom, seekForm, sendRecord, settingsTable } from './topic-tools.js';
+
+/** The parameters of the address that name a position in the topic. */
+const NEWEST = { partition: null, offset: null, time: null };
 
 export function topics(main, context) {
   listAndDetail(main, context, {
@@ -20,7 +23,7 @@ export function topics(main, context) {
     emptyText: 'No topic yet. Create one here, with Kafka’s tools, or with: streamgauge topic create orders',
     figure: (t) => rate(t.per_second),
     action: h('button', { onclick: createTopic }, 'New topic'),
-    detail: (content, name) => content.append(...detail(name, context)),
+    detail: (node, name) => node.append(...detail(name, context)),
   });
 }
 
@@ -34,19 +37,18 @@ function detail(name, context) {
   const rows = h('div', {});
   const pane = h('div', { class: 'pane' });
   const newest = records(name, context);
-  const panes = { Records: () => newest.node, Fields: () => fieldTable(name), Settings: () => settingsTable(name) };
-  const tabs = Object.keys(panes).map((title) => h('button', { onclick: () => show(title) }, title));
-  /** @param {keyof typeof panes} title */
-  function show(title) {
+  const panes = { Records: () => newest, Fields: () => fieldTable(name), Settings: () => settingsTable(name) };
+  const tabs = Object.keys(panes).map((title) => h('button', { onclick: () => set({ tab: title }) }, title));
+  onAddress(context, () => {
+    const title = Object.hasOwn(panes, parameter('tab')) ? parameter('tab') : 'Records';
     for (const tab of tabs) tab.ariaPressed = String(tab.textContent === title);
-    pane.replaceChildren(panes[title]());
-  }
-  show('Records');
+    content(pane, title, panes[title]);
+  });
   const actions = h(
     'div',
     { class: 'actions' },
     h('a', { class: 'button', href: link('query', '', { sql: firstQuery(name) }) }, 'Query this topic'),
-    h('button', { onclick: () => sendRecord(name, () => (show('Records'), newest.seek(null))) }, 'Send a record'),
+    h('button', { onclick: () => sendRecord(name, () => set({ tab: null, ...NEWEST })) }, 'Send a record'),
   );
   return [
     h('header', { class: 'head' }, h('h1', {}, name), actions),
@@ -61,27 +63,35 @@ function detail(name, context) {
 /**
  * The newest records, or those from a position that the user has asked for.
  * @param {string} name
- * @param {{ on: Function }} context
- * @returns {{ node: HTMLElement, seek: (position: ?import('./topic-tools.js').Position) => void }}
+ * @param {{ on: Function, onLeave: Function }} context
+ * @returns {HTMLElement}
  */
-function records(name, { on }) {
-  let filter = '';
+function records(name, context) {
   const search = h('input', {
     type: 'search',
     placeholder: 'Show only records with this text',
     'aria-label': 'Search records',
-    oninput: (e) => ((filter = e.target.value), seek(null)),
+    ...boundTo('search', NEWEST),
   });
   const sought = h('div', {});
-  const question = () => (sought.firstChild ? null : api(['topics', name, 'tail'], { filter }));
-  const newest = part(on, question, (node) => tail(node, () => filter), { rows: 8 });
-  function seek(position) {
-    sought.replaceChildren(...(position ? [recordsFrom(name, position, seek)] : []));
-    newest.hidden = !!position;
-    refresh();
-  }
+  const filter = () => parameter('search');
+  const question = () => (position() ? null : api(['topics', name, 'tail'], { filter: filter() }));
+  const newest = part(context.on, question, (node) => tail(node, filter), { rows: 8 });
+  // The same position may have new records.
+  const seek = (wanted) => ((sought.made = null), set({ ...NEWEST, ...wanted }));
+  onAddress(context, () => {
+    content(sought, position(), (at) => (at ? recordsFrom(name, at, seek) : []));
+    newest.hidden = !!position();
+  });
   const tools = h('div', { class: 'tail-head' }, search, seekForm(seek));
-  return { node: h('div', {}, tools, newest, sought, command(`streamgauge consume ${quoted(name)}`)), seek };
+  return h('div', {}, tools, newest, sought, command(`streamgauge consume ${quoted(name)}`));
+}
+
+/** @returns {?import('./topic-tools.js').Position} The position that the address names. */
+function position() {
+  const [partition, offset, time] = Object.keys(NEWEST).map(parameter);
+  if (offset) return { partition: partition || 0, offset };
+  return new Date(Number(time)).getTime() > 0 ? { partition, time: Number(time) } : null;
 }
 
 function head(node, chart, rows, context) {

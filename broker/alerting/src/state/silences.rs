@@ -1,0 +1,96 @@
+//! The silences of the notifier: their start, their bound, and the alerts that one would match.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::{Event, State, Step};
+use crate::due::NEVER;
+use crate::records::Record;
+use crate::silence::{KEPT_MS, Matched, Silence};
+
+/// The most silences that are kept at a time.
+const SILENCES_MAX: usize = 1_000;
+/// The memory of all silences' patterns from which on no further silence is accepted.
+const SILENCE_PATTERN_BYTES_MAX: usize = 64 << 20;
+/// The most alerts that a preview lists.
+const MATCHED_MAX: usize = 20;
+
+impl State {
+    /// The id that the next silence gets.
+    pub fn next_silence_id(&self) -> u64 {
+        self.silences.keys().next_back().map_or(1, |last| last + 1)
+    }
+
+    /// Whether there is room for one more silence.
+    pub fn takes_silences(&self) -> bool {
+        let matchers = self.silences.values().flat_map(|silence| &silence.matchers);
+        let bytes: usize = matchers.map(|matcher| matcher.pattern_bytes()).sum();
+        self.silences.len() < SILENCES_MAX && bytes < SILENCE_PATTERN_BYTES_MAX
+    }
+
+    /// Returns the silence's id, or `None` if there is no room. Expired silences make room, the
+    /// oldest first.
+    pub(crate) fn add_silence(&mut self, silence: Silence, now_ms: i64) -> (Step, Option<u64>) {
+        let mut step = Step::default();
+        while !self.takes_silences() {
+            let expired = self.silences.iter().filter(|it| it.1.ends_at <= now_ms);
+            let Some((&id, _)) = expired.min_by_key(|it| it.1.ends_at) else {
+                break;
+            };
+            self.write(Record::Silence(id, None), &mut step);
+        }
+        let id = self.takes_silences().then(|| self.next_silence_id());
+        let event = id.map_or(Event::Tick, |_| Event::Silence(silence));
+        let mut rest = self.step(event, now_ms);
+        step.records.append(&mut rest.records);
+        step.deliveries = rest.deliveries;
+        (step, id)
+    }
+
+    /// The pending and the active silences, and those that expired within [`KEPT_MS`].
+    pub(crate) fn kept_silences(&self, now_ms: i64) -> BTreeMap<u64, Silence> {
+        let kept = self.silences.iter().filter(|it| is_kept(it.1, now_ms));
+        kept.map(|(id, silence)| (*id, silence.clone())).collect()
+    }
+
+    /// The pending and firing alerts that the matchers of a silence select.
+    pub(crate) fn matched_by(&self, silence: &Silence) -> Matched {
+        let mut matched = Matched::default();
+        for alert in self.alerts.values() {
+            if !alert.change.state.is_over() && silence.matches(&alert.change) {
+                matched.count += 1;
+                if matched.alerts.len() < MATCHED_MAX {
+                    matched.alerts.push(Arc::clone(&alert.change));
+                }
+            }
+        }
+        matched
+    }
+
+    /// Marks all groups as changed if a planned silence has begun. A group that learns of the
+    /// silence is due at its end, and then repeats the alerts that still fire.
+    pub(super) fn begin_silences(&mut self, now_ms: i64) {
+        if self.next_silence_start(self.silences_begun_to) <= now_ms {
+            self.changed.extend(self.groups.keys().cloned());
+        }
+        self.silences_begun_to = now_ms;
+    }
+
+    pub(super) fn next_silence_start(&self, after_ms: i64) -> i64 {
+        let planned = self.silences.values();
+        let planned = planned.filter(|it| after_ms < it.starts_at && it.starts_at < it.ends_at);
+        planned.map(|it| it.starts_at).min().unwrap_or(NEVER)
+    }
+
+    pub(super) fn forget_silences(&mut self, now_ms: i64, step: &mut Step) {
+        let old = self.silences.iter().filter(|it| !is_kept(it.1, now_ms));
+        let old: Vec<u64> = old.map(|(id, _)| *id).collect();
+        for id in old {
+            self.write(Record::Silence(id, None), step);
+        }
+    }
+}
+
+fn is_kept(silence: &Silence, now_ms: i64) -> bool {
+    now_ms < silence.ends_at.saturating_add(KEPT_MS)
+}

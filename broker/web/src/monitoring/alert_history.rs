@@ -1,0 +1,138 @@
+//! `GET /api/alerts/history`: when alerts fired, as far as the notifier remembers.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use serde::Serialize;
+use serde_json::{Value, json};
+use streamgauge_alerting::history::{Phase, Span};
+use streamgauge_alerting::topics::alert_topics;
+use streamgauge_node::services::Broker;
+use streamgauge_process::clock;
+
+use super::alert_json::{described, span};
+use super::alerts::elsewhere;
+use super::{Answer, PATIENCE, Problem, Question, json};
+
+const HOUR_MS: i64 = 3_600_000;
+const HOURS_DEFAULT: i64 = 6;
+/// The most changes that are listed.
+const CHANGES_MAX: i64 = 500;
+
+/// A time in which some alerts of a rule fired.
+#[derive(Debug, PartialEq, Eq, Serialize)]
+struct Period {
+    from: i64,
+    to: i64,
+    /// How many times an alert fired.
+    count: usize,
+}
+
+/// Takes `hours`, or `from` and `to`; times that are not positive are relative to now. `topic`
+/// selects one alert topic. With `points`, a lane has about that many periods at most, in place of
+/// its spans.
+pub(super) async fn find(broker: &Arc<Broker>, question: &Question) -> Result<Answer, Problem> {
+    if let Some(answer) = elsewhere(broker, question, PATIENCE).await? {
+        return Ok(answer);
+    }
+    let now_ms = clock::now_ms();
+    let hours = question.number("hours")?.unwrap_or(HOURS_DEFAULT);
+    let to = question.time("to", now_ms)?.unwrap_or(now_ms);
+    let from = question.time("from", now_ms)?;
+    let from = from.unwrap_or_else(|| to.saturating_sub(hours.saturating_mul(HOUR_MS)));
+    let limit = question.number("limit")?.unwrap_or(CHANGES_MAX);
+    let limit = usize::try_from(limit.clamp(0, CHANGES_MAX)).unwrap_or(0);
+    let points = question.number("points")?;
+    let gap_ms = points.map(|points| to.saturating_sub(from) / points.max(1));
+
+    let notifier = &broker.notifier;
+    let (mut lanes, complete_from) =
+        notifier.look_back(|history| (history.spans(from, to), history.complete_from()));
+    // Rules that have not fired have an empty lane.
+    for topic in alert_topics(&broker.node, &notifier.receivers().topics) {
+        for rule in topic.rules {
+            lanes.entry((topic.name.clone(), rule)).or_default();
+        }
+    }
+    if let Some(wanted) = question.parameter("topic") {
+        lanes.retain(|(topic, _), _| topic == wanted);
+    }
+    let (changes, more) = changes(lanes.values().flatten(), (from, to), limit);
+    let lanes = lanes.iter().map(|((topic, alert), spans)| match gap_ms {
+        Some(gap_ms) => {
+            let firing = spans.iter().filter(|it| it.phase == Phase::Firing);
+            let times = firing.map(|it| (it.from, it.to.unwrap_or(to.min(now_ms))));
+            json!({ "alert": alert, "topic": topic, "periods": periods(times, gap_ms) })
+        }
+        None => {
+            let spans = Vec::from_iter(spans.iter().map(|found| span(found, to)));
+            json!({ "alert": alert, "topic": topic, "spans": spans })
+        }
+    });
+    json(&json!({
+        "from": from,
+        "to": to,
+        "complete_from": complete_from,
+        "lanes": Vec::from_iter(lanes),
+        "changes": changes,
+        "more": more,
+    }))
+}
+
+/// The newest starts and ends of firing alerts in a range, and the number of earlier ones.
+fn changes<'s>(
+    spans: impl Iterator<Item = &'s Span>,
+    (from, to): (i64, i64),
+    limit: usize,
+) -> (Vec<Value>, usize) {
+    let mut all = Vec::new();
+    for span in spans.filter(|span| span.phase == Phase::Firing) {
+        all.push((span.from, Phase::Firing, span, &span.first));
+        let end = span.to.zip(span.last.as_ref());
+        all.extend(end.map(|(at, last)| (at, Phase::Over, span, last)));
+    }
+    all.retain(|(at, ..)| (from..=to).contains(at));
+    all.sort_by_key(|(at, ..)| Reverse(*at));
+    let more = all.len().saturating_sub(limit);
+    let newest = all.into_iter().take(limit);
+    let newest = newest.map(|(at, phase, span, change)| {
+        let mut entry = described(change, &span.topic, span.to.unwrap_or(to));
+        entry.insert("t".to_owned(), json!(at));
+        entry.insert("state".to_owned(), json!(phase.name()));
+        entry.insert("summary".to_owned(), json!(change.summary()));
+        if let Some(reason) = &change.reason {
+            entry.insert("reason".to_owned(), json!(reason));
+        }
+        Value::Object(entry)
+    });
+    (newest.collect(), more)
+}
+
+/// Joins the times that are at most `gap_ms` apart. They come in the order of their starts.
+fn periods(times: impl Iterator<Item = (i64, i64)>, gap_ms: i64) -> Vec<Period> {
+    let mut periods: Vec<Period> = Vec::new();
+    for (from, to) in times {
+        let to = to.max(from);
+        match periods.last_mut() {
+            Some(last) if from.saturating_sub(last.to) <= gap_ms => {
+                last.to = last.to.max(to);
+                last.count += 1;
+            }
+            _ => periods.push(Period { from, to, count: 1 }),
+        }
+    }
+    periods
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_that_overlap_or_nearly_touch_become_one_period() {
+        let times = [(0, 50), (10, 20), (55, 60), (66, 70)];
+        let period = |from, to, count| Period { from, to, count };
+        let expected = [period(0, 60, 3), period(66, 70, 1)];
+        assert_eq!(periods(times.into_iter(), 5), expected);
+    }
+}

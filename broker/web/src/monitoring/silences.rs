@@ -1,0 +1,256 @@
+//! Silences: the list, new ones with their preview, and their end. The notifier's broker answers.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::Deserialize;
+use serde_json::{Value, json};
+use streamgauge_aggregator::plan::read_timestamp;
+use streamgauge_aggregator::regexp::RegexBudget;
+use streamgauge_alerting::matcher::Matcher;
+use streamgauge_alerting::silence::{Matched, Silence};
+use streamgauge_node::services::Broker;
+use streamgauge_node::services::alerts::NotifierPlace;
+use streamgauge_process::clock;
+
+use super::alerts::{ask, elsewhere};
+use super::{Answer, PATIENCE, Problem, Question, alert_json, json};
+
+const HOUR_MS: i64 = 3_600_000;
+/// How far ahead a silence may end.
+const SILENCE_MS_MAX: i64 = 366 * 24 * HOUR_MS;
+const MATCHERS_MAX: usize = 100;
+/// A regular expression is expanded to 2,000 times its length before its compiled size is known.
+const MATCHERS_BYTES_MAX: usize = 32 << 10;
+const COMMENT_BYTES_MAX: usize = 4_096;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct NewSilence {
+    /// An object of labels and their values, or a list of conditions such as `shop=~"a.*"`.
+    matchers: Value,
+    /// How long it lasts; or when it ends, in milliseconds since the epoch or as ISO 8601 text.
+    hours: Option<f64>,
+    until: Option<Value>,
+    /// When it begins; by default now.
+    from: Option<Value>,
+    #[serde(default)]
+    by: String,
+    #[serde(default)]
+    comment: String,
+}
+
+impl NewSilence {
+    fn read(body: &[u8], now_ms: i64) -> Result<Silence, String> {
+        let new: NewSilence = serde_json::from_slice(body).map_err(|error| error.to_string())?;
+        let text = |value: &Value| match value.as_str() {
+            Some(text) => Ok(text.to_owned()),
+            None => Err(format!("{value} is no text")),
+        };
+        let count = new.matchers.as_array().map(Vec::len);
+        let count = count.or(new.matchers.as_object().map(|labels| labels.len()));
+        if count > Some(MATCHERS_MAX) || new.matchers.to_string().len() > MATCHERS_BYTES_MAX {
+            return Err(format!(
+                "has more than {MATCHERS_MAX} matchers, or they are longer than \
+                 {MATCHERS_BYTES_MAX} bytes together; split it into several silences"
+            ));
+        }
+        let mut regexes = RegexBudget::for_request();
+        let matchers: Result<Vec<Matcher>, String> = match &new.matchers {
+            Value::Object(labels) => labels
+                .iter()
+                .map(|(name, value)| Ok(Matcher::equal(name, &text(value)?)))
+                .collect(),
+            Value::Array(conditions) => conditions
+                .iter()
+                .map(|condition| Matcher::parse_within(&text(condition)?, &mut regexes))
+                .collect(),
+            _ => Err("matchers is neither an object nor a list".to_owned()),
+        };
+        let starts_at = new.from.map_or(Ok(now_ms), |from| time("from", &from))?;
+        let ends_at = match (new.hours, new.until) {
+            (Some(hours), None) if hours.is_finite() => {
+                starts_at.saturating_add((hours * HOUR_MS as f64) as i64)
+            }
+            (None, Some(until)) => time("until", &until)?,
+            _ => return Err("needs hours or until, the time at which the silence ends".to_owned()),
+        };
+        let silence = Silence {
+            matchers: matchers?,
+            starts_at,
+            ends_at,
+            by: new.by,
+            comment: new.comment,
+        };
+        if silence.is_boundless() {
+            let reason = "would silence every alert without its labels; add a matcher that needs \
+                          a label, such as alert=~\".+\"";
+            return Err(reason.to_owned());
+        }
+        if ends_at <= starts_at {
+            return Err("would end before it begins".to_owned());
+        }
+        if ends_at <= now_ms {
+            return Err("would end in the past".to_owned());
+        }
+        if ends_at.saturating_sub(now_ms) > SILENCE_MS_MAX {
+            return Err("would end more than a year from now".to_owned());
+        }
+        if silence.comment.len() + silence.by.len() > COMMENT_BYTES_MAX {
+            return Err(format!(
+                "the comment is longer than {COMMENT_BYTES_MAX} bytes"
+            ));
+        }
+        Ok(silence)
+    }
+}
+
+fn time(field: &str, value: &Value) -> Result<i64, String> {
+    let time_ms = value.as_i64().or_else(|| read_timestamp(value.as_str()?));
+    time_ms.ok_or_else(|| {
+        format!(
+            "{field} is {value}, expected milliseconds since 1970, or a text such as \
+             2026-01-31T22:00:00+01:00"
+        )
+    })
+}
+
+fn requested(question: &Question) -> Result<Silence, Problem> {
+    let silence = NewSilence::read(&question.body, clock::now_ms());
+    silence.map_err(|reason| Problem::bad_request(format!("this silence: {reason}")))
+}
+
+/// `GET /api/silences`: the pending, the active and the recently expired silences.
+pub(super) async fn list(broker: &Arc<Broker>, question: &Question) -> Result<Answer, Problem> {
+    if let Some(answer) = elsewhere(broker, question, PATIENCE).await? {
+        return Ok(answer);
+    }
+    let silences = match broker.notifier_place() {
+        NotifierPlace::Nowhere => BTreeMap::new(),
+        _ => ask(|| broker.notifier.silences()).await?,
+    };
+    let now_ms = clock::now_ms();
+    let silences = silences.iter();
+    let silences = silences.map(|(id, silence)| alert_json::silence(*id, silence, now_ms));
+    json(&json!({ "silences": Vec::from_iter(silences) }))
+}
+
+/// `POST /api/silences/preview`: checks a silence, and lists the active alerts that it matches.
+pub(super) async fn preview(broker: &Arc<Broker>, question: &Question) -> Result<Answer, Problem> {
+    let silence = requested(question)?;
+    if let Some(answer) = elsewhere(broker, question, PATIENCE).await? {
+        return Ok(answer);
+    }
+    let matched = match broker.notifier_place() {
+        NotifierPlace::Nowhere => Matched::default(),
+        _ => ask(|| broker.notifier.matched_by(silence.clone())).await?,
+    };
+    let alerts = matched.alerts.iter();
+    let alerts =
+        alerts.map(|it| json!({ "alert": it.alert, "state": it.state, "labels": it.labels }));
+    json(&json!({
+        "from": silence.starts_at,
+        "until": silence.ends_at,
+        "matched": matched.count,
+        "alerts": Vec::from_iter(alerts),
+    }))
+}
+
+/// `POST /api/silences`: suppresses the notifications of some alerts for a while.
+pub(super) async fn add(broker: &Arc<Broker>, question: &Question) -> Result<Answer, Problem> {
+    let silence = requested(question)?;
+    if broker.notifier_place() == NotifierPlace::Nowhere {
+        let created = broker.create_notifier().await;
+        created.map_err(|refusal| Problem::unavailable(refusal.message))?;
+    }
+    if let Some(answer) = elsewhere(broker, question, PATIENCE).await? {
+        return Ok(answer);
+    }
+    match ask(|| broker.notifier.silence(silence.clone())).await? {
+        Some(id) => json(&alert_json::silence(id, &silence, clock::now_ms())),
+        None => Err(Problem::bad_request(
+            "there are too many silences; end some of them first",
+        )),
+    }
+}
+
+/// `DELETE /api/silences/ID`.
+pub(super) async fn end(
+    broker: &Arc<Broker>,
+    question: &Question,
+    id: &str,
+) -> Result<Answer, Problem> {
+    if let Some(answer) = elsewhere(broker, question, PATIENCE).await? {
+        return Ok(answer);
+    }
+    let unknown = || Problem::not_found(format!("there is no silence {id}"));
+    let number: u64 = id.parse().map_err(|_| unknown())?;
+    let was_there = match broker.notifier_place() {
+        NotifierPlace::Nowhere => false,
+        _ => ask(|| broker.notifier.end_silence(number)).await?,
+    };
+    match was_there {
+        true => json(&json!({ "ended": number })),
+        false => Err(unknown()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW_MS: i64 = 1_000_000;
+
+    fn read(body: &str) -> Result<Silence, String> {
+        NewSilence::read(body.as_bytes(), NOW_MS)
+    }
+
+    #[test]
+    fn a_silence_is_given_by_labels_or_conditions() {
+        let silence = read(r#"{"matchers":{"alert":"Low","shop":"elm"},"hours":0.5}"#).unwrap();
+        assert_eq!(silence.ends_at, NOW_MS + HOUR_MS / 2);
+        let matchers: Vec<String> = silence.matchers.iter().map(Matcher::to_string).collect();
+        assert_eq!(matchers, ["alert=\"Low\"", "shop=\"elm\""]);
+        let until = NOW_MS + 5;
+        let silence = read(&format!(
+            r#"{{"matchers":["shop=~\"e.*\""],"until":{until}}}"#
+        ));
+        assert_eq!(silence.unwrap().ends_at, until);
+    }
+
+    #[test]
+    fn times_are_numbers_or_texts_with_an_offset() {
+        let body =
+            r#"{"matchers":{"shop":"a"},"from":"1970-01-01T03:00:00+02:00","until":7200000}"#;
+        let silence = read(body).unwrap();
+        assert_eq!((silence.starts_at, silence.ends_at), (HOUR_MS, 2 * HOUR_MS));
+    }
+
+    #[test]
+    fn a_silence_that_makes_no_sense_is_refused_with_a_reason() {
+        for (body, reason) in [
+            ("", "EOF"),
+            (r#"{"matchers":{},"hours":1}"#, "every alert"),
+            (r#"{"matchers":["shop=~\".*\""],"hours":1}"#, "every alert"),
+            (r#"{"matchers":{"shop":5},"hours":1}"#, "no text"),
+            (r#"{"matchers":{"shop":"a"}}"#, "needs hours or until"),
+            (r#"{"matchers":{"shop":"a"},"hours":-1}"#, "end before"),
+            (
+                r#"{"matchers":{"shop":"a"},"hours":1e300}"#,
+                "more than a year",
+            ),
+            (
+                r#"{"matchers":{"a":"b"},"from":1,"until":2}"#,
+                "in the past",
+            ),
+            (
+                r#"{"matchers":{"a":"b"},"until":"soon"}"#,
+                "until is \"soon\"",
+            ),
+            (r#"{"matchers":{"shop":"a"},"hour":1}"#, "unknown field"),
+        ] {
+            let refusal = read(body).unwrap_err();
+            assert!(refusal.contains(reason), "{body}: {refusal}");
+        }
+    }
+}
