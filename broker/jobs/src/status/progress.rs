@@ -74,6 +74,9 @@ impl Progress {
 pub struct MergeProgress {
     /// The watermark at which there is next something to emit.
     pub due_ms: Option<i64>,
+    /// The watermark at which a tree next emits final results or drops state. `due_ms` omits those.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) final_ms: Option<i64>,
     /// Batches of outputs since the task began.
     pub batches_sent: i64,
     pub batches_committed: i64,
@@ -100,6 +103,7 @@ impl MergeProgress {
         let after_reported = merger.reported_to().saturating_add(1);
         MergeProgress {
             due_ms: merger.next_due().map(|due_ms| due_ms.max(after_reported)),
+            final_ms: merger.next_final(),
             batches_sent: committed + unanswered as i64,
             batches_committed: committed,
             failures: merger.failures(),
@@ -312,8 +316,8 @@ impl Tracker {
 /// See [`Progress::overdue_ms`].
 pub(super) fn overdue_ms(status: &JobStatus) -> i64 {
     let merges = status.merges.values();
-    let due_ms = merges.filter_map(|merge| merge.progress.due_ms).min();
-    due_ms.map_or(0, |due_ms| {
+    let times = merges.flat_map(|merge| [merge.progress.due_ms, merge.progress.final_ms]);
+    times.flatten().min().map_or(0, |due_ms| {
         status.reported_at_ms.saturating_sub(due_ms).max(0)
     })
 }
@@ -395,6 +399,26 @@ mod tests {
         Sample {
             sources: vec![(Cursor::new(position.min(end), end), end)],
             ..Sample::default()
+        }
+    }
+
+    #[test]
+    fn a_final_result_that_waits_for_the_watermark_is_overdue() {
+        for (due_ms, final_ms, expected_ms) in [
+            (None, None, 0),
+            (Some(70_000), None, 30_000),
+            (None, Some(60_000), 40_000),
+            (Some(120_000), Some(60_000), 40_000),
+            (None, Some(120_000), 0),
+        ] {
+            let mut merge = MergeStatus::default();
+            (merge.progress.due_ms, merge.progress.final_ms) = (due_ms, final_ms);
+            let status = JobStatus {
+                reported_at_ms: 100_000,
+                merges: [(0, merge)].into(),
+                ..JobStatus::default()
+            };
+            assert_eq!(overdue_ms(&status), expected_ms);
         }
     }
 
