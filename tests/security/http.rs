@@ -143,12 +143,16 @@ fn a_dashboard_draft_and_its_pickers_show_only_what_the_caller_may_read() {
         assert_eq!(preview("sums", column), unknown);
     }
     assert_eq!(panel().0, 403);
+    let described = || ask("GET", "/api/dashboards/d", "").1;
+    assert!(described().contains(r#""derived":null"#));
+    assert!(!described().contains("hidden") && !described().contains("orders"));
     let rows = || secured.sh("as admin topic rows sums");
     let has_both = |text: String| (text.contains("amber") && text.contains("birch")).then_some(());
     poll(TIME_MAX, || has_both(rows())).expect("the rows");
     assert_eq!(pickers(), r#"{"shop":{"values":[],"has_more":false}}"#);
 
     secured.sh("as admin acl add alice read --topic sums");
+    assert!(described().contains(r#""columns":["hidden"]"#));
     assert!(preview("sums", "hidden").1.contains("orders"));
     assert!(preview("sums", "guess").1.contains("it has hidden"));
     poll(TIME_MAX, || has_both(panel().1)).expect("the panel");

@@ -7,13 +7,17 @@
 //!
 //! A step of a table has the value that the group's row had at the end of the step.
 
+use std::sync::Arc;
+
 use indexmap::IndexMap;
 use serde::{Serialize, Serializer};
 
 use super::filter::{GroupFilter, group_name};
-use super::table::Group;
+use super::history::History;
+use super::table::{Group, Samples};
 use super::topic::{Merge, ResultTopic};
 use super::watched::{Contents, Progress};
+use super::{Results, ResultsError};
 
 /// Steps of sessions and tables, whose results come at any time.
 const SESSION_STEPS_MS: [i64; 16] = [
@@ -127,8 +131,37 @@ impl ChartQuestion {
     }
 }
 
+impl Results {
+    /// Reads the results of a chart, and makes it. `expired_until` is the time up to which a
+    /// partition that has no results left may have lost some.
+    pub async fn chart(
+        &self,
+        topic: &Arc<ResultTopic>,
+        question: &ChartQuestion,
+        expired_until: i64,
+    ) -> Result<Chart, ResultsError> {
+        let history = match topic.is_zero_without_records(question.column) {
+            true => self.history(topic, expired_until).await?,
+            false => History::default(),
+        };
+        let (after_ms, until_ms) = (question.after_ms(topic), question.until_ms(topic));
+        let (own, asked) = (Arc::clone(topic), question.clone());
+        let make = move |contents: &Contents| largest_groups(&own, contents, &asked, history);
+        (self.read_for_chart(topic, after_ms, until_ms, question.now_ms, make)).await
+    }
+}
+
 /// Makes the chart from results in memory.
 pub fn chart(topic: &ResultTopic, contents: &Contents, question: &ChartQuestion) -> Chart {
+    largest_groups(topic, contents, question, History::default())
+}
+
+fn largest_groups(
+    topic: &ResultTopic,
+    contents: &Contents,
+    question: &ChartQuestion,
+    history: History,
+) -> Chart {
     let last_end = contents.table.extent().map(|(_, last)| last);
     let closed_until = closed_until(topic, contents.progress, last_end, question.now_ms);
     let steps = Steps::new(topic, question, closed_until);
@@ -145,43 +178,43 @@ pub fn chart(topic: &ResultTopic, contents: &Contents, question: &ChartQuestion)
             .then_with(|| left_name.cmp(right_name))
     });
     groups.truncate(question.groups_max);
+    let lines = groups.into_iter().map(|(_, name, group)| Line {
+        values_json: name.to_owned(),
+        labels: group.labels.clone(),
+        values: steps.values(topic, question.column, group),
+    });
+    let lines = lines.collect();
     Chart {
         more,
-        ..draw(topic, contents, question, closed_until, &groups)
+        ..draw(topic, contents, question, closed_until, history, lines)
     }
 }
 
-/// Makes the chart of the given groups, each with its size and name. They need not be those of
-/// `contents`.
+/// A group that a chart shows.
+pub(super) struct Line {
+    pub values_json: String,
+    pub labels: Box<[Box<str>]>,
+    /// One for each step; NaN if there is no result.
+    pub values: Vec<f64>,
+}
+
 pub(super) fn draw(
     topic: &ResultTopic,
     contents: &Contents,
     question: &ChartQuestion,
     closed_until: i64,
-    groups: &[(f64, &str, &Group)],
+    history: History,
+    lines: Vec<Line>,
 ) -> Chart {
-    let extent = contents.table.extent();
     let steps = Steps::new(topic, question, closed_until);
-    let merge = topic
-        .columns
-        .get(question.column)
-        .map(|column| column.merge);
-    let merge = merge.unwrap_or(Merge::Last);
-    let is_zero_without_records = topic.is_zero_without_records(question.column);
-    // Nobody knows what was before the first result.
-    let zero_from = extent
-        .filter(|_| is_zero_without_records)
-        .map(|(first, _)| first);
-    let mut values: Vec<Vec<f64>> = groups
-        .iter()
-        .map(|(_, _, group)| {
-            if topic.is_table() {
-                return steps.sample(question.column, group).collect();
-            }
-            let weights = topic.records_column;
-            steps.merge(group, merge, question.column, weights)
-        })
-        .collect();
+    let merge = merge_of(topic, question.column);
+    // No result means no records only after the first result, and only if none was deleted.
+    let first_end = history.first_end(contents);
+    let is_zero = |(start, end): (&i64, &i64)| {
+        let is_known = *end >= first_end && !history.has_lost_from(topic, *start);
+        is_known && topic.is_zero_without_records(question.column)
+    };
+    let zeros = Vec::from_iter(steps.starts.iter().zip(&steps.ends).map(is_zero));
 
     let mut chart = Chart {
         window: topic.window_ms(question.to),
@@ -199,7 +232,7 @@ pub(super) fn draw(
         more: 0,
         lacks_groups: contents.lacks_groups,
     };
-    let has_values = |at: usize| values.iter().any(|values| !values[at].is_nan());
+    let has_values = |at: usize| lines.iter().any(|line| !line.values[at].is_nan());
     let mut shown = Vec::new();
     for (at, end) in steps.ends.iter().enumerate() {
         let start = steps.starts[at];
@@ -214,9 +247,14 @@ pub(super) fn draw(
             shown.push((at, false));
         }
     }
-    for ((_, values_json, group), values) in groups.iter().zip(&mut values) {
-        for (value, end) in values.iter_mut().zip(&steps.ends) {
-            if value.is_nan() && zero_from.is_some_and(|first| *end >= first) {
+    for Line {
+        values_json,
+        labels,
+        mut values,
+    } in lines
+    {
+        for (value, is_zero) in values.iter_mut().zip(&zeros) {
+            if value.is_nan() && *is_zero {
                 *value = 0.0;
             }
         }
@@ -224,20 +262,23 @@ pub(super) fn draw(
             let shown = shown.iter().filter(|(_, is_closed)| *is_closed == wanted);
             shown.map(|(at, _)| Number(values[*at])).collect()
         };
-        let labels = group.labels.iter().map(|label| label.to_string());
         chart.groups.push(ChartGroup {
-            values_json: (*values_json).to_owned(),
-            name: group_name(&group.labels),
+            values_json,
+            name: group_name(&labels),
             labels: topic
                 .group_columns()
                 .map(str::to_owned)
-                .zip(labels)
+                .zip(labels.iter().map(|label| label.to_string()))
                 .collect(),
             values: of(true),
             open: of(false),
         });
     }
     chart
+}
+
+pub(super) fn merge_of(topic: &ResultTopic, column: usize) -> Merge {
+    topic.columns.get(column).map_or(Merge::Last, |it| it.merge)
 }
 
 /// The last moment of the windows that are over.
@@ -321,29 +362,36 @@ impl Steps {
         self.ends.push(end);
     }
 
-    fn rows<'g>(&self, group: &'g Group) -> impl Iterator<Item = (i64, &'g [f64])> {
+    /// The steps have the windows that end after the first time, and at or before the second.
+    pub fn bounds(&self) -> (i64, i64) {
         let after = self.starts.first().copied().unwrap_or(0);
-        let until = self.ends.last().copied().unwrap_or(0);
-        let rows = group.rows(after, until);
-        rows.map(|(window, values)| (window.end, values))
+        (after, self.ends.last().copied().unwrap_or(0))
     }
 
-    /// One value for each step; NaN if there is no result.
-    pub fn merge(
-        &self,
-        group: &Group,
-        merge: Merge,
-        column: usize,
-        records: Option<usize>,
-    ) -> Vec<f64> {
+    /// A group's value for each step; NaN if there is no result.
+    pub fn values(&self, topic: &ResultTopic, column: usize, group: &Group) -> Vec<f64> {
+        if topic.is_table() {
+            return self.sample(column, group).collect();
+        }
+        let ((after, until), merge) = (self.bounds(), merge_of(topic, column));
+        let (mut samples, mut records) = (Samples::default(), Samples::default());
+        group.read_samples(after, until, column, &mut samples);
+        if let (Merge::Mean, Some(at)) = (merge, topic.records_column) {
+            group.read_samples(after, until, at, &mut records);
+        }
+        self.merge(&samples, merge, &records.values)
+    }
+
+    /// One value for each step; NaN if there is no result. `records` is empty, or has the weight of
+    /// each sample in a mean.
+    pub fn merge(&self, samples: &Samples, merge: Merge, records: &[f64]) -> Vec<f64> {
         let mut merged = vec![f64::NAN; self.ends.len()];
         let mut weights = vec![0.0; self.ends.len()];
         let mut at = 0;
-        for (end, values) in self.rows(group) {
+        for (row, (&end, &value)) in samples.ends.iter().zip(&samples.values).enumerate() {
             while self.ends.get(at).is_some_and(|step_end| *step_end < end) {
                 at += 1;
             }
-            let value = values.get(column).copied().unwrap_or(f64::NAN);
             let (Some(place), Some(weight)) = (merged.get_mut(at), weights.get_mut(at)) else {
                 break;
             };
@@ -352,7 +400,7 @@ impl Steps {
             }
             if place.is_nan() {
                 *place = value;
-                *weight = weight_of(values, records);
+                *weight = weight_of(records, row);
                 continue;
             }
             match merge {
@@ -362,7 +410,7 @@ impl Steps {
                 Merge::First => {}
                 Merge::Last => *place = value,
                 Merge::Mean => {
-                    let added = weight_of(values, records);
+                    let added = weight_of(records, row);
                     *weight += added;
                     if *weight > 0.0 {
                         *place += (value - *place) * added / *weight;
@@ -404,29 +452,16 @@ impl Steps {
             true => Some(column),
             false => topic.records_column.or_else(other),
         };
-        let values = self
-            .rows(group)
-            .map(|(_, values)| values.get(by.unwrap_or(column)));
-        let (mut sum, mut count) = (0.0, 0_u32);
-        for value in values {
-            sum += value
-                .copied()
-                .filter(|value| !value.is_nan())
-                .unwrap_or(0.0);
-            count += 1;
-        }
-        let size = if by.is_some() {
-            sum
-        } else {
-            sum / f64::from(count)
-        };
-        (count > 0).then_some(size)
+        let (after, until) = self.bounds();
+        let totals = group.totals(after, until, by.unwrap_or(column));
+        let sum = if totals.sum.is_nan() { 0.0 } else { totals.sum };
+        (totals.rows > 0).then(|| by.map_or(sum / totals.rows as f64, |_| sum))
     }
 }
 
 /// The number of records behind a result, if it says so.
-fn weight_of(values: &[f64], records: Option<usize>) -> f64 {
-    let records = records.and_then(|at| values.get(at).copied());
+fn weight_of(records: &[f64], row: usize) -> f64 {
+    let records = records.get(row).copied();
     records.filter(|records| !records.is_nan()).unwrap_or(1.0)
 }
 

@@ -8,14 +8,19 @@
 //! ([`watched`]), and only what is new is read. Everything else reads the log ([`list`],
 //! [`follow`]).
 //!
+//! Charts of long time ranges read packed tables, which are compressed and have a memory budget of
+//! their own. Those of dashboards are loaded before anybody asks (`preload`).
+//!
 //! A table has no windows, and its timestamps are not ordered. Its whole log is replayed into
 //! memory, where its current [`rows`] are listed as well.
 
 pub mod panel;
+mod preload;
 pub mod promql;
 
 pub mod chart;
 
+mod history;
 pub mod rows;
 
 pub mod follow;
@@ -26,6 +31,7 @@ pub mod watched;
 mod compiled;
 
 mod batches;
+mod blocking;
 pub mod filter;
 mod page;
 pub mod table;
@@ -46,11 +52,19 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use uuid::Uuid;
 
+use blocking::blocking;
 use compiled::Compiled;
 use topic::ResultTopic;
-use watched::{Contents, Refreshed, Watched};
+use watched::{Budget, Contents, Packing, Refreshed, Wanted, Watched};
 
-/// The memory that all tables together may take.
+/// The memory that all packed tables together may take.
+const PACKED_BYTES_MAX: usize = 256 << 20;
+/// A chart of more windows than this gets a packed table.
+const PLAIN_WINDOWS_MAX: i64 = 2_000;
+/// For that limit, a group is taken to have a session this often.
+const SESSION_DISTANCE_MS: i64 = 60_000;
+const BLOCK_ROWS: usize = 256;
+/// The memory that all other tables together may take.
 const BYTES_MAX: usize = 256 << 20;
 /// A table may take this part of it, or less if there are more tables.
 const TABLES_MIN: usize = 8;
@@ -108,11 +122,27 @@ pub struct Results {
     /// The topics that were asked for, by name.
     topics: Mutex<HashMap<String, Arc<Compiled>>>,
     tables: Arc<Mutex<Tables>>,
-    histories: panel::Histories,
+    histories: history::Histories,
     listings: Semaphore,
     queries: Arc<Semaphore>,
     /// [`BYTES_MAX`], except in tests.
     bytes_max: usize,
+    /// [`PLAIN_WINDOWS_MAX`], except in tests.
+    plain_windows_max: i64,
+    packing: Packing,
+    /// One topic is preloaded at a time.
+    preloads: Semaphore,
+}
+
+/// Who reads a table.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Reader {
+    /// Needs a plain table.
+    Rows,
+    /// Takes a packed table if the range is long, or if one has the range already.
+    Chart,
+    /// Fills a packed table.
+    Preload,
 }
 
 #[derive(Default)]
@@ -130,6 +160,18 @@ struct Key {
     past: Option<(i64, i64)>,
     /// A topic can be read both as current rows and as time series.
     is_table: bool,
+    is_packed: bool,
+}
+
+impl Key {
+    fn live(topic: &ResultTopic, is_packed: bool) -> Key {
+        Key {
+            topic_id: topic.derived.topic_id,
+            past: None,
+            is_table: topic.is_table(),
+            is_packed,
+        }
+    }
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -142,10 +184,16 @@ impl Results {
             cluster,
             topics: Mutex::default(),
             tables: Arc::default(),
-            histories: panel::Histories::default(),
+            histories: history::Histories::default(),
             listings: Semaphore::new(LISTINGS_MAX),
             queries: Arc::new(Semaphore::new(QUERIES_MAX)),
             bytes_max: BYTES_MAX,
+            plain_windows_max: PLAIN_WINDOWS_MAX,
+            packing: Packing {
+                block_rows: BLOCK_ROWS,
+                budget: Arc::new(Budget::new(PACKED_BYTES_MAX)),
+            },
+            preloads: Semaphore::new(1),
         }
     }
 
@@ -213,6 +261,21 @@ impl Results {
         Ok(refreshed.take(take))
     }
 
+    /// Like [`Results::read`], for a chart. `take` runs on a blocking thread, and may get a packed
+    /// table.
+    async fn read_for_chart<T: Send + 'static>(
+        &self,
+        topic: &Arc<ResultTopic>,
+        after_ms: i64,
+        until_ms: i64,
+        now_ms: i64,
+        take: impl FnOnce(&Contents) -> T + Send + 'static,
+    ) -> Result<T, ResultsError> {
+        let refreshing = self.refresh_for(Reader::Chart, topic, after_ms, until_ms, now_ms);
+        let refreshed = refreshing.await?;
+        Ok(blocking(move || refreshed.take(take)).await)
+    }
+
     async fn refresh(
         &self,
         topic: &Arc<ResultTopic>,
@@ -220,49 +283,71 @@ impl Results {
         until_ms: i64,
         now_ms: i64,
     ) -> Result<Refreshed, ResultsError> {
-        let (watched, after_ms) = self.table(topic, after_ms, until_ms, now_ms);
-        let bytes_max = self.bytes_max / lock(&self.tables).known.len().max(TABLES_MIN);
-        let refreshing = watched.refresh(&*self.cluster, after_ms, now_ms, bytes_max);
-        refreshing.await
+        (self.refresh_for(Reader::Rows, topic, after_ms, until_ms, now_ms)).await
     }
 
-    /// The table for a stretch of time, and the time after which it has everything.
-    fn table(
+    async fn refresh_for(
         &self,
+        reader: Reader,
         topic: &Arc<ResultTopic>,
         after_ms: i64,
         until_ms: i64,
         now_ms: i64,
-    ) -> (Arc<Watched>, i64) {
+    ) -> Result<Refreshed, ResultsError> {
+        let (watched, key) = self.table(reader, topic, after_ms, until_ms, now_ms);
+        let back_ms = now_ms.saturating_sub(after_ms).max(0);
+        let wanted = Wanted {
+            after_ms: key.past.map_or(after_ms, |(after, _)| after),
+            spare_ms: match key {
+                _ if key.past.is_some() || reader == Reader::Preload => 0,
+                // That is enough to compare a month with a week earlier.
+                Key {
+                    is_packed: true, ..
+                } => back_ms / 3,
+                _ => back_ms / 8,
+            },
+            now_ms,
+            bytes_max: self.bytes_max / lock(&self.tables).plain_count().max(TABLES_MIN),
+        };
+        watched.refresh(&*self.cluster, wanted).await
+    }
+
+    /// The table for a stretch of time.
+    fn table(
+        &self,
+        reader: Reader,
+        topic: &Arc<ResultTopic>,
+        after_ms: i64,
+        until_ms: i64,
+        now_ms: i64,
+    ) -> (Arc<Watched>, Key) {
         let mut tables = lock(&self.tables);
-        let topic_id = topic.derived.topic_id;
-        let current = |tables: &Tables, key: &Key| {
-            let (known, _) = tables.known.get(key)?;
-            known.is_of(topic).then(|| Arc::clone(known))
-        };
-        let mut key = Key {
-            topic_id,
-            past: None,
-            is_table: topic.is_table(),
-        };
-        let mut known = current(&tables, &key);
-        // To follow the topic from there would take more than twice as many results.
+        let reaches =
+            |key: Key| (tables.current(key, topic)).is_some_and(|it| it.reaches(after_ms));
         let length_ms = until_ms.saturating_sub(after_ms).max(0);
-        let is_past = now_ms.saturating_sub(until_ms) > length_ms;
-        if is_past && !known.as_ref().is_some_and(|live| live.reaches(after_ms)) {
+        let is_packed = match reader {
+            Reader::Chart if !topic.is_table() => {
+                let distance_ms = topic.step_ms(after_ms).unwrap_or(SESSION_DISTANCE_MS);
+                let is_long = length_ms / distance_ms.max(1) > self.plain_windows_max;
+                is_long || reaches(Key::live(topic, true))
+            }
+            reader => reader == Reader::Preload,
+        };
+        let mut key = Key::live(topic, is_packed);
+        // To follow the topic from there would take more than twice as many results.
+        if now_ms.saturating_sub(until_ms) > length_ms && !reaches(key) {
             key.past = Some(rounded(after_ms, until_ms));
-            known = current(&tables, &key);
         }
-        let watched = known.unwrap_or_else(|| {
+        let watched = tables.current(key, topic).unwrap_or_else(|| {
             let until = key.past.map(|(_, until)| until);
-            let watched = Watched::new(Arc::clone(topic), &*self.cluster, until);
-            Arc::new(watched)
+            let packing = is_packed.then(|| self.packing.clone());
+            Watched::new(Arc::clone(topic), &*self.cluster, until, packing)
         });
         tables.note(key, &watched);
         if !std::mem::replace(&mut tables.is_swept, true) {
             tokio::spawn(sweep(Arc::clone(&self.tables)));
         }
-        (watched, key.past.map_or(after_ms, |(after, _)| after))
+        (watched, key)
     }
 }
 
@@ -279,6 +364,16 @@ fn rounded(after_ms: i64, until_ms: i64) -> (i64, i64) {
 }
 
 impl Tables {
+    /// `None` also if the table is of an earlier declaration of the topic.
+    fn current(&self, key: Key, topic: &Arc<ResultTopic>) -> Option<Arc<Watched>> {
+        let (known, _) = self.known.get(&key)?;
+        known.is_of(topic).then(|| Arc::clone(known))
+    }
+
+    fn plain_count(&self) -> usize {
+        self.known.keys().filter(|key| !key.is_packed).count()
+    }
+
     fn note(&mut self, key: Key, watched: &Arc<Watched>) {
         if self.known.len() >= TABLES_MAX && !self.known.contains_key(&key) {
             let oldest = self.known.iter().min_by_key(|(_, (_, asked_at))| *asked_at);
@@ -297,6 +392,10 @@ async fn sweep(tables: Arc<Mutex<Tables>>) {
         tokio::time::sleep(SWEEP_INTERVAL).await;
         let mut tables = lock(&tables);
         tables.known.retain(|key, (watched, asked_at)| {
+            // Loading a table may take longer than it is kept.
+            if Arc::strong_count(watched) > 1 {
+                *asked_at = Instant::now();
+            }
             let kept_for = match watched.is_table() && key.past.is_none() {
                 true => FORGET_REPLAYED_AFTER,
                 false => FORGET_AFTER,

@@ -151,6 +151,12 @@ impl ResultTopic {
         Some(window.end() - window.start())
     }
 
+    /// The first time after this one at which a window may end.
+    pub(super) fn next_end(&self, time_ms: i64) -> i64 {
+        let window = self.plan.window.next_ending_after(time_ms);
+        window.map_or(time_ms.saturating_add(1), |window| window.end())
+    }
+
     fn windows(&self) -> Option<&WindowAssigner> {
         (!self.is_table()).then_some(&self.plan.window)
     }

@@ -11,8 +11,6 @@ mod shape;
 mod series;
 mod summary;
 
-mod history;
-
 #[cfg(test)]
 mod tests;
 
@@ -24,12 +22,11 @@ use serde::Serialize;
 use streamgauge_aggregator::declaration::ChartType;
 
 use super::chart::{Chart, ChartQuestion, closed_until};
+use super::history::History;
 use super::table::Group;
 use super::topic::ResultTopic;
 use super::watched::Contents;
 use super::{Results, ResultsError};
-pub(super) use history::Histories;
-use history::History;
 pub use review::{ChartedTopic, Review};
 use series::Series;
 pub use shape::{Panel, PanelOptions};
@@ -51,6 +48,8 @@ pub struct PanelData {
     has_having: bool,
     /// True if some groups did not fit into memory. A combined panel then has no groups.
     lacks_groups: bool,
+    /// True if all results of a partition were deleted, so that combined values may lack them.
+    has_emptied_partition: bool,
     watermark: Option<i64>,
     is_quiet: bool,
     /// The shown groups, in order.
@@ -95,23 +94,27 @@ impl Results {
             // Compaction removes earlier rows, so only the current ones are known to be complete.
             (question.from, question.to) = (now_ms, now_ms);
         }
-        let history = match topic.is_table() || panel.is_plain_line() {
-            true => History::default(),
-            false => self.history(topic, expired_until).await?,
+        let history = match panel.needs_history() {
+            true => self.history(topic, expired_until).await?,
+            false => History::default(),
         };
         let (after_ms, until_ms) = (question.after_ms(topic), question.until_ms(topic));
-        let current = |contents: &Contents| panel.current(contents, &question, history);
-        let mut data = (self.read(topic, after_ms, until_ms, now_ms, current)).await?;
-        if let Some(shift_ms) = panel.compare_ms.filter(|_| !data.keys.is_empty()) {
-            // The shift is rounded to whole windows.
-            let margin_ms = topic.step_ms(question.from).unwrap_or(0);
-            let after_ms = after_ms.saturating_sub(shift_ms).saturating_sub(margin_ms);
-            let until_ms = until_ms.saturating_sub(shift_ms).saturating_add(margin_ms);
-            let earlier =
-                |contents: &Contents| panel.compare(&mut data, contents, &question, history);
-            (self.read(topic, after_ms, until_ms, now_ms, earlier)).await?;
-        }
-        Ok(data)
+        let (own, asked) = (panel.clone(), question.clone());
+        let current = move |contents: &Contents| own.current(contents, &asked, history);
+        let mut data = (self.read_for_chart(topic, after_ms, until_ms, now_ms, current)).await?;
+        let Some(shift_ms) = panel.compare_ms.filter(|_| !data.keys.is_empty()) else {
+            return Ok(data);
+        };
+        // The shift is rounded to whole windows.
+        let margin_ms = topic.step_ms(question.from).unwrap_or(0);
+        let after_ms = after_ms.saturating_sub(shift_ms).saturating_sub(margin_ms);
+        let until_ms = until_ms.saturating_sub(shift_ms).saturating_add(margin_ms);
+        let own = panel.clone();
+        let earlier = move |contents: &Contents| {
+            own.compare(&mut data, contents, &question, history);
+            data
+        };
+        (self.read_for_chart(topic, after_ms, until_ms, now_ms, earlier)).await
     }
 
     /// Adds the values that a group column has in the time and the groups of a chart.
@@ -123,22 +126,36 @@ impl Results {
         found: &mut VariableValues,
     ) -> Result<(), ResultsError> {
         let (after_ms, until_ms) = (question.after_ms(topic), question.until_ms(topic));
-        let collect = |contents: &Contents| {
-            found.has_more |= contents.lacks_groups;
+        let filter = question.filter.clone();
+        let collect = move |contents: &Contents| {
+            let mut found = VariableValues {
+                has_more: contents.lacks_groups,
+                ..VariableValues::default()
+            };
             let groups = contents.table.groups();
-            for (_, group) in groups.filter(|(_, group)| question.filter.takes(&group.labels)) {
-                let has_results =
-                    group.current().is_some() || group.rows(after_ms, until_ms).next().is_some();
+            for (_, group) in groups.filter(|(_, group)| filter.takes(&group.labels)) {
+                let has_results = group.current().is_some() || group.has_rows(after_ms, until_ms);
                 if let Some(label) = group.labels.get(group_column).filter(|_| has_results) {
-                    found.values.insert(label.clone());
-                }
-                if found.values.len() > VALUES_MAX {
-                    found.values.pop_last();
-                    found.has_more = true;
+                    found.add(label.clone());
                 }
             }
+            found
         };
-        (self.read(topic, after_ms, until_ms, question.now_ms, collect)).await
+        let own =
+            (self.read_for_chart(topic, after_ms, until_ms, question.now_ms, collect)).await?;
+        found.has_more |= own.has_more;
+        own.values.into_iter().for_each(|value| found.add(value));
+        Ok(())
+    }
+}
+
+impl VariableValues {
+    fn add(&mut self, value: Box<str>) {
+        self.values.insert(value);
+        if self.values.len() > VALUES_MAX {
+            self.values.pop_last();
+            self.has_more = true;
+        }
     }
 }
 
@@ -158,6 +175,7 @@ impl Panel {
             is_combined,
             has_having: is_combined && self.topic.plan.results.having.is_some(),
             lacks_groups: contents.lacks_groups,
+            has_emptied_partition: is_combined && history.has_emptied_partition,
             watermark: contents.progress.map(|progress| progress.watermark),
             is_quiet: contents.progress.is_some_and(|progress| progress.is_quiet),
             keys: Vec::new(),
@@ -256,13 +274,9 @@ impl Panel {
     fn earlier(&self, end_ms: i64) -> i64 {
         let shifted = end_ms.saturating_sub(self.compare_ms.unwrap_or(0));
         let half = self.topic.step_ms(shifted).map(|step| step - step / 2);
-        half.map_or(shifted, |half| self.next_end(shifted.saturating_sub(half)))
-    }
-
-    /// The first time after this one at which a window may end.
-    fn next_end(&self, time_ms: i64) -> i64 {
-        let window = self.topic.plan.window.next_ending_after(time_ms);
-        window.map_or(time_ms.saturating_add(1), |window| window.end())
+        half.map_or(shifted, |half| {
+            self.topic.next_end(shifted.saturating_sub(half))
+        })
     }
 }
 

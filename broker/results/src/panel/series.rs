@@ -2,12 +2,11 @@
 
 use serde::Serialize;
 
-use super::history::History;
 use super::shape::{Combine, Panel, PanelColumn};
 use super::{Members, Selection, owned};
-use crate::chart::{Chart, ChartQuestion, Number, Steps, draw};
-use crate::table::{Group, Span, Table};
-use crate::topic::Merge;
+use crate::chart::{Chart, ChartQuestion, Line, Number, Steps, draw, merge_of};
+use crate::history::History;
+use crate::table::{Group, Samples};
 use crate::watched::Contents;
 
 /// One column of a panel.
@@ -46,23 +45,21 @@ impl Panel {
 
         let mut all = Vec::new();
         for column in &self.columns {
-            let combine = |members: &[&Group]| self.combined(members, column, &steps);
-            let tables = Vec::from_iter(ranked.iter().map(|(_, _, members)| combine(members)));
-            let groups = ranked.iter().zip(&tables).filter_map(|(ranked, table)| {
-                let (size, key, members) = ranked;
-                let name = key.first().copied().unwrap_or_default();
-                Some((*size, name, one_group(members, table.as_ref())?))
+            let lines = ranked.iter().map(|(_, key, members)| Line {
+                values_json: key.first().copied().unwrap_or_default().to_owned(),
+                labels: self.labels(members).into_values().map(Box::from).collect(),
+                values: self.line(members, column, &steps),
             });
             let question = ChartQuestion {
                 column: column.at,
                 ..question.clone()
             };
-            let groups = Vec::from_iter(groups);
-            let mut chart = draw(&self.topic, contents, &question, closed_until, &groups);
+            let (topic, lines) = (&self.topic, lines.collect());
+            let mut chart = draw(topic, contents, &question, closed_until, history, lines);
             chart.more = more;
             if self.by.is_some() {
                 // Retention deletes in each partition by itself, so older totals may lack groups.
-                let is_partial = |start: &i64| self.next_end(*start) <= history.deleted_until;
+                let is_partial = |start: &i64| history.has_lost_from(topic, *start);
                 let partial = chart.starts.partition_point(is_partial);
                 for (group, (_, _, members)) in chart.groups.iter_mut().zip(&ranked) {
                     group.labels = self.labels(members);
@@ -98,15 +95,11 @@ impl Panel {
             starts: moved(&series.chart.starts),
             ends: moved(&series.ends),
         };
-        let merge = series.chart.merged.unwrap_or(Merge::Last);
-        let unknown = (steps.starts).partition_point(|start| self.next_end(*start) <= known_after);
+        let unknown =
+            (steps.starts).partition_point(|start| self.topic.next_end(*start) <= known_after);
         for members in groups {
-            let table = self.combined(members, column, &steps);
-            let values = match one_group(members, table.as_ref()) {
-                Some(group) => steps.merge(group, merge, column.at, self.topic.records_column),
-                None => vec![f64::NAN; steps.ends.len()],
-            };
-            let values = values
+            let values = self
+                .line(members, column, &steps)
                 .into_iter()
                 .enumerate()
                 .map(|(at, value)| match value {
@@ -118,54 +111,50 @@ impl Panel {
         }
     }
 
-    /// A table whose only group has the combined column of each window. `None` if the panel
-    /// combines no groups.
-    fn combined(&self, members: &[&Group], column: &PanelColumn, steps: &Steps) -> Option<Table> {
-        let across = self.by.as_ref().and(column.across)?;
-        let (after, until) = (steps.starts.first(), steps.ends.last());
-        let (after, until) = (after.copied().unwrap_or(0), until.copied().unwrap_or(0));
-        let (mut totals, mut scratch) = (Vec::new(), Vec::new());
+    /// The value of a group of the panel for each step; NaN if there is no result.
+    fn line(&self, members: &[&Group], column: &PanelColumn, steps: &Steps) -> Vec<f64> {
+        let Some(across) = self.by.as_ref().and(column.across) else {
+            return match members.first() {
+                Some(group) => steps.values(&self.topic, column.at, group),
+                None => vec![f64::NAN; steps.ends.len()],
+            };
+        };
+        let (after, until) = steps.bounds();
+        let (mut totals, mut samples) = (Samples::default(), Samples::default());
         for group in members {
-            let rows = group.rows(after, until);
-            let rows = rows.filter_map(|(span, values)| Some((span.end, *values.get(column.at)?)));
-            add_rows(&totals, rows, across, &mut scratch);
-            std::mem::swap(&mut totals, &mut scratch);
+            group.read_samples(after, until, column.at, &mut samples);
+            add_samples(&mut totals, &samples, across);
         }
-        let labels = self.labels(members);
-        let labels = || labels.values().map(|label| Box::from(&**label)).collect();
-        let mut table = Table::new(column.at + 1);
-        for (end, total) in totals {
-            let values = std::iter::repeat_n(f64::NAN, column.at).chain([total]);
-            table.put("", labels, Span { start: end, end }, values);
-        }
-        Some(table)
+        steps.merge(&totals, merge_of(&self.topic, column.at), &[])
     }
 }
 
-/// The combined group if there is one, and otherwise the only member.
-fn one_group<'g>(members: &[&'g Group], combined: Option<&'g Table>) -> Option<&'g Group> {
-    match combined {
-        Some(table) => table.groups().next().map(|(_, group)| group),
-        None => members.first().copied(),
+/// Combines a group's values with the totals of the same windows.
+fn add_samples(totals: &mut Samples, samples: &Samples, across: Combine) {
+    if totals.ends == samples.ends {
+        let both = totals.values.iter_mut().zip(&samples.values);
+        return both.for_each(|(total, value)| *total = across.of(*total, *value));
     }
-}
-
-/// Merges two lists of window ends with values, each in the order of its ends.
-fn add_rows(
-    totals: &[(i64, f64)],
-    rows: impl Iterator<Item = (i64, f64)>,
-    across: Combine,
-    merged: &mut Vec<(i64, f64)>,
-) {
-    merged.clear();
-    let mut totals = totals.iter().copied().peekable();
-    for (end, value) in rows {
-        while let Some(before) = totals.next_if(|(other, _)| *other < end) {
-            merged.push(before);
+    // After the first few groups, few windows are new, so most values are combined in place.
+    let (mut at, mut added) = (0, Vec::new());
+    for (&end, &value) in samples.ends.iter().zip(&samples.values) {
+        while totals.ends.get(at).is_some_and(|other| *other < end) {
+            at += 1;
         }
-        let total = totals.next_if(|(other, _)| *other == end);
-        let total = total.map_or(value, |(_, total)| across.of(total, value));
-        merged.push((end, total));
+        match (totals.ends.get(at), totals.values.get_mut(at)) {
+            (Some(other), Some(total)) if *other == end => *total = across.of(*total, value),
+            _ => match added.last_mut() {
+                Some((other, total)) if *other == end => *total = across.of(*total, value),
+                _ => added.push((end, value)),
+            },
+        }
     }
-    merged.extend(totals);
+    if added.is_empty() {
+        return;
+    }
+    let Samples { ends, values } = std::mem::take(totals);
+    let mut all = Vec::from_iter(ends.into_iter().zip(values).chain(added));
+    // The stable sort merges the two runs in linear time.
+    all.sort_by_key(|(end, _)| *end);
+    (totals.ends, totals.values) = all.into_iter().unzip();
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use streamgauge_aggregator::accumulator::AggregateFunction;
+use streamgauge_aggregator::accumulator::combined::Combination;
 use streamgauge_aggregator::declaration::{ChartReduce, ChartType};
 use streamgauge_aggregator::plan::ResultSource;
 use streamgauge_aggregator::window::WindowAssigner;
@@ -27,7 +28,7 @@ pub struct PanelOptions {
 }
 
 /// A chart that fits its topic.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Panel {
     pub(super) topic: Arc<ResultTopic>,
     pub(super) kind: ChartType,
@@ -112,8 +113,12 @@ impl Panel {
         }
     }
 
-    pub(super) fn is_plain_line(&self) -> bool {
-        self.kind == ChartType::Line && self.by.is_none() && self.compare_ms.is_none()
+    /// True if the values depend on since when the topic has all its results.
+    pub(super) fn needs_history(&self) -> bool {
+        let is_plain =
+            self.kind == ChartType::Line && self.by.is_none() && self.compare_ms.is_none();
+        let has_zeros = self.columns.iter().any(|it| it.is_zero_without_records);
+        !self.topic.is_table() && (!is_plain || has_zeros)
     }
 }
 
@@ -159,6 +164,7 @@ fn columns(
             Merge::Max => Some(Combine::Max),
             // Overlapping windows would have `Merge::Last`.
             Merge::Mean if is_increase && counts_every_step(topic) => Some(Combine::Sum),
+            Merge::Mean if function == Some(AggregateFunction::Sum) => Some(Combine::Sum),
             Merge::Mean | Merge::First | Merge::Last => None,
         };
         PanelColumn {
@@ -200,13 +206,63 @@ fn columns(
     options.columns.iter().map(find).collect()
 }
 
-/// The aggregate of a column, unless the column is computed from others.
+/// The aggregate of a column. Of the columns that are computed from others, only the totals of
+/// histograms have one.
 fn function_of(topic: &ResultTopic, name: &str) -> Option<AggregateFunction> {
     let mut columns = topic.plan.results.columns.iter();
-    match columns.find(|column| column.name == name)?.source {
-        ResultSource::Aggregate(at) => Some(topic.plan.aggregates.get(at)?.function),
-        ResultSource::Expression(_) => None,
+    match &columns.find(|column| column.name == name)?.source {
+        ResultSource::Aggregate(at) => Some(topic.plan.aggregates.get(*at)?.function),
+        ResultSource::Expression(expression) => histogram_total(topic, expression.text()),
     }
+}
+
+/// The count or the sum of a `histogram_increase` is an increase, and that of a `histogram_merge`
+/// is a sum. `text` is the canonical text of an expression.
+fn histogram_total(topic: &ResultTopic, text: &str) -> Option<AggregateFunction> {
+    const HISTOGRAMS: [(&str, Combination, AggregateFunction); 2] = [
+        (
+            "histogram_increase(",
+            Combination::HistogramIncrease,
+            AggregateFunction::Increase,
+        ),
+        (
+            "histogram_merge(",
+            Combination::HistogramMerge,
+            AggregateFunction::Sum,
+        ),
+    ];
+    let mut calls = ["histogram_count(", "histogram_sum("].into_iter();
+    let argument = calls.find_map(|call| after_call(text, call)?.strip_suffix(')'))?;
+    let is_named = |name: &str| argument == name || argument == format!("\"{name}\"");
+    let named = topic.plan.aggregates.iter().find(|it| is_named(&it.name));
+    let found = HISTOGRAMS
+        .iter()
+        .find(|(call, combination, _)| match named {
+            Some(named) => named.function == AggregateFunction::Combined(*combination),
+            None => after_call(argument, call).is_some() && stays_in_parentheses(argument),
+        });
+    found.map(|(.., total)| *total)
+}
+
+/// The names of functions may be in any case.
+fn after_call<'t>(text: &'t str, call: &str) -> Option<&'t str> {
+    let (start, rest) = text.split_at_checked(call.len())?;
+    start.eq_ignore_ascii_case(call).then_some(rest)
+}
+
+/// False for what lies between the outermost parentheses of `f(a) / f(b)`.
+fn stays_in_parentheses(text: &str) -> bool {
+    let (mut depth, mut quote) = (0_i32, None);
+    text.chars().all(|letter| {
+        match (quote, letter) {
+            (Some(open), _) if open == letter => quote = None,
+            (None, '\'' | '"') => quote = Some(letter),
+            (None, '(') => depth += 1,
+            (None, ')') => depth -= 1,
+            _ => {}
+        }
+        depth >= 0
+    })
 }
 
 /// True if each step of a counter belongs to a window, so that increases add up over time.

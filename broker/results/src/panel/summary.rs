@@ -8,11 +8,11 @@
 use indexmap::IndexMap;
 use serde::Serialize;
 
-use super::history::History;
 use super::shape::{Combine, Panel, PanelColumn};
 use super::{Members, Selection, owned};
 use crate::chart::{ChartQuestion, Number};
 use crate::filter::group_name;
+use crate::history::History;
 use crate::table::Group;
 use crate::topic::Merge;
 use crate::watched::Contents;
@@ -75,7 +75,7 @@ impl Panel {
         let columns = self.columns.iter();
         let columns = Vec::from_iter(columns.map(|column| self.summary_column(column, ends)));
         let has_results = |group: &&Group| match ends {
-            Some(ends) => rows(group, ends).next().is_some(),
+            Some(ends) => group.has_rows(ends.first.saturating_sub(1), ends.last),
             None => group.current().is_some(),
         };
         let ranked = selection.iter();
@@ -109,7 +109,7 @@ impl Panel {
             groups: groups.collect(),
             more,
             is_open: ends.is_some_and(|ends| ends.last - 1 > closed_until),
-            is_partial: ends.is_some() && self.next_end(question.from) <= known_after,
+            is_partial: ends.is_some() && self.topic.next_end(question.from) <= known_after,
         };
         (summary, keys)
     }
@@ -145,7 +145,7 @@ impl Panel {
         if known_after >= newest {
             return None;
         }
-        let first = self.next_end(question.from.max(known_after));
+        let first = self.topic.next_end(question.from.max(known_after));
         let Some(step_ms) = self.topic.step_ms(question.from) else {
             return (first <= until).then_some(Ends { first, last: until });
         };
@@ -153,14 +153,16 @@ impl Panel {
         let mut last = None;
         let before = until.max(question.from);
         let mut time = before.saturating_sub(step_ms.saturating_mul(2));
-        while time < until && self.next_end(time) <= until {
-            time = self.next_end(time);
+        while time < until && self.topic.next_end(time) <= until {
+            time = self.topic.next_end(time);
             last = Some(time);
         }
         if let Some(last) = last.filter(|last| first <= *last) {
             return Some(Ends { first, last });
         }
-        let current = self.next_end(question.to.min(question.now_ms).saturating_sub(1));
+        let current = self
+            .topic
+            .next_end(question.to.min(question.now_ms).saturating_sub(1));
         let is_open = current - 1 > closed_until && self.topic.has_early_results();
         let only = (is_open && newest >= current).then_some(current).or(last);
         let only = only.filter(|end| *end > known_after)?;
@@ -203,11 +205,13 @@ impl Panel {
                 let current = group.value_at(i64::MAX, column.at);
                 return current.filter(|_| self.topic.is_table());
             };
-            let values = rows(group, ends).filter_map(|values| values.get(column.at).copied());
-            match column.along {
-                Some(along) => values.reduce(|left, right| along.of(left, right)),
-                None => values.last(),
-            }
+            let totals = group.totals(ends.first.saturating_sub(1), ends.last, column.at);
+            (totals.rows > 0).then_some(match column.along {
+                Some(Combine::Sum) => totals.sum,
+                Some(Combine::Min) => totals.min,
+                Some(Combine::Max) => totals.max,
+                None => totals.last,
+            })
         };
         // Without `across`, there is only one member.
         let combine = |left, right| column.across.map_or(left, |across| across.of(left, right));
@@ -216,9 +220,4 @@ impl Panel {
         let value = value.filter(|value| !value.is_nan());
         Number(value.unwrap_or(if is_zero { 0.0 } else { f64::NAN }))
     }
-}
-
-fn rows(group: &Group, ends: Ends) -> impl Iterator<Item = &[f64]> {
-    let rows = group.rows(ends.first.saturating_sub(1), ends.last);
-    rows.map(|(_, values)| values)
 }

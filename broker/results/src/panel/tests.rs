@@ -14,12 +14,12 @@ use streamgauge_jobs::log::JobLog;
 use streamgauge_jobs::test_util::memory::MemoryCluster;
 use streamgauge_protocol::batch::BatchBuilder;
 
-use super::history::History;
 use super::shape::Combine;
 use super::{ChartedTopic, Panel, PanelData, PanelOptions, Review};
 use crate::Results;
 use crate::chart::{ChartQuestion, Number};
 use crate::filter::GroupFilter;
+use crate::history::History;
 use crate::table::{Span, Table};
 use crate::topic::ResultTopic;
 use crate::topic::tests::topic;
@@ -81,7 +81,10 @@ async fn ask(
     options: &PanelOptions,
     question: &ChartQuestion,
 ) -> PanelData {
-    let results = Results::new(cluster);
+    ask_of(Results::new(cluster), options, question).await
+}
+
+async fn ask_of(results: Results, options: &PanelOptions, question: &ChartQuestion) -> PanelData {
     let panel = Panel::new(results.topic("t").unwrap(), options).unwrap();
     // The retention explains no deletion.
     let data = results.panel(&panel, question, T0).await;
@@ -108,6 +111,7 @@ struct Case {
     groups_max: usize,
     points_max: i64,
     takes_last: bool,
+    is_packed: bool,
 }
 
 fn cases() -> impl Strategy<Value = Case> {
@@ -117,27 +121,30 @@ fn cases() -> impl Strategy<Value = Case> {
     let data = (prop::collection::vec(row, 0..150), 1..40i64, any::<bool>());
     let time = (0..70i64, 1..=30i64, any::<bool>(), 1..45i64);
     let shape = (by, prop::option::of(0..3u8), 1..4usize, points_max);
-    (data, time, shape, any::<bool>()).prop_map(|(data, time, shape, takes_last)| {
-        let ((rows, first, overlaps), (from, length, is_past, shift)) = (data, time);
-        let (by, shop, groups_max, points_max) = shape;
-        // One group has a result in every window, so that the history has one clear start.
-        let steady = (first..=LAST).map(|minute| ((minute, [9, 9]), [1, 0]));
-        let rows = rows.into_iter().filter(|((minute, _), _)| *minute >= first);
-        Case {
-            rows: rows.chain(steady).collect(),
-            first,
-            overlaps,
-            by,
-            shop,
-            from,
-            to: from + length,
-            is_past,
-            shift,
-            groups_max,
-            points_max,
-            takes_last,
-        }
-    })
+    (data, time, shape, any::<[bool; 2]>()).prop_map(
+        |(data, time, shape, [takes_last, is_packed])| {
+            let ((rows, first, overlaps), (from, length, is_past, shift)) = (data, time);
+            let (by, shop, groups_max, points_max) = shape;
+            // One group has a result in every window, so that the history has one clear start.
+            let steady = (first..=LAST).map(|minute| ((minute, [9, 9]), [1, 0]));
+            let rows = rows.into_iter().filter(|((minute, _), _)| *minute >= first);
+            Case {
+                rows: rows.chain(steady).collect(),
+                first,
+                overlaps,
+                by,
+                shop,
+                from,
+                to: from + length,
+                is_past,
+                shift,
+                groups_max,
+                points_max,
+                takes_last,
+                is_packed,
+            }
+        },
+    )
 }
 
 impl Case {
@@ -164,7 +171,13 @@ impl Case {
         };
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         let runtime = runtime.enable_time().start_paused(true).build().unwrap();
-        runtime.block_on(async { ask(cluster_with(window, &self.rows), &options, &question).await })
+        runtime.block_on(async {
+            let mut results = Results::new(cluster_with(window, &self.rows));
+            if self.is_packed {
+                (results.plain_windows_max, results.packing.block_rows) = (0, 8);
+            }
+            ask_of(results, &options, &question).await
+        })
     }
 
     /// The name of the group under which a result is shown, if it passes the filter.
@@ -282,6 +295,38 @@ async fn no_total_covers_a_time_that_one_partition_has_lost() {
     assert_eq!(summary.columns[0].from, Some(T0 + 95 * MINUTE));
     assert_eq!(known(&summary.groups[0].values)[0], Some(10.0));
     assert_eq!(known(&summary.groups[0].previous)[0], None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_line_has_no_zeros_where_its_partition_has_lost_results() {
+    let rows = (1..=LAST).flat_map(|minute| [0, 1].map(|shop| ((minute, [shop, 0]), [1, 0])));
+    let cluster = cluster_with("{ tumbling: 1m }", &rows.collect());
+    let deleting = cluster.partition("t", 1).delete_records(94);
+    deleting.await.unwrap();
+    let (options, question) = (PanelOptions::default(), question(92, LAST));
+    let panel = ask(cluster.clone(), &options, &question).await;
+    let results = Results::new(cluster);
+    let chart = results
+        .chart(&results.topic("t").unwrap(), &question, T0)
+        .await;
+    for chart in [&panel.series[0].chart, &chart.unwrap()] {
+        let expected = (93..=LAST).map(|end| (end >= 95).then_some(1.0));
+        assert_eq!(known(&chart.groups[1].values), Vec::from_iter(expected));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_total_is_marked_if_a_partition_has_lost_all_its_results() {
+    let rows = (1..=LAST).flat_map(|minute| [0, 1].map(|shop| ((minute, [shop, 0]), [1, 0])));
+    let cluster = cluster_with("{ tumbling: 1m }", &rows.collect());
+    for (deleted, is_marked) in [(LAST - 1, false), (LAST, true)] {
+        let deleting = cluster.partition("t", 1).delete_records(deleted);
+        deleting.await.unwrap();
+        for kind in [ChartType::Line, ChartType::Figure, ChartType::Bars] {
+            let data = ask(cluster.clone(), &options(kind, &[]), &question(92, LAST)).await;
+            assert_eq!(data.has_emptied_partition, is_marked, "{kind:?}");
+        }
+    }
 }
 
 /// Two shops have a count of 1 in each of these windows, but the second lacks the last one.
@@ -512,6 +557,45 @@ fn increases_are_added_over_time_only_if_no_step_lies_between_windows() {
             let warnings = Review::of(dashboard, "f", find).warnings.join("\n");
             assert_eq!(warnings.contains("misses the steps"), is_warned, "{window}");
         }
+    }
+}
+
+#[test]
+fn the_count_and_the_sum_of_a_histogram_have_totals() {
+    let totals = |window: &str, expression: &str| {
+        let topic = Arc::new(topic(&format!(
+            "window: {window}\ngroup_by: [shop]\naggregate:\n  h: histogram_increase(*)\n  \
+             all: histogram_merge(x)\n  newest: last_value(x)\n  n: {expression}\n"
+        )));
+        let options = PanelOptions {
+            columns: vec!["n".to_owned()],
+            ..PanelOptions::default()
+        };
+        let column = Panel::new(topic, &options).unwrap().columns.remove(0);
+        [column.across, column.along].map(|combine| combine == Some(Combine::Sum))
+    };
+    for (expression, is_total) in [
+        ("histogram_count(h)", true),
+        ("HISTOGRAM_SUM(h)", true),
+        ("histogram_count(\"all\")", true),
+        ("histogram_count(histogram_increase(*))", true),
+        ("histogram_sum(Histogram_Merge(y))", true),
+        (
+            "histogram_count(histogram_increase(*) filter (where a = ')'))",
+            true,
+        ),
+        ("histogram_count(newest)", false),
+        ("histogram_quantile(0.5, h)", false),
+        ("histogram_sum(h) / histogram_count(h)", false),
+        (
+            "histogram_sum(histogram_merge(y)) / histogram_count(h)",
+            false,
+        ),
+    ] {
+        let found = totals("{ tumbling: 1m }", expression);
+        assert_eq!(found, [is_total; 2], "{expression}");
+        let found = totals("{ hopping: 3m, every: 1m }", expression);
+        assert_eq!(found, [is_total, false], "{expression}");
     }
 }
 

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::task::JoinError;
 
 use super::alerts::{self, AlertSpan};
 use super::budget::Budget;
@@ -14,6 +13,7 @@ use super::plan::{Bounds, Read, plan};
 use super::select::Selected;
 use super::tree::{Tree, Type};
 use super::{Data, Labels, PromqlError, Query, Selector, Value};
+use crate::blocking::blocking;
 use crate::watched::Contents;
 use crate::{Results, ResultsError};
 
@@ -227,16 +227,6 @@ impl Results {
             }
         }
         (found, failures)
-    }
-}
-
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    let done = tokio::task::spawn_blocking(work).await;
-    match done.map_err(JoinError::try_into_panic) {
-        Ok(value) => value,
-        Err(Ok(panic)) => std::panic::resume_unwind(panic),
-        // The runtime is shutting down, and drops this task too.
-        Err(Err(_)) => std::future::pending().await,
     }
 }
 

@@ -149,7 +149,13 @@ pub async fn run(
                 places.clone(),
             )
         });
+    // Dropping the set stops the task.
+    let mut preloading = JoinSet::new();
+    if !shared.broker.node.config.http_listeners.is_empty() {
+        preloading.spawn(monitoring::preload_dashboards(Arc::clone(&shared.broker)));
+    }
     join_all(accepting).await;
+    preloading.shutdown().await;
 }
 
 async fn run_one(

@@ -49,7 +49,7 @@ struct ShownDashboard<'a> {
 struct ShownChart<'a> {
     #[serde(flatten)]
     chart: &'a DashboardChart,
-    /// `None` if there is no such derived topic.
+    /// `None` if there is no such derived topic, or if the caller may not read it.
     derived: Option<DerivedTopic<'a>>,
 }
 
@@ -83,9 +83,10 @@ pub(super) fn list(broker: &Broker, question: &Question) -> Result<Answer, Probl
     )
 }
 
-/// `GET /api/dashboards/NAME`.
-pub(super) fn describe(broker: &Broker, name: &str) -> Result<Answer, Problem> {
-    show(broker, &stored(broker, name)?, None, |_| true)
+/// `GET /api/dashboards/NAME`. Topics that the caller may not read count as unknown.
+pub(super) fn describe(broker: &Broker, rights: &Rights, name: &str) -> Result<Answer, Problem> {
+    let may_read = |topic: &str| rights.allow(Operation::Read, Resource::Topic(topic));
+    show(broker, &stored(broker, name)?, None, may_read)
 }
 
 /// `GET /api/dashboards/NAME/variables`.
@@ -266,7 +267,7 @@ fn written(question: &Question) -> Result<Written, Problem> {
         .map_err(|error| Problem::bad_request(format!("expected a declaration in YAML: {error}")))
 }
 
-fn read(text: &str) -> Result<Dashboard, Vec<Diagnostic>> {
+pub(super) fn read(text: &str) -> Result<Dashboard, Vec<Diagnostic>> {
     let documents = Documents::parse(text, FILE_NAME)?;
     let reason = match documents.dashboards.as_slice() {
         [dashboard] if documents.declarations.is_empty() => return Ok(dashboard.clone()),

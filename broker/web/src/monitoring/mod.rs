@@ -20,6 +20,7 @@ pub mod links;
 mod listing;
 mod marks;
 mod panel;
+mod preload;
 mod prometheus;
 mod question;
 pub mod results;
@@ -43,6 +44,7 @@ pub use dashboards::check_dashboard;
 use futures_util::future::join_all;
 use hyper::StatusCode;
 pub use listing::Listed;
+pub(crate) use preload::preload_dashboards;
 pub use question::{Question, Scope};
 use serde::Serialize;
 use streamgauge_cluster::cluster::ClusterRequest;
@@ -164,7 +166,7 @@ async fn route(broker: &Arc<Broker>, rights: &Rights, question: &Question) -> An
         ("GET", ["api", "dashboards"]) => dashboards::list(broker, question),
         ("POST", ["api", "dashboards"]) => dashboards::write(broker, question).await,
         ("POST", ["api", "dashboards", "preview"]) => dashboards::preview(broker, rights, question),
-        ("GET", ["api", "dashboards", name]) => dashboards::describe(broker, name),
+        ("GET", ["api", "dashboards", name]) => dashboards::describe(broker, rights, name),
         ("GET", ["api", "dashboards", name, "variables"]) => {
             dashboards::variables(broker, rights, name, question).await
         }

@@ -9,6 +9,7 @@ use streamgauge_aggregator::declaration::{ChartReduce, ChartType, Dashboard};
 use streamgauge_node::services::Broker;
 use streamgauge_results::filter::GroupFilter;
 use streamgauge_results::panel::{Panel, PanelData, PanelOptions, VariableValues};
+use streamgauge_results::promql::duration_ms;
 use streamgauge_security::{Operation, Resource, Rights};
 
 use super::marks::{self, Focus, Marks};
@@ -66,8 +67,25 @@ fn options(question: &Question) -> Result<PanelOptions, Problem> {
     options.reduce = choice(question, "reduce", ChartReduce::NAMED)?;
     options.columns = all("column");
     options.by = question.parameter("by").map(|_| all("by"));
-    options.compare_ms = question.number("compare")?;
+    options.compare_ms = compare_ms(question)?;
     Ok(options)
+}
+
+fn compare_ms(question: &Question) -> Result<Option<i64>, Problem> {
+    let read = |given: &str| {
+        let shift_ms = given.parse().ok().or_else(|| duration_ms(given));
+        shift_ms.ok_or_else(|| {
+            Problem::bad_request(format!(
+                "compare is {given:?}, expected a duration such as 1w or 1h30m, or a number of \
+                 milliseconds"
+            ))
+        })
+    };
+    let given = question.parameter("compare");
+    given
+        .filter(|given| !given.is_empty())
+        .map(read)
+        .transpose()
 }
 
 fn choice<T: Copy + Default>(
@@ -93,7 +111,7 @@ pub(super) fn retention_ms(broker: &Broker, topic: &str) -> Option<i64> {
 
 /// The time up to which a partition that has no results left may have lost some. Only a retention
 /// by time alone bounds that.
-fn expired_until(broker: &Broker, topic: &str, now_ms: i64) -> i64 {
+pub(super) fn expired_until(broker: &Broker, topic: &str, now_ms: i64) -> i64 {
     let found = broker.node.topics.by_name(topic);
     match retention_ms(broker, topic) {
         _ if found.is_some_and(|topic| topic.config().retention_bytes >= 0) => now_ms,
@@ -139,4 +157,26 @@ pub(super) async fn variables(
         variables.insert(variable, values);
     }
     json(&variables)
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+
+    #[test]
+    fn compare_is_a_duration_or_a_number_of_milliseconds() {
+        let read = |value: &str| {
+            let question = Question::new("GET", &format!("/api?compare={value}"), Bytes::new());
+            options(&question.unwrap()).map(|options| options.compare_ms)
+        };
+        assert_eq!(read("1w"), Ok(Some(604_800_000)));
+        assert_eq!(read("1h30m"), read("5400000"));
+        assert_eq!(read(""), Ok(None));
+        for wrong in ["1M", "week", "1.5"] {
+            let reason = read(wrong).unwrap_err().reason;
+            assert!(reason.contains("such as 1w"), "{reason}");
+        }
+    }
 }

@@ -7,7 +7,7 @@ use hyper::StatusCode;
 use serde::Serialize;
 use streamgauge_node::services::Broker;
 use streamgauge_process::clock;
-use streamgauge_results::chart::{Chart, ChartQuestion, chart as chart_of};
+use streamgauge_results::chart::{Chart, ChartQuestion};
 use streamgauge_results::filter::GroupFilter;
 use streamgauge_results::follow::{Begin, Follower, Position};
 use streamgauge_results::list::{List, ListQuestion, Order, Place};
@@ -16,6 +16,7 @@ use streamgauge_results::{NoSeries, ResultsError};
 use streamgauge_security::Rights;
 
 use super::marks::{self, Marks};
+use super::panel::expired_until;
 use super::{Answer, JSON, Problem, Question, json};
 
 const RESULTS_DEFAULT: i64 = 100;
@@ -230,13 +231,8 @@ pub(super) async fn chart(
     };
     let column = column(&topic, question.parameter("column"))?;
     let wanted = chart_question(question, column, GROUPS_DEFAULT, filter)?;
-    let (after_ms, until_ms) = (wanted.after_ms(&topic), wanted.until_ms(&topic));
-    let made = broker
-        .results
-        .read(&topic, after_ms, until_ms, wanted.now_ms, |contents| {
-            chart_of(&topic, contents, &wanted)
-        });
-    let chart = made.await?;
+    let expired_until = expired_until(broker, topic.name(), wanted.now_ms);
+    let chart = broker.results.chart(&topic, &wanted, expired_until).await?;
     let marks = marks::of(broker, rights, &topic, &wanted, &chart, None).await;
     json(&Drawing { chart, marks })
 }

@@ -88,7 +88,7 @@ export function panelGrid({ isBoard, onEnd, frame }) {
  * @returns {Panel}
  */
 function missing({ topic }) {
-  const words = `There is no derived topic ${topic}. Its chart appears here once it is declared.`;
+  const words = `There is no derived topic ${topic}, or you may not read it. Its chart appears here once that changes.`;
   const panel = h('article', { class: 'panel' }, h('header', {}, h('h2', {}, topic)), h('p', {}, words));
   return Object.assign(panel, { see() {}, stop() {} });
 }

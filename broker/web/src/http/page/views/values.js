@@ -34,6 +34,7 @@ import { change, formatOf } from '../units.js';
  * @property {boolean} is_combined
  * @property {boolean} has_having
  * @property {boolean} lacks_groups
+ * @property {boolean} has_emptied_partition
  */
 
 /**
@@ -71,11 +72,12 @@ export function values(node, view) {
 
 /**
  * What the values of a panel lack.
- * @param {Pick<Panel, 'is_combined' | 'has_having' | 'lacks_groups'>} data
+ * @param {Pick<Panel, 'is_combined' | 'has_having' | 'lacks_groups' | 'has_emptied_partition'>} data
  * @returns {string[]}
  */
-export function caveats({ is_combined, has_having, lacks_groups }) {
-  if (!lacks_groups) return has_having ? ['only groups that pass HAVING'] : [];
+export function caveats({ is_combined, has_having, lacks_groups, has_emptied_partition }) {
+  const deleted = has_emptied_partition ? ['without a partition whose results were all deleted'] : [];
+  if (!lacks_groups) return has_having ? ['only groups that pass HAVING', ...deleted] : deleted;
   return [is_combined ? 'too many groups to add up' : 'too many groups: larger ones may be missing'];
 }
 

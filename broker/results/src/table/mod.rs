@@ -3,8 +3,26 @@
 //!
 //! Without windows, a group has the changes of its row in their place, each as an empty span, and
 //! the JSON of its current row. A change holds until the next one. A deletion has only NaN.
+//!
+//! A packed table has the same results in compressed blocks (`packed`), without the starts of
+//! their windows. Only charts read it, through `column`, and it never leaves this crate.
+
+mod column;
+
+mod packed;
+
+mod block;
+
+mod codec;
+mod totals;
+
+#[cfg(test)]
+mod tests;
 
 use std::collections::HashMap;
+
+pub(super) use column::Samples;
+use packed::{Layout, Packed};
 
 /// See the file's head.
 #[derive(Debug, Default)]
@@ -20,6 +38,10 @@ pub struct Table {
     has_texts: bool,
     /// The memory that groups take besides their rows.
     group_bytes: usize,
+    /// The rows of a block; `None` unless the table is packed.
+    block_rows: Option<usize>,
+    /// The memory of all blocks.
+    packed_bytes: usize,
 }
 
 /// The results of one group.
@@ -33,6 +55,23 @@ pub struct Group {
     values: Vec<f64>,
     /// Without windows: the current row, unless it is deleted. Empty if texts are not kept.
     current: Option<Box<[u8]>>,
+    /// In a packed table, this takes the place of `windows` and `values`.
+    packed: Packed,
+}
+
+/// Identifies the record of a result within its topic: the offset times the number of partitions,
+/// plus the partition. A packed table keeps it in order to follow deletions.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Origin(i64);
+
+impl Origin {
+    pub fn new(partition: usize, partitions: usize, offset: i64) -> Origin {
+        Origin(
+            offset
+                .saturating_mul(partitions as i64)
+                .saturating_add(partition as i64),
+        )
+    }
 }
 
 /// The time of a window, in milliseconds since the epoch.
@@ -71,6 +110,14 @@ impl Table {
             has_changes: true,
             has_texts: true,
             ..Table::new(columns)
+        }
+    }
+
+    /// Makes an empty table of windows a packed one.
+    pub(super) fn packed(self, block_rows: usize) -> Table {
+        Table {
+            block_rows: Some(block_rows),
+            ..self
         }
     }
 
@@ -156,17 +203,7 @@ impl Table {
         window: Span,
         values: impl IntoIterator<Item = f64>,
     ) {
-        if !self.groups.contains_key(group) {
-            let labels = labels();
-            self.group_bytes += group_bytes(group, &labels);
-            let new = Group {
-                labels,
-                windows: Vec::new(),
-                values: Vec::new(),
-                current: None,
-            };
-            self.groups.insert(group.into(), new);
-        }
+        self.add_group(group, labels);
         let Some(found) = self.groups.get_mut(group) else {
             return;
         };
@@ -194,8 +231,84 @@ impl Table {
         }
     }
 
+    /// Like [`Table::put`], also for a packed table.
+    pub(super) fn put_from(
+        &mut self,
+        origin: Origin,
+        group: &str,
+        labels: impl FnOnce() -> Box<[Box<str>]>,
+        window: Span,
+        values: impl IntoIterator<Item = f64>,
+    ) {
+        let Some(block_rows) = self.block_rows else {
+            return self.put(group, labels, window, values);
+        };
+        let layout = Layout {
+            columns: self.columns,
+            block_rows,
+            has_simultaneous_rows: self.has_simultaneous_rows,
+        };
+        let padded = values.into_iter().chain(std::iter::repeat(f64::NAN));
+        let values = padded.take(self.columns);
+        self.add_group(group, labels);
+        self.change_packed(group, |it| it.put(layout, window.end, origin.0, values));
+    }
+
+    fn add_group(&mut self, group: &str, labels: impl FnOnce() -> Box<[Box<str>]>) {
+        if !self.groups.contains_key(group) {
+            let labels = labels();
+            self.group_bytes += group_bytes(group, &labels);
+            let new = Group {
+                labels,
+                windows: Vec::new(),
+                values: Vec::new(),
+                current: None,
+                packed: Packed::default(),
+            };
+            self.groups.insert(group.into(), new);
+        }
+    }
+
+    fn change_packed(&mut self, group: &str, change: impl FnOnce(&mut Packed)) {
+        if let Some(Group { packed, .. }) = self.groups.get_mut(group) {
+            self.rows -= packed.rows();
+            self.packed_bytes -= packed.bytes();
+            change(packed);
+            self.rows += packed.rows();
+            self.packed_bytes += packed.bytes();
+        }
+    }
+
+    /// Removes the results of a packed table whose records lie before the start offsets of their
+    /// partitions.
+    pub(super) fn forget_deleted(&mut self, start_offsets: &[i64]) {
+        let partitions = start_offsets.len() as i64;
+        self.retain_packed(|_, origin| {
+            let start = start_offsets.get((origin % partitions) as usize);
+            start.is_none_or(|start| origin / partitions >= *start)
+        });
+    }
+
+    /// `keeps` gets the end and the origin of each result. Removes the groups that then have none.
+    fn retain_packed(&mut self, keeps: impl Fn(i64, i64) -> bool) {
+        (self.rows, self.packed_bytes) = (0, 0);
+        self.groups.retain(|name, Group { labels, packed, .. }| {
+            packed.retain(&keeps);
+            if packed.rows() == 0 {
+                self.group_bytes -= group_bytes(name, labels);
+                return false;
+            }
+            self.rows += packed.rows();
+            self.packed_bytes += packed.bytes();
+            true
+        });
+    }
+
     /// Removes a result that was taken back.
     pub fn remove(&mut self, group: &str, window_end: i64) {
+        if self.block_rows.is_some() {
+            return self.change_packed(group, |packed| packed.remove(window_end));
+        }
         if let Some(found) = self.groups.get_mut(group)
             && let Ok(at) = found.position(window_end)
         {
@@ -207,6 +320,9 @@ impl Table {
     /// Removes the windows that end at or before a time, and the groups that then have none. A
     /// change that still holds at that time stays.
     pub fn forget_until(&mut self, time_ms: i64) {
+        if self.block_rows.is_some() {
+            return self.retain_packed(|end, _| end > time_ms);
+        }
         let (columns, rows, group_bytes_all) =
             (self.columns, &mut self.rows, &mut self.group_bytes);
         let has_changes = self.has_changes;
@@ -239,14 +355,18 @@ impl Table {
 
     /// About the memory in use.
     pub fn bytes(&self) -> usize {
+        if self.block_rows.is_some() {
+            return self.packed_bytes + self.group_bytes;
+        }
         self.rows * (size_of::<Span>() + self.columns * size_of::<f64>()) + self.group_bytes
     }
 
     /// The ends of the first and the last window.
     pub fn extent(&self) -> Option<(i64, i64)> {
         let ends = self.groups.values().filter_map(|group| {
-            let (first, last) = (group.windows.first()?, group.windows.last()?);
-            Some((first.end, last.end))
+            let plain = group.windows.first().zip(group.windows.last());
+            let plain = plain.map(|(first, last)| (first.end, last.end));
+            plain.or_else(|| group.packed.extent())
         });
         ends.reduce(|(first, last), (start, end)| (first.min(start), last.max(end)))
     }
@@ -304,74 +424,5 @@ impl Group {
             let values = &self.values[at * columns..(at + 1) * columns];
             (self.windows[at], values)
         })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeMap;
-
-    use proptest::prelude::*;
-
-    use super::*;
-
-    #[derive(Debug, Clone)]
-    enum Change {
-        Put { group: u8, end: i64, value: i32 },
-        Remove { group: u8, end: i64 },
-        Forget(i64),
-    }
-
-    fn change() -> impl Strategy<Value = Change> {
-        prop_oneof![
-            8 => (0..4u8, 1..30i64, any::<i32>())
-                .prop_map(|(group, end, value)| Change::Put { group, end, value }),
-            1 => (0..4u8, 1..30i64).prop_map(|(group, end)| Change::Remove { group, end }),
-            1 => (0..30i64).prop_map(Change::Forget),
-        ]
-    }
-
-    proptest! {
-        #[test]
-        fn a_table_holds_the_latest_result_of_each_window(
-            changes in prop::collection::vec(change(), 0..80),
-            after in 0..30i64,
-        ) {
-            let mut table = Table::new(2);
-            let mut model = BTreeMap::new();
-            for change in changes {
-                match change {
-                    Change::Put { group, end, value } => {
-                        let window = Span { start: end - 1, end };
-                        let labels = || Box::from([format!("{group}").into()]);
-                        table.put(&group.to_string(), labels, window, [f64::from(value), 1.0]);
-                        model.insert((group.to_string(), end), f64::from(value));
-                    }
-                    Change::Remove { group, end } => {
-                        table.remove(&group.to_string(), end);
-                        model.remove(&(group.to_string(), end));
-                    }
-                    Change::Forget(time) => {
-                        table.forget_until(time);
-                        model.retain(|(_, end), _| *end > time);
-                    }
-                }
-            }
-            prop_assert_eq!(table.rows(), model.len());
-            let ends = || model.keys().map(|(_, end)| *end);
-            prop_assert_eq!(table.extent(), ends().min().zip(ends().max()));
-            let mut found = BTreeMap::new();
-            for (name, group) in table.groups() {
-                prop_assert_eq!(name, &*group.labels[0]);
-                for (span, values) in group.rows(after, 20) {
-                    prop_assert_eq!(values[1], 1.0);
-                    found.insert((name.to_owned(), span.end), values[0]);
-                }
-            }
-            model.retain(|(_, end), _| *end > after && *end <= 20);
-            prop_assert_eq!(found, model);
-            table.forget_until(i64::MAX);
-            prop_assert_eq!(table.bytes(), 0);
-        }
     }
 }

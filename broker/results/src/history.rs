@@ -23,7 +23,7 @@ const READS_MAX: usize = 16;
 
 /// The histories of the topics that were recently requested.
 #[derive(Default)]
-pub(crate) struct Histories(Mutex<HashMap<Uuid, (Instant, History)>>);
+pub(super) struct Histories(Mutex<HashMap<Uuid, (Instant, History)>>);
 
 /// See the top of this file.
 #[derive(Debug, Clone, Copy)]
@@ -32,6 +32,9 @@ pub(super) struct History {
     first_end: i64,
     /// Windows that end at or before this time may have lost results.
     pub deleted_until: i64,
+    /// True if all results of a partition were deleted. If retention did not do that, then windows
+    /// after `deleted_until` have lost results too.
+    pub has_emptied_partition: bool,
 }
 
 impl Default for History {
@@ -39,6 +42,7 @@ impl Default for History {
         History {
             first_end: i64::MAX,
             deleted_until: i64::MIN,
+            has_emptied_partition: false,
         }
     }
 }
@@ -46,10 +50,20 @@ impl Default for History {
 impl History {
     /// `contents` has all results of the windows that end after this time.
     pub fn known_after(&self, contents: &Contents) -> i64 {
+        let begins_after = self.first_end(contents).saturating_sub(1);
+        (begins_after.max(self.deleted_until)).max(contents.complete_after)
+    }
+
+    /// The end of the oldest window with a result; `i64::MAX` if there is none.
+    pub fn first_end(&self, contents: &Contents) -> i64 {
         // A reset may have written older results after the first one.
         let in_memory = contents.table.extent().map_or(i64::MAX, |(first, _)| first);
-        let begins_after = self.first_end.min(in_memory).saturating_sub(1);
-        (begins_after.max(self.deleted_until)).max(contents.complete_after)
+        self.first_end.min(in_memory)
+    }
+
+    /// True if a step that begins at this time may have lost results.
+    pub fn has_lost_from(&self, topic: &ResultTopic, start_ms: i64) -> bool {
+        topic.next_end(start_ms) <= self.deleted_until
     }
 }
 
@@ -75,6 +89,7 @@ impl Results {
                 let has_result = first_end < i64::MAX;
                 let deleted_until = if has_result { first_end } else { expired_until };
                 history.deleted_until = history.deleted_until.max(deleted_until);
+                history.has_emptied_partition |= !has_result;
             }
         }
         let mut cache = lock(cache);

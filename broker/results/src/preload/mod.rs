@@ -1,0 +1,50 @@
+//! Keeps the results of a dashboard's topic in memory, so that its first viewer need not wait.
+
+#[cfg(test)]
+mod tests;
+
+use crate::chart::ChartQuestion;
+use crate::filter::GroupFilter;
+use crate::{Key, NoSeries, Reader, Results, lock};
+
+/// The longest time range that the web UI offers.
+const RANGE_MS: i64 = 30 * 86_400_000;
+/// The fewest steps that the web UI asks for. Wider steps begin further before the range.
+const POINTS_MIN: i64 = 60;
+
+impl Results {
+    /// Loads what charts of the last 30 days need of a topic with windows, or brings it up to date.
+    /// That includes the earlier period of each shift in `compares_ms`, up to 30 days. The results
+    /// stay in memory for a minute, so the caller must repeat this.
+    pub async fn preload(
+        &self,
+        topic: &str,
+        compares_ms: &[i64],
+        now_ms: i64,
+    ) -> Result<(), NoSeries> {
+        let topic = self.charted(topic)?;
+        if topic.is_table() {
+            return Ok(());
+        }
+        let shifts = compares_ms.iter().copied();
+        let shift_ms = shifts.filter(|ms| *ms <= RANGE_MS).max().unwrap_or(0);
+        let longest = ChartQuestion {
+            column: 0,
+            from: now_ms.saturating_sub(RANGE_MS),
+            to: now_ms,
+            groups_max: 1,
+            points_max: POINTS_MIN,
+            filter: GroupFilter::default(),
+            now_ms,
+        };
+        let shift_ms = shift_ms.saturating_add(topic.step_ms(longest.from).unwrap_or(0));
+        let after_ms = longest.after_ms(&topic).saturating_sub(shift_ms);
+        let known = lock(&self.tables).current(Key::live(&topic, true), &topic);
+        let _permit = match known.is_some_and(|known| known.is_loaded()) {
+            true => None,
+            false => self.preloads.acquire().await.ok(),
+        };
+        (self.refresh_for(Reader::Preload, &topic, after_ms, now_ms, now_ms)).await?;
+        Ok(())
+    }
+}

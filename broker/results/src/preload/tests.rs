@@ -1,0 +1,288 @@
+//! Packed tables that follow their topic, against plain tables that read all of it anew.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use proptest::prelude::*;
+use streamgauge_aggregator::declaration::{ChartReduce, ChartType};
+use streamgauge_aggregator::plan::timestamp_text;
+use streamgauge_jobs::log::JobLog;
+use streamgauge_jobs::test_util::memory::MemoryCluster;
+use streamgauge_protocol::batch::BatchBuilder;
+
+use crate::chart::{Chart, ChartQuestion};
+use crate::filter::GroupFilter;
+use crate::panel::{Panel, PanelOptions, VariableValues};
+use crate::watched::{Budget, Packing};
+use crate::{Results, lock};
+
+const MINUTE: i64 = 60_000;
+const T0: i64 = 20_000 * 86_400_000;
+const TUMBLING: &str = "{ tumbling: 1m }";
+const COLUMNS: [&str; 5] = ["n", "total", "low", "mean", "newest"];
+
+fn create(cluster: &MemoryCluster, topic: &str, window: &str) {
+    let job = format!(
+        "topic: {topic}\nfrom: {{ topic: s }}\ntime: record\nwindow: {window}\n\
+         group_by: [shop, country]\naggregate: {{ n: count(*), total: sum(x), low: min(x), \
+         mean: avg(x), newest: last_value(x) }}\n"
+    );
+    cluster.create(topic, 2, Some(&job));
+}
+
+/// Without a number, the result is retracted. Sums of the values are exact in any order.
+fn write(
+    cluster: &MemoryCluster,
+    topic: &str,
+    [shop, country]: [u8; 2],
+    minute: i64,
+    n: Option<i32>,
+) {
+    let end = T0 + minute * MINUTE;
+    let (from, to) = (timestamp_text(end - MINUTE), timestamp_text(end));
+    let key = format!(
+        r#""window_start":"{from}","window_end":"{to}","shop":"{shop}","country":"{country}""#
+    );
+    let value = n.map(|n| {
+        let x = |divisor: f64| match n % 7 {
+            0 => "null".to_owned(),
+            _ => (f64::from(n - 500) / divisor).to_string(),
+        };
+        let (total, low, mean, newest) = (x(4.0), x(100.0), x(1024.0), x(3.0));
+        format!(r#"{{{key},"n":{n},"total":{total},"low":{low},"mean":{mean},"newest":{newest}}}"#)
+    });
+    let (key, mut batch) = (format!("{{{key}}}"), BatchBuilder::new());
+    batch.push(
+        end - 1,
+        Some(key.as_bytes()),
+        value.as_ref().map(String::as_bytes),
+        &[],
+    );
+    let log = cluster.partition(topic, usize::from(shop % 2));
+    log.append_committed(batch.build().unwrap());
+}
+
+fn packing(cluster: &Arc<MemoryCluster>, block_rows: usize, bytes_max: usize) -> Results {
+    let mut results = Results::new(cluster.clone());
+    results.packing = Packing {
+        block_rows,
+        budget: Arc::new(Budget::new(bytes_max)),
+    };
+    results
+}
+
+fn question(from: i64, to: i64, now: i64) -> ChartQuestion {
+    ChartQuestion {
+        column: 0,
+        from: T0 + from * MINUTE,
+        to: T0 + to * MINUTE,
+        groups_max: 3,
+        points_max: 400,
+        filter: GroupFilter::default(),
+        now_ms: T0 + now * MINUTE,
+    }
+}
+
+#[derive(Debug, Clone)]
+enum Step {
+    /// Writes or retracts a group's results from a minute on.
+    Write([u8; 2], i64, Vec<Option<i32>>),
+    /// Deletes this many records of a partition.
+    Delete(usize, i64),
+    Recreate,
+    Ask(PanelOptions, ChartQuestion),
+}
+
+fn asks() -> impl Strategy<Value = Step> {
+    let by = prop::sample::subsequence(vec!["shop".to_owned(), "country".to_owned()], 0..=2);
+    let shape = (prop::sample::select(ChartType::NAMED), by, any::<bool>());
+    let columns = prop::sample::subsequence(Vec::from(COLUMNS.map(str::to_owned)), 1..=2);
+    let time = (0..60i64, 1..60i64, prop::option::of(1..30i64));
+    let points = prop::sample::select(vec![400, 13, 3]);
+    let shop = prop::option::weighted(0.3, 0..3u8);
+    (shape, columns, time, points, shop).prop_map(|(shape, columns, time, points_max, shop)| {
+        let (((_, kind), by, takes_last), (from, length, shift)) = (shape, time);
+        let has_totals = columns.iter().all(|it| COLUMNS[..3].contains(&&**it));
+        let each = || vec!["shop".to_owned(), "country".to_owned()];
+        let question = ChartQuestion {
+            column: COLUMNS.iter().position(|it| *it == columns[0]).unwrap(),
+            points_max,
+            filter: GroupFilter {
+                values: Vec::from_iter(shop.map(|shop| (0, shop.to_string()))),
+                part: None,
+            },
+            ..question(from, from + length, 120)
+        };
+        let options = PanelOptions {
+            kind,
+            columns,
+            by: Some(if has_totals { by } else { each() }),
+            compare_ms: shift.map(|shift| shift * MINUTE),
+            reduce: [ChartReduce::Auto, ChartReduce::Last][usize::from(takes_last)],
+        };
+        Step::Ask(options, question)
+    })
+}
+
+fn steps() -> impl Strategy<Value = Vec<Step>> {
+    let values = prop::collection::vec(prop::option::weighted(0.85, 1..1000i32), 1..40);
+    let step = prop_oneof![
+        12 => ([0..3u8, 0..2u8], 1..60i64, values)
+            .prop_map(|(group, minute, values)| Step::Write(group, minute, values)),
+        2 => (0..2usize, 1..30i64).prop_map(|(partition, count)| Step::Delete(partition, count)),
+        1 => Just(Step::Recreate),
+        8 => asks(),
+    ];
+    prop::collection::vec(step, 10..40)
+}
+
+/// The panel, the chart and the values of a variable.
+async fn answers(results: &Results, options: &PanelOptions, question: &ChartQuestion) -> String {
+    let topic = results.topic("t").unwrap();
+    let panel = match Panel::new(Arc::clone(&topic), options) {
+        Ok(panel) => Some(results.panel(&panel, question, T0).await.unwrap()),
+        // Sessions have no last window in common.
+        Err(_) => None,
+    };
+    let chart = results.chart(&topic, question, T0).await.unwrap();
+    let mut values = VariableValues::default();
+    let collecting = results.collect_values(&topic, 1, question, &mut values);
+    collecting.await.unwrap();
+    serde_json::to_string(&(panel, chart, values)).unwrap()
+}
+
+async fn compare(window: &str, block_rows: usize, steps: Vec<Step>) {
+    let cluster = MemoryCluster::new();
+    create(&cluster, "t", window);
+    let packed = packing(&cluster, block_rows, usize::MAX);
+    for step in steps {
+        match step {
+            Step::Write(group, first, values) => {
+                for (minute, n) in (first..).zip(values) {
+                    write(&cluster, "t", group, minute, n);
+                }
+            }
+            Step::Delete(partition, count) => {
+                let log = cluster.partition("t", partition);
+                let start = log.stable_offset().min(log.start_offset() + count);
+                log.delete_records(start).await.unwrap();
+            }
+            Step::Recreate => {
+                cluster.delete("t");
+                create(&cluster, "t", window);
+            }
+            Step::Ask(options, question) => {
+                let now_ms = question.now_ms;
+                tokio::time::advance(Duration::from_secs(5)).await;
+                packed.preload("t", &[], now_ms).await.unwrap();
+                let plain = Results::new(cluster.clone());
+                let topic = plain.topic("t").unwrap();
+                plain.read(&topic, 0, now_ms, now_ms, |_| ()).await.unwrap();
+                assert_eq!(
+                    answers(&packed, &options, &question).await,
+                    answers(&plain, &options, &question).await
+                );
+                assert_eq!(lock(&packed.tables).plain_count(), 0);
+                assert_eq!(plain.packing.budget.used_bytes(), 0);
+            }
+        }
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig {
+        cases: ProptestConfig::default().cases / 4,
+        ..ProptestConfig::default()
+    })]
+
+    #[test]
+    fn a_preloaded_topic_answers_like_one_that_is_read_anew(
+        window in prop::sample::select(vec![
+            TUMBLING,
+            "{ tumbling: 1m }\nemit: on_change",
+            "{ hopping: 3m, every: 1m }",
+            "{ session: 1m }",
+        ]),
+        block_rows in 1..20usize,
+        steps in steps(),
+    ) {
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        let runtime = runtime.enable_time().start_paused(true).build().unwrap();
+        runtime.block_on(compare(window, block_rows, steps));
+    }
+}
+
+const LAST: i64 = 2_500;
+
+/// Each topic has one group with a count of 1 in every so many minutes.
+fn cluster_with(topics: &[(&str, usize)]) -> Arc<MemoryCluster> {
+    let cluster = MemoryCluster::new();
+    for (topic, every) in topics {
+        create(&cluster, topic, TUMBLING);
+        for minute in (1..=LAST).step_by(*every) {
+            write(&cluster, topic, [0, 0], minute, Some(1));
+        }
+    }
+    cluster
+}
+
+async fn whole_chart(results: &Results, topic: &str) -> Chart {
+    let (topic, question) = (results.topic(topic).unwrap(), question(0, LAST, LAST));
+    results.chart(&topic, &question, T0).await.unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_largest_table_gives_way_and_says_so_until_there_is_room_again() {
+    let cluster = cluster_with(&[("large", 1), ("other", 1), ("small", 20)]);
+    let unlimited = packing(&cluster, 16, usize::MAX);
+    whole_chart(&unlimited, "large").await;
+    let large_bytes = unlimited.packing.budget.used_bytes();
+
+    let bytes_max = large_bytes * 5 / 4;
+    let results = packing(&cluster, 16, bytes_max);
+    assert_eq!(whole_chart(&results, "large").await.since, None);
+    assert_eq!(whole_chart(&results, "small").await.since, None);
+    whole_chart(&results, "other").await;
+    assert!(results.packing.budget.used_bytes() <= bytes_max);
+    assert_eq!(whole_chart(&results, "small").await.since, None);
+    for topic in ["large", "other"] {
+        let chart = whole_chart(&results, topic).await;
+        assert!(chart.starts[0] >= chart.since.unwrap());
+        let windows = (chart.step / MINUTE) as f64;
+        assert!(chart.groups[0].values.iter().all(|it| it.0 == windows));
+    }
+
+    for _ in 0..20 {
+        assert!(whole_chart(&results, "large").await.since.is_some());
+        tokio::time::sleep(Duration::from_secs(30)).await;
+    }
+    assert_eq!(whole_chart(&results, "large").await.since, None);
+    assert_eq!(results.packing.budget.used_bytes(), large_bytes);
+}
+
+#[tokio::test]
+async fn a_request_completes_a_load_that_was_cancelled_at_any_point() {
+    let cluster = cluster_with(&[("t", 1)]);
+    for polls in 0.. {
+        let results = Results::new(cluster.clone());
+        let mut loading = Box::pin(results.preload("t", &[], T0 + LAST * MINUTE));
+        let (mut left, mut is_loaded) = (polls, false);
+        std::future::poll_fn(|context| {
+            is_loaded = loading.as_mut().poll(context).is_ready();
+            left -= 1;
+            match is_loaded || left < 0 {
+                true => std::task::Poll::Ready(()),
+                false => std::task::Poll::Pending,
+            }
+        })
+        .await;
+        drop(loading);
+        let chart = whole_chart(&results, "t").await;
+        let steps = chart.groups[0].values.iter().chain(&chart.groups[0].open);
+        let total: f64 = steps.map(|it| it.0).filter(|it| !it.is_nan()).sum();
+        assert_eq!((total, chart.since), (LAST as f64, None), "{polls}");
+        if is_loaded {
+            break;
+        }
+    }
+}

@@ -1,0 +1,151 @@
+//! The results of one group in compressed blocks, for charts of long time ranges.
+//!
+//! Every result is kept, so revisions, any step and any range are exact. A total reads only the
+//! blocks at the two ends of its range. At most two blocks are open: the last one, for new windows,
+//! and the one that was revised last, since a recomputation revises windows in order.
+
+use std::ops::Range;
+
+use super::block::{Block, Rows};
+
+/// What all groups of a table have in common.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Layout {
+    pub columns: usize,
+    pub block_rows: usize,
+    /// True if rows with the same end do not replace each other.
+    pub has_simultaneous_rows: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Packed {
+    /// In the order of their ends. None is empty.
+    blocks: Vec<Block>,
+    rows: usize,
+    bytes: usize,
+}
+
+impl Packed {
+    pub fn rows(&self) -> usize {
+        self.rows
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// The first and the last end.
+    pub fn extent(&self) -> Option<(i64, i64)> {
+        let (first, last) = (self.blocks.first()?, self.blocks.last()?);
+        Some((first.extent().0, last.extent().1))
+    }
+
+    /// Adds a result, or replaces the one with the same end. `values` has one for each column.
+    pub fn put(
+        &mut self,
+        layout: Layout,
+        end: i64,
+        origin: i64,
+        values: impl Iterator<Item = f64>,
+    ) {
+        let at = self.open(end);
+        let is_last = at + 1 == self.blocks.len();
+        let block = &mut self.blocks[at];
+        self.bytes -= block.heap_bytes();
+        let (rows, width) = (block.open(), layout.columns);
+        let next = match rows.ends.last() {
+            Some(last) if *last > end => rows.ends.partition_point(|other| *other <= end),
+            _ => rows.ends.len(),
+        };
+        let same = next.checked_sub(1).filter(|row| rows.ends[*row] == end);
+        if let Some(row) = same.filter(|_| !layout.has_simultaneous_rows) {
+            rows.origins[row] = origin;
+            rows.values.splice(row * width..next * width, values);
+        } else {
+            rows.ends.insert(next, end);
+            rows.origins.insert(next, origin);
+            rows.values.splice(next * width..next * width, values);
+            self.rows += 1;
+        }
+        self.bytes += block.heap_bytes();
+        // The newest windows stay open, because they are the ones that get revised.
+        if block.len() > layout.block_rows + layout.block_rows / 8 {
+            let kept = match is_last {
+                true => layout.block_rows,
+                false => block.len() / 2,
+            };
+            let rest = block.open().split_off(kept);
+            self.blocks.insert(at + 1, Block::Open(rest));
+            self.settle(None);
+        }
+    }
+
+    pub fn remove(&mut self, end: i64) {
+        let after = end.saturating_sub(1);
+        if self.within(after, end).all(|(_, rows)| rows.is_empty()) {
+            return;
+        }
+        let at = self.open(end);
+        self.blocks[at].open().retain(|other, _| other != end);
+        self.settle(Some(at));
+    }
+
+    /// `keeps` gets the end and the origin of each row.
+    pub fn retain(&mut self, keeps: impl Fn(i64, i64) -> bool) {
+        for block in &mut self.blocks {
+            if block.all(|end, origin| !keeps(end, origin)) {
+                *block = Block::Open(Rows::default());
+            } else if !block.all(&keeps) {
+                block.open().retain(&keeps);
+                block.seal();
+            }
+        }
+        self.settle(None);
+    }
+
+    /// The blocks with their rows that end after `after` and at or before `until`.
+    pub fn within(&self, after: i64, until: i64) -> impl Iterator<Item = (&Block, Range<usize>)> {
+        let first = (self.blocks).partition_point(|block| block.extent().1 <= after);
+        let blocks = self.blocks[first..].iter();
+        let blocks = blocks.take_while(move |block| block.extent().0 <= until);
+        blocks.map(move |block| (block, block.within(after, until)))
+    }
+
+    /// Opens the block to which this end belongs, and returns its position.
+    fn open(&mut self, end: i64) -> usize {
+        let at = match self.blocks.last() {
+            None => {
+                self.blocks.reserve_exact(1);
+                self.blocks.push(Block::Open(Rows::default()));
+                self.count();
+                return 0;
+            }
+            Some(last) if last.extent().0 <= end => self.blocks.len(),
+            Some(_) => (self.blocks).partition_point(|block| block.extent().0 <= end),
+        };
+        let at = at.saturating_sub(1);
+        if let Block::Sealed(_) = self.blocks[at] {
+            self.blocks[at].open();
+            self.settle(Some(at));
+        }
+        at
+    }
+
+    /// Seals all blocks but this one and the last, and drops empty ones.
+    fn settle(&mut self, open: Option<usize>) {
+        let last = self.blocks.len().saturating_sub(1);
+        for (at, block) in self.blocks.iter_mut().enumerate().take(last) {
+            if Some(at) != open {
+                block.seal();
+            }
+        }
+        self.blocks.retain(|block| block.len() > 0);
+        self.count();
+    }
+
+    fn count(&mut self) {
+        self.rows = self.blocks.iter().map(Block::len).sum();
+        let heap_bytes: usize = self.blocks.iter().map(Block::heap_bytes).sum();
+        self.bytes = heap_bytes + self.blocks.capacity() * size_of::<Block>();
+    }
+}

@@ -1,0 +1,378 @@
+//! The results of a topic in a stretch of time, in memory, for as long as somebody asks for them.
+//!
+//! There is no task that follows the topic. Whoever asks first reads what is new since the last
+//! question, and those who ask a moment later find it done. A question may be given up at any time:
+//! the next one goes on from there.
+//!
+//! A packed table holds far more results, and may be kept for as long as the broker runs. So it is
+//! changed on blocking threads, follows deletions from the log, and shares a [`Budget`].
+
+mod budget;
+mod state;
+
+mod contents;
+
+use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use streamgauge_jobs::cluster::JobCluster;
+use streamgauge_jobs::log::{Chunk, LogError};
+use streamgauge_jobs::reader::PartitionReader;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
+
+use super::ResultsError;
+use super::blocking::blocking;
+use super::topic::ResultTopic;
+pub(super) use budget::Budget;
+pub use contents::{Contents, Progress};
+use state::{Place, State};
+
+/// The most results that are read for one table. Of a longer stretch, the last ones are read.
+const RECORDS_MAX: i64 = 2_000_000;
+const PACKED_RECORDS_MAX: i64 = 10_000_000;
+/// A topic without windows is read from its start. A request gives up after so many of its records,
+/// and the next one continues.
+pub(super) const REPLAYED_MAX: usize = 5_000_000;
+const READ_BYTES_MAX: usize = 256 * 1024;
+/// News are looked for at most this often.
+const REFRESH_INTERVAL: Duration = Duration::from_millis(250);
+/// How long the job may take to say how far it is.
+const PROGRESS_PATIENCE: Duration = Duration::from_secs(1);
+/// How often a packed table checks the start offsets of its partitions.
+const DELETION_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// A packed table that did not fit is read again at most this often, if memory has become free.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(600);
+
+/// How a packed table is kept.
+#[derive(Clone)]
+pub(super) struct Packing {
+    pub block_rows: usize,
+    pub budget: Arc<Budget>,
+}
+
+/// What a request needs of a table.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Wanted {
+    /// The results of windows that end after this time.
+    pub after_ms: i64,
+    /// If the table must be read anew, it goes back so much further, for later requests.
+    pub spare_ms: i64,
+    pub now_ms: i64,
+    /// The memory of a table that is not packed.
+    pub bytes_max: usize,
+}
+
+/// The right to use the state. Work on a blocking thread keeps it if its request is cancelled.
+type Turn = Arc<Option<OwnedSemaphorePermit>>;
+
+/// See the file's head.
+pub(super) struct Watched {
+    topic: Arc<ResultTopic>,
+    logs: Vec<PartitionReader>,
+    /// Results end at or before this time; `None` follows the end of the topic.
+    until: Option<i64>,
+    packing: Option<Packing>,
+    /// Held by whoever uses the state, so that no task blocks on its mutex.
+    turn: Arc<Semaphore>,
+    state: Mutex<State>,
+    /// [`Contents::complete_after`] after the latest request.
+    reach_ms: AtomicI64,
+    /// The size of a packed table, for its budget.
+    bytes: AtomicUsize,
+}
+
+/// Contents that stay as they are until they are taken.
+pub(super) struct Refreshed {
+    watched: Arc<Watched>,
+    _turn: Turn,
+}
+
+impl Watched {
+    pub(super) fn new(
+        topic: Arc<ResultTopic>,
+        cluster: &dyn JobCluster,
+        until: Option<i64>,
+        packing: Option<Packing>,
+    ) -> Arc<Watched> {
+        let watched = Arc::new(Watched {
+            logs: topic.logs(cluster),
+            until,
+            packing,
+            turn: Arc::new(Semaphore::new(1)),
+            reach_ms: AtomicI64::new(i64::MAX),
+            bytes: AtomicUsize::new(0),
+            state: Mutex::new(State::new(&topic)),
+            topic,
+        });
+        if let Some(packing) = &watched.packing {
+            packing.budget.add(&watched);
+        }
+        watched
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn is_of(&self, topic: &Arc<ResultTopic>) -> bool {
+        Arc::ptr_eq(&self.topic, topic)
+    }
+
+    pub(super) fn is_table(&self) -> bool {
+        self.topic.is_table()
+    }
+
+    /// True if the latest request found everything that ends after this time.
+    pub(super) fn reaches(&self, after_ms: i64) -> bool {
+        self.reach_ms.load(Ordering::Relaxed) <= after_ms
+    }
+
+    /// True unless the table is being read anew.
+    pub(super) fn is_loaded(&self) -> bool {
+        self.reaches(i64::MAX - 1)
+    }
+
+    /// Reads what is new. The contents then go back as far as wanted, unless that is too much.
+    pub(super) async fn refresh(
+        self: Arc<Self>,
+        cluster: &dyn JobCluster,
+        wanted: Wanted,
+    ) -> Result<Refreshed, ResultsError> {
+        let turn = Arc::new(Arc::clone(&self.turn).acquire_owned().await.ok());
+        if self.must_begin(wanted.after_ms) {
+            self.reach_ms.store(i64::MAX, Ordering::Relaxed);
+            let after_ms = wanted.after_ms.saturating_sub(wanted.spare_ms);
+            self.begin(&turn, after_ms).await?;
+        }
+        let refreshed_at = self.lock().refreshed_at;
+        if refreshed_at.is_none_or(|at| at.elapsed() >= REFRESH_INTERVAL) {
+            // The progress comes first: the results of which it speaks are then certainly read.
+            let progress = progress(&self.topic, cluster).await;
+            self.read_on(&turn, wanted).await?;
+            self.follow_deletions(&turn).await?;
+            let mut state = self.lock();
+            state.contents.progress = progress;
+            state.refreshed_at = Some(Instant::now());
+        }
+        let finishing = self.change(&turn, move |watched, state| {
+            if watched.until.is_none() {
+                state.forget_unwanted(wanted.after_ms, wanted.now_ms);
+            }
+        });
+        finishing.await;
+        let complete_after = self.lock().contents.complete_after;
+        self.reach_ms.store(complete_after, Ordering::Relaxed);
+        Ok(Refreshed {
+            watched: self,
+            _turn: turn,
+        })
+    }
+
+    /// True if older results must be read, and may fit.
+    fn must_begin(&self, after_ms: i64) -> bool {
+        let state = self.lock();
+        let has_room_again = || {
+            let is_due = (state.shrunk_at).is_some_and(|at| at.elapsed() >= RELOAD_INTERVAL);
+            is_due && (self.packing.as_ref()).is_some_and(|it| it.budget.is_half_free())
+        };
+        let lacks_results = state.places.is_empty() || state.contents.complete_after > after_ms;
+        lacks_results && (!state.contents.is_cut || has_room_again())
+    }
+
+    /// Changes the contents. A packed table does so on a blocking thread, and keeps its budget.
+    async fn change<T: Send + 'static>(
+        self: &Arc<Self>,
+        turn: &Turn,
+        change: impl FnOnce(&Watched, &mut State) -> T + Send + 'static,
+    ) -> T {
+        let Some(Packing { budget, .. }) = self.packing.clone() else {
+            return change(self, &mut self.lock());
+        };
+        let (watched, turn) = (Arc::clone(self), Arc::clone(turn));
+        let changing = blocking(move || {
+            let _turn = turn;
+            let mut state = watched.lock();
+            let value = change(&watched, &mut state);
+            (watched.bytes).store(state.contents.table.bytes(), Ordering::Relaxed);
+            drop(state);
+            for (table, bytes_max) in budget.oversized() {
+                // A table that is in use shrinks at its own next change.
+                let turn = table.turn.try_acquire();
+                if turn.is_ok() || Arc::ptr_eq(&table, &watched) {
+                    table.shrink(bytes_max);
+                }
+            }
+            value
+        });
+        changing.await
+    }
+
+    /// The caller has the turn.
+    fn shrink(&self, bytes_max: usize) {
+        let mut state = self.lock();
+        state.fit(bytes_max);
+        state.shrunk_at = Some(Instant::now());
+        (self.bytes).store(state.contents.table.bytes(), Ordering::Relaxed);
+        (self.reach_ms).fetch_max(state.contents.complete_after, Ordering::Relaxed);
+    }
+
+    /// Starts anew, with what ends after `after_ms`.
+    async fn begin(self: &Arc<Self>, turn: &Turn, after_ms: i64) -> Result<(), ResultsError> {
+        let places = self.logs.iter().map(|log| self.place(log, after_ms));
+        let mut places = self.of_all(join_all(places).await)?;
+        let total: i64 = places.iter().map(|(place, _)| place.records()).sum();
+        let block_rows = self.packing.as_ref().map(|packing| packing.block_rows);
+        let records_max = block_rows.map_or(RECORDS_MAX, |_| PACKED_RECORDS_MAX);
+        let is_cut = total > records_max && !self.is_table();
+        for (place, log_end) in &mut places {
+            if is_cut {
+                // The same share of each partition goes back to about the same time.
+                let kept = i128::from(place.records()) * i128::from(records_max);
+                let kept = i64::try_from(kept / i128::from(total)).unwrap_or(records_max);
+                place.next_offset = place.end_offset - kept;
+                place.is_cut = true;
+            }
+            if place.end_offset >= *log_end {
+                // What comes later is wanted as well, be it new results or revisions.
+                place.end_offset = i64::MAX;
+            }
+        }
+        let beginning = self.change(turn, move |watched, state| {
+            state.places = places.into_iter().map(|(place, _)| place).collect();
+            (state.refreshed_at, state.shrunk_at) = (None, None);
+            state.overfull_end = None;
+            state.contents = Contents {
+                is_cut,
+                ..Contents::new(&watched.topic, after_ms, block_rows)
+            };
+        });
+        beginning.await;
+        Ok(())
+    }
+
+    /// Where the wanted results of a partition are, and the end of its log.
+    async fn place(&self, log: &PartitionReader, after_ms: i64) -> Result<(Place, i64), LogError> {
+        // The timestamp of a result is the last millisecond of its window. A current row may be
+        // anywhere.
+        let from_ms = if self.is_table() { i64::MIN } else { after_ms };
+        let next_offset = log.offset_at(from_ms).await?;
+        let log_end = log.offset_at(i64::MAX).await?;
+        let end_offset = match self.until {
+            Some(until) if !self.is_table() => self.topic.end_with_revisions(log, until).await?,
+            _ => log_end,
+        };
+        let place = Place {
+            start_offset: next_offset,
+            next_offset,
+            end_offset: end_offset.max(next_offset),
+            is_cut: false,
+        };
+        Ok((place, log_end))
+    }
+
+    /// Reads a chunk of each partition in turn, until all are at their ends.
+    async fn read_on(self: &Arc<Self>, turn: &Turn, wanted: Wanted) -> Result<(), ResultsError> {
+        self.lock().begin_request(wanted.now_ms);
+        let mut unread = Vec::from_iter(0..self.logs.len());
+        while !unread.is_empty() {
+            let chunks = join_all(unread.iter().map(|at| self.read_chunk(*at))).await;
+            for (at, chunk) in std::mem::take(&mut unread).into_iter().zip(chunks) {
+                let unreadable = |error| self.topic.unreadable(at as i32, error);
+                let Some(chunk) = chunk.map_err(unreadable)? else {
+                    continue;
+                };
+                let taking = self.change(turn, move |watched, state| {
+                    state.take_chunk(watched, at, &chunk, wanted.bytes_max)
+                });
+                taking.await.map_err(unreadable)?;
+                if self.is_table() && self.lock().records_read > REPLAYED_MAX {
+                    return Err(ResultsError::Loading(self.topic.name().to_owned()));
+                }
+                unread.push(at);
+                tokio::task::yield_now().await;
+            }
+        }
+        Ok(())
+    }
+
+    /// `None` at the end of what is wanted of the partition.
+    async fn read_chunk(&self, at: usize) -> Result<Option<Chunk>, LogError> {
+        let place = self.lock().places.get(at).copied();
+        let place = place.filter(|place| place.records() > 0);
+        let (Some(log), Some(place)) = (self.logs.get(at), place) else {
+            return Ok(None);
+        };
+        let chunk = match log.read(place.next_offset, READ_BYTES_MAX).await {
+            // The oldest results were removed meanwhile.
+            Err(LogError::OutOfRange { start_offset, .. }) => Chunk {
+                slices: Vec::new(),
+                next_offset: start_offset,
+                stable_offset: start_offset,
+            },
+            read => read?,
+        };
+        Ok((chunk.next_offset > place.next_offset).then_some(chunk))
+    }
+
+    /// Removes the results from a packed table that retention or a client has deleted.
+    async fn follow_deletions(self: &Arc<Self>, turn: &Turn) -> Result<(), ResultsError> {
+        let checked_at = self.lock().deletions_checked_at;
+        if self.packing.is_none() || checked_at.elapsed() < DELETION_CHECK_INTERVAL {
+            return Ok(());
+        }
+        let starts = join_all(self.logs.iter().map(|log| log.offset_at(i64::MIN))).await;
+        let starts = self.of_all(starts)?;
+        let forgetting = self.change(turn, move |_, state| {
+            let mut has_moved = false;
+            for (place, start) in state.places.iter_mut().zip(&starts) {
+                has_moved |= *start > place.start_offset;
+                place.start_offset = place.start_offset.max(*start);
+            }
+            if has_moved {
+                state.contents.table.forget_deleted(&starts);
+            }
+        });
+        forgetting.await;
+        self.lock().deletions_checked_at = Instant::now();
+        Ok(())
+    }
+
+    /// The values of all partitions, or the error of one of them.
+    fn of_all<T>(&self, partitions: Vec<Result<T, LogError>>) -> Result<Vec<T>, ResultsError> {
+        let values = (0..).zip(partitions).map(|(partition, value)| {
+            value.map_err(|error| self.topic.unreadable(partition, error))
+        });
+        values.collect()
+    }
+}
+
+impl Refreshed {
+    pub(super) fn take<T>(self, take: impl FnOnce(&Contents) -> T) -> T {
+        take(&self.watched.lock().contents)
+    }
+}
+
+/// Asks the job that makes the results.
+pub(super) async fn progress(topic: &ResultTopic, cluster: &dyn JobCluster) -> Option<Progress> {
+    let internal = cluster.topic(&topic.derived.internal_topic())?;
+    let job = cluster.reader(internal.topic_id, 0);
+    let partitions = 0..topic.derived.partitions;
+    let times = join_all(partitions.map(|partition| job.derived_time(partition, i64::MIN)));
+    let times = tokio::time::timeout(PROGRESS_PATIENCE, times).await.ok()?;
+    let times: Result<Vec<_>, LogError> = times.into_iter().collect();
+    let times = times.ok()?;
+    let (watermark, reported) = topic.plan.finality().complete_to(
+        times.iter().map(|time| time.watermark_ms).min()?,
+        times.iter().map(|time| time.reported_ms).min()?,
+    );
+    let progress = Progress {
+        watermark,
+        reported,
+        is_quiet: times.iter().all(|time| time.is_quiet),
+    };
+    // Before the first record, there is no watermark.
+    (progress.watermark > i64::MIN).then_some(progress)
+}

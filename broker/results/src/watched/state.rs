@@ -1,0 +1,191 @@
+//! How far each partition has been read, and how its records change the contents.
+
+use std::time::Duration;
+
+use streamgauge_aggregator::plan::ResultReader;
+use streamgauge_jobs::log::{Chunk, LogError};
+use tokio::time::Instant;
+
+use super::{Contents, Watched};
+use crate::batches::read_results;
+use crate::table::Origin;
+use crate::topic::ResultTopic;
+
+/// For about how long a wish for old results is remembered.
+const WISH_MEMORY: Duration = Duration::from_secs(60);
+
+pub(super) struct State {
+    reader: ResultReader,
+    pub contents: Contents,
+    /// By partition. Empty before the first question.
+    pub places: Vec<Place>,
+    pub refreshed_at: Option<Instant>,
+    /// The time of the request that reads, and how many records it has read.
+    now_ms: i64,
+    pub records_read: usize,
+    wishes: Wishes,
+    /// The end of the window whose groups did not all fit.
+    pub overfull_end: Option<i64>,
+    pub deletions_checked_at: Instant,
+    /// When a packed table last had to shrink.
+    pub shrunk_at: Option<Instant>,
+}
+
+/// Where a partition is read.
+#[derive(Clone, Copy)]
+pub(super) struct Place {
+    /// The table has no results from before this offset.
+    pub start_offset: i64,
+    pub next_offset: i64,
+    pub end_offset: i64,
+    /// True until the first result is there, if older ones were left out.
+    pub is_cut: bool,
+}
+
+impl Place {
+    pub fn records(&self) -> i64 {
+        self.end_offset.saturating_sub(self.next_offset).max(0)
+    }
+}
+
+/// How far back somebody wanted to look, at most, in the present minute and in the one before.
+struct Wishes {
+    since: Instant,
+    now_ms: i64,
+    before_ms: i64,
+}
+
+impl Wishes {
+    fn note(&mut self, back_ms: i64) {
+        if self.since.elapsed() >= WISH_MEMORY {
+            self.since = Instant::now();
+            self.before_ms = std::mem::take(&mut self.now_ms);
+        }
+        self.now_ms = self.now_ms.max(back_ms);
+    }
+}
+
+impl State {
+    pub fn new(topic: &ResultTopic) -> State {
+        State {
+            reader: ResultReader::new(&topic.plan),
+            contents: Contents::new(topic, i64::MAX, None),
+            places: Vec::new(),
+            refreshed_at: None,
+            now_ms: 0,
+            records_read: 0,
+            wishes: Wishes {
+                since: Instant::now(),
+                now_ms: 0,
+                before_ms: 0,
+            },
+            overfull_end: None,
+            deletions_checked_at: Instant::now(),
+            shrunk_at: None,
+        }
+    }
+
+    pub fn begin_request(&mut self, now_ms: i64) {
+        (self.now_ms, self.records_read) = (now_ms, 0);
+    }
+
+    pub fn take_chunk(
+        &mut self,
+        watched: &Watched,
+        at: usize,
+        chunk: &Chunk,
+        bytes_max: usize,
+    ) -> Result<(), LogError> {
+        let offset = self.places.get(at).map_or(0, |place| place.next_offset);
+        if watched.is_table() {
+            self.take_changes(&chunk.slices, offset, watched.until, bytes_max)?;
+        } else {
+            self.take(at, &chunk.slices, offset, watched.until)?;
+            if watched.packing.is_none() {
+                self.fit(bytes_max);
+            }
+        }
+        if let Some(place) = self.places.get_mut(at) {
+            place.next_offset = chunk.next_offset;
+        }
+        Ok(())
+    }
+
+    pub fn fit(&mut self, bytes_max: usize) {
+        self.overfull_end = self.contents.fit(bytes_max).or(self.overfull_end);
+    }
+
+    /// Applies the records of a topic without windows, from an offset on.
+    fn take_changes(
+        &mut self,
+        slices: &[bytes::Bytes],
+        offset: i64,
+        until: Option<i64>,
+        bytes_max: usize,
+    ) -> Result<(), LogError> {
+        let mut group = String::new();
+        read_results(&mut self.reader, slices, |result| {
+            self.records_read += 1;
+            // A row whose event time is ahead of the clock is current all the same.
+            let time_ms = result.timestamp().min(self.now_ms);
+            if result.offset >= offset && until.is_none_or(|until| time_ms <= until) {
+                self.contents.take_change(result, time_ms, &mut group);
+                if self.contents.table.bytes() > bytes_max {
+                    self.contents.shrink_changes(bytes_max);
+                }
+            }
+        })
+    }
+
+    fn take(
+        &mut self,
+        at: usize,
+        slices: &[bytes::Bytes],
+        offset: i64,
+        until: Option<i64>,
+    ) -> Result<(), LogError> {
+        let (contents, overfull_end) = (&mut self.contents, &mut self.overfull_end);
+        let partitions = self.places.len();
+        let mut place = self.places.get_mut(at);
+        let mut group = String::new();
+        read_results(&mut self.reader, slices, |result| {
+            // The first batch may begin with deleted records.
+            if result.offset < offset {
+                return;
+            }
+            if let Some(place) = &mut place
+                && std::mem::take(&mut place.is_cut)
+            {
+                contents.complete_after = contents.complete_after.max(result.window_end);
+            }
+            if until.is_none_or(|until| result.window_end <= until) {
+                // A later window may have fewer groups, and takes the memory of the overfull one.
+                if let Some(end) = overfull_end.take_if(|end| *end < result.window_end) {
+                    contents.forget_until(end);
+                    (contents.is_cut, contents.lacks_groups) = (true, false);
+                }
+                contents.take(
+                    result,
+                    Origin::new(at, partitions, result.offset),
+                    &mut group,
+                );
+            }
+        })
+    }
+
+    /// Forgets what nobody has wanted for a while.
+    pub fn forget_unwanted(&mut self, after_ms: i64, now_ms: i64) {
+        self.wishes.note(now_ms.saturating_sub(after_ms).max(0));
+        let wanted_ms = self.wishes.now_ms.max(self.wishes.before_ms);
+        let kept_after = now_ms.saturating_sub(wanted_ms.saturating_add(wanted_ms / 4));
+        let unwanted_ms = kept_after.saturating_sub(self.contents.complete_after);
+        // Each time costs as much as a look at all groups.
+        if unwanted_ms > wanted_ms / 4 {
+            self.contents.forget_until(kept_after);
+            // What is missing now may well fit, and is read again on request.
+            self.contents.is_cut = false;
+            let forgotten = self.overfull_end.take_if(|end| *end <= kept_after);
+            self.contents.lacks_groups &= forgotten.is_none();
+        }
+    }
+}
