@@ -170,7 +170,8 @@ impl Listing<'_> {
             read += records;
             // All windows that end after `begin_ms` are complete.
             let is_full = self.page.end_time().is_some_and(|end| end > begin_ms);
-            if is_full || begins == first {
+            // `first` is out of date if older results were appended or deleted meanwhile.
+            if is_full || begins == first || begin_ms == after_ms {
                 return Ok(self.page);
             }
             if read > RECORDS_MAX {

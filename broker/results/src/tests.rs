@@ -231,6 +231,25 @@ async fn pages_have_every_result_once_and_in_order() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_listing_ends_while_a_job_writes_results_from_before_its_range() {
+    let world = World::new(1);
+    world.write(0, &[("amber", 1, Some(1))]);
+    let topic = world.results.topic("sums").unwrap();
+    let question = ListQuestion {
+        after_ms: T0 + 50 * MINUTE,
+        until_ms: i64::MAX,
+        order: Order::NewestFirst,
+        results_max: 1,
+        place: None,
+        filter: GroupFilter::default(),
+    };
+    // The listing yields after its first read.
+    let writing = async { world.write(0, &[("amber", 2, Some(2))]) };
+    let (list, ()) = tokio::join!(world.results.list(&topic, question), writing);
+    assert!(list.unwrap().results.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_follower_goes_on_where_it_was() {
     let world = World::new(2);
     world.write(0, &[("amber", 1, Some(1))]);
