@@ -374,12 +374,11 @@ impl Steps {
             return self.sample(column, group).collect();
         }
         let ((after, until), merge) = (self.bounds(), merge_of(topic, column));
-        let (mut samples, mut records) = (Samples::default(), Samples::default());
-        group.read_samples(after, until, column, &mut samples);
-        if let (Merge::Mean, Some(at)) = (merge, topic.records_column) {
-            group.read_samples(after, until, at, &mut records);
-        }
-        self.merge(&samples, merge, &records.values)
+        let records = match (merge, topic.records_column) {
+            (Merge::Mean, Some(at)) => group.samples(after, until, at).values,
+            _ => Vec::new(),
+        };
+        self.merge(&group.samples(after, until, column), merge, &records)
     }
 
     /// One value for each step; NaN if there is no result. `records` is empty, or has the weight of

@@ -11,6 +11,8 @@ mod shape;
 mod series;
 mod summary;
 
+mod across;
+
 #[cfg(test)]
 mod tests;
 
@@ -221,7 +223,7 @@ impl Panel {
             false => history.known_after(contents),
         };
         for series in &mut data.series {
-            self.compare_series(series, &members, known_after);
+            self.compare_series(series, &contents.table, &members, known_after);
         }
         if let Some(summary) = &mut data.summary {
             self.compare_summary(summary, &members, known_after);

@@ -2,11 +2,12 @@
 
 use serde::Serialize;
 
-use super::shape::{Combine, Panel, PanelColumn};
+use super::across::by_window;
+use super::shape::{Panel, PanelColumn};
 use super::{Members, Selection, owned};
 use crate::chart::{Chart, ChartQuestion, Line, Number, Steps, draw, merge_of};
 use crate::history::History;
-use crate::table::{Group, Samples};
+use crate::table::{Group, Table};
 use crate::watched::Contents;
 
 /// One column of a panel.
@@ -48,7 +49,7 @@ impl Panel {
             let lines = ranked.iter().map(|(_, key, members)| Line {
                 values_json: key.first().copied().unwrap_or_default().to_owned(),
                 labels: self.labels(members).into_values().map(Box::from).collect(),
-                values: self.line(members, column, &steps),
+                values: self.line(&contents.table, members, column, &steps),
             });
             let question = ChartQuestion {
                 column: column.at,
@@ -82,6 +83,7 @@ impl Panel {
     pub(super) fn compare_series(
         &self,
         series: &mut Series,
+        table: &Table,
         groups: &[Members<'_>],
         known_after: i64,
     ) {
@@ -99,7 +101,7 @@ impl Panel {
             (steps.starts).partition_point(|start| self.topic.next_end(*start) <= known_after);
         for members in groups {
             let values = self
-                .line(members, column, &steps)
+                .line(table, members, column, &steps)
                 .into_iter()
                 .enumerate()
                 .map(|(at, value)| match value {
@@ -112,49 +114,21 @@ impl Panel {
     }
 
     /// The value of a group of the panel for each step; NaN if there is no result.
-    fn line(&self, members: &[&Group], column: &PanelColumn, steps: &Steps) -> Vec<f64> {
+    fn line(
+        &self,
+        table: &Table,
+        members: &[&Group],
+        column: &PanelColumn,
+        steps: &Steps,
+    ) -> Vec<f64> {
         let Some(across) = self.by.as_ref().and(column.across) else {
             return match members.first() {
                 Some(group) => steps.values(&self.topic, column.at, group),
                 None => vec![f64::NAN; steps.ends.len()],
             };
         };
-        let (after, until) = steps.bounds();
-        let (mut totals, mut samples) = (Samples::default(), Samples::default());
-        for group in members {
-            group.read_samples(after, until, column.at, &mut samples);
-            add_samples(&mut totals, &samples, across);
-        }
+        let combine = |after, until| by_window(members, after, until, column.at, across);
+        let totals = table.combined(members, (column.at, across as u8), steps.bounds(), combine);
         steps.merge(&totals, merge_of(&self.topic, column.at), &[])
     }
-}
-
-/// Combines a group's values with the totals of the same windows.
-fn add_samples(totals: &mut Samples, samples: &Samples, across: Combine) {
-    if totals.ends == samples.ends {
-        let both = totals.values.iter_mut().zip(&samples.values);
-        return both.for_each(|(total, value)| *total = across.of(*total, *value));
-    }
-    // After the first few groups, few windows are new, so most values are combined in place.
-    let (mut at, mut added) = (0, Vec::new());
-    for (&end, &value) in samples.ends.iter().zip(&samples.values) {
-        while totals.ends.get(at).is_some_and(|other| *other < end) {
-            at += 1;
-        }
-        match (totals.ends.get(at), totals.values.get_mut(at)) {
-            (Some(other), Some(total)) if *other == end => *total = across.of(*total, value),
-            _ => match added.last_mut() {
-                Some((other, total)) if *other == end => *total = across.of(*total, value),
-                _ => added.push((end, value)),
-            },
-        }
-    }
-    if added.is_empty() {
-        return;
-    }
-    let Samples { ends, values } = std::mem::take(totals);
-    let mut all = Vec::from_iter(ends.into_iter().zip(values).chain(added));
-    // The stable sort merges the two runs in linear time.
-    all.sort_by_key(|(end, _)| *end);
-    (totals.ends, totals.values) = all.into_iter().unzip();
 }

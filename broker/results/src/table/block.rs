@@ -9,7 +9,7 @@ use super::totals::Totals;
 #[derive(Debug)]
 pub(super) enum Block {
     Open(Rows),
-    Sealed(Box<Sealed>),
+    Sealed(Sealed),
 }
 
 /// In the order of their ends.
@@ -25,6 +25,7 @@ pub(super) struct Rows {
 #[derive(Debug)]
 pub(super) struct Sealed {
     extent: (i64, i64),
+    heap_bytes: usize,
     ends: Integers,
     origins: Integers,
     columns: Box<[(Numbers, Totals)]>,
@@ -92,12 +93,7 @@ impl Block {
             Block::Open(rows) => {
                 (rows.ends.capacity() + rows.origins.capacity() + rows.values.capacity()) * 8
             }
-            Block::Sealed(sealed) => {
-                let columns = sealed.columns.iter();
-                let columns = columns.map(|column| size_of_val(column) + column.0.heap_bytes());
-                let keys = sealed.ends.heap_bytes() + sealed.origins.heap_bytes();
-                size_of::<Sealed>() + keys + columns.sum::<usize>()
-            }
+            Block::Sealed(sealed) => sealed.heap_bytes,
         }
     }
 
@@ -109,12 +105,20 @@ impl Block {
             let values = Vec::from_iter(rows.column(0..rows.ends.len(), column));
             (Numbers::new(&values), Totals::of(values))
         });
-        *self = Block::Sealed(Box::new(Sealed {
+        let columns: Box<[_]> = columns.collect();
+        let (ends, origins) = (Integers::new(&rows.ends), Integers::new(&rows.origins));
+        // The block's group keeps a copy of the totals.
+        let each = columns
+            .iter()
+            .map(|it| it.0.heap_bytes() + size_of::<Totals>());
+        let column_bytes = size_of_val(&*columns) + each.sum::<usize>();
+        *self = Block::Sealed(Sealed {
             extent: self.extent(),
-            ends: Integers::new(&rows.ends),
-            origins: Integers::new(&rows.origins),
-            columns: columns.collect(),
-        }));
+            heap_bytes: ends.heap_bytes() + origins.heap_bytes() + column_bytes,
+            ends,
+            origins,
+            columns,
+        });
     }
 
     pub fn open(&mut self) -> &mut Rows {
@@ -147,6 +151,7 @@ impl Block {
         };
         match (self, self.extent()) {
             (_, (first, last)) if after < first && last <= until => 0..self.len(),
+            (_, (first, last)) if last <= after || until < first => 0..0,
             (Block::Open(rows), _) => of(&rows.ends),
             (Block::Sealed(sealed), _) => of(&sealed.ends.to_vec()),
         }
@@ -169,16 +174,13 @@ impl Block {
         }
     }
 
-    pub fn totals(&self, rows: Range<usize>, column: usize) -> Totals {
-        if let Block::Sealed(sealed) = self
-            && let Some((_, totals)) = sealed.columns.get(column)
-            && rows.len() == totals.rows
-        {
-            return *totals;
-        }
-        let mut values = Vec::new();
-        self.read_column(rows, column, &mut values);
-        Totals::of(values)
+    /// The totals of each column. An open block has none.
+    pub fn totals(&self) -> impl ExactSizeIterator<Item = Totals> {
+        let columns = match self {
+            Block::Open(_) => &[][..],
+            Block::Sealed(sealed) => &sealed.columns[..],
+        };
+        columns.iter().map(|(_, totals)| *totals)
     }
 }
 

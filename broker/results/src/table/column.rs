@@ -1,7 +1,10 @@
 //! Reads one column of a group, whether its table is packed or not. Each method covers the windows
 //! that end after `after` and at or before `until`.
 
+use std::ops::Range;
+
 use super::Group;
+use super::block::Block;
 use super::totals::Totals;
 
 /// A column's values with the ends of their windows, in order.
@@ -11,28 +14,59 @@ pub(crate) struct Samples {
     pub values: Vec<f64>,
 }
 
+impl Samples {
+    fn clear(&mut self) {
+        self.ends.clear();
+        self.values.clear();
+    }
+}
+
 impl Group {
     pub(crate) fn has_rows(&self, after: i64, until: i64) -> bool {
-        let mut blocks = self.packed.within(after, until);
+        let mut blocks = self.blocks(after, until);
         self.rows(after, until).next().is_some() || blocks.any(|(_, rows)| !rows.is_empty())
     }
 
     pub(crate) fn totals(&self, after: i64, until: i64, column: usize) -> Totals {
-        let blocks = self.packed.within(after, until);
-        let blocks = blocks.map(|(block, rows)| block.totals(rows, column));
-        blocks.fold(Totals::of(self.plain(after, until, column)), Totals::then)
+        match &self.packed {
+            Some(packed) => packed.totals(after, until, column),
+            None => Totals::of(self.plain(after, until, column)),
+        }
     }
 
-    /// Replaces the contents of `out`.
-    pub(crate) fn read_samples(&self, after: i64, until: i64, column: usize, out: &mut Samples) {
-        out.ends.clear();
-        out.values.clear();
-        (out.ends).extend(self.rows(after, until).map(|(window, _)| window.end));
-        out.values.extend(self.plain(after, until, column));
-        for (block, rows) in self.packed.within(after, until) {
-            block.read_ends(rows.clone(), &mut out.ends);
-            block.read_column(rows, column, &mut out.values);
+    pub(crate) fn samples(&self, after: i64, until: i64, column: usize) -> Samples {
+        let mut all = Samples::default();
+        self.scan(after, until, column, &mut Samples::default(), |part| {
+            all.ends.extend_from_slice(&part.ends);
+            all.values.extend_from_slice(&part.values);
+        });
+        all
+    }
+
+    /// Passes on the samples in order, a block at a time, so that they stay in the CPU's cache.
+    /// `part` is memory to write in.
+    pub(crate) fn scan(
+        &self,
+        after: i64,
+        until: i64,
+        column: usize,
+        part: &mut Samples,
+        mut take: impl FnMut(&Samples),
+    ) {
+        part.clear();
+        (part.ends).extend(self.rows(after, until).map(|(window, _)| window.end));
+        part.values.extend(self.plain(after, until, column));
+        take(part);
+        for (block, rows) in self.blocks(after, until) {
+            part.clear();
+            block.read_ends(rows.clone(), &mut part.ends);
+            block.read_column(rows, column, &mut part.values);
+            take(part);
         }
+    }
+
+    fn blocks(&self, after: i64, until: i64) -> impl Iterator<Item = (&Block, Range<usize>)> {
+        (self.packed.iter()).flat_map(move |packed| packed.within(after, until))
     }
 
     fn plain(&self, after: i64, until: i64, column: usize) -> impl Iterator<Item = f64> {

@@ -7,6 +7,8 @@
 //! A packed table has the same results in compressed blocks (`packed`), without the starts of
 //! their windows. Only charts read it, through `column`, and it never leaves this crate.
 
+mod combinations;
+
 mod column;
 
 mod packed;
@@ -20,8 +22,10 @@ mod totals;
 mod tests;
 
 use std::collections::HashMap;
+use std::sync::Mutex;
 
 pub(super) use column::Samples;
+use combinations::Combinations;
 use packed::{Layout, Packed};
 
 /// See the file's head.
@@ -42,6 +46,9 @@ pub struct Table {
     block_rows: Option<usize>,
     /// The memory of all blocks.
     packed_bytes: usize,
+    /// How many groups a packed table has ever had.
+    groups_added: usize,
+    combinations: Mutex<Combinations>,
 }
 
 /// The results of one group.
@@ -56,7 +63,7 @@ pub struct Group {
     /// Without windows: the current row, unless it is deleted. Empty if texts are not kept.
     current: Option<Box<[u8]>>,
     /// In a packed table, this takes the place of `windows` and `values`.
-    packed: Packed,
+    packed: Option<Box<Packed>>,
 }
 
 /// Identifies the record of a result within its topic: the offset times the number of partitions,
@@ -251,7 +258,9 @@ impl Table {
         let padded = values.into_iter().chain(std::iter::repeat(f64::NAN));
         let values = padded.take(self.columns);
         self.add_group(group, labels);
-        self.change_packed(group, |it| it.put(layout, window.end, origin.0, values));
+        self.change_packed(group, window.end, |it| {
+            it.put(layout, window.end, origin.0, values)
+        });
     }
 
     fn add_group(&mut self, group: &str, labels: impl FnOnce() -> Box<[Box<str>]>) {
@@ -263,14 +272,19 @@ impl Table {
                 windows: Vec::new(),
                 values: Vec::new(),
                 current: None,
-                packed: Packed::default(),
+                packed: None,
             };
             self.groups.insert(group.into(), new);
         }
     }
 
-    fn change_packed(&mut self, group: &str, change: impl FnOnce(&mut Packed)) {
+    fn change_packed(&mut self, group: &str, end: i64, change: impl FnOnce(&mut Packed)) {
+        self.note_change(end);
         if let Some(Group { packed, .. }) = self.groups.get_mut(group) {
+            let packed = packed.get_or_insert_with(|| {
+                self.groups_added += 1;
+                Box::new(Packed::new(self.groups_added))
+            });
             self.rows -= packed.rows();
             self.packed_bytes -= packed.bytes();
             change(packed);
@@ -292,7 +306,9 @@ impl Table {
     /// `keeps` gets the end and the origin of each result. Removes the groups that then have none.
     fn retain_packed(&mut self, keeps: impl Fn(i64, i64) -> bool) {
         (self.rows, self.packed_bytes) = (0, 0);
+        self.combinations = Mutex::default();
         self.groups.retain(|name, Group { labels, packed, .. }| {
+            let packed = packed.get_or_insert_default();
             packed.retain(&keeps);
             if packed.rows() == 0 {
                 self.group_bytes -= group_bytes(name, labels);
@@ -307,7 +323,7 @@ impl Table {
     /// Removes a result that was taken back.
     pub fn remove(&mut self, group: &str, window_end: i64) {
         if self.block_rows.is_some() {
-            return self.change_packed(group, |packed| packed.remove(window_end));
+            return self.change_packed(group, window_end, |packed| packed.remove(window_end));
         }
         if let Some(found) = self.groups.get_mut(group)
             && let Ok(at) = found.position(window_end)
@@ -366,7 +382,7 @@ impl Table {
         let ends = self.groups.values().filter_map(|group| {
             let plain = group.windows.first().zip(group.windows.last());
             let plain = plain.map(|(first, last)| (first.end, last.end));
-            plain.or_else(|| group.packed.extent())
+            plain.or_else(|| group.packed.as_ref()?.extent())
         });
         ends.reduce(|(first, last), (start, end)| (first.min(start), last.max(end)))
     }

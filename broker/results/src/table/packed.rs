@@ -5,8 +5,10 @@
 //! and the one that was revised last, since a recomputation revises windows in order.
 
 use std::ops::Range;
+use std::sync::OnceLock;
 
 use super::block::{Block, Rows};
+use super::totals::Totals;
 
 /// What all groups of a table have in common.
 #[derive(Debug, Clone, Copy)]
@@ -19,13 +21,24 @@ pub(super) struct Layout {
 
 #[derive(Debug, Default)]
 pub(super) struct Packed {
+    /// No other group of the table has had it.
+    pub id: usize,
     /// In the order of their ends. None is empty.
     blocks: Vec<Block>,
     rows: usize,
     bytes: usize,
+    /// The totals of all sealed blocks in one allocation, which saves a cache miss for each block.
+    totals: OnceLock<Box<[Totals]>>,
 }
 
 impl Packed {
+    pub fn new(id: usize) -> Packed {
+        Packed {
+            id,
+            ..Packed::default()
+        }
+    }
+
     pub fn rows(&self) -> usize {
         self.rows
     }
@@ -111,6 +124,28 @@ impl Packed {
         blocks.map(move |block| (block, block.within(after, until)))
     }
 
+    /// Covers the rows that end after `after` and at or before `until`.
+    pub fn totals(&self, after: i64, until: i64, column: usize) -> Totals {
+        let copy = || self.blocks.iter().flat_map(Block::totals).collect();
+        let mut stored = &self.totals.get_or_init(copy)[..];
+        let (mut totals, mut values) = (Totals::EMPTY, Vec::new());
+        for block in &self.blocks {
+            let (own, rest) = stored.split_at(block.totals().len());
+            stored = rest;
+            let rows = block.within(after, until);
+            totals = totals.then(match own.get(column) {
+                _ if rows.is_empty() => continue,
+                Some(whole) if whole.rows == rows.len() => *whole,
+                _ => {
+                    values.clear();
+                    block.read_column(rows, column, &mut values);
+                    Totals::of(values.iter().copied())
+                }
+            });
+        }
+        totals
+    }
+
     /// Opens the block to which this end belongs, and returns its position.
     fn open(&mut self, end: i64) -> usize {
         let at = match self.blocks.last() {
@@ -143,9 +178,11 @@ impl Packed {
         self.count();
     }
 
+    /// Must follow every change of which blocks there are, or which are sealed.
     fn count(&mut self) {
+        self.totals.take();
         self.rows = self.blocks.iter().map(Block::len).sum();
         let heap_bytes: usize = self.blocks.iter().map(Block::heap_bytes).sum();
-        self.bytes = heap_bytes + self.blocks.capacity() * size_of::<Block>();
+        self.bytes = size_of::<Packed>() + heap_bytes + self.blocks.capacity() * size_of::<Block>();
     }
 }

@@ -94,8 +94,7 @@ proptest! {
         let [plain, packed] = tables.each_ref().map(|table| {
             let groups = table.groups().map(|(name, group)| {
                 let columns = [0, 1, 2].map(|column| {
-                    let mut samples = Samples::default();
-                    group.read_samples(after, until, column, &mut samples);
+                    let samples = group.samples(after, until, column);
                     (samples, group.totals(after, until, column))
                 });
                 (name, (group.has_rows(after, until), columns))
@@ -106,4 +105,64 @@ proptest! {
         tables[1].forget_until(i64::MAX);
         prop_assert_eq!(tables[1].bytes(), 0);
     }
+}
+
+proptest! {
+    #[test]
+    fn a_cached_combination_is_that_of_the_current_results(
+        steps in prop::collection::vec((change(), 0..30i64, 0..30i64, 2..4u8), 0..120),
+    ) {
+        let mut table = Table::new(8).packed(1);
+        for (change, after, until, groups) in steps {
+            match change {
+                Change::Put { group, end, value } => {
+                    let (origin, window) = (Origin::new(0, 1, 0), Span { start: end, end });
+                    let values = [f64::from(value)];
+                    table.put_from(origin, &group.to_string(), Box::default, window, values);
+                }
+                Change::Remove { group, end } => table.remove(&group.to_string(), end),
+                Change::Forget(time) => table.forget_until(time / 4),
+            }
+            let members = table.groups().filter(|(name, _)| **name < *groups.to_string());
+            let members = Vec::from_iter(members.map(|(_, group)| group));
+            let combine = |after, until| {
+                let mut sums = BTreeMap::new();
+                for Samples { ends, values } in members.iter().map(|it| it.samples(after, until, 0)) {
+                    for (end, value) in ends.into_iter().zip(values) {
+                        *sums.entry(end).or_insert(0.0) += value;
+                    }
+                }
+                let (ends, values) = sums.into_iter().unzip();
+                Samples { ends, values }
+            };
+            let cached = table.combined(&members, (0, 0), (after, until), combine);
+            let expected = combine(after, until);
+            prop_assert_eq!((cached.ends, cached.values), (expected.ends, expected.values));
+        }
+    }
+}
+
+#[test]
+fn a_repeated_combination_covers_only_new_and_changed_windows() {
+    let mut table = Table::new(1).packed(4);
+    let put = |table: &mut Table, group, end| {
+        let window = Span { start: end, end };
+        table.put_from(Origin::new(0, 1, 0), group, Box::default, window, [1.0]);
+    };
+    let combined_ranges = |table: &Table, range| {
+        let groups = Vec::from_iter(table.groups().map(|(_, group)| group));
+        let ranges = std::cell::RefCell::new(Vec::new());
+        table.combined(&groups, (0, 0), range, |after, until| {
+            ranges.borrow_mut().push((after, until));
+            Samples::default()
+        });
+        ranges.into_inner()
+    };
+    put(&mut table, "a", 50);
+    put(&mut table, "b", 50);
+    assert_eq!(combined_ranges(&table, (10, 90)), [(10, 90)]);
+    assert_eq!(combined_ranges(&table, (20, 90)), []);
+    assert_eq!(combined_ranges(&table, (5, 95)), [(5, 10), (90, 95)]);
+    put(&mut table, "a", 80);
+    assert_eq!(combined_ranges(&table, (5, 95)), [(79, 95)]);
 }

@@ -1,0 +1,129 @@
+//! Caches columns of a packed table that were combined over groups, window by window.
+//!
+//! Combining a month of many groups decodes millions of values, and the web UI repeats its requests
+//! every second. With the cache, a request combines only the windows that are new to it, and those
+//! from the oldest changed one on.
+
+use std::sync::PoisonError;
+
+use super::{Group, Samples, Table};
+
+/// The cache takes at most this part of the memory of the table's blocks, in addition to it.
+const SHARE: usize = 8;
+const ENTRIES_MAX: usize = 256;
+
+#[derive(Debug, Default)]
+pub(super) struct Combinations {
+    /// The least recently used come first.
+    entries: Vec<Entry>,
+    /// The oldest window end that has changed since the entries were last used.
+    changed_from: Option<i64>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+struct Key {
+    group_ids: Vec<usize>,
+    column: usize,
+    operation: u8,
+}
+
+/// Has the windows that end after `after` and at or before `until`.
+#[derive(Debug)]
+struct Entry {
+    key: Key,
+    after: i64,
+    until: i64,
+    samples: Samples,
+}
+
+impl Combinations {
+    fn take(&mut self, key: &Key) -> Option<Entry> {
+        if let Some(changed_from) = self.changed_from.take() {
+            for entry in &mut self.entries {
+                entry.until = entry.until.min(changed_from.saturating_sub(1));
+            }
+        }
+        let at = self.entries.iter().position(|entry| entry.key == *key)?;
+        Some(self.entries.remove(at))
+    }
+
+    fn keep(&mut self, entry: Entry, bytes_max: usize) {
+        self.entries.push(entry);
+        let mut bytes: usize = self.entries.iter().map(Entry::bytes).sum();
+        while bytes > bytes_max || self.entries.len() > ENTRIES_MAX {
+            bytes -= self.entries.remove(0).bytes();
+        }
+    }
+}
+
+impl Entry {
+    fn bytes(&self) -> usize {
+        (self.key.group_ids.len() + 2 * self.samples.ends.len()) * 8
+    }
+
+    /// The range must overlap or touch that of the entry.
+    fn extend(&mut self, after: i64, until: i64, combine: impl Fn(i64, i64) -> Samples) {
+        if after < self.after {
+            let older = combine(after, self.after);
+            self.samples.ends.splice(..0, older.ends);
+            self.samples.values.splice(..0, older.values);
+            self.after = after;
+        }
+        if until > self.until {
+            let (Samples { ends, values }, newer) = (&mut self.samples, combine(self.until, until));
+            let unchanged = ends.partition_point(|end| *end <= self.until);
+            ends.splice(unchanged.., newer.ends);
+            values.splice(unchanged.., newer.values);
+            self.until = until;
+        }
+        self.samples.ends.shrink_to_fit();
+        self.samples.values.shrink_to_fit();
+    }
+}
+
+impl Table {
+    /// Returns what `combine` makes of the windows that end after `after` and at or before `until`.
+    /// That must depend only on these groups of this table, the column and the operation.
+    pub(crate) fn combined(
+        &self,
+        groups: &[&Group],
+        (column, operation): (usize, u8),
+        (after, until): (i64, i64),
+        combine: impl Fn(i64, i64) -> Samples,
+    ) -> Samples {
+        let ids = groups.iter().map(|group| Some(group.packed.as_ref()?.id));
+        let ids: Option<Vec<usize>> = ids.collect();
+        let Some(mut group_ids) = ids.filter(|ids| ids.len() > 1 && after < until) else {
+            return combine(after, until);
+        };
+        group_ids.sort_unstable();
+        let key = Key {
+            group_ids,
+            column,
+            operation,
+        };
+        let mut cache = (self.combinations.lock()).unwrap_or_else(PoisonError::into_inner);
+        let known = cache.take(&key);
+        let known = known.filter(|it| it.after.max(after) <= it.until.min(until));
+        let mut entry = known.unwrap_or(Entry {
+            key,
+            after,
+            until: after,
+            samples: Samples::default(),
+        });
+        entry.extend(after, until, combine);
+        let Samples { ends, values } = &entry.samples;
+        let [from, to] = [after, until].map(|time| ends.partition_point(|end| *end <= time));
+        let samples = Samples {
+            ends: ends[from..to].to_vec(),
+            values: values[from..to].to_vec(),
+        };
+        cache.keep(entry, self.packed_bytes / SHARE);
+        samples
+    }
+
+    pub(super) fn note_change(&mut self, end: i64) {
+        let cache = (self.combinations.get_mut()).unwrap_or_else(PoisonError::into_inner);
+        cache.changed_from = Some(cache.changed_from.map_or(end, |known| known.min(end)));
+    }
+}
