@@ -183,7 +183,7 @@ fn fill(broker: &Broker, orders: &Orders, topics: &[String]) {
         poll(TIME_MAX, has_last_window).expect("the job closes its last window");
     }
     // A chart shows its threshold.
-    let rules = "topic: alerts\nfrom: { topic: sales-0 }\n\
+    let rules = "topic: alerts\nfrom: { topic: sales-0, start: latest }\n\
                  rules: [{ alert: LargeOrder, expr: largest > 500 }]\n";
     declare(broker, "/api/jobs", rules);
     wait_until_idle(broker);

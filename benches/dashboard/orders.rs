@@ -45,8 +45,9 @@ impl Orders {
 
     pub fn results(&self) -> usize {
         let minutes = self.minutes(i64::MIN, i64::MAX);
-        let groups =
-            |start_ms| (0..self.groups.len()).filter(move |at| orders(start_ms, *at).len() > 0);
+        let groups = |start_ms| {
+            (0..self.groups.len()).filter(move |at| orders(start_ms, *at).next().is_some())
+        };
         minutes.flat_map(groups).count()
     }
 
@@ -103,7 +104,7 @@ impl Orders {
 }
 
 /// One to three random orders. Every tenth group has minutes without any.
-fn orders(start_ms: i64, group: usize) -> impl ExactSizeIterator<Item = Order> {
+fn orders(start_ms: i64, group: usize) -> impl Iterator<Item = Order> {
     let seed = mix(mix(start_ms as u64) ^ group as u64);
     let count = if group % 10 == 9 {
         seed % 4
