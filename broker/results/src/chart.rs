@@ -140,14 +140,13 @@ impl Results {
         question: &ChartQuestion,
         expired_until: i64,
     ) -> Result<Chart, ResultsError> {
-        let history = match topic.is_zero_without_records(question.column) {
-            true => self.history(topic, expired_until).await?,
-            false => History::default(),
-        };
-        let (after_ms, until_ms) = (question.after_ms(topic), question.until_ms(topic));
+        let expired = (topic.is_zero_without_records(question.column)).then_some(expired_until);
+        let range = (question.after_ms(topic), question.until_ms(topic));
         let (own, asked) = (Arc::clone(topic), question.clone());
-        let make = move |contents: &Contents| largest_groups(&own, contents, &asked, history);
-        (self.read_for_chart(topic, after_ms, until_ms, question.now_ms, make)).await
+        let make = move |contents: &Contents, history: History| {
+            largest_groups(&own, contents, &asked, history)
+        };
+        (self.read_with_history(topic, range, question.now_ms, expired, make)).await
     }
 }
 

@@ -1,7 +1,7 @@
 //! Since when a topic has all its results. Before that, no result does not mean no records.
 
 use std::collections::HashMap;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -12,9 +12,10 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use crate::batches::read_results;
+use crate::blocking::blocking;
 use crate::topic::ResultTopic;
 use crate::watched::Contents;
-use crate::{Results, ResultsError, lock};
+use crate::{Reader, Results, ResultsError, lock};
 
 const CACHE_TTL: Duration = Duration::from_secs(5);
 const READ_BYTES_MAX: usize = 4 * 1024;
@@ -68,16 +69,39 @@ impl History {
 }
 
 impl Results {
-    pub(super) async fn history(
+    /// Like `read_for_chart`, with a history that knows of all deletions that the contents
+    /// reflect. Without `expired_until`, no history is read.
+    pub(super) async fn read_with_history<T: Send + 'static>(
+        &self,
+        topic: &Arc<ResultTopic>,
+        (after_ms, until_ms): (i64, i64),
+        now_ms: i64,
+        expired_until: Option<i64>,
+        take: impl FnOnce(&Contents, History) -> T + Send + 'static,
+    ) -> Result<T, ResultsError> {
+        let refreshing = self.refresh_for(Reader::Chart, topic, after_ms, until_ms, now_ms);
+        let refreshed = refreshing.await?;
+        let trimmed_at = refreshed.trimmed_at();
+        let history = match expired_until {
+            Some(expired_until) => self.history(topic, expired_until, trimmed_at).await?,
+            None => History::default(),
+        };
+        Ok(blocking(move || refreshed.take(|contents| take(contents, history))).await)
+    }
+
+    async fn history(
         &self,
         topic: &ResultTopic,
         expired_until: i64,
+        newer_than: Instant,
     ) -> Result<History, ResultsError> {
         let (cache, topic_id) = (&self.histories.0, topic.derived.topic_id);
         let cached = lock(cache).get(&topic_id).copied();
-        if let Some((_, history)) = cached.filter(|(at, _)| at.elapsed() < CACHE_TTL) {
+        let cached = cached.filter(|(at, _)| *at > newer_than && at.elapsed() < CACHE_TTL);
+        if let Some((_, history)) = cached {
             return Ok(history);
         }
+        let read_at = Instant::now();
         let logs = topic.logs(&*self.cluster);
         let starts = join_all(logs.iter().map(|log| first_result(topic, log))).await;
         let mut history = History::default();
@@ -95,7 +119,7 @@ impl Results {
         let mut cache = lock(cache);
         cache.retain(|_, (at, _)| at.elapsed() < CACHE_TTL);
         if history.first_end < i64::MAX {
-            cache.insert(topic_id, (Instant::now(), history));
+            cache.insert(topic_id, (read_at, history));
         }
         Ok(history)
     }

@@ -96,14 +96,13 @@ impl Results {
             // Compaction removes earlier rows, so only the current ones are known to be complete.
             (question.from, question.to) = (now_ms, now_ms);
         }
-        let history = match panel.needs_history() {
-            true => self.history(topic, expired_until).await?,
-            false => History::default(),
-        };
+        let expired = panel.needs_history().then_some(expired_until);
         let (after_ms, until_ms) = (question.after_ms(topic), question.until_ms(topic));
         let (own, asked) = (panel.clone(), question.clone());
-        let current = move |contents: &Contents| own.current(contents, &asked, history);
-        let mut data = (self.read_for_chart(topic, after_ms, until_ms, now_ms, current)).await?;
+        let current =
+            move |contents: &Contents, history: History| own.current(contents, &asked, history);
+        let range = (after_ms, until_ms);
+        let mut data = (self.read_with_history(topic, range, now_ms, expired, current)).await?;
         let Some(shift_ms) = panel.compare_ms.filter(|_| !data.keys.is_empty()) else {
             return Ok(data);
         };
@@ -112,11 +111,11 @@ impl Results {
         let after_ms = after_ms.saturating_sub(shift_ms).saturating_sub(margin_ms);
         let until_ms = until_ms.saturating_sub(shift_ms).saturating_add(margin_ms);
         let own = panel.clone();
-        let earlier = move |contents: &Contents| {
+        let earlier = move |contents: &Contents, history: History| {
             own.compare(&mut data, contents, &question, history);
             data
         };
-        (self.read_for_chart(topic, after_ms, until_ms, now_ms, earlier)).await
+        (self.read_with_history(topic, (after_ms, until_ms), now_ms, expired, earlier)).await
     }
 
     /// Adds the values that a group column has in the time and the groups of a chart.

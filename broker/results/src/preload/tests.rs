@@ -260,6 +260,22 @@ async fn the_largest_table_gives_way_and_says_so_until_there_is_room_again() {
     assert_eq!(results.packing.budget.used_bytes(), large_bytes);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_cached_history_is_read_again_when_the_table_follows_a_deletion() {
+    let cluster = cluster_with(&[("t", 1)]);
+    let results = Results::new(cluster.clone());
+    results.preload("t", &[], T0 + LAST * MINUTE).await.unwrap();
+    tokio::time::advance(Duration::from_secs(4)).await;
+    whole_chart(&results, "t").await;
+    let log = cluster.partition("t", 0);
+    log.delete_records(1_000).await.unwrap();
+    tokio::time::advance(Duration::from_secs(2)).await;
+    let cached = whole_chart(&results, "t").await;
+    let fresh = whole_chart(&Results::new(cluster.clone()), "t").await;
+    let [cached, fresh] = [cached, fresh].map(|it| serde_json::to_string(&it).unwrap());
+    assert_eq!(cached, fresh);
+}
+
 #[tokio::test]
 async fn a_request_completes_a_load_that_was_cancelled_at_any_point() {
     let cluster = cluster_with(&[("t", 1)]);

@@ -8,7 +8,7 @@ use std::sync::PoisonError;
 
 use super::{Group, Samples, Table};
 
-/// The cache takes at most this part of the memory of the table's blocks, in addition to it.
+/// The cache takes at most this fraction of the table's part of the budget, in addition to it.
 const SHARE: usize = 8;
 const ENTRIES_MAX: usize = 256;
 
@@ -18,6 +18,8 @@ pub(super) struct Combinations {
     entries: Vec<Entry>,
     /// The oldest window end that has changed since the entries were last used.
     changed_from: Option<i64>,
+    /// The table's part of the budget.
+    budget_bytes: usize,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -47,8 +49,8 @@ impl Combinations {
         Some(self.entries.remove(at))
     }
 
-    fn keep(&mut self, entry: Entry, bytes_max: usize) {
-        self.entries.push(entry);
+    fn trim(&mut self, packed_bytes: usize) {
+        let bytes_max = self.budget_bytes.max(packed_bytes) / SHARE;
         let mut bytes: usize = self.entries.iter().map(Entry::bytes).sum();
         while bytes > bytes_max || self.entries.len() > ENTRIES_MAX {
             bytes -= self.entries.remove(0).bytes();
@@ -118,8 +120,16 @@ impl Table {
             ends: ends[from..to].to_vec(),
             values: values[from..to].to_vec(),
         };
-        cache.keep(entry, self.packed_bytes / SHARE);
+        cache.entries.push(entry);
+        cache.trim(self.packed_bytes);
         samples
+    }
+
+    /// Sizes the cache from the table's part of the budget.
+    pub(crate) fn size_cache(&mut self, budget_bytes: usize) {
+        let cache = (self.combinations.get_mut()).unwrap_or_else(PoisonError::into_inner);
+        cache.budget_bytes = budget_bytes;
+        cache.trim(self.packed_bytes);
     }
 
     pub(super) fn note_change(&mut self, end: i64) {

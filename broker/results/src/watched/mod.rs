@@ -142,6 +142,8 @@ impl Watched {
         wanted: Wanted,
     ) -> Result<Refreshed, ResultsError> {
         let turn = Arc::new(Arc::clone(&self.turn).acquire_owned().await.ok());
+        // If this request is cancelled, the next one must keep what has been loaded for it.
+        self.lock().note_wish(wanted.after_ms, wanted.now_ms);
         if self.must_begin(wanted.after_ms) {
             self.reach_ms.store(i64::MAX, Ordering::Relaxed);
             let after_ms = wanted.after_ms.saturating_sub(wanted.spare_ms);
@@ -158,6 +160,9 @@ impl Watched {
             state.refreshed_at = Some(Instant::now());
         }
         let finishing = self.change(&turn, move |watched, state| {
+            if state.shrunk_at.is_none() {
+                state.lost_bytes = 0;
+            }
             if watched.until.is_none() {
                 state.forget_unwanted(wanted.after_ms, wanted.now_ms);
             }
@@ -176,7 +181,9 @@ impl Watched {
         let state = self.lock();
         let has_room_again = || {
             let is_due = (state.shrunk_at).is_some_and(|at| at.elapsed() >= RELOAD_INTERVAL);
-            is_due && (self.packing.as_ref()).is_some_and(|it| it.budget.is_half_free())
+            is_due
+                && (self.packing.as_ref())
+                    .is_some_and(|it| it.budget.has_room_for(state.lost_bytes))
         };
         let lacks_results = state.places.is_empty() || state.contents.complete_after > after_ms;
         lacks_results && (!state.contents.is_cut || has_room_again())
@@ -196,7 +203,9 @@ impl Watched {
             let _turn = turn;
             let mut state = watched.lock();
             let value = change(&watched, &mut state);
-            (watched.bytes).store(state.contents.table.bytes(), Ordering::Relaxed);
+            let bytes = state.contents.table.bytes();
+            watched.bytes.store(bytes, Ordering::Relaxed);
+            state.contents.table.size_cache(budget.part_for(bytes));
             drop(state);
             for (table, bytes_max) in budget.oversized() {
                 // A table that is in use shrinks at its own next change.
@@ -213,9 +222,12 @@ impl Watched {
     /// The caller has the turn.
     fn shrink(&self, bytes_max: usize) {
         let mut state = self.lock();
+        let before = state.contents.table.bytes();
         state.fit(bytes_max);
+        let after = state.contents.table.bytes();
+        state.lost_bytes = (state.lost_bytes).saturating_add(before.saturating_sub(after));
         state.shrunk_at = Some(Instant::now());
-        (self.bytes).store(state.contents.table.bytes(), Ordering::Relaxed);
+        self.bytes.store(after, Ordering::Relaxed);
         (self.reach_ms).fetch_max(state.contents.complete_after, Ordering::Relaxed);
     }
 
@@ -244,6 +256,7 @@ impl Watched {
             state.places = places.into_iter().map(|(place, _)| place).collect();
             (state.refreshed_at, state.shrunk_at) = (None, None);
             state.overfull_end = None;
+            state.trimmed_at = Instant::now();
             state.contents = Contents {
                 is_cut,
                 ..Contents::new(&watched.topic, after_ms, block_rows)
@@ -307,11 +320,14 @@ impl Watched {
         };
         let chunk = match log.read(place.next_offset, READ_BYTES_MAX).await {
             // The oldest results were removed meanwhile.
-            Err(LogError::OutOfRange { start_offset, .. }) => Chunk {
-                slices: Vec::new(),
-                next_offset: start_offset,
-                stable_offset: start_offset,
-            },
+            Err(LogError::OutOfRange { start_offset, .. }) => {
+                self.lock().trimmed_at = Instant::now();
+                Chunk {
+                    slices: Vec::new(),
+                    next_offset: start_offset,
+                    stable_offset: start_offset,
+                }
+            }
             read => read?,
         };
         Ok((chunk.next_offset > place.next_offset).then_some(chunk))
@@ -333,6 +349,7 @@ impl Watched {
             }
             if has_moved {
                 state.contents.table.forget_deleted(&starts);
+                state.trimmed_at = Instant::now();
             }
         });
         forgetting.await;
@@ -350,6 +367,11 @@ impl Watched {
 }
 
 impl Refreshed {
+    /// A history must be newer than this to know of all deletions that the contents reflect.
+    pub(super) fn trimmed_at(&self) -> Instant {
+        self.watched.lock().trimmed_at
+    }
+
     pub(super) fn take<T>(self, take: impl FnOnce(&Contents) -> T) -> T {
         take(&self.watched.lock().contents)
     }

@@ -29,6 +29,12 @@ pub(super) struct State {
     pub deletions_checked_at: Instant,
     /// When a packed table last had to shrink.
     pub shrunk_at: Option<Instant>,
+    /// What a packed table has given up since it last fitted. A reload that does not fit adds to
+    /// this, so the next one needs more free memory.
+    pub lost_bytes: usize,
+    /// When the contents last took on the start offsets of the logs. They may lack deleted results
+    /// that an older history does not know of.
+    pub trimmed_at: Instant,
 }
 
 /// Where a partition is read.
@@ -82,6 +88,8 @@ impl State {
             overfull_end: None,
             deletions_checked_at: Instant::now(),
             shrunk_at: None,
+            lost_bytes: 0,
+            trimmed_at: Instant::now(),
         }
     }
 
@@ -173,9 +181,13 @@ impl State {
         })
     }
 
+    pub fn note_wish(&mut self, after_ms: i64, now_ms: i64) {
+        self.wishes.note(now_ms.saturating_sub(after_ms).max(0));
+    }
+
     /// Forgets what nobody has wanted for a while.
     pub fn forget_unwanted(&mut self, after_ms: i64, now_ms: i64) {
-        self.wishes.note(now_ms.saturating_sub(after_ms).max(0));
+        self.note_wish(after_ms, now_ms);
         let wanted_ms = self.wishes.now_ms.max(self.wishes.before_ms);
         let kept_after = now_ms.saturating_sub(wanted_ms.saturating_add(wanted_ms / 4));
         let unwanted_ms = kept_after.saturating_sub(self.contents.complete_after);
