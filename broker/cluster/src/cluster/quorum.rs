@@ -4,9 +4,12 @@
 //! the log itself makes. No broker knows a joining one before it has registered, so the joining
 //! broker asks the founders, whose addresses are in its configuration.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use streamgauge_config::BrokerConfig;
 use streamgauge_process::logging;
 use streamgauge_replica::replication::membership::Target;
@@ -68,9 +71,7 @@ pub async fn follow(cluster: Arc<Cluster>, controller: Controller, config: Arc<B
 /// until the controller answers.
 pub async fn cluster_to_join(cluster: &Cluster, config: &BrokerConfig) -> String {
     loop {
-        if let Some(CommandAnswer::Cluster { cluster_id }) =
-            ask_founders(cluster, config, Command::TellCluster).await
-        {
+        if let Some(cluster_id) = discover(cluster, config).await {
             return cluster_id;
         }
         tokio::time::sleep(RETRY_DELAY).await;
@@ -85,6 +86,7 @@ pub async fn join(
     info: &BrokerInfo,
 ) -> Result<(), Refusal> {
     loop {
+        discover(cluster, config).await;
         let command = Command::RegisterBroker(info.clone());
         let answer = ask_founders(cluster, config, command).await;
         match answer.map(CommandAnswer::into_result) {
@@ -97,13 +99,50 @@ pub async fn join(
     }
 }
 
-/// Asks each founder, because this broker does not know which of them is the controller. Only the
-/// controller answers.
-async fn ask_founders(
+/// The answer to [`Command::TellCluster`]. Earlier versions read it as a [`CommandAnswer`].
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+enum Discovery {
+    Cluster {
+        cluster_id: String,
+        #[serde(default)]
+        peers: BTreeMap<i32, String>,
+    },
+}
+
+/// Answers [`Command::TellCluster`] on any broker of a cluster that has been formed.
+pub fn tell_cluster(image: &Image) -> Option<Vec<u8>> {
+    let peers = image
+        .brokers()
+        .filter_map(|it| Some((it.node_id, it.peer.clone()?)));
+    let discovery = Discovery::Cluster {
+        cluster_id: Some(image.cluster_id())
+            .filter(|id| !id.is_empty())?
+            .to_owned(),
+        peers: peers.collect(),
+    };
+    serde_json::to_vec(&discovery).ok()
+}
+
+/// Returns the cluster's id, and connects to the brokers that are not founders. The controller may
+/// be one of them, and this broker must answer it to get the metadata.
+async fn discover(cluster: &Cluster, config: &BrokerConfig) -> Option<String> {
+    let Discovery::Cluster { cluster_id, peers } =
+        ask_founders(cluster, config, Command::TellCluster).await?;
+    for (id, address) in peers {
+        if !config.controller_quorum_voters.contains_key(&id) {
+            cluster.peers()?.set_peer(id, address);
+        }
+    }
+    Some(cluster_id)
+}
+
+/// Asks each founder in turn. One that is not the controller forwards a registration to it.
+async fn ask_founders<T: DeserializeOwned>(
     cluster: &Cluster,
     config: &BrokerConfig,
     command: Command,
-) -> Option<CommandAnswer> {
+) -> Option<T> {
     let request = ClusterRequest::Command(command);
     for founder in config.voters() {
         let Ok(answer) = cluster.ask(founder, &request, ASK_PATIENCE).await else {
@@ -134,6 +173,19 @@ mod tests {
             peer: None,
             levels: None,
         }));
+    }
+
+    #[test]
+    fn the_cluster_is_told_in_a_form_that_both_versions_read() {
+        assert_eq!(tell_cluster(&Image::default()), None);
+        let cluster_id = "c".to_owned();
+        let peers = BTreeMap::from([(4, "h:9093".to_owned())]);
+        let old = CommandAnswer::Cluster {
+            cluster_id: cluster_id.clone(),
+        };
+        let new = serde_json::to_vec(&Discovery::Cluster { cluster_id, peers }).unwrap();
+        assert_eq!(serde_json::from_slice::<CommandAnswer>(&new).unwrap(), old);
+        assert!(serde_json::from_slice::<Discovery>(&serde_json::to_vec(&old).unwrap()).is_ok());
     }
 
     #[test]

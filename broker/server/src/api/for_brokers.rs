@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use streamgauge_cluster::cluster::node::Node;
-use streamgauge_cluster::cluster::{ClusterAnswer, ClusterRequest, UnreadableRequest};
-use streamgauge_cluster::controller::command::CommandAnswer;
+use streamgauge_cluster::cluster::{ClusterAnswer, ClusterRequest, UnreadableRequest, quorum};
+use streamgauge_cluster::controller::command::{Command, CommandAnswer};
 use streamgauge_cluster::controller::decide::Refusal;
 use streamgauge_cluster::controller::levels;
 use streamgauge_jobs::{overview, partition_request};
@@ -49,6 +49,17 @@ pub async fn serve(broker: Arc<Broker>, from: i32, payload: Bytes) -> Bytes {
         {
             let response = kafka(&broker, caller, frame).await;
             response.map_or_else(ClusterAnswer::not_done, |response| done(node, &response))
+        }
+        // A joining broker knows only the founders, and the controller may be none of them.
+        Ok(ClusterRequest::Command(Command::TellCluster)) => {
+            let told = node.controller.read(quorum::tell_cluster);
+            told.map_or_else(ClusterAnswer::not_done, |told| done(node, &told))
+        }
+        Ok(request @ ClusterRequest::Command(Command::RegisterBroker(_)))
+            if !node.controller.is_active() =>
+        {
+            let answer = node.ask_controller(&request).await;
+            answer.map_or_else(|_| ClusterAnswer::not_done(), |answer| done(node, &answer))
         }
         // All others are for the controller.
         _ if !node.controller.is_active() => ClusterAnswer::not_done(),
