@@ -36,6 +36,12 @@ pub const LEADER_THROTTLED_RATE: &str = "leader.replication.throttled.rate";
 /// Bytes a second, like [`LEADER_THROTTLED_RATE`].
 pub const FOLLOWER_THROTTLED_RATE: &str = "follower.replication.throttled.rate";
 
+/// The brokers that get no new replicas; see `controller::cordon`.
+pub const CORDONED_BROKERS: &str = "streamgauge.cordoned.brokers";
+/// Where `broker remove` and `broker rebalance` keep their state. Brokers do not read it.
+pub const REASSIGNMENT_OWNER: &str = "streamgauge.reassignment.owner";
+pub const REASSIGNMENT_STATE: &str = "streamgauge.reassignment.state";
+
 /// A limit that can be raised while jobs pause because of it.
 pub const AGGREGATION_STATE_BYTES_MAX: &str = "streamgauge.aggregation.state.max.bytes";
 pub const AGGREGATION_DISK_BYTES_MAX: &str = "streamgauge.aggregation.disk.max.bytes";
@@ -392,6 +398,9 @@ pub static BROKER_DEFINITIONS: &[Definition] = &[
         "The minimum rate, in bytes per second, at which this broker tries to send catch-up \
          traffic to each other broker, even if that slows down producers. Can be changed at run \
          time."),
+    setting(CORDONED_BROKERS, List, "", Any,
+        "The ids of brokers that get no new replicas or witnesses, as set by `broker remove`. Can \
+         be set only at run time, as a default for all brokers."),
     unset("streamgauge.declarations.dir", String, NotEmpty,
         "A directory of declarations (*.yaml) that are applied at startup."),
     setting(DISK_FREE_BYTES_MIN, Long, "-1", AtLeast(-1),
@@ -455,6 +464,12 @@ pub static BROKER_DEFINITIONS: &[Definition] = &[
         "Such a query ends when its state or its rows take this many bytes."),
     setting("streamgauge.query.time.max.ms", Int, "60000", AtLeast(1),
         "Such a query ends after this time."),
+    unset(REASSIGNMENT_OWNER, String, Any,
+        "Identifies the process that runs `broker remove` or `broker rebalance`. Only these \
+         commands set it."),
+    unset(REASSIGNMENT_STATE, String, Any,
+        "The reassignments and throttles of an unfinished `broker remove` or `broker rebalance`. \
+         Only these commands set it."),
     unset("streamgauge.schema.registry.basic.auth.user.info", Password, Any,
         "The credentials for the external schema registry, as user:password."),
     unset("streamgauge.schema.registry.bearer.auth.token", Password, Any,
@@ -553,10 +568,16 @@ pub fn has_effect(definition: &Definition) -> bool {
         && (topics.peek().is_none() || topics.any(|topic| topic.definition.has_effect))
 }
 
-/// Whether a setting exists only on running brokers, with a value for each broker (Kafka's
-/// `QuotaConfig.brokerQuotaConfigs`).
+/// Whether a setting exists only on running brokers, like Kafka's `QuotaConfig.brokerQuotaConfigs`.
 pub fn is_dynamic_only(name: &str) -> bool {
-    [LEADER_THROTTLED_RATE, FOLLOWER_THROTTLED_RATE].contains(&name)
+    [
+        CORDONED_BROKERS,
+        FOLLOWER_THROTTLED_RATE,
+        LEADER_THROTTLED_RATE,
+        REASSIGNMENT_OWNER,
+        REASSIGNMENT_STATE,
+    ]
+    .contains(&name)
 }
 
 /// Whether a running broker accepts a change of the setting. It does for the defaults of topic

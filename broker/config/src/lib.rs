@@ -41,6 +41,7 @@ pub use broker_table::{
     DISK_FREE_BYTES_MIN, FOLLOWER_THROTTLED_RATE, LEADER_THROTTLED_RATE, broker_definition,
     has_effect, is_dynamic, is_dynamic_only, is_of_listeners,
 };
+pub use broker_table::{CORDONED_BROKERS, REASSIGNMENT_OWNER, REASSIGNMENT_STATE};
 pub use definition::{ConfigType, ConfigValue, Definition, InvalidValue, Validator};
 pub use load::{ConfigError, ConfigLoader, ConfigProblem, ENVIRONMENT_PREFIX};
 pub use settings::{

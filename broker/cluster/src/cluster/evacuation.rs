@@ -10,6 +10,7 @@ use streamgauge_process::logging;
 use streamgauge_replica::topics::{ALERT_STATE_TOPIC, METRICS_TOPIC, is_internal_topic};
 
 use super::node::Node;
+use crate::controller::cordon::cordoned;
 use crate::controller::decide::Placement;
 use crate::controller::image::{Image, Topic};
 use crate::controller::reassign::{self, Wish};
@@ -24,7 +25,12 @@ impl Node {
         let mut changes = self.controller.changes();
         let node = Arc::clone(self);
         let decide = move |image: &Image| {
-            let records = moves(image, &node.placement(image), broker);
+            let mut placement = node.placement(image);
+            // The placement leaves out a cordoned broker.
+            if cordoned(image).contains(&broker) && !node.cluster.is_alive(broker) {
+                placement.fenced.push(broker);
+            }
+            let records = moves(image, &placement, broker);
             let count = records.len();
             (records, count)
         };

@@ -27,6 +27,7 @@ use super::producer_ids::ProducerIds;
 use super::{Cluster, ClusterAnswer, ClusterRequest, HandOver};
 use crate::controller::Controller;
 use crate::controller::command::{self, Command, CommandAnswer};
+use crate::controller::cordon;
 use crate::controller::decide::{Placement, Refusal};
 use crate::controller::image::{BrokerAddress, BrokerInfo, Image, Topic};
 use crate::controller::levels::{Format, Levels};
@@ -75,13 +76,15 @@ impl Node {
         drop(stopping.wait_for(|stop| *stop).await);
     }
 
-    /// Where new partitions may go: brokers that are alive, with racks taking turns.
+    /// Where new partitions may go: brokers that are alive, with racks taking turns. Cordoned
+    /// brokers are left out.
     ///
     /// The image is an argument because the controller decides while it holds the image's lock.
     pub fn placement(&self, image: &Image) -> Placement {
         let mut by_rack: BTreeMap<Option<String>, Vec<i32>> = BTreeMap::new();
         let mut fenced = Vec::new();
-        for known in image.brokers() {
+        let cordoned = cordon::cordoned(image);
+        for known in image.brokers().filter(|it| !cordoned.contains(&it.node_id)) {
             if self.cluster.is_alive(known.node_id) {
                 let rack = by_rack.entry(known.rack.clone()).or_default();
                 rack.push(known.node_id);

@@ -85,6 +85,11 @@ impl Topic {
         (epoch, replicas.map_or(&[], Vec::as_slice))
     }
 
+    /// The replication factor of the first partition. While that moves, it has more replicas.
+    pub fn replication_factor(&self) -> usize {
+        self.target(0).1.len().max(1)
+    }
+
     /// The epoch of the last assignment that the partition has reached.
     pub fn settled(&self, partition: i32) -> u64 {
         self.moved.get(&partition).map_or(0, |moved| moved.settled)

@@ -10,6 +10,7 @@ use streamgauge_protocol::error::ErrorCode;
 use streamgauge_replica::topics::{METRICS_TOPIC, TOPIC_NAME_BYTES_MAX, is_internal, job_of};
 use uuid::Uuid;
 
+use super::cordon;
 use super::image::{Image, Topic};
 use super::record::MetadataRecord;
 use super::witnesses;
@@ -161,9 +162,10 @@ pub fn create_topic(
     let partitions = if new.assignments.is_empty() {
         // The metrics topic appears at no particular moment, which must not shift the others.
         let others = image.topics().filter(|topic| topic.name != METRICS_TOPIC);
-        assign_replicas(placement, new, others.count())?
+        let assigned = assign_replicas(placement, new, others.count());
+        assigned.map_err(|refusal| cordon::explain(image, refusal))?
     } else {
-        check_assignments(placement, new)?
+        check_assignments(image, placement, new)?
     };
     Ok(MetadataRecord::Topic {
         name: new.name.clone(),
@@ -220,17 +222,8 @@ fn assign_replicas(
             "Replication factor must be larger than 0, or -1 to use the default value.",
         ));
     }
-    let brokers = placement.brokers.len() + placement.fenced.len();
-    if usize::from(factor.unsigned_abs()) > brokers {
-        return Err(Refusal::new(
-            ErrorCode::InvalidReplicationFactor,
-            format!(
-                "Unable to replicate the partition {factor} time(s): The target replication factor \
-                 of {factor} cannot be reached because only {brokers} broker(s) are registered."
-            ),
-        ));
-    }
     let factor = usize::from(factor.unsigned_abs());
+    placement.check_factor(factor)?;
     // The leader of a job's first partition also runs combine, so its next turns come last.
     let is_of_job = job_of(&new.name).is_some();
     let skipped = |partition| usize::from(is_of_job && partition >= placement.brokers.len());
@@ -252,12 +245,30 @@ impl Placement {
         replicas
     }
 
+    fn check_factor(&self, factor: usize) -> Result<(), Refusal> {
+        let brokers = self.brokers.len() + self.fenced.len();
+        if factor <= brokers {
+            return Ok(());
+        }
+        Err(Refusal::new(
+            ErrorCode::InvalidReplicationFactor,
+            format!(
+                "Unable to replicate the partition {factor} time(s): The target replication factor \
+                 of {factor} cannot be reached because only {brokers} broker(s) are registered."
+            ),
+        ))
+    }
+
     fn knows(&self, broker: i32) -> bool {
         self.brokers.contains(&broker) || self.fenced.contains(&broker)
     }
 }
 
-fn check_assignments(placement: &Placement, new: &NewTopic) -> Result<Vec<Vec<i32>>, Refusal> {
+fn check_assignments(
+    image: &Image,
+    placement: &Placement,
+    new: &NewTopic,
+) -> Result<Vec<Vec<i32>>, Refusal> {
     let refuse = |code, message: String| Err(Refusal::new(code, message));
     if new.partitions != -1 {
         return refuse(
@@ -281,7 +292,7 @@ fn check_assignments(placement: &Placement, new: &NewTopic) -> Result<Vec<Vec<i3
     }
     let mut by_index = BTreeMap::new();
     for (index, replicas) in &new.assignments {
-        check_replicas(placement, replicas)?;
+        check_replicas(image, placement, replicas, &[])?;
         if by_index.insert(*index, replicas.clone()).is_some() {
             return refuse(
                 ErrorCode::InvalidReplicaAssignment,
@@ -311,13 +322,27 @@ fn check_assignments(placement: &Placement, new: &NewTopic) -> Result<Vec<Vec<i3
     Ok(by_index.into_values().collect())
 }
 
-pub(super) fn check_replicas(placement: &Placement, replicas: &[i32]) -> Result<(), Refusal> {
+/// Checks a manual assignment. A cordoned broker may only keep a replica that is `present`.
+pub(super) fn check_replicas(
+    image: &Image,
+    placement: &Placement,
+    replicas: &[i32],
+    present: &[i32],
+) -> Result<(), Refusal> {
+    let cordoned = cordon::cordoned(image);
     let refuse = |message: String| Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, message));
     if replicas.is_empty() {
         return refuse("The manual partition assignment includes an empty replica list.".into());
     }
     for (position, replica) in replicas.iter().enumerate() {
-        if !placement.knows(*replica) {
+        let is_cordoned = cordoned.contains(replica);
+        if is_cordoned && !present.contains(replica) {
+            return refuse(format!(
+                "The manual partition assignment includes broker {replica}, which is cordoned. \
+                 `streamgauge broker remove {replica} --cancel` lets it take replicas again."
+            ));
+        }
+        if !is_cordoned && !placement.knows(*replica) {
             return refuse(format!(
                 "The manual partition assignment includes broker {replica}, but no such broker is registered."
             ));
@@ -358,7 +383,9 @@ pub fn create_partitions(
     let added = (count - present).unsigned_abs() as usize;
     let partitions = match assignments {
         None => {
-            let factor = topic.partitions.first().map_or(1, Vec::len);
+            let factor = topic.replication_factor();
+            let checked = placement.check_factor(factor);
+            checked.map_err(|refusal| cordon::explain(image, refusal))?;
             (0..added)
                 .map(|partition| placement.replicas(topic.partitions.len() + partition, factor))
                 .collect()
@@ -375,7 +402,7 @@ pub fn create_partitions(
                 ));
             }
             for replicas in given {
-                check_replicas(placement, replicas)?;
+                check_replicas(image, placement, replicas, &[])?;
             }
             given.to_vec()
         }
@@ -492,6 +519,27 @@ mod tests {
             create(&Image::default(), &new),
             Err(ErrorCode::InvalidReplicaAssignment)
         );
+    }
+
+    #[test]
+    fn partitions_that_are_added_during_a_move_keep_the_replication_factor() {
+        let mut image = image_with("a");
+        image.apply(MetadataRecord::PartitionReassigning {
+            topic_id: Uuid::from_u128(1),
+            partition: 0,
+            target: vec![2],
+            witness: None,
+            then: None,
+        });
+        let placement = Placement {
+            brokers: vec![1, 2],
+            ..placement()
+        };
+        let added = create_partitions(&image, image.topic("a").unwrap(), &placement, 4, None);
+        let Ok(MetadataRecord::PartitionsAdded { partitions, .. }) = added else {
+            panic!("not an addition");
+        };
+        assert_eq!(partitions, [[2]]);
     }
 
     #[test]

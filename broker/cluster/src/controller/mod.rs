@@ -12,6 +12,7 @@
 mod applier;
 pub mod assignment;
 pub mod command;
+pub mod cordon;
 pub mod decide;
 pub mod gaps;
 pub mod image;

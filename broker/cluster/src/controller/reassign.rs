@@ -58,7 +58,7 @@ pub fn alter(
             )),
         };
     };
-    check_replicas(placement, target)?;
+    check_replicas(image, placement, target, replicas)?;
     let factor = moving.map_or(replicas.len(), |moving| moving.previous.len());
     if !may_change_factor && target.len() != factor {
         return Err(Refusal::new(

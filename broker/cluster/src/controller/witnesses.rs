@@ -4,6 +4,7 @@
 //! The witness belongs to the assignment, and changes by a move like the replicas. Clients are told
 //! neither of the witness nor of a move that changes nothing else.
 
+use super::cordon::cordoned;
 use super::decide::Placement;
 use super::image::{Image, Topic};
 use super::levels::Format;
@@ -14,7 +15,7 @@ const MENDING_MAX: usize = 100;
 
 /// The witness for these replicas, if they need one and can have one. A broker that is not `fenced`
 /// is preferred, and then one in a third rack. Among equals it is the next one after the second
-/// replica, so that witnesses are spread as the replicas are.
+/// replica, so that witnesses are spread as the replicas are. A cordoned broker is never chosen.
 pub fn choose(image: &Image, fenced: &[i32], replicas: &[i32]) -> Option<i32> {
     let [first, second] = *replicas else {
         return None;
@@ -24,8 +25,9 @@ pub fn choose(image: &Image, fenced: &[i32], replicas: &[i32]) -> Option<i32> {
     }
     let rack = |id| image.broker(id).and_then(|known| known.rack.as_ref());
     let brokers = image.brokers().map(|known| known.node_id);
+    let cordoned = cordoned(image);
     brokers
-        .filter(|id| !replicas.contains(id))
+        .filter(|id| !replicas.contains(id) && !cordoned.contains(id))
         .min_by_key(|id| {
             let shares_rack = [rack(first), rack(second)].contains(&rack(*id));
             (fenced.contains(id), shares_rack, *id < second, *id)
@@ -42,10 +44,11 @@ pub fn choose_all(image: &Image, fenced: &[i32], partitions: &[Vec<i32>]) -> Vec
 }
 
 /// Gives a witness to partitions that could not have one so far. Replaces witnesses that have left
-/// the cluster, or are among the `absent` brokers, which have not been running for long.
+/// the cluster, are cordoned, or are among the `absent` brokers, which have been down for long.
 pub fn mend(image: &Image, placement: &Placement, absent: &[i32]) -> Vec<MetadataRecord> {
     let mut records = Vec::new();
     let mut under_way = 0;
+    let absent = &[absent, &cordoned(image)].concat();
     for topic in image.topics() {
         for (partition, replicas) in (0..).zip(&topic.partitions) {
             // Without a witness that works, the move needs both replicas.

@@ -398,7 +398,7 @@ fn derived(image: &Image, topic: &Topic) -> Option<DerivedTopic> {
     if declaration.trim().is_empty() {
         return None;
     }
-    let replicas = topic.partitions.first().map_or(1, Vec::len);
+    let replicas = topic.replication_factor();
     Some(DerivedTopic {
         name: topic.name.clone(),
         topic_id: topic.topic_id,

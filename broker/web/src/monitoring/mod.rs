@@ -11,6 +11,7 @@ mod access;
 mod alert_history;
 mod alert_json;
 mod alerts;
+mod assignment;
 pub mod brokers;
 mod dashboards;
 mod derived;
@@ -186,6 +187,7 @@ async fn route(broker: &Arc<Broker>, rights: &Rights, question: &Question) -> An
         }
         ("GET", ["api", "summary"]) => summary::summary(broker, question).await,
         ("GET", ["api", "brokers"]) => brokers::brokers(broker, question).await,
+        ("GET", ["api", "brokers", id, "assignment"]) => assignment::describe(broker, id),
         ("GET", ["api", "jobs", topic]) => jobs::describe(broker, topic).await,
         ("POST", ["api", "jobs", topic, "accept-gap"]) => {
             jobs::accept_gap(broker, question, topic).await

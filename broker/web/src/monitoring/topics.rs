@@ -106,7 +106,7 @@ fn line(broker: &Broker, topic: &TopicHandle, led: &HashMap<String, Led>) -> Top
     let config = topic.config();
     let declared = broker.node.controller.read(|image| {
         let topic = image.topic_by_id(topic.topic_id)?;
-        topic.partitions.first().map(Vec::len)
+        Some(topic.replication_factor())
     });
     // The link applies the retention of a mirror, so the log's config has none.
     let retention_of_mirror = broker.node.controller.read(|image| {
