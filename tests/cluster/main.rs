@@ -18,6 +18,7 @@ mod links;
 mod listeners;
 mod moves;
 mod racks;
+mod rebalance;
 mod recovery;
 mod sectors;
 mod upgrade;

@@ -9,6 +9,7 @@ mod ingest;
 mod issuer;
 mod parsers;
 mod quotas;
+mod rebalance;
 mod registry;
 mod routes;
 mod secured;

@@ -232,7 +232,7 @@ impl Client {
     }
 
     /// Sends a request to the controller and returns its answer. Changes to the cluster need this.
-    pub(super) async fn call_controller<R: Request>(
+    pub async fn call_controller<R: Request>(
         &mut self,
         request: &R,
         version_max: i16,
@@ -244,7 +244,8 @@ impl Client {
             .await
     }
 
-    pub(super) async fn call_broker<R: Request>(
+    /// Sends a request to that broker and returns its answer, without retries.
+    pub async fn call_broker<R: Request>(
         &mut self,
         broker: i32,
         request: &R,

@@ -1,4 +1,4 @@
-//! `broker list`: the machines of the cluster side by side.
+//! The `broker` commands. `broker list` shows the machines of the cluster side by side.
 
 use clap::Subcommand;
 use serde::de::IgnoredAny;
@@ -6,6 +6,7 @@ use streamgauge_web::monitoring::brokers::Report;
 
 use super::ask::{self, AnswerArgs, Format, parse, print_json};
 use super::error::CommandError;
+use super::reassign;
 use super::terminal::{duration_text, or_dash, print, table};
 use super::topic::row;
 
@@ -13,13 +14,21 @@ use super::topic::row;
 pub(super) enum BrokerCommand {
     /// List all brokers with their leader counts, load and disk usage.
     List(AnswerArgs),
+    /// Move a broker's replicas and its vote to the others, and unregister it once it is stopped.
+    Remove(reassign::RemoveArgs),
+    /// Even out replicas, bytes and leaders across the brokers and racks.
+    Rebalance(reassign::MoveArgs),
 }
 
 /// An element of `GET /api/brokers`. The latencies are not printed, so any form is accepted.
 type Broker = Report<IgnoredAny>;
 
 pub(super) async fn run(command: BrokerCommand) -> Result<(), CommandError> {
-    let BrokerCommand::List(args) = command;
+    let args = match command {
+        BrokerCommand::List(args) => args,
+        BrokerCommand::Remove(args) => return reassign::remove(&args).await,
+        BrokerCommand::Rebalance(args) => return reassign::rebalance(&args).await,
+    };
     let json = ask::get(&args.connect, "/api/brokers").await?;
     match args.format {
         Format::Json => print_json(&json),

@@ -30,6 +30,7 @@ mod local_time;
 mod manual;
 mod notes;
 mod produce;
+mod reassign;
 mod receivers;
 mod recompute;
 mod record_line;
@@ -91,7 +92,7 @@ enum Command {
     Consume(consume::ConsumeArgs),
     /// Query topics with SQL, or start a shell for queries.
     Sql(sql::SqlArgs),
-    /// List the brokers of the cluster.
+    /// List, remove and rebalance the brokers of the cluster.
     #[command(subcommand)]
     Broker(broker::BrokerCommand),
     /// List, describe, reset and delete consumer groups.

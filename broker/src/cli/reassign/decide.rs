@@ -1,0 +1,163 @@
+//! Turns a survey into the moves of a command, or into a refusal with its remedy. No I/O or clock.
+
+use indicatif::HumanBytes;
+use streamgauge_client::TopicPartition;
+use streamgauge_replica::topics::METRICS_TOPIC;
+
+use super::Options;
+use super::admin::Quorum;
+use super::plan::{self, Move, Obstacle};
+use super::state::Task;
+use super::survey::Survey;
+
+/// The moves that copy data come first.
+pub(super) fn moves(survey: &Survey, options: &Options) -> Result<Vec<Move>, String> {
+    let brokers = survey.plan_brokers(options.free_percent_min);
+    let partitions = survey.plan_partitions();
+    let mut moves = match options.task {
+        Task::Rebalance => {
+            if let Some(id) = first_down(survey, None) {
+                return Err(format!(
+                    "broker {id} is down. Start it, or remove it with {}",
+                    Task::Remove(id)
+                ));
+            }
+            plan::rebalance(&brokers, &partitions)
+        }
+        Task::Remove(id) => {
+            if !brokers.iter().any(|it| it.id != id && it.takes_replicas()) {
+                return Err(format!(
+                    "no other broker can take over. {}",
+                    more_brokers(survey, id)
+                ));
+            }
+            if let Some(partition) = leaderless(survey, id) {
+                return Err(format!(
+                    "{partition} has no leader, so its replica on broker {id} cannot be replaced. \
+                     Start its brokers. If they are lost, delete the topic or use `streamgauge \
+                     recover`"
+                ));
+            }
+            plan::remove(&brokers, &partitions, id, options.ignore_racks)
+                .map_err(|obstacle| explain(&obstacle, survey, id, options))?
+        }
+    };
+    moves.sort_by_key(|it| !it.copies());
+    Ok(moves)
+}
+
+/// A partition of the broker that has no leader. The controller drops the metrics topic when it
+/// unregisters the broker with the only replica.
+pub(super) fn leaderless(survey: &Survey, broker: i32) -> Option<&TopicPartition> {
+    let found = survey.partitions.iter().find(|(id, it)| {
+        let is_dropped = id.topic == METRICS_TOPIC && it.replicas == [broker];
+        it.leader.is_none() && it.replicas.contains(&broker) && !is_dropped
+    });
+    found.map(|(id, _)| id)
+}
+
+fn explain(obstacle: &Obstacle, survey: &Survey, id: i32, options: &Options) -> String {
+    let more = more_brokers(survey, id);
+    match obstacle {
+        Obstacle::Brokers(partition) => format!(
+            "too few brokers would be left: each other available broker already has a replica of \
+             {partition}. {more}, or lower the replication factor with kafka-reassign-partitions.sh"
+        ),
+        Obstacle::Witness(partition) => format!(
+            "too few brokers would be left: {partition} has two replicas, and needs a third broker \
+             as its witness. {more}"
+        ),
+        Obstacle::Racks(partition) => format!(
+            "the replicas of {partition} would be spread worse over the racks. {more} in the rack \
+             of broker {id} or in a new rack, or accept that with --ignore-racks"
+        ),
+        Obstacle::Space(partition, bytes) => format!(
+            "no suitable broker has room for {partition} ({}) if {}% of each disk stays free. \
+             {more}, free disk space, or lower --min-free-percent",
+            HumanBytes(*bytes),
+            options.free_percent_min
+        ),
+    }
+}
+
+fn more_brokers(survey: &Survey, leaving: i32) -> String {
+    match first_down(survey, Some(leaving)) {
+        Some(down) => format!("Start broker {down}, or add a broker"),
+        None => "Add a broker".to_owned(),
+    }
+}
+
+fn first_down(survey: &Survey, except: Option<i32>) -> Option<i32> {
+    let mut ids = survey.brokers.keys().copied();
+    ids.find(|id| !survey.is_up(*id) && !survey.is_cordoned(*id) && Some(*id) != except)
+}
+
+/// What becomes of a broker's vote on the metadata.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Vote {
+    None,
+    PassTo(i32),
+    Drop,
+}
+
+/// Keeps `wanted` voters if an observer can take over, preferably in a rack without a voter.
+pub(super) fn vote(
+    brokers: &[plan::Broker],
+    quorum: &Quorum,
+    leaving: i32,
+    wanted: usize,
+) -> Result<Vote, String> {
+    if !quorum.voters.contains_key(&leaving) {
+        return Ok(Vote::None);
+    }
+    let others = brokers.iter().filter(|it| it.id != leaving);
+    let staying = Vec::from_iter(
+        others
+            .clone()
+            .filter(|it| quorum.voters.contains_key(&it.id)),
+    );
+    let successor = others
+        .filter(|it| it.takes_replicas() && quorum.observers.contains_key(&it.id))
+        .min_by_key(|it| staying.iter().filter(|voter| voter.rack == it.rack).count())
+        .filter(|_| quorum.voters.len() <= wanted);
+    let added = usize::from(successor.is_some());
+    let voters = quorum.voters.len() - 1 + added;
+    let up = staying.iter().filter(|it| it.is_up).count() + added;
+    if up <= voters / 2 {
+        return Err(format!(
+            "without broker {leaving}, only {up} of {voters} metadata voters would be up. Start \
+             the others, or add a broker"
+        ));
+    }
+    Ok(successor.map_or(Vote::Drop, |it| Vote::PassTo(it.id)))
+}
+
+#[cfg(test)]
+mod tests {
+    use uuid::Uuid;
+
+    use super::*;
+
+    /// What becomes of the vote of broker 1, of three. A capital letter is the rack of a broker that
+    /// is down.
+    fn vote_of(racks: &str, voters: i32) -> Option<Vote> {
+        let brokers = Vec::from_iter((1..).zip(racks.chars()).map(|(id, rack)| plan::Broker {
+            id,
+            rack: Some(rack.to_lowercase().to_string()),
+            is_up: rack.is_lowercase(),
+            ..plan::Broker::default()
+        }));
+        let members = brokers.iter().map(|it| (it.id, Uuid::nil()));
+        let (voters, observers) = members.partition(|(id, _)| *id <= voters);
+        vote(&brokers, &Quorum { voters, observers }, 1, 3).ok()
+    }
+
+    #[test]
+    fn a_vote_passes_once_to_a_running_broker_and_keeps_a_majority() {
+        assert_eq!(vote_of("abcba", 3), Some(Vote::PassTo(5)));
+        assert_eq!(vote_of("AbcbA", 3), Some(Vote::PassTo(4)));
+        assert_eq!(vote_of("abcba", 4), Some(Vote::Drop), "it has been passed");
+        assert_eq!(vote_of("abc", 3), Some(Vote::Drop));
+        assert_eq!(vote_of("abC", 3), None);
+    }
+}

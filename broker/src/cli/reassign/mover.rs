@@ -1,0 +1,332 @@
+//! Carries out a command. Each step surveys the cluster and does what is due, so a step that fails
+//! halfway can be repeated, by this process or by another.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use streamgauge_client::{Client, ClientError, TopicPartition};
+use streamgauge_cluster::controller::cordon::Assigned;
+use streamgauge_config::REASSIGNMENT_OWNER;
+use streamgauge_protocol::error::ErrorCode;
+
+use super::super::ask::{call_with, parse};
+use super::super::error::CommandError;
+use super::admin::{self, Resource};
+use super::decide::{self, Vote};
+use super::output::{Outcome, Status};
+use super::plan::{self, Move};
+use super::state::{self, Started, State, Task};
+use super::survey::Survey;
+use super::{Options, throttle};
+
+/// Sizes change under a rebalance, so it stops after this many undisturbed plans.
+const PLANS_MAX: usize = 3;
+const ELECTION_ROUNDS_MAX: usize = 8;
+/// Changes of the preferred leader in one request.
+const REORDERS_MAX: usize = 500;
+
+pub(super) enum Step {
+    Working(Status),
+    /// No plan is possible now, for this reason.
+    Blocked(String),
+    /// Another process has cancelled the command or taken it over.
+    Disowned(&'static str),
+    Done(Outcome, Survey),
+}
+
+pub(super) struct Mover<'a> {
+    client: &'a mut Client,
+    options: &'a Options,
+    owner: String,
+    state: State,
+    /// Whether the stored state or the topics' throttles may differ from `state`.
+    is_dirty: bool,
+    is_releasing: bool,
+    queue: VecDeque<Move>,
+    plans: usize,
+    election_rounds: usize,
+    /// The moves that this process has seen complete.
+    pub done: Vec<Move>,
+}
+
+impl<'a> Mover<'a> {
+    pub fn new(
+        client: &'a mut Client,
+        options: &'a Options,
+        owner: String,
+        state: State,
+        moves: Vec<Move>,
+    ) -> Mover<'a> {
+        Mover {
+            client,
+            options,
+            owner,
+            is_dirty: !state.moves.is_empty(),
+            is_releasing: false,
+            state,
+            queue: moves.into(),
+            plans: 1,
+            election_rounds: 0,
+            done: Vec::new(),
+        }
+    }
+
+    pub async fn step(&mut self) -> Result<Step, CommandError> {
+        let survey = Survey::take(self.client).await?;
+        let stored = State::load(&survey)?.map_or_else(Vec::new, |it| it.moves);
+        match survey.defaults.get(REASSIGNMENT_OWNER) {
+            Some(owner) if *owner == self.owner => {
+                // The previous owner's last step may have come after the takeover.
+                let unknown = |it: &Started| self.state.moves.iter().all(|own| own.id() != it.id());
+                let adopted = stored
+                    .into_iter()
+                    .filter(|it| unknown(it) && it.is_moving(&survey));
+                let mut adopted = Vec::from_iter(adopted);
+                self.state.moves.append(&mut adopted);
+            }
+            Some(_) => {
+                // Or the takeover has overwritten that step.
+                let moves = &mut self.state.moves;
+                moves.retain(|own| stored.iter().all(|it| it.id() != own.id()));
+                state::revert(self.client, &survey, moves).await?;
+                return Ok(Step::Disowned("has been taken over by another process"));
+            }
+            // This process has released the state, and the response was lost.
+            None if self.is_releasing => {}
+            None => {
+                // The last step may have started moves that the cancellation did not see.
+                self.state.release(self.client, &survey).await?;
+                return Ok(Step::Disowned("has been ended by another process"));
+            }
+        }
+        self.collect(&survey).await?;
+        if self.queue.is_empty() && self.state.moves.is_empty() {
+            if self.options.task != Task::Rebalance || self.plans < PLANS_MAX {
+                match decide::moves(&survey, self.options) {
+                    Ok(moves) => self.queue = moves.into(),
+                    Err(reason) => return Ok(Step::Blocked(reason)),
+                }
+            }
+            if self.queue.is_empty() {
+                return self.finish(survey).await;
+            }
+            self.plans += 1;
+        }
+        self.start(&survey).await?;
+        Ok(Step::Working(self.status(&survey)))
+    }
+
+    /// Takes the moves that have ended, in whatever way, out of the state.
+    async fn collect(&mut self, survey: &Survey) -> Result<(), ClientError> {
+        let all = self.state.moves.iter().cloned();
+        let (moving, ended): (Vec<_>, Vec<_>) = all.partition(|it| it.is_moving(survey));
+        throttle::lift(self.client, &ended).await?;
+        self.state.moves = moving;
+        for it in ended {
+            self.is_dirty = true;
+            match survey.partitions.get(&it.id()) {
+                Some(now) if now.replicas == it.to => self.done.push(as_move(&it, survey)),
+                _ => self.plans = 0,
+            }
+        }
+        Ok(())
+    }
+
+    /// Starts queued moves up to the limit. It drops those that the cluster has outdated, which
+    /// the next plan replaces.
+    async fn start(&mut self, survey: &Survey) -> Result<(), ClientError> {
+        let mut brokers = survey.plan_brokers(self.options.free_percent_min);
+        let (mut targets, mut reorders) = (Vec::new(), Vec::new());
+        while self.state.moves.len() < self.options.moves_max
+            && reorders.len() < REORDERS_MAX
+            && let Some(next) = self.queue.pop_front()
+        {
+            if !admit(&next, survey, &mut brokers) {
+                self.plans = 0;
+                continue;
+            }
+            targets.push((next.partition.clone(), Some(next.to.clone())));
+            if !next.copies() {
+                reorders.push(next);
+                continue;
+            }
+            self.is_dirty = true;
+            self.state.moves.push(Started {
+                topic: next.partition.topic,
+                partition: next.partition.partition,
+                from: next.from,
+                to: next.to,
+                throttled: None,
+            });
+        }
+        if self.is_dirty {
+            if self.state.throttle.is_some() {
+                throttle::choose(self.client, &mut self.state.moves).await?;
+            }
+            admin::alter(self.client, Resource::Defaults, vec![self.state.edit()]).await?;
+            throttle::impose(self.client, &self.state.moves).await?;
+            self.is_dirty = false;
+        }
+        if !targets.is_empty() {
+            admin::reassign(self.client, &targets).await?;
+        }
+        self.done.append(&mut reorders);
+        Ok(())
+    }
+
+    async fn finish(&mut self, survey: Survey) -> Result<Step, CommandError> {
+        let misled = self.misled(&survey);
+        let waiting = if !misled.is_empty() && self.election_rounds < ELECTION_ROUNDS_MAX {
+            self.election_rounds += 1;
+            admin::elect(self.client, &misled).await?;
+            Some("electing the preferred leaders".to_owned())
+        } else if let Task::Remove(id) = self.options.task {
+            self.retire(&survey, id).await?
+        } else {
+            None
+        };
+        if let Some(note) = waiting {
+            let note = Some(note);
+            return Ok(Step::Working(Status {
+                note,
+                ..self.status(&survey)
+            }));
+        }
+        let outcome = match self.options.task {
+            Task::Rebalance => Outcome::Balanced,
+            Task::Remove(id) if survey.brokers.contains_key(&id) => Outcome::Drained,
+            Task::Remove(id) => {
+                state::uncordon(self.client, &survey, id).await?;
+                Outcome::Removed
+            }
+        };
+        self.is_releasing = true;
+        self.state.release(self.client, &survey).await?;
+        Ok(Step::Done(outcome, survey))
+    }
+
+    /// The partitions that this command should hand to their preferred leaders.
+    fn misled(&self, survey: &Survey) -> Vec<TopicPartition> {
+        let moved = BTreeSet::from_iter(self.done.iter().map(|it| &it.partition));
+        let own = |id: &&TopicPartition| self.options.task == Task::Rebalance || moved.contains(id);
+        survey.misled().filter(own).cloned().collect()
+    }
+
+    /// Moves the broker's vote, and unregisters the broker if it is down. Returns what there is to
+    /// wait for.
+    async fn retire(&mut self, survey: &Survey, id: i32) -> Result<Option<String>, CommandError> {
+        if !survey.brokers.contains_key(&id) {
+            return Ok(None);
+        }
+        let quorum = admin::quorum(self.client).await?;
+        let brokers = survey.plan_brokers(0);
+        let (note, result) = match decide::vote(&brokers, &quorum, id, self.state.voters) {
+            Err(reason) => return Ok(Some(reason)),
+            Ok(Vote::PassTo(next)) => {
+                let directory = quorum.observers.get(&next).copied().unwrap_or_default();
+                let added = admin::add_voter(self.client, next, directory).await;
+                (format!("making broker {next} a voter"), added)
+            }
+            Ok(Vote::Drop) => {
+                let directory = quorum.voters.get(&id).copied().unwrap_or_default();
+                let removed = admin::remove_voter(self.client, id, directory).await;
+                (format!("removing the vote of broker {id}"), removed)
+            }
+            Ok(Vote::None) if survey.is_up(id) => return self.remains(id).await,
+            Ok(Vote::None) => {
+                let unregistered = admin::unregister(self.client, id).await;
+                (format!("unregistering broker {id}"), unregistered)
+            }
+        };
+        // The request has been carried out before, or the broker still has replicas.
+        let too_late_or_early = [
+            ErrorCode::DuplicateVoter,
+            ErrorCode::VoterNotFound,
+            ErrorCode::BrokerIdNotRegistered,
+            ErrorCode::InvalidRequest,
+        ];
+        match result {
+            Ok(()) => Ok(Some(note)),
+            Err(error)
+                if error
+                    .code()
+                    .is_some_and(|it| too_late_or_early.contains(&it)) =>
+            {
+                Ok(Some(error.to_string()))
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// What still depends on a running broker. Only the brokers know of witnesses, and of replicas
+    /// that a cancelled reassignment has yet to remove.
+    async fn remains(&mut self, id: i32) -> Result<Option<String>, CommandError> {
+        let target = format!("/api/brokers/{id}/assignment");
+        let assigned: Assigned = parse(&call_with(self.client, "GET", &target, None).await?)?;
+        Ok((!assigned.is_drained()).then(|| match assigned.replicas {
+            _ if !assigned.cordoned => {
+                format!("broker {id} is not cordoned; run the command again")
+            }
+            0 => format!(
+                "waiting for the witnesses of {} partitions to move, which needs their brokers up",
+                assigned.witnesses + assigned.changing_witnesses
+            ),
+            count => format!("waiting for other reassignments of {count} replicas on broker {id}"),
+        }))
+    }
+
+    fn status(&self, survey: &Survey) -> Status {
+        let started = Vec::from_iter(self.state.moves.iter().map(|it| as_move(it, survey)));
+        let all = || self.done.iter().chain(&started).chain(&self.queue);
+        let lacking = started.iter().flat_map(|it| {
+            it.adding()
+                .map(move |broker| survey.lacking_bytes(&it.partition, broker))
+        });
+        Status {
+            moves_done: self.done.len(),
+            moves: all().count(),
+            bytes: all().map(Move::copied_bytes).sum(),
+            bytes_left: lacking
+                .chain(self.queue.iter().map(Move::copied_bytes))
+                .sum(),
+            note: started.iter().find_map(|it| hindrance(it, survey)),
+        }
+    }
+}
+
+fn as_move(started: &Started, survey: &Survey) -> Move {
+    let partition = started.id();
+    Move {
+        bytes: survey.partitions.get(&partition).map_or(0, |it| it.bytes),
+        partition,
+        from: started.from.clone(),
+        to: started.to.clone(),
+    }
+}
+
+/// Whether a planned move is still possible. If so, it takes its room on the new brokers.
+fn admit(next: &Move, survey: &Survey, brokers: &mut [plan::Broker]) -> bool {
+    let Some(now) = survey.partitions.get(&next.partition) else {
+        return false;
+    };
+    let takes = |it: &plan::Broker| it.takes_replicas() && plan::fits(now.bytes, it.room);
+    let is_possible = now.reassignment.is_none()
+        && now.replicas == next.from
+        && next
+            .adding()
+            .all(|id| brokers.iter().any(|it| it.id == id && takes(it)));
+    for broker in brokers.iter_mut() {
+        if is_possible && next.adding().any(|id| id == broker.id) {
+            broker.room = broker.room.saturating_sub(now.bytes);
+        }
+    }
+    is_possible
+}
+
+fn hindrance(started: &Move, survey: &Survey) -> Option<String> {
+    let id = &started.partition;
+    if survey.partitions.get(id)?.leader.is_none() {
+        return Some(format!("{id} has no leader"));
+    }
+    let down = started.to.iter().find(|broker| !survey.is_up(**broker))?;
+    Some(format!("broker {down}, a target of {id}, is down"))
+}

@@ -1,0 +1,153 @@
+//! What an unfinished command has changed. It is stored in the brokers' dynamic defaults before
+//! each change, so that any later run can continue or undo it, and tell it from others' changes.
+//!
+//! A separate setting names the process that owns the state. That process writes it only once, so
+//! it cannot overwrite a takeover or a cancellation, and notices either in its next survey.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+use streamgauge_client::{Client, ClientError, TopicPartition};
+use streamgauge_config::{CORDONED_BROKERS, REASSIGNMENT_OWNER, REASSIGNMENT_STATE};
+
+use super::super::error::CommandError;
+use super::admin::{self, Edit, Edits, Resource};
+use super::survey::Survey;
+use super::throttle::{self, RATES};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Task {
+    Remove(i32),
+    Rebalance,
+}
+
+impl fmt::Display for Task {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Task::Remove(id) => write!(formatter, "`streamgauge broker remove {id}`"),
+            Task::Rebalance => formatter.write_str("`streamgauge broker rebalance`"),
+        }
+    }
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct State {
+    pub task: Task,
+    /// The number of metadata voters at the start.
+    pub voters: usize,
+    /// In bytes per second.
+    pub throttle: Option<u64>,
+    /// For each of [`RATES`], whether the command has set it.
+    pub owns_rates: [bool; 2],
+    /// At most `--max-moves`.
+    pub moves: Vec<Started>,
+}
+
+/// A reassignment that has been started, or is about to be.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Started {
+    pub topic: String,
+    pub partition: i32,
+    pub from: Vec<i32>,
+    pub to: Vec<i32>,
+    /// The elements that the command adds to the topic's two lists of throttled replicas.
+    pub throttled: Option<[Vec<String>; 2]>,
+}
+
+impl Started {
+    pub fn id(&self) -> TopicPartition {
+        TopicPartition::new(&self.topic, self.partition)
+    }
+
+    pub fn is_moving(&self, survey: &Survey) -> bool {
+        survey.moving_to(&self.id(), &self.to).is_some()
+    }
+}
+
+impl State {
+    pub fn new(task: Task, voters: usize) -> State {
+        State {
+            task,
+            voters,
+            throttle: None,
+            owns_rates: [false; 2],
+            moves: Vec::new(),
+        }
+    }
+
+    pub fn load(survey: &Survey) -> Result<Option<State>, CommandError> {
+        let text = survey.defaults.get(REASSIGNMENT_STATE);
+        let state = text.map(|text| serde_json::from_str(text)).transpose();
+        state.map_err(|error| {
+            CommandError::Refused(format!(
+                "the brokers' default {REASSIGNMENT_STATE} cannot be read: {error}. Use the \
+                 version of streamgauge that wrote it, or delete it with kafka-configs.sh"
+            ))
+        })
+    }
+
+    /// Whether the default rate at this position of [`RATES`] still has this command's value.
+    pub fn owns_rate(&self, survey: &Survey, side: usize) -> bool {
+        let own = self.throttle.map(|rate| rate.to_string());
+        self.owns_rates[side] && survey.defaults.get(RATES[side]) == own.as_ref()
+    }
+
+    /// The edits that make `owner` the process that runs the command, with a new rate if given.
+    pub fn claim(&mut self, survey: &Survey, owner: &str, throttle: Option<u64>) -> Edits {
+        let mut edits = vec![(REASSIGNMENT_OWNER, Edit::Set(owner.to_owned()))];
+        if let Some(rate) = throttle {
+            for (side, name) in RATES.into_iter().enumerate() {
+                let is_free = !survey.defaults.contains_key(name) || self.owns_rate(survey, side);
+                self.owns_rates[side] = is_free;
+                edits.extend(is_free.then(|| (name, Edit::Set(rate.to_string()))));
+            }
+            self.throttle = Some(rate);
+        }
+        if let Task::Remove(id) = self.task {
+            edits.push((CORDONED_BROKERS, Edit::Append(id.to_string())));
+        }
+        edits.push(self.edit());
+        edits
+    }
+
+    pub fn edit(&self) -> (&'static str, Edit) {
+        // Strings and numbers cannot fail to serialize.
+        let text = serde_json::to_string(self).unwrap_or_default();
+        (REASSIGNMENT_STATE, Edit::Set(text))
+    }
+
+    /// Cancels the command's reassignments, and removes its throttles and its state.
+    pub async fn release(&self, client: &mut Client, survey: &Survey) -> Result<(), ClientError> {
+        revert(client, survey, &self.moves).await?;
+        let rates = (0..2).filter(|side| self.owns_rate(survey, *side));
+        let names = rates.map(|side| RATES[side]);
+        let names = names.chain([REASSIGNMENT_OWNER, REASSIGNMENT_STATE]);
+        let edits = Vec::from_iter(names.map(|name| (name, Edit::Delete)));
+        admin::alter(client, Resource::Defaults, edits).await
+    }
+}
+
+/// Cancels those of the moves that are in progress, and lifts the throttles of all.
+pub(super) async fn revert(
+    client: &mut Client,
+    survey: &Survey,
+    moves: &[Started],
+) -> Result<(), ClientError> {
+    let moving = moves.iter().filter(|it| it.is_moving(survey));
+    admin::reassign(client, &Vec::from_iter(moving.map(|it| (it.id(), None)))).await?;
+    throttle::lift(client, moves).await
+}
+
+pub(super) async fn uncordon(
+    client: &mut Client,
+    survey: &Survey,
+    id: i32,
+) -> Result<(), ClientError> {
+    match throttle::without(survey.defaults.get(CORDONED_BROKERS), &[id.to_string()]) {
+        Some(edit) => {
+            admin::alter(client, Resource::Defaults, vec![(CORDONED_BROKERS, edit)]).await
+        }
+        None => Ok(()),
+    }
+}
