@@ -85,9 +85,11 @@ impl Topic {
         (epoch, replicas.map_or(&[], Vec::as_slice))
     }
 
-    /// The replication factor of the first partition. While that moves, it has more replicas.
+    /// The replication factor of the first partition. While that moves, it has more replicas,
+    /// and while a damaged replica is being replaced, it has fewer.
     pub fn replication_factor(&self) -> usize {
-        self.target(0).1.len().max(1)
+        let then = self.reassignment(0).and_then(|it| it.then.as_deref());
+        then.unwrap_or(self.target(0).1).len().max(1)
     }
 
     /// The epoch of the last assignment that the partition has reached.
@@ -252,5 +254,27 @@ mod tests {
         topic.reassign(1, vec![4], None, None);
         assert_eq!(topic.replicas_told(1), [4, 3, 2, 1]);
         assert_eq!(topic.reassignment(1).unwrap().previous, [3, 2, 1]);
+    }
+
+    #[test]
+    fn replacing_a_damaged_replica_keeps_the_replication_factor() {
+        use crate::controller::image::Image;
+        use crate::controller::reassign::replace;
+        use crate::controller::record::MetadataRecord;
+
+        let (mut image, topic_id) = (Image::default(), Uuid::from_u128(4));
+        image.apply(MetadataRecord::Topic {
+            name: "t".into(),
+            topic_id,
+            partitions: vec![vec![1, 2, 3]],
+            witnesses: Vec::new(),
+            configs: Default::default(),
+        });
+        for record in replace(&image, topic_id, 0, 2) {
+            image.apply(record);
+        }
+        let topic = image.topic("t").unwrap();
+        assert_eq!(topic.target(0).1, [1, 3]);
+        assert_eq!(topic.replication_factor(), 3);
     }
 }

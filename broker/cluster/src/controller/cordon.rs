@@ -41,6 +41,9 @@ pub struct Assigned {
     /// Other partitions with two replicas that are being reassigned. The metadata does not name
     /// the witness that such a partition gives up, so it may be on this broker.
     pub changing_witnesses: usize,
+    /// Those of `witnesses` and `changing_witnesses` whose replicas are being moved. Their
+    /// witnesses cannot change before that is complete.
+    pub reassigning: usize,
 }
 
 impl Assigned {
@@ -57,8 +60,10 @@ impl Assigned {
                     assigned.replicas += 1;
                 } else if topic.witness(index) == Some(broker) {
                     assigned.witnesses += 1;
+                    assigned.reassigning += usize::from(topic.is_reassigning(index));
                 } else if moving.is_some_and(|moving| moving.previous.len() == 2) {
                     assigned.changing_witnesses += 1;
+                    assigned.reassigning += usize::from(topic.is_reassigning(index));
                 }
             }
         }
@@ -131,6 +136,23 @@ mod tests {
         }
         assert!(Assigned::to(&image, 3).is_drained());
         assert!(!Assigned::to(&cluster("").0, 4).is_drained());
+    }
+
+    #[test]
+    fn a_move_of_replicas_is_counted_apart_from_a_change_of_the_witness() {
+        for (target, witness, reassigning) in [([1, 2], 4, 0), ([1, 4], 2, 1)] {
+            let (mut image, _) = cluster("3");
+            image.apply(MetadataRecord::PartitionReassigning {
+                topic_id: ID,
+                partition: 0,
+                target: target.to_vec(),
+                witness: Some(witness),
+                then: None,
+            });
+            let assigned = Assigned::to(&image, 3);
+            assert_eq!(assigned.changing_witnesses, 1);
+            assert_eq!(assigned.reassigning, reassigning);
+        }
     }
 
     #[test]

@@ -91,6 +91,8 @@ pub enum Format {
     ChangesInPlace,
     /// Dashboards with variables, or with charts that have a type, unit, `by` or comparison.
     ChartOptions,
+    /// Cordoned brokers, to which a controller of an earlier version would give new replicas.
+    Cordon,
 }
 
 impl Format {
@@ -120,6 +122,7 @@ impl Format {
             | Self::Stages
             | Self::ChangesInPlace
             | Self::ChartOptions
+            | Self::Cordon
             | Self::Planner => 32,
         }
     }

@@ -2,6 +2,7 @@
 
 use indicatif::HumanBytes;
 use streamgauge_client::TopicPartition;
+use streamgauge_cluster::controller::cordon::Assigned;
 use streamgauge_replica::topics::METRICS_TOPIC;
 
 use super::Options;
@@ -101,6 +102,7 @@ pub(super) enum Vote {
 }
 
 /// Keeps `wanted` voters if an observer can take over, preferably in a rack without a voter.
+/// The error says what there is to wait for.
 pub(super) fn vote(
     brokers: &[plan::Broker],
     quorum: &Quorum,
@@ -116,10 +118,22 @@ pub(super) fn vote(
             .clone()
             .filter(|it| quorum.voters.contains_key(&it.id)),
     );
+    let candidate = others
+        .clone()
+        .find(|it| !it.is_cordoned && !quorum.voters.contains_key(&it.id))
+        .filter(|_| quorum.voters.len() <= wanted);
     let successor = others
         .filter(|it| it.takes_replicas() && quorum.observers.contains_key(&it.id))
         .min_by_key(|it| staying.iter().filter(|voter| voter.rack == it.rack).count())
         .filter(|_| quorum.voters.len() <= wanted);
+    if let (None, Some(absent)) = (successor, candidate) {
+        return Err(format!(
+            "broker {} must take over the metadata vote, but is down or still starting. Start it. \
+             If it is lost, cancel any unfinished removal and run {} first",
+            absent.id,
+            Task::Remove(absent.id)
+        ));
+    }
     let added = usize::from(successor.is_some());
     let voters = quorum.voters.len() - 1 + added;
     let up = staying.iter().filter(|it| it.is_up).count() + added;
@@ -130,6 +144,34 @@ pub(super) fn vote(
         ));
     }
     Ok(successor.map_or(Vote::Drop, |it| Vote::PassTo(it.id)))
+}
+
+/// What still depends on the broker. The replicas of a broker that is down do not count: the
+/// controller drops the metrics topic when it unregisters the broker, and refuses for others.
+pub(super) fn remains(assigned: &Assigned, id: i32, is_up: bool) -> Option<String> {
+    let witnesses = assigned.witnesses + assigned.changing_witnesses;
+    if assigned.is_drained() || (!is_up && witnesses == 0) {
+        return None;
+    }
+    Some(if !assigned.cordoned {
+        format!("broker {id} is not cordoned; run the command again")
+    } else if is_up && assigned.replicas > 0 {
+        format!(
+            "waiting for other reassignments of {} replicas on broker {id}",
+            assigned.replicas
+        )
+    } else if assigned.reassigning > 0 {
+        format!(
+            "waiting for other reassignments of {} partitions whose witness may be broker {id}. \
+             Raise their throttle, or cancel them with kafka-reassign-partitions.sh",
+            assigned.reassigning
+        )
+    } else {
+        format!(
+            "waiting for the witnesses of {witnesses} partitions to move, which needs both of \
+             their brokers and a third one up and not cordoned"
+        )
+    })
 }
 
 #[cfg(test)]
@@ -153,11 +195,29 @@ mod tests {
     }
 
     #[test]
+    fn a_broker_that_is_down_waits_for_its_witnesses_and_names_the_cause() {
+        let mut assigned = Assigned::default();
+        (assigned.cordoned, assigned.replicas) = (true, 1);
+        assert_eq!(remains(&assigned, 1, false), None);
+        assert!(remains(&assigned, 1, true).unwrap().contains("1 replicas"));
+        assigned.witnesses = 2;
+        assert!(
+            remains(&assigned, 1, false)
+                .unwrap()
+                .contains("witnesses of 2")
+        );
+        assigned.reassigning = 1;
+        assert!(remains(&assigned, 1, false).unwrap().contains("throttle"));
+    }
+
+    #[test]
     fn a_vote_passes_once_to_a_running_broker_and_keeps_a_majority() {
         assert_eq!(vote_of("abcba", 3), Some(Vote::PassTo(5)));
         assert_eq!(vote_of("AbcbA", 3), Some(Vote::PassTo(4)));
         assert_eq!(vote_of("abcba", 4), Some(Vote::Drop), "it has been passed");
         assert_eq!(vote_of("abc", 3), Some(Vote::Drop));
         assert_eq!(vote_of("abC", 3), None);
+        assert_eq!(vote_of("abcD", 3), None, "the observer may be restarting");
+        assert_eq!(vote_of("abcdE", 4), Some(Vote::Drop));
     }
 }

@@ -161,6 +161,10 @@ async fn carry_out(
         text = format!("{text}\n{note}");
         notes.push(note);
     }
+    for note in &mover.notes {
+        text = format!("{text}\n{note}");
+        notes.push(note.clone());
+    }
     report(format, &text, outcome, &survey, &mover.done, &notes)
 }
 

@@ -46,6 +46,8 @@ pub(super) struct Mover<'a> {
     election_rounds: usize,
     /// The moves that this process has seen complete.
     pub done: Vec<Move>,
+    /// What the operator should know at the end.
+    pub notes: BTreeSet<String>,
 }
 
 impl<'a> Mover<'a> {
@@ -67,6 +69,7 @@ impl<'a> Mover<'a> {
             plans: 1,
             election_rounds: 0,
             done: Vec::new(),
+            notes: BTreeSet::new(),
         }
     }
 
@@ -119,9 +122,16 @@ impl<'a> Mover<'a> {
     async fn collect(&mut self, survey: &Survey) -> Result<(), ClientError> {
         let all = self.state.moves.iter().cloned();
         let (moving, ended): (Vec<_>, Vec<_>) = all.partition(|it| it.is_moving(survey));
-        throttle::lift(self.client, &ended).await?;
+        throttle::lift(self.client, survey, &ended).await?;
         self.state.moves = moving;
         for it in ended {
+            if it.throttled.is_some() && it.is_retargeted(survey) {
+                self.notes.insert(format!(
+                    "Somebody else has reassigned {}, so its throttled replicas stay listed. \
+                     kafka-reassign-partitions.sh --verify removes them.",
+                    it.id()
+                ));
+            }
             self.is_dirty = true;
             match survey.partitions.get(&it.id()) {
                 Some(now) if now.replicas == it.to => self.done.push(as_move(&it, survey)),
@@ -195,10 +205,29 @@ impl<'a> Mover<'a> {
             Task::Rebalance => Outcome::Balanced,
             Task::Remove(id) if survey.brokers.contains_key(&id) => Outcome::Drained,
             Task::Remove(id) => {
+                // DescribeCluster omits the brokers that lack the client's listener.
+                let target = assignment_path(id);
+                let answer = self.client.ask_monitoring("GET", &target, None).await?;
+                if answer.status != 404 {
+                    return Ok(Step::Blocked(format!(
+                        "broker {id} is not listed on this listener, but may still be registered. \
+                         Use a --bootstrap-server on a listener that all brokers have"
+                    )));
+                }
                 state::uncordon(self.client, &survey, id).await?;
                 Outcome::Removed
             }
         };
+        if self.options.task != Task::Rebalance {
+            let now = admin::quorum(self.client).await?.voters.len();
+            if now < self.state.voters {
+                self.notes.insert(format!(
+                    "The metadata quorum now has {now} voters instead of {}. Add a voter with \
+                     kafka-metadata-quorum.sh.",
+                    self.state.voters
+                ));
+            }
+        }
         self.is_releasing = true;
         self.state.release(self.client, &survey).await?;
         Ok(Step::Done(outcome, survey))
@@ -231,8 +260,13 @@ impl<'a> Mover<'a> {
                 let removed = admin::remove_voter(self.client, id, directory).await;
                 (format!("removing the vote of broker {id}"), removed)
             }
-            Ok(Vote::None) if survey.is_up(id) => return self.remains(id).await,
             Ok(Vote::None) => {
+                let body = call_with(self.client, "GET", &assignment_path(id), None).await?;
+                let assigned: Assigned = parse(&body)?;
+                let remains = decide::remains(&assigned, id, survey.is_up(id));
+                if remains.is_some() || survey.is_up(id) {
+                    return Ok(remains);
+                }
                 let unregistered = admin::unregister(self.client, id).await;
                 (format!("unregistering broker {id}"), unregistered)
             }
@@ -257,23 +291,6 @@ impl<'a> Mover<'a> {
         }
     }
 
-    /// What still depends on a running broker. Only the brokers know of witnesses, and of replicas
-    /// that a cancelled reassignment has yet to remove.
-    async fn remains(&mut self, id: i32) -> Result<Option<String>, CommandError> {
-        let target = format!("/api/brokers/{id}/assignment");
-        let assigned: Assigned = parse(&call_with(self.client, "GET", &target, None).await?)?;
-        Ok((!assigned.is_drained()).then(|| match assigned.replicas {
-            _ if !assigned.cordoned => {
-                format!("broker {id} is not cordoned; run the command again")
-            }
-            0 => format!(
-                "waiting for the witnesses of {} partitions to move, which needs their brokers up",
-                assigned.witnesses + assigned.changing_witnesses
-            ),
-            count => format!("waiting for other reassignments of {count} replicas on broker {id}"),
-        }))
-    }
-
     fn status(&self, survey: &Survey) -> Status {
         let started = Vec::from_iter(self.state.moves.iter().map(|it| as_move(it, survey)));
         let all = || self.done.iter().chain(&started).chain(&self.queue);
@@ -291,6 +308,12 @@ impl<'a> Mover<'a> {
             note: started.iter().find_map(|it| hindrance(it, survey)),
         }
     }
+}
+
+/// Only the brokers know of witnesses, and of replicas that a cancelled reassignment has yet to
+/// remove.
+fn assignment_path(id: i32) -> String {
+    format!("/api/brokers/{id}/assignment")
 }
 
 fn as_move(started: &Started, survey: &Survey) -> Move {

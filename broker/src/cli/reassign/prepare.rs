@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use streamgauge_client::Client;
+use streamgauge_cluster::controller::levels::{Format, METADATA_VERSION};
 use streamgauge_config::CORDONED_BROKERS;
 
 use super::super::error::CommandError;
@@ -124,6 +125,20 @@ pub(super) async fn prepare(
         ));
     }
     check_brokers(client, &survey, &state, options, &mut notes).await?;
+    let level = Format::Cordon.level();
+    if task != Task::Rebalance && client.feature_level(METADATA_VERSION).await? < Some(level) {
+        return Err(refuse(format!(
+            "{task} needs {METADATA_VERSION} {level}, because earlier versions ignore the cordon. \
+             Raise it with kafka-features.sh, or use kafka-reassign-partitions.sh, \
+             kafka-metadata-quorum.sh and kafka-cluster.sh unregister"
+        )));
+    }
+    if options.throttle.or(state.throttle).is_some() {
+        notes.push(
+            "The throttle also applies to replicas that topics already list as throttled."
+                .to_owned(),
+        );
+    }
     Ok(Prepared {
         survey,
         state,

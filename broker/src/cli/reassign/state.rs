@@ -63,6 +63,12 @@ impl Started {
     pub fn is_moving(&self, survey: &Survey) -> bool {
         survey.moving_to(&self.id(), &self.to).is_some()
     }
+
+    /// Whether the partition is being reassigned to another target.
+    pub fn is_retargeted(&self, survey: &Survey) -> bool {
+        let now = survey.partitions.get(&self.id());
+        now.is_some_and(|it| it.reassignment.is_some()) && !self.is_moving(survey)
+    }
 }
 
 impl State {
@@ -136,7 +142,7 @@ pub(super) async fn revert(
 ) -> Result<(), ClientError> {
     let moving = moves.iter().filter(|it| it.is_moving(survey));
     admin::reassign(client, &Vec::from_iter(moving.map(|it| (it.id(), None)))).await?;
-    throttle::lift(client, moves).await
+    throttle::lift(client, survey, moves).await
 }
 
 pub(super) async fn uncordon(

@@ -12,6 +12,7 @@ use streamgauge_protocol::error::ErrorCode;
 
 use super::admin::{self, Edit, Edits, Resource};
 use super::state::Started;
+use super::survey::Survey;
 
 pub(super) const RATES: [&str; 2] = [LEADER_THROTTLED_RATE, FOLLOWER_THROTTLED_RATE];
 const LISTS: [&str; 2] = [
@@ -45,8 +46,14 @@ pub(super) async fn impose(client: &mut Client, moves: &[Started]) -> Result<(),
     .await
 }
 
-pub(super) async fn lift(client: &mut Client, moves: &[Started]) -> Result<(), ClientError> {
-    edit(client, moves, without).await
+/// Skips partitions that somebody else has retargeted, whose throttle may have the same elements.
+pub(super) async fn lift(
+    client: &mut Client,
+    survey: &Survey,
+    moves: &[Started],
+) -> Result<(), ClientError> {
+    let own = Vec::from_iter(moves.iter().filter(|it| !it.is_retargeted(survey)).cloned());
+    edit(client, &own, without).await
 }
 
 /// `decide` gets the value of each list, and the elements that belong to the moves.
