@@ -31,7 +31,8 @@ const IN_YAML: [&str; 17] = [
     "group_by: [name]",
     "group_by: { trace: header('trace') } | where: name <> '' and name <> 'it''s'",
     "group_by: [code, ok] | where: status <> 404 or ok",
-    "group_by: { class: floor(status / 100), first: 'upper(substring(name, 1, 1))' } | where: code is null",
+    "group_by: { class: floor(status / 100), first: 'upper(substring(name, 1, 1))' } | \
+     where: code is null",
     "group_by: { minute: \"date_trunc('minute', at)\", host: calls.host }",
     "from: { topic: calls, as: c } | group_by: [c.calls.host] | where: c.status < 503",
     "window: { hopping: 3m, every: 1m } | group_by: [ok]",

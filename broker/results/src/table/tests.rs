@@ -127,7 +127,8 @@ proptest! {
             let members = Vec::from_iter(members.map(|(_, group)| group));
             let combine = |after, until| {
                 let mut sums = BTreeMap::new();
-                for Samples { ends, values } in members.iter().map(|it| it.samples(after, until, 0)) {
+                for group in &members {
+                    let Samples { ends, values } = group.samples(after, until, 0);
                     for (end, value) in ends.into_iter().zip(values) {
                         *sums.entry(end).or_insert(0.0) += value;
                     }

@@ -95,7 +95,8 @@ mod tests {
         };
         let described = describe(&derived, &[]);
         assert_eq!(described.columns, ["pages", "longest", "share"]);
-        let text = "topic: a\nfrom: { topic: t }\nrules: [{ alert: Short, expr: longest < 5 and pages > 1 }]\n";
+        let text = "topic: a\nfrom: { topic: t }\n\
+                    rules: [{ alert: Short, expr: longest < 5 and pages > 1 }]\n";
         let rules = Declaration::parse_all(text, "a").unwrap().remove(0);
         let alerts = Derived {
             description: None,
