@@ -93,6 +93,8 @@ simulate() {
     nice -n 19 cargo test --workspace --test simulation -- whatever_fails
   step brokers-more-seeds env SIMULATION_FIRST=8 SIMULATION_SEEDS=52 \
     nice -n 19 cargo test --workspace --test simulation-brokers -- whatever_fails
+  step disks-more-seeds env SIMULATION_FIRST=1 SIMULATION_SEEDS=15 \
+    nice -n 19 cargo test --workspace --test simulation-brokers -- a_lost_disk
   step alerts-more-seeds env SIMULATION_FIRST=7 SIMULATION_SEEDS=21 \
     nice -n 19 cargo test --workspace --test simulation-brokers -- receivers_hear alerts_follow
 }

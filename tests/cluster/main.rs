@@ -7,6 +7,7 @@
 mod aggregation;
 mod damage;
 mod declarations;
+mod disks;
 mod faults;
 mod full_disk;
 mod groups;
@@ -310,35 +311,5 @@ fn a_topic_that_has_the_name_of_a_deleted_one_survives_the_loss_of_all_brokers()
             );
         }
         cluster.delete_topic(TOPIC);
-    }
-}
-
-/// The broker has forgotten its votes and what it acknowledged, so it must not pass for its former
-/// self.
-#[test]
-fn a_broker_that_comes_back_with_an_empty_directory_is_refused() {
-    let mut cluster = Cluster::start("cluster-wiped");
-    cluster.create_topic("kept", 3);
-    cluster.wait_until_in_sync("kept", Duration::from_secs(30));
-    let wiped = cluster.leader("kept", 0);
-    cluster.stop(wiped);
-    fs::remove_dir_all(cluster.data_dir(wiped)).expect("it can be removed");
-    let begun = Instant::now();
-    cluster.launch(wiped);
-    let status = cluster.wait_for_end(wiped, Duration::from_secs(30));
-    let said = cluster.log_tail(wiped);
-    assert!(
-        status.is_some_and(|status| !status.success()),
-        "{status:?}\n{said}"
-    );
-    assert!(
-        said.contains(&format!(
-            "broker {wiped} is known with another data directory"
-        )),
-        "{said}"
-    );
-    println!("refused after {} ms", begun.elapsed().as_millis());
-    for id in NODES.into_iter().filter(|id| *id != wiped) {
-        cluster.assert_runs(id);
     }
 }

@@ -70,10 +70,7 @@ fn a_restored_backup_has_its_records_committed_offsets_and_job_state() {
     let steps = [
         ("# Backups", BEFORE_BACKUP),
         ("## Restoring", AFTER_BACKUP),
-        (
-            "**Never put one old copy into a live cluster.**",
-            AFTER_RESTORE,
-        ),
+        ("## Old copies", AFTER_RESTORE),
     ];
     for (place, _) in steps {
         assert_eq!(PAGE.matches(place).count(), 1, "{place}");

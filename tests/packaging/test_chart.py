@@ -216,6 +216,19 @@ class Chart(ContainerTest):
         for partition in metadata["topics"][0]["partitions"]:
             self.assertEqual(len(partition["replicas"]), 3)
 
+    def test_a_pod_that_loses_its_volume_rebuilds_its_replicas(self) -> None:
+        self.apply()
+        pods = self.start_cluster(3)
+        pods[0].exec("streamgauge", "topic", "create", "orders")
+        self.produce(pods[0].address, "before")
+        pods[0].stop(signal.SIGKILL)
+        del self.volumes[0]
+        pods[0] = self.start_pod(0)
+        self.wait_until_ready(pods[0])
+        self.assert_stops(pods[2], self.delete(pods[2]))
+        self.produce(pods[0].address, "after")
+        self.assert_records(pods[0].address, ["before", "after"])
+
     def test_the_chart_has_what_a_cluster_needs_from_kubernetes(self):
         run("helm", "lint", "--strict", CHART, REPOSITORY)
         self.assertEqual(self.spec["podManagementPolicy"], "Parallel")

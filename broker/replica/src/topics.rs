@@ -110,7 +110,7 @@ pub enum Slot {
     Elsewhere,
     /// A replica belongs here, but could not be opened.
     Offline,
-    /// A replica belongs here, but its files are damaged: they differ from what was written.
+    /// A replica belongs here, but its files are damaged or were lost with a former disk.
     Damaged,
 }
 

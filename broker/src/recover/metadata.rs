@@ -6,6 +6,7 @@ use streamgauge_cluster::controller::record::MetadataRecord;
 use streamgauge_cluster::controller::snapshot::{Replay, Step};
 use streamgauge_protocol::batch::validate::UNPACK_BYTES_MAX;
 use streamgauge_protocol::batch::{BatchBuilder, BatchIter, BatchRecords};
+use streamgauge_replica::peers::directory::replacement;
 use streamgauge_storage::log::Log;
 
 use super::{RecoverError, refused};
@@ -66,7 +67,7 @@ pub fn without(image: &Image, lost: &[i32], voters: Vec<i32>) -> Vec<MetadataRec
         // The broker's id now belongs to a directory that nobody has. So the broker is refused if
         // its disk turns up again.
         records.push(MetadataRecord::Broker(BrokerInfo {
-            directory_id: streamgauge_process::ids::new_id(),
+            directory_id: replacement(streamgauge_process::ids::new_id(), image.quorum_epoch() + 1),
             ..known.clone()
         }));
         records.push(MetadataRecord::BrokerRemoved {

@@ -97,6 +97,7 @@ pub fn run(
     }
     if mode == Mode::Execute {
         survivors.iter_mut().try_for_each(Survivor::sync)?;
+        survivors.iter().try_for_each(Survivor::forget_peers)?;
         let remaining = remaining(&voters, controller, &survivors);
         records.extend(metadata::without(&image, lost, remaining));
         let batches = metadata::batches(&records, now_ms)?;

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use streamgauge_cluster::cluster::generations;
 use streamgauge_replica::replication::witness::Testimony;
 use streamgauge_replica::shard::core::group_key;
 use streamgauge_replica::shard::view::PartitionKey;
@@ -88,6 +89,10 @@ impl Survivor {
     pub fn save(&mut self, key: PartitionKey, state: SavedState) -> Result<(), RecoverError> {
         let shard = key.shard(self.states.len());
         Ok(self.states[shard].put(group_key(key), state)?)
+    }
+
+    pub fn forget_peers(&self) -> Result<(), RecoverError> {
+        Ok(generations::forget_peers(&RealDisk, self.lock.directory())?)
     }
 
     pub fn sync(&mut self) -> Result<(), RecoverError> {

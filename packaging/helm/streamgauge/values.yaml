@@ -35,7 +35,7 @@ secretName: ""
 # Further environment variables, in the format of a container's `env`.
 env: []
 
-# Each broker has a volume claim, because a broker that has lost its data is rejected.
+# Each broker has a volume claim. A broker that loses it copies its replicas from the others.
 storage:
   size: 10Gi
   # Defaults to the cluster's default storage class.

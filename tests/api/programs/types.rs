@@ -125,6 +125,7 @@ fn a_metadata_record_is_decoded_and_classified() {
         Cluster { .. } | Level { .. } | Snapshot { .. } | ProducerIds { .. } => "cluster",
         Broker(_) | BrokerRemoved { .. } | BrokerConfigs { .. } | Voters { .. } => "broker",
         Topic { .. } | TopicRemoved { .. } | TopicConfigs { .. } | Mirror { .. } => "topic",
+        DirectoryReplaced { .. } | BrokerReadmitted { .. } => "broker",
         Gaps { .. } => "link",
         PartitionsAdded { .. } | PartitionReassigning { .. } | PartitionReassigned { .. } => {
             "partition"

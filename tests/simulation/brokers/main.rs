@@ -70,6 +70,28 @@ const ROUTING: Scenario = Scenario {
     seeds: alerts::routing::SEEDS,
 };
 
+const LOST_DISKS: Scenario = Scenario {
+    test: "a_lost_disk_breaks_no_promise",
+    variable: "DISKS_SEED",
+    seeds: 1,
+};
+
+/// One broker loses its disk twice, the second time while it may still be copying its replicas.
+fn lose_disks(seed: u64) -> Ended {
+    let mut world = World::new(seed, if seed % 4 == 3 { 5 } else { 3 });
+    world.begin();
+    for trouble_ms in [6_000, 300 + seed % 7 * 1_500] {
+        world.trouble(trouble_ms);
+        world.lose_disk(10_000);
+    }
+    world.trouble(10_000);
+    world.settle();
+    Ended {
+        tally: world.finish(),
+        digest: world.digest(),
+    }
+}
+
 /// Every fourth seed has a single broker.
 fn keep_promises(seed: u64) -> Ended {
     let nodes = match seed % 8 {
@@ -182,6 +204,13 @@ fn whatever_fails_promises_are_kept() {
         sum.mirrored > 0 && sum.mirrors_stopped > 0,
         "no mirror was filled, or none stopped"
     );
+}
+
+#[test]
+fn a_lost_disk_breaks_no_promise() {
+    if let Some((_, sum)) = run_all(LOST_DISKS, lose_disks) {
+        assert!(sum.orders > 0, "nothing was acknowledged");
+    }
 }
 
 #[test]

@@ -23,11 +23,13 @@ use streamgauge::shard::core::{Shard, ShardSettings};
 use streamgauge::shard::event::{Effect, Event};
 use streamgauge::shard::handle::ShardHandle;
 use streamgauge_storage::StorageError;
+use streamgauge_storage::checkpoint::MetaProperties;
 use streamgauge_storage::disk::Disk;
 use streamgauge_storage::disk::sim::{SECTOR_BYTES, SimDisk};
 use streamgauge_storage::log::Log;
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
+use uuid::Uuid;
 
 use crate::host;
 use crate::links::{self, Source};
@@ -402,6 +404,30 @@ impl Node {
             (Content::Answer { call, payload }, _) => self.network.answered(call, payload),
             (_, Place::Client(_)) => unreachable!("clients send requests"),
         }
+    }
+
+    /// Serves the request of a broker whose disk is empty. The answer comes to `answers`.
+    pub fn serve_guest(&self, from: usize, request: Bytes, answers: Sender<Bytes>) {
+        let inbox = self.start_of(|start| start.inbox.clone());
+        if let (Some(life), Some(inbox)) = (&self.life, inbox) {
+            let answer = inbox.request(broker_id(from), request);
+            life.runtime.spawn(async move {
+                drop(answers.send(answer.await));
+            });
+        }
+    }
+
+    /// Gives the node a new disk that has only the ids with which it was admitted.
+    pub fn replace_disk(&mut self, cluster_id: String, directory_id: Uuid) {
+        self.disk = SimDisk::new();
+        let directory = Path::new(DIRECTORY);
+        self.disk.create_dir_all(directory).expect("a new disk");
+        let properties = MetaProperties {
+            cluster_id,
+            node_id: broker_id(self.index),
+            directory_id: streamgauge::ids::to_base64(directory_id),
+        };
+        properties.write(&self.disk, directory).expect("a new disk");
     }
 
     /// Passes news of the transport to the broker.

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use streamgauge::cluster::rejoin::{self, Answer};
 use streamgauge::controller::METADATA_TOPIC;
 use streamgauge::controller::image::{Image, Topic};
 use streamgauge::notifier::receivers::Receivers;
@@ -60,6 +61,8 @@ pub fn watch_panics() {
 /// The circumstances of one node.
 #[derive(Default)]
 struct Circumstances {
+    /// The node has lost its disk, and cannot start before it is admitted again.
+    is_empty: bool,
     /// The node is down until then.
     down_until: Option<u64>,
     /// The process gets no time to run until then.
@@ -287,8 +290,49 @@ impl World {
         self.network.set_aims(None);
     }
 
+    /// Destroys the disk of the one node that may lose data, and brings the broker back as
+    /// `server::rejoin` does. The faults go on for `trouble_ms`, or until it is admitted.
+    pub fn lose_disk(&mut self, trouble_ms: u64) {
+        let node = self.damaged_node;
+        self.kill(node, true);
+        self.around[node].is_empty = true;
+        let (sender, answers) = crossbeam_channel::unbounded();
+        let request = rejoin::request(broker_id(node), Uuid::new_v4());
+        let calm_from = self.now_ms + trouble_ms;
+        let (cluster_id, directory_id) = loop {
+            let asked = self.random.below(self.nodes.len() as u64) as usize;
+            self.nodes[asked].serve_guest(node, request.clone(), sender.clone());
+            if self.now_ms < calm_from {
+                self.trouble(200);
+            } else {
+                self.end_faults();
+                let next_ms = self.now_ms + 200;
+                self.until("time has passed", |world| world.now_ms >= next_ms);
+            }
+            let answer = answers.try_iter().last().map(|it| Answer::decode(&it));
+            match answer {
+                Some(Answer::Admitted {
+                    cluster_id,
+                    directory_id,
+                }) => break (cluster_id, directory_id),
+                _ => assert!(self.now_ms < calm_from + PATIENCE_MS, "{answer:?}"),
+            }
+        };
+        self.kill(node, false);
+        self.nodes[node].replace_disk(cluster_id, directory_id);
+        self.around[node].is_empty = false;
+        self.start(node);
+    }
+
     /// Ends all faults, and waits until all brokers serve.
     pub fn settle(&mut self) {
+        self.end_faults();
+        self.until("all brokers serve", |world| {
+            world.brokers().count() == world.nodes.len()
+        });
+    }
+
+    fn end_faults(&mut self) {
         self.network.mend_links();
         self.network.set_unreliable(false);
         self.is_troubled = false;
@@ -306,9 +350,6 @@ impl World {
                 _ => self.restart(node, trouble == Trouble::Fatal),
             }
         }
-        self.until("all brokers serve", |world| {
-            world.brokers().count() == world.nodes.len()
-        });
     }
 
     /// Lets the clients finish, and checks that all promises were kept.
@@ -622,6 +663,10 @@ impl World {
     }
 
     fn start(&mut self, node: usize) {
+        if self.around[node].is_empty {
+            self.around[node].down_until = None;
+            return;
+        }
         let seed = self.random.number();
         self.around[node] = Circumstances {
             had_trouble: self.nodes[node].trouble != Trouble::None,

@@ -8,6 +8,7 @@ mod callers;
 pub mod create_topics;
 pub mod damage;
 mod evacuation;
+pub mod generations;
 pub mod job_level;
 mod job_retention;
 pub mod job_start;
@@ -20,6 +21,7 @@ pub mod producer_ids;
 pub mod quorum;
 pub mod readiness;
 pub mod reassignments;
+pub mod rejoin;
 mod relay;
 pub mod replica_count;
 mod request;
@@ -37,6 +39,7 @@ use uuid::Uuid;
 
 pub use request::{ClusterAnswer, ClusterRequest, HandOver, UnreadableRequest};
 
+use generations::Generations;
 use leaders::{Copies, Leadership, Table};
 use losses::Losses;
 use streamgauge_process::clock;
@@ -129,6 +132,7 @@ pub struct Cluster {
     pub space: OnceLock<Arc<Space>>,
     /// The reason for which the other brokers refuse this one for good.
     disowned: watch::Sender<Option<String>>,
+    generations: OnceLock<Arc<Generations>>,
 }
 
 impl Cluster {
@@ -145,6 +149,7 @@ impl Cluster {
             may_journal: Arc::default(),
             space: OnceLock::new(),
             disowned: watch::Sender::new(None),
+            generations: OnceLock::new(),
         }
     }
 
@@ -157,7 +162,8 @@ impl Cluster {
         self.peers.get()
     }
 
-    /// Called when another broker says that this one's node id belongs to another data directory.
+    /// Called when another broker says that this one's node id belongs to another data directory,
+    /// or to a later state of this one.
     pub fn disown(&self, reason: &str) {
         self.disowned.send_replace(Some(reason.to_owned()));
     }

@@ -31,10 +31,16 @@ pub fn target(image: &Image, founders: &[i32]) -> Target {
         .brokers()
         .map(|known| known.node_id)
         .filter(|id| !voters.contains(id));
+    let may_follow = |id: &i32| !image.rejoins.is_removing(*id);
     Target {
         epoch: image.quorum_epoch(),
-        voters: voters.iter().map(|id| raft_id(*id)).collect(),
-        learners: learners.map(raft_id).collect(),
+        voters: voters
+            .iter()
+            .copied()
+            .filter(may_follow)
+            .map(raft_id)
+            .collect(),
+        learners: learners.filter(may_follow).map(raft_id).collect(),
     }
 }
 

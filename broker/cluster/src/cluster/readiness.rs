@@ -4,11 +4,14 @@
 //! started. A replica that falls behind later does not count: a load balancer would then take the
 //! broker away from the partitions that it leads.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use streamgauge_replica::peers::directory::replacement_epoch;
+
 use super::node::Node;
-use crate::controller::image::Topic;
+use crate::controller::image::{Image, Topic};
 
 /// Kubernetes waits one second for a probe by default.
 const CONTROLLER_TIMEOUT: Duration = Duration::from_millis(800);
@@ -45,6 +48,7 @@ impl Readiness {
             return Err("this broker has not caught up with the metadata log yet".to_owned());
         }
         let topics: Vec<_> = (node.controller).read(|image| image.topics().cloned().collect());
+        check_rejoined(node, &topics)?;
         let is_connected = self.started.elapsed() > CONNECT_TIME;
         let is_down = |broker| is_connected && !node.cluster.is_there(broker);
         let mut lagging = topics.iter().flat_map(|topic| {
@@ -67,6 +71,44 @@ impl Readiness {
         Err(format!(
             "replicas that are not in sync yet: {count}, such as {first}"
         ))
+    }
+}
+
+/// Fails if this broker has lost a disk, and a group has yet to take it in again.
+fn check_rejoined(node: &Node, topics: &[Arc<Topic>]) -> Result<(), String> {
+    let (controller, id) = (&node.controller, node.id());
+    let epoch = replacement_epoch(controller.directory_id());
+    if epoch == 0 {
+        return Ok(());
+    }
+    let log = controller.log().view();
+    // One batch of records removes a lost member and adds its successor. `topics` may show half.
+    if log.settled() <= epoch || controller.applied_offset() < log.high_watermark() {
+        return Err("this broker has not caught up with the metadata log yet".to_owned());
+    }
+    let is_rebuilt = |image: &Image, topic: &Topic, index| {
+        let is_lost = image.rejoins.is_lost(topic.topic_id, index, id);
+        match topic.reassignment(index) {
+            _ if !image.rejoins.was_member(topic.topic_id, index, id) => true,
+            None => !is_lost,
+            // A move that clients are not told of changes the witness.
+            Some(_) if !topic.is_reassigning(index) => false,
+            Some(moving) => {
+                let is_removed = is_lost && moving.previous.contains(&id);
+                !is_removed && !topic.adding(index).contains(&id)
+            }
+        }
+    };
+    let count = controller.read(|image| {
+        let left_of = |topic: &Arc<Topic>| {
+            let indexes = (0..).take(topic.partitions.len());
+            indexes.filter(|at| !is_rebuilt(image, topic, *at)).count()
+        };
+        topics.iter().map(left_of).sum::<usize>()
+    });
+    match count {
+        0 => Ok(()),
+        _ => Err(format!("partitions to rebuild after a lost disk: {count}")),
     }
 }
 

@@ -21,6 +21,8 @@
 //!          16 │ work for a job, JSON       to the leader of its partitions: `jobs::guest`
 //!          17 │ nothing                    to any broker, about its part of the links: `links`
 //!          18 │ a question, JSON           to any broker, about its health: `alerting::built_in`
+//!          30 │ a generation, JSON         to any broker, even one that starts: `generations`
+//!          31 │ a node id, JSON            from a broker without data, to a founder: `rejoin`
 //! answer    status u8 │ metadata offset i64 │ the command's answer, JSON, or the Kafka response
 //! ```
 //!
@@ -28,6 +30,7 @@
 //! broker that waits until its own image has reached that offset sees the change.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use streamgauge_process::ids::base64;
 use streamgauge_replica::shard::view::PartitionKey;
@@ -54,6 +57,8 @@ const REGISTRY: u8 = 15;
 const JOB_WORK: u8 = 16;
 const LINKS: u8 = 17;
 const HEALTH: u8 = 18;
+pub(super) const GENERATION: u8 = 30;
+pub(super) const REJOIN: u8 = 31;
 
 const DONE: u8 = 0;
 const NOT_DONE: u8 = 1;
@@ -244,6 +249,19 @@ impl ClusterRequest {
             _ => return Err(UnreadableRequest::Kind),
         })
     }
+}
+
+/// Encodes a request that is served before the broker runs, and so is no [`ClusterRequest`].
+pub(super) fn encode_json(kind: u8, request: &impl Serialize) -> Bytes {
+    let mut bytes = vec![kind];
+    // Strings and numbers cannot fail to serialise.
+    bytes.extend(serde_json::to_vec(request).unwrap_or_default());
+    bytes.into()
+}
+
+/// `None` if the payload is no readable request of that kind.
+pub(super) fn decode_json<T: DeserializeOwned>(kind: u8, payload: &[u8]) -> Option<T> {
+    serde_json::from_slice(payload.strip_prefix(&[kind])?).ok()
 }
 
 /// An answer from another broker.

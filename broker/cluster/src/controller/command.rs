@@ -261,9 +261,8 @@ fn check_dashboard(image: &Image, name: &str, declaration: &Option<String>) -> R
     }
 }
 
-/// A node id belongs to the data directory that it was first registered with. A broker with an
-/// empty disk has forgotten its votes and what it acknowledged, and must not pass for its former
-/// self.
+/// A node id belongs to one data directory. A broker with another one lacks the votes and
+/// acknowledgements of that directory, and has to come back by way of [`super::rejoin`].
 fn register(image: &Image, info: BrokerInfo) -> (Vec<MetadataRecord>, CommandAnswer) {
     if let Err(refusal) = levels::check(image, &info) {
         return (Vec::new(), CommandAnswer::refused(refusal));
@@ -273,8 +272,8 @@ fn register(image: &Image, info: BrokerInfo) -> (Vec<MetadataRecord>, CommandAns
         let refusal = Refusal::new(
             ErrorCode::DuplicateBrokerRegistration,
             format!(
-                "broker {} is known with another data directory; if its disk is lost, give the new broker \
-                 another node.id",
+                "broker {} is known with another data directory; start it on that one, or on an \
+                 empty one to rebuild its replicas",
                 info.node_id
             ),
         );

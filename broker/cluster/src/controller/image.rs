@@ -20,6 +20,7 @@ use super::legacy_jobs;
 use super::levels::{self, Format, Levels};
 use super::mirrors::Mirror;
 use super::record::MetadataRecord;
+use super::rejoin::Rejoins;
 
 /// A topic as the metadata log declares it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -111,9 +112,10 @@ pub struct Image {
     topics: BTreeMap<String, Arc<Topic>>,
     names: HashMap<Uuid, String>,
     brokers: BTreeMap<i32, BrokerInfo>,
-    /// The data directories of brokers that are gone for good. These brokers have voted, so no
-    /// other broker may vote under their node ids.
+    /// The data directories of brokers that are gone for good. These brokers have voted, so
+    /// another broker may take their node ids only by way of [`super::rejoin`].
     former: BTreeMap<i32, Uuid>,
+    pub(crate) rejoins: Rejoins,
     /// The brokers that vote on the metadata; `None` while these are the cluster's founders.
     voters: Option<Vec<i32>>,
     /// Counts the changes of the set of brokers that follow the metadata log.
@@ -157,6 +159,16 @@ pub enum Piece {
         node_id: i32,
         #[serde(with = "base64")]
         directory_id: Uuid,
+    },
+    RejoiningBroker {
+        node_id: i32,
+    },
+    LostMember {
+        #[serde(with = "base64")]
+        topic_id: Uuid,
+        partition: i32,
+        broker: i32,
+        removed_in: Option<u64>,
     },
     BrokerConfigs {
         broker_id: Option<i32>,
@@ -250,6 +262,25 @@ impl Image {
                     self.quorum_epoch += 1;
                 }
             }
+            MetadataRecord::DirectoryReplaced {
+                node_id,
+                directory_id,
+            } => {
+                match self.brokers.get_mut(&node_id) {
+                    Some(known) => known.directory_id = directory_id,
+                    None => self.add(Piece::FormerBroker {
+                        node_id,
+                        directory_id,
+                    }),
+                }
+                let topics = self.topics.values().map(Arc::as_ref);
+                self.rejoins.replace_directory(node_id, topics);
+                self.quorum_epoch += 1;
+            }
+            MetadataRecord::BrokerReadmitted { node_id } => {
+                self.rejoins.readmit(node_id);
+                self.quorum_epoch += 1;
+            }
             MetadataRecord::Voters { voters } => {
                 self.voters = Some(voters);
                 self.quorum_epoch += 1;
@@ -307,6 +338,9 @@ impl Image {
                 if let Some(topic) = self.topic_mut(topic_id) {
                     topic.reassigned(partition, epoch);
                 }
+                if let Some(topic) = self.topic_by_id(topic_id).cloned() {
+                    self.rejoins.reassigned(&topic, partition);
+                }
             }
             MetadataRecord::Owner { topic_id, owner } => self.add(Piece::Owner { topic_id, owner }),
             MetadataRecord::JobVersions { topic_id, versions } => {
@@ -335,6 +369,7 @@ impl Image {
             MetadataRecord::TopicRemoved { topic_id } => {
                 self.gaps.retain(|(id, _), _| *id != topic_id);
                 self.owners.remove(&topic_id);
+                self.rejoins.remove_topic(topic_id);
                 self.mirrors.remove(&topic_id);
                 self.job_versions.remove(&topic_id);
                 self.job_gaps.remove(&topic_id);
@@ -397,6 +432,7 @@ impl Image {
             names: _,
             brokers,
             former,
+            rejoins,
             voters,
             quorum_epoch,
             broker_configs,
@@ -476,6 +512,7 @@ impl Image {
         std::iter::once(cluster)
             .chain(brokers)
             .chain(former)
+            .chain(rejoins.pieces())
             .chain(configs)
             .chain(topics)
             .chain(dashboards)
@@ -511,6 +548,15 @@ impl Image {
                 node_id,
                 directory_id,
             } => drop(self.former.insert(node_id, directory_id)),
+            Piece::RejoiningBroker { node_id } => self.rejoins.restore_removing(node_id),
+            Piece::LostMember {
+                topic_id,
+                partition,
+                broker,
+                removed_in,
+            } => self
+                .rejoins
+                .restore_lost((topic_id, partition, broker), removed_in),
             Piece::BrokerConfigs { broker_id, configs } => {
                 self.broker_configs.insert(broker_id, configs);
             }
@@ -579,7 +625,7 @@ impl Image {
         self.brokers.get(&node_id)
     }
 
-    /// The data directory that this node id was first registered with, also if the broker is gone.
+    /// The data directory that this node id belongs to, also if the broker is gone.
     pub fn directory_of(&self, node_id: i32) -> Option<Uuid> {
         let known = self.brokers.get(&node_id).map(|known| known.directory_id);
         known.or_else(|| self.former.get(&node_id).copied())

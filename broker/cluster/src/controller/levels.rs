@@ -93,6 +93,8 @@ pub enum Format {
     ChartOptions,
     /// Cordoned brokers, to which a controller of an earlier version would give new replicas.
     Cordon,
+    /// Replaced data directories in the metadata log; the generations that brokers exchange.
+    Rejoin,
 }
 
 impl Format {
@@ -117,6 +119,7 @@ impl Format {
             | Self::LinkGaps
             | Self::JobGaps
             | Self::RuleMarks
+            | Self::Rejoin
             | Self::StateRuns
             | Self::RetentionClock
             | Self::Stages

@@ -26,6 +26,7 @@ pub mod namesakes;
 mod opening;
 pub mod reassign;
 pub mod record;
+pub(crate) mod rejoin;
 mod reopen;
 mod shared_image;
 pub mod snapshot;
@@ -41,6 +42,7 @@ use uuid::Uuid;
 use decide::Refusal;
 use image::Image;
 use record::MetadataRecord;
+use rejoin::Member;
 use shared_image::SharedImage;
 use streamgauge_replica::shard::event::{Event, WitnessEvent};
 use streamgauge_replica::shard::handle::PartitionHandle;
@@ -48,7 +50,7 @@ use streamgauge_replica::shard::view::PartitionKey;
 
 pub use applier::Applier;
 pub use opening::Placed;
-pub use writer::{ControllerError, Writer, open};
+pub use writer::{ControllerError, Writer, open, open_as};
 
 /// The topic of the metadata log; clients do not see it in Metadata.
 pub const METADATA_TOPIC: &str = "__cluster_metadata";
@@ -78,6 +80,7 @@ pub struct Controller {
     applied: watch::Receiver<i64>,
     tidying: Arc<Notify>,
     placed: Arc<Placed>,
+    member: Member,
 }
 
 impl Controller {
@@ -117,6 +120,24 @@ impl Controller {
         let question = WitnessEvent::LeaderEpoch { group, reply };
         self.placed.shard(group)?.send(Event::Witnesses(question));
         answer.await.ok()
+    }
+
+    /// The id of this broker's data directory.
+    pub(crate) fn directory_id(&self) -> Uuid {
+        self.member.directory_id
+    }
+
+    /// Whether this broker's witness of a partition may answer the replica on the broker `from`.
+    pub fn may_witness(&self, group: PartitionKey, from: i32) -> bool {
+        !self.member.is_replacement()
+            || self.read(|image| self.member.may_witness(image, group, from))
+    }
+
+    /// Waits until the image knows this broker's directory, if that has replaced a lost one.
+    pub async fn wait_rejoined(&self) {
+        let mut changes = self.changes();
+        while !self.read(|image| self.member.is_current(image)) && changes.changed().await.is_ok() {
+        }
     }
 
     /// Waits until the image holds all records below that offset.

@@ -48,7 +48,8 @@ impl Placed {
     }
 
     /// Asks the shard to open a partition; the answer can be awaited later. See
-    /// [`Event::OpenBeside`] for `namesakes`.
+    /// [`Event::OpenBeside`] for `namesakes`, and [`Event::OpenSuccessor`] for `joins_after`.
+    /// Without the latter, the replica was lost with a former data directory, and stays closed.
     pub(super) fn open(
         &self,
         topic: &Arc<str>,
@@ -56,14 +57,16 @@ impl Placed {
         config: Arc<TopicConfig>,
         members: Members,
         namesakes: Vec<Uuid>,
+        joins_after: Option<u64>,
     ) -> Opening {
         let (reply, answer) = oneshot::channel();
         let alone = members.are_alone();
-        let Some(shard) = self.shard(key) else {
+        let (Some(shard), Some(epoch)) = (self.shard(key), joins_after) else {
             return Opening {
                 topic: Arc::clone(topic),
                 key,
                 alone,
+                is_lost: joins_after.is_none(),
                 shard: None,
                 answer,
             };
@@ -79,14 +82,20 @@ impl Placed {
             may_be_removed: members.may_be_removed,
             reply,
         });
-        shard.send(match namesakes.is_empty() {
-            true => Event::Open(open),
-            false => Event::OpenBeside { open, namesakes },
+        shard.send(match epoch {
+            0 if namesakes.is_empty() => Event::Open(open),
+            0 => Event::OpenBeside { open, namesakes },
+            joins_after => Event::OpenSuccessor {
+                open,
+                namesakes,
+                joins_after,
+            },
         });
         Opening {
             topic: Arc::clone(topic),
             key,
             alone,
+            is_lost: false,
             shard: Some(shard.clone()),
             answer,
         }
@@ -162,6 +171,7 @@ pub(super) struct Opening {
     key: PartitionKey,
     /// Whether the replica here is the only one.
     alone: bool,
+    is_lost: bool,
     shard: Option<ShardHandle>,
     answer: oneshot::Receiver<Result<OpenedPartition, StorageError>>,
 }
@@ -186,6 +196,9 @@ impl Opening {
 
     /// Like [`Self::finish`], but logs an error and leaves the partition offline.
     pub(super) async fn finish_or_offline(self) -> Slot {
+        if self.is_lost {
+            return Slot::Damaged;
+        }
         let (topic, index) = (Arc::clone(&self.topic), self.key.index);
         match self.finish().await {
             Ok(opened) => Slot::Here(opened.handle),

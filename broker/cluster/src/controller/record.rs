@@ -35,6 +35,14 @@ pub enum MetadataRecord {
     Broker(BrokerInfo),
     /// A broker is gone for good.
     BrokerRemoved { node_id: i32 },
+    /// A broker has lost its data, and gets this directory; see [`super::rejoin`].
+    DirectoryReplaced {
+        node_id: i32,
+        #[serde(with = "base64")]
+        directory_id: Uuid,
+    },
+    /// The metadata group has removed the broker's former directory, and may add the new one.
+    BrokerReadmitted { node_id: i32 },
     /// The brokers that vote on the metadata from here on (KIP-853). Before the first such record,
     /// the founders vote.
     Voters { voters: Vec<i32> },

@@ -97,6 +97,11 @@ fn change() -> impl Strategy<Value = MetadataRecord> {
         (FIRST..=KNOWN.max).prop_map(|level| Record::Level { level }),
         broker().prop_map(Record::Broker),
         (1..4i32).prop_map(|node_id| Record::BrokerRemoved { node_id }),
+        (1..4i32, topic_id()).prop_map(|(node_id, directory_id)| Record::DirectoryReplaced {
+            node_id,
+            directory_id
+        }),
+        (1..4i32).prop_map(|node_id| Record::BrokerReadmitted { node_id }),
         replicas().prop_map(|voters| Record::Voters { voters }),
         (topic_id(), vec(replicas(), 1..3), configs()).prop_map(
             |(topic_id, partitions, configs)| {

@@ -74,6 +74,16 @@ fn mend_one(
     partition: i32,
 ) -> Option<MetadataRecord> {
     let (present, (_, replicas)) = (topic.witness(partition), topic.target(partition));
+    if present.is_some_and(|id| image.rejoins.is_lost(topic.topic_id, partition, id)) {
+        // The witness has lost its testimony. Both replicas must agree to go on without it.
+        return Some(MetadataRecord::PartitionReassigning {
+            topic_id: topic.topic_id,
+            partition,
+            target: replicas.to_vec(),
+            witness: None,
+            then: Some(replicas.to_vec()),
+        });
+    }
     let chosen = || choose(image, &placement.fenced, replicas);
     let witness = match present.filter(|id| image.broker(*id).is_some()) {
         Some(id) if !absent.contains(&id) => present,

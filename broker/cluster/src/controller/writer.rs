@@ -7,11 +7,13 @@ use streamgauge_process::clock;
 use streamgauge_process::logging;
 use streamgauge_protocol::batch::BatchBuilder;
 use streamgauge_protocol::error::ErrorCode;
+use streamgauge_replica::peers::directory::replacement_epoch;
 use streamgauge_replica::shard::event::{Acks, AppendError};
 use streamgauge_replica::shard::handle::PartitionHandle;
 use streamgauge_replica::shard::view::{PartitionKey, PartitionView};
 use streamgauge_replica::topics::TopicRegistry;
 use tokio::sync::{mpsc, watch};
+use uuid::Uuid;
 
 use super::applier::Applier;
 use super::decide::Refusal;
@@ -19,6 +21,7 @@ use super::image::Image;
 use super::levels::{self, Format};
 use super::opening::{Members, Placed, wait_until_serving};
 use super::record::MetadataRecord;
+use super::rejoin::Member;
 use super::shared_image::SharedImage;
 use super::snapshot::{Contents, UnknownLevel};
 use super::{Controller, METADATA_TOPIC, METADATA_TOPIC_ID, QUEUE_LENGTH_MAX, Write};
@@ -54,14 +57,27 @@ pub struct Writer {
     contents: watch::Receiver<Contents>,
 }
 
-/// Opens the metadata log and builds the image from what is committed. The applier first opens the
-/// partitions of that image that belong to this broker; then it has applied everything up to the
-/// returned offset.
+/// Like [`open_as`], for a broker's first data directory.
 pub async fn open(
     placed: Placed,
     topics: Arc<TopicRegistry>,
 ) -> Result<(Controller, Writer, Applier, i64), ControllerError> {
-    let log = open_log(&placed).await?;
+    open_as(placed, topics, Uuid::nil()).await
+}
+
+/// Opens the metadata log and builds the image from what is committed. The applier first opens the
+/// partitions of that image that belong to this broker; then it has applied everything up to the
+/// returned offset.
+pub async fn open_as(
+    placed: Placed,
+    topics: Arc<TopicRegistry>,
+    directory_id: Uuid,
+) -> Result<(Controller, Writer, Applier, i64), ControllerError> {
+    let log = open_log(&placed, replacement_epoch(directory_id)).await?;
+    let member = Member {
+        broker: placed.config.node_id,
+        directory_id,
+    };
     let image = SharedImage::default();
     let (write_tx, writes) = mpsc::channel(QUEUE_LENGTH_MAX);
     let (version, changes) = watch::channel(0);
@@ -77,6 +93,7 @@ pub async fn open(
         applied_tx,
         contents_tx,
     );
+    applier.member = member;
     let controller = Controller {
         image: image.clone(),
         writes: write_tx,
@@ -85,6 +102,7 @@ pub async fn open(
         applied: applied.clone(),
         tidying: Arc::clone(&applier.tidying),
         placed: Arc::new(placed),
+        member,
     };
     let writer = Writer {
         log,
@@ -98,7 +116,7 @@ pub async fn open(
     Ok((controller, writer, applier, read_to))
 }
 
-async fn open_log(placed: &Placed) -> Result<PartitionHandle, ControllerError> {
+async fn open_log(placed: &Placed, joins_after: u64) -> Result<PartitionHandle, ControllerError> {
     let key = PartitionKey {
         topic_id: METADATA_TOPIC_ID,
         index: 0,
@@ -112,6 +130,7 @@ async fn open_log(placed: &Placed) -> Result<PartitionHandle, ControllerError> {
             config,
             Members::of_the_metadata(voters),
             Vec::new(),
+            Some(joins_after),
         )
         .finish()
         .await

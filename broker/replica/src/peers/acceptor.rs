@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use super::connection::{ConnectionError, FrameReader, FrameWriter, halves};
 use super::frame::{Answer, Frame, OVERHEAD_BYTES_MAX};
 use super::handshake::{Hello, Received, Refusal, Verdict, judge};
-use super::{Shared, stopped};
+use super::{Limits, Shared, guest, stopped};
 
 /// Accepts and serves other brokers until told to stop; then waits for those under way.
 pub(super) async fn run(
@@ -77,8 +77,12 @@ async fn serve(
         peer,
         reader,
         writer,
-        mut turn,
+        turn,
     } = opened;
+    let Some(mut turn) = turn else {
+        let served = guest::serve(reader, writer, peer, &*shared.inbox).await;
+        return served.err().unwrap_or(ConnectionError::Closed);
+    };
     logging::debug!(peer, %address, "a broker connected");
     let limits = &shared.limits;
     let (answers, done) = mpsc::channel(limits.requests_in_flight_max.max(1));
@@ -99,24 +103,26 @@ struct Opened {
     peer: i32,
     reader: FrameReader,
     writer: FrameWriter,
-    turn: Turn,
+    /// `None` for a [`guest`], which does not replace the connection of a running broker.
+    turn: Option<Turn>,
 }
 
-async fn open(
+/// Reads the hello, and refuses a sender that has the certificate of another.
+pub(super) async fn hear_hello(
     stream: TcpStream,
-    shared: &Shared,
-    registry: &Arc<Registry>,
-) -> Result<Opened, ConnectionError> {
+    tls: Option<&PeerTls>,
+    limits: &Limits,
+) -> Result<(FrameReader, FrameWriter, Received<Hello>), ConnectionError> {
     stream.set_nodelay(true)?;
-    let stream = match &shared.tls {
+    let stream = match tls {
         Some(tls) => tls.acceptor.accept(stream).await?,
         None => Stream::Plain(stream),
     };
     let certificate = stream.certificate().cloned();
-    let (mut reader, mut writer) = halves(stream, &shared.limits);
+    let (mut reader, mut writer) = halves(stream, limits);
     let hello = Hello::decode(reader.next_handshake().await?)?;
     if let Received::Known(Hello { sender, .. }) = &hello
-        && shared.tls.is_some()
+        && tls.is_some()
         && !certificate.is_some_and(|shown| PeerTls::is_of_broker(&shown, sender.node_id))
     {
         let reason = format!("the certificate is not that of broker {}", sender.node_id);
@@ -125,11 +131,21 @@ async fn open(
             .await?;
         return Err(ConnectionError::Refused(reason));
     }
+    Ok((reader, writer, hello))
+}
+
+async fn open(
+    stream: TcpStream,
+    shared: &Shared,
+    registry: &Arc<Registry>,
+) -> Result<Opened, ConnectionError> {
+    let (reader, mut writer, hello) =
+        hear_hello(stream, shared.tls.as_ref(), &shared.limits).await?;
     let judged = judge(&hello, &shared.identity(), |broker| {
         shared.inbox.directory_of(broker)
     });
-    let peer = match (hello, judged) {
-        (Received::Known(hello), Ok(())) => hello.sender.node_id,
+    let sender = match (hello, judged) {
+        (Received::Known(hello), Ok(())) => hello.sender,
         (_, judged) => {
             let reason = judged
                 .as_ref()
@@ -145,7 +161,11 @@ async fn open(
     };
     // The peer hears that it may begin only when its older connection delivers no more. So what it
     // sends on two connections never mixes.
-    let turn = registry.replace(peer).await;
+    let peer = sender.node_id;
+    let turn = match sender.directory_id == guest::DIRECTORY_ID {
+        true => None,
+        false => Some(registry.replace(peer).await),
+    };
     writer
         .write_pieces([Verdict::Accepted.encode()].into())
         .await?;

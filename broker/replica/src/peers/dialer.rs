@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use streamgauge_process::logging;
-use streamgauge_transport::tls::Stream;
+use streamgauge_transport::tls::{PeerTls, Stream};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
@@ -15,7 +15,7 @@ use super::connection::{ConnectionError, FrameReader, FrameWriter, halves};
 use super::frame::Frame;
 use super::handshake::{Hello, Verdict};
 use super::link::Link;
-use super::{Shared, stopped};
+use super::{Limits, Shared, stopped};
 
 pub(super) struct Dialer {
     pub link: Arc<Link>,
@@ -140,20 +140,13 @@ async fn open(
     shared: &Shared,
     address: &str,
 ) -> Result<(FrameReader, FrameWriter), ConnectionError> {
-    let stream = TcpStream::connect(address).await?;
-    // Frames are complete when they are written; waiting for more would only delay them.
-    stream.set_nodelay(true)?;
-    let stream = match &shared.tls {
-        Some(tls) => tls.connect(peer, stream).await?,
-        None => Stream::Plain(stream),
-    };
-    let (mut reader, mut writer) = halves(stream, &shared.limits);
     let hello = Hello {
         sender: shared.identity(),
         target: peer,
     };
-    writer.write_pieces([hello.encode()].into()).await?;
-    match Verdict::decode(reader.next_handshake().await?)? {
+    let (reader, writer, verdict) =
+        greet(&hello, address, shared.tls.as_ref(), &shared.limits).await?;
+    match verdict {
         Verdict::Accepted => Ok((reader, writer)),
         Verdict::Refused(reason) => Err(ConnectionError::Refused(reason)),
         Verdict::Disowned(reason) => {
@@ -161,6 +154,26 @@ async fn open(
             Err(ConnectionError::Refused(reason))
         }
     }
+}
+
+/// Connects, says hello and reads the verdict.
+pub(super) async fn greet(
+    hello: &Hello,
+    address: &str,
+    tls: Option<&PeerTls>,
+    limits: &Limits,
+) -> Result<(FrameReader, FrameWriter, Verdict), ConnectionError> {
+    let stream = TcpStream::connect(address).await?;
+    // Frames are complete when they are written; waiting for more would only delay them.
+    stream.set_nodelay(true)?;
+    let stream = match tls {
+        Some(tls) => tls.connect(hello.target, stream).await?,
+        None => Stream::Plain(stream),
+    };
+    let (mut reader, mut writer) = halves(stream, limits);
+    writer.write_pieces([hello.encode()].into()).await?;
+    let verdict = Verdict::decode(reader.next_handshake().await?)?;
+    Ok((reader, writer, verdict))
 }
 
 async fn read_answers(

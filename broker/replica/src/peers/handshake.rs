@@ -14,6 +14,9 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use uuid::Uuid;
 
+use super::directory::replacement_epoch;
+use super::guest;
+
 /// "SGPR".
 const MAGIC: u32 = 0x5347_5052;
 /// A program with a later version must go on saying this one until `metadata.version` tells that all
@@ -94,7 +97,8 @@ pub enum Refusal {
     #[error("this broker is of cluster '{own}', not '{other}'")]
     OtherCluster { own: String, other: String },
     #[error(
-        "broker {0} is known with another data directory; if its disk is lost, give the new broker another node.id"
+        "broker {0} is known with another data directory; start it on that one, or on an empty \
+         one to rebuild its replicas"
     )]
     OtherDirectory(i32),
 }
@@ -103,7 +107,8 @@ pub enum Refusal {
 /// Two brokers may talk if one of them does not know its cluster yet: that is how it learns it.
 ///
 /// A broker that comes with another directory has forgotten its votes and what it acknowledged.
-/// With its help a majority could forget it, too. So such a broker is not listened to at all.
+/// With its help a majority could forget it, too. So such a broker is not listened to at all,
+/// unless it is a guest, or the controller has given it a later directory than the known one.
 pub fn judge(
     hello: &Received<Hello>,
     own: &Identity,
@@ -133,8 +138,11 @@ pub fn judge(
             other: other.clone(),
         });
     }
-    match known(hello.sender.node_id) {
-        Some(known) if known != hello.sender.directory_id => {
+    let claimed = hello.sender.directory_id;
+    match known(hello.sender.node_id).filter(|_| claimed != guest::DIRECTORY_ID) {
+        Some(known)
+            if known != claimed && replacement_epoch(claimed) <= replacement_epoch(known) =>
+        {
             Err(Refusal::OtherDirectory(hello.sender.node_id))
         }
         _ => Ok(()),
@@ -361,6 +369,22 @@ mod tests {
         assert_eq!(judged(1, 5), Ok(()));
         assert_eq!(judged(1, 6), Err(Refusal::OtherDirectory(1)));
         assert_eq!(judged(3, 6), Ok(()), "a new broker");
+    }
+
+    #[test]
+    fn a_guest_and_a_later_directory_are_accepted_and_an_earlier_one_is_not() {
+        let at = |epoch| crate::peers::directory::replacement(Uuid::new_v4(), epoch);
+        let is_accepted = |claimed, known| {
+            let mut hello = hello(1, 2, None);
+            hello.sender.directory_id = claimed;
+            judge(&Received::Known(hello), &identity(2, None), |_| Some(known)).is_ok()
+        };
+        let first = Uuid::new_v4();
+        assert!(is_accepted(guest::DIRECTORY_ID, first) && is_accepted(guest::DIRECTORY_ID, at(4)));
+        assert!(is_accepted(at(4), first) && is_accepted(at(6), at(4)));
+        for claimed in [first, at(4), at(6)] {
+            assert!(!is_accepted(claimed, at(6)));
+        }
     }
 
     #[test]

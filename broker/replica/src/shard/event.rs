@@ -214,6 +214,13 @@ pub enum Event {
         open: Box<OpenPartition>,
         namesakes: Vec<uuid::Uuid>,
     },
+    /// Like [`Self::OpenBeside`], for a replica whose predecessor was lost with this broker's disk.
+    /// It neither votes nor campaigns until its log has reached the assignment `joins_after`.
+    OpenSuccessor {
+        open: Box<OpenPartition>,
+        namesakes: Vec<uuid::Uuid>,
+        joins_after: u64,
+    },
     Append(PartitionId, Append),
     /// Begins to verify a transaction, before its coordinator is asked and the producer's first
     /// batch is appended. Answers with the guard that the append has to bring along. The answer is
@@ -389,6 +396,7 @@ impl Event {
             | Self::Transfer { partition, .. } => Some(*partition),
             Self::Open(_)
             | Self::OpenBeside { .. }
+            | Self::OpenSuccessor { .. }
             | Self::Done(_)
             | Self::Tick
             | Self::RemoveLeftovers { .. }

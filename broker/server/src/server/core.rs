@@ -32,6 +32,7 @@ use streamgauge_protocol::error::ErrorCode;
 use streamgauge_registry::Registry;
 use streamgauge_replica::cleaner::Cleaner;
 use streamgauge_replica::peers::Inbox;
+use streamgauge_replica::peers::directory::replacement_epoch;
 use streamgauge_replica::shard::handle::ShardHandle;
 use streamgauge_replica::topics::TopicRegistry;
 use streamgauge_results::Results;
@@ -40,7 +41,7 @@ use streamgauge_security::throttle::Throttles;
 use streamgauge_storage::checkpoint::MetaProperties;
 use streamgauge_storage::disk::Disk;
 use streamgauge_web::metrics::SCRAPES_MAX;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{Semaphore, oneshot, watch};
 use tokio::task::JoinHandle;
 use uuid::Uuid;
 
@@ -121,7 +122,18 @@ pub async fn start(
         .unwrap_or_else(streamgauge_process::ids::new_id);
     let topics = Arc::new(TopicRegistry::new(Arc::clone(&cluster.changes)));
     let (controller, writer, applier, known_to) =
-        controller::open(placed.clone(), Arc::clone(&topics)).await?;
+        controller::open_as(placed.clone(), Arc::clone(&topics), directory_id).await?;
+    let checking = cluster.check_generations(
+        Arc::clone(&disk),
+        &directory,
+        controller.clone(),
+        config.voters(),
+    )?;
+    let (outdated, is_outdated) = oneshot::channel();
+    let checking = async move {
+        checking.await;
+        let _ = outdated.send(());
+    };
     let applying = {
         let failures = failures.clone();
         async move {
@@ -154,6 +166,7 @@ pub async fn start(
     };
     if let Some(transport) = connect(&identity, Arc::clone(&inbox) as Arc<dyn Inbox>)? {
         cluster.connect(transport);
+        tasks.push(failures.spawn("the exchange of generations", checking));
         tasks.push(failures.spawn(
             "the listener to news of leaders",
             cluster::news::listen(
@@ -188,7 +201,8 @@ pub async fn start(
         peer: config.peer_address.clone(),
         levels: Some(levels::KNOWN),
     };
-    let joins = !config.voters().contains(&config.node_id);
+    // A founder that comes back with a new directory may have been unregistered.
+    let joins = !config.voters().contains(&config.node_id) || replacement_epoch(directory_id) > 0;
     let mut properties = properties;
     if joins && controller.read(|image| image.cluster_id().is_empty()) {
         logging::info!(voters = ?config.voters(), "joining the cluster");
@@ -220,6 +234,12 @@ pub async fn start(
     }
     if properties.is_none() {
         meta_properties(&config, cluster_id.clone(), directory_id).write(&*disk, &directory)?;
+    }
+
+    tokio::select! {
+        biased;
+        () = controller.wait_rejoined() => {}
+        reason = cluster.disowned() => return Err(refused(reason)),
     }
 
     // Clients are served once all partitions known to be here are open.
@@ -295,7 +315,16 @@ pub async fn start(
         reason = node.cluster.disowned() => return Err(refused(reason)),
     }
     broker.follow_coordinators();
+    let ending = {
+        let (cluster, failures) = (Arc::clone(&node.cluster), failures.clone());
+        async move {
+            if is_outdated.await.is_ok() {
+                failures.report("the check of the data directory", cluster.disowned().await);
+            }
+        }
+    };
     tasks.extend([
+        tokio::spawn(ending),
         failures.spawn(
             "the follower of coordinators' leadership",
             Arc::clone(&broker).follow_leadership(),
@@ -342,7 +371,7 @@ pub async fn start(
     })
 }
 
-fn meta_properties(
+pub(super) fn meta_properties(
     config: &BrokerConfig,
     cluster_id: String,
     directory_id: Uuid,

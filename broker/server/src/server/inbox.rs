@@ -4,12 +4,13 @@ use std::pin::Pin;
 use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
-use streamgauge_cluster::cluster::{Cluster, ClusterAnswer};
+use streamgauge_cluster::cluster::{Cluster, ClusterAnswer, rejoin};
 use streamgauge_cluster::controller::{Controller, Placed};
 use streamgauge_node::services::Broker;
 use streamgauge_process::logging;
 use streamgauge_replica::peers::{GroupMessage, Inbox};
 use streamgauge_replica::replication::hibernation::Mark;
+use streamgauge_replica::replication::is_witness;
 use streamgauge_replica::shard::event::Event;
 use streamgauge_replica::shard::runner::Outbound;
 use streamgauge_replica::shard::view::PartitionKey;
@@ -40,7 +41,7 @@ pub struct ClusterInbox {
     pub cluster: Arc<Cluster>,
     pub placed: Placed,
     pub controller: Controller,
-    /// Set once the broker runs; before, requests are refused.
+    /// Set once the broker runs; before, only requests about data directories are served.
     pub broker: OnceLock<Weak<Broker>>,
 }
 
@@ -66,7 +67,13 @@ impl ClusterInbox {
 }
 
 impl Inbox for ClusterInbox {
-    fn raft(&self, _from: i32, messages: Vec<GroupMessage>) {
+    fn raft(&self, from: i32, mut messages: Vec<GroupMessage>) {
+        // Raft sends dropped messages again.
+        if !self.cluster.accepts_raft_from(from) {
+            return;
+        }
+        messages
+            .retain(|it| !is_witness(it.message.to) || self.controller.may_witness(it.group, from));
         let split = self.by_shard(messages, |message| message.group);
         self.send_each(split, |messages| Event::Raft { messages });
     }
@@ -85,7 +92,15 @@ impl Inbox for ClusterInbox {
 
     fn request(&self, from: i32, payload: Bytes) -> Pin<Box<dyn Future<Output = Bytes> + Send>> {
         let broker = self.broker.get().and_then(Weak::upgrade);
+        let (cluster, controller) = (Arc::clone(&self.cluster), self.controller.clone());
         Box::pin(async move {
+            if let Some(answer) = cluster.serve_generation(from, &payload) {
+                return answer;
+            }
+            let node = broker.as_ref().map(|broker| &broker.node);
+            if let Some(answer) = rejoin::serve(&controller, node, from, &payload).await {
+                return answer;
+            }
             match broker {
                 Some(broker) => for_brokers::serve(broker, from, payload).await,
                 None => ClusterAnswer::not_done(),

@@ -12,6 +12,7 @@ pub mod inbox;
 mod machine;
 pub mod memory;
 pub mod pace;
+mod rejoin;
 mod space;
 pub mod start;
 

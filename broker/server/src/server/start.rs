@@ -43,7 +43,7 @@ use uuid::Uuid;
 use super::accept::{self, Listening};
 use super::core::{self, Core, Ground, Identity, check_identity, jobs_config, shard_directory};
 use super::inbox::ShardOutbound;
-use super::{addresses, declared, space};
+use super::{addresses, declared, rejoin, space};
 
 /// Why a broker did not start.
 #[derive(Debug, thiserror::Error)]
@@ -242,6 +242,9 @@ async fn start_guarded(
         }
         None => None,
     };
+    if let Some(socket) = &peer_socket {
+        rejoin::if_empty(&config, &*disk, &directory, socket, peer_tls.as_ref()).await?;
+    }
 
     let cluster = Arc::new(Cluster::new(config.node_id));
     let disk = match space::open(&config, Arc::clone(&disk), &directory) {

@@ -25,6 +25,7 @@ use super::image::{Image, Topic};
 use super::namesakes::namesakes;
 use super::opening::{Members, Opening, Placed, finish, finish_all, target_of};
 use super::record::MetadataRecord;
+use super::rejoin::Member;
 use super::reopen::Reopen;
 use super::shared_image::SharedImage;
 use super::snapshot::{Contents, Step};
@@ -49,6 +50,7 @@ fn has_effects(step: &Step) -> bool {
             MetadataRecord::Topic { .. }
                 | MetadataRecord::PartitionsAdded { .. }
                 | MetadataRecord::TopicRemoved { .. }
+                | MetadataRecord::DirectoryReplaced { .. }
                 // A promoted topic must not be a mirror again after a restart.
                 | MetadataRecord::Mirror { .. }
                 | MetadataRecord::PartitionReassigning { .. }
@@ -74,6 +76,7 @@ pub struct Applier {
     contents: watch::Sender<Contents>,
     /// Asks for the files of deleted topics to be removed.
     pub(super) tidying: Arc<Notify>,
+    pub(super) member: Member,
 }
 
 impl Applier {
@@ -87,6 +90,10 @@ impl Applier {
         contents: watch::Sender<Contents>,
     ) -> Self {
         Self {
+            member: Member {
+                broker: placed.config.node_id,
+                directory_id: Uuid::nil(),
+            },
             log: MetadataReader::new(log),
             image,
             incoming: None,
@@ -348,12 +355,14 @@ impl Applier {
         config: Arc<TopicConfig>,
         members: Members,
     ) -> Opening {
-        let others = match &self.incoming {
-            Some(image) => namesakes(image, topic),
-            None => self.image.read(|image| namesakes(image, topic)),
+        let look = |image: &Image| (namesakes(image, topic), self.member.joins_after(image, key));
+        let (others, joins_after) = match &self.incoming {
+            Some(image) => look(image),
+            None => self.image.read(look),
         };
         let ids = others.into_iter().map(|(_, id)| id).collect();
-        self.placed.open(topic, key, config, members, ids)
+        self.placed
+            .open(topic, key, config, members, ids, joins_after)
     }
 
     /// Registers the next topic if all of its slots are there.

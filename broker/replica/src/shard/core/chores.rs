@@ -102,9 +102,9 @@ impl Shard {
     pub(super) fn admit(&mut self, event: Event, now_ms: i64) {
         let by_directory = &self.chores.by_directory;
         let id = match &event {
-            Event::Open(open) | Event::OpenBeside { open, .. } => {
-                by_directory.get(&open.directory).copied()
-            }
+            Event::Open(open)
+            | Event::OpenBeside { open, .. }
+            | Event::OpenSuccessor { open, .. } => by_directory.get(&open.directory).copied(),
             Event::RemoveLeftovers { directory, .. } => by_directory.get(directory).copied(),
             other => other.partition(),
         };

@@ -34,6 +34,7 @@ impl Shard {
         &mut self,
         open: OpenPartition,
         namesakes: Vec<Uuid>,
+        joins_after: u64,
         now_ms: i64,
     ) {
         let key = open.key;
@@ -44,6 +45,7 @@ impl Shard {
         let saved = self.hard_states.get(group_key(key)).cloned();
         let was_removed = saved.as_ref().is_some_and(|saved| saved.voters.is_empty());
         let mut saved = saved.unwrap_or_default();
+        saved.joins_after = saved.joins_after.max(joins_after);
         if saved.voters.is_empty() {
             // A replica that joins later learns who has come and gone since, itself included, from
             // the log or from where it is told to begin. Until then it stands for no election; at

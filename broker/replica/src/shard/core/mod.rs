@@ -199,8 +199,15 @@ impl Shard {
 
     fn take(&mut self, event: Event, now_ms: i64) {
         match event {
-            Event::Open(open) => self.open_partition(*open, Vec::new(), now_ms),
-            Event::OpenBeside { open, namesakes } => self.open_partition(*open, namesakes, now_ms),
+            Event::Open(open) => self.open_partition(*open, Vec::new(), 0, now_ms),
+            Event::OpenBeside { open, namesakes } => {
+                self.open_partition(*open, namesakes, 0, now_ms)
+            }
+            Event::OpenSuccessor {
+                open,
+                namesakes,
+                joins_after,
+            } => self.open_partition(*open, namesakes, joins_after, now_ms),
             Event::Append(id, append) => {
                 self.catch_up.load.note_append(append.batch.len());
                 self.wake(id);

@@ -1,0 +1,197 @@
+//! Answers a broker with an empty data directory, which asks whether the cluster knows its node id.
+//! [`crate::controller::rejoin`] explains how a known broker comes back.
+//!
+//! The former directory is refused for good from then on. So the controller gives it up only if no
+//! committed record depends on it: all of its partitions must have a leader elsewhere.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use streamgauge_process::ids::base64;
+use streamgauge_process::logging;
+use uuid::Uuid;
+
+use super::node::Node;
+use super::request::{REJOIN, decode_json, encode_json};
+use crate::controller::Controller;
+use crate::controller::image::Image;
+use crate::controller::levels::{Format, METADATA_VERSION};
+use crate::controller::rejoin::{granted, is_expendable, readmit, replace};
+
+/// The broker must have been down for this long. By then, leaders that needed it have stepped down.
+const DOWN_MS_MIN: i64 = 3_000;
+const FORWARD_TIME_MAX: Duration = Duration::from_secs(4);
+const PARTITIONS_NAMED: usize = 5;
+
+const NO_CONTROLLER: &str = "the cluster has no controller; start a majority of the other voters, \
+    or see docs/operations/recovery.md if their disks are lost too";
+
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+struct Request {
+    node_id: i32,
+    #[serde(with = "base64")]
+    nonce: Uuid,
+}
+
+/// The answer to a [`request`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum Answer {
+    /// The other broker knows of no broker with this node id.
+    Unknown,
+    /// The broker is known, and has to ask again. The text says why.
+    Wait(String),
+    /// The broker is known, and cannot come back.
+    Refused(String),
+    /// The broker may start, once it has saved these ids.
+    Admitted {
+        cluster_id: String,
+        #[serde(with = "base64")]
+        directory_id: Uuid,
+    },
+}
+
+impl Answer {
+    /// A broker of an earlier release accepts only guests that it does not know, and cannot read
+    /// their request.
+    pub fn decode(bytes: &[u8]) -> Self {
+        serde_json::from_slice(bytes).unwrap_or(Self::Unknown)
+    }
+}
+
+/// The request of a broker with an empty data directory. The nonce is random, and the same in all
+/// requests of one process.
+pub fn request(node_id: i32, nonce: Uuid) -> Bytes {
+    encode_json(REJOIN, &Request { node_id, nonce })
+}
+
+/// Answers the payload if it is such a request. `node` is `None` while this broker starts.
+pub async fn serve(
+    controller: &Controller,
+    node: Option<&Arc<Node>>,
+    from: i32,
+    payload: &Bytes,
+) -> Option<Bytes> {
+    let request: Request = decode_json(REJOIN, payload)?;
+    let answer = match (controller.read(|image| precheck(image, request)), node) {
+        (Some(answer), _) => Some(answer),
+        (None, Some(node)) if controller.is_active() => node.rejoin(request).await,
+        (None, Some(node)) if from == request.node_id => node.forward_rejoin(payload).await,
+        (None, _) => None,
+    };
+    let answer = answer.unwrap_or_else(|| Answer::Wait(NO_CONTROLLER.to_owned()));
+    // Strings cannot fail to serialise.
+    Some(serde_json::to_vec(&answer).unwrap_or_default().into())
+}
+
+/// The answer, if it takes no controller.
+fn precheck(image: &Image, Request { node_id, .. }: Request) -> Option<Answer> {
+    if image.directory_of(node_id).is_none() {
+        return Some(Answer::Unknown);
+    }
+    (!image.may_write(Format::Rejoin)).then(|| {
+        Answer::Refused(format!(
+            "broker {node_id} is known with another data directory, and can come back with an \
+             empty one only from {METADATA_VERSION} {} on; give the new broker another node.id",
+            Format::Rejoin.level()
+        ))
+    })
+}
+
+impl Node {
+    async fn forward_rejoin(&self, payload: &Bytes) -> Option<Answer> {
+        let (peers, leader) = (self.cluster.peers()?, self.controller.leader());
+        if leader < 0 || leader == self.id() {
+            return None;
+        }
+        let answer = peers.request(leader, payload.clone(), FORWARD_TIME_MAX);
+        serde_json::from_slice(&answer.await.ok()?).ok()
+    }
+
+    /// Takes the next steps for the broker. `None` if this broker is no longer the controller.
+    async fn rejoin(&self, Request { node_id, nonce }: Request) -> Option<Answer> {
+        let controller = &self.controller;
+        let is_new = controller.read(|image| granted(image, node_id, nonce).is_none());
+        if is_new && let Some(obstacle) = self.obstacle(node_id) {
+            return Some(Answer::Wait(obstacle));
+        }
+        let replaced = controller.write(move |image| replace(image, node_id, nonce));
+        let directory_id = replaced.await.ok()?;
+        if is_new {
+            logging::warn!(
+                broker = node_id,
+                "a broker has lost its data directory; its replicas will be rebuilt"
+            );
+        }
+        let settled = controller.log().view().settled();
+        let readmitted =
+            controller.write(move |image| readmit(image, node_id, directory_id, settled));
+        Some(match readmitted.await.ok()? {
+            true => Answer::Admitted {
+                cluster_id: controller.read(|image| image.cluster_id().to_owned()),
+                directory_id,
+            },
+            false => Answer::Wait("the metadata quorum is removing the former member".to_owned()),
+        })
+    }
+
+    /// The reason why the broker's directory must not be given up now.
+    fn obstacle(&self, broker: i32) -> Option<String> {
+        if self.cluster.is_there(broker) || self.cluster.was_alive_within(broker, DOWN_MS_MIN) {
+            return Some(format!(
+                "broker {broker} is running, or has only just stopped"
+            ));
+        }
+        let topics: Vec<_> = (self.controller).read(|image| image.topics().cloned().collect());
+        let needed = topics.iter().filter(|topic| !is_expendable(topic, broker));
+        let mut leaderless = needed.flat_map(|topic| {
+            let partitions = (0..).zip(&topic.partitions);
+            let leaderless = partitions.filter(move |(index, replicas)| {
+                let is_led = || {
+                    let leadership = self.leadership(topic.topic_id, *index);
+                    leadership.is_some_and(|known| self.cluster.is_there(known.leader))
+                };
+                replicas.contains(&broker) && !is_led()
+            });
+            leaderless.map(move |(index, _)| (&topic.name, index))
+        });
+        let first = leaderless.by_ref().take(PARTITIONS_NAMED);
+        let first: Vec<_> = first.map(|(name, at)| format!("{name}-{at}")).collect();
+        let count = first.len() + leaderless.count();
+        (count > 0).then(|| {
+            format!(
+                "partitions that have no leader without broker {broker}: {count}, such as {}; \
+                 start their other replicas, or this broker on its former disk; if their records \
+                 are lost, delete the topics or see docs/operations/recovery.md",
+                first.join(", ")
+            )
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::ClusterAnswer;
+    use crate::controller::image::Piece;
+    use crate::controller::record::MetadataRecord;
+
+    #[test]
+    fn a_known_broker_is_refused_while_others_may_run_an_earlier_release() {
+        let (mut image, nonce) = (Image::default(), Uuid::from_u128(3));
+        let ask = |image: &Image, node_id| precheck(image, Request { node_id, nonce });
+        image.add(Piece::FormerBroker {
+            node_id: 2,
+            directory_id: Uuid::from_u128(7),
+        });
+        image.apply(MetadataRecord::Level { level: 31 });
+        assert!(matches!(ask(&image, 2), Some(Answer::Refused(_))));
+        assert_eq!(ask(&image, 4), Some(Answer::Unknown));
+        assert_eq!(Answer::decode(&ClusterAnswer::not_done()), Answer::Unknown);
+        image.apply(MetadataRecord::Level { level: 32 });
+        assert_eq!(ask(&image, 2), None);
+    }
+}

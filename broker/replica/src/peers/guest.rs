@@ -1,0 +1,134 @@
+//! The connections of a broker whose data directory is empty, before it takes part in a cluster.
+//!
+//! Such a guest says hello with [`DIRECTORY_ID`]. It may send one request on a connection, and no
+//! Raft messages. It accepts no connections, so the other brokers count it as down.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use streamgauge_transport::tls::PeerTls;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::timeout;
+use uuid::Uuid;
+
+use super::acceptor::hear_hello;
+use super::connection::{ConnectionError, FrameReader, FrameWriter};
+use super::dialer::greet;
+use super::frame::{Answer, Frame};
+use super::handshake::{Hello, Identity, Received, Verdict};
+use super::{Inbox, Limits};
+
+/// The directory id of all guests, which no directory has.
+pub const DIRECTORY_ID: Uuid = Uuid::max();
+
+/// Pause after a connection could not be accepted.
+const ACCEPT_RETRY: Duration = Duration::from_millis(100);
+
+/// A broker without data.
+pub struct Guest<'a> {
+    identity: Identity,
+    tls: Option<&'a PeerTls>,
+    limits: Limits,
+}
+
+/// How another broker has responded to a guest.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum Response {
+    Answered(Bytes),
+    /// The other broker is a guest too, or its settings contradict this one's.
+    Refused(String),
+    /// A broker of an earlier release knows the guest's node id.
+    Disowned(String),
+}
+
+impl<'a> Guest<'a> {
+    /// `cluster_id` is the one in the broker's settings.
+    pub fn new(node_id: i32, cluster_id: Option<String>, tls: Option<&'a PeerTls>) -> Self {
+        let identity = Identity {
+            node_id,
+            directory_id: DIRECTORY_ID,
+            cluster_id,
+        };
+        Self {
+            identity,
+            tls,
+            limits: Limits::default(),
+        }
+    }
+
+    /// Sends a request on a new connection.
+    pub async fn ask(
+        &self,
+        peer: i32,
+        address: &str,
+        payload: Bytes,
+    ) -> Result<Response, ConnectionError> {
+        let hello = Hello {
+            sender: self.identity.clone(),
+            target: peer,
+        };
+        let time_max = self.limits.connect_time_max;
+        let greeted = timeout(time_max, greet(&hello, address, self.tls, &self.limits)).await;
+        let (mut reader, mut writer, verdict) =
+            greeted.map_err(|_| ConnectionError::NotOpened(time_max))??;
+        match verdict {
+            Verdict::Accepted => {}
+            Verdict::Refused(reason) => return Ok(Response::Refused(reason)),
+            Verdict::Disowned(reason) => return Ok(Response::Disowned(reason)),
+        }
+        let request = Frame::Request {
+            correlation_id: 0,
+            payload,
+        };
+        writer.write(&[request]).await?;
+        match reader.next().await? {
+            Frame::Answer {
+                answer: Answer::Done(answer),
+                ..
+            } => Ok(Response::Answered(answer)),
+            _ => Err(ConnectionError::Closed),
+        }
+    }
+
+    /// Refuses the next connection. Returns the broker that has dialled, if it has said hello.
+    pub async fn refuse_next(&self, listener: &TcpListener) -> Option<Identity> {
+        let Ok((stream, _)) = listener.accept().await else {
+            tokio::time::sleep(ACCEPT_RETRY).await;
+            return None;
+        };
+        let refused = timeout(self.limits.connect_time_max, self.refuse(stream)).await;
+        match refused {
+            Ok(Ok(Received::Known(hello))) => Some(hello.sender),
+            _ => None,
+        }
+    }
+
+    async fn refuse(&self, stream: TcpStream) -> Result<Received<Hello>, ConnectionError> {
+        let (_reader, mut writer, hello) = hear_hello(stream, self.tls, &self.limits).await?;
+        let verdict = Verdict::Refused("its data directory is still empty".to_owned());
+        writer.write_pieces([verdict.encode()].into()).await?;
+        Ok(hello)
+    }
+}
+
+/// Answers the one request of a guest.
+pub(super) async fn serve(
+    mut reader: FrameReader,
+    mut writer: FrameWriter,
+    from: i32,
+    inbox: &dyn Inbox,
+) -> Result<(), ConnectionError> {
+    let Frame::Request {
+        correlation_id,
+        payload,
+    } = reader.next().await?
+    else {
+        return Err(ConnectionError::Direction("frames other than requests"));
+    };
+    let answer = Frame::Answer {
+        correlation_id,
+        answer: Answer::Done(inbox.request(from, payload).await),
+    };
+    writer.write(&[answer]).await
+}

@@ -1,0 +1,165 @@
+//! The start of a broker whose data directory is empty: it is either new, or has lost its disk.
+//!
+//! The broker asks the founders before it opens anything. If one of them knows its node id, the
+//! broker waits until the controller admits it, and saves the directory id that it is given. A
+//! crash before that leaves the directory empty, and the next start asks again.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use streamgauge_cluster::cluster::rejoin::{self, Answer};
+use streamgauge_cluster::controller::METADATA_TOPIC;
+use streamgauge_cluster::controller::decide::Refusal;
+use streamgauge_config::BrokerConfig;
+use streamgauge_process::{ids, logging};
+use streamgauge_protocol::error::ErrorCode;
+use streamgauge_replica::peers::guest::{self, Guest, Response};
+use streamgauge_storage::StorageError;
+use streamgauge_storage::checkpoint::MetaProperties;
+use streamgauge_storage::disk::Disk;
+use streamgauge_storage::log::Log;
+use streamgauge_transport::tls::PeerTls;
+use tokio::net::TcpListener;
+
+use super::ServeError;
+use super::core::meta_properties;
+
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+
+/// The brokers of a running cluster dial a peer that is down at least once a second.
+const DIAL_PATIENCE: Duration = Duration::from_millis(1_500);
+
+/// Returns when the broker may start. `listener` is its socket for other brokers.
+pub(super) async fn if_empty(
+    config: &BrokerConfig,
+    disk: &dyn Disk,
+    directory: &Path,
+    listener: &TcpListener,
+    tls: Option<&PeerTls>,
+) -> Result<(), ServeError> {
+    if !is_empty(disk, directory)? {
+        return Ok(());
+    }
+    let guest = Guest::new(config.node_id, config.cluster_id.clone(), tls);
+    if config.voters() == [config.node_id] {
+        return check_is_alone(config, &guest, listener).await;
+    }
+    let refusing = async {
+        loop {
+            guest.refuse_next(listener).await;
+        }
+    };
+    let admitted = tokio::select! {
+        admitted = ask_founders(config, &guest) => admitted?,
+        () = refusing => None,
+    };
+    if let Some(properties) = admitted {
+        properties.write(disk, directory)?;
+        logging::warn!("this broker has lost its data; it copies its replicas from the others");
+    }
+    Ok(())
+}
+
+/// Whether the directory has neither an identity nor replicas. A first start that was interrupted
+/// may have left a metadata log.
+fn is_empty(disk: &dyn Disk, directory: &Path) -> Result<bool, ServeError> {
+    if MetaProperties::read(disk, directory)?.is_some() {
+        return Ok(false);
+    }
+    let names = disk.list(directory).map_err(StorageError::from)?;
+    Ok(!names.iter().any(|name| {
+        !name.starts_with(METADATA_TOPIC)
+            && matches!(Log::topic_id(disk, &directory.join(name)), Ok(Some(_)))
+    }))
+}
+
+/// The only founder has nobody to ask. But brokers that have joined it keep dialling it.
+async fn check_is_alone(
+    config: &BrokerConfig,
+    guest: &Guest<'_>,
+    listener: &TcpListener,
+) -> Result<(), ServeError> {
+    let member = async {
+        loop {
+            if let Some(peer) = guest.refuse_next(listener).await
+                && peer.directory_id != guest::DIRECTORY_ID
+                && let Some(cluster_id) = peer.cluster_id
+            {
+                return (peer.node_id, cluster_id);
+            }
+        }
+    };
+    let Ok((peer, cluster_id)) = tokio::time::timeout(DIAL_PATIENCE, member).await else {
+        return Ok(());
+    };
+    Err(refused(format!(
+        "broker {} has an empty data directory and would found a new cluster, but broker {peer} \
+         of cluster {} expects it; the only broker in --peers cannot rejoin, so start it on its \
+         former disk, or see docs/operations/recovery.md",
+        config.node_id,
+        cluster_id.escape_debug()
+    )))
+}
+
+/// Asks until a founder has answered. Returns `None` if the broker is new.
+async fn ask_founders(
+    config: &BrokerConfig,
+    guest: &Guest<'_>,
+) -> Result<Option<MetaProperties>, ServeError> {
+    let request = rejoin::request(config.node_id, ids::new_id());
+    let mut founders = config.controller_quorum_voters.clone();
+    founders.remove(&config.node_id);
+    // Once a founder has known this broker, the broker never starts as a new one.
+    let mut is_known = false;
+    // The last reason that was logged for each founder.
+    let mut logged = BTreeMap::new();
+    logging::info!(voters = ?config.voters(), "the data directory is empty; asking the voters");
+    loop {
+        let asking: Vec<_> = founders
+            .iter()
+            .map(|(peer, address)| guest.ask(*peer, address, request.clone()))
+            .collect();
+        let mut has_answer = false;
+        for ((&peer, address), response) in founders.iter().zip(join_all(asking).await) {
+            let mut is_news =
+                |why: &str| logged.insert(peer, why.to_owned()).as_deref() != Some(why);
+            let answer = match response {
+                Ok(Response::Answered(answer)) => Answer::decode(&answer),
+                Ok(Response::Disowned(reason)) => Answer::Refused(reason),
+                Ok(_) => Answer::Unknown,
+                Err(error) => {
+                    let why = error.to_string();
+                    if is_news(&why) {
+                        logging::warn!(peer, %address, %why, "no connection to a broker");
+                    }
+                    continue;
+                }
+            };
+            has_answer = true;
+            match answer {
+                Answer::Admitted {
+                    cluster_id,
+                    directory_id,
+                } => return Ok(Some(meta_properties(config, cluster_id, directory_id))),
+                Answer::Refused(reason) => return Err(refused(reason)),
+                Answer::Wait(why) => {
+                    is_known = true;
+                    if is_news(&why) {
+                        logging::warn!(peer, %why, "waiting to rejoin the cluster");
+                    }
+                }
+                _ => {}
+            }
+        }
+        if has_answer && !is_known {
+            return Ok(None);
+        }
+        tokio::time::sleep(RETRY_DELAY).await;
+    }
+}
+
+fn refused(reason: String) -> ServeError {
+    ServeError::Refused(Refusal::new(ErrorCode::DuplicateBrokerRegistration, reason))
+}
