@@ -27,10 +27,12 @@ fn every_step_of_the_guide_works() {
 fn neither_an_old_copy_nor_an_empty_disk_elects_a_leader_that_lacks_records() {
     let mut cluster = Cluster::start("cluster-old-copy");
     cluster.create_topic(TOPIC, 1);
-    // Broker 1 has replicas of two of these partitions, and witnesses the third.
-    cluster.replication_factor = 2;
-    cluster.create_topic("pairs", 3);
-    cluster.replication_factor = 3;
+    // Broker 1 has a replica of one partition, and witnesses the other. Paired with broker 3, it
+    // could become the only in-sync replica, and could not rejoin.
+    cluster.create_topic("pairs", 2);
+    cluster.reassign("pairs", 0, Some(&[1, 2]));
+    cluster.reassign("pairs", 1, Some(&[2, 3]));
+    cluster.wait_until_moved(TIME_MAX);
     wait_until_seen(&cluster, 1, 3, &Value::Null);
     cluster.stop(1);
     let copy = copy_of(&cluster, 1);
