@@ -60,7 +60,8 @@ fn a_silence_is_planned_in_local_time_previewed_listed_and_cancelled() {
     let added = in_tokyo(&shop, &add).expect_success("alert silence add");
     assert_eq!(added, format!("silence 1 lasts {period}\n"));
     let start = format!("{day}T13:00:00.000Z");
-    shop.until(&["alert", "silence", "list"], &[&start, "pending"]);
+    shop.until(&["alert", "silence", "list"], &[&start]);
+    shop.until(&["alert", "silence", "list", "--all"], &["pending"]);
     shop.write("amber", "firing", &["ops"]);
     assert_eq!(hook.next_in_short(), "firing amber");
 

@@ -56,7 +56,7 @@ pub(super) struct AddArgs {
 
 #[derive(Debug, Args)]
 pub(super) struct ListArgs {
-    /// Also list the silences that expired in the last 24 hours.
+    /// Also list the silences that expired in the last 24 hours, and show each one's state.
     #[arg(long)]
     all: bool,
     #[command(flatten)]
@@ -199,26 +199,20 @@ async fn list(args: &ListArgs) -> Result<(), CommandError> {
         return print(&format!("{}\n", answer["silences"]));
     }
     let answer: Silences = parse(&json)?;
-    let head = [
-        "ID",
-        "CONDITIONS",
-        "FROM",
-        "UNTIL",
-        "BY",
-        "COMMENT",
-        "STATE",
-    ];
-    let mut rows = vec![row(head)];
+    let mut head = row(["ID", "CONDITIONS", "FROM", "UNTIL", "BY", "COMMENT"]);
+    head.extend(args.all.then(|| "STATE".to_owned()));
+    let mut rows = vec![head];
     rows.extend(answer.silences.iter().map(|silence| {
-        vec![
+        let mut cells = vec![
             silence.id.to_string(),
             printable(&silence.conditions.join(" ")),
             time_text(silence.from),
             time_text(silence.until),
             or_dash(printable(&silence.by)),
             or_dash(printable(&silence.comment)),
-            or_dash(printable(&silence.state)),
-        ]
+        ];
+        cells.extend(args.all.then(|| printable(&silence.state)));
+        cells
     }));
     print(&table(&rows))
 }
