@@ -95,7 +95,8 @@ mod tests {
         image.apply(MetadataRecord::Level { level: 30 });
         for node_id in 1..=4 {
             let info = serde_json::json!({
-                "node_id": node_id, "directory_id": "AAAAAAAAAAAAAAAAAAAABw", "host": "h", "port": 1,
+                "node_id": node_id, "directory_id": "AAAAAAAAAAAAAAAAAAAABw",
+                "host": "h", "port": 1,
             });
             let info: BrokerInfo = serde_json::from_value(info).unwrap();
             image.apply(MetadataRecord::Broker(info));

@@ -180,8 +180,8 @@ mod tests {
 
     use super::*;
 
-    /// What becomes of the vote of broker 1, of three. A capital letter is the rack of a broker that
-    /// is down.
+    /// What becomes of the vote of broker 1, of three. A capital letter is the rack of a broker
+    /// that is down.
     fn vote_of(racks: &str, voters: i32) -> Option<Vote> {
         let brokers = Vec::from_iter((1..).zip(racks.chars()).map(|(id, rack)| plan::Broker {
             id,
