@@ -29,12 +29,13 @@ const MORE_CHANGES: [&str; 10] = [
     "PUT /subjects/S/new",
 ];
 
-const READS_BY_POST: [&str; 9] = [
+const READS_BY_POST: [&str; 10] = [
     "POST /api/queries",
     "POST /api/queries/validate",
     "POST /api/queries/declaration",
     "POST /api/alerts/test",
     "POST /api/dashboards/preview",
+    "POST /api/silences/preview",
     "POST /api/v1/query",
     "POST /subjects/S",
     "POST /compatibility/subjects/S/versions",
