@@ -31,7 +31,7 @@ use crate::board::{Failure, Throttled};
 use crate::cursor::{Cursor, CursorError};
 use crate::gaps::{self, OpenGap};
 use crate::link::{Error, Link, Mirrored, RETRY_BACKOFF, offset_of, refusal};
-use crate::resume::resume;
+use crate::resume::{offload, resume};
 use crate::tombstones::MissedTombstones;
 
 /// Jobs learn this often that a quiet mirror is complete.
@@ -330,7 +330,7 @@ impl Fetcher {
                 let data = data.clone();
                 let take = move || (cursor.take(&data), cursor);
                 let batches;
-                (batches, cursor) = tokio::task::spawn_blocking(take).await?;
+                (batches, cursor) = offload(take).await?;
                 batches
             }
             None => {

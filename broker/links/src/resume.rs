@@ -6,7 +6,8 @@ use streamgauge_protocol::compression::Compression;
 use streamgauge_protocol::messages::fetch_response::PartitionData;
 use streamgauge_replica::shard::read::read;
 use streamgauge_replica::shard::view::PartitionView;
-use tokio::task::spawn_blocking;
+use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::task::{JoinError, spawn_blocking};
 
 use crate::cursor::{Cursor, CursorError, LocalBatches};
 use crate::link::Error;
@@ -40,7 +41,18 @@ pub async fn resume(
         (cursor, batches)
     };
     Ok(match decompresses {
-        true => spawn_blocking(compare).await?,
+        true => offload(compare).await?,
         false => compare(),
     })
+}
+
+/// Runs work that may decompress batches on a blocking thread. The simulator runs a broker on one
+/// thread, and could not order the work of another.
+pub(crate) async fn offload<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, JoinError> {
+    match Handle::current().runtime_flavor() {
+        RuntimeFlavor::CurrentThread => Ok(work()),
+        _ => spawn_blocking(work).await,
+    }
 }
