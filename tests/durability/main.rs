@@ -8,6 +8,7 @@ mod low_disk;
 mod names;
 mod rewind;
 mod state_topics;
+mod tiering;
 
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};

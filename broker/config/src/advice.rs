@@ -4,6 +4,7 @@
 use super::broker::BrokerConfig;
 use super::broker_table::{broker_definition, has_effect};
 use super::definition::Definition;
+use super::remote::{SYSTEM_ENABLE, URL};
 use super::security::{HTTPS, is_public};
 use streamgauge_security::Principal;
 use streamgauge_security::sasl::Mechanism;
@@ -34,6 +35,7 @@ pub fn on_broker(config: &BrokerConfig) -> Vec<String> {
             ));
         }
     }
+    advice.extend(on_remote_store(config));
     if !config.log_cleaner_enable || config.log_cleaner_threads == 0 {
         advice.push(NO_CLEANER.to_owned());
     }
@@ -56,6 +58,20 @@ pub fn on_broker(config: &BrokerConfig) -> Vec<String> {
         }
     }
     advice
+}
+
+/// Warns of settings of tiered storage that lack their counterpart.
+fn on_remote_store(config: &BrokerConfig) -> Option<String> {
+    let remote = config.remote();
+    if remote.is_enabled && remote.store.is_none() {
+        return Some(format!(
+            "{SYSTEM_ENABLE} is true, but no topic can be tiered without {URL}"
+        ));
+    }
+    let names = ["log.local.retention.bytes", "log.local.retention.ms"].into_iter();
+    let mut set = names.filter(|name| config.settings.get(name).is_some_and(|it| it.text != "-2"));
+    let name = set.next().filter(|_| remote.store.is_none())?;
+    Some(format!("{name} has no effect without {URL}"))
 }
 
 /// Warns of ports that other machines can reach and that are not protected.
@@ -131,6 +147,17 @@ pub fn on_topic(own: &ConfigMap, voters: usize) -> Vec<String> {
         advice.push(TWO_REPLICAS.to_owned());
     }
     advice.extend(without_effect(said, definition));
+    let is = |name: &str, value: &str| {
+        let text = own.get(name)?;
+        Some(text.trim().eq_ignore_ascii_case(value))
+    };
+    for name in ["local.retention.bytes", "local.retention.ms"] {
+        if is(name, "-2") == Some(false) && is("remote.storage.enable", "true") != Some(true) {
+            advice.push(format!(
+                "{name} has no effect without remote.storage.enable=true"
+            ));
+        }
+    }
     advice
 }
 
@@ -196,17 +223,17 @@ mod tests {
         assert_eq!(
             broker(
                 "log.preallocate: true\nlog.local.retention.ms: -2\n\
-                 log.segment.delete.delay.ms: 1\nlog.retention.ms: 1\n"
+                 compression.lz4.level: 1\nlog.retention.ms: 1\n"
             ),
             [
-                "these settings have no effect in this version: log.preallocate, \
-              log.segment.delete.delay.ms"
+                "these settings have no effect in this version: compression.lz4.level, \
+              log.preallocate"
             ]
         );
         assert_eq!(broker("num.partitions: 7"), [""; 0]);
         assert_eq!(
             topic(
-                &[("preallocate", "true"), ("file.delete.delay.ms", "60000")],
+                &[("preallocate", "true"), ("compression.lz4.level", "9")],
                 1
             ),
             ["this setting has no effect in this version: preallocate"]

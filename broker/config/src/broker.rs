@@ -220,6 +220,16 @@ impl BrokerConfig {
         }
     }
 
+    /// The settings of tiered storage.
+    #[doc(hidden)]
+    pub fn remote(&self) -> super::remote::RemoteConfig {
+        let read = Reader {
+            settings: &self.settings,
+            problems: Vec::new(),
+        };
+        read.remote()
+    }
+
     /// The value of `serve --mirror`.
     pub fn mirror(&self) -> Option<String> {
         Some(self.settings.value("streamgauge.mirror")?.to_string())
@@ -247,6 +257,7 @@ impl BrokerConfig {
         let advertised_listeners = read.advertised(&listeners, &protocols, hostname);
         read.check_ports(&listeners);
         read.check_bounds();
+        read.check_remote();
         let http_listeners = read.http_listeners("http.listeners");
         let ingest = read.ingest();
         let with_grpc = [&http_listeners[..], &ingest.otlp_grpc_listeners].concat();

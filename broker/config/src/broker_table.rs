@@ -283,6 +283,10 @@ pub static BROKER_DEFINITIONS: &[Definition] = &[
          quota of all samples in one burst."),
     setting("quota.window.size.seconds", Int, "1", AtLeast(1),
         "The duration of each sample of a client quota."),
+    setting("remote.log.manager.task.interval.ms", Long, "30000", AtLeast(1),
+        "How often the leader of a tiered partition looks for records to upload or to expire."),
+    setting("remote.log.storage.system.enable", Boolean, "false", Any,
+        "Whether topics can use tiered storage. streamgauge.remote.url names the store."),
     unset("replica.selector.class", String, OneOf(&[
             "RackAwareReplicaSelector",
             "org.apache.kafka.common.replica.RackAwareReplicaSelector",
@@ -470,6 +474,25 @@ pub static BROKER_DEFINITIONS: &[Definition] = &[
     unset(REASSIGNMENT_STATE, String, Any,
         "The reassignments and throttles of an unfinished `broker remove` or `broker rebalance`. \
          Only these commands set it."),
+    unset("streamgauge.remote.access.key.id", String, NotEmpty,
+        "The access key for the S3 store."),
+    setting("streamgauge.remote.cache.bytes", Long, "268435456", AtLeast(16_777_216),
+        "The memory for records and indexes that were read from the remote store."),
+    setting("streamgauge.remote.credentials", String, "keys", OneOf(&["keys", "instance"]),
+        "How the broker logs in to the S3 store: with the configured keys, or with the role that \
+         the metadata service of its EC2 instance provides."),
+    unset("streamgauge.remote.endpoint", String, NotEmpty,
+        "The URL of an S3-compatible server. By default, that of Amazon S3 in the region."),
+    setting("streamgauge.remote.region", String, "us-east-1", NotEmpty,
+        "The region of the S3 bucket."),
+    unset("streamgauge.remote.secret.access.key", Password, Any,
+        "The secret of streamgauge.remote.access.key.id."),
+    unset("streamgauge.remote.ssl.truststore.location", String, NotEmpty,
+        "A PEM file with the authorities that may certify the S3 server. By default, those that \
+         the machine trusts."),
+    unset("streamgauge.remote.url", String, NotEmpty,
+        "The store for tiered storage: s3://BUCKET/PREFIX, or file:///FOLDER for a folder that \
+         all brokers share."),
     unset("streamgauge.schema.registry.basic.auth.user.info", Password, Any,
         "The credentials for the external schema registry, as user:password."),
     unset("streamgauge.schema.registry.bearer.auth.token", Password, Any,

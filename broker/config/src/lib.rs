@@ -14,6 +14,8 @@ mod kafka;
 pub mod load;
 pub mod query;
 pub mod registry;
+#[doc(hidden)]
+pub mod remote;
 pub mod security;
 
 pub mod client_metrics;
@@ -50,7 +52,7 @@ pub use settings::{
 };
 pub use throttled_replicas::ThrottledReplicas;
 pub use topic::{
-    CleanupPolicy, CompressionType, Flush, TimestampType, TopicConfig, TopicConfigError,
+    CleanupPolicy, CompressionType, Flush, Tiering, TimestampType, TopicConfig, TopicConfigError,
     inherited_value,
 };
 pub use topic_table::{

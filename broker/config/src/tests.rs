@@ -158,10 +158,10 @@ fn what_kafka_takes_is_taken() {
         ("leader.replication.throttled.replicas", ""),
         ("min.compaction.lag.ms", "9223372036854775807"),
         ("remote.storage.enable", "false"),
+        ("remote.storage.enable", "true"),
     ] {
         resolve(&[(name, value)]).unwrap();
     }
-    assert!(resolve(&[("remote.storage.enable", "true")]).is_err());
 }
 
 #[test]
@@ -412,6 +412,7 @@ fn every_setting_is_read_or_marked_as_without_effect() {
         "query.rs",
         "security.rs",
         "registry.rs",
+        "remote.rs",
     ]
     .map(read)
     .concat();

@@ -9,8 +9,7 @@ use super::settings::{BrokerLayers, ConfigMap};
 use super::throttled_replicas::ThrottledReplicas;
 use super::topic_table::{AGGREGATION, TopicDefinition, topic_definition};
 
-/// The settings in force for one topic. Settings without effect (tiered storage) are checked and
-/// kept as text only.
+/// The settings in force for one topic. Settings without effect are checked and kept as text only.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TopicConfig {
     /// The aggregation declaration, YAML; `None` for an ordinary topic.
@@ -55,6 +54,29 @@ pub struct TopicConfig {
     pub segment_index_bytes: i32,
     pub segment_jitter_ms: i64,
     pub segment_ms: i64,
+    pub tiering: Tiering,
+}
+
+/// A topic's settings of tiered storage.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Tiering {
+    pub is_enabled: bool,
+    pub is_copy_disabled: bool,
+    pub deletes_on_disable: bool,
+    /// -1: no limit; -2: that of both tiers.
+    pub local_retention_bytes: i64,
+    /// -1: no limit; -2: that of both tiers.
+    pub local_retention_ms: i64,
+    /// How long an expired object stays in the store.
+    pub delete_delay_ms: i64,
+}
+
+impl Tiering {
+    /// Whether new records are copied to the store.
+    pub fn uploads(&self) -> bool {
+        self.is_enabled && !self.is_copy_disabled
+    }
 }
 
 /// Both may be false, as in Kafka 4.1: then nothing is ever removed.
@@ -116,6 +138,25 @@ impl CleanupPolicy {
 }
 
 impl TopicConfig {
+    /// The limit on the age of local segments; -1 if there is none.
+    pub fn local_retention_ms(&self) -> i64 {
+        self.local_limit(self.tiering.local_retention_ms, self.retention_ms)
+    }
+
+    /// The limit on the size of the local segments; -1 if there is none.
+    pub fn local_retention_bytes(&self) -> i64 {
+        self.local_limit(self.tiering.local_retention_bytes, self.retention_bytes)
+    }
+
+    fn local_limit(&self, local: i64, total: i64) -> i64 {
+        match (local, total) {
+            _ if !self.tiering.uploads() => total,
+            (0.., 0..) => local.min(total),
+            (0.., _) => local,
+            _ => total,
+        }
+    }
+
     /// The settings of a topic with these overrides on a broker with these layers.
     pub fn resolve(
         overrides: &ConfigMap,
@@ -172,6 +213,11 @@ impl TopicConfig {
         let aggregation = overrides
             .get(AGGREGATION)
             .filter(|yaml| !yaml.trim().is_empty());
+        let tiering = read.tiering()?;
+        let mut cleanup_policy = CleanupPolicy::parse(&read.text("cleanup.policy")?);
+        // A topic cannot have both settings, but the broker's default policy may change later.
+        // Compaction would drop tombstones whose keys still have records in the store.
+        cleanup_policy.compact &= !tiering.is_enabled;
         Ok(Self {
             aggregation: aggregation.cloned(),
             ages_by_write_time: match read.text("retention.clock")?.as_str() {
@@ -179,7 +225,7 @@ impl TopicConfig {
                 clock => clock != "record",
             },
             ages_by_newest_record: read.text("retention.clock")? == "newest",
-            cleanup_policy: CleanupPolicy::parse(&read.text("cleanup.policy")?),
+            cleanup_policy,
             compression_type: match read.text("compression.type")?.as_str() {
                 "uncompressed" => CompressionType::Uncompressed,
                 "gzip" => CompressionType::Gzip,
@@ -213,6 +259,7 @@ impl TopicConfig {
             segment_index_bytes: read.int("segment.index.bytes")?,
             segment_jitter_ms: read.long("segment.jitter.ms")?,
             segment_ms: read.long("segment.ms")?,
+            tiering,
         })
     }
 }
@@ -314,6 +361,18 @@ impl Reader<'_> {
 
     fn replicas(&self, name: &str) -> Result<ThrottledReplicas, InvalidValue> {
         self.typed(name, |value| value.as_list().map(ThrottledReplicas::parse))
+    }
+
+    fn tiering(&self) -> Result<Tiering, InvalidValue> {
+        let flag = |name| self.typed(name, ConfigValue::as_bool);
+        Ok(Tiering {
+            is_enabled: flag("remote.storage.enable")?,
+            is_copy_disabled: flag("remote.log.copy.disable")?,
+            deletes_on_disable: flag("remote.log.delete.on.disable")?,
+            local_retention_bytes: self.long("local.retention.bytes")?,
+            local_retention_ms: self.long("local.retention.ms")?,
+            delete_delay_ms: self.long("file.delete.delay.ms")?,
+        })
     }
 
     fn flush(&self) -> Result<Flush, InvalidValue> {

@@ -60,7 +60,6 @@ pub const JOB_SETTINGS: [&str; 4] = [
 /// The topic setting that says from which time the age of a record counts.
 pub const RETENTION_CLOCK: &str = "retention.clock";
 
-const NO_TIERED_STORAGE: &str = "Tiered storage is not supported";
 const LONG_MAX: &str = "9223372036854775807";
 
 use ConfigType::{Boolean, Double, Int, List, Long, String};
@@ -100,7 +99,7 @@ pub static TOPIC_DEFINITIONS: &[TopicDefinition] = &[
     topic(Definition::new("errors.deadletterqueue.group.enable", Boolean, Some("false"), Any,
         "Whether share groups can write undeliverable records to this topic.").without_effect(), &[]),
     topic(Definition::new("file.delete.delay.ms", Long, Some("60000"), AtLeast(0),
-        "The delay before the files of a deleted segment are removed.").without_effect(), &[same("log.segment.delete.delay.ms")]),
+        "With tiered storage, the delay before expired objects are removed from the store."), &[same("log.segment.delete.delay.ms")]),
     topic(Definition::new("flush.messages", Long, Some(LONG_MAX), AtLeast(1),
         "If set, syncs to disk can be deferred until this many records are unsynced. This is \
          faster, but a power failure can lose acknowledged records. By default, writes with \
@@ -121,9 +120,9 @@ pub static TOPIC_DEFINITIONS: &[TopicDefinition] = &[
          pairs, or * for all."), &[]),
     topic(Definition::new("local.retention.bytes", Long, Some("-2"), AtLeast(-2),
         "With tiered storage, the number of bytes of a partition retained on local disk; -2 uses \
-         retention.bytes.").without_effect(), &[same("log.local.retention.bytes")]),
+         retention.bytes."), &[same("log.local.retention.bytes")]),
     topic(Definition::new("local.retention.ms", Long, Some("-2"), AtLeast(-2),
-        "With tiered storage, how long a segment is retained on local disk; -2 uses retention.ms.").without_effect(), &[same("log.local.retention.ms")]),
+        "With tiered storage, how long a segment is retained on local disk; -2 uses retention.ms."), &[same("log.local.retention.ms")]),
     topic(Definition::new("max.compaction.lag.ms", Long, Some(LONG_MAX), AtLeast(1),
         "The maximum time for which a record remains uncompacted."), &[same("log.cleaner.max.compaction.lag.ms")]),
     topic(Definition::new("max.decompressed.message.bytes", Int, Some("2147483639"), AtLeast(1),
@@ -153,14 +152,15 @@ pub static TOPIC_DEFINITIONS: &[TopicDefinition] = &[
         "With tiered storage, the bytes of newer records after which a segment is copied.").without_effect(), &[]),
     topic(Definition::new("remote.copy.lag.ms", Long, Some("0"), AtLeast(-1),
         "With tiered storage, the time after which a segment is copied.").without_effect(), &[]),
-    topic(Definition::new("remote.log.copy.disable", Boolean, Some("false"), Only("false", NO_TIERED_STORAGE),
-        "Whether copying to remote storage is disabled. Tiered storage is not supported, so only \
-         false is accepted."), &[]),
-    topic(Definition::new("remote.log.delete.on.disable", Boolean, Some("false"), Only("false", NO_TIERED_STORAGE),
-        "Whether disabling tiered storage deletes the remote data. Tiered storage is not \
-         supported, so only false is accepted."), &[]),
-    topic(Definition::new("remote.storage.enable", Boolean, Some("false"), Only("false", NO_TIERED_STORAGE),
-        "Whether tiered storage is enabled. It is not supported, so only false is accepted."), &[]),
+    topic(Definition::new("remote.log.copy.disable", Boolean, Some("false"), Any,
+        "Whether a tiered topic uploads no more records. Those in the store stay readable until \
+         they expire."), &[]),
+    topic(Definition::new("remote.log.delete.on.disable", Boolean, Some("false"), Any,
+        "Must be true to set remote.storage.enable back to false, which deletes the records that \
+         are only in the store."), &[]),
+    topic(Definition::new("remote.storage.enable", Boolean, Some("false"), Any,
+        "Whether the topic's older records move to the remote store. A compacted topic cannot be \
+         tiered."), &[]),
     topic(Definition::new("retention.bytes", Long, Some("-1"), Any,
         "The size of a partition above which its oldest segments are deleted; -1 means no limit."), &[same("log.retention.bytes")]),
     topic(Definition::new(RETENTION_CLOCK, String, Some("auto"), OneOf(&["auto", "record", "write", "newest"]),

@@ -335,7 +335,7 @@ impl Fetcher {
             }
             None => {
                 let batches;
-                (cursor, batches) = resume(cursor, data, view).await?;
+                (cursor, batches) = resume(cursor, data, &assigned.handle).await?;
                 batches
             }
             Some(ErrorCode::OffsetOutOfRange) => self.out_of_range(assigned, &mut cursor).await?,

@@ -1,5 +1,7 @@
 //! Reads a mirror's own batches, so that its cursor can compare them with a response of the source.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use streamgauge_protocol::batch::{BatchHeader, BatchIter};
 use streamgauge_protocol::compression::Compression;
@@ -8,22 +10,39 @@ use streamgauge_replica::shard::read::read;
 use streamgauge_replica::shard::view::PartitionView;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::{JoinError, spawn_blocking};
+use streamgauge_replica::shard::handle::PartitionHandle;
+use streamgauge_replica::shard::tiers::Wanted;
+use tokio::task::spawn_blocking;
 
 use crate::cursor::{Cursor, CursorError, LocalBatches};
 use crate::link::Error;
 
 /// As much as a fetch asks for. One partition is read at a time.
 const READ_BYTES_MAX: usize = 2 << 20;
+/// The other partitions of the fetcher wait meanwhile. The download goes on for the next attempt.
+const REMOTE_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Calls [`Cursor::resume`]. All that the cursor has copied must be committed.
 pub async fn resume(
     mut cursor: Cursor,
     data: &PartitionData,
-    view: &PartitionView,
+    mirror: &PartitionHandle,
 ) -> Result<(Cursor, Result<Vec<Bytes>, CursorError>), Error> {
+    let view = mirror.view();
     let (log_start_offset, end) = (view.log_start_offset(), cursor.next_offset());
     let offset = cursor.fetch_offset().min(end).max(log_start_offset);
-    let found = read(&view.reader().checking(), offset, READ_BYTES_MAX, end, true).await?;
+    let wanted = Wanted {
+        offset,
+        bytes_max: READ_BYTES_MAX,
+        offset_limit: end,
+        at_least_one: true,
+        lists_aborted: false,
+    };
+    let found = mirror
+        .tiers()
+        .read_checked(wanted, REMOTE_WAIT_MAX)
+        .await?
+        .read;
     let batches = found.slices.into_iter().flat_map(BatchIter::new);
     let local = LocalBatches {
         batches: batches.collect::<Result<_, _>>()?,

@@ -97,7 +97,7 @@ async fn expire(
     if before <= view.log_start_offset() {
         return Ok(());
     }
-    let bytes = view.reader().size_in_bytes();
+    let bytes = view.reader().size_of_both_tiers();
     if deferred(mirrored, "retention.bytes").is_none_or(|max| bytes <= max) {
         let age_ms = deferred(mirrored, "retention.ms").and_then(|it| i64::try_from(it).ok());
         let oldest_ms = age_ms.map(|age_ms| clock::now_ms().saturating_sub(age_ms));
@@ -106,7 +106,16 @@ async fn expire(
         };
         let topic = link.node.topics.by_id(mirrored.topic.topic_id);
         let first_kept = if topic.is_some_and(|it| it.config().ages_by_write_time) {
-            view.reader().first_written_since(oldest_ms)
+            // An upload follows the write, so this keeps no less than the write times would.
+            let remote = view.reader().active_remote();
+            let mut extents = remote.iter().flat_map(|it| &it.extents);
+            let uploaded = extents.find(|it| it.uploaded_ms >= oldest_ms);
+            let written = view.reader().first_written_since(oldest_ms);
+            uploaded
+                .map(|it| it.base_offset)
+                .into_iter()
+                .chain(written)
+                .min()
         } else {
             let (topic, index) = (&mirrored.topic.name, view.key().index);
             let found = local.list_offsets(topic, index..index + 1, oldest_ms, false);

@@ -25,6 +25,20 @@ const ALWAYS_SET: [&str; 8] = [
     "retention.ms",
 ];
 
+/// A mirror is tiered only by the link's `configs` or by an operator.
+const TIERING_SWITCHES: [&str; 3] = [
+    "remote.log.copy.disable",
+    "remote.log.delete.on.disable",
+    "remote.storage.enable",
+];
+
+/// The defaults of the source's brokers for these suit only the source's disks.
+const OF_TIERED_TOPICS: [&str; 3] = [
+    "file.delete.delay.ms",
+    "local.retention.bytes",
+    "local.retention.ms",
+];
+
 /// This is a promise to producers. On a mirror it could only stall the link.
 const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 
@@ -140,7 +154,8 @@ fn take(entries: &[ConfigEntry], defaults: &ConfigMap, phase: Phase) -> (ConfigM
         let default = defaults.get(name).and_then(|it| parse(name, it));
         let value = known.parse(text);
         let is_default = default.is_some() && value.as_ref().ok() == default.as_ref();
-        if !entry.is_own && !ALWAYS_SET.contains(&name) && (is_default || !known.has_effect) {
+        let is_unused = !known.has_effect || OF_TIERED_TOPICS.contains(&name);
+        if !entry.is_own && !ALWAYS_SET.contains(&name) && (is_default || is_unused) {
             continue;
         }
         let number = |value: Option<&ConfigValue>| value.and_then(ConfigValue::as_integer);
@@ -158,6 +173,9 @@ fn take(entries: &[ConfigEntry], defaults: &ConfigMap, phase: Phase) -> (ConfigM
             (_, Err(invalid)) => leave(&invalid.reason),
             ("flush.messages" | "flush.ms", _) if !is_default => {
                 leave("here it could defer syncs, which by default precede each acknowledgement");
+            }
+            _ if TIERING_SWITCHES.contains(&name) && !is_default => {
+                leave("each cluster has its own remote store; set it in the link's configs");
             }
             _ if name.ends_with(".throttled.replicas") => leave("it names the source's brokers"),
             (MIN_INSYNC_REPLICAS, _) if phase == Phase::Mirroring => {}

@@ -4,6 +4,8 @@ pub mod cleaner;
 
 pub mod topics;
 
+pub mod remote_status;
+
 pub mod peers;
 
 pub mod shard;

@@ -11,6 +11,7 @@ use streamgauge_process::meters::{Served, Traffic};
 use streamgauge_protocol::error::ErrorCode;
 use uuid::Uuid;
 
+use crate::remote_status::RemoteStatus;
 use crate::shard::changes::Changes;
 use crate::shard::handle::PartitionHandle;
 use crate::shard::mirror::read_only;
@@ -320,6 +321,7 @@ pub struct TopicRegistry {
     maps: RwLock<Maps>,
     /// Is told of replicas that come and go.
     changes: Arc<Changes>,
+    remote_status: Arc<RemoteStatus>,
 }
 
 impl TopicRegistry {
@@ -327,7 +329,13 @@ impl TopicRegistry {
         Self {
             maps: RwLock::default(),
             changes,
+            remote_status: Arc::default(),
         }
+    }
+
+    /// How the remote store of the tiered topics serves this broker.
+    pub fn remote_status(&self) -> &Arc<RemoteStatus> {
+        &self.remote_status
     }
 
     pub fn by_name(&self, name: &str) -> Option<Arc<TopicHandle>> {

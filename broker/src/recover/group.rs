@@ -83,7 +83,31 @@ impl Group {
             }
         }
         rank(&mut group.copies);
+        group.check_remote_logs(survivors)?;
         Ok(group)
+    }
+
+    /// A Raft snapshot can tell a replica of uploads that no remaining log reaches. That replica
+    /// would serve the lost records at offsets that new ones take.
+    fn check_remote_logs(&self, survivors: &[Survivor]) -> Result<(), RecoverError> {
+        let last = self.copies.first().map_or(0, |it| it.log.last_index().0);
+        for survivor in survivors {
+            let path = survivor.path(&self.name);
+            let topic_id = streamgauge_process::ids::to_base64(self.key.topic_id);
+            // A damaged replica is replaced, whatever it knows.
+            if let Ok(Some(remote)) = Log::saved_remote(&RealDisk, &path)
+                && remote.revision > last
+                && !self.copies.is_empty()
+                && Log::topic_id(&RealDisk, &path)? == Some(topic_id)
+            {
+                return Err(refused(format!(
+                    "{} knows of records in the remote store that no usable copy reaches; move \
+                     that directory out of the data directory, and run this command again",
+                    path.display()
+                )));
+            }
+        }
+        Ok(())
     }
 
     fn open_copy(&self, survivor: &Survivor) -> Result<Option<Replica>, RecoverError> {

@@ -3,7 +3,8 @@
 //! ```text
 //! log-start-checkpoint         0 | index, term and offset before the first entry,
 //!                              log start offset, offset of the producers it came with or -1,
-//!                              1 while the log is replaced, the kept time if there is one | crc32
+//!                              1 while the log is replaced, the kept time if there is one |
+//!                              the remote log in hexadecimal, if there is one | crc32
 //! recovery-point-checkpoint    0 | base offset of a segment, position in its file |
 //!                              term, first index, start offset: a line for each term in it |
 //!                              crc32
@@ -15,7 +16,9 @@
 
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
+use super::remote::RemoteLog;
 use super::{Log, LogStart, SyncedPoint};
 use crate::disk::Disk;
 use crate::epochs::{EpochEntry, EpochTable};
@@ -51,14 +54,23 @@ impl Log {
         start: LogStart,
         log_start_offset: i64,
     ) -> Result<(), StorageError> {
-        let checkpoint = StartCheckpoint {
+        let checkpoint = self.start_checkpoint(start, log_start_offset);
+        checkpoint.write(&*self.disk, &self.directory)
+    }
+
+    pub(super) fn start_checkpoint(
+        &self,
+        start: LogStart,
+        log_start_offset: i64,
+    ) -> StartCheckpoint {
+        StartCheckpoint {
             start,
             log_start_offset,
             producers_offset: self.producers_offset,
             kept_time_ms: self.kept_time_ms,
+            remote: self.remote(),
             replacing: false,
-        };
-        checkpoint.write(&*self.disk, &self.directory)
+        }
     }
 
     /// Writes the recovery point. If an older, lower one comes back after a crash, recovery is only
@@ -120,7 +132,7 @@ pub(super) fn checked(bytes: &[u8]) -> Option<&str> {
 }
 
 /// Where a log begins.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct StartCheckpoint {
     pub start: LogStart,
     pub log_start_offset: i64,
@@ -132,6 +144,7 @@ pub(super) struct StartCheckpoint {
     pub replacing: bool,
     /// See [`Log::keep_time`]. Earlier versions ignore this field.
     pub kept_time_ms: Option<i64>,
+    pub remote: Option<Arc<RemoteLog>>,
 }
 
 impl StartCheckpoint {
@@ -141,6 +154,7 @@ impl StartCheckpoint {
             log_start_offset: start.offset,
             producers_offset: -1,
             kept_time_ms: None,
+            remote: None,
             replacing: false,
         }
     }
@@ -151,8 +165,9 @@ impl StartCheckpoint {
         let time = self
             .kept_time_ms
             .map_or_else(String::new, |time| format!(" {time}"));
+        let remote = self.remote.as_deref().map_or_else(String::new, remote_line);
         let text = with_checksum(format!(
-            "0\n{} {} {} {} {} {}{time}\n",
+            "0\n{} {} {} {} {} {}{time}\n{remote}",
             self.start.index.0,
             self.start.term.0,
             self.start.offset,
@@ -197,8 +212,23 @@ impl StartCheckpoint {
             producers_offset: fields.next().map_or(Some(-1), |field| field.parse().ok())?,
             replacing: fields.next() == Some("1"),
             kept_time_ms: fields.next().map(str::parse).transpose().ok()?,
+            remote: match body.lines().nth(2) {
+                Some(line) => Some(Arc::new(parse_remote_line(line)?)),
+                None => None,
+            },
         })
     }
+}
+
+fn remote_line(remote: &RemoteLog) -> String {
+    let digits = remote.encode().into_iter().map(|it| format!("{it:02x}"));
+    digits.chain(["\n".to_owned()]).collect()
+}
+
+fn parse_remote_line(line: &str) -> Option<RemoteLog> {
+    let byte_at = |at| u8::from_str_radix(line.get(at..at + 2)?, 16).ok();
+    let bytes: Option<Vec<u8>> = (0..line.len()).step_by(2).map(byte_at).collect();
+    RemoteLog::decode(&bytes?)
 }
 
 /// How far the last segment was synced, as [`Log::write_recovery_point`] saved it.

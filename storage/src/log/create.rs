@@ -107,6 +107,7 @@ impl Log {
         self.secure_active()?;
         let mut checkpoint = StartCheckpoint {
             kept_time_ms: self.kept_time_ms,
+            remote: self.remote(),
             start,
             log_start_offset,
             producers_offset: producers.committed_end_offset(),

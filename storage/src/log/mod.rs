@@ -46,6 +46,8 @@ pub mod producers;
 mod property_tests;
 mod read;
 mod recovery;
+#[doc(hidden)]
+pub mod remote;
 mod retention;
 mod roll;
 mod sync;
@@ -63,7 +65,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use bytes::Bytes;
 use streamgauge_protocol::batch::{GAP_KIND, StampedBatch};
 
@@ -167,6 +169,12 @@ const REMOVED_ENTRY_BYTES: u64 = 128;
 struct Shared {
     segments: ArcSwap<Vec<Arc<Segment>>>,
     log_start_offset: AtomicI64,
+    /// See [`Log::remote`].
+    remote: ArcSwapOption<remote::RemoteLog>,
+    /// The start of an active remote log, or `i64::MAX`.
+    remote_start_offset: AtomicI64,
+    /// See [`Log::await_uploads`].
+    awaits_uploads: AtomicBool,
     /// The offset up to which the log has been compacted.
     compacted_to: AtomicI64,
     /// See [`Log::age_by_write_time`].
@@ -187,6 +195,9 @@ impl Shared {
         Self {
             segments: ArcSwap::from_pointee(segments),
             log_start_offset: AtomicI64::new(log_start_offset),
+            remote: ArcSwapOption::empty(),
+            remote_start_offset: AtomicI64::new(i64::MAX),
+            awaits_uploads: AtomicBool::new(false),
             compacted_to: AtomicI64::new(0),
             ages_by_write_time: AtomicBool::new(false),
             ages_by_newest_record: AtomicBool::new(false),

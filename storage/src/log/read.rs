@@ -205,7 +205,7 @@ impl LogReader {
                 if !may_hold {
                     continue;
                 }
-                let found = record_where(&frame, |offset, at| offset >= start && at >= timestamp)?;
+                let found = record_where(&frame.bytes(), start, timestamp)?;
                 if found.is_some() {
                     return Ok(found.filter(|found| found.offset < offset_limit));
                 }
@@ -345,21 +345,25 @@ fn check(segment: &Segment, frame: &Frame) -> io::Result<()> {
         .map_err(|error| segment.damage(frame.position, error))
 }
 
-fn record_where(
-    frame: &Frame,
-    wanted: impl Fn(i64, i64) -> bool,
+/// The first record of a batch that is at or after both `offset` and `timestamp`.
+pub(super) fn record_where(
+    batch: &Bytes,
+    offset: i64,
+    timestamp: i64,
 ) -> io::Result<Option<TimestampOffset>> {
     let unreadable = |error: String| io::Error::new(io::ErrorKind::InvalidData, error);
-    let pieces = Pieces::open(&frame.bytes(), Wait::Bounded);
-    for piece in pieces.map_err(|error| unreadable(error.to_string()))? {
+    let pieces = Pieces::open(batch, Wait::Bounded);
+    let pieces = pieces.map_err(|error| unreadable(error.to_string()))?;
+    let leader_epoch = pieces.header().partition_leader_epoch;
+    for piece in pieces {
         let piece = piece.map_err(|error| unreadable(error.to_string()))?;
         for record in piece.iter() {
             let record = record.map_err(|error| unreadable(error.to_string()))?;
-            if wanted(record.offset, record.timestamp) {
+            if record.offset >= offset && record.timestamp >= timestamp {
                 return Ok(Some(TimestampOffset {
                     timestamp: record.timestamp,
                     offset: record.offset,
-                    leader_epoch: frame.header.partition_leader_epoch,
+                    leader_epoch,
                 }));
             }
         }

@@ -204,6 +204,7 @@ impl Opening<'_> {
             postponement: Postponement::default(),
             is_excerpt: false,
         };
+        log.shared.publish_remote(checkpoint.remote);
         log.note_compacted(compacted_to);
         // The log start is durable at once, but with a looser flush policy the records before it
         // can be lost; the start moves back to the log's end then. A log that replaced another may

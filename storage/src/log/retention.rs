@@ -21,16 +21,16 @@ impl Log {
     }
 
     /// Moves the log start offset up to `offset`, which must be committed. Moving it back is not
-    /// possible and does nothing.
+    /// possible and does nothing. The start of a remote log moves too.
     pub fn set_log_start_offset(&mut self, offset: i64) -> Result<(), StorageError> {
-        if offset <= self.log_start_offset() {
+        if offset <= self.reader().earliest_offset() {
             return Ok(());
         }
-        self.write_start(self.start, offset)?;
-        self.shared
-            .log_start_offset
-            .store(offset, Ordering::Release);
-        Ok(())
+        let mut remote = self.remote();
+        if let Some(remote) = remote.as_mut().map(Arc::make_mut) {
+            remote.start_offset = remote.start_offset.max(offset);
+        }
+        self.move_starts(offset, remote)
     }
 
     /// Removes the segments that have expired (`UnifiedLog.deleteOldSegments`) and returns their
@@ -98,6 +98,7 @@ impl Log {
 
     /// How many of the first segments [`Self::expire_committed`] would remove.
     pub fn expired_count(&self, now_ms: i64, offset_limit: i64, committed: RaftIndex) -> usize {
+        let offset_limit = offset_limit.min(self.first_unsaved_offset());
         let segments = self.shared.segments.load();
         // Segments without any time by which to judge their age: compaction leaves some. They are
         // older than the next one, and go with it.

@@ -148,10 +148,19 @@ impl Findings {
         }
         let Broker::Up(Some(machine)) = broker else {
             self.leave_undecided(Kind::DiskNearlyFull, id);
+            self.leave_undecided(Kind::RemoteStoreFailing, id);
             return self.leave_undecided(Kind::CertificateExpiring, id);
         };
         self.check_disk(id, machine);
         self.check_certificates(id, machine, now_ms);
+        if let Some(failure) = &machine.remote_failure {
+            let summary = format!(
+                "The remote store fails on broker {id}, so tiered topics may fill its disk, and \
+                 readers of old records wait. It fails for {failure}"
+            );
+            let key = Key::new(Kind::RemoteStoreFailing, id);
+            self.add(key, self.delay_ms, &summary);
+        }
     }
 
     /// A restart does not fill a disk, so the alert need not wait for as long as one takes.

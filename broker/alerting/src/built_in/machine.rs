@@ -1,4 +1,4 @@
-//! What only a broker itself can know: its disk and its certificates.
+//! What only a broker itself can know: its disk, its certificates, and the remote store.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,6 +11,8 @@ pub struct Machine {
     pub disk: Option<DiskUsage>,
     /// Those of each store in the order of their expiry.
     pub certificates: Vec<Certificate>,
+    /// What fails between this broker and the store of tiered topics.
+    pub(crate) remote_failure: Option<String>,
     pub(crate) disk_percent_max: u64,
     pub(crate) certificate_days_min: i64,
 }

@@ -39,11 +39,12 @@ pub(crate) enum Kind {
     JobStopped,
     JobNearLimit,
     NotifierDown,
+    RemoteStoreFailing,
 }
 
 /// Each kind with its name, its severity, and the label that names its subject.
 #[rustfmt::skip]
-const KINDS: [(Kind, &str, &str, &str); 8] = [
+const KINDS: [(Kind, &str, &str, &str); 9] = [
     (Kind::BrokerDown, "BrokerDown", "critical", "broker"),
     (Kind::PartitionsOffline, "PartitionsOffline", "critical", "broker"),
     (Kind::PartitionsUnderReplicated, "PartitionsUnderReplicated", "warning", "broker"),
@@ -52,6 +53,7 @@ const KINDS: [(Kind, &str, &str, &str); 8] = [
     (Kind::JobStopped, "JobStopped", "critical", "job"),
     (Kind::JobNearLimit, "JobNearLimit", "warning", "job"),
     (Kind::NotifierDown, "NotifierDown", "critical", "topic"),
+    (Kind::RemoteStoreFailing, "RemoteStoreFailing", "critical", "broker"),
 ];
 
 impl Kind {

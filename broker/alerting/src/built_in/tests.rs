@@ -54,6 +54,7 @@ fn machine(used_bytes: u64) -> Machine {
             available_bytes: 100 - used_bytes,
         }),
         certificates: Vec::new(),
+        remote_failure: None,
         disk_percent_max: 85,
         certificate_days_min: 14,
     }
@@ -200,6 +201,20 @@ fn a_store_fires_for_its_first_certificate_to_expire() {
     let summary = run.firing[0].summary();
     assert!(summary.ends_with("expired at 1970-01-01T00:00:00.000Z: CN=0"));
     assert_eq!(run.see(&with([90, 900]), 35), ["-CertificateExpiring 3"]);
+}
+
+#[test]
+fn a_remote_store_that_keeps_failing_fires_for_its_broker() {
+    let failing = Machine {
+        remote_failure: Some("partition t-0: refused".to_owned()),
+        ..machine(10)
+    };
+    let [failing, working] = [failing, machine(10)].map(|it| with_broker(3, Broker::Up(Some(it))));
+    let mut run = Run::default();
+    assert_eq!(run.see(&failing, 20), NOTHING);
+    assert_eq!(run.see(&failing, 60), ["+RemoteStoreFailing 3"]);
+    assert!(run.firing[0].summary().ends_with("partition t-0: refused"));
+    assert_eq!(run.see(&working, 60), ["-RemoteStoreFailing 3"]);
 }
 
 #[test]

@@ -29,6 +29,7 @@ pub async fn machine(node: &Node, listeners: &[(String, Acceptor)]) -> Machine {
     Machine {
         disk: disk.ok().flatten(),
         certificates,
+        remote_failure: node.topics.remote_status().failure(),
         disk_percent_max: config.alert_disk_percent,
         certificate_days_min: config.alert_certificate_days,
     }

@@ -21,6 +21,7 @@ use super::job_retention::default_retention;
 use super::job_start::with_latest;
 use super::job_versions::with_versions;
 use super::node::Node;
+use super::tiered_topics::check_tiering;
 use crate::controller::decide::{NewTopic, Placement, Refusal, create_topic};
 use crate::controller::image::{Image, Topic};
 pub use crate::controller::job_steps::declaration_of;
@@ -170,6 +171,7 @@ fn check_declaration(image: &Image, config: &BrokerConfig, topic: &Topic) -> Res
     let find = |source: &str| declaration_of(image, source);
     check_aggregation(&topic.name, None, declared, partitions, find)
         .and_then(|()| check_job_level(image, &topic.configs))
+        .and_then(|()| check_tiering(image, config, &topic.name, None, &topic.configs))
         .and_then(|()| match declared {
             Some(text) => check_source_times(image, config, &topic.name, text)
                 .and_then(|()| check_job_cycles(image, &BTreeMap::new(), text)),

@@ -26,6 +26,7 @@ mod relay;
 pub mod replica_count;
 mod request;
 pub mod throttle;
+pub mod tiered_topics;
 pub mod witnesses;
 
 use std::sync::atomic::AtomicBool;

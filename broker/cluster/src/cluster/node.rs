@@ -24,6 +24,7 @@ use uuid::Uuid;
 use super::create_topics;
 use super::leaders::Leadership;
 use super::producer_ids::ProducerIds;
+use super::tiered_topics::check_mirrors;
 use super::{Cluster, ClusterAnswer, ClusterRequest, HandOver};
 use crate::controller::Controller;
 use crate::controller::command::{self, Command, CommandAnswer};
@@ -414,7 +415,9 @@ impl Node {
             let node = Arc::clone(self);
             let decide = move |image: &Image| {
                 let placement = node.placement(image);
-                match mirrors::decide(image, &placement, node.ignores_case, topic_id, change) {
+                let records =
+                    mirrors::decide(image, &placement, node.ignores_case, topic_id, change);
+                match records.and_then(|records| check_mirrors(image, &node.config, records)) {
                     Ok(records) => (records, CommandAnswer::Done),
                     Err(refusal) => (Vec::new(), CommandAnswer::refused(refusal)),
                 }
@@ -432,9 +435,12 @@ impl Node {
     /// Updates a mirror. This broker must be the controller.
     pub async fn update_mirror(self: &Arc<Self>, update: MirrorUpdate) -> Result<(), Refusal> {
         let node = Arc::clone(self);
-        let decide = move |image: &Image| match update.decide(image, &node.placement(image)) {
-            Ok(records) => (records, Ok(())),
-            Err(refusal) => (Vec::new(), Err(refusal)),
+        let decide = move |image: &Image| {
+            let records = update.decide(image, &node.placement(image));
+            match records.and_then(|records| check_mirrors(image, &node.config, records)) {
+                Ok(records) => (records, Ok(())),
+                Err(refusal) => (Vec::new(), Err(refusal)),
+            }
         };
         self.write_for(&Caller::broker(), decide).await?
     }

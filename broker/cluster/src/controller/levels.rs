@@ -12,7 +12,7 @@
 //! | 29 | 4.2-IV1 | everything before there were levels |
 //! | 30 | 4.3-IV0 | metadata snapshots, compaction, client metrics, security, witnesses, journals |
 //! | 31 | 4.4-IV0 | revised results, more formats and functions, result limits; KIP-848; links |
-//! | 32 | 4.4-IV1 | one planner; gaps, mirror prefixes, the metrics topic, marks of rules |
+//! | 32 | 4.4-IV1 | one planner; gaps, mirror prefixes, the metrics topic, marks of rules, tiering |
 
 use std::collections::BTreeMap;
 
@@ -95,6 +95,8 @@ pub enum Format {
     Cordon,
     /// Replaced data directories in the metadata log; the generations that brokers exchange.
     Rejoin,
+    /// The remote log of a partition: in its Raft log, its Raft snapshots and its start checkpoint.
+    TieredStorage,
 }
 
 impl Format {
@@ -126,6 +128,7 @@ impl Format {
             | Self::ChangesInPlace
             | Self::ChartOptions
             | Self::Cordon
+            | Self::TieredStorage
             | Self::Planner => 32,
         }
     }

@@ -16,7 +16,7 @@ pub mod cordon;
 pub mod decide;
 pub mod gaps;
 pub mod image;
-mod job_cleanup;
+pub(crate) mod job_cleanup;
 pub mod job_gaps;
 pub mod job_steps;
 mod legacy_jobs;

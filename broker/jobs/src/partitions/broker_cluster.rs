@@ -30,7 +30,7 @@ use streamgauge_replica::shard::event::{
 };
 use streamgauge_replica::shard::handle::PartitionHandle;
 use streamgauge_replica::shard::mirror::SourceEnd;
-use streamgauge_replica::shard::read;
+use streamgauge_replica::shard::tiers::{self, Wanted};
 use streamgauge_replica::shard::view::PartitionKey;
 use streamgauge_storage::log::ReadError;
 use tokio::sync::{Mutex, Notify, OwnedSemaphorePermit, Semaphore, watch};
@@ -67,8 +67,18 @@ impl JobLog for PartitionHandle {
         Box::pin(async move {
             let view = partition.view();
             let stable_offset = view.last_stable_offset();
-            let reader = view.reader().checking();
-            match read::read_committed(&reader, offset, bytes_max, stable_offset, true).await {
+            let wanted = Wanted {
+                offset,
+                bytes_max,
+                offset_limit: stable_offset,
+                at_least_one: true,
+                lists_aborted: true,
+            };
+            match partition
+                .tiers()
+                .read_checked(wanted, tiers::WAIT_MAX)
+                .await
+            {
                 Ok(committed) => Ok(Chunk {
                     next_offset: committed.read.next_offset,
                     slices: with_aborted_emptied(committed),
@@ -96,8 +106,12 @@ impl JobLog for PartitionHandle {
         Box::pin(async move {
             let view = partition.view();
             let stable_offset = view.last_stable_offset();
-            match read::offset_at(view, time_ms, stable_offset).await {
-                Ok(found) => Ok(found.unwrap_or(stable_offset)),
+            let (log, deadline) = (partition.tiers(), Instant::now() + tiers::WAIT_MAX);
+            match log
+                .offset_for_timestamp(time_ms, stable_offset, deadline)
+                .await
+            {
+                Ok(found) => Ok(found.map_or(stable_offset, |found| found.offset)),
                 Err(error) => Err(LogError::Failed(error.to_string())),
             }
         })

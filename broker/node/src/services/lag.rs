@@ -20,7 +20,9 @@ use streamgauge_coordinators::group::classic::GroupState;
 use streamgauge_coordinators::group::coordinator::GroupReport;
 use streamgauge_process::logging;
 use streamgauge_protocol::batch::{BatchHeader, TimestampType};
-use streamgauge_replica::shard::view::{PartitionKey, PartitionView};
+use streamgauge_replica::shard::handle::PartitionHandle;
+use streamgauge_replica::shard::tiers;
+use streamgauge_replica::shard::view::PartitionKey;
 use streamgauge_storage::log::LogReader;
 use uuid::Uuid;
 
@@ -245,7 +247,7 @@ impl Broker {
         let offset = view.high_watermark();
         let is_behind = wanted.committed < offset;
         let unread_since_ms = is_behind
-            .then(|| self.record_times.find(view, wanted.committed, offset))
+            .then(|| self.record_times.find(&partition, wanted.committed, offset))
             .flatten();
         Some(PartitionEnd {
             offset,
@@ -261,19 +263,32 @@ pub struct RecordTimes(Mutex<HashMap<(PartitionKey, i64), i64>>);
 
 impl RecordTimes {
     /// The time of the first record from `offset` on and below `end`. Records of one batch count as
-    /// equally old.
-    fn find(&self, view: &PartitionView, offset: i64, end: i64) -> Option<i64> {
-        let reader = view.reader();
-        let offset = offset.max(reader.log_start_offset());
+    /// equally old. That of a record in the remote store is unknown until its download has ended.
+    fn find(&self, partition: &PartitionHandle, offset: i64, end: i64) -> Option<i64> {
+        let view = partition.view();
+        let (reader, offset) = (view.reader(), offset.max(view.log_start_offset()));
+        let is_remote = offset < reader.log_start_offset();
         // A read returns its first batch whole, so a limit of one byte is enough.
         let look = |reader: &LogReader| reader.read(offset, 1, end, true);
-        let in_memory = reader.without_waiting(look);
+        let in_memory = (!is_remote).then(|| reader.without_waiting(look)).flatten();
         let is_cold = in_memory.is_none();
         let key = (view.key(), offset);
         if is_cold && let Some(time_ms) = self.with(|times| times.get(&key).copied()) {
             return Some(time_ms);
         }
-        let read = in_memory.unwrap_or_else(|| look(reader)).ok()?;
+        let read = if is_remote {
+            let wanted = tiers::Wanted {
+                offset,
+                bytes_max: 1,
+                offset_limit: end,
+                at_least_one: true,
+                lists_aborted: false,
+            };
+            let found = partition.tiers().try_read_remote(wanted, &Arc::default());
+            found.ok()?.read
+        } else {
+            in_memory.unwrap_or_else(|| look(reader)).ok()?
+        };
         let header = BatchHeader::parse(read.slices.first()?).ok()?;
         let time_ms = match header.timestamp_type() {
             // After compaction, the base may be another time; see `has_delete_horizon`. An emptied

@@ -42,6 +42,8 @@ pub enum InternalKind {
     /// Compaction has removed the entry, and all records below the offset in the payload that its
     /// log does not have. In the log, such entries are gaps.
     Removed = GAP_KIND as isize,
+    /// The payload says what the partition has in the remote store.
+    Remote = 5,
 }
 
 impl InternalKind {
@@ -52,6 +54,7 @@ impl InternalKind {
             2 => Some(Self::LogStart),
             3 => Some(Self::Settled),
             GAP_KIND => Some(Self::Removed),
+            5 => Some(Self::Remote),
             _ => None,
         }
     }
@@ -91,6 +94,8 @@ pub fn fate_of_internal(kind: u8, payload: &[u8]) -> InternalFate {
         Some(InternalKind::NoOp) if payload.is_empty() => InternalFate::Goes,
         Some(InternalKind::NoOp) => InternalFate::SaysTime,
         Some(InternalKind::Removed) => InternalFate::Goes,
+        // A tiered topic is not compacted, so few of these meet the cleaner.
+        Some(InternalKind::Remote) => InternalFate::Stays,
         Some(InternalKind::ConfChange | InternalKind::LogStart | InternalKind::Settled) | None => {
             InternalFate::Stays
         }
@@ -316,6 +321,10 @@ fn fill_internal(entry: &mut RaftEntry, kind: u8, payload: Bytes) {
         }
         Some(InternalKind::Removed) => {
             entry.context = Bytes::from_static(&[InternalKind::Removed as u8]);
+            entry.data = payload;
+        }
+        Some(InternalKind::Remote) => {
+            entry.context = Bytes::from_static(&[InternalKind::Remote as u8]);
             entry.data = payload;
         }
         Some(InternalKind::NoOp) if !payload.is_empty() => {

@@ -8,10 +8,14 @@
 //! producer snapshot, to the end
 //! ```
 //!
+//! Version 3 is for a log that is or was tiered. After the producers' offset, it has the length of
+//! the remote log as an i64, and then the remote log.
+//!
 //! Numbers are big-endian. The index and term of the entry are in the snapshot's metadata. The
 //! producers' offset may be later than the offset at which the log begins: the producer snapshot
 //! includes the batches between the two already.
 
+use streamgauge_storage::log::remote::RemoteLog;
 use streamgauge_storage::log::{Log, LogStart};
 use streamgauge_storage::producer_state::{ProducerState, SnapshotError};
 use streamgauge_storage::{RaftIndex, StorageError, Term};
@@ -19,6 +23,7 @@ use streamgauge_storage::{RaftIndex, StorageError, Term};
 use super::membership::Membership;
 
 const VERSION: u8 = 2;
+const TIERED_VERSION: u8 = 3;
 const FIXED_BYTES: usize = 1 + 5 * 8;
 
 /// Where a replica is to begin.
@@ -31,6 +36,8 @@ pub struct StartHere {
     /// The epoch of the last assignment that the group has reached.
     pub settled: u64,
     pub producers: ProducerState,
+    /// The leader's newest state of the remote store, which may be later than the start.
+    pub remote: Option<RemoteLog>,
 }
 
 /// Why such a message is not usable.
@@ -50,12 +57,17 @@ pub fn encode(log: &Log, membership: &Membership) -> Result<Vec<u8>, StorageErro
         None => (start.offset, ProducerState::new().to_snapshot()),
     };
     let mut bytes = Vec::with_capacity(FIXED_BYTES + producers.len());
-    bytes.push(VERSION);
+    let remote = log.remote().map(|remote| remote.encode());
+    bytes.push(remote.as_ref().map_or(VERSION, |_| TIERED_VERSION));
     bytes.extend(start.offset.to_be_bytes());
     bytes.extend(log.log_start_offset().to_be_bytes());
     bytes.extend(membership.index.to_be_bytes());
     bytes.extend(membership.settled.to_be_bytes());
     bytes.extend(producers_offset.to_be_bytes());
+    if let Some(remote) = remote {
+        bytes.extend((remote.len() as u64).to_be_bytes());
+        bytes.extend(remote);
+    }
     bytes.extend(producers);
     Ok(bytes)
 }
@@ -68,9 +80,9 @@ impl StartHere {
         data: &[u8],
         now_ms: i64,
     ) -> Result<Self, StartHereError> {
-        let mut rest = data
-            .strip_prefix(&[VERSION])
-            .ok_or(StartHereError::Unreadable)?;
+        let Some((&version @ (VERSION | TIERED_VERSION), mut rest)) = data.split_first() else {
+            return Err(StartHereError::Unreadable);
+        };
         let mut number = || {
             let (number, after) = rest
                 .split_first_chunk::<8>()
@@ -86,7 +98,14 @@ impl StartHere {
         if offset < 0 || log_start_offset < offset || producers_offset < offset {
             return Err(StartHereError::Unreadable);
         }
+        let mut remote = None;
+        if version == TIERED_VERSION {
+            let length = usize::try_from(number()?).unwrap_or(usize::MAX);
+            let encoded = rest.split_off(..length).and_then(RemoteLog::decode);
+            remote = Some(encoded.ok_or(StartHereError::Unreadable)?);
+        }
         Ok(Self {
+            remote,
             start: LogStart {
                 index,
                 term,

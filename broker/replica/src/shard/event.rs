@@ -12,6 +12,7 @@ use streamgauge_protocol::error::ErrorCode;
 use streamgauge_storage::StorageError;
 use streamgauge_storage::log::SyncTicket;
 use streamgauge_storage::log::compaction::{CleanedSegment, Compaction, CompactionSettings, Swap};
+use streamgauge_storage::log::remote::RemoteLog;
 use streamgauge_storage::producer_state::{
     AppendOrigin, ProducerBatch, ProducerEntry, Verification, VerificationGuard,
 };
@@ -280,6 +281,13 @@ pub enum Event {
         before_offset: i64,
         reply: oneshot::Sender<Result<i64, DeleteRecordsError>>,
     },
+    /// Replaces the state of the remote store, on all replicas. Is refused with `NotLeader` unless
+    /// `remote` has the revision of the present state. Answers with the log start offset.
+    ProposeRemote {
+        partition: PartitionId,
+        remote: Box<RemoteLog>,
+        reply: oneshot::Sender<Result<i64, DeleteRecordsError>>,
+    },
     /// Asks for a bound of the append times that is at least `wanted_ms`, or as late as the clock
     /// allows.
     BoundTime {
@@ -386,6 +394,7 @@ impl Event {
             | Self::Compacted { partition, .. }
             | Self::Damaged { partition, .. }
             | Self::DeleteRecords { partition, .. }
+            | Self::ProposeRemote { partition, .. }
             | Self::BoundTime { partition, .. }
             | Self::EpochEnd { partition, .. }
             | Self::Producers { partition, .. }

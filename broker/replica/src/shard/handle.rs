@@ -1,6 +1,6 @@
 //! How the rest of the broker reaches a partition: it sends to the shard and reads from the view.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use crossbeam_channel::Sender;
@@ -8,6 +8,7 @@ use streamgauge_config::TopicConfig;
 use streamgauge_process::meters::ShardMeters;
 use streamgauge_storage::StorageError;
 use streamgauge_storage::log::compaction::{CleanedSegment, Compaction, CompactionSettings, Swap};
+use streamgauge_storage::log::remote::RemoteLog;
 use streamgauge_storage::producer_state::{
     AppendOrigin, ProducerBatch, ProducerEntry, Verification, VerificationGuard,
 };
@@ -17,6 +18,7 @@ use super::event::{
     Acks, Append, AppendError, Appended, DeleteRecordsError, EpochEnd, Event, Held, PartitionId,
     ReplicaPosition, TimeBound, TimeBoundError,
 };
+use super::tiers::{RemoteReader, Tiers};
 use super::view::PartitionView;
 use crate::replication::membership::Target;
 
@@ -30,6 +32,7 @@ pub struct ShardHandle(Arc<Reached>);
 struct Reached {
     mailbox: Sender<Event>,
     meters: ShardMeters,
+    remote: OnceLock<Arc<dyn RemoteReader>>,
 }
 
 impl ShardHandle {
@@ -37,6 +40,7 @@ impl ShardHandle {
         Self(Arc::new(Reached {
             mailbox,
             meters: ShardMeters::default(),
+            remote: OnceLock::new(),
         }))
     }
 
@@ -48,6 +52,11 @@ impl ShardHandle {
     /// How many events wait for the shard.
     pub fn queue_length(&self) -> usize {
         self.0.mailbox.len()
+    }
+
+    /// Sets the reader of the remote store for the partitions of this shard, once.
+    pub fn attach_remote(&self, reader: Arc<dyn RemoteReader>) {
+        drop(self.0.remote.set(reader));
     }
 
     pub fn meters(&self) -> &ShardMeters {
@@ -70,6 +79,12 @@ impl PartitionHandle {
 
     pub fn view(&self) -> &Arc<PartitionView> {
         &self.view
+    }
+
+    /// Reads the local segments and the remote store as one log.
+    pub fn tiers(&self) -> Tiers<'_> {
+        let remote = self.shard.0.remote.get().map(Arc::as_ref);
+        Tiers::new(self.view.key(), self.view.reader(), remote)
     }
 
     /// Sends a batch to the log. The order of calls is the order in the log; the future of the
@@ -276,6 +291,18 @@ impl PartitionHandle {
             reply,
         });
         answer.await.unwrap_or(Err(DeleteRecordsError::NotLeader))
+    }
+
+    /// See [`Event::ProposeRemote`]. Returns whether the state is committed and applied here.
+    /// Otherwise it may be committed later, or never.
+    pub async fn propose_remote(&self, remote: RemoteLog) -> bool {
+        let (reply, answer) = oneshot::channel();
+        self.shard.send(Event::ProposeRemote {
+            partition: self.id,
+            remote: Box::new(remote),
+            reply,
+        });
+        matches!(answer.await, Ok(Ok(_)))
     }
 
     /// See [`Event::BoundTime`].

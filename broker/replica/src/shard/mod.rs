@@ -26,6 +26,7 @@ pub mod read;
 #[cfg(test)]
 mod replica_tests;
 pub mod runner;
+pub mod tiers;
 #[cfg(test)]
 mod transaction_tests;
 pub mod view;

@@ -23,7 +23,8 @@ pub async fn read(
 }
 
 /// The offset of the first record below `offset_limit` whose timestamp is at least `time_ms`. The
-/// search walks indexes and batches that may be on disk only.
+/// search walks indexes and batches that may be on disk only. It leaves out the remote tier; see
+/// [`super::tiers`].
 pub async fn offset_at(
     view: &PartitionView,
     time_ms: i64,

@@ -135,8 +135,9 @@ impl PartitionView {
         self.last_stable_offset.load(Ordering::Acquire)
     }
 
+    /// The first offset in either tier. [`Self::reader`] reads only the local one.
     pub fn log_start_offset(&self) -> i64 {
-        self.reader.log_start_offset()
+        self.reader.earliest_offset()
     }
 
     pub fn appended(&self) -> &AppendCounts {

@@ -13,6 +13,7 @@ use streamgauge_cluster::cluster::job_versions::{
     FORCE, added_partitions, text_as_bound, with_versions,
 };
 use streamgauge_cluster::cluster::node::Node;
+use streamgauge_cluster::cluster::tiered_topics::check_tiering;
 use streamgauge_cluster::controller::decide::Refusal;
 use streamgauge_cluster::controller::image::Image;
 use streamgauge_cluster::controller::record::MetadataRecord;
@@ -278,6 +279,7 @@ fn check(
         i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX)
     });
     check_job_level(image, new)?;
+    check_tiering(image, config, topic, Some(old), new)?;
     let declaration = |configs: &ConfigMap| configs.get(AGGREGATION).cloned();
     let (old, new) = (declaration(old), declaration(new));
     if new.as_ref().is_some_and(|text| !text.trim().is_empty()) {

@@ -2,14 +2,18 @@
 //!
 //! Special timestamps: -1 latest (the last stable offset for `read_committed`), -2 earliest, -3 the
 //! record of the largest timestamp (KIP-734), -4 earliest local (KIP-405), -5 latest tiered
-//! (KIP-1005), -6 earliest pending upload (KIP-1023). Nothing is tiered, so -5 finds nothing and -6
-//! is the earliest. Any other number is a time, and asks for the first record at or after it, which
-//! is looked up inside its batch. If nothing is found, offset and timestamp are -1.
+//! (KIP-1005), -6 earliest pending upload (KIP-1023). Without records in the remote store, -5 finds
+//! nothing and -6 is the earliest. Any other number is a time, and asks for the first record at or
+//! after it, which is looked up inside its batch. If nothing is found, offset and timestamp are -1.
+
+use std::time::Duration;
 
 use streamgauge_process::logging;
 use streamgauge_protocol::error::ErrorCode;
+use streamgauge_replica::shard::tiers::RemoteError;
 use streamgauge_security::Operation;
-use streamgauge_storage::log::{LogReader, ReadError, TimestampOffset};
+use streamgauge_storage::log::TimestampOffset;
+use tokio::time::Instant;
 
 use super::Context;
 use super::fetch::check_leader;
@@ -31,8 +35,13 @@ const READ_COMMITTED: i8 = 1;
 /// First version whose answer has a leader epoch.
 const LEADER_EPOCH_VERSION: i16 = 4;
 
+/// How long one request waits for the remote store. The partitions that still need it then get
+/// KAFKA_STORAGE_ERROR, and their downloads go on for the client's retry.
+const REMOTE_WAIT_MAX: Duration = Duration::from_secs(3);
+
 pub async fn handle(context: Context, request: ListOffsetsRequest) -> ListOffsetsResponse {
     let read_committed = request.isolation_level == READ_COMMITTED;
+    let deadline = Instant::now() + REMOTE_WAIT_MAX;
     let mut topics = Vec::with_capacity(request.topics.len());
     for ListOffsetsTopic {
         name, partitions, ..
@@ -43,7 +52,7 @@ pub async fn handle(context: Context, request: ListOffsetsRequest) -> ListOffset
             let answer = ListOffsetsPartitionResponse::default()
                 .with_partition_index(partition.partition_index);
             answers.push(
-                match list(&context, &name, partition, read_committed).await {
+                match list(&context, &name, partition, read_committed, deadline).await {
                     Ok(Some(found)) => answer
                         .with_offset(found.offset)
                         .with_timestamp(found.timestamp)
@@ -77,6 +86,7 @@ async fn list(
     topic: &TopicName,
     wanted: &ListOffsetsPartition,
     read_committed: bool,
+    deadline: Instant,
 ) -> Result<Option<TimestampOffset>, ErrorCode> {
     let topic = context.topic(Operation::Describe, topic)?;
     let partition = topic.open_partition(wanted.partition_index)?;
@@ -93,41 +103,25 @@ async fn list(
             leader_epoch: view.leader_epoch(),
         }))
     };
-    match wanted.timestamp {
+    let (tiers, log) = (partition.tiers(), view.reader());
+    let remote_end = log.active_remote().map(|remote| remote.end_offset);
+    let found = match wanted.timestamp {
         LATEST => at(offset_limit),
-        EARLIEST | EARLIEST_LOCAL | EARLIEST_PENDING_UPLOAD => at(view.log_start_offset()),
-        LATEST_TIERED => Ok(None),
-        MAX_TIMESTAMP => {
-            search(view.reader(), move |reader| {
-                reader.max_timestamp(offset_limit)
-            })
-            .await
-        }
-        timestamp => {
-            search(view.reader(), move |reader| {
-                reader.offset_for_timestamp(timestamp, offset_limit)
-            })
-            .await
-        }
-    }
-}
-
-/// Runs a search on a thread that may block: it walks indexes and batches that may be on disk only,
-/// and decompresses them.
-async fn search(
-    reader: &LogReader,
-    look: impl FnOnce(&LogReader) -> Result<Option<TimestampOffset>, ReadError> + Send + 'static,
-) -> Result<Option<TimestampOffset>, ErrorCode> {
-    let reader = reader.clone();
-    match tokio::task::spawn_blocking(move || look(&reader)).await {
-        Ok(Ok(found)) => Ok(found),
-        Ok(Err(error)) => {
+        EARLIEST => at(view.log_start_offset()),
+        EARLIEST_LOCAL => at(log.log_start_offset()),
+        EARLIEST_PENDING_UPLOAD => at(remote_end.unwrap_or(0).max(log.log_start_offset())),
+        LATEST_TIERED => match remote_end.filter(|end| *end > view.log_start_offset()) {
+            Some(end) => at(end - 1),
+            None => Ok(None),
+        },
+        MAX_TIMESTAMP => tiers.max_timestamp(offset_limit, deadline).await,
+        time_ms => (tiers.offset_for_timestamp(time_ms, offset_limit, deadline)).await,
+    };
+    found.map_err(|error| {
+        // A download logs its own failure.
+        if RemoteError::of(&error).is_none() {
             logging::error!(%error, "log cannot be searched by time");
-            Err(ErrorCode::KafkaStorageError)
         }
-        Err(error) => {
-            logging::error!(%error, "search by time failed");
-            Err(ErrorCode::KafkaStorageError)
-        }
-    }
+        ErrorCode::KafkaStorageError
+    })
 }

@@ -294,6 +294,8 @@ async fn start_guarded(
         stop,
         mut tasks,
     } = core::start(ground, connect).await?;
+    let tiering = streamgauge_tiering::start(Arc::clone(&broker.node), &broker.shards);
+    tasks.push(failures.spawn("tiered storage", tiering.map_err(ServeError::Threads)?));
     let activity_file = directory.join("job-activity.json");
     let crashes = Arc::new(CrashDetector::open(&activity_file));
     let watching = Arc::clone(&crashes).watch(activity_file, stop.subscribe());

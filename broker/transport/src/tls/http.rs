@@ -15,6 +15,7 @@ use super::web::CONNECT_TIME_MAX;
 use super::{Trust, provider, remedy};
 
 const REDIRECTS_MAX: usize = 10;
+const POOLED_CONNECTIONS_MAX: usize = 32;
 
 #[derive(Debug, Clone)]
 pub struct Client {
@@ -109,16 +110,27 @@ impl Client {
             may_have_arrived: !error.is_connect() && !error.is_builder(),
             reason: format!("{server}{route}: {}", cause(error)),
         };
-        let client = self.build(tls).map_err(failed)?;
+        let client = self.build(tls, 0).map_err(failed)?;
         client.execute(request).await.map_err(failed)
     }
 
-    fn build(&self, tls: ClientConfig) -> reqwest::Result<reqwest::Client> {
+    /// A client that keeps its connections, for a server that gets many requests. It follows no
+    /// redirects.
+    #[doc(hidden)]
+    pub async fn pooled(&self, needs_tls: bool) -> Result<reqwest::Client, String> {
+        let tls = match needs_tls {
+            true => ClientConfig::clone(&*self.trust.config().await?),
+            false => trusting_nobody()?,
+        };
+        self.build(tls, POOLED_CONNECTIONS_MAX).map_err(cause)
+    }
+
+    fn build(&self, tls: ClientConfig, idle_max: usize) -> reqwest::Result<reqwest::Client> {
         let builder = reqwest::Client::builder()
             .tls_backend_preconfigured(tls)
             .user_agent(concat!("streamgauge/", env!("CARGO_PKG_VERSION")))
             .connect_timeout(CONNECT_TIME_MAX)
-            .pool_max_idle_per_host(0)
+            .pool_max_idle_per_host(idle_max)
             .redirect(Policy::none());
         match &self.proxy {
             Proxy::None => builder.no_proxy().build(),
@@ -177,7 +189,8 @@ fn trusting_nobody() -> Result<ClientConfig, String> {
 }
 
 /// The innermost cause. The outer ones only name the layers of the client.
-fn cause(error: reqwest::Error) -> String {
+#[doc(hidden)]
+pub fn cause(error: reqwest::Error) -> String {
     let error = error.without_url();
     match std::iter::successors(error.source(), |&source| source.source()).last() {
         Some(source) => remedy::explained(&source),

@@ -156,6 +156,16 @@ families! {
         LINK_MIRROR_LAG: Gauge "streamgauge_link_mirror_lag" ["link", "topic"] "The offsets left to copy in the partitions that this broker leads. Absent while the source does not answer.";
         LINK_EXPORT_LAG: Gauge "streamgauge_link_export_lag" ["link", "topic"] "The offsets left to export. Absent while the export fails.";
     }
+    /// Tiered storage
+    remote {
+        REMOTE_BYTES: Gauge "streamgauge_remote_bytes" ["topic"] "The size of the records in the remote store, of the partitions that this broker leads.";
+        REMOTE_UPLOAD_LAG: Gauge "streamgauge_remote_upload_lag_bytes" ["topic"] "The size of the sealed segments that wait for their upload, of the partitions that this broker leads.";
+        REMOTE_UPLOADED: Counter "streamgauge_remote_uploaded_bytes" [] "Bytes written to the remote store.";
+        REMOTE_DOWNLOADED: Counter "streamgauge_remote_downloaded_bytes" [] "Bytes read from the remote store.";
+        REMOTE_ERRORS: Counter "streamgauge_remote_errors" [] "Failed downloads, and rounds of uploading and deleting that have met a failure.";
+        REMOTE_FAILING: Gauge "streamgauge_remote_failing" [] "1 while the remote store fails for a partition or a reader on this broker.";
+        REMOTE_CACHE_BYTES: Gauge "streamgauge_remote_cache_bytes" [] "The memory in use of streamgauge.remote.cache.bytes.";
+    }
     /// Broker health
     health {
         BUILD_INFO: Gauge "streamgauge_build_info" ["version"] "Always 1. The label is the version of the broker.";

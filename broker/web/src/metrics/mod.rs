@@ -14,6 +14,7 @@ mod points;
 pub mod process;
 mod receivers;
 pub mod recorder;
+mod remote;
 pub mod sampler;
 mod text;
 mod topics;
@@ -116,6 +117,7 @@ fn write(
     jobs::write(&mut text, broker.jobs.all(), now_ms);
     receivers::write(&mut text, receivers);
     links::write(&mut text, broker);
+    remote::write(&mut text, node);
     health::write(&mut text, broker);
     let (reporting, left_out) = broker.telemetry.reporting(now_ms);
     clients::write(&mut text, &reporting, left_out);

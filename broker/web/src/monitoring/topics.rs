@@ -150,7 +150,7 @@ fn led_here(broker: &Broker, is_wanted: impl Fn(&str) -> bool) -> HashMap<String
         }
         let sizes = partitions
             .iter()
-            .map(|partition| partition.view().reader().size_in_bytes());
+            .map(|partition| partition.view().reader().size_of_both_tiers());
         let per_second = flows
             .as_ref()
             .map(|flows| flows.get(&topic.topic_id).copied().unwrap_or_default());

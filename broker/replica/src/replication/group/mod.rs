@@ -17,6 +17,7 @@ use streamgauge_protocol::batch::{
     BATCH_PREFIX_BYTES, BatchHeader, StampedBatch, TransactionMarker,
 };
 use streamgauge_storage::log::Log;
+use streamgauge_storage::log::remote::RemoteLog;
 use streamgauge_storage::{RaftIndex, StorageError, Term};
 
 use super::followers::Followers;
@@ -116,6 +117,8 @@ pub struct Progress {
     pub replicated: Vec<Replicated>,
     /// A committed entry moved the log start offset up to here.
     pub log_start_offset: Option<i64>,
+    /// The last state of the remote store that was committed in this turn.
+    pub remote: Option<Box<RemoteLog>>,
     /// The log has been replaced by an empty one that begins here.
     pub started_anew: Option<Box<StartHere>>,
 }
@@ -179,7 +182,7 @@ pub struct RaftGroup {
     compacted_by_all: i64,
     rest: rest::Rest,
     pace: pace::Pace,
-    /// The entries that move the log's start and may not be applied yet; see [`slow`].
+    /// The entries that change the log's start checkpoint and may not be applied yet; see [`slow`].
     log_starts: Vec<u64>,
 }
 
@@ -210,8 +213,10 @@ impl RaftGroup {
         if !membership.is_sole_voter(raft_id) {
             return Ok(known);
         }
-        // Stop before the first entry that still has to change the membership or the log's start.
-        // Raft then hands out this entry again, and everything after it.
+        let earliest_offset = log.reader().earliest_offset();
+        let remote_revision = log.remote().map_or(0, |remote| remote.revision);
+        // Stop before the first entry that still has to change the membership, the log's start or
+        // the remote log. Raft then hands out this entry again, and everything after it.
         let mut from = RaftIndex(known.0 + 1);
         while from <= last {
             let end = RaftIndex(last.0.min(from.0 + STUBS_AT_ONCE_MAX) + 1);
@@ -225,9 +230,10 @@ impl RaftGroup {
                     Some(InternalKind::ConfChange | InternalKind::Settled) => {
                         stub.index.0 > membership.index
                     }
+                    Some(InternalKind::Remote) => stub.index.0 > remote_revision,
                     Some(InternalKind::LogStart) => payload
                         .first_chunk()
-                        .is_some_and(|offset| i64::from_be_bytes(*offset) > log.log_start_offset()),
+                        .is_some_and(|offset| i64::from_be_bytes(*offset) > earliest_offset),
                     _ => false,
                 }
             });

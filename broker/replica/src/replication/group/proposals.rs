@@ -3,6 +3,7 @@
 use raft::eraftpb::{Entry as RaftEntry, Message, MessageType};
 use streamgauge_protocol::batch::StampedBatch;
 use streamgauge_storage::RaftIndex;
+use streamgauge_storage::log::remote::RemoteLog;
 
 use super::super::log_storage::InternalKind;
 use super::{GroupError, RaftGroup};
@@ -37,6 +38,18 @@ impl RaftGroup {
         self.propose_entry(RaftEntry {
             context: bytes::Bytes::from_static(&[InternalKind::LogStart as u8]),
             data: bytes::Bytes::copy_from_slice(&offset.to_be_bytes()),
+            ..RaftEntry::default()
+        })
+    }
+
+    /// Proposes a new state of the remote store.
+    pub(crate) fn propose_remote(&mut self, remote: &RemoteLog) -> Result<RaftIndex, GroupError> {
+        if !self.is_leader() {
+            return Err(GroupError::NotLeader);
+        }
+        self.propose_entry(RaftEntry {
+            context: bytes::Bytes::from_static(&[InternalKind::Remote as u8]),
+            data: remote.encode().into(),
             ..RaftEntry::default()
         })
     }

@@ -3,6 +3,7 @@
 use protobuf::Message as _;
 use raft::eraftpb::{ConfChangeV2, Entry as RaftEntry, EntryType, Message, Snapshot};
 use streamgauge_process::logging;
+use streamgauge_storage::log::remote::RemoteLog;
 use streamgauge_storage::{RaftIndex, Term};
 
 use super::super::log_storage::{
@@ -124,6 +125,9 @@ impl RaftGroup {
         let (index, term) = (RaftIndex(metadata.index), Term(metadata.term));
         let start = StartHere::decode(index, term, &snapshot.data, now_ms)?;
         let storage = self.raw.mut_store();
+        if let Some(remote) = start.remote.clone() {
+            storage.log.keep_remote(remote);
+        }
         storage.log.start_anew(
             start.start,
             start.log_start_offset,
@@ -210,6 +214,12 @@ impl RaftGroup {
                     (Some(InternalKind::LogStart), Some(offset)) => {
                         let offset = i64::from_be_bytes(*offset);
                         progress.log_start_offset = progress.log_start_offset.max(Some(offset));
+                    }
+                    (Some(InternalKind::Remote), _) => {
+                        let remote =
+                            RemoteLog::decode(&entry.data).ok_or(NotABatch(entry.index))?;
+                        let revision = entry.index;
+                        progress.remote = Some(Box::new(RemoteLog { revision, ..remote }));
                     }
                     (Some(InternalKind::Settled), Some(epoch)) => {
                         let membership = &mut self.raw.mut_store().membership;

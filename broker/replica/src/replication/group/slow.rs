@@ -44,10 +44,16 @@ impl RaftGroup {
             .map(Slow::Roll)
     }
 
+    /// Whether an entry that may not be applied yet changes a remote log. Such an entry must be
+    /// synced whatever the flush policy: the store must hold no offset that a log can still lose.
+    pub(crate) fn changes_remote_log(&self) -> bool {
+        !self.log_starts.is_empty() && self.log().remote().is_some()
+    }
+
     pub(super) fn note_log_starts(&mut self, appended: &[RaftEntry]) {
         self.log_starts.retain(|index| *index > self.committed.0);
         for entry in appended {
-            if internal_kind(entry) == Some(InternalKind::LogStart) {
+            if let Some(InternalKind::LogStart | InternalKind::Remote) = internal_kind(entry) {
                 self.log_starts.push(entry.index);
             }
         }

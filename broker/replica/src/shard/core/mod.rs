@@ -295,6 +295,17 @@ impl Shard {
                     None => drop(reply.send(Err(DeleteRecordsError::NotLeader))),
                 }
             }
+            Event::ProposeRemote {
+                partition: id,
+                remote,
+                reply,
+            } => {
+                self.wake(id);
+                if let Some(partition) = self.partition(id) {
+                    partition.propose_remote(&remote, reply);
+                    self.activate(id);
+                }
+            }
             Event::BoundTime {
                 partition,
                 wanted_ms,

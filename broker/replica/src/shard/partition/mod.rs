@@ -117,8 +117,10 @@ pub struct Partition {
     held: Vec<Held>,
     /// Appends that are answered at their commit, in the order of their entries.
     pending: VecDeque<Pending>,
-    /// Moves of the log start offset that are answered at their commit.
+    /// Changes of the log start offset or of the remote log that are answered at their commit.
     pending_deletes: VecDeque<(RaftIndex, DeleteReply)>,
+    /// The last entry with a remote log that this replica has proposed.
+    remote_proposed: RaftIndex,
     append_times: AppendTimes,
     /// The offset that the next proposed batch takes.
     next_offset: i64,
@@ -178,6 +180,7 @@ impl Partition {
             held: Vec::new(),
             pending: VecDeque::new(),
             pending_deletes: VecDeque::new(),
+            remote_proposed: RaftIndex(0),
             append_times: AppendTimes::default(),
             next_offset,
             unsynced_messages: 0,
@@ -443,7 +446,7 @@ pub fn log_config(config: &TopicConfig) -> LogConfig {
         index_interval_bytes: config.index_interval_bytes.unsigned_abs(),
         segment_index_bytes: config.segment_index_bytes.unsigned_abs(),
         delete: config.cleanup_policy.delete,
-        retention_bytes: config.retention_bytes,
-        retention_ms: config.retention_ms,
+        retention_bytes: config.local_retention_bytes(),
+        retention_ms: config.local_retention_ms(),
     }
 }

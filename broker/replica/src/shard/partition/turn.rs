@@ -37,8 +37,8 @@ impl Partition {
                 return turn;
             }
         };
-        if let Some(offset) = progress.log_start_offset {
-            if let Err(error) = group.log_mut().set_log_start_offset(offset) {
+        if progress.log_start_offset.is_some() || progress.remote.is_some() {
+            if let Err(error) = apply_starts(group.log_mut(), &progress) {
                 // The batches written in this turn stay in the log, so the producer state must
                 // include them.
                 self.take_replicated(&progress);
@@ -59,6 +59,7 @@ impl Partition {
                 Flush::BeforeAcknowledge => false,
                 // A witness would vouch for entries that a loss of power can take away.
                 Flush::Relaxed { .. } if group.has_witness() => false,
+                Flush::Relaxed { .. } if group.changes_remote_log() => false,
                 Flush::Relaxed { messages, ms } => {
                     self.unsynced_messages < messages.unsigned_abs()
                         && now_ms.saturating_sub(self.last_flush_ms) < ms
@@ -219,7 +220,7 @@ impl Partition {
         }
         let last_stable_offset = self
             .producers
-            .last_stable_offset(self.view.log_start_offset(), high_watermark)
+            .last_stable_offset(self.view.reader().log_start_offset(), high_watermark)
             .unwrap_or_default()
             .max(self.view.last_stable_offset());
         self.view
@@ -255,6 +256,15 @@ impl Partition {
             log.synced(cover);
         }
     }
+}
+
+/// Applies the committed changes of the remote log and of the log start offset.
+fn apply_starts(log: &mut Log, progress: &Progress) -> Result<(), StorageError> {
+    if let Some(remote) = progress.remote.as_deref() {
+        log.set_remote(remote.clone())?;
+    }
+    let offset = progress.log_start_offset;
+    offset.map_or(Ok(()), |offset| log.set_log_start_offset(offset))
 }
 
 pub(super) fn saved_state(group: &RaftGroup) -> SavedState {

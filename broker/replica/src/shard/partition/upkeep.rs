@@ -5,6 +5,7 @@ use std::sync::Arc;
 use streamgauge_config::{TimestampType, TopicConfig};
 use streamgauge_process::logging;
 use streamgauge_storage::log::Log;
+use streamgauge_storage::log::remote::RemoteLog;
 use streamgauge_storage::{RaftIndex, StorageError};
 
 use super::append_times::last_time;
@@ -16,6 +17,7 @@ use crate::shard::event::DeleteRecordsError;
 pub(super) fn configure_ages(log: &mut Log, config: &TopicConfig) {
     log.age_by_write_time(config.ages_by_write_time);
     log.age_by_newest_record(config.ages_by_newest_record);
+    log.await_uploads(config.tiering.uploads());
     log.roll_early(config.ages_by_write_time && config.cleanup_policy.compact);
 }
 
@@ -60,6 +62,27 @@ impl Partition {
                 GroupError::NotLeader => DeleteRecordsError::NotLeader,
                 other => DeleteRecordsError::Storage(other.to_string()),
             })
+    }
+
+    /// See [`Event::ProposeRemote`](crate::shard::event::Event::ProposeRemote).
+    pub(crate) fn propose_remote(&mut self, remote: &RemoteLog, reply: DeleteReply) {
+        let proposed = match &mut self.life {
+            Life::Running(group) if self.leads && group.may_serve() => {
+                // A proposal whose answer was an error may still be in the log.
+                let unapplied = group.committed().next()..group.next_index();
+                let follows = !unapplied.contains(&self.remote_proposed)
+                    && remote.revision == group.log().remote().map_or(0, |it| it.revision);
+                follows.then(|| group.propose_remote(remote).ok()).flatten()
+            }
+            _ => None,
+        };
+        match proposed {
+            Some(index) => {
+                self.remote_proposed = index;
+                self.pending_deletes.push_back((index, reply));
+            }
+            None => drop(reply.send(Err(DeleteRecordsError::NotLeader))),
+        }
     }
 
     pub(super) fn answer_deletes(&mut self, committed: RaftIndex) {

@@ -17,6 +17,10 @@
 //! records up to the end of its log and with OFFSET_OUT_OF_RANGE beyond it, on which a consumer
 //! asks the leader again.
 //!
+//! Records in the remote store (KIP-405) are sent only from its cache. Until their download has
+//! ended, the partition has no records, and the others are answered as usual. If the store fails,
+//! the error is KAFKA_STORAGE_ERROR, which clients retry.
+//!
 //! Before version 11, the empty batches of mirrors are left out or replaced: [`padding`].
 
 mod padding;
@@ -37,7 +41,7 @@ use streamgauge_protocol::fetch_response::{
     self, CurrentLeader, FetchPartition, FetchResponse, FetchTopic, NodeEndpoint,
 };
 use streamgauge_replica::shard::handle::PartitionHandle;
-use streamgauge_replica::shard::read::{read, read_committed};
+use streamgauge_replica::shard::tiers::{self, RemoteError};
 use streamgauge_replica::shard::view::PartitionView;
 use streamgauge_replica::topics::TopicHandle;
 use streamgauge_security::Operation;
@@ -99,6 +103,9 @@ struct Part {
     answer: FetchPartition,
     /// The partition's own limit ended the read, so waiting would not bring more.
     limited: bool,
+    /// The error lies with the remote store. The request waits as usual, or its client would ask
+    /// again at once for as long as the store is down.
+    has_remote_error: bool,
 }
 
 impl Part {
@@ -121,7 +128,7 @@ impl Part {
     }
 
     fn ends_the_wait(&self) -> bool {
-        self.failed() || self.limited || self.is_sent_elsewhere()
+        (self.failed() && !self.has_remote_error) || self.limited || self.is_sent_elsewhere()
     }
 }
 
@@ -318,6 +325,7 @@ async fn read_part(
         key: key.clone(),
         answer,
         limited: false,
+        has_remote_error: false,
     };
     let partition = match partition(topics, key) {
         Ok(partition) => partition,
@@ -362,15 +370,17 @@ async fn read_part(
         true => last_stable_offset,
         false => high_watermark,
     };
+    let log = partition.tiers();
     let read_at = |offset| async move {
-        match limits.read_committed {
-            true => read_committed(view.reader(), offset, bytes_max, offset_limit, at_least_one)
-                .await
-                .map(|committed| (committed.read, Some(committed.aborted))),
-            false => read(view.reader(), offset, bytes_max, offset_limit, at_least_one)
-                .await
-                .map(|read| (read, None)),
-        }
+        let wanted = tiers::Wanted {
+            offset,
+            bytes_max,
+            offset_limit,
+            at_least_one,
+            lists_aborted: limits.read_committed,
+        };
+        let found = log.try_read(wanted, &context.peer.changed).await?;
+        Ok::<_, ReadError>((found.read, found.aborted))
     };
     // A promoted mirror keeps its padding.
     let controller = &context.broker.node.controller;
@@ -380,6 +390,11 @@ async fn read_part(
         true => padding::read_without(wanted.fetch_offset, offset_limit, read_at).await,
         false => read_at(wanted.fetch_offset).await,
     };
+    let read = read.or_else(|error| match RemoteError::of(&error) {
+        Some(RemoteError::Pending) => Ok(Default::default()),
+        _ => Err(error),
+    });
+    let has_remote_error = read.as_ref().is_err_and(|it| RemoteError::of(it).is_some());
     let mut limited = false;
     let answer = match read {
         Ok((read, aborted)) => {
@@ -389,12 +404,15 @@ async fn read_part(
                 high_watermark,
                 last_stable_offset,
                 log_start_offset: view.log_start_offset(),
-                aborted_transactions: aborted.map(|aborted| aborted.iter().map(told).collect()),
+                aborted_transactions: (limits.read_committed)
+                    .then(|| aborted.iter().map(told).collect()),
                 records: read.slices,
                 ..FetchPartition::default()
             }
         }
         Err(ReadError::OffsetOutOfRange { .. }) => failed_part(key.1, ErrorCode::OffsetOutOfRange),
+        // The download has logged it.
+        Err(_) if has_remote_error => failed_part(key.1, ErrorCode::KafkaStorageError),
         Err(ReadError::Io(error)) => {
             logging::error!(?key, %error, "partition cannot be read");
             failed_part(key.1, ErrorCode::KafkaStorageError)
@@ -404,6 +422,7 @@ async fn read_part(
         key: key.clone(),
         answer,
         limited,
+        has_remote_error,
     }
 }
 

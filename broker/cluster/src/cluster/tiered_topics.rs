@@ -1,0 +1,200 @@
+//! Decides which topics may be tiered, and how tiering may end (KIP-405, KIP-950).
+
+use streamgauge_config::remote::{SYSTEM_ENABLE, URL};
+use streamgauge_config::{BrokerConfig, BrokerLayers, ConfigMap, TopicConfig};
+use streamgauge_protocol::error::ErrorCode;
+use streamgauge_replica::topics::{SCHEMAS_TOPIC, is_internal};
+
+use crate::controller::decide::Refusal;
+use crate::controller::image::Image;
+use crate::controller::job_cleanup::default_cleanup_policy;
+use crate::controller::levels::{Format, METADATA_VERSION};
+use crate::controller::record::MetadataRecord;
+
+const ENABLE: &str = "remote.storage.enable";
+
+/// Checks the configs that a client gives a topic. `old` is `None` for a new topic.
+pub fn check_tiering(
+    image: &Image,
+    config: &BrokerConfig,
+    topic: &str,
+    old: Option<&ConfigMap>,
+    new: &ConfigMap,
+) -> Result<(), String> {
+    let tiered = check_change(image, config, topic, old, new)?;
+    tiered.map_or(Ok(()), |resolved| check_limits(&resolved))
+}
+
+/// Checks the configs that a link gives its mirrors. The source may lower its retention below the
+/// local one, and the lower limit then counts.
+pub(super) fn check_mirrors(
+    image: &Image,
+    config: &BrokerConfig,
+    records: Vec<MetadataRecord>,
+) -> Result<Vec<MetadataRecord>, Refusal> {
+    for record in &records {
+        let (name, old, new) = match record {
+            MetadataRecord::Topic { name, configs, .. } => (name, None, configs),
+            MetadataRecord::TopicConfigs { topic_id, configs } => {
+                let Some(topic) = image.topic_by_id(*topic_id) else {
+                    continue;
+                };
+                (&topic.name, Some(&topic.configs), configs)
+            }
+            _ => continue,
+        };
+        check_change(image, config, name, old, new)
+            .map_err(|reason| Refusal::new(ErrorCode::InvalidConfig, reason))?;
+    }
+    Ok(records)
+}
+
+/// Returns the settings of the topic if it is to be tiered.
+fn check_change(
+    image: &Image,
+    config: &BrokerConfig,
+    topic: &str,
+    old: Option<&ConfigMap>,
+    new: &ConfigMap,
+) -> Result<Option<TopicConfig>, String> {
+    let layers = BrokerLayers::new(image, config.node_id, &config.settings);
+    let resolve = |configs| TopicConfig::resolve_valid(configs, &layers).0;
+    let was_enabled = old.is_some_and(|old| resolve(old).tiering.is_enabled);
+    let resolved = resolve(new);
+    if !resolved.tiering.is_enabled {
+        return match was_enabled && !resolved.tiering.deletes_on_disable {
+            true => Err(format!(
+                "To switch {ENABLE} off, also set remote.log.delete.on.disable=true, which deletes \
+                 the records in the remote store. To keep them, leave it on and set \
+                 remote.log.copy.disable=true."
+            )),
+            false => Ok(None),
+        };
+    }
+    if !was_enabled {
+        check_start(image, config, topic)?;
+    }
+    // The policy that the topic would have without tiering, including what its job implies.
+    let mut untiered = new.clone();
+    untiered.remove(ENABLE);
+    default_cleanup_policy(old, &mut untiered);
+    match resolve(&untiered).cleanup_policy.compact {
+        true => Err(format!(
+            "A compacted topic cannot have {ENABLE}=true. That includes the topic of a job that \
+             updates its results."
+        )),
+        false => Ok(Some(resolved)),
+    }
+}
+
+fn check_start(image: &Image, config: &BrokerConfig, topic: &str) -> Result<(), String> {
+    if config.remote().store.is_none() {
+        return Err(format!(
+            "{ENABLE} needs a remote store: set {SYSTEM_ENABLE}=true and {URL} on all brokers."
+        ));
+    }
+    if !image.may_write(Format::TieredStorage) {
+        return Err(format!(
+            "{METADATA_VERSION} is too low for {ENABLE}; raise it to {} with kafka-features",
+            Format::TieredStorage.level()
+        ));
+    }
+    match is_internal(topic) || topic == SCHEMAS_TOPIC {
+        true => Err(format!(
+            "The brokers depend on topic '{topic}', so it cannot have {ENABLE}=true."
+        )),
+        false => Ok(()),
+    }
+}
+
+fn check_limits(config: &TopicConfig) -> Result<(), String> {
+    let tiering = &config.tiering;
+    for (name, local, total) in [
+        (
+            "retention.ms",
+            tiering.local_retention_ms,
+            config.retention_ms,
+        ),
+        (
+            "retention.bytes",
+            tiering.local_retention_bytes,
+            config.retention_bytes,
+        ),
+    ] {
+        if local == -2 || local == total {
+            continue;
+        }
+        if total >= 0 && !(0..=total).contains(&local) {
+            return Err(format!(
+                "local.{name} is {local}, but must not keep more than {name}, which is {total}."
+            ));
+        }
+        if tiering.is_copy_disabled {
+            return Err(format!(
+                "With remote.log.copy.disable=true, local.{name} must be -2 or equal to {name}."
+            ));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use streamgauge_config::ConfigLoader;
+
+    use super::*;
+
+    const STORE: &str = "remote.log.storage.system.enable: true\nstreamgauge.remote.url: file:///a";
+    const ON: &str = "remote.storage.enable=true";
+
+    fn check(broker: &str, level: i16, topic: &str, old: &str, new: &str) -> Result<(), String> {
+        let mut loader = ConfigLoader::new();
+        loader.yaml("s.yaml", broker);
+        let mut image = Image::default();
+        image.apply(MetadataRecord::Level { level });
+        let [old, new] = [old, new].map(|text| {
+            let pairs = text.split(' ').filter_map(|pair| pair.split_once('='));
+            ConfigMap::from_iter(pairs.map(|(name, value)| (name.into(), value.into())))
+        });
+        let config = loader.finish("here").unwrap();
+        check_tiering(&image, &config, topic, Some(&old), &new)
+    }
+
+    #[test]
+    fn tiering_needs_a_store_the_level_and_an_ordinary_topic() {
+        assert_eq!(check(STORE, 32, "t", "", ON), Ok(()));
+        let compacting = format!("{STORE}\nlog.cleanup.policy: compact");
+        for (broker, level, topic, reason) in [
+            ("node.id: 1", 32, "t", "needs a remote store"),
+            (STORE, 31, "t", "too low"),
+            (STORE, 32, "__audit", "depend on"),
+            (&compacting, 32, "t", "compacted"),
+        ] {
+            let refusal = check(broker, level, topic, "", ON).unwrap_err();
+            assert!(refusal.contains(reason), "{refusal}");
+        }
+    }
+
+    #[test]
+    fn a_tiered_topic_changes_as_in_kafka() {
+        for (new, is_accepted) in [
+            (String::new(), false),
+            ("remote.log.delete.on.disable=true".to_owned(), true),
+            (format!("{ON} cleanup.policy=compact,delete"), false),
+            (format!("{ON} retention.ms=5 local.retention.ms=6"), false),
+            (format!("{ON} retention.ms=5 local.retention.ms=-1"), false),
+            (format!("{ON} retention.ms=-1 local.retention.ms=6"), true),
+            (format!("{ON} remote.log.copy.disable=true"), true),
+            (
+                format!("{ON} remote.log.copy.disable=true local.retention.ms=6"),
+                false,
+            ),
+        ] {
+            assert_eq!(
+                check(STORE, 32, "t", ON, &new).is_ok(),
+                is_accepted,
+                "{new}"
+            );
+        }
+    }
+}

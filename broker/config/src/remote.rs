@@ -1,0 +1,198 @@
+//! The broker's settings of tiered storage.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use streamgauge_security::Secret;
+
+use super::broker::Reader;
+
+pub const SYSTEM_ENABLE: &str = "remote.log.storage.system.enable";
+pub const URL: &str = "streamgauge.remote.url";
+const ENDPOINT: &str = "streamgauge.remote.endpoint";
+const CREDENTIALS: &str = "streamgauge.remote.credentials";
+const KEY_ID: &str = "streamgauge.remote.access.key.id";
+const SECRET_KEY: &str = "streamgauge.remote.secret.access.key";
+const TRUST_STORE: &str = "streamgauge.remote.ssl.truststore.location";
+
+#[derive(Clone, Debug)]
+pub struct RemoteConfig {
+    pub is_enabled: bool,
+    /// `None` if no topic can be tiered.
+    pub store: Option<StoreConfig>,
+    pub cache_bytes: usize,
+    pub task_interval: Duration,
+}
+
+#[derive(Clone, Debug)]
+pub enum StoreConfig {
+    Folder(PathBuf),
+    S3(S3Config),
+}
+
+#[derive(Clone, Debug)]
+pub struct S3Config {
+    pub bucket: String,
+    /// Without a slash at either end; may be empty.
+    pub prefix: String,
+    pub endpoint: Option<String>,
+    pub region: String,
+    pub credentials: Credentials,
+    pub trust_store: Option<PathBuf>,
+}
+
+#[derive(Clone, Debug)]
+pub enum Credentials {
+    Keys {
+        id: String,
+        secret: Secret,
+    },
+    /// From the metadata service of the cloud.
+    Instance,
+}
+
+/// The setting at fault, and why.
+type Problem = (&'static str, String);
+
+impl Reader<'_> {
+    /// The settings must have passed [`Self::check_remote`].
+    pub(super) fn remote(&self) -> RemoteConfig {
+        let cache_bytes = self.integer("streamgauge.remote.cache.bytes");
+        let interval_ms = self.number("remote.log.manager.task.interval.ms");
+        RemoteConfig {
+            is_enabled: self.bool("remote.log.storage.system.enable"),
+            store: self.store().ok().flatten(),
+            cache_bytes: usize::try_from(cache_bytes).unwrap_or(usize::MAX),
+            task_interval: Duration::from_millis(interval_ms),
+        }
+    }
+
+    pub(super) fn check_remote(&mut self) {
+        if let Err((name, reason)) = self.store() {
+            self.conflict(Some(name), format!("{name} {reason}"));
+        }
+    }
+
+    fn store(&self) -> Result<Option<StoreConfig>, Problem> {
+        let url = self.text(URL);
+        if url.is_some() && !self.bool(SYSTEM_ENABLE) {
+            return Err((URL, format!("needs {SYSTEM_ENABLE}=true")));
+        }
+        if let Some(place) = url.as_ref().and_then(|url| url.strip_prefix("s3://")) {
+            return self.s3(place).map(|s3| Some(StoreConfig::S3(s3)));
+        }
+        let mut of_s3 = [ENDPOINT, CREDENTIALS, KEY_ID, SECRET_KEY, TRUST_STORE].into_iter();
+        if let Some(name) = of_s3.find(|name| self.settings.get(name).is_some()) {
+            return Err((name, format!("needs a {URL} that begins with s3://")));
+        }
+        match url.as_ref().map(|url| url.strip_prefix("file://")) {
+            None => Ok(None),
+            Some(Some(path)) if path.starts_with('/') => Ok(Some(StoreConfig::Folder(path.into()))),
+            Some(_) => Err((URL, "must be s3://BUCKET/PREFIX or file:///FOLDER".into())),
+        }
+    }
+
+    fn s3(&self, place: &str) -> Result<S3Config, Problem> {
+        let (bucket, prefix) = place.split_once('/').unwrap_or((place, ""));
+        let prefix = prefix.trim_matches('/');
+        let mut folders = prefix.split('/').filter(|_| !prefix.is_empty());
+        if !is_plain(bucket) || !folders.all(is_plain) {
+            let reason = "must be s3://BUCKET/PREFIX, with names of letters, digits and . _ -";
+            return Err((URL, reason.into()));
+        }
+        let endpoint = self.text(ENDPOINT);
+        if endpoint.as_deref().is_some_and(|url| !is_server(url)) {
+            let reason = "must be a URL such as https://s3.example:9000, without a user";
+            return Err((ENDPOINT, reason.into()));
+        }
+        let region = self.text("streamgauge.remote.region").unwrap_or_default();
+        if !is_plain(&region) {
+            let reason = "must be a name such as us-east-1";
+            return Err(("streamgauge.remote.region", reason.into()));
+        }
+        Ok(S3Config {
+            bucket: bucket.to_owned(),
+            prefix: prefix.to_owned(),
+            endpoint: endpoint.map(|url| url.trim_end_matches('/').to_owned()),
+            region,
+            credentials: self.credentials()?,
+            trust_store: self.text(TRUST_STORE).map(PathBuf::from),
+        })
+    }
+
+    fn credentials(&self) -> Result<Credentials, Problem> {
+        let is_instance = self.text(CREDENTIALS).as_deref() == Some("instance");
+        let secret = self.text(SECRET_KEY).filter(|it| !it.is_empty());
+        match (is_instance, self.text(KEY_ID), secret) {
+            (true, None, None) => Ok(Credentials::Instance),
+            (true, ..) => Err((CREDENTIALS, "is instance, so no key may be set".into())),
+            // The id becomes part of a header.
+            (false, Some(id), _) if !id.bytes().all(|byte| byte.is_ascii_graphic()) => {
+                Err((KEY_ID, "must have only visible ASCII characters".into()))
+            }
+            (false, Some(id), Some(secret)) => Ok(Credentials::Keys {
+                id,
+                secret: Secret::new(secret),
+            }),
+            (false, ..) => Err((
+                URL,
+                format!("needs {KEY_ID} and {SECRET_KEY}, or {CREDENTIALS}=instance"),
+            )),
+        }
+    }
+}
+
+fn is_plain(name: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+    !matches!(name, "" | "." | "..") && name.bytes().all(is_allowed)
+}
+
+fn is_server(url: &str) -> bool {
+    !url.contains('@') && super::registry::is_web_address(url)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ConfigLoader;
+
+    fn store(url: &str, more: &str) -> Result<Option<StoreConfig>, String> {
+        let mut loader = ConfigLoader::new();
+        loader.yaml(
+            "s.yaml",
+            &format!("{SYSTEM_ENABLE}: true\n{URL}: {url}\n{more}"),
+        );
+        let config = loader.finish("here").map_err(|error| error.to_string())?;
+        Ok(config.remote().store)
+    }
+
+    #[test]
+    fn s3_without_keys_is_refused_unless_the_instance_is_named() {
+        for more in [String::new(), format!("{KEY_ID}: a")] {
+            let refusal = store("s3://b", &more).unwrap_err();
+            assert!(refusal.contains("credentials=instance"), "{refusal}");
+        }
+        let keys = format!("{KEY_ID}: a\n{SECRET_KEY}: b");
+        let Ok(Some(StoreConfig::S3(s3))) = store("s3://b/c/d/", &keys) else {
+            panic!("keys suffice");
+        };
+        assert_eq!((&*s3.bucket, &*s3.prefix), ("b", "c/d"));
+        assert!(matches!(s3.credentials, Credentials::Keys { .. }));
+        assert!(store("s3://b", &format!("{CREDENTIALS}: instance\n{keys}")).is_err());
+    }
+
+    #[test]
+    fn a_url_names_a_bucket_or_an_absolute_folder() {
+        let keys = format!("{KEY_ID}: a\n{SECRET_KEY}: b");
+        for url in ["s3://", "s3://b/../c", "s3://u:p@b", "file:///with/keys"] {
+            assert!(store(url, &keys).is_err(), "{url}");
+        }
+        for url in ["file://relative", "/plain", "gs://b"] {
+            assert!(store(url, "").is_err(), "{url}");
+        }
+        assert!(matches!(
+            store("file:///a", ""),
+            Ok(Some(StoreConfig::Folder(_)))
+        ));
+    }
+}

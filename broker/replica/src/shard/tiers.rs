@@ -1,0 +1,348 @@
+//! Reads a partition's local segments and its records in the remote store as one log.
+//!
+//! Offsets below the local start come from a [`RemoteReader`], which answers from its cache and
+//! downloads in the background. A store that fails gives an I/O error, never "out of range".
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use streamgauge_protocol::batch::BatchIter;
+use streamgauge_storage::AbortedTransaction;
+use streamgauge_storage::log::remote::{RemoteLog, find_record};
+use streamgauge_storage::log::{LogReader, ReadError, ReadSlices, TimestampOffset};
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout_at};
+
+use super::read::{self, Committed};
+use super::view::PartitionKey;
+
+/// How long jobs and charts wait for the store. A download goes on after that.
+pub const WAIT_MAX: Duration = Duration::from_secs(20);
+
+/// The records that partitions have in the store.
+pub trait RemoteReader: Send + Sync {
+    /// The first block that `seek` admits; `None` if there is none. Never waits: if a download is
+    /// needed, it returns [`RemoteError::Pending`] and notifies `waiter` later.
+    fn block(
+        &self,
+        key: PartitionKey,
+        remote: &RemoteLog,
+        seek: Seek,
+        waiter: &Arc<Notify>,
+    ) -> Result<Option<Block>, RemoteError>;
+}
+
+/// Admits the blocks that end after `offset`, and have a timestamp of at least `time_ms`.
+#[derive(Debug, Clone, Copy)]
+pub struct Seek {
+    pub offset: i64,
+    pub time_ms: i64,
+    /// Objects that begin here or later are of no interest.
+    pub offset_limit: i64,
+    /// Whether the caller is likely to need the next blocks too.
+    pub reads_ahead: bool,
+}
+
+/// Whole batches, whose checksum has been verified.
+pub struct Block {
+    pub batches: Bytes,
+    pub end_offset: i64,
+    /// Includes every aborted transaction that has a batch here.
+    pub aborted: Arc<[AbortedTransaction]>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum RemoteError {
+    #[error("the remote store has not answered in time")]
+    Pending,
+    #[error("the remote store cannot be read: {0}")]
+    Failed(String),
+}
+
+impl RemoteError {
+    /// The cause of a read's error, if it lies with the store.
+    pub fn of(error: &ReadError) -> Option<&Self> {
+        match error {
+            ReadError::Io(error) => error.get_ref()?.downcast_ref(),
+            ReadError::OffsetOutOfRange { .. } => None,
+        }
+    }
+}
+
+/// The arguments of [`LogReader::read`].
+#[derive(Debug, Clone, Copy)]
+pub struct Wanted {
+    pub offset: i64,
+    pub bytes_max: usize,
+    pub offset_limit: i64,
+    pub at_least_one: bool,
+    /// Whether to list the aborted transactions. The limit must then be a last stable offset.
+    pub lists_aborted: bool,
+}
+
+/// Both tiers of a partition.
+#[derive(Clone, Copy)]
+pub struct Tiers<'a> {
+    key: PartitionKey,
+    local: &'a LogReader,
+    remote: Option<&'a dyn RemoteReader>,
+}
+
+impl<'a> Tiers<'a> {
+    pub fn new(
+        key: PartitionKey,
+        local: &'a LogReader,
+        remote: Option<&'a dyn RemoteReader>,
+    ) -> Self {
+        Self { key, local, remote }
+    }
+
+    /// Reads for code that acts on the records: verifies the checksums of local batches too, and
+    /// waits for the store for up to `wait_max`.
+    pub async fn read_checked(
+        self,
+        wanted: Wanted,
+        wait_max: Duration,
+    ) -> Result<Committed, ReadError> {
+        let local = &self.local.checking();
+        let (tiers, waiter) = (Tiers { local, ..self }, Arc::new(Notify::new()));
+        let deadline = Instant::now() + wait_max;
+        loop {
+            let read = tiers.try_read(wanted, &waiter).await;
+            if !may_retry(read.as_ref().err(), &waiter, deadline).await {
+                return read;
+            }
+        }
+    }
+
+    /// Does not wait for the store. After [`RemoteError::Pending`], `waiter` gets a notification
+    /// when it is time to try again.
+    pub async fn try_read(
+        self,
+        mut wanted: Wanted,
+        waiter: &Arc<Notify>,
+    ) -> Result<Committed, ReadError> {
+        loop {
+            if wanted.offset < self.local.log_start_offset() {
+                let found = self.try_read_remote(wanted, waiter)?;
+                let read = &found.read;
+                if read.bytes > 0 || read.limited || read.next_offset <= wanted.offset {
+                    return Ok(found);
+                }
+                // Offsets without records, as compaction has left them before the upload.
+                wanted.offset = read.next_offset;
+                continue;
+            }
+            let found = self.read_local(wanted).await;
+            // Retention may have removed the segment, or only its aborted transactions, meanwhile.
+            if wanted.offset >= self.local.log_start_offset() || self.local.remote().is_none() {
+                return found;
+            }
+        }
+    }
+
+    async fn read_local(self, wanted: Wanted) -> Result<Committed, ReadError> {
+        let Wanted {
+            offset,
+            bytes_max,
+            offset_limit: limit,
+            at_least_one,
+            lists_aborted,
+        } = wanted;
+        if lists_aborted {
+            return read::read_committed(self.local, offset, bytes_max, limit, at_least_one).await;
+        }
+        let read = read::read(self.local, offset, bytes_max, limit, at_least_one).await?;
+        let aborted = Vec::new();
+        Ok(Committed { read, aborted })
+    }
+
+    /// Like [`Self::try_read`], for an offset below the local start. It may find only offsets
+    /// without records.
+    pub fn try_read_remote(
+        self,
+        wanted: Wanted,
+        waiter: &Arc<Notify>,
+    ) -> Result<Committed, ReadError> {
+        let (offset, local_start) = (wanted.offset, self.local.log_start_offset());
+        let out_of_range = |log_start_offset| ReadError::OffsetOutOfRange {
+            offset,
+            log_start_offset,
+            log_end_offset: self.local.log_end_offset(),
+        };
+        let remote = match self.local.active_remote() {
+            Some(remote) if offset < remote.start_offset => {
+                return Err(out_of_range(remote.start_offset.min(local_start)));
+            }
+            Some(remote) if offset < remote.end_offset => remote,
+            // Retention has removed these records here before the topic was tiered.
+            _ => return Err(out_of_range(local_start)),
+        };
+        let seek = Seek {
+            offset,
+            time_ms: i64::MIN,
+            offset_limit: wanted.offset_limit,
+            // A read of one byte only looks at one batch.
+            reads_ahead: wanted.bytes_max > 1,
+        };
+        let block = match offset < wanted.offset_limit {
+            true => self.block(&remote, seek, waiter)?,
+            false => None,
+        };
+        let block = block.unwrap_or_else(|| Block {
+            batches: Bytes::new(),
+            end_offset: remote.end_offset,
+            aborted: Arc::default(),
+        });
+        block.cut(wanted)
+    }
+
+    /// The first record below `offset_limit` whose timestamp is at least `time_ms`. Waits for the
+    /// store until `deadline`.
+    pub async fn offset_for_timestamp(
+        self,
+        time_ms: i64,
+        offset_limit: i64,
+        deadline: Instant,
+    ) -> Result<Option<TimestampOffset>, ReadError> {
+        loop {
+            let local_start = self.local.log_start_offset();
+            let seek = Seek {
+                offset: self.local.earliest_offset(),
+                time_ms,
+                offset_limit: offset_limit.min(local_start),
+                reads_ahead: false,
+            };
+            if let Some(found) = self.search_remote(seek, deadline).await? {
+                return Ok(Some(found).filter(|found| found.offset < offset_limit));
+            }
+            let local = self.local.clone();
+            let found = blocking(move || local.offset_for_timestamp(time_ms, offset_limit)).await;
+            // A segment that has gone since may hold an earlier record.
+            if local_start == self.local.log_start_offset() || self.local.remote().is_none() {
+                return found;
+            }
+        }
+    }
+
+    /// The first record with the largest timestamp (KIP-734).
+    pub async fn max_timestamp(
+        self,
+        offset_limit: i64,
+        deadline: Instant,
+    ) -> Result<Option<TimestampOffset>, ReadError> {
+        let local = self.local.clone();
+        let found = blocking(move || local.max_timestamp(offset_limit)).await?;
+        let remote = self.local.active_remote();
+        let extents = remote.iter().flat_map(|remote| &remote.extents);
+        let mut times_ms: Vec<i64> = extents.map(|extent| extent.max_timestamp).collect();
+        times_ms.retain(|time_ms| *time_ms >= found.map_or(0, |found| found.timestamp));
+        times_ms.sort_unstable();
+        // The record with an extent's largest timestamp may lie before the log start offset.
+        for time_ms in times_ms.into_iter().rev() {
+            let remote = self.offset_for_timestamp(time_ms, offset_limit, deadline);
+            if let Some(found) = remote.await? {
+                return Ok(Some(found));
+            }
+        }
+        Ok(found)
+    }
+
+    async fn search_remote(
+        self,
+        mut seek: Seek,
+        deadline: Instant,
+    ) -> Result<Option<TimestampOffset>, ReadError> {
+        let waiter = Arc::new(Notify::new());
+        while seek.offset < seek.offset_limit
+            && let Some(remote) = self.local.active_remote()
+        {
+            seek.offset = seek.offset.max(remote.start_offset);
+            let block = self.block(&remote, seek, &waiter);
+            if may_retry(block.as_ref().err(), &waiter, deadline).await {
+                continue;
+            }
+            let Some(block) = block? else { break };
+            let find = move || Ok(find_record(block.batches, seek.offset, seek.time_ms)?);
+            if let Some(found) = blocking(find).await? {
+                return Ok(Some(found));
+            }
+            seek.offset = block.end_offset;
+        }
+        Ok(None)
+    }
+
+    fn block(
+        self,
+        remote: &RemoteLog,
+        seek: Seek,
+        waiter: &Arc<Notify>,
+    ) -> Result<Option<Block>, ReadError> {
+        let found = match self.remote {
+            Some(reader) => reader.block(self.key, remote, seek, waiter),
+            // The broker is starting.
+            None => Err(RemoteError::Failed("it is not open yet".to_owned())),
+        };
+        found.map_err(|error| ReadError::Io(io::Error::other(error)))
+    }
+}
+
+impl Block {
+    /// The batches that a read of the local log would return.
+    fn cut(self, wanted: Wanted) -> Result<Committed, ReadError> {
+        let mut read = ReadSlices {
+            next_offset: wanted.offset,
+            ..ReadSlices::default()
+        };
+        let (mut skipped, mut is_used_up) = (0, true);
+        for batch in BatchIter::new(self.batches.clone()) {
+            let (header, batch) = batch.map_err(io::Error::other)?;
+            if header.last_offset() < wanted.offset {
+                skipped += batch.len();
+                continue;
+            }
+            let fits = read.bytes + batch.len() <= wanted.bytes_max
+                || (read.bytes == 0 && wanted.at_least_one);
+            if !fits || header.last_offset() >= wanted.offset_limit {
+                read.limited = header.last_offset() < wanted.offset_limit;
+                is_used_up = false;
+                break;
+            }
+            read.bytes += batch.len();
+            read.next_offset = header.next_offset();
+        }
+        if is_used_up {
+            let end_offset = self.end_offset.min(wanted.offset_limit);
+            read.next_offset = read.next_offset.max(end_offset);
+            read.limited = read.bytes > 0 && read.next_offset < wanted.offset_limit;
+        }
+        let mut aborted = Vec::new();
+        if read.bytes > 0 {
+            let batches = self.batches.slice(skipped..skipped + read.bytes);
+            read.slices.push(batches);
+            let listed = self.aborted.iter().filter(|it| {
+                wanted.lists_aborted
+                    && it.last_offset >= wanted.offset
+                    && it.first_offset < read.next_offset
+            });
+            aborted.extend(listed);
+        }
+        Ok(Committed { read, aborted })
+    }
+}
+
+/// If the error is that of a pending download: waits for it, and returns whether it ended in time.
+async fn may_retry(error: Option<&ReadError>, waiter: &Notify, deadline: Instant) -> bool {
+    error.and_then(RemoteError::of) == Some(&RemoteError::Pending)
+        && timeout_at(deadline, waiter.notified()).await.is_ok()
+}
+
+/// A search walks indexes and batches that may be on disk only, and decompresses them.
+async fn blocking<T: Send + 'static>(
+    search: impl FnOnce() -> Result<T, ReadError> + Send + 'static,
+) -> Result<T, ReadError> {
+    let found = tokio::task::spawn_blocking(search).await;
+    found.map_err(io::Error::other)?
+}

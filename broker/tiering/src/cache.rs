@@ -1,0 +1,193 @@
+//! Parts of objects in memory, within a budget. The one that was not used for the longest goes.
+//!
+//! A lookup never waits. It starts a download, which outlives the request that needed it, so a
+//! reader with little patience gets its records at a later attempt.
+
+use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use streamgauge_replica::remote_status::RemoteStatus;
+use streamgauge_replica::shard::tiers::RemoteError;
+use tokio::runtime::Handle;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use crate::store::Store;
+
+/// Reads ahead take at most half of these.
+const DOWNLOADS_MAX: usize = 32;
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// A failure that no reader meets again for so long is forgotten.
+const FAILURE_LIFETIME: Duration = Duration::from_secs(90);
+/// What an entry takes beside its content.
+const ENTRY_BYTES: u64 = 512;
+
+/// A range of an object.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Part {
+    pub name: String,
+    pub bytes: Range<u64>,
+}
+
+/// What the caches and the archivers of a broker share.
+#[derive(Clone)]
+pub struct Access {
+    pub store: Arc<dyn Store>,
+    pub status: Arc<RemoteStatus>,
+    pub runtime: Handle,
+}
+
+pub struct Cache<V> {
+    access: Access,
+    bytes_max: u64,
+    state: Mutex<State<V>>,
+}
+
+struct State<V> {
+    /// Each with the number of its last use.
+    ready: HashMap<Part, (V, u64)>,
+    by_use: BTreeMap<u64, Part>,
+    uses: u64,
+    bytes: u64,
+    downloads: HashMap<Part, Waiters>,
+    /// The readers whose download could not begin.
+    queued: Waiters,
+    failures: HashMap<Part, (String, Instant)>,
+}
+
+#[derive(Default)]
+struct Waiters(Vec<Weak<Notify>>);
+
+impl<V: Clone + Send + 'static> Cache<V> {
+    pub fn new(access: Access, bytes_max: usize) -> Arc<Self> {
+        let state = State {
+            ready: HashMap::new(),
+            by_use: BTreeMap::new(),
+            uses: 0,
+            bytes: 0,
+            downloads: HashMap::new(),
+            queued: Waiters::default(),
+            failures: HashMap::new(),
+        };
+        Arc::new(Self {
+            access,
+            bytes_max: bytes_max as u64,
+            state: Mutex::new(state),
+        })
+    }
+
+    /// The part, if it is here. Otherwise it is downloaded, and `decode` returns `None` if it is
+    /// damaged. After a failure, the result is that failure until a download succeeds. A lookup
+    /// without a waiter reads ahead.
+    pub fn get(
+        self: &Arc<Self>,
+        part: Part,
+        waiter: Option<&Arc<Notify>>,
+        decode: impl FnOnce(Bytes) -> Option<V> + Send + 'static,
+    ) -> Result<V, RemoteError> {
+        let mut state = self.lock();
+        if let Some(value) = state.touch(&part) {
+            return Ok(value);
+        }
+        let failure = state.failures.get(&part);
+        let failure = failure.filter(|(_, at)| at.elapsed() < FAILURE_LIFETIME);
+        let missing = match failure {
+            Some((reason, at)) if at.elapsed() < RETRY_DELAY => {
+                return Err(RemoteError::Failed(reason.clone()));
+            }
+            Some((reason, _)) => RemoteError::Failed(reason.clone()),
+            None => RemoteError::Pending,
+        };
+        let downloads_max = waiter.map_or(DOWNLOADS_MAX / 2, |_| DOWNLOADS_MAX);
+        if let Some(waiters) = state.downloads.get_mut(&part) {
+            waiters.add(waiter);
+        } else if state.downloads.len() >= downloads_max {
+            state.queued.add(waiter);
+        } else {
+            state.downloads.entry(part.clone()).or_default().add(waiter);
+            drop(state);
+            let download = Arc::clone(self).download(part, decode);
+            self.access.runtime.spawn(download);
+        }
+        Err(missing)
+    }
+
+    async fn download(self: Arc<Self>, part: Part, decode: impl FnOnce(Bytes) -> Option<V>) {
+        let Access { store, status, .. } = &self.access;
+        let content = store.get(&part.name, part.bytes.clone()).await;
+        let value = content.and_then(|it| {
+            status.downloaded_bytes.add(it.len() as u64);
+            decode(it).ok_or_else(|| format!("object {} is damaged", part.name))
+        });
+        let subject = format!("a read from byte {} of {}", part.bytes.start, part.name);
+        match &value {
+            Ok(_) => status.clear(&subject),
+            Err(reason) => status.fail(&subject, reason, Some(FAILURE_LIFETIME)),
+        }
+        let mut state = self.lock();
+        state.downloads.remove(&part).unwrap_or_default().notify();
+        std::mem::take(&mut state.queued).notify();
+        state.failures.remove(&part);
+        match value {
+            Ok(value) => {
+                let before = state.bytes;
+                state.insert(part, value, self.bytes_max);
+                status.note_cached(before, state.bytes);
+            }
+            Err(reason) => {
+                let failures = &mut state.failures;
+                failures.retain(|_, (_, at)| at.elapsed() < FAILURE_LIFETIME);
+                failures.insert(part, (reason, Instant::now()));
+            }
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State<V>> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl<V: Clone> State<V> {
+    fn touch(&mut self, part: &Part) -> Option<V> {
+        let (value, used) = self.ready.get_mut(part)?;
+        self.uses += 1;
+        let part = self.by_use.remove(used)?;
+        *used = self.uses;
+        self.by_use.insert(self.uses, part);
+        Some(value.clone())
+    }
+
+    /// The new entry stays even if it is larger than the budget, or its reader would never get it.
+    fn insert(&mut self, part: Part, value: V, bytes_max: u64) {
+        let weight = |part: &Part| part.bytes.end - part.bytes.start + ENTRY_BYTES;
+        self.bytes += weight(&part);
+        while self.bytes > bytes_max
+            && let Some((_, oldest)) = self.by_use.pop_first()
+        {
+            self.ready.remove(&oldest);
+            self.bytes -= weight(&oldest);
+        }
+        self.uses += 1;
+        self.by_use.insert(self.uses, part.clone());
+        self.ready.insert(part, (value, self.uses));
+    }
+}
+
+impl Waiters {
+    fn add(&mut self, waiter: Option<&Arc<Notify>>) {
+        if let Some(waiter) = waiter {
+            let is_other = |it: &Weak<Notify>| it.as_ptr() != Arc::as_ptr(waiter);
+            self.0.retain(|it| it.strong_count() > 0 && is_other(it));
+            self.0.push(Arc::downgrade(waiter));
+        }
+    }
+
+    fn notify(self) {
+        for waiter in self.0.iter().filter_map(Weak::upgrade) {
+            waiter.notify_one();
+        }
+    }
+}

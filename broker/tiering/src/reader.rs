@@ -1,0 +1,172 @@
+//! Finds the block for an offset or a time: through the pages to an object, and through its index.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use streamgauge_replica::shard::tiers::{Block, RemoteError, RemoteReader, Seek};
+use streamgauge_replica::shard::view::PartitionKey;
+use streamgauge_storage::log::remote::{Extent, RemoteLog};
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use crate::cache::{Access, Cache, Part};
+use crate::names::Folder;
+use crate::object::{BLOCK_BYTES, BlockPlace, Index};
+use crate::tree::{self, Page};
+
+const BLOCKS_AHEAD_MAX: usize = 8;
+/// For so long after a read, a partition has a share of the cache for reading ahead.
+const READER_LIFETIME: Duration = Duration::from_secs(30);
+
+/// A read needs a page, an index and a block at once, so none of them may push out another.
+pub struct Reader {
+    pages: Arc<Cache<Page>>,
+    indexes: Arc<Cache<Arc<Index>>>,
+    blocks: Arc<Cache<Bytes>>,
+    /// How many blocks all partitions together may read ahead.
+    ahead_budget: usize,
+    last_reads: Mutex<HashMap<PartitionKey, Instant>>,
+}
+
+impl Reader {
+    pub fn new(access: &Access, cache_bytes: usize) -> Self {
+        let sixteenth = cache_bytes / 16;
+        Self {
+            pages: Cache::new(access.clone(), sixteenth),
+            indexes: Cache::new(access.clone(), sixteenth),
+            blocks: Cache::new(access.clone(), 14 * sixteenth),
+            ahead_budget: cache_bytes / 3 / BLOCK_BYTES,
+            last_reads: Mutex::default(),
+        }
+    }
+
+    /// Waits for the page, or for the failure of its download.
+    pub async fn load_page(&self, folder: Folder, extent: &Extent) -> Result<Page, String> {
+        let waiter = Arc::new(Notify::new());
+        loop {
+            match self.page(folder, extent, Some(&waiter)) {
+                Ok(page) => return Ok(page),
+                Err(RemoteError::Pending) => waiter.notified().await,
+                Err(RemoteError::Failed(reason)) => return Err(reason),
+            }
+        }
+    }
+
+    fn page(
+        &self,
+        folder: Folder,
+        extent: &Extent,
+        waiter: Option<&Arc<Notify>>,
+    ) -> Result<Page, RemoteError> {
+        let part = Part {
+            name: folder.name(extent),
+            bytes: 0..u64::from(extent.index_bytes),
+        };
+        self.pages.get(part, waiter, |it| tree::decode_page(&it))
+    }
+
+    /// The first object that `seek` admits, with its index.
+    fn object(
+        &self,
+        folder: Folder,
+        remote: &RemoteLog,
+        seek: Seek,
+        waiter: Option<&Arc<Notify>>,
+    ) -> Result<Option<(String, Arc<Index>)>, RemoteError> {
+        let admits = |it: &Extent| {
+            it.end_offset > seek.offset
+                && it.base_offset < seek.offset_limit
+                && it.max_timestamp >= seek.time_ms
+        };
+        let load = |extent: &Extent| self.page(folder, extent, waiter);
+        let Some(object) = tree::first_object(&remote.extents, &admits, &load)? else {
+            return Ok(None);
+        };
+        let name = folder.name(&object);
+        let part = Part {
+            name: name.clone(),
+            bytes: object.bytes..object.bytes + u64::from(object.index_bytes),
+        };
+        let decode = |content: Bytes| Index::decode(&content).map(Arc::new);
+        Ok(Some((name, self.indexes.get(part, waiter, decode)?)))
+    }
+
+    fn batches(
+        &self,
+        name: &str,
+        place: &BlockPlace,
+        waiter: Option<&Arc<Notify>>,
+    ) -> Result<Bytes, RemoteError> {
+        let part = Part {
+            name: name.to_owned(),
+            bytes: place.bytes.clone(),
+        };
+        let crc = place.crc;
+        let decode = move |it: Bytes| (crc32fast::hash(&it) == crc).then_some(it);
+        self.blocks.get(part, waiter, decode)
+    }
+
+    /// Begins to download the blocks from `seek` on. The partitions that are read share a third of
+    /// the cache for that, so that a backfill of many does not push out its own blocks.
+    fn read_ahead(&self, key: PartitionKey, remote: &RemoteLog, mut seek: Seek) {
+        let readers = {
+            let mut reads = self
+                .last_reads
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner);
+            reads.retain(|_, at| at.elapsed() < READER_LIFETIME);
+            reads.insert(key, Instant::now());
+            reads.len()
+        };
+        let mut left = (self.ahead_budget / readers).min(BLOCKS_AHEAD_MAX);
+        while left > 0
+            && let Ok(Some((name, index))) =
+                self.object(Folder::of(key, remote), remote, seek, None)
+        {
+            let later = index.blocks.iter().filter(|it| it.end_offset > seek.offset);
+            let places: Vec<_> = later.take(left).collect();
+            let Some(last) = places.last() else { return };
+            (left, seek.offset) = (left - places.len(), last.end_offset);
+            for place in places {
+                drop(self.batches(&name, place, None));
+            }
+        }
+    }
+}
+
+impl RemoteReader for Reader {
+    fn block(
+        &self,
+        key: PartitionKey,
+        remote: &RemoteLog,
+        mut seek: Seek,
+        waiter: &Arc<Notify>,
+    ) -> Result<Option<Block>, RemoteError> {
+        let folder = Folder::of(key, remote);
+        while let Some((name, index)) = self.object(folder, remote, seek, Some(waiter))? {
+            let admits =
+                |it: &&BlockPlace| it.end_offset > seek.offset && it.max_timestamp >= seek.time_ms;
+            let Some(place) = index.blocks.iter().find(admits) else {
+                // The object's large timestamps lie before the offset.
+                let end = index.blocks.last().map(|it| it.end_offset);
+                let damaged = || RemoteError::Failed(format!("object {name} has other offsets"));
+                seek.offset = end.filter(|end| *end > seek.offset).ok_or_else(damaged)?;
+                continue;
+            };
+            let (batches, end_offset) =
+                (self.batches(&name, place, Some(waiter)), place.end_offset);
+            if seek.reads_ahead {
+                seek.offset = end_offset;
+                self.read_ahead(key, remote, seek);
+            }
+            return Ok(Some(Block {
+                batches: batches?,
+                end_offset,
+                aborted: Arc::clone(&index.aborted),
+            }));
+        }
+        Ok(None)
+    }
+}

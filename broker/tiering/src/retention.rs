@@ -1,0 +1,73 @@
+//! Applies `retention.ms` and `retention.bytes` to the objects of a partition.
+
+use streamgauge_config::TopicConfig;
+use streamgauge_storage::log::remote::{Extent, RemoteLog};
+
+use crate::names::Folder;
+use crate::reader::Reader;
+
+/// The limits of a partition at one moment.
+pub struct Retention<'a> {
+    pub config: &'a TopicConfig,
+    pub remote: &'a RemoteLog,
+    /// The size of the local segments that are not in the store.
+    pub local_bytes: u64,
+    pub now_ms: i64,
+}
+
+impl Retention<'_> {
+    /// The remote log without its first objects, as far as they have expired; `None` if none has.
+    pub async fn apply(
+        &self,
+        folder: Folder,
+        reader: &Reader,
+    ) -> Result<Option<RemoteLog>, String> {
+        let mut stack: Vec<Extent> = self.remote.extents.iter().rev().copied().collect();
+        let mut last_expired = None;
+        while let Some(extent) = stack.pop() {
+            if extent.end_position() <= self.remote.start_position {
+                continue;
+            }
+            if self.has_expired(&extent) {
+                last_expired = Some(extent);
+            } else if extent.level == 0 {
+                break;
+            } else {
+                stack.extend(reader.load_page(folder, &extent).await?.iter().rev());
+            }
+        }
+        Ok(last_expired.map(|last| {
+            let mut remote = self.remote.clone();
+            remote.start_offset = remote.start_offset.max(last.end_offset);
+            remote.start_position = last.end_position();
+            remote.extents.retain(|it| it.end_offset > last.end_offset);
+            remote
+        }))
+    }
+
+    fn has_expired(&self, extent: &Extent) -> bool {
+        let bytes_after = self
+            .remote
+            .end_position
+            .saturating_sub(extent.end_position());
+        let is_in_excess = u64::try_from(self.config.retention_bytes)
+            .is_ok_and(|bytes_max| bytes_after + self.local_bytes >= bytes_max);
+        extent.end_offset <= self.remote.start_offset
+            || self.config.cleanup_policy.delete
+                && (is_in_excess || extent.level == 0 && self.is_too_old(extent))
+    }
+
+    /// The upload stands for the write, which it follows. So no record goes too early.
+    fn is_too_old(&self, object: &Extent) -> bool {
+        let (config, own_ms) = (self.config, object.max_timestamp);
+        let time_ms = match config.ages_by_write_time || own_ms < 0 {
+            true => object.uploaded_ms,
+            false => own_ms,
+        };
+        let is_far_later =
+            |it: &Extent| it.max_timestamp.saturating_sub(own_ms) > config.retention_ms;
+        config.retention_ms >= 0
+            && self.now_ms.saturating_sub(time_ms) > config.retention_ms
+            && (!config.ages_by_newest_record || self.remote.extents.iter().any(is_far_later))
+    }
+}

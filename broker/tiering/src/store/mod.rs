@@ -1,0 +1,169 @@
+//! The object store: S3, a compatible server, or a folder. Errors are texts for the operator.
+
+mod s3;
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::stream::{self, StreamExt};
+use object_store::local::LocalFileSystem;
+use object_store::path::Path;
+use object_store::prefix::PrefixStore;
+use object_store::{Error, ObjectStore, ObjectStoreExt};
+use streamgauge_config::remote::{StoreConfig, URL};
+use tokio::sync::OnceCell;
+
+/// For a download, and for each further part of a listing or a deletion.
+const REQUEST_TIME_MAX: Duration = Duration::from_secs(30);
+const UPLOAD_TIME_MAX: Duration = Duration::from_secs(120);
+
+pub type Reply<'a, T> = BoxFuture<'a, Result<T, String>>;
+
+/// Every request ends in bounded time. One that has failed may still take effect.
+pub trait Store: Send + Sync {
+    /// The object is durable when this succeeds.
+    fn put<'a>(&'a self, name: &'a str, content: Bytes) -> Reply<'a, ()>;
+
+    fn get<'a>(&'a self, name: &'a str, bytes: Range<u64>) -> Reply<'a, Bytes>;
+
+    /// The names of all objects below a folder.
+    fn list<'a>(&'a self, folder: &'a str) -> Reply<'a, Vec<String>>;
+
+    fn top_folders(&self) -> Reply<'_, Vec<String>>;
+
+    /// An object that does not exist is no error.
+    fn delete(&self, names: Vec<String>) -> Reply<'_, ()>;
+
+    fn delete_all<'a>(&'a self, folder: &'a str) -> Reply<'a, ()> {
+        Box::pin(async move { self.delete(self.list(folder).await?).await })
+    }
+}
+
+/// This cluster's part of the store in the broker's settings. It is opened by the first request, so
+/// a broker also starts while the store is down.
+pub struct ConfiguredStore {
+    config: Option<StoreConfig>,
+    cluster_id: String,
+    opened: OnceCell<Arc<dyn ObjectStore>>,
+}
+
+impl ConfiguredStore {
+    pub fn new(config: Option<StoreConfig>, cluster_id: String) -> Self {
+        Self {
+            config,
+            cluster_id,
+            opened: OnceCell::new(),
+        }
+    }
+
+    async fn open(&self) -> Result<&Arc<dyn ObjectStore>, String> {
+        let config = self.config.as_ref();
+        let config = config.ok_or_else(|| format!("this broker has no {URL}"))?;
+        if let StoreConfig::Folder(folder) = config {
+            // An upload would create the folder, perhaps where a file system should be mounted.
+            let path = folder.clone();
+            if blocking(move || path.is_dir()).await != Ok(true) {
+                return Err(format!("{} is no readable folder", folder.display()));
+            }
+        }
+        self.opened.get_or_try_init(|| self.connect(config)).await
+    }
+
+    async fn connect(&self, config: &StoreConfig) -> Result<Arc<dyn ObjectStore>, String> {
+        let cluster_id = [self.cluster_id.as_str()];
+        Ok(match config {
+            StoreConfig::Folder(folder) => {
+                let folder = folder.clone();
+                let files = blocking(move || LocalFileSystem::new_with_prefix(folder)).await?;
+                let files = files.map_err(describe)?;
+                let files = files.with_fsync(true).with_automatic_cleanup(true);
+                Arc::new(PrefixStore::new(files, Path::from_iter(cluster_id)))
+            }
+            StoreConfig::S3(s3) => {
+                let prefix = Path::from_iter(s3.prefix.split('/').chain(cluster_id));
+                Arc::new(PrefixStore::new(s3::open(s3).await?, prefix))
+            }
+        })
+    }
+}
+
+impl Store for ConfiguredStore {
+    fn put<'a>(&'a self, name: &'a str, content: Bytes) -> Reply<'a, ()> {
+        Box::pin(async move {
+            let (store, path) = (self.open().await?, Path::from(name));
+            let put = within(UPLOAD_TIME_MAX, store.put(&path, content.into()));
+            put.await?.map(drop).map_err(describe)
+        })
+    }
+
+    fn get<'a>(&'a self, name: &'a str, bytes: Range<u64>) -> Reply<'a, Bytes> {
+        Box::pin(async move {
+            let (store, path) = (self.open().await?, Path::from(name));
+            let get = within(REQUEST_TIME_MAX, store.get_range(&path, bytes));
+            get.await?.map_err(|error| match error {
+                Error::NotFound { .. } => format!("object {name} is missing"),
+                error => describe(error),
+            })
+        })
+    }
+
+    fn list<'a>(&'a self, folder: &'a str) -> Reply<'a, Vec<String>> {
+        Box::pin(async move {
+            let mut listing = self.open().await?.list(Some(&Path::from(folder)));
+            let mut names = Vec::new();
+            while let Some(object) = within(REQUEST_TIME_MAX, listing.next()).await? {
+                names.push(object.map_err(describe)?.location.into());
+            }
+            Ok(names)
+        })
+    }
+
+    fn top_folders(&self) -> Reply<'_, Vec<String>> {
+        Box::pin(async move {
+            let listing = self.open().await?.list_with_delimiter(None);
+            let listing = within(REQUEST_TIME_MAX, listing).await?.map_err(describe)?;
+            Ok(listing
+                .common_prefixes
+                .into_iter()
+                .map(String::from)
+                .collect())
+        })
+    }
+
+    fn delete(&self, names: Vec<String>) -> Reply<'_, ()> {
+        Box::pin(async move {
+            let paths: Vec<_> = names.iter().map(|it| Ok(Path::parse(it)?)).collect();
+            let mut deleted = self
+                .open()
+                .await?
+                .delete_stream(stream::iter(paths).boxed());
+            while let Some(outcome) = within(REQUEST_TIME_MAX, deleted.next()).await? {
+                match outcome {
+                    Ok(_) | Err(Error::NotFound { .. }) => {}
+                    Err(error) => return Err(describe(error)),
+                }
+            }
+            Ok(())
+        })
+    }
+}
+
+async fn within<T>(time_max: Duration, request: impl Future<Output = T>) -> Result<T, String> {
+    let answer = tokio::time::timeout(time_max, request).await;
+    answer.map_err(|_| format!("the store has not answered in {} s", time_max.as_secs()))
+}
+
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, String> {
+    let done = within(REQUEST_TIME_MAX, tokio::task::spawn_blocking(work)).await?;
+    done.map_err(|error| error.to_string())
+}
+
+/// In one line: a server's error comes with an XML document.
+fn describe(error: Error) -> String {
+    error.to_string().replace('\n', " ")
+}

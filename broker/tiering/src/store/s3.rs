@@ -1,0 +1,154 @@
+//! Connects `object_store` to S3, with the broker's own TLS and its cryptography library.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use http_body_util::BodyExt;
+use object_store::aws::{AmazonS3, AmazonS3Builder};
+use object_store::client::{
+    CryptoProvider, DigestAlgorithm, DigestContext, HmacContext, HttpClient, HttpConnector,
+    HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody, HttpService, Signer,
+    SigningAlgorithm,
+};
+use object_store::{ClientOptions, Error, RetryConfig};
+use ring::{digest, hmac};
+use streamgauge_config::remote::{Credentials, S3Config};
+use streamgauge_config::security::{Store, Stores};
+use streamgauge_transport::tls::Trust;
+use streamgauge_transport::tls::http::{Client, Proxy, cause};
+
+/// Reads no variable of the environment: only the settings name an address or a key.
+pub async fn open(config: &S3Config) -> Result<AmazonS3, String> {
+    let trust = match config.trust_store.clone() {
+        None => Trust::System,
+        Some(file) => {
+            let stores = Stores {
+                trusted: Some(Store::File(file)),
+                ..Stores::default()
+            };
+            super::blocking(move || Trust::of(&stores)).await??
+        }
+    };
+    let is_plain = (config.endpoint.as_ref()).is_some_and(|url| url.starts_with("http://"));
+    let proxy = Proxy::None;
+    let client = Client { trust, proxy }.pooled(!is_plain).await?;
+    // The callers try again themselves, and report a failure meanwhile.
+    let retry = RetryConfig {
+        max_retries: 2,
+        retry_timeout: Duration::from_secs(10),
+        ..RetryConfig::default()
+    };
+    let mut builder = AmazonS3Builder::new()
+        .with_bucket_name(&config.bucket)
+        .with_region(&config.region)
+        .with_allow_http(is_plain)
+        // Not every compatible server has DeleteObjects.
+        .with_disable_bulk_delete(true)
+        .with_retry(retry)
+        .with_crypto_provider(Arc::new(Ring))
+        .with_http_connector(Pool(client));
+    if let Some(endpoint) = &config.endpoint {
+        builder = builder.with_endpoint(endpoint);
+    }
+    let builder = match &config.credentials {
+        Credentials::Keys { id, secret } => builder
+            .with_access_key_id(id)
+            .with_secret_access_key(secret.expose()),
+        // Without keys, the library asks the metadata service.
+        Credentials::Instance => builder,
+    };
+    builder.build().map_err(super::describe)
+}
+
+#[derive(Debug, Clone)]
+struct Pool(reqwest::Client);
+
+impl HttpConnector for Pool {
+    fn connect(&self, _: &ClientOptions) -> Result<HttpClient, Error> {
+        Ok(HttpClient::new(self.clone()))
+    }
+}
+
+impl HttpService for Pool {
+    fn call<'a, 'future>(
+        &'a self,
+        request: HttpRequest,
+    ) -> BoxFuture<'future, Result<HttpResponse, HttpError>>
+    where
+        'a: 'future,
+        Self: 'future,
+    {
+        Box::pin(async move {
+            let request = reqwest::Request::try_from(request.map(reqwest::Body::wrap));
+            let response = self.0.execute(request.map_err(http_error)?).await;
+            let response = hyper::Response::<reqwest::Body>::from(response.map_err(http_error)?);
+            Ok(response.map(|body| HttpResponseBody::new(body.map_err(http_error))))
+        })
+    }
+}
+
+/// Every request of ours can be repeated, so the library may retry each of these.
+fn http_error(error: reqwest::Error) -> HttpError {
+    let kind = match error.is_connect() {
+        true => HttpErrorKind::Connect,
+        false => HttpErrorKind::Request,
+    };
+    HttpError::new_boxed(kind, cause(error).into())
+}
+
+#[derive(Debug)]
+struct Ring;
+
+/// A running digest or HMAC, and its result.
+struct Sum<C>(C, Vec<u8>);
+
+impl CryptoProvider for Ring {
+    fn digest(&self, algorithm: DigestAlgorithm) -> Result<Box<dyn DigestContext>, Error> {
+        check_sha256(&algorithm)?;
+        let context = digest::Context::new(&digest::SHA256);
+        Ok(Box::new(Sum(context, Vec::new())))
+    }
+
+    fn hmac(&self, algorithm: DigestAlgorithm, key: &[u8]) -> Result<Box<dyn HmacContext>, Error> {
+        check_sha256(&algorithm)?;
+        let context = hmac::Context::with_key(&hmac::Key::new(hmac::HMAC_SHA256, key));
+        Ok(Box::new(Sum(context, Vec::new())))
+    }
+
+    fn sign(&self, algorithm: SigningAlgorithm, _: &[u8]) -> Result<Box<dyn Signer>, Error> {
+        let source = format!("S3 needs no signatures with {algorithm:?}").into();
+        Err(Error::NotSupported { source })
+    }
+}
+
+fn check_sha256(algorithm: &DigestAlgorithm) -> Result<(), Error> {
+    match algorithm {
+        DigestAlgorithm::Sha256 => Ok(()),
+        other => Err(Error::NotSupported {
+            source: format!("the digest {other:?}").into(),
+        }),
+    }
+}
+
+impl DigestContext for Sum<digest::Context> {
+    fn update(&mut self, data: &[u8]) {
+        self.0.update(data);
+    }
+
+    fn finish(&mut self) -> Result<&[u8], Error> {
+        self.1 = self.0.clone().finish().as_ref().to_vec();
+        Ok(&self.1)
+    }
+}
+
+impl HmacContext for Sum<hmac::Context> {
+    fn update(&mut self, data: &[u8]) {
+        self.0.update(data);
+    }
+
+    fn finish(&mut self) -> Result<&[u8], Error> {
+        self.1 = self.0.clone().sign().as_ref().to_vec();
+        Ok(&self.1)
+    }
+}

@@ -1,0 +1,180 @@
+//! Runs an [`Archiver`] for each tiered partition that this broker leads.
+
+use std::collections::HashMap;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use streamgauge_cluster::cluster::node::Node;
+use streamgauge_cluster::controller::levels::Format;
+use streamgauge_config::TopicConfig;
+use streamgauge_process::clock;
+use streamgauge_replica::shard::handle::{PartitionHandle, ShardHandle};
+use streamgauge_replica::shard::view::PartitionKey;
+use streamgauge_replica::topics::TopicHandle;
+use streamgauge_storage::log::LogReader;
+use streamgauge_storage::log::remote::{Phase, RemoteLog};
+use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::task::JoinHandle;
+use tokio::time::sleep;
+
+use crate::archiver::{Archiver, Replica, Shared};
+use crate::cache::Access;
+use crate::deleted_topics;
+use crate::object::Sizes;
+use crate::store::ConfiguredStore;
+
+const THREADS: usize = 2;
+/// Every request to a folder that hangs takes one of these.
+const BLOCKING_THREADS_MAX: usize = 64;
+
+/// Lets the partitions of these shards read from the store, and returns the task that maintains
+/// them. A broker without a store needs it too: it reports the tiered partitions that it cannot
+/// serve, and can end their tiering.
+pub fn start(
+    node: Arc<Node>,
+    shards: &[ShardHandle],
+) -> io::Result<impl Future<Output = ()> + use<>> {
+    let config = node.config.remote();
+    let threads = config
+        .store
+        .as_ref()
+        .map(|_| Threads::start())
+        .transpose()?;
+    let runtime = threads.as_ref().and_then(|it| it.0.as_ref());
+    let cluster_id = node.controller.read(|image| image.cluster_id().to_owned());
+    let access = Access {
+        store: Arc::new(ConfiguredStore::new(config.store, cluster_id)),
+        status: Arc::clone(node.topics.remote_status()),
+        runtime: runtime.map_or_else(Handle::current, |it| it.handle().clone()),
+    };
+    let shared = Shared::new(access.clone(), config.cache_bytes, Sizes::default());
+    for shard in shards {
+        shard.attach_remote(Arc::clone(&shared.reader) as _);
+    }
+    Ok(async move {
+        let interval = config.task_interval;
+        let deleting = deleted_topics::run(Arc::clone(&node), access, interval);
+        tokio::select! {
+            () = supervise(&node, &shared, interval) => {}
+            () = deleting, if threads.is_some() => {}
+        }
+    })
+}
+
+/// Signatures, checksums and TLS for whole objects must not hold up the threads of clients.
+struct Threads(Option<Runtime>);
+
+impl Threads {
+    fn start() -> io::Result<Self> {
+        let runtime = Builder::new_multi_thread()
+            .thread_name("tiering")
+            .worker_threads(THREADS)
+            .max_blocking_threads(BLOCKING_THREADS_MAX)
+            .enable_all()
+            .build()?;
+        Ok(Self(Some(runtime)))
+    }
+}
+
+impl Drop for Threads {
+    fn drop(&mut self) {
+        if let Some(runtime) = self.0.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
+
+async fn supervise(node: &Arc<Node>, shared: &Arc<Shared>, interval: Duration) {
+    let mut tasks: HashMap<PartitionKey, JoinHandle<()>> = HashMap::new();
+    loop {
+        tasks.retain(|_, task| !task.is_finished());
+        let may_write = (node.controller).read(|image| image.may_write(Format::TieredStorage));
+        for topic in node.topics.all().into_iter().filter(|_| may_write) {
+            for partition in topic.handles() {
+                if !needs_archiver(&topic, &partition) {
+                    continue;
+                }
+                tasks.entry(partition.view().key()).or_insert_with(|| {
+                    let led = Led {
+                        node: Arc::clone(node),
+                        topic: Arc::clone(&topic),
+                        partition,
+                    };
+                    let archiver = Archiver::new(Arc::clone(shared), led);
+                    shared.access.runtime.spawn(archive(archiver, interval))
+                });
+            }
+            tokio::task::coop::consume_budget().await;
+        }
+        sleep(interval).await;
+    }
+}
+
+fn needs_archiver(topic: &TopicHandle, partition: &PartitionHandle) -> bool {
+    let view = partition.view();
+    let has_objects = || {
+        view.reader()
+            .remote()
+            .is_some_and(|it| it.phase != Phase::Off)
+    };
+    view.is_serving() && (topic.config().tiering.uploads() || has_objects())
+}
+
+async fn archive(mut archiver: Archiver<Led>, interval: Duration) {
+    let led = &archiver.replica;
+    let subject = format!("partition {}-{}", led.topic.name, led.key().index);
+    let (node, leader_epoch) = (Arc::clone(&led.node), led.partition.view().leader_epoch());
+    let status = node.topics.remote_status();
+    // Another leader may have deleted objects, so the cleanups of an earlier term are outdated.
+    let is_needed = |led: &Led| {
+        needs_archiver(&led.topic, &led.partition)
+            && led.partition.view().leader_epoch() == leader_epoch
+    };
+    while is_needed(&archiver.replica) {
+        let step = archiver.step(clock::now_ms()).await;
+        match &step.failure {
+            Some(reason) => status.fail(&subject, reason, None),
+            None => status.clear(&subject),
+        }
+        if !step.has_advanced {
+            tokio::select! {
+                () = node.stopping() => break,
+                () = sleep(interval) => {}
+            }
+        }
+    }
+    status.clear(&subject);
+}
+
+struct Led {
+    node: Arc<Node>,
+    topic: Arc<TopicHandle>,
+    partition: PartitionHandle,
+}
+
+impl Replica for Led {
+    fn key(&self) -> PartitionKey {
+        self.partition.view().key()
+    }
+
+    fn log(&self) -> &LogReader {
+        self.partition.view().reader()
+    }
+
+    fn last_stable_offset(&self) -> i64 {
+        self.partition.view().last_stable_offset()
+    }
+
+    fn config(&self) -> Arc<TopicConfig> {
+        self.topic.config()
+    }
+
+    async fn refresh_config(&self) -> bool {
+        self.node.catch_up().await.is_ok()
+    }
+
+    async fn propose(&self, remote: RemoteLog) -> bool {
+        self.partition.propose_remote(remote).await
+    }
+}

@@ -1,0 +1,132 @@
+//! A store in memory that fails on demand.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::runtime::Handle;
+
+use crate::cache::Access;
+use crate::store::{Reply, Store};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Fault {
+    #[default]
+    None,
+    Down,
+    Slow,
+    /// Requests take effect, and fail.
+    LosesAnswers,
+    /// Uploads fail, and take effect when the fault changes.
+    DelaysUploads,
+    /// Reads fail as if the object did not exist.
+    HidesObjects,
+    FlipsBits,
+}
+
+#[derive(Default)]
+pub struct MemoryStore(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    fault: Fault,
+    objects: BTreeMap<String, Bytes>,
+    delayed: Vec<(String, Bytes)>,
+}
+
+impl MemoryStore {
+    pub fn access(self: &Arc<Self>) -> Access {
+        Access {
+            store: Arc::clone(self) as _,
+            status: Arc::default(),
+            runtime: Handle::current(),
+        }
+    }
+
+    pub fn set_fault(&self, fault: Fault) {
+        let state = &mut *self.0.lock().unwrap();
+        state.fault = fault;
+        state.objects.extend(state.delayed.drain(..));
+    }
+
+    pub fn fault(&self) -> Fault {
+        self.0.lock().unwrap().fault
+    }
+
+    pub fn insert(&self, name: &str, content: Bytes) {
+        let old = self.0.lock().unwrap().objects.insert(name.into(), content);
+        assert!(old.is_none(), "{name} is used twice");
+    }
+
+    pub fn names(&self) -> Vec<String> {
+        self.0.lock().unwrap().objects.keys().cloned().collect()
+    }
+
+    fn request<'a, T: Send>(
+        &'a self,
+        effect: impl FnOnce() -> Result<T, String> + Send + 'a,
+    ) -> Reply<'a, T> {
+        Box::pin(async move {
+            match self.fault() {
+                Fault::Down => return Err("down".to_owned()),
+                Fault::Slow => tokio::time::sleep(Duration::from_secs(7)).await,
+                Fault::LosesAnswers => return effect().and(Err("no answer".to_owned())),
+                _ => {}
+            }
+            effect()
+        })
+    }
+}
+
+impl Store for MemoryStore {
+    fn put<'a>(&'a self, name: &'a str, content: Bytes) -> Reply<'a, ()> {
+        self.request(move || {
+            if self.fault() == Fault::DelaysUploads {
+                self.0.lock().unwrap().delayed.push((name.into(), content));
+                return Err("timed out".to_owned());
+            }
+            self.insert(name, content);
+            Ok(())
+        })
+    }
+
+    fn get<'a>(&'a self, name: &'a str, bytes: Range<u64>) -> Reply<'a, Bytes> {
+        self.request(move || {
+            let state = self.0.lock().unwrap();
+            let object = state.objects.get(name);
+            let object = object.filter(|_| state.fault != Fault::HidesObjects);
+            let mut part =
+                object.ok_or("missing")?[bytes.start as usize..bytes.end as usize].to_vec();
+            // In a block, this is the base offset, which the batch's own checksum does not cover.
+            part[7] ^= u8::from(state.fault == Fault::FlipsBits);
+            Ok(part.into())
+        })
+    }
+
+    fn list<'a>(&'a self, folder: &'a str) -> Reply<'a, Vec<String>> {
+        self.request(move || {
+            let mut names = self.names();
+            names.retain(|name| name.starts_with(&format!("{folder}/")));
+            Ok(names)
+        })
+    }
+
+    fn top_folders(&self) -> Reply<'_, Vec<String>> {
+        self.request(move || {
+            let names = self.names();
+            let folders = names.iter().filter_map(|name| name.split_once('/'));
+            let folders: BTreeSet<_> = folders.map(|(top, _)| top.to_owned()).collect();
+            Ok(folders.into_iter().collect())
+        })
+    }
+
+    fn delete(&self, names: Vec<String>) -> Reply<'_, ()> {
+        self.request(move || {
+            let objects = &mut self.0.lock().unwrap().objects;
+            objects.retain(|name, _| !names.contains(name));
+            Ok(())
+        })
+    }
+}

@@ -1,0 +1,58 @@
+//! Archivers and readers over real logs, with a store in memory that fails.
+
+mod histories;
+mod memory_store;
+mod replicas;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use streamgauge_replica::shard::tiers::RemoteError;
+use streamgauge_storage::log::remote::Extent;
+
+use self::memory_store::{Fault, MemoryStore};
+use crate::cache::{Cache, Part};
+use crate::tree;
+
+#[test]
+fn the_root_stays_small_however_many_objects_there_are() {
+    let mut root = Vec::new();
+    for number in 0..100_000 {
+        let object = Extent {
+            level: 0,
+            id: 0,
+            base_offset: number,
+            end_offset: number + 1,
+            position: number.unsigned_abs(),
+            bytes: 1,
+            index_bytes: 0,
+            max_timestamp: 0,
+            uploaded_ms: 0,
+        };
+        let pages = tree::append(&mut root, object, 32);
+        assert!(pages.iter().all(|(page, _)| page.end_offset == number + 1));
+        assert!(root.len() <= 4 * 31);
+    }
+    assert_eq!(root.iter().map(|it| it.bytes).sum::<u64>(), 100_000);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_download_outlives_its_reader_and_the_cache_keeps_its_bound() {
+    let store = Arc::new(MemoryStore::default());
+    store.insert("a", vec![7; 1_000_000].into());
+    store.set_fault(Fault::Slow);
+    let access = store.access();
+    let cache = Cache::new(access.clone(), 50_000);
+    for from in (0..1_000_000).step_by(10_000) {
+        let part = Part {
+            name: "a".to_owned(),
+            bytes: from..from + 10_000,
+        };
+        let get = || cache.get(part.clone(), Some(&Arc::default()), Some);
+        assert_eq!([get(), get()], [const { Err(RemoteError::Pending) }; 2]);
+        tokio::time::sleep(Duration::from_secs(60)).await;
+        assert_eq!(get().map(|it| it.len()), Ok(10_000));
+        assert!((1..=50_000).contains(&access.status.cached_bytes()));
+    }
+    assert_eq!(access.status.downloaded_bytes.get(), 1_000_000);
+}

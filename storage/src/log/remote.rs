@@ -1,0 +1,304 @@
+//! The part of a log that is in a remote store (tiered storage).
+//!
+//! A [`RemoteLog`] is the payload of a Raft entry, and the newest one is saved with the log's start.
+//! Retention removes no segment that it does not cover.
+//!
+//! ```text
+//! remote log   version u8 = 0 | phase u8 | revision u64 | generation u64 | start offset i64 |
+//!              end offset i64 | start position u64 | end position u64 | extents, to the end
+//! extent       level u8 | id u64 | base offset i64 | end offset i64 | position u64 | bytes u64 |
+//!              index bytes u32 | largest timestamp i64 | upload time i64
+//! ```
+//!
+//! Numbers are big-endian.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::{Buf, BufMut, Bytes};
+use streamgauge_protocol::batch::BatchIter;
+
+use super::checkpoints::StartCheckpoint;
+use super::read::record_where;
+use super::{Log, LogReader, Shared, TimestampOffset};
+use crate::disk::Disk;
+use crate::error::StorageError;
+
+const VERSION: u8 = 0;
+
+/// What a partition has in the store.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RemoteLog {
+    pub phase: Phase,
+    /// The Raft index of the entry with this state. The entry itself has that of the state before.
+    pub revision: u64,
+    /// Random, and part of the name of every object. A partition that begins again at offset 0
+    /// gets another one, and so leaves the earlier objects alone.
+    pub generation: u64,
+    /// The log start offset of both tiers together. DeleteRecords may move it past the end.
+    pub start_offset: i64,
+    /// Every record from the start up to here is in the store. Never decreases in a generation.
+    pub end_offset: i64,
+    /// The position of the first object that retention has not removed.
+    pub start_position: u64,
+    /// The bytes of all batches that this generation has uploaded.
+    pub end_position: u64,
+    /// In the order of their offsets.
+    pub extents: Vec<Extent>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Phase {
+    Active = 0,
+    /// The objects are no longer part of the log, and have yet to be deleted.
+    Deleting = 1,
+    Off = 2,
+}
+
+/// A range of offsets in the store: at level 0 an object with batches, and above that a page that
+/// lists extents of the level below.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub struct Extent {
+    pub level: u8,
+    /// Random, so that no name is used twice.
+    pub id: u64,
+    pub base_offset: i64,
+    pub end_offset: i64,
+    /// The bytes of the batches that were uploaded before this range.
+    pub position: u64,
+    /// The bytes of the batches in this range.
+    pub bytes: u64,
+    /// The size of the index after an object's batches, or that of a page.
+    pub index_bytes: u32,
+    pub max_timestamp: i64,
+    /// When the last of the batches was uploaded.
+    pub uploaded_ms: i64,
+}
+
+impl RemoteLog {
+    /// The bytes of the batches in the store.
+    pub fn size_in_bytes(&self) -> u64 {
+        self.end_position.saturating_sub(self.start_position)
+    }
+
+    pub fn encode(&self) -> Vec<u8> {
+        let mut bytes = vec![VERSION, self.phase as u8];
+        bytes.put_u64(self.revision);
+        bytes.put_u64(self.generation);
+        bytes.put_i64(self.start_offset);
+        bytes.put_i64(self.end_offset);
+        bytes.put_u64(self.start_position);
+        bytes.put_u64(self.end_position);
+        Extent::encode_all(&self.extents, &mut bytes);
+        bytes
+    }
+
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        let mut rest = bytes.strip_prefix(&[VERSION])?;
+        let phases = [Phase::Active, Phase::Deleting, Phase::Off];
+        Some(Self {
+            phase: *phases.get(usize::from(rest.try_get_u8().ok()?))?,
+            revision: rest.try_get_u64().ok()?,
+            generation: rest.try_get_u64().ok()?,
+            start_offset: rest.try_get_i64().ok()?,
+            end_offset: rest.try_get_i64().ok()?,
+            start_position: rest.try_get_u64().ok()?,
+            end_position: rest.try_get_u64().ok()?,
+            extents: Extent::decode_all(rest)?,
+        })
+    }
+}
+
+impl Extent {
+    pub fn end_position(&self) -> u64 {
+        self.position.saturating_add(self.bytes)
+    }
+
+    pub fn encode_all(extents: &[Self], bytes: &mut Vec<u8>) {
+        for extent in extents {
+            bytes.put_u8(extent.level);
+            bytes.put_u64(extent.id);
+            bytes.put_i64(extent.base_offset);
+            bytes.put_i64(extent.end_offset);
+            bytes.put_u64(extent.position);
+            bytes.put_u64(extent.bytes);
+            bytes.put_u32(extent.index_bytes);
+            bytes.put_i64(extent.max_timestamp);
+            bytes.put_i64(extent.uploaded_ms);
+        }
+    }
+
+    pub fn decode_all(mut bytes: &[u8]) -> Option<Vec<Self>> {
+        let mut extents = Vec::new();
+        while !bytes.is_empty() {
+            extents.push(Self {
+                level: bytes.try_get_u8().ok()?,
+                id: bytes.try_get_u64().ok()?,
+                base_offset: bytes.try_get_i64().ok()?,
+                end_offset: bytes.try_get_i64().ok()?,
+                position: bytes.try_get_u64().ok()?,
+                bytes: bytes.try_get_u64().ok()?,
+                index_bytes: bytes.try_get_u32().ok()?,
+                max_timestamp: bytes.try_get_i64().ok()?,
+                uploaded_ms: bytes.try_get_i64().ok()?,
+            });
+        }
+        Some(extents)
+    }
+}
+
+/// The first record of these batches that is at or after both `offset` and `timestamp`. May wait
+/// for working memory.
+pub fn find_record(
+    batches: Bytes,
+    offset: i64,
+    timestamp: i64,
+) -> io::Result<Option<TimestampOffset>> {
+    for batch in BatchIter::new(batches) {
+        let (header, batch) = batch.map_err(io::Error::other)?;
+        if header.max_timestamp >= timestamp
+            && header.last_offset() >= offset
+            && let Some(found) = record_where(&batch, offset, timestamp)?
+        {
+            return Ok(Some(found));
+        }
+    }
+    Ok(None)
+}
+
+impl Shared {
+    /// Must precede any move of the local start that relies on this state.
+    pub(super) fn publish_remote(&self, remote: Option<Arc<RemoteLog>>) {
+        let active = remote.as_ref().filter(|it| it.phase == Phase::Active);
+        let start_offset = active.map_or(i64::MAX, |it| it.start_offset);
+        self.remote.store(remote);
+        self.remote_start_offset
+            .store(start_offset, Ordering::Release);
+    }
+}
+
+#[doc(hidden)]
+impl Log {
+    /// The newest state that this replica has applied, in any phase.
+    pub fn remote(&self) -> Option<Arc<RemoteLog>> {
+        self.shared.remote.load_full()
+    }
+
+    /// The state of a log that need not be open.
+    pub fn saved_remote(
+        disk: &dyn Disk,
+        directory: &Path,
+    ) -> Result<Option<Arc<RemoteLog>>, StorageError> {
+        Ok(StartCheckpoint::read(disk, directory)?.remote)
+    }
+
+    /// Keeps all records until there is an active [`RemoteLog`].
+    pub fn await_uploads(&mut self, is_on: bool) {
+        self.shared.awaits_uploads.store(is_on, Ordering::Relaxed);
+    }
+
+    /// Takes a committed state, unless a later one is here. Durable when this returns.
+    pub fn set_remote(&mut self, mut remote: RemoteLog) -> Result<(), StorageError> {
+        if let Some(old) = self.remote() {
+            if old.revision >= remote.revision {
+                return Ok(());
+            }
+            // The leader may have decided on the new state before a DeleteRecords was applied.
+            remote.start_offset = remote.start_offset.max(old.start_offset);
+        }
+        let offset = remote.start_offset;
+        self.move_starts(offset, Some(Arc::new(remote)))
+    }
+
+    /// Takes the state that comes with a Raft snapshot. [`Self::start_anew`] saves it.
+    pub fn keep_remote(&mut self, remote: RemoteLog) {
+        let old = self.remote();
+        if old.is_none_or(|old| old.revision <= remote.revision) {
+            self.shared.publish_remote(Some(Arc::new(remote)));
+        }
+    }
+}
+
+impl Log {
+    /// Saves `remote`, and raises the local start to `offset`.
+    pub(super) fn move_starts(
+        &mut self,
+        offset: i64,
+        remote: Option<Arc<RemoteLog>>,
+    ) -> Result<(), StorageError> {
+        let offset = offset.max(self.log_start_offset());
+        let mut checkpoint = self.start_checkpoint(self.start, offset);
+        checkpoint.remote.clone_from(&remote);
+        checkpoint.write(&*self.disk, &self.directory)?;
+        self.shared.publish_remote(remote);
+        self.shared
+            .log_start_offset
+            .store(offset, Ordering::Release);
+        Ok(())
+    }
+
+    /// The offset from which on retention must keep the segments, since the store lacks them.
+    pub(super) fn first_unsaved_offset(&self) -> i64 {
+        let saved_to = match self.shared.remote.load().as_deref() {
+            Some(remote) if remote.phase == Phase::Active => remote.end_offset,
+            _ if self.shared.awaits_uploads.load(Ordering::Relaxed) => 0,
+            _ => i64::MAX,
+        };
+        saved_to.max(self.log_start_offset())
+    }
+}
+
+#[doc(hidden)]
+impl LogReader {
+    /// See [`Log::remote`].
+    pub fn remote(&self) -> Option<Arc<RemoteLog>> {
+        self.shared.remote.load_full()
+    }
+
+    /// The state, if its records are part of the log.
+    pub fn active_remote(&self) -> Option<Arc<RemoteLog>> {
+        self.remote().filter(|it| it.phase == Phase::Active)
+    }
+
+    /// The first offset in either tier. [`Self::log_start_offset`] is that of the local segments.
+    pub fn earliest_offset(&self) -> i64 {
+        let local = self.log_start_offset();
+        local.min(self.shared.remote_start_offset.load(Ordering::Acquire))
+    }
+
+    /// The end of the sealed segments, or that of the log if the newest record of the active
+    /// segment is from before `time_ms`.
+    pub fn settled_offset(&self, time_ms: i64) -> i64 {
+        let segments = self.shared.segments.load();
+        let active = segments.last();
+        active.map_or(0, |it| match self.shared.newest_time(it) {
+            newest_ms if (0..time_ms).contains(&newest_ms) => it.next_offset(),
+            _ => it.base_offset(),
+        })
+    }
+
+    /// The bytes of the segments that begin at or after `offset`.
+    pub fn bytes_from(&self, offset: i64) -> u64 {
+        let segments = self.shared.segments.load();
+        let later = segments.iter().filter(|it| it.base_offset() >= offset);
+        later.map(|segment| segment.end()).sum()
+    }
+
+    /// The bytes of the sealed segments that end after `offset`.
+    pub fn sealed_bytes_after(&self, offset: i64) -> u64 {
+        let segments = self.shared.segments.load();
+        let sealed = segments.iter().rev().skip(1);
+        let later = sealed.filter(|it| it.next_offset() > offset);
+        later.map(|segment| segment.end()).sum()
+    }
+
+    /// The bytes of both tiers, without a segment of which only a part has been uploaded.
+    pub fn size_of_both_tiers(&self) -> u64 {
+        match self.active_remote() {
+            Some(remote) => remote.size_in_bytes() + self.bytes_from(remote.end_offset),
+            None => self.size_in_bytes(),
+        }
+    }
+}
