@@ -29,8 +29,9 @@ const ALWAYS_SET: [&str; 8] = [
 const TIERING_SWITCHES: [&str; 3] = [
     "remote.log.copy.disable",
     "remote.log.delete.on.disable",
-    "remote.storage.enable",
+    REMOTE_ENABLE,
 ];
+const REMOTE_ENABLE: &str = "remote.storage.enable";
 
 /// The defaults of the source's brokers for these suit only the source's disks.
 const OF_TIERED_TOPICS: [&str; 3] = [
@@ -65,7 +66,7 @@ pub enum Phase {
 pub struct Plan {
     pub configs: ConfigMap,
     pub managed: Option<ManagedConfigs>,
-    /// A message for each config in which an operator's value hides the source's.
+    /// A message for each config in which an operator's choice hides the source's value.
     pub overridden: Vec<String>,
     /// A message for each other config that differs from the source's.
     pub different: Vec<String>,
@@ -123,6 +124,10 @@ pub fn plan(layers: Layers<'_>, phase: Phase) -> Plan {
         }
     }
     wanted.retain(|name, _| !own.contains_key(name) && !link.contains_key(name));
+    let tiering = link.get(REMOTE_ENABLE).or(own.get(REMOTE_ENABLE));
+    if tiering.is_some_and(|it| parse(REMOTE_ENABLE, it) == parse(REMOTE_ENABLE, "true")) {
+        overridden.extend(leave_out_compaction(&mut wanted));
+    }
     let configs = [&wanted, &own, link].into_iter().flatten();
     let configs = ConfigMap::from_iter(configs.map(|(name, value)| (name.clone(), value.clone())));
     let mut managed = ManagedConfigs::default();
@@ -133,6 +138,22 @@ pub fn plan(layers: Layers<'_>, phase: Phase) -> Plan {
         overridden,
         different,
     }
+}
+
+/// A tiered topic cannot be compacted. `compact` alone becomes the empty policy, since `delete`
+/// would remove records that the source keeps. Returns a warning if the policy has changed.
+fn leave_out_compaction(wanted: &mut ConfigMap) -> Option<String> {
+    let policy = wanted.get_mut("cleanup.policy")?;
+    let has = |name: &str| policy.split(',').any(|it| it.trim() == name);
+    if !has("compact") {
+        return None;
+    }
+    let rest = if has("delete") { "delete" } else { "" };
+    let there = std::mem::replace(policy, rest.to_owned());
+    Some(format!(
+        "cleanup.policy is '{rest}' here and '{there}' on the source, since a tiered topic cannot \
+         be compacted; switch {REMOTE_ENABLE} off to follow the source"
+    ))
 }
 
 /// The source's configs that a mirror sets, and a message for each that it cannot have.
@@ -301,6 +322,25 @@ mod tests {
             let plan = first_plan(source, "", current, Phase::Mirroring);
             assert_eq!(plan.configs, map(if follows { source } else { current }));
             assert_eq!(plan.overridden.is_empty(), follows);
+        }
+    }
+
+    #[test]
+    fn a_tiered_mirror_leaves_compaction_out_and_warns() {
+        for (there, here) in [
+            ("compact", ""),
+            ("compact,delete", "delete"),
+            ("delete", "delete"),
+        ] {
+            for phase in [Phase::Mirroring, Phase::Promotion] {
+                let source = format!("cleanup.policy={there}");
+                let plan = first_plan(&source, "", "remote.storage.enable=true", phase);
+                let expected = format!("cleanup.policy={here} remote.storage.enable=true");
+                assert_eq!(plan.configs, map(&expected));
+                assert_eq!(plan.overridden.is_empty(), here == there);
+                let untiered = first_plan(&source, "", "", phase);
+                assert_eq!(untiered.configs, map(&source));
+            }
         }
     }
 

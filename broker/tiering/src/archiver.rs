@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use streamgauge_config::TopicConfig;
+use streamgauge_process::logging;
 use streamgauge_replica::shard::view::PartitionKey;
 use streamgauge_storage::log::remote::{Extent, Phase, RemoteLog};
 use streamgauge_storage::log::{LogReader, ReadError};
@@ -114,8 +115,8 @@ impl<R: Replica + Sync> Archiver<R> {
         let local_start = replica.log().log_start_offset();
         let must_end = |remote: &RemoteLog| {
             let tiering = replica.config().tiering;
-            (!tiering.is_enabled && tiering.deletes_on_disable)
-                || (!tiering.uploads() && remote.extents.is_empty())
+            // The controller has required remote.log.delete.on.disable, which may be gone again.
+            !tiering.is_enabled || (tiering.is_copy_disabled && remote.extents.is_empty())
         };
         let next = match old.as_deref() {
             Some(remote) if remote.phase == Phase::Active => {
@@ -163,10 +164,15 @@ impl<R: Replica + Sync> Archiver<R> {
         let Some(remote) = log.active_remote() else {
             return Ok(false);
         };
+        let local_max_timestamp = match config.ages_by_newest_record {
+            true => max_timestamp(log.clone()).await?,
+            false => None,
+        };
         let retention = Retention {
             config: &config,
             remote: &remote,
             local_bytes: log.bytes_from(remote.end_offset),
+            local_max_timestamp,
             now_ms,
         };
         let folder = Folder::of(self.replica.key(), &remote);
@@ -191,12 +197,22 @@ impl<R: Replica + Sync> Archiver<R> {
         };
         let mut next = RemoteLog::clone(&remote);
         if next.end_offset < local_start {
-            // DeleteRecords has removed these records, or retention before tiering began.
+            // DeleteRecords has removed these records, or retention before tiering began. The
+            // start moves too, since readers would skip a gap without an error.
             next.end_offset = local_start;
-            if next.extents.is_empty() {
-                next.start_offset = local_start;
+            next.start_offset = next.start_offset.max(local_start);
+            let is_committed = self.replica.propose(next).await;
+            if is_committed && remote.start_offset < local_start {
+                let folder = Folder::of(self.replica.key(), &remote).path();
+                logging::warn!(
+                    %folder,
+                    from = remote.start_offset,
+                    to = local_start,
+                    "the log start offset of a tiered partition has moved, since retention had \
+                     removed these records from its new leader before tiering began"
+                );
             }
-            return Ok(self.replica.propose(next).await);
+            return Ok(is_committed);
         }
         let due_to = log.settled_offset(oldest_local_ms(&config, now_ms));
         let offsets = next.end_offset..due_to.min(self.replica.last_stable_offset());
@@ -296,6 +312,14 @@ impl<R: Replica + Sync> Archiver<R> {
             }
         }
     }
+}
+
+/// The search may read from the disk.
+async fn max_timestamp(log: LogReader) -> Result<Option<i64>, String> {
+    let search = tokio::task::spawn_blocking(move || log.max_timestamp(log.log_end_offset()));
+    let found = search.await.map_err(|error| error.to_string())?;
+    let found = found.map_err(|error| error.to_string())?;
+    Ok(found.map(|it| it.timestamp))
 }
 
 /// The active segment is uploaded only if local retention waits for it: if it is older than this.

@@ -1,15 +1,18 @@
-//! The controller deletes the objects of topics that no longer exist.
+//! Deletes the objects of deleted topics.
 //!
-//! It finds them by listing the store, so a deletion survives an outage and a change of controller
-//! without a record in the metadata.
+//! A broker that sees a topic leave its metadata puts a marker into the topic's folder, and the
+//! controller deletes the folders that have one. A folder of an unknown topic is not enough: the
+//! cluster may have started empty, or from an older backup.
 
-use std::collections::HashSet;
+use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use streamgauge_cluster::cluster::node::Node;
 use streamgauge_process::ids::from_base64;
 use streamgauge_process::logging;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
@@ -19,21 +22,58 @@ use crate::store::Store;
 const SUBJECT: &str = "the search for objects of deleted topics";
 /// An upload may arrive after its topic's objects were deleted.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(3_600);
+const WATCH_INTERVAL_MAX: Duration = Duration::from_secs(1);
+/// A broker remembers this many of the latest deletions.
+const DELETIONS_MAX: usize = 100_000;
 
 pub async fn run(node: Arc<Node>, access: Access, interval: Duration) {
-    let mut known = HashSet::new();
-    let mut searched_at: Option<Instant> = None;
-    loop {
-        let topics = topic_ids(&node);
+    let (sender, receiver) = watch::channel(VecDeque::new());
+    tokio::join!(
+        note_deletions(&node, sender, interval.min(WATCH_INTERVAL_MAX)),
+        search(&node, &access, receiver, interval)
+    );
+}
+
+/// Never waits for the store, so an outage hides no deletion.
+async fn note_deletions(node: &Node, deletions: watch::Sender<VecDeque<Uuid>>, pause: Duration) {
+    let mut changes = node.controller.changes();
+    let mut known = topic_ids(node);
+    while changes.changed().await.is_ok() {
+        let topics = topic_ids(node);
         if !known.is_subset(&topics) {
-            searched_at = None;
+            deletions.send_modify(|ids| {
+                ids.extend(known.difference(&topics).copied());
+                let excess = ids.len().saturating_sub(DELETIONS_MAX);
+                ids.drain(..excess);
+            });
         }
         known = topics;
-        if !node.controller.is_active() {
+        sleep(pause).await;
+    }
+}
+
+async fn search(
+    node: &Node,
+    access: &Access,
+    mut deletions: watch::Receiver<VecDeque<Uuid>>,
+    interval: Duration,
+) {
+    let mut reported = HashSet::new();
+    let mut searched_at: Option<Instant> = None;
+    let mut was_controller = false;
+    loop {
+        let is_controller = node.controller.is_active();
+        if is_controller != was_controller || deletions.has_changed().unwrap_or(false) {
             searched_at = None;
-            access.status.clear(SUBJECT);
-        } else if searched_at.is_none_or(|at| at.elapsed() >= SEARCH_INTERVAL) {
-            match delete_strays(&node, &*access.store).await {
+        }
+        was_controller = is_controller;
+        if searched_at.is_none_or(|at| at.elapsed() >= SEARCH_INTERVAL) {
+            let deleted: HashSet<Uuid> = deletions.borrow_and_update().iter().copied().collect();
+            let outcome = match mark(&*access.store, &deleted).await {
+                Ok(()) if is_controller => delete_strays(node, &*access.store, &mut reported).await,
+                marked => marked.map(|()| true),
+            };
+            match outcome {
                 Ok(is_done) => {
                     searched_at = is_done.then(Instant::now);
                     access.status.clear(SUBJECT);
@@ -49,8 +89,46 @@ fn topic_ids(node: &Node) -> HashSet<Uuid> {
     (node.controller).read(|image| image.topics().map(|topic| topic.topic_id).collect())
 }
 
-/// Returns `false` if this broker is not the controller any more.
-async fn delete_strays(node: &Node, store: &dyn Store) -> Result<bool, String> {
+/// The marker has its own folder, so that a short listing finds it.
+fn marker_folder(topic_id: &str) -> String {
+    format!("{topic_id}/deleted")
+}
+
+/// Marks the folders of those `deleted` topics that have objects.
+pub async fn mark(store: &dyn Store, deleted: &HashSet<Uuid>) -> Result<(), String> {
+    if deleted.is_empty() {
+        return Ok(());
+    }
+    for topic_id in store.top_folders().await? {
+        if from_base64(&topic_id).is_some_and(|id| deleted.contains(&id)) {
+            let name = format!("{}/marker", marker_folder(&topic_id));
+            store.put(&name, Bytes::from_static(b"deleted\n")).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns `false`, and deletes nothing, if the folder has no marker.
+pub async fn delete_if_marked(store: &dyn Store, topic_id: &str) -> Result<bool, String> {
+    let markers = store.list(&marker_folder(topic_id)).await?;
+    if markers.is_empty() {
+        return Ok(false);
+    }
+    // The marker goes last, so that another controller can finish the deletion.
+    let mut objects = store.list(topic_id).await?;
+    objects.retain(|name| !markers.contains(name));
+    store.delete(objects).await?;
+    store.delete(markers).await?;
+    Ok(true)
+}
+
+/// Returns `false` if this broker is not the controller any more. `reported` has the unknown
+/// folders that the log has named.
+async fn delete_strays(
+    node: &Node,
+    store: &dyn Store,
+    reported: &mut HashSet<String>,
+) -> Result<bool, String> {
     let mut folders = store.top_folders().await?;
     let keep_strays = |folders: &mut Vec<String>| {
         let topics = topic_ids(node);
@@ -72,9 +150,16 @@ async fn delete_strays(node: &Node, store: &dyn Store) -> Result<bool, String> {
         return Ok(false);
     }
     keep_strays(&mut folders);
+    reported.retain(|name| folders.contains(name));
     for topic_id in folders {
-        store.delete_all(&topic_id).await?;
-        logging::info!(%topic_id, "the objects of a deleted topic were removed");
+        if delete_if_marked(store, &topic_id).await? {
+            logging::info!(%topic_id, "the objects of a deleted topic were removed");
+        } else if reported.insert(topic_id.clone()) {
+            logging::warn!(
+                %topic_id,
+                "the remote store has a folder of an unknown topic; delete it if nobody needs it"
+            );
+        }
     }
     Ok(true)
 }

@@ -3,6 +3,7 @@
 //! ```text
 //! TOPIC-ID/PARTITION/GENERATION/BASE-END-ID.log     batches and their index
 //! TOPIC-ID/PARTITION/GENERATION/BASE-END-ID.page    a list of extents
+//! TOPIC-ID/deleted/marker                           the topic has been deleted
 //! ```
 //!
 //! The ids are random, so no name is used twice, and a deposed leader overwrites nothing.

@@ -12,6 +12,8 @@ pub struct Retention<'a> {
     pub remote: &'a RemoteLog,
     /// The size of the local segments that are not in the store.
     pub local_bytes: u64,
+    /// The largest timestamp of the local log. Only `retention.clock=newest` needs it.
+    pub local_max_timestamp: Option<i64>,
     pub now_ms: i64,
 }
 
@@ -64,10 +66,11 @@ impl Retention<'_> {
             true => object.uploaded_ms,
             false => own_ms,
         };
-        let is_far_later =
-            |it: &Extent| it.max_timestamp.saturating_sub(own_ms) > config.retention_ms;
+        let is_far_later = |other_ms: i64| other_ms.saturating_sub(own_ms) > config.retention_ms;
+        let remote_timestamps = self.remote.extents.iter().map(|it| it.max_timestamp);
+        let mut timestamps = remote_timestamps.chain(self.local_max_timestamp);
         config.retention_ms >= 0
             && self.now_ms.saturating_sub(time_ms) > config.retention_ms
-            && (!config.ages_by_newest_record || self.remote.extents.iter().any(is_far_later))
+            && (!config.ages_by_newest_record || timestamps.any(is_far_later))
     }
 }

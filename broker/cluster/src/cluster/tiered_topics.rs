@@ -61,7 +61,15 @@ fn check_change(
     let resolve = |configs| TopicConfig::resolve_valid(configs, &layers).0;
     let was_enabled = old.is_some_and(|old| resolve(old).tiering.is_enabled);
     let resolved = resolve(new);
+    // Brokers of earlier releases accept only false for these.
+    if resolved.tiering.is_copy_disabled {
+        check_level(image, "remote.log.copy.disable")?;
+    }
+    if resolved.tiering.deletes_on_disable {
+        check_level(image, "remote.log.delete.on.disable")?;
+    }
     if !resolved.tiering.is_enabled {
+        // This is the only check of consent: leaders delete the objects once tiering is off.
         return match was_enabled && !resolved.tiering.deletes_on_disable {
             true => Err(format!(
                 "To switch {ENABLE} off, also set remote.log.delete.on.disable=true, which deletes \
@@ -93,17 +101,22 @@ fn check_start(image: &Image, config: &BrokerConfig, topic: &str) -> Result<(), 
             "{ENABLE} needs a remote store: set {SYSTEM_ENABLE}=true and {URL} on all brokers."
         ));
     }
-    if !image.may_write(Format::TieredStorage) {
-        return Err(format!(
-            "{METADATA_VERSION} is too low for {ENABLE}; raise it to {} with kafka-features",
-            Format::TieredStorage.level()
-        ));
-    }
+    check_level(image, ENABLE)?;
     match is_internal(topic) || topic == SCHEMAS_TOPIC {
         true => Err(format!(
             "The brokers depend on topic '{topic}', so it cannot have {ENABLE}=true."
         )),
         false => Ok(()),
+    }
+}
+
+fn check_level(image: &Image, name: &str) -> Result<(), String> {
+    match image.may_write(Format::TieredStorage) {
+        true => Ok(()),
+        false => Err(format!(
+            "{METADATA_VERSION} is too low for {name}; raise it to {} with kafka-features",
+            Format::TieredStorage.level()
+        )),
     }
 }
 
@@ -176,9 +189,24 @@ mod tests {
     }
 
     #[test]
+    fn the_other_switches_need_the_level_too() {
+        for name in ["remote.log.copy.disable", "remote.log.delete.on.disable"] {
+            let [on, off] = [true, false].map(|value| format!("{name}={value}"));
+            let refusal = check(STORE, 31, "t", "", &on).unwrap_err();
+            assert!(
+                refusal.contains(&format!("too low for {name}")),
+                "{refusal}"
+            );
+            assert_eq!(check(STORE, 31, "t", "", &off), Ok(()));
+            assert_eq!(check(STORE, 32, "t", "", &on), Ok(()));
+        }
+    }
+
+    #[test]
     fn a_tiered_topic_changes_as_in_kafka() {
         for (new, is_accepted) in [
             (String::new(), false),
+            ("remote.storage.enable=false".to_owned(), false),
             ("remote.log.delete.on.disable=true".to_owned(), true),
             (format!("{ON} cleanup.policy=compact,delete"), false),
             (format!("{ON} retention.ms=5 local.retention.ms=6"), false),

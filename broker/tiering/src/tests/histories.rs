@@ -374,14 +374,11 @@ fn reconfigure(world: &World, change: impl FnOnce(&mut streamgauge_config::Topic
 }
 
 #[test]
-fn switching_off_deletes_the_objects_only_if_that_is_asked_for() {
+fn switching_off_deletes_the_objects_even_if_the_consent_is_removed_at_once() {
     run(async {
         let mut world = archived().await;
-        let names = world.store.names();
+        assert!(!world.group().config.tiering.deletes_on_disable);
         reconfigure(&world, |config| config.tiering.is_enabled = false);
-        world.settle().await;
-        assert_eq!(world.store.names(), names);
-        reconfigure(&world, |config| config.tiering.deletes_on_disable = true);
         world.deleted_to = 60;
         world.settle().await;
         assert_eq!(world.store.names(), [""; 0]);
@@ -408,6 +405,49 @@ fn without_copies_retention_takes_the_objects_first_and_then_the_segments() {
         world.settle().await;
         assert_eq!(world.store.names(), [""; 0]);
         assert_eq!(world.group().logs[1].reader().earliest_offset(), 62);
+    });
+}
+
+#[test]
+fn a_local_record_ages_the_objects_under_the_newest_clock() {
+    run(async {
+        let mut world = archived().await;
+        let names = world.store.names();
+        reconfigure(&world, |config| {
+            config.tiering.is_copy_disabled = true;
+            config.ages_by_newest_record = true;
+            config.retention_ms = DAY_MS / 2;
+        });
+        world.settle().await;
+        assert_eq!(world.store.names(), names);
+        let (producer, age_ms) = (0, 0);
+        world.take(Step::Append { producer, age_ms }).await;
+        world.settle().await;
+        assert_eq!(world.store.names(), [""; 0]);
+    });
+}
+
+#[test]
+fn a_new_leader_that_lacks_records_after_the_remote_end_leaves_no_gap() {
+    run(async {
+        let mut world = World::new(-1, -1);
+        let (producer, age_ms, is_leader) = (0, 0, true);
+        for _ in 0..30 {
+            world.take(Step::Append { producer, age_ms }).await;
+        }
+        // As retention does on a follower that has not heard of tiering.
+        world.group().logs[1].set_log_start_offset(40).unwrap();
+        for _ in 0..2 {
+            world.take(Step::Archive { is_leader }).await;
+        }
+        let remote = world.group().logs[0].remote().unwrap();
+        assert!((1..40).contains(&remote.end_offset));
+        world.take(Step::ChangeLeader).await;
+        world.take(Step::Archive { is_leader }).await;
+        assert_eq!(world.group().logs[1].reader().earliest_offset(), 40);
+        world.deleted_to = 40;
+        world.settle().await;
+        world.check_tidy();
     });
 }
 

@@ -4,15 +4,36 @@ mod histories;
 mod memory_store;
 mod replicas;
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use streamgauge_process::ids::to_base64;
 use streamgauge_replica::shard::tiers::RemoteError;
 use streamgauge_storage::log::remote::Extent;
+use uuid::Uuid;
 
 use self::memory_store::{Fault, MemoryStore};
 use crate::cache::{Cache, Part};
+use crate::deleted_topics::{delete_if_marked, mark};
 use crate::tree;
+
+#[tokio::test]
+async fn only_the_folder_of_a_topic_that_was_seen_deleted_is_deleted() {
+    let store = MemoryStore::default();
+    let ids = [7, 8, 9].map(Uuid::from_u128);
+    let [deleted, unknown] = [ids[0], ids[1]].map(to_base64);
+    for folder in [&deleted, &unknown] {
+        store.insert(&format!("{folder}/0/0/a.log"), vec![7; 10].into());
+    }
+    assert_eq!(delete_if_marked(&store, &deleted).await, Ok(false));
+    // The third topic has no objects, and gets no marker.
+    let seen = HashSet::from([ids[0], ids[2]]);
+    mark(&store, &seen).await.unwrap();
+    assert_eq!(delete_if_marked(&store, &deleted).await, Ok(true));
+    assert_eq!(delete_if_marked(&store, &unknown).await, Ok(false));
+    assert_eq!(store.names(), [format!("{unknown}/0/0/a.log")]);
+}
 
 #[test]
 fn the_root_stays_small_however_many_objects_there_are() {
