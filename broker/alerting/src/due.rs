@@ -60,7 +60,7 @@ impl Told {
         self.firing.contains(&id) || self.maybe.contains(&id)
     }
 
-    /// The alerts that the receiver may take for firing, without times and attempts.
+    /// The alerts that the receiver may consider firing, without timestamps and retry counts.
     pub(crate) fn awaited(&self) -> Told {
         Told {
             maybe: &self.firing | &self.maybe,

@@ -100,7 +100,7 @@ impl Template {
         let mut text = String::new();
         for (before, field, place) in &self.pieces {
             let value = match field {
-                // It has a bound of its own, and a part of it would lead elsewhere.
+                // The link has its own size limit, and would break if truncated.
                 Field::Link => value(field),
                 _ => truncated(&value(field), bytes_max / self.pieces.len()),
             };

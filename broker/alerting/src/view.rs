@@ -21,11 +21,11 @@ const SUBJECT_BYTES_MAX: usize = 1_500;
 /// A value that does not fit is searched for by so many of its first characters.
 const MATCH_CHARACTERS: usize = 24;
 
-/// The range has so many windows before and after the alert, within the limits below.
+/// The time range's margin before and after the alert, in windows, within the limits below.
 const MARGIN_WINDOWS: i64 = 20;
 const MARGIN_MS_MIN: i64 = 5 * 60_000;
 const MARGIN_MS_MAX: i64 = 30 * 86_400_000;
-/// The record of an alert that goes on is written again after this time.
+/// The interval at which the record of an active alert is rewritten.
 const RECORD_AGE_MS_MAX: i64 = 3_600_000;
 
 /// The words of conditions that are no columns.

@@ -69,8 +69,8 @@ impl History {
 }
 
 impl Results {
-    /// Like `read_for_chart`, with a history that knows of all deletions that the contents
-    /// reflect. Without `expired_until`, no history is read.
+    /// Like `read_for_chart`, with a history that includes all deletions applied to the contents.
+    /// Without `expired_until`, no history is read.
     pub(super) async fn read_with_history<T: Send + 'static>(
         &self,
         topic: &Arc<ResultTopic>,

@@ -1,14 +1,14 @@
-//! How far a job is behind the clock, and whether that needs a look.
+//! How far a job is behind the clock, and whether that is abnormal.
 //!
-//! Records move the watermark of most jobs, so its delay says it. A job that takes its time from a
-//! clock or from another job, as alert rules do, moves its watermark only when a window ends. Such
-//! a job is behind only by the time for which a result has been due or a record has waited.
+//! For most jobs, this is the watermark delay. A job that takes its time from a clock or from
+//! another job, as alert rules do, advances its watermark only when a window ends. Such a job is
+//! behind only by the time for which a result has been due or a record has waited.
 
 use serde::Serialize;
 use streamgauge_jobs::status::JobSummary;
 use streamgauge_node::services::Broker;
 
-/// A job needs a look if it is behind by this much more than its declaration explains.
+/// A job is flagged if its delay exceeds what its declaration accounts for by this much.
 const DELAY_MS_MAX: i64 = 30_000;
 /// Bounds the walk from a job to those whose results it reads.
 const CHAIN_MAX: usize = 16;

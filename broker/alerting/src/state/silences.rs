@@ -10,7 +10,7 @@ use crate::silence::{KEPT_MS, Matched, Silence};
 
 /// The most silences that are kept at a time.
 const SILENCES_MAX: usize = 1_000;
-/// The memory of all silences' patterns from which on no further silence is accepted.
+/// New silences are refused once the patterns of all silences use this much memory.
 const SILENCE_PATTERN_BYTES_MAX: usize = 64 << 20;
 /// The most alerts that a preview lists.
 const MATCHED_MAX: usize = 20;

@@ -74,7 +74,7 @@ impl Readiness {
     }
 }
 
-/// Fails if this broker has lost a disk, and a group has yet to take it in again.
+/// Fails if this broker has lost a disk, and a Raft group has yet to add it again.
 fn check_rejoined(node: &Node, topics: &[Arc<Topic>]) -> Result<(), String> {
     let (controller, id) = (&node.controller, node.id());
     let epoch = replacement_epoch(controller.directory_id());
@@ -91,7 +91,7 @@ fn check_rejoined(node: &Node, topics: &[Arc<Topic>]) -> Result<(), String> {
         match topic.reassignment(index) {
             _ if !image.rejoins.was_member(topic.topic_id, index, id) => true,
             None => !is_lost,
-            // A move that clients are not told of changes the witness.
+            // A reassignment that is hidden from clients changes only the witness.
             Some(_) if !topic.is_reassigning(index) => false,
             Some(moving) => {
                 let is_removed = is_lost && moving.previous.contains(&id);

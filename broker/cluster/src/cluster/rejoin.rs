@@ -87,7 +87,7 @@ pub async fn serve(
     Some(serde_json::to_vec(&answer).unwrap_or_default().into())
 }
 
-/// The answer, if it takes no controller.
+/// The response, if any broker can give it without the controller.
 fn precheck(image: &Image, Request { node_id, .. }: Request) -> Option<Answer> {
     if image.directory_of(node_id).is_none() {
         return Some(Answer::Unknown);

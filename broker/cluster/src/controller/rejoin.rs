@@ -152,8 +152,8 @@ impl Member {
         found.copied().unwrap_or(Some(0))
     }
 
-    /// Whether this broker's witness may answer the replica on the broker `from`. A replica that
-    /// was moved away may not know it yet, and only the lost testimony would have refused it.
+    /// Whether this broker's witness may respond to the replica on the broker `from`. A removed
+    /// replica may not know of its removal, and the witness state that would reject it is lost.
     pub(super) fn may_witness(self, image: &Image, key: PartitionKey, from: i32) -> bool {
         match self.joins_after(image, key) {
             None => false,

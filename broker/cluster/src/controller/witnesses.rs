@@ -75,7 +75,7 @@ fn mend_one(
 ) -> Option<MetadataRecord> {
     let (present, (_, replicas)) = (topic.witness(partition), topic.target(partition));
     if present.is_some_and(|id| image.rejoins.is_lost(topic.topic_id, partition, id)) {
-        // The witness has lost its testimony. Both replicas must agree to go on without it.
+        // The witness has lost its state. Both replicas must agree to remove it.
         return Some(MetadataRecord::PartitionReassigning {
             topic_id: topic.topic_id,
             partition,

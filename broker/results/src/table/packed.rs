@@ -21,7 +21,7 @@ pub(super) struct Layout {
 
 #[derive(Debug, Default)]
 pub(super) struct Packed {
-    /// No other group of the table has had it.
+    /// Unique among all groups that the table has ever had.
     pub id: usize,
     /// In the order of their ends. None is empty.
     blocks: Vec<Block>,

@@ -1,4 +1,4 @@
-//! The results of a topic that are in memory, and what gives way when they do not fit.
+//! A topic's results in memory, and their eviction when they exceed the memory limit.
 
 use streamgauge_aggregator::plan::StoredResult;
 
@@ -14,7 +14,7 @@ pub struct Contents {
     pub is_cut: bool,
     /// True if there are groups that did not fit.
     pub lacks_groups: bool,
-    /// `None` if the job that makes the results does not say.
+    /// `None` if the job does not report its progress.
     pub progress: Option<Progress>,
 }
 
@@ -56,7 +56,7 @@ impl Contents {
         }
     }
 
-    /// `group` is memory to write in.
+    /// `group` is a scratch buffer.
     pub(super) fn take(&mut self, result: &StoredResult<'_>, origin: Origin, group: &mut String) {
         if result.window_end <= self.complete_after {
             return;

@@ -1,8 +1,7 @@
-//! The results of a topic in a stretch of time, in memory, for as long as somebody asks for them.
+//! Caches a topic's results for a time range, for as long as they are requested.
 //!
-//! There is no task that follows the topic. Whoever asks first reads what is new since the last
-//! question, and those who ask a moment later find it done. A question may be given up at any time:
-//! the next one goes on from there.
+//! No task follows the topic. A request reads the records appended since the previous one, and
+//! requests shortly after it reuse that work. Requests are cancel safe: the next one continues.
 //!
 //! A packed table holds far more results, and may be kept for as long as the broker runs. So it is
 //! changed on blocking threads, follows deletions from the log, and shares a [`Budget`].
@@ -37,9 +36,9 @@ const PACKED_RECORDS_MAX: i64 = 10_000_000;
 /// and the next one continues.
 pub(super) const REPLAYED_MAX: usize = 5_000_000;
 const READ_BYTES_MAX: usize = 256 * 1024;
-/// News are looked for at most this often.
+/// The minimum interval between checks for new records.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(250);
-/// How long the job may take to say how far it is.
+/// The timeout for the job to report its progress.
 const PROGRESS_PATIENCE: Duration = Duration::from_secs(1);
 /// How often a packed table checks the start offsets of its partitions.
 const DELETION_CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -68,7 +67,7 @@ pub(super) struct Wanted {
 /// The right to use the state. Work on a blocking thread keeps it if its request is cancelled.
 type Turn = Arc<Option<OwnedSemaphorePermit>>;
 
-/// See the file's head.
+/// The cached results of a topic in one time range.
 pub(super) struct Watched {
     topic: Arc<ResultTopic>,
     logs: Vec<PartitionReader>,
@@ -151,7 +150,7 @@ impl Watched {
         }
         let refreshed_at = self.lock().refreshed_at;
         if refreshed_at.is_none_or(|at| at.elapsed() >= REFRESH_INTERVAL) {
-            // The progress comes first: the results of which it speaks are then certainly read.
+            // Read the progress first, so that the fetch includes all results that it covers.
             let progress = progress(&self.topic, cluster).await;
             self.read_on(&turn, wanted).await?;
             self.follow_deletions(&turn).await?;
@@ -219,7 +218,7 @@ impl Watched {
         changing.await
     }
 
-    /// The caller has the turn.
+    /// The caller must hold the [`Turn`].
     fn shrink(&self, bytes_max: usize) {
         let mut state = self.lock();
         let before = state.contents.table.bytes();

@@ -11,7 +11,7 @@ use crate::batches::read_results;
 use crate::table::Origin;
 use crate::topic::ResultTopic;
 
-/// For about how long a wish for old results is remembered.
+/// About how long old results are kept after the last request for them.
 const WISH_MEMORY: Duration = Duration::from_secs(60);
 
 pub(super) struct State {
@@ -54,7 +54,7 @@ impl Place {
     }
 }
 
-/// How far back somebody wanted to look, at most, in the present minute and in the one before.
+/// The longest lookback requested in the current minute and in the previous one.
 struct Wishes {
     since: Instant,
     now_ms: i64,
@@ -185,13 +185,13 @@ impl State {
         self.wishes.note(now_ms.saturating_sub(after_ms).max(0));
     }
 
-    /// Forgets what nobody has wanted for a while.
+    /// Evicts the results that have not been requested recently.
     pub fn forget_unwanted(&mut self, after_ms: i64, now_ms: i64) {
         self.note_wish(after_ms, now_ms);
         let wanted_ms = self.wishes.now_ms.max(self.wishes.before_ms);
         let kept_after = now_ms.saturating_sub(wanted_ms.saturating_add(wanted_ms / 4));
         let unwanted_ms = kept_after.saturating_sub(self.contents.complete_after);
-        // Each time costs as much as a look at all groups.
+        // Each eviction scans all groups.
         if unwanted_ms > wanted_ms / 4 {
             self.contents.forget_until(kept_after);
             // What is missing now may well fit, and is read again on request.

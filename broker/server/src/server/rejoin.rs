@@ -75,7 +75,7 @@ fn is_empty(disk: &dyn Disk, directory: &Path) -> Result<bool, ServeError> {
     }))
 }
 
-/// The only founder has nobody to ask. But brokers that have joined it keep dialling it.
+/// A sole initial voter has no peer to ask, but brokers that have joined keep dialling it.
 async fn check_is_alone(
     config: &BrokerConfig,
     guest: &Guest<'_>,

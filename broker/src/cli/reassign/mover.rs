@@ -271,7 +271,7 @@ impl<'a> Mover<'a> {
                 (format!("unregistering broker {id}"), unregistered)
             }
         };
-        // The request has been carried out before, or the broker still has replicas.
+        // The request is a duplicate, or the broker still has replicas.
         let too_late_or_early = [
             ErrorCode::DuplicateVoter,
             ErrorCode::VoterNotFound,
@@ -326,7 +326,7 @@ fn as_move(started: &Started, survey: &Survey) -> Move {
     }
 }
 
-/// Whether a planned move is still possible. If so, it takes its room on the new brokers.
+/// Whether a planned move is still possible. If so, reserves disk space on its new brokers.
 fn admit(next: &Move, survey: &Survey, brokers: &mut [plan::Broker]) -> bool {
     let Some(now) = survey.partitions.get(&next.partition) else {
         return false;

@@ -37,7 +37,7 @@ pub(super) struct Status {
     pub note: Option<String>,
 }
 
-/// What a broker has.
+/// A broker's share of the replicas, leaders and bytes.
 #[derive(Default)]
 struct Share {
     replicas: u64,

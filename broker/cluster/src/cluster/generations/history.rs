@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use streamgauge_process::ids::base64;
 use uuid::Uuid;
 
-/// The history keeps this many runs. A peer that has missed them all cannot judge the directory.
+/// The number of runs kept. A peer that has missed them all cannot validate the directory.
 const RUNS_MAX: usize = 32;
 
 /// A moment in the life of a data directory.
@@ -113,7 +113,7 @@ mod tests {
     }
 
     proptest! {
-        /// However long a restored copy runs, it never passes for the original.
+        /// A restored copy is detected however long it runs.
         #[test]
         fn a_copy_includes_exactly_the_generations_from_before_it_was_taken(
             original in vec(1..4usize, 1..8),

@@ -38,8 +38,8 @@ const FILE_NAME: &str = "generations";
 
 const ADVANCE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// A starting broker waits this long for the answers of all peers before it takes Raft messages
-/// from any. Otherwise it could vote for one that knows nothing, just before another refuses it.
+/// How long a starting broker waits for all peers to respond before it accepts Raft messages.
+/// Otherwise it could vote for an outdated peer just before another peer refuses it.
 const GRACE_MS: i64 = 1_000;
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(3);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -195,7 +195,7 @@ impl Generations {
         })
     }
 
-    /// Keeps all connected peers informed. Returns if the directory is outdated.
+    /// Announces each generation to the connected peers. Returns if the directory is outdated.
     async fn announce(&self, cluster: &Cluster, controller: &Controller) {
         // A new connection changes this broker's table.
         let (mut table, mut metadata) = (cluster.table.subscribe(), controller.changes());
@@ -253,7 +253,7 @@ impl Generations {
         let answer = answer.await.ok()?;
         // A peer that cannot read the request has seen nothing.
         let answer = serde_json::from_slice::<Answer>(&answer).ok();
-        // A directory that the cluster has given up must not stop its brokers.
+        // A peer on a replaced directory must not make this broker exit.
         let known = controller.read(|image| image.directory_of(peer));
         let answer = answer.filter(|Answer { directory_id, .. }| {
             known.is_none_or(|known| {
@@ -291,7 +291,7 @@ impl Generations {
         let (run_id, mut was_failing) = (ids::new_id(), false);
         loop {
             let is_first = self.durable.borrow().is_none();
-            // Near the floor, the disk's reserve is for more urgent writes.
+            // When the disk is low on space, its reserve is kept for more urgent writes.
             if is_first || !cluster.space.get().is_some_and(|space| space.is_low()) {
                 let saved = self.save_next(run_id).await;
                 if let (Err(error), false) = (&saved, was_failing) {

@@ -125,7 +125,7 @@ impl<'a> Layout<'a> {
         self.loads[broker].leaders_by_topic[self.topics[partition]]
     }
 
-    /// By how many of the partition's other replicas the rack of `from` exceeds that of `to`. A
+    /// The partition's other replicas in the rack of `from`, minus those in the rack of `to`. A
     /// move with a gain of 0 or more neither loses a rack nor adds to the fullest one.
     pub fn rack_gain(&self, partition: usize, from: usize, to: usize) -> i64 {
         let others = self.replicas[partition].iter().filter(|it| **it != from);

@@ -100,7 +100,7 @@ pub(super) fn remove(
         return Err(Obstacle::Witness(pair.id.clone()));
     }
     let mut held: Vec<usize> = layout.movable_on(from).collect();
-    // The small ones can then make up for the differences.
+    // Small replicas are placed last, to even out the remaining differences.
     held.sort_by_key(|partition| Reverse(layout.bytes(*partition)));
     for partition in held {
         let (id, bytes) = (|| partitions[partition].id.clone(), layout.bytes(partition));

@@ -18,7 +18,7 @@ export const LINK_ALERTS = '__link_alerts';
 export const BUILT_IN = '(built-in)';
 
 /**
- * The broker decides, so that notifications lead to the same place. One of an earlier release does not.
+ * The broker supplies the link, so it matches notifications. Earlier releases send none.
  * @param {{ view?: string, topic: string }} a
  */
 const viewOf = (a) => a.view ?? link('jobs', a.topic);
