@@ -16,9 +16,8 @@ use streamgauge_client::transaction::TransactionalProducer;
 use streamgauge_client::{ConsumedRecord, Consumer, ConsumerOptions, StartOffset, TopicPartition};
 use streamgauge_cluster::controller::gaps::GapKind;
 use streamgauge_config::TopicConfig;
-use streamgauge_process::{clock, ids, logging};
+use streamgauge_process::{blocking, clock, ids, logging};
 use streamgauge_protocol::memory::Reservation;
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
@@ -218,7 +217,7 @@ impl<'l> Session<'l> {
 
     async fn poll(&mut self) -> Result<(Records, Reservation), Error> {
         let fetched = self.consumer.poll_batches(POLL_WAIT).await?;
-        let first = spawn_blocking(move || FirstRecords::of(&fetched, RECORD_BYTES_MAX)).await??;
+        let first = blocking::run(move || FirstRecords::of(&fetched, RECORD_BYTES_MAX)).await??;
         for (partition, offset) in first.rest {
             let next = StartOffset::At(offset);
             self.consumer.assign(partition, next).await?;

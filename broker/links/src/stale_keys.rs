@@ -9,8 +9,8 @@ use streamgauge_client::{
     Client, ClientError, Consumer, ConsumerOptions, Fetched, StartOffset, TopicPartition,
     list_offsets::LATEST_TIMESTAMP,
 };
+use streamgauge_process::blocking;
 use streamgauge_protocol::batch::RecordRef;
-use tokio::task::spawn_blocking;
 
 use crate::link::{Error, Link, offset_of};
 use crate::target;
@@ -95,7 +95,7 @@ async fn read(
     let end = offset_of(&ends.await?, 0);
     while consumer.position(partition) < end {
         for fetched in consumer.poll_batches(POLL_WAIT).await? {
-            keys = spawn_blocking(move || fold(keys, &fetched, take)).await??;
+            keys = blocking::run(move || fold(keys, &fetched, take)).await??;
             if keys.bytes > KEYS_BYTES_MAX {
                 return Ok(None);
             }

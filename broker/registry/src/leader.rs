@@ -14,7 +14,7 @@ use streamgauge_coordinators::coordinator::batch;
 use streamgauge_coordinators::coordinator::log::CoordinatorLog;
 use streamgauge_coordinators::coordinator::machine::Entry;
 use streamgauge_coordinators::coordinator::partition_log::PartitionLog;
-use streamgauge_process::clock;
+use streamgauge_process::{blocking, clock};
 use streamgauge_replica::topics::{SCHEMAS_TOPIC, TopicHandle};
 use streamgauge_security::audit::Event;
 use streamgauge_storage::producer_state::AppendOrigin;
@@ -127,7 +127,7 @@ impl Loaded {
             let piece = log.read_from(self.next_offset).await;
             let piece = piece.map_err(|code| format!("it cannot be read ({code:?})"))?;
             if !piece.batches.is_empty() {
-                let decoding = tokio::task::spawn_blocking(|| batch::decode(piece.batches));
+                let decoding = blocking::run(|| batch::decode(piece.batches));
                 let entries = decoding.await.map_err(|error| error.to_string())?;
                 for entry in entries.map_err(|error| error.to_string())? {
                     // Confluent's registry reads uncommitted transactions, too.
@@ -151,7 +151,7 @@ impl Loaded {
 pub async fn decide(node: &Node, store: Arc<Store>, request: Request) -> Decision {
     let caller = Arc::new(request.caller.clone());
     let rights = node.rights(&node.policy(), &caller, "SchemaRegistry");
-    let deciding = tokio::task::spawn_blocking(move || api::decide(&store, &rights, &request));
+    let deciding = blocking::run(move || api::decide(&store, &rights, &request));
     deciding.await.unwrap_or_else(|error| Decision {
         records: Vec::new(),
         reply: Err(Error::store(error)),

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use streamgauge_config::TopicConfig;
-use streamgauge_process::logging;
+use streamgauge_process::{blocking, logging};
 use streamgauge_replica::shard::view::PartitionKey;
 use streamgauge_storage::log::remote::{Extent, Phase, RemoteLog};
 use streamgauge_storage::log::{LogReader, ReadError};
@@ -222,7 +222,7 @@ impl<R: Replica + Sync> Archiver<R> {
         let shared = Arc::clone(&self.shared);
         let permit = shared.uploads.acquire().await;
         let sizes = shared.sizes;
-        let read = tokio::task::spawn_blocking(move || Object::read(&log, offsets, sizes)).await;
+        let read = blocking::run(move || Object::read(&log, offsets, sizes)).await;
         let object = match read.map_err(|error| error.to_string())? {
             Ok(object) if object.end_offset > next.end_offset => object,
             Ok(_) | Err(ReadError::OffsetOutOfRange { .. }) => return Ok(false),
@@ -316,7 +316,7 @@ impl<R: Replica + Sync> Archiver<R> {
 
 /// The search may read from the disk.
 async fn max_timestamp(log: LogReader) -> Result<Option<i64>, String> {
-    let search = tokio::task::spawn_blocking(move || log.max_timestamp(log.log_end_offset()));
+    let search = blocking::run(move || log.max_timestamp(log.log_end_offset()));
     let found = search.await.map_err(|error| error.to_string())?;
     let found = found.map_err(|error| error.to_string())?;
     Ok(found.map(|it| it.timestamp))

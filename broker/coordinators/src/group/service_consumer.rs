@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use regex::bytes::RegexBuilder;
+use streamgauge_process::blocking;
 use streamgauge_protocol::codec::StrBytes;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_protocol::messages::consumer_group_describe_response::DescribedGroup;
@@ -57,8 +58,7 @@ impl GroupCoordinator {
             match reply {
                 HeartbeatReply::Resolve(pattern) => {
                     let (catalog, filter) = (self.catalog(), Arc::clone(&filter));
-                    let resolving =
-                        tokio::task::spawn_blocking(move || resolve(pattern, &catalog, &filter));
+                    let resolving = blocking::run(move || resolve(pattern, &catalog, &filter));
                     heartbeat.resolved = resolving.await.ok().transpose()?;
                 }
                 HeartbeatReply::Accepted { epoch, assignment } => {

@@ -1,7 +1,6 @@
 //! Synchronous reads of parts of batches, from the replica on this broker.
 
 use streamgauge_storage::log::{PartReader, ReadError};
-use tokio::runtime::{Handle, RuntimeFlavor};
 
 /// Reads committed batches in parts, without verifying their checksums. Reads may wait for the
 /// disk. An error is its cause, in an operator's words.
@@ -47,13 +46,4 @@ impl LogParts for PartReader {
 
 fn cause(error: ReadError) -> String {
     error.to_string()
-}
-
-/// Runs work that may wait for the disk, while another thread takes over the worker's tasks. The
-/// simulators have one thread, and disks that never wait.
-pub(crate) fn blocking<T>(work: impl FnOnce() -> T) -> T {
-    match Handle::current().runtime_flavor() {
-        RuntimeFlavor::MultiThread => tokio::task::block_in_place(work),
-        _ => work(),
-    }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::stream::{FuturesOrdered, StreamExt};
 use streamgauge_aggregator::runs::{Compaction, RunChunk, RunError, RunId};
+use streamgauge_process::blocking;
 use streamgauge_protocol::batch::BatchIter;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
@@ -15,7 +16,6 @@ use super::run_reader::RunReader;
 use crate::clock::Clock;
 use crate::error::JobError;
 use crate::partitions::log::{JobLog, LogError};
-use crate::partitions::parts::blocking;
 
 /// How many chunks (of 256 KiB) of one run may be unanswered at once.
 const IN_FLIGHT_MAX: usize = 8;
@@ -74,7 +74,7 @@ impl RunWriter {
         let target = self.target.clone();
         self.compactions.spawn(async move {
             let id = compaction.id();
-            let next = || blocking(|| compaction.next_chunk());
+            let next = || blocking::in_place(|| compaction.next_chunk());
             let (place, bytes) = target.write(id, next).await?;
             let content = Content::Compaction(place, Box::new(compaction));
             Ok(Written { bytes, content })

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use streamgauge_aggregator::levels::LevelError;
+use streamgauge_process::blocking;
 use streamgauge_protocol::batch::BatchIter;
 
 use super::internal::{
@@ -13,7 +14,7 @@ use super::internal::{
 };
 use crate::error::JobError;
 use crate::partitions::log::JobLog;
-use crate::partitions::parts::{LogParts, blocking};
+use crate::partitions::parts::LogParts;
 
 const READ_BYTES_MAX: usize = 1 << 20;
 
@@ -153,7 +154,8 @@ async fn scan_range(
     let replica = log.parts();
     while offset < end {
         if let Some(replica) = &replica {
-            let (next, bytes) = blocking(|| skip(&**replica, offset..end, |it| it != Head::Other));
+            let (next, bytes) =
+                blocking::in_place(|| skip(&**replica, offset..end, |it| it != Head::Other));
             (offset, collector.bytes) = (next, collector.bytes + bytes);
             if offset >= end {
                 break;

@@ -14,7 +14,7 @@ use streamgauge_aggregator::health::{self, Sight, Warning, WarningKind};
 use streamgauge_aggregator::plan::Plan;
 use streamgauge_aggregator::trial::Trial;
 use streamgauge_cluster::cluster::node::Node;
-use streamgauge_process::clock;
+use streamgauge_process::{blocking, clock};
 use streamgauge_protocol::batch::{BatchHeader, BatchIter};
 
 use super::health::{Blindness, Health};
@@ -68,7 +68,7 @@ async fn recall(cluster: &dyn JobCluster, cell: &StatusCell) {
     let Ok(batches) = tokio::time::timeout(TIME_MAX, last_batches(cluster, &status)).await else {
         return;
     };
-    let examining = tokio::task::spawn_blocking(move || examine(&plan, status, batches));
+    let examining = blocking::run(move || examine(&plan, status, batches));
     if let Ok(Some((blindness, warnings))) = examining.await {
         cell.change(|kept| {
             // Otherwise the declaration has changed meanwhile.

@@ -18,7 +18,7 @@ use futures_util::future::join_all;
 use streamgauge_cluster::cluster::ClusterRequest;
 use streamgauge_coordinators::group::classic::GroupState;
 use streamgauge_coordinators::group::coordinator::GroupReport;
-use streamgauge_process::logging;
+use streamgauge_process::{blocking, logging};
 use streamgauge_protocol::batch::{BatchHeader, TimestampType};
 use streamgauge_replica::shard::handle::PartitionHandle;
 use streamgauge_replica::shard::tiers;
@@ -108,7 +108,7 @@ pub async fn of_groups_here(broker: &Arc<Broker>) -> Vec<GroupLag> {
 pub async fn of_groups(broker: &Arc<Broker>, reports: Vec<GroupReport>) -> Vec<GroupLag> {
     let here = Arc::clone(broker);
     // Old records may have to come from the disk.
-    let looking = tokio::task::spawn_blocking(move || here.look_at_groups(reports));
+    let looking = blocking::run(move || here.look_at_groups(reports));
     let Ok((mut groups, elsewhere)) = looking.await else {
         return Vec::new();
     };
@@ -166,7 +166,7 @@ async fn ask(
 /// Answers another broker's question about partitions that this one leads.
 pub async fn serve(broker: &Arc<Broker>, question: Bytes) -> Bytes {
     let here = Arc::clone(broker);
-    let looking = tokio::task::spawn_blocking(move || {
+    let looking = blocking::run(move || {
         let mut answer = BytesMut::with_capacity(question.len() / QUESTION_BYTES * ANSWER_BYTES);
         for mut wanted in question.chunks_exact(QUESTION_BYTES) {
             let mut topic_id = [0; 16];

@@ -4,6 +4,7 @@
 use std::collections::HashMap;
 
 use bytes::Bytes;
+use streamgauge_process::blocking;
 use streamgauge_protocol::batch::{BatchHeader, BatchIter};
 use streamgauge_storage::AbortedTransaction;
 use streamgauge_storage::log::{LogReader, ReadError, ReadSlices};
@@ -32,7 +33,7 @@ pub async fn offset_at(
 ) -> Result<Option<i64>, ReadError> {
     let reader = view.reader().clone();
     let look = move || reader.offset_for_timestamp(time_ms, offset_limit);
-    match tokio::task::spawn_blocking(look).await {
+    match blocking::run(look).await {
         Ok(found) => Ok(found?.map(|found| found.offset)),
         Err(error) => Err(ReadError::Io(std::io::Error::other(error))),
     }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use streamgauge_process::blocking;
 use streamgauge_protocol::batch::BatchIter;
 use streamgauge_storage::AbortedTransaction;
 use streamgauge_storage::log::remote::{RemoteLog, find_record};
@@ -219,7 +220,7 @@ impl<'a> Tiers<'a> {
                 return Ok(Some(found).filter(|found| found.offset < offset_limit));
             }
             let local = self.local.clone();
-            let found = blocking(move || local.offset_for_timestamp(time_ms, offset_limit)).await;
+            let found = run_search(move || local.offset_for_timestamp(time_ms, offset_limit)).await;
             // A segment that has gone since may hold an earlier record.
             if local_start == self.local.log_start_offset() || self.local.remote().is_none() {
                 return found;
@@ -234,7 +235,7 @@ impl<'a> Tiers<'a> {
         deadline: Instant,
     ) -> Result<Option<TimestampOffset>, ReadError> {
         let local = self.local.clone();
-        let found = blocking(move || local.max_timestamp(offset_limit)).await?;
+        let found = run_search(move || local.max_timestamp(offset_limit)).await?;
         let remote = self.local.active_remote();
         let extents = remote.iter().flat_map(|remote| &remote.extents);
         let mut times_ms: Vec<i64> = extents.map(|extent| extent.max_timestamp).collect();
@@ -266,7 +267,7 @@ impl<'a> Tiers<'a> {
             }
             let Some(block) = block? else { break };
             let find = move || Ok(find_record(block.batches, seek.offset, seek.time_ms)?);
-            if let Some(found) = blocking(find).await? {
+            if let Some(found) = run_search(find).await? {
                 return Ok(Some(found));
             }
             seek.offset = block.end_offset;
@@ -340,9 +341,9 @@ async fn may_retry(error: Option<&ReadError>, waiter: &Notify, deadline: Instant
 }
 
 /// A search walks indexes and batches that may be on disk only, and decompresses them.
-async fn blocking<T: Send + 'static>(
+async fn run_search<T: Send + 'static>(
     search: impl FnOnce() -> Result<T, ReadError> + Send + 'static,
 ) -> Result<T, ReadError> {
-    let found = tokio::task::spawn_blocking(search).await;
+    let found = blocking::run(search).await;
     found.map_err(io::Error::other)?
 }

@@ -7,9 +7,9 @@
 use std::sync::Arc;
 
 use streamgauge_node::telemetry::{Client, Push, Subscriptions, otlp};
-use streamgauge_process::clock;
 use streamgauge_process::ids::new_id;
 use streamgauge_process::logging;
+use streamgauge_process::{blocking, clock};
 use streamgauge_protocol::codec::StrBytes;
 use streamgauge_protocol::compression::{Compression, CompressionError, decompress};
 use streamgauge_protocol::error::ErrorCode;
@@ -107,7 +107,7 @@ async fn take(context: &Context, request: PushTelemetryRequest) -> Result<(), Er
     let place = READING.acquire().await;
     let broker = Arc::clone(&context.broker);
     // This takes a while if there are many metrics.
-    let reading = tokio::task::spawn_blocking(move || {
+    let reading = blocking::run(move || {
         // The client may go away while its push is read, so the place is held here.
         let _place = place;
         let bytes =

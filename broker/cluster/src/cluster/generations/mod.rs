@@ -19,11 +19,10 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use streamgauge_process::ids::{self, base64};
-use streamgauge_process::{clock, logging};
+use streamgauge_process::{blocking, clock, logging};
 use streamgauge_replica::peers::directory::replacement_epoch;
 use streamgauge_storage::checkpoint::{CheckpointError, read_file, replace_file};
 use streamgauge_storage::disk::Disk;
-use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{Notify, watch};
 use uuid::Uuid;
 
@@ -312,14 +311,8 @@ impl Generations {
         let bytes = bytes.map_err(|error| error.to_string())?;
         let (disk, path) = (Arc::clone(&self.disk), self.path.clone());
         let write = move || replace_file(&*disk, &path, &bytes).map_err(|error| error.to_string());
-        match Handle::current().runtime_flavor() {
-            // The simulator runs a broker on one thread, and could not order the work of another.
-            RuntimeFlavor::CurrentThread => write()?,
-            _ => {
-                let written = tokio::task::spawn_blocking(write).await;
-                written.map_err(|error| error.to_string())??;
-            }
-        }
+        let written = blocking::run(write).await;
+        written.map_err(|error| error.to_string())??;
         self.durable.send_replace(Some(generation));
         Ok(())
     }

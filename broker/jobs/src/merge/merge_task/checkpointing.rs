@@ -6,6 +6,7 @@ use std::time::Duration;
 use streamgauge_aggregator::merge::Merger;
 use streamgauge_aggregator::merge::operator::Extent;
 use streamgauge_aggregator::snapshot::SnapshotError;
+use streamgauge_process::blocking;
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -15,7 +16,6 @@ use super::{MergeTask, Running};
 use crate::account::Bookkeeper;
 use crate::error::JobError;
 use crate::merge::output::{OutputWriter, output_counts};
-use crate::partitions::parts::blocking;
 use crate::state::checkpoint::Checkpoints;
 use crate::state::disk::replicas;
 use crate::state::internal::{CheckpointMeta, Fence, StartMark};
@@ -59,7 +59,7 @@ impl Running {
                 };
                 let merger = activity
                     .during("restore", partition, checkpoint.state_offset, || {
-                        blocking(restore)
+                        blocking::in_place(restore)
                     })
                     .map_err(|error| match error {
                         SnapshotError::Level(error) => JobError::level(&task.plan.topic, error),

@@ -11,9 +11,9 @@
 use std::ops::Range;
 
 use streamgauge_aggregator::runs::RunSource;
+use streamgauge_process::blocking;
 
 use super::Running;
-use crate::partitions::parts::blocking;
 use crate::state::scan::run_chunks;
 
 /// Cleaning begins at one less, which leaves room for a compaction of all runs.
@@ -37,7 +37,8 @@ impl Running {
         let Some(replica) = self.runs.reader.replica() else {
             return;
         };
-        let (chunks, bytes) = blocking(|| run_chunks(replica, self.position..self.live_from));
+        let (chunks, bytes) =
+            blocking::in_place(|| run_chunks(replica, self.position..self.live_from));
         self.runs.reader.use_copies(&chunks);
         self.cleaning.inherited_bytes = bytes;
         let sizes = self.sizes();

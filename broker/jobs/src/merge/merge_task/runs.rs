@@ -7,11 +7,11 @@ use std::time::Duration;
 use streamgauge_aggregator::merge::Merger;
 use streamgauge_aggregator::plan::Plan;
 use streamgauge_aggregator::runs::{Compaction, CompactionScope, RunChunk, RunId};
+use streamgauge_process::blocking;
 use uuid::Uuid;
 
 use super::{MergeTask, Running};
 use crate::error::JobError;
-use crate::partitions::parts::blocking;
 use crate::state::internal::Head;
 use crate::state::run_reader::{RunReader, cut_by_another_broker};
 use crate::state::run_writer::{Content, RunWriter, Written};
@@ -147,7 +147,7 @@ impl Running {
     pub(super) fn may_read_runs<T>(&mut self, work: impl FnOnce(&mut Merger<Plan>) -> T) -> T {
         match self.runs.live.is_empty() {
             true => work(&mut self.merger),
-            false => blocking(|| work(&mut self.merger)),
+            false => blocking::in_place(|| work(&mut self.merger)),
         }
     }
 
@@ -159,7 +159,7 @@ impl Running {
             return false;
         };
         let is_chunk = |head| matches!(head, Head::RunChunk { .. });
-        let (next, _) = blocking(|| skip(replica, self.position..end, is_chunk));
+        let (next, _) = blocking::in_place(|| skip(replica, self.position..end, is_chunk));
         std::mem::replace(&mut self.position, next) < next
     }
 
@@ -174,7 +174,7 @@ impl Running {
         }
         self.runs.is_offered = true;
         let source = Arc::clone(&self.runs.reader);
-        blocking(|| self.merger.use_runs(source, random_seed()));
+        blocking::in_place(|| self.merger.use_runs(source, random_seed()));
         // Until the next checkpoint, a restart restores all of the old ones.
         if self.merger.state_bytes().changed > 0 {
             self.checkpoints.hasten();
@@ -195,7 +195,7 @@ impl Running {
             return Ok(false);
         }
         let (partition, offset) = (self.task.internal_partition, self.position);
-        let flush = || blocking(|| self.merger.flush());
+        let flush = || blocking::in_place(|| self.merger.flush());
         let has_flushed = (self.checkpoint_activity).during("checkpoint", partition, offset, flush);
         self.write_flushed()?;
         Ok(has_flushed)
@@ -248,7 +248,7 @@ impl Running {
 
     fn finish_compaction(&mut self, compaction: Compaction) {
         let id = compaction.id();
-        blocking(|| self.merger.finish_compaction(compaction));
+        blocking::in_place(|| self.merger.finish_compaction(compaction));
         self.runs.compacting.remove(&id);
         self.runs.rewrite.take_if(|rewrite| *rewrite == id);
         // A task that waits cannot cut off a compaction that a restart would make it repeat.

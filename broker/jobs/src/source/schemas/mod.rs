@@ -15,7 +15,7 @@ use streamgauge_aggregator::decode::{Schemas, WriterSchema};
 use streamgauge_aggregator::encode::AvroResults;
 use streamgauge_aggregator::plan::Plan;
 use streamgauge_aggregator::schema::SchemaText;
-use streamgauge_process::logging;
+use streamgauge_process::{blocking, logging};
 use streamgauge_registry::Registry;
 
 use crate::status::{JobState, StatusCell};
@@ -79,7 +79,7 @@ pub async fn fetch(
         schemas.insert_unknown(id);
         return Ok(());
     };
-    let parsed = tokio::task::spawn_blocking(move || WriterSchema::parse(&text)).await;
+    let parsed = blocking::run(move || WriterSchema::parse(&text)).await;
     let parsed = parsed.map_err(|error| failed(error.to_string()))?;
     if let Err(reason) = &parsed {
         logging::warn!(id, %reason, "schema cannot be parsed, so its records are unreadable");
