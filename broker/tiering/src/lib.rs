@@ -27,3 +27,10 @@ mod tree;
 mod tests;
 
 pub use supervisor::start;
+
+// For the simulator, which brings its own store and checks what is in it.
+pub use names::Folder;
+pub use object::Sizes;
+pub use store::{Reply, Store};
+pub use supervisor::start_with;
+pub use tree::decode_page;

@@ -22,7 +22,7 @@ use crate::archiver::{Archiver, Replica, Shared};
 use crate::cache::Access;
 use crate::deleted_topics;
 use crate::object::Sizes;
-use crate::store::ConfiguredStore;
+use crate::store::{ConfiguredStore, Store};
 
 const THREADS: usize = 2;
 /// Every request to a folder that hangs takes one of these.
@@ -42,24 +42,44 @@ pub fn start(
         .map(|_| Threads::start())
         .transpose()?;
     let runtime = threads.as_ref().and_then(|it| it.0.as_ref());
+    let runtime = runtime.map_or_else(Handle::current, |it| it.handle().clone());
     let cluster_id = node.controller.read(|image| image.cluster_id().to_owned());
+    let store = Arc::new(ConfiguredStore::new(config.store, cluster_id));
+    let running = start_with(node, shards, store, Sizes::default(), runtime);
+    Ok(async move {
+        running.await;
+        drop(threads);
+    })
+}
+
+/// Like [`start`], with a store that takes the place of the configured one, as in the simulator.
+/// Uploads and downloads run on `runtime`.
+pub fn start_with(
+    node: Arc<Node>,
+    shards: &[ShardHandle],
+    store: Arc<dyn Store>,
+    sizes: Sizes,
+    runtime: Handle,
+) -> impl Future<Output = ()> + use<> {
+    let config = node.config.remote();
     let access = Access {
-        store: Arc::new(ConfiguredStore::new(config.store, cluster_id)),
+        store,
         status: Arc::clone(node.topics.remote_status()),
-        runtime: runtime.map_or_else(Handle::current, |it| it.handle().clone()),
+        runtime,
     };
-    let shared = Shared::new(access.clone(), config.cache_bytes, Sizes::default());
+    let shared = Shared::new(access.clone(), config.cache_bytes, sizes);
     for shard in shards {
         shard.attach_remote(Arc::clone(&shared.reader) as _);
     }
-    Ok(async move {
-        let interval = config.task_interval;
+    let (interval, has_store) = (config.task_interval, config.store.is_some());
+    async move {
         let deleting = deleted_topics::run(Arc::clone(&node), access, interval);
         tokio::select! {
+            biased;
             () = supervise(&node, &shared, interval) => {}
-            () = deleting, if threads.is_some() => {}
+            () = deleting, if has_store => {}
         }
-    })
+    }
 }
 
 /// Signatures, checksums and TLS for whole objects must not hold up the threads of clients.
@@ -139,6 +159,7 @@ async fn archive(mut archiver: Archiver<Led>, interval: Duration) {
         }
         if !step.has_advanced {
             tokio::select! {
+                biased;
                 () = node.stopping() => break,
                 () = sleep(interval) => {}
             }
