@@ -16,6 +16,8 @@ use crate::validation::check::{SourceTopic, compile_skipping_rules, parse};
 const RETYPED: &str = "the current planner types an expression otherwise, which can change results";
 const INFERS_UNITS: &str = "it takes every number that is used as a time for milliseconds, and the \
                             current planner infers the unit";
+const MISREADS_FIELD: &str = "it takes a field that has the name of its table for that table, and \
+                              so reads other values than the current planner";
 
 /// How a version gets to the current planner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,6 +71,9 @@ impl Migration {
         // Rules have the same types under both planners, and compile their source's job too.
         if new.rules.is_none() && new_typing.differs_from(&old_typing) {
             return Some(Migration::Impossible(RETYPED));
+        }
+        if new.rules.is_none() && new_typing.has_field_of_table_name {
+            return Some(Migration::Impossible(MISREADS_FIELD));
         }
         if let Some(reason) = reads_otherwise(&new) {
             return Some(Migration::Impossible(reason));
@@ -265,6 +270,15 @@ mod tests {
         ] {
             assert_eq!(of(&text), Some(Migration::InPlace), "{text}");
         }
+    }
+
+    #[test]
+    fn a_job_stays_if_it_takes_a_field_for_its_table() {
+        let of = |sql: &str| migration(&planner::marked(&format!("topic: t\nsql: {sql}")));
+        let stays = Some(Migration::Impossible(MISREADS_FIELD));
+        assert_eq!(of("SELECT *, s.s.x AS h FROM s"), stays);
+        assert_ne!(of("SELECT *, s.x AS h FROM s"), stays);
+        assert_eq!(of("SELECT s.s.x AS h FROM s"), Some(Migration::InPlace));
     }
 
     #[test]

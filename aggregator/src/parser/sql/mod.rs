@@ -68,7 +68,7 @@ mod zone;
 use crate::query::declaration::Text;
 use crate::query::expression::SharedRegexBudget;
 use crate::query::logical::flat::Flat;
-use crate::query::logical::{LogicalPlan, PlanError};
+use crate::query::logical::{LogicalPlan, PlanError, Scalar, ScanTime};
 pub(crate) use adhoc::{AdHocStatement, OrderKey};
 pub use environment::Environment;
 use plain::Plain;
@@ -140,7 +140,9 @@ pub(super) fn read(
     has_legacy_planner: bool,
 ) -> Result<Read, Refusal> {
     let mut terms = term::read(sql)?;
-    if !has_legacy_planner {
+    if has_legacy_planner {
+        terms.iter_mut().for_each(Term::set_legacy);
+    } else {
         terms = zone::applied(&dialect::respelled(&terms), None, true)?;
         terms = forms::prepared(terms, false)?;
     }
@@ -166,7 +168,7 @@ fn lower(script: &Script<'_>, topic: Option<&str>, lowering: &Lowering) -> Resul
     if let Some(Plain {
         has_generated_names,
     }) = clauses.as_ref().and_then(Plain::of)
-        && let Ok((plan, _)) = script.plan(topic, &lowering.for_flat())
+        && let Ok((plan, _)) = plan_of(script, topic, &lowering.for_flat())
         && let Some(flat) = Flat::of(&plan.root).map(Box::new)
     {
         return Ok(Read::Flat {
@@ -174,8 +176,27 @@ fn lower(script: &Script<'_>, topic: Option<&str>, lowering: &Lowering) -> Resul
             has_generated_names,
         });
     }
-    let planned = script.plan(topic, lowering)?;
+    let planned = plan_of(script, topic, lowering)?;
     Ok(Read::Nested(Box::new(planned)))
+}
+
+fn plan_of(
+    script: &Script<'_>,
+    topic: Option<&str>,
+    lowering: &Lowering,
+) -> Result<(LogicalPlan, Settings), Refusal> {
+    let (mut plan, settings) = script.plan(topic, lowering)?;
+    if !lowering.has_legacy_planner {
+        // A time column has lost the name of its table on its way down to the scan.
+        plan.root.visit_scans(&mut |scan, name| {
+            if let Some(ScanTime::Event(time)) = &mut scan.time
+                && let Some(field) = &mut time.field
+            {
+                *field = Scalar::of(field).with_field(name).to_text();
+            }
+        });
+    }
+    Ok((plan, settings))
 }
 
 /// The topics that a script inserts into, each once.

@@ -61,7 +61,13 @@ pub(super) fn pattern(
     tables.retain(|table| variables.iter().all(|variable| variable != table));
     let over_records = |terms: &[Term]| normalised(terms, &table.names());
     let over_match = |terms: &[Term]| {
-        let terms = qualified(&normalised(terms, &tables));
+        let mut terms = qualified(&normalised(terms, &tables));
+        // A variable stands in the place of the table, so `A.t.x` begins with the field `t`.
+        let is_variable = |term: &&mut Term| variables.iter().any(|it| term.name() == Some(it));
+        terms
+            .iter_mut()
+            .filter(is_variable)
+            .for_each(Term::set_field);
         check_case(&terms, &variables).map(|()| terms)
     };
     if cursor.take("DEFINE") {

@@ -320,7 +320,10 @@ fn elements(terms: &[Term]) -> Vec<&[Term]> {
 /// same results.
 fn computed(terms: &[Term]) -> Content {
     const CLOCKS: [&str; 4] = ["PROCTIME()", "CURRENT_TIMESTAMP", "NOW()", "LOCALTIMESTAMP"];
-    let expression = scalar_of(&normalised(terms, &[]));
+    // A query may call the table as one of its columns is called.
+    let mut terms = normalised(terms, &[]);
+    terms.iter_mut().for_each(Term::set_field);
+    let expression = scalar_of(&terms);
     let text = &expression.text;
     match CLOCKS
         .iter()

@@ -9,7 +9,7 @@ use super::Refusal;
 use super::hint::Hint;
 use crate::query::declaration::Text;
 use crate::query::declaration::text::Part;
-use crate::query::expression::{Scalar, quoted, span_at};
+use crate::query::expression::{Scalar, quoted, span_at, span_of_field};
 
 /// The longest statement, in bytes.
 const STATEMENT_BYTES_MAX: usize = 64 * 1024;
@@ -22,6 +22,10 @@ pub(super) struct Term {
     text: String,
     /// True if white space stands before it.
     is_spaced: bool,
+    /// True if a path that begins here names no table.
+    is_field: bool,
+    /// True in a statement for the legacy planner.
+    is_legacy: bool,
     line: usize,
     column: usize,
     /// The time zone of its statement, unless that is UTC.
@@ -73,6 +77,16 @@ impl Term {
         self.zone = zone;
     }
 
+    pub(super) fn set_legacy(&mut self) {
+        self.is_legacy = true;
+    }
+
+    /// Says that a path that begins here names no table. The legacy planner still looks for one,
+    /// since the state of its jobs has the columns that it finds so.
+    pub(super) fn set_field(&mut self) {
+        self.is_field = !self.is_legacy;
+    }
+
     /// The same term with white space before it.
     pub(super) fn spaced(&self) -> Term {
         Term {
@@ -94,6 +108,7 @@ impl Term {
         Term {
             token: Token::make_word(text, None),
             text: text.to_owned(),
+            is_field: false,
             ..self.spaced()
         }
     }
@@ -103,6 +118,7 @@ impl Term {
         Term {
             token: Token::make_word(name, Some('"')),
             text: quoted(name),
+            is_field: false,
             ..self.spaced()
         }
     }
@@ -135,7 +151,11 @@ impl Term {
             }
             other => other.clone(),
         };
-        TokenWithSpan::new(token, span_at(self.at()))
+        let span = match self.is_field {
+            true => span_of_field(span_at(self.at())),
+            false => span_at(self.at()),
+        };
+        TokenWithSpan::new(token, span)
     }
 
     /// A sign at this term's place.
@@ -261,6 +281,8 @@ pub(super) fn read(statement: &Text) -> Result<Vec<Term>, Refusal> {
             token: token.token,
             text: statement.text.get(from..to).unwrap_or_default().to_string(),
             is_spaced,
+            is_field: false,
+            is_legacy: false,
             line,
             column,
             zone: None,
@@ -311,26 +333,30 @@ impl<'t> Walk<'t> {
 /// The terms as an expression over records has them: without the name of the table before a field,
 /// and with quotes only where they are needed, so that the SQL form and the YAML form of a job are
 /// the same job. `$rowtime`, Confluent's name of the record timestamp, becomes `_timestamp`.
+///
+/// Only a dot makes a name that of the table, and only once: `t.t.x` and `t['x']` begin with the
+/// field `t`.
 pub(super) fn normalised(terms: &[Term], tables: &[&str]) -> Vec<Term> {
     let mut normalised: Vec<Term> = Vec::with_capacity(terms.len());
+    let is_table = |term: &Term| term.name().is_some_and(|name| tables.contains(&name));
     let mut at = 0;
     while let Some(term) = terms.get(at) {
         let is_member = at > 0 && terms[at - 1].token == Token::Period;
-        let mut next = terms[at + 1..].iter();
-        if !is_member
-            && term.name().is_some_and(|name| tables.contains(&name))
-            && next.next().is_some_and(|next| next.token == Token::Period)
-            && next.next().is_some_and(|next| next.name().is_some())
-        {
-            let first = normalised.len();
-            let skipped = terms[at + 2].clone();
-            normalised.push(name_as_needed(skipped, is_member));
-            normalised[first].is_spaced = term.is_spaced;
-            at += 3;
-            continue;
+        let is_qualifier = !is_member
+            && is_table(term)
+            && terms
+                .get(at + 1)
+                .is_some_and(|it| it.token == Token::Period);
+        let field = terms.get(at + 2);
+        let field = field.filter(|it| is_qualifier && it.name().is_some());
+        let mut kept = name_as_needed(field.unwrap_or(term).clone(), is_member);
+        kept.is_spaced = term.is_spaced;
+        // In `t.*`, the table stays.
+        if is_table(&kept) && (field.is_some() || !is_qualifier) {
+            kept.set_field();
         }
-        normalised.push(name_as_needed(term.clone(), is_member));
-        at += 1;
+        normalised.push(kept);
+        at += if field.is_some() { 3 } else { 1 };
     }
     normalised
 }

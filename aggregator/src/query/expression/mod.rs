@@ -49,8 +49,8 @@ pub(crate) use function::calendar::{find_zone, keyword_of};
 pub(crate) use function::zone::is_wall_clock;
 pub(crate) use naming::without_own_names;
 pub(crate) use scalar::{
-    NamedScalar, OUTER_VALUE, SEVERAL_ROWS, SINGLE_VALUE, SUBQUERY_CALL, Scalar, Syntax, quoted,
-    span_at,
+    NamedScalar, OUTER_VALUE, SEVERAL_ROWS, SINGLE_VALUE, SUBQUERY_CALL, Scalar, Syntax,
+    begins_with_field, quoted, span_at, span_of_field,
 };
 
 use crate::formats::decode::naming::TimeField;

@@ -1,5 +1,6 @@
 //! Resolves the names in an expression to inputs, pattern steps and record metadata.
 
+use super::compile::typing::note_field_of_table_name;
 use super::{Node, Scalar, StaticType};
 use crate::formats::decode::naming::{
     Computed, FlowColumn, InputName, JOIN_WINDOW_COLUMNS, Metadata, Naming, Origin, PROCTIME,
@@ -55,11 +56,13 @@ impl Naming {
         }
     }
 
-    /// Finds out what a name stands for. `is_bare` says that its last part has no quotes.
+    /// Finds out what a name stands for. `is_bare` says that its last part has no quotes, and
+    /// `is_field` that it [names no input](super::begins_with_field).
     pub fn resolve(
         &mut self,
         path: &[PathStep],
         is_bare: bool,
+        is_field: bool,
     ) -> Result<(FlowColumn, StaticType), String> {
         if is_proctime(path) {
             return Ok((
@@ -69,7 +72,15 @@ impl Naming {
         }
         let (step, path) = qualifier(self.steps.iter(), path);
         self.used_steps.insert(step);
-        let (input, path) = qualifier(self.inputs.iter().map(|input| &input.name), path);
+        let (input, path) = match qualifier(self.inputs.iter().map(|input| &input.name), path) {
+            (Some(input), _) if is_field && !self.lacks(input, path) => {
+                if !self.is_for_types {
+                    note_field_of_table_name();
+                }
+                (None, path)
+            }
+            qualified => qualified,
+        };
         let word = match path {
             [PathStep::Field(name)] if is_bare => name.to_ascii_lowercase(),
             _ => String::new(),
@@ -146,6 +157,13 @@ impl Naming {
             FlowColumn::WindowStart | FlowColumn::WindowEnd => DeclaredType::INSTANT,
             _ => DeclaredType::Unknown,
         }
+    }
+
+    /// True if the rows cannot have a field with the name of this input. The name then stands for
+    /// the input, as in `t['x']`. Groups do not count, since their rows may have had the field.
+    fn lacks(&self, input: usize, path: &[PathStep]) -> bool {
+        let is_known = |it: &InputName| it.schema.is_closed && !it.schema.is_aggregated;
+        self.inputs.get(input).is_some_and(is_known) && !self.inputs.iter().any(|it| it.has(path))
     }
 
     /// The input that is known to have a column.

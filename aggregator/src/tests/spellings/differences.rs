@@ -20,6 +20,10 @@ const MEANT: &[Rule] = &[
         |it| it.spelling == LegacyPlanner && it.case.name.contains("queries/change_events.txt"),
     ),
     (
+        "the legacy planner takes a field with the name of its table for that table",
+        |it| it.spelling == LegacyPlanner && it.case.name.contains("queries/qualifiers.txt"),
+    ),
+    (
         "the order of reading decides which live records are late, and which stored ones if the \
          job declares a bound; ad hoc, none is",
         |it| {

@@ -395,7 +395,12 @@ impl Report {
 }
 
 fn is_correction(case: &Case) -> bool {
-    let files = ["/change_events.txt", "/counters.txt", "/epochs.txt"];
+    let files = [
+        "/change_events.txt",
+        "/counters.txt",
+        "/epochs.txt",
+        "/qualifiers.txt",
+    ];
     files.iter().any(|file| case.name.contains(file))
 }
 

@@ -19,7 +19,9 @@ use crate::formats::decode::PathStep;
 use crate::formats::decode::naming::{FlowColumn, Naming};
 use crate::query::declaration::{Declaration, Text};
 use crate::query::expression::dialect::{order_keys, reinterpreted, standard, standard_aggregate};
-use crate::query::expression::{Invocation, MOD, NamedScalar, Scalar, is_aggregate, time_literal};
+use crate::query::expression::{
+    Invocation, MOD, NamedScalar, Scalar, begins_with_field, is_aggregate, time_literal,
+};
 use crate::query::logical::{LogicalPlan, Operator};
 use crate::types::timestamp::{Unit, timestamp_text};
 
@@ -504,7 +506,8 @@ impl<'d> Translator<'d> {
             .collect();
         self.naming.used_steps.clear();
         let is_bare = names.last().is_some_and(|name| name.quote_style.is_none());
-        let column = self.naming.resolve(&path, is_bare)?.0;
+        let is_field = begins_with_field(names);
+        let column = self.naming.resolve(&path, is_bare, is_field)?.0;
         let (sql, found) = match (column, self.expansions.last(), self.site) {
             (FlowColumn::Of(_, origin), Some(it), _) => {
                 self.of_record(it.input, &origin, wanted)?

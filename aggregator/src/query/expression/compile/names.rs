@@ -8,7 +8,9 @@ use super::{CompileError, Compiler, Scope, Typed, refuse, string_literal};
 use crate::formats::decode::naming::{FlowColumn, Metadata, Origin, UNREADABLE_METADATA};
 use crate::formats::decode::{PathStep, Projection, path_text};
 use crate::query::expression::function::pointers::{NEEDS_END, RECENT};
-use crate::query::expression::{CastTarget, Node, StaticType, is_integer_average};
+use crate::query::expression::{
+    CastTarget, Node, StaticType, begins_with_field, is_integer_average,
+};
 use crate::types::declared::DeclaredType;
 use crate::types::diagnostic::did_you_mean;
 
@@ -78,7 +80,7 @@ impl Compiler<'_, '_> {
             .map(|name| PathStep::Field(name.value.clone()))
             .collect();
         let is_bare = names.last().is_some_and(|name| name.quote_style.is_none());
-        self.field(expr, &path, is_bare)
+        self.field(expr, &path, is_bare, begins_with_field(names))
     }
 
     fn result_column(&mut self, expr: &Expr, names: &[ast::Ident]) -> Result<Typed, CompileError> {
@@ -191,6 +193,7 @@ impl Compiler<'_, '_> {
         if let Expr::Function(_) = root {
             refuse_clock(root, &names)?;
         }
+        let is_field = begins_with_field(&names);
         let mut path: Vec<PathStep> = names
             .into_iter()
             .map(|name| PathStep::Field(name.value))
@@ -215,20 +218,21 @@ impl Compiler<'_, '_> {
             });
         }
         let is_bare = matches!(chain.last(), Some(AccessExpr::Dot(Expr::Identifier(name))) if name.quote_style.is_none());
-        self.field(expr, &path, is_bare)
+        self.field(expr, &path, is_bare, is_field)
     }
 
-    /// `is_bare` says that the path's last part has no quotes.
+    /// See [`crate::formats::decode::naming::Naming::resolve`].
     fn field(
         &mut self,
         expr: &Expr,
         path: &[PathStep],
         is_bare: bool,
+        is_field: bool,
     ) -> Result<Typed, CompileError> {
         let Scope::Record(projection) = &mut self.scope else {
             return Err(refuse(expr, "result columns have no members or elements"));
         };
-        let resolved = projection.naming.resolve(path, is_bare);
+        let resolved = projection.naming.resolve(path, is_bare, is_field);
         let (column, static_type) = resolved.map_err(|reason| refuse(expr, reason))?;
         let Some((input, name, computed)) = projection.naming.computed(&column) else {
             return Ok((node_of(column, &path_text(path), projection), static_type));

@@ -19,6 +19,8 @@ pub(crate) struct Typing {
     integer_divisions: BTreeSet<String>,
     /// The operands whose unit is inferred. The legacy planner has those of a source's job.
     inferred_units: usize,
+    /// True if a path begins with a field that the legacy planner takes for the name of a table.
+    pub(crate) has_field_of_table_name: bool,
 }
 
 impl Typing {
@@ -51,6 +53,10 @@ pub(super) fn note_conversion() {
 
 pub(super) fn note_inferred_unit() {
     note(|typing| typing.inferred_units += 1);
+}
+
+pub(crate) fn note_field_of_table_name() {
+    note(|typing| typing.has_field_of_table_name = true);
 }
 
 pub(super) fn note_integer_division(division: &impl ToString) {

@@ -4,6 +4,7 @@
 //! (`parts.rs`) and combined with others (`build.rs`), and an error still points at its cause.
 
 mod build;
+mod field;
 mod parts;
 mod subquery;
 mod zone;
@@ -20,6 +21,7 @@ use super::compile::parse::{check_words, parse_tokens, tokens, word_count};
 use crate::formats::decode::naming::Computed;
 use crate::query::declaration::{Column, Text};
 pub(crate) use build::quoted;
+pub(crate) use field::{begins_with_field, span_of_field};
 pub(super) use parts::conjuncts;
 pub(crate) use subquery::{
     OUTER_VALUE, SEVERAL_ROWS, SINGLE_VALUE, SUBQUERY_CALL, is_value_of_subquery,
