@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use streamgauge_replica::peers::directory::replacement_epoch;
 
 use super::node::Node;
-use crate::controller::image::{Image, Topic};
+use crate::controller::image::Topic;
 
 /// Kubernetes waits one second for a probe by default.
 const CONTROLLER_TIMEOUT: Duration = Duration::from_millis(800);
@@ -86,23 +86,11 @@ fn check_rejoined(node: &Node, topics: &[Arc<Topic>]) -> Result<(), String> {
     if log.settled() <= epoch || controller.applied_offset() < log.high_watermark() {
         return Err("this broker has not caught up with the metadata log yet".to_owned());
     }
-    let is_rebuilt = |image: &Image, topic: &Topic, index| {
-        let is_lost = image.rejoins.is_lost(topic.topic_id, index, id);
-        match topic.reassignment(index) {
-            _ if !image.rejoins.was_member(topic.topic_id, index, id) => true,
-            None => !is_lost,
-            // A reassignment that is hidden from clients changes only the witness.
-            Some(_) if !topic.is_reassigning(index) => false,
-            Some(moving) => {
-                let is_removed = is_lost && moving.previous.contains(&id);
-                !is_removed && !topic.adding(index).contains(&id)
-            }
-        }
-    };
     let count = controller.read(|image| {
         let left_of = |topic: &Arc<Topic>| {
             let indexes = (0..).take(topic.partitions.len());
-            indexes.filter(|at| !is_rebuilt(image, topic, *at)).count()
+            let is_left = |at: &i32| image.rejoins.is_rebuilding(topic, *at, id);
+            indexes.filter(is_left).count()
         };
         topics.iter().map(left_of).sum::<usize>()
     });

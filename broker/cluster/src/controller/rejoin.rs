@@ -100,9 +100,27 @@ impl Rejoins {
         self.removing.contains(&broker)
     }
 
-    /// Whether a former directory of the broker may have been a member of the partition's group.
-    pub(crate) fn was_member(&self, topic_id: Uuid, index: i32, broker: i32) -> bool {
-        self.lost.contains_key(&(topic_id, index, broker))
+    /// Whether the partition has yet to get back what it lost with a directory of the broker.
+    pub(crate) fn is_rebuilding(&self, topic: &Topic, index: i32, broker: i32) -> bool {
+        let Some(&removed_in) = self.lost.get(&(topic.topic_id, index, broker)) else {
+            return false;
+        };
+        let Some(moving) = topic.reassignment(index) else {
+            return removed_in.is_none();
+        };
+        // A move that changes only the witness is hidden from clients.
+        let is_hidden = !topic.is_reassigning(index);
+        let is_added = topic.adding(index).contains(&broker);
+        match removed_in {
+            None => is_hidden || is_added || moving.previous.contains(&broker),
+            // The entry stays for good. Only the move right after the removal rebuilds, and it
+            // takes no replica away.
+            Some(epoch) => {
+                epoch == topic.settled(index)
+                    && topic.removing(index).is_empty()
+                    && (is_added || is_hidden && topic.witness(index).is_some())
+            }
+        }
     }
 
     /// Whether the partition's group may still count on a former directory of the broker.
@@ -310,6 +328,43 @@ mod tests {
         let mut restored = Image::default();
         image.pieces().for_each(|piece| restored.add(piece));
         assert_eq!(restored, image);
+    }
+
+    fn rebuilding(image: &Image) -> Vec<i32> {
+        let topic = image.topic("t").unwrap();
+        Vec::from_iter((0..4).filter(|index| image.rejoins.is_rebuilding(topic, *index, 3)))
+    }
+
+    #[test]
+    fn a_rebuild_ends_for_good_and_later_moves_are_no_part_of_it() {
+        let mut image = cluster();
+        lose_disk(&mut image, NONCE);
+        assert_eq!(rebuilding(&image), [0, 1]);
+        let placement = Placement {
+            brokers: vec![1, 2, 3],
+            fenced: Vec::new(),
+            partitions_default: 1,
+            replication_factor_default: 1,
+        };
+        let mut records = reassign::replace(&image, TOPIC, 0, 3);
+        records.extend(witnesses::mend(&image, &placement, &[]));
+        apply(&mut image, records);
+        // One move removes the former member, and the next one adds the new one.
+        for _ in 0..2 {
+            assert_eq!(rebuilding(&image), [0, 1]);
+            settle(&mut image, 0);
+            settle(&mut image, 1);
+        }
+        assert_eq!(rebuilding(&image), [0; 0]);
+
+        let targets: [&[i32]; 5] = [&[3], &[1, 2, 3], &[3, 2, 1], &[1, 2], &[1, 2, 3]];
+        for target in targets {
+            for index in 0..4 {
+                reassign(&mut image, index, target);
+                assert_eq!(rebuilding(&image), [0; 0], "{index} to {target:?}");
+                settle(&mut image, index);
+            }
+        }
     }
 
     #[test]
