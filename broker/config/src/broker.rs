@@ -166,6 +166,7 @@ const SECURITY_PROTOCOLS: [&str; 4] = [PLAINTEXT, "SSL", "SASL_PLAINTEXT", "SASL
 
 /// The setting that a broker needs to join a cluster.
 const PEER_LISTENER: &str = "streamgauge.peer.listener";
+const PEER_JOIN: &str = "streamgauge.peer.join";
 
 impl BrokerConfig {
     /// The floor of free disk space; `None` if it follows from the disk's size.
@@ -195,6 +196,15 @@ impl BrokerConfig {
             true => vec![self.node_id],
             false => self.controller_quorum_voters.keys().copied().collect(),
         }
+    }
+
+    /// The further brokers through which this one may join, with their inter-broker addresses.
+    pub fn join_peers(&self) -> BTreeMap<i32, String> {
+        let mut read = Reader {
+            settings: &self.settings,
+            problems: Vec::new(),
+        };
+        read.peers(PEER_JOIN)
     }
 
     pub fn links_file(&self) -> Option<PathBuf> {
@@ -256,6 +266,7 @@ impl BrokerConfig {
         let listeners = read.listeners("listeners", &protocols);
         let advertised_listeners = read.advertised(&listeners, &protocols, hostname);
         read.check_ports(&listeners);
+        read.check_join_peers();
         read.check_bounds();
         read.check_remote();
         let http_listeners = read.http_listeners("http.listeners");
@@ -585,13 +596,9 @@ impl Reader<'_> {
         protocols
     }
 
-    /// Voters in Kafka's form: `1@host:port,2@host:port`.
-    fn voters(&mut self) -> BTreeMap<i32, String> {
-        let name = "controller.quorum.voters";
-        if self.settings.get(name).is_none() {
-            return BTreeMap::new();
-        }
-        let mut voters = BTreeMap::new();
+    /// Brokers in Kafka's form of voters: `1@host:port,2@host:port`.
+    fn peers(&mut self, name: &str) -> BTreeMap<i32, String> {
+        let mut peers = BTreeMap::new();
         for element in self.list(name) {
             let parsed = element.split_once('@').and_then(|(id, address)| {
                 let id: i32 = id.trim().parse().ok().filter(|id| *id >= 0)?;
@@ -601,7 +608,7 @@ impl Reader<'_> {
             });
             match parsed {
                 Some((id, address)) => {
-                    if voters.insert(id, address).is_some() {
+                    if peers.insert(id, address).is_some() {
                         self.conflict(Some(name), format!("{name} names broker {id} twice"));
                     }
                 }
@@ -611,6 +618,12 @@ impl Reader<'_> {
                 ),
             }
         }
+        peers
+    }
+
+    fn voters(&mut self) -> BTreeMap<i32, String> {
+        let name = "controller.quorum.voters";
+        let voters = self.peers(name);
         let node_id: i32 = self.number("node.id");
         let joins = self.settings.get(PEER_LISTENER).is_some();
         if !voters.is_empty() && !voters.contains_key(&node_id) && !joins {
@@ -625,14 +638,37 @@ impl Reader<'_> {
         voters
     }
 
+    /// The voters, without reporting their problems once more.
+    fn known_voters(&mut self) -> BTreeMap<i32, String> {
+        let problems = std::mem::take(&mut self.problems);
+        let voters = self.voters();
+        self.problems = problems;
+        voters
+    }
+
+    /// An initial voter that finds nobody founds a cluster, so only other brokers may ask to join.
+    fn check_join_peers(&mut self) {
+        if self.peers(PEER_JOIN).is_empty() {
+            return;
+        }
+        let node_id: i32 = self.number("node.id");
+        let voters = self.known_voters();
+        if voters.is_empty() || voters.contains_key(&node_id) {
+            self.conflict(
+                Some(PEER_JOIN),
+                format!(
+                    "{PEER_JOIN} is set, but this broker could found a new cluster; set \
+                     controller.quorum.voters to the cluster's original list, and use a node.id \
+                     that is not in it"
+                ),
+            );
+        }
+    }
+
     /// This broker's address among the voters, or from its own setting.
     fn peer_address(&mut self) -> Option<String> {
         let node_id: i32 = self.number("node.id");
-        let mut problems = Vec::new();
-        std::mem::swap(&mut problems, &mut self.problems);
-        let voters = self.voters();
-        // Problems with the voters have been reported already.
-        self.problems = problems;
+        let voters = self.known_voters();
         if let Some(address) = voters.get(&node_id) {
             return Some(address.clone());
         }

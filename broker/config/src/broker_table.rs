@@ -454,6 +454,9 @@ pub static BROKER_DEFINITIONS: &[Definition] = &[
     unset("streamgauge.peer.certs.dir", String, NotEmpty,
         "A directory created by `streamgauge certs`. Enables mutual TLS between brokers; set it \
          on all brokers."),
+    unset("streamgauge.peer.join", List, NotEmpty,
+        "Current brokers, as id@host:port, that a broker with an empty data directory asks besides \
+         those in controller.quorum.voters. Needed once all of those have been removed."),
     unset("streamgauge.peer.listener", String, NotEmpty,
         "The inter-broker address, as host:port, of a broker that is not listed in \
          controller.quorum.voters. Setting it makes the broker join the existing cluster."),

@@ -260,6 +260,26 @@ fn every_mistake_is_reported_at_once_with_its_place() {
 }
 
 #[test]
+fn a_broker_that_asks_to_join_cannot_be_a_founder() {
+    let joining = "node.id: 5\ncontroller.quorum.voters: 1@a:2\nstreamgauge.peer.listener: e:2\n\
+                   streamgauge.peer.join: 4@d:2";
+    let config = load(joining).unwrap();
+    assert_eq!(Vec::from_iter(config.join_peers()), [(4, "d:2".to_owned())]);
+    assert_eq!(config.voters(), [1]);
+    for (settings, reason) in [
+        (joining.replace("1@a", "5@a"), "could found a new cluster"),
+        (
+            "streamgauge.peer.join: 4@d:2".to_owned(),
+            "could found a new cluster",
+        ),
+        (joining.replace("4@d", "d"), "expected id@host:port"),
+    ] {
+        let error = load(&settings).unwrap_err().to_string();
+        assert!(error.contains(reason), "{error}");
+    }
+}
+
+#[test]
 fn a_list_may_end_with_a_comma() {
     let config = load(
         "listeners: A://:1,\nadvertised.listeners: A://a:1,\nlog.dirs: /a,\n\

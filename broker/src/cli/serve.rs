@@ -47,6 +47,10 @@ pub(super) struct ServeArgs {
     /// --peers. Sets streamgauge.peer.listener.
     #[arg(long, value_name = "HOST:PORT")]
     peer_listen: Option<String>,
+    /// Current brokers to join through, if all those in --peers have been removed. Sets
+    /// streamgauge.peer.join.
+    #[arg(long, value_name = "ID@HOST:PORT,…")]
+    join: Option<String>,
     /// Mirror topics of another Kafka cluster, such as kafka-1:9092/orders,clicks. Sets
     /// streamgauge.mirror.
     #[arg(long, value_name = "HOST:PORT/TOPIC,…")]
@@ -120,6 +124,9 @@ pub(super) fn load(args: &ServeArgs) -> Result<BrokerConfig, CommandError> {
     }
     if let Some(address) = &args.peer_listen {
         loader.flag("--peer-listen", "streamgauge.peer.listener", address);
+    }
+    if let Some(peers) = &args.join {
+        loader.flag("--join", "streamgauge.peer.join", peers);
     }
     if let Some(topics) = &args.mirror {
         loader.flag("--mirror", "streamgauge.mirror", topics);

@@ -2,7 +2,7 @@
 //!
 //! The metadata log is a Raft group like any other. Its target membership comes from the image that
 //! the log itself makes. No broker knows a joining one before it has registered, so the joining
-//! broker asks the founders, whose addresses are in its configuration.
+//! broker asks the brokers in its configuration: the founders, and those of `--join`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -94,7 +94,7 @@ pub async fn join(
     loop {
         discover(cluster, config).await;
         let command = Command::RegisterBroker(info.clone());
-        let answer = ask_founders(cluster, config, command).await;
+        let answer = ask_peers(cluster, config, command).await;
         match answer.map(CommandAnswer::into_result) {
             Some(Ok(_)) => return Ok(()),
             Some(Err(refusal)) if refusal.is_of_registration() => return Err(refusal),
@@ -134,7 +134,7 @@ pub fn tell_cluster(image: &Image) -> Option<Vec<u8>> {
 /// be one of them, and this broker must answer it to get the metadata.
 async fn discover(cluster: &Cluster, config: &BrokerConfig) -> Option<String> {
     let Discovery::Cluster { cluster_id, peers } =
-        ask_founders(cluster, config, Command::TellCluster).await?;
+        ask_peers(cluster, config, Command::TellCluster).await?;
     for (id, address) in peers {
         if !config.controller_quorum_voters.contains_key(&id) {
             cluster.peers()?.set_peer(id, address);
@@ -143,15 +143,15 @@ async fn discover(cluster: &Cluster, config: &BrokerConfig) -> Option<String> {
     Some(cluster_id)
 }
 
-/// Asks each founder in turn. One that is not the controller forwards a registration to it.
-async fn ask_founders<T: DeserializeOwned>(
+/// Asks each configured broker in turn. One that is not the controller forwards a registration.
+async fn ask_peers<T: DeserializeOwned>(
     cluster: &Cluster,
     config: &BrokerConfig,
     command: Command,
 ) -> Option<T> {
     let request = ClusterRequest::Command(command);
-    for founder in config.voters() {
-        let Ok(answer) = cluster.ask(founder, &request, ASK_PATIENCE).await else {
+    for peer in config.join_peers().into_keys().chain(config.voters()) {
+        let Ok(answer) = cluster.ask(peer, &request, ASK_PATIENCE).await else {
             continue;
         };
         if let Some(answer) = ClusterAnswer::decode(answer) {

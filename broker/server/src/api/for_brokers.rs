@@ -50,7 +50,7 @@ pub async fn serve(broker: Arc<Broker>, from: i32, payload: Bytes) -> Bytes {
             let response = kafka(&broker, caller, frame).await;
             response.map_or_else(ClusterAnswer::not_done, |response| done(node, &response))
         }
-        // A joining broker knows only the founders, and the controller may be none of them.
+        // A joining broker knows only some brokers, and the controller may be none of them.
         Ok(ClusterRequest::Command(Command::TellCluster)) => {
             let told = node.controller.read(quorum::tell_cluster);
             told.map_or_else(ClusterAnswer::not_done, |told| done(node, &told))

@@ -1,8 +1,9 @@
 //! The start of a broker whose data directory is empty: it is either new, or has lost its disk.
 //!
-//! The broker asks the founders before it opens anything. If one of them knows its node id, the
-//! broker waits until the controller admits it, and saves the directory id that it is given. A
-//! crash before that leaves the directory empty, and the next start asks again.
+//! The broker asks the founders, and the brokers of `--join`, before it opens anything. If one of
+//! them knows its node id, the broker waits until the controller admits it, and saves the directory
+//! id that it is given. A crash before that leaves the directory empty, and the next start asks
+//! again.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -52,7 +53,7 @@ pub(super) async fn if_empty(
         }
     };
     let admitted = tokio::select! {
-        admitted = ask_founders(config, &guest) => admitted?,
+        admitted = ask_peers(config, &guest) => admitted?,
         () = refusing => None,
     };
     if let Some(properties) = admitted {
@@ -103,26 +104,27 @@ async fn check_is_alone(
     )))
 }
 
-/// Asks until a founder has answered. Returns `None` if the broker is new.
-async fn ask_founders(
+/// Asks until a peer has answered. Returns `None` if the broker is new.
+async fn ask_peers(
     config: &BrokerConfig,
     guest: &Guest<'_>,
 ) -> Result<Option<MetaProperties>, ServeError> {
     let request = rejoin::request(config.node_id, ids::new_id());
-    let mut founders = config.controller_quorum_voters.clone();
-    founders.remove(&config.node_id);
-    // Once a founder has known this broker, the broker never starts as a new one.
+    let mut peers = config.join_peers();
+    peers.extend(config.controller_quorum_voters.clone());
+    peers.remove(&config.node_id);
+    // Once a peer has known this broker, the broker never starts as a new one.
     let mut is_known = false;
-    // The last reason that was logged for each founder.
+    // The last reason that was logged for each peer.
     let mut logged = BTreeMap::new();
     logging::info!(voters = ?config.voters(), "the data directory is empty; asking the voters");
     loop {
-        let asking: Vec<_> = founders
+        let asking: Vec<_> = peers
             .iter()
             .map(|(peer, address)| guest.ask(*peer, address, request.clone()))
             .collect();
         let mut has_answer = false;
-        for ((&peer, address), response) in founders.iter().zip(join_all(asking).await) {
+        for ((&peer, address), response) in peers.iter().zip(join_all(asking).await) {
             let mut is_news =
                 |why: &str| logged.insert(peer, why.to_owned()).as_deref() != Some(why);
             let answer = match response {

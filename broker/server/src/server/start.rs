@@ -265,6 +265,7 @@ async fn start_guarded(
     };
     let saved_addresses = addresses::read(&directory);
     let mut peer_addresses = saved_addresses.clone();
+    peer_addresses.extend(config.join_peers());
     peer_addresses.extend(config.controller_quorum_voters.clone());
     let mut peers = None;
     let connect = |identity: &Identity, inbox: Arc<dyn Inbox>| {

@@ -191,7 +191,8 @@ async fn check_brokers(
         && founders == BTreeSet::from([id])
     {
         notes.push(format!(
-            "Broker {id} is the last one in --peers. Without it, no new broker can join."
+            "Broker {id} is the last one in --peers. Without it, a new broker must also name a \
+             current one with `serve --join ID@HOST:PORT`. Leave --peers as it is."
         ));
     }
     Ok(())
