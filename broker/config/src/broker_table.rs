@@ -483,6 +483,9 @@ pub static BROKER_DEFINITIONS: &[Definition] = &[
          the metadata service of its EC2 instance provides."),
     unset("streamgauge.remote.endpoint", String, NotEmpty,
         "The URL of an S3-compatible server. By default, that of Amazon S3 in the region."),
+    setting("streamgauge.remote.payload.signing.enable", Boolean, "false", Any,
+        "Whether the signature of an upload to S3 covers its content, which takes more CPU. \
+         Otherwise the server verifies a CRC-64/NVME checksum."),
     setting("streamgauge.remote.region", String, "us-east-1", NotEmpty,
         "The region of the S3 bucket."),
     unset("streamgauge.remote.secret.access.key", Password, Any,

@@ -39,6 +39,8 @@ pub struct S3Config {
     pub region: String,
     pub credentials: Credentials,
     pub trust_store: Option<PathBuf>,
+    /// Whether the signature of an upload covers its content. Otherwise a checksum does.
+    pub signs_payload: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -117,6 +119,7 @@ impl Reader<'_> {
             region,
             credentials: self.credentials()?,
             trust_store: self.text(TRUST_STORE).map(PathBuf::from),
+            signs_payload: self.bool("streamgauge.remote.payload.signing.enable"),
         })
     }
 

@@ -17,8 +17,8 @@ use tokio::time::Instant;
 
 use crate::store::Store;
 
-/// Reads ahead take at most half of these.
-const DOWNLOADS_MAX: usize = 32;
+/// In parts. Reads ahead take at most half of these.
+const DOWNLOADS_MAX: usize = 64;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// A failure that no reader meets again for so long is forgotten.
 const FAILURE_LIFETIME: Duration = Duration::from_secs(90);
@@ -109,19 +109,69 @@ impl<V: Clone + Send + 'static> Cache<V> {
         } else {
             state.downloads.entry(part.clone()).or_default().add(waiter);
             drop(state);
-            let download = Arc::clone(self).download(part, decode);
+            let download = Arc::clone(self).download(part.name, vec![(part.bytes, decode)]);
             self.access.runtime.spawn(download);
         }
         Err(missing)
     }
 
-    async fn download(self: Arc<Self>, part: Part, decode: impl FnOnce(Bytes) -> Option<V>) {
+    /// Begins to download those of an object's ranges that are not here, with one request for
+    /// adjacent ones. Does nothing while too many downloads are under way.
+    pub fn read_ahead<D>(self: &Arc<Self>, name: &str, ranges: Vec<(Range<u64>, D)>)
+    where
+        D: FnOnce(Bytes) -> Option<V> + Send + 'static,
+    {
+        let mut state = self.lock();
+        let has_room = state.downloads.len() + ranges.len() <= DOWNLOADS_MAX / 2;
+        let mut runs: Vec<Vec<(Range<u64>, D)>> = Vec::new();
+        let mut end = None;
+        for (bytes, decode) in ranges {
+            let part = Part {
+                name: name.to_owned(),
+                bytes: bytes.clone(),
+            };
+            let failure = state.failures.get(&part);
+            let may_ask = has_room && failure.is_none_or(|(_, at)| at.elapsed() >= RETRY_DELAY);
+            if state.touch(&part).is_some() || state.downloads.contains_key(&part) || !may_ask {
+                continue;
+            }
+            state.downloads.insert(part, Waiters::default());
+            let is_adjacent = end.replace(bytes.end) == Some(bytes.start);
+            match runs.last_mut() {
+                Some(run) if is_adjacent => run.push((bytes, decode)),
+                _ => runs.push(vec![(bytes, decode)]),
+            }
+        }
+        drop(state);
+        for run in runs {
+            let download = Arc::clone(self).download(name.to_owned(), run);
+            self.access.runtime.spawn(download);
+        }
+    }
+
+    async fn download<D>(self: Arc<Self>, name: String, run: Vec<(Range<u64>, D)>)
+    where
+        D: FnOnce(Bytes) -> Option<V>,
+    {
+        let (ranges, decoders): (Vec<Range<u64>>, Vec<D>) = run.into_iter().unzip();
         let Access { store, status, .. } = &self.access;
-        let content = store.get(&part.name, part.bytes.clone()).await;
-        let value = content.and_then(|it| {
-            status.downloaded_bytes.add(it.len() as u64);
-            decode(it).ok_or_else(|| format!("object {} is damaged", part.name))
-        });
+        let mut contents = store.get_run(&name, &ranges).await.map(Vec::into_iter);
+        for (bytes, decode) in ranges.into_iter().zip(decoders) {
+            let value = match &mut contents {
+                Ok(contents) => {
+                    let content = contents.next().unwrap_or_default();
+                    status.downloaded_bytes.add(content.len() as u64);
+                    decode(content).ok_or_else(|| format!("object {name} is damaged"))
+                }
+                Err(reason) => Err(reason.clone()),
+            };
+            let name = name.clone();
+            self.end_download(Part { name, bytes }, value);
+        }
+    }
+
+    fn end_download(&self, part: Part, value: Result<V, String>) {
+        let status = &self.access.status;
         let subject = format!("a read from byte {} of {}", part.bytes.start, part.name);
         match &value {
             Ok(_) => status.clear(&subject),

@@ -68,24 +68,23 @@ impl Object {
     /// Copies the first of these offsets, which must lie below the last stable one. May wait for
     /// the disk.
     pub fn read(log: &LogReader, offsets: Range<i64>, sizes: Sizes) -> Result<Self, ReadError> {
-        let (log, mut content) = (log.checking(), Vec::new());
+        let (log, mut slices, mut batch_bytes) = (log.checking(), Vec::<Bytes>::new(), 0_usize);
         let mut end_offset = offsets.start;
         let mut blocks: Vec<BlockPlace> = Vec::new();
         while end_offset < offsets.end {
-            let room = sizes.object_bytes.saturating_sub(content.len());
-            let read = log.read(end_offset, room, offsets.end, content.is_empty())?;
+            let room = sizes.object_bytes.saturating_sub(batch_bytes);
+            let read = log.read(end_offset, room, offsets.end, batch_bytes == 0)?;
             if read.next_offset <= end_offset {
                 break;
             }
             end_offset = read.next_offset;
-            content.reserve(read.bytes);
-            for batch in read.slices.into_iter().flat_map(BatchIter::new) {
+            for batch in read.slices.iter().cloned().flat_map(BatchIter::new) {
                 let (header, batch) = batch.map_err(io::Error::other)?;
-                let position = content.len() as u64;
-                content.extend_from_slice(&batch);
+                let position = batch_bytes as u64;
+                batch_bytes += batch.len();
                 let mut block = BlockPlace {
                     end_offset: header.next_offset(),
-                    bytes: position..content.len() as u64,
+                    bytes: position..batch_bytes as u64,
                     max_timestamp: header.largest_timestamp(),
                     crc: 0,
                 };
@@ -98,6 +97,7 @@ impl Object {
                 }
                 blocks.push(block);
             }
+            slices.extend(read.slices);
         }
         if let Some(last) = blocks.last_mut() {
             last.end_offset = end_offset;
@@ -111,8 +111,13 @@ impl Object {
                 log_end_offset: log.log_end_offset(),
             });
         }
-        let (batch_bytes, index) = (content.len(), encode_index(&content, &blocks, &aborted));
-        content.reserve_exact(index.len());
+        // A buffer that grew would be copied again.
+        let index_bytes = 4 + 24 * blocks.len() + 32 * aborted.len() + 4;
+        let mut content = Vec::with_capacity(batch_bytes + index_bytes);
+        for slice in slices {
+            content.extend_from_slice(&slice);
+        }
+        let index = encode_index(&content, &blocks, &aborted);
         content.extend(index);
         Ok(Self {
             content: content.into(),

@@ -16,7 +16,10 @@ use crate::names::Folder;
 use crate::object::{BLOCK_BYTES, BlockPlace, Index};
 use crate::tree::{self, Page};
 
-const BLOCKS_AHEAD_MAX: usize = 8;
+const BLOCKS_AHEAD_MAX: usize = 24;
+/// Those blocks are asked for in so many requests. A server's work for a request is about that for
+/// a few MiB, and S3 charges for each.
+const RUNS_AHEAD: usize = 3;
 /// For so long after a read, a partition has a share of the cache for reading ahead.
 const READER_LIFETIME: Duration = Duration::from_secs(30);
 
@@ -97,15 +100,13 @@ impl Reader {
         &self,
         name: &str,
         place: &BlockPlace,
-        waiter: Option<&Arc<Notify>>,
+        waiter: &Arc<Notify>,
     ) -> Result<Bytes, RemoteError> {
         let part = Part {
             name: name.to_owned(),
             bytes: place.bytes.clone(),
         };
-        let crc = place.crc;
-        let decode = move |it: Bytes| (crc32fast::hash(&it) == crc).then_some(it);
-        self.blocks.get(part, waiter, decode)
+        self.blocks.get(part, Some(waiter), verifier(place.crc))
     }
 
     /// Begins to download the blocks from `seek` on. The partitions that are read share a third of
@@ -121,19 +122,34 @@ impl Reader {
             reads.len()
         };
         let mut left = (self.ahead_budget / readers).min(BLOCKS_AHEAD_MAX);
+        let run_blocks = (left / RUNS_AHEAD).max(1);
         while left > 0
             && let Ok(Some((name, index))) =
                 self.object(Folder::of(key, remote), remote, seek, None)
         {
-            let later = index.blocks.iter().filter(|it| it.end_offset > seek.offset);
-            let places: Vec<_> = later.take(left).collect();
-            let Some(last) = places.last() else { return };
-            (left, seek.offset) = (left - places.len(), last.end_offset);
-            for place in places {
-                drop(self.batches(&name, place, None));
+            let from = seek.offset;
+            // Runs have fixed places in an object, so each is asked for whole and once.
+            for run in index.blocks.chunks(run_blocks) {
+                let later = run.iter().filter(|it| it.end_offset > from);
+                let later = Vec::from_iter(later.map(|it| (it.bytes.clone(), verifier(it.crc))));
+                let Some(rest) = left.checked_sub(later.len()) else {
+                    return;
+                };
+                left = rest;
+                if !later.is_empty() {
+                    self.blocks.read_ahead(&name, later);
+                }
+            }
+            match index.blocks.last() {
+                Some(last) if last.end_offset > from => seek.offset = last.end_offset,
+                _ => return,
             }
         }
     }
+}
+
+fn verifier(crc: u32) -> impl FnOnce(Bytes) -> Option<Bytes> + Send + 'static {
+    move |block: Bytes| (crc32fast::hash(&block) == crc).then_some(block)
 }
 
 impl RemoteReader for Reader {
@@ -155,8 +171,7 @@ impl RemoteReader for Reader {
                 seek.offset = end.filter(|end| *end > seek.offset).ok_or_else(damaged)?;
                 continue;
             };
-            let (batches, end_offset) =
-                (self.batches(&name, place, Some(waiter)), place.end_offset);
+            let (batches, end_offset) = (self.batches(&name, place, waiter), place.end_offset);
             if seek.reads_ahead {
                 seek.offset = end_offset;
                 self.read_ahead(key, remote, seek);

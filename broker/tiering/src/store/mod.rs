@@ -29,6 +29,12 @@ pub trait Store: Send + Sync {
 
     fn get<'a>(&'a self, name: &'a str, bytes: Range<u64>) -> Reply<'a, Bytes>;
 
+    /// Adjacent ranges, in one request where that is cheaper. Each has a buffer of its own, so that
+    /// the cache can free it alone.
+    fn get_run<'a>(&'a self, name: &'a str, ranges: &'a [Range<u64>]) -> Reply<'a, Vec<Bytes>> {
+        Box::pin(get_each(self, name, ranges))
+    }
+
     /// The names of all objects below a folder.
     fn list<'a>(&'a self, folder: &'a str) -> Reply<'a, Vec<String>>;
 
@@ -103,10 +109,18 @@ impl Store for ConfiguredStore {
         Box::pin(async move {
             let (store, path) = (self.open().await?, Path::from(name));
             let get = within(REQUEST_TIME_MAX, store.get_range(&path, bytes));
-            get.await?.map_err(|error| match error {
-                Error::NotFound { .. } => format!("object {name} is missing"),
-                error => describe(error),
-            })
+            get.await?.map_err(|error| describe_get(name, error))
+        })
+    }
+
+    fn get_run<'a>(&'a self, name: &'a str, ranges: &'a [Range<u64>]) -> Reply<'a, Vec<Bytes>> {
+        if !matches!(self.config, Some(StoreConfig::S3(_))) {
+            return Box::pin(get_each(self, name, ranges));
+        }
+        Box::pin(async move {
+            let (store, path) = (self.open().await?, Path::from(name));
+            let get = within(REQUEST_TIME_MAX, s3::get_run(&**store, &path, ranges));
+            get.await?.map_err(|error| describe_get(name, error))
         })
     }
 
@@ -151,6 +165,18 @@ impl Store for ConfiguredStore {
     }
 }
 
+async fn get_each<S: Store + ?Sized>(
+    store: &S,
+    name: &str,
+    ranges: &[Range<u64>],
+) -> Result<Vec<Bytes>, String> {
+    let mut parts = Vec::with_capacity(ranges.len());
+    for range in ranges {
+        parts.push(store.get(name, range.clone()).await?);
+    }
+    Ok(parts)
+}
+
 async fn within<T>(time_max: Duration, request: impl Future<Output = T>) -> Result<T, String> {
     let answer = tokio::time::timeout(time_max, request).await;
     answer.map_err(|_| format!("the store has not answered in {} s", time_max.as_secs()))
@@ -161,6 +187,13 @@ async fn blocking<T: Send + 'static>(
 ) -> Result<T, String> {
     let done = within(REQUEST_TIME_MAX, tokio::task::spawn_blocking(work)).await?;
     done.map_err(|error| error.to_string())
+}
+
+fn describe_get(name: &str, error: Error) -> String {
+    match error {
+        Error::NotFound { .. } => format!("object {name} is missing"),
+        error => describe(error),
+    }
 }
 
 /// In one line: a server's error comes with an XML document.

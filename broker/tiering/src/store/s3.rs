@@ -1,17 +1,21 @@
 //! Connects `object_store` to S3, with the broker's own TLS and its cryptography library.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use futures_util::stream::{BoxStream, StreamExt};
 use http_body_util::BodyExt;
-use object_store::aws::{AmazonS3, AmazonS3Builder};
+use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum};
 use object_store::client::{
     CryptoProvider, DigestAlgorithm, DigestContext, HmacContext, HttpClient, HttpConnector,
     HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody, HttpService, Signer,
     SigningAlgorithm,
 };
-use object_store::{ClientOptions, Error, RetryConfig};
+use object_store::path::Path;
+use object_store::{ClientOptions, Error, GetOptions, ObjectStore, RetryConfig};
 use ring::{digest, hmac};
 use streamgauge_config::remote::{Credentials, S3Config};
 use streamgauge_config::security::{Store, Stores};
@@ -51,6 +55,12 @@ pub async fn open(config: &S3Config) -> Result<AmazonS3, String> {
     if let Some(endpoint) = &config.endpoint {
         builder = builder.with_endpoint(endpoint);
     }
+    if !config.signs_payload {
+        // SHA-256 of all records would take about as much CPU as their append did.
+        builder = builder
+            .with_unsigned_payload(true)
+            .with_checksum_algorithm(Checksum::CRC64NVME);
+    }
     let builder = match &config.credentials {
         Credentials::Keys { id, secret } => builder
             .with_access_key_id(id)
@@ -59,6 +69,45 @@ pub async fn open(config: &S3Config) -> Result<AmazonS3, String> {
         Credentials::Instance => builder,
     };
     builder.build().map_err(super::describe)
+}
+
+/// See [`super::Store::get_run`].
+pub async fn get_run(
+    store: &dyn ObjectStore,
+    path: &Path,
+    ranges: &[Range<u64>],
+) -> Result<Vec<Bytes>, Error> {
+    let Some((first, last)) = ranges.first().zip(ranges.last()) else {
+        return Ok(Vec::new());
+    };
+    let options = GetOptions::new().with_range(Some(first.start..last.end));
+    let body = store.get_opts(path, options).await?.into_stream();
+    split(body, ranges).await
+}
+
+/// Copies each byte once. If the body ends early, the last parts are too short.
+async fn split(
+    body: BoxStream<'static, Result<Bytes, Error>>,
+    ranges: &[Range<u64>],
+) -> Result<Vec<Bytes>, Error> {
+    let mut body = body.fuse();
+    let (mut parts, mut unread) = (Vec::with_capacity(ranges.len()), Bytes::new());
+    for range in ranges {
+        let size = (range.end - range.start) as usize;
+        let mut part = Vec::with_capacity(size);
+        while part.len() < size {
+            if unread.is_empty() {
+                let Some(next) = body.next().await else { break };
+                unread = next?;
+            }
+            let count = unread.len().min(size - part.len());
+            part.extend_from_slice(&unread.split_to(count));
+        }
+        parts.push(Bytes::from(part));
+    }
+    // Only a body that was read to its end leaves its connection in the pool.
+    drop(body.next().await);
+    Ok(parts)
 }
 
 #[derive(Debug, Clone)]
@@ -150,5 +199,24 @@ impl HmacContext for Sum<hmac::Context> {
     fn finish(&mut self) -> Result<&[u8], Error> {
         self.1 = self.0.clone().sign().as_ref().to_vec();
         Ok(&self.1)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::stream;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_body_is_split_at_the_ranges_however_it_arrives() {
+        let content = b"0123456789";
+        for size in 1..=content.len() {
+            let pieces = content.chunks(size).map(Bytes::copy_from_slice);
+            let pieces = Vec::from_iter(pieces.map(Ok::<_, Error>));
+            let body = stream::iter(pieces).boxed();
+            let parts = split(body, &[5..8, 8..9, 9..13, 13..20, 20..21]).await;
+            assert_eq!(parts.unwrap(), ["012", "3", "4567", "89", ""]);
+        }
     }
 }

@@ -229,7 +229,7 @@ impl World {
     async fn read_all(&self, id: usize, salt: usize) -> Result<(), ReadError> {
         let log = self.group().logs[id].reader();
         let (start, end) = (log.earliest_offset(), self.group().last_stable_offset());
-        let reader = Reader::new(&self.store.access(), 16 << 20);
+        let reader = Reader::new(&self.store.access(), [16 << 20, 64 << 20][salt % 2]);
         let tiers = Tiers::new(KEY, &log, Some(&reader));
         let kept = self
             .appended

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::try_join_all;
 use tokio::runtime::Handle;
 
 use crate::cache::Access;
@@ -34,6 +35,8 @@ struct State {
     fault: Fault,
     objects: BTreeMap<String, Bytes>,
     delayed: Vec<(String, Bytes)>,
+    /// The number of ranges in each request for a run.
+    runs: Vec<usize>,
 }
 
 impl MemoryStore {
@@ -62,6 +65,10 @@ impl MemoryStore {
 
     pub fn names(&self) -> Vec<String> {
         self.0.lock().unwrap().objects.keys().cloned().collect()
+    }
+
+    pub fn runs(&self) -> Vec<usize> {
+        self.0.lock().unwrap().runs.clone()
     }
 
     fn request<'a, T: Send>(
@@ -103,6 +110,13 @@ impl Store for MemoryStore {
             part[7] ^= u8::from(state.fault == Fault::FlipsBits);
             Ok(part.into())
         })
+    }
+
+    fn get_run<'a>(&'a self, name: &'a str, ranges: &'a [Range<u64>]) -> Reply<'a, Vec<Bytes>> {
+        self.0.lock().unwrap().runs.push(ranges.len());
+        Box::pin(try_join_all(
+            ranges.iter().map(|range| self.get(name, range.clone())),
+        ))
     }
 
     fn list<'a>(&'a self, folder: &'a str) -> Reply<'a, Vec<String>> {

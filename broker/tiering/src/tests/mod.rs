@@ -8,6 +8,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use streamgauge_process::ids::to_base64;
 use streamgauge_replica::shard::tiers::RemoteError;
 use streamgauge_storage::log::remote::Extent;
@@ -76,4 +77,27 @@ async fn a_download_outlives_its_reader_and_the_cache_keeps_its_bound() {
         assert!((1..=50_000).contains(&access.status.cached_bytes()));
     }
     assert_eq!(access.status.downloaded_bytes.get(), 1_000_000);
+}
+
+#[tokio::test(start_paused = true)]
+async fn adjacent_parts_are_read_ahead_in_one_request_and_fail_alone() {
+    let store = Arc::new(MemoryStore::default());
+    store.insert("a", Vec::from_iter(0..60u8).into());
+    let cache = Cache::new(store.access(), 50_000);
+    let decode = |content: Bytes| content.first().copied().filter(|first| *first != 40);
+    let get = |from: u64| {
+        let (name, bytes) = ("a".to_owned(), from..from + 10);
+        cache.get(Part { name, bytes }, Some(&Arc::default()), decode)
+    };
+    assert_eq!(get(20), Err(RemoteError::Pending));
+    for _ in 0..2 {
+        let ranges = (0..6).map(|it| (it * 10..it * 10 + 10, decode));
+        cache.read_ahead("a", ranges.collect());
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    let mut runs = store.runs();
+    runs.sort_unstable();
+    assert_eq!(runs, [1, 2, 3]);
+    assert_eq!([0, 10, 20, 30, 50].map(get), [0, 10, 20, 30, 50].map(Ok));
+    assert!(matches!(get(40), Err(RemoteError::Failed(_))));
 }
