@@ -325,7 +325,6 @@ async fn max_timestamp(log: LogReader) -> Result<Option<i64>, String> {
 /// The active segment is uploaded only if local retention waits for it: if it is older than this.
 fn oldest_local_ms(config: &TopicConfig, now_ms: i64) -> i64 {
     match (config.local_retention_bytes(), config.local_retention_ms()) {
-        _ if !config.cleanup_policy.delete => 0,
         (0, _) => i64::MAX,
         (_, age_ms @ 0..) => now_ms.saturating_sub(age_ms),
         _ => 0,

@@ -18,8 +18,9 @@ use tokio::time::{Instant, timeout_at};
 use super::read::{self, Committed};
 use super::view::PartitionKey;
 
-/// How long jobs and charts wait for the store. A download goes on after that.
-pub const WAIT_MAX: Duration = Duration::from_secs(20);
+/// How long one read or search waits for the store. A download goes on after that. A broker that
+/// has asked another one waits longer, so it learns the cause.
+pub const WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// The records that partitions have in the store.
 pub trait RemoteReader: Send + Sync {
@@ -235,19 +236,26 @@ impl<'a> Tiers<'a> {
     ) -> Result<Option<TimestampOffset>, ReadError> {
         let local = self.local.clone();
         let found = blocking(move || local.max_timestamp(offset_limit)).await?;
-        let remote = self.local.active_remote();
-        let extents = remote.iter().flat_map(|remote| &remote.extents);
-        let mut times_ms: Vec<i64> = extents.map(|extent| extent.max_timestamp).collect();
-        times_ms.retain(|time_ms| *time_ms >= found.map_or(0, |found| found.timestamp));
-        times_ms.sort_unstable();
-        // The record with an extent's largest timestamp may lie before the log start offset.
-        for time_ms in times_ms.into_iter().rev() {
-            let remote = self.offset_for_timestamp(time_ms, offset_limit, deadline);
-            if let Some(found) = remote.await? {
-                return Ok(Some(found));
+        let Some(remote) = self.local.active_remote() else {
+            return Ok(found);
+        };
+        // Usually the first guess finds a record, and the second none. But the largest timestamp of
+        // an extent or a segment may lie outside the log's offsets, and then bisection follows.
+        let extents_ms = remote.extents.iter().map(|extent| extent.max_timestamp);
+        let known_ms = extents_ms.fold(found.map_or(0, |found| found.timestamp), i64::max);
+        let mut guesses = [known_ms, known_ms.saturating_add(1)].into_iter();
+        let (mut largest, mut low_ms, mut high_ms) = (None, 0_i64, i64::MAX);
+        while low_ms <= high_ms {
+            let guess = guesses.next().filter(|it| (low_ms..=high_ms).contains(it));
+            let time_ms = guess.unwrap_or(low_ms + (high_ms - low_ms) / 2);
+            let search = self.offset_for_timestamp(time_ms, offset_limit, deadline);
+            match search.await? {
+                Some(found) if found.timestamp == i64::MAX => return Ok(Some(found)),
+                Some(found) => (largest, low_ms) = (Some(found), found.timestamp + 1),
+                None => high_ms = time_ms - 1,
             }
         }
-        Ok(found)
+        Ok(largest)
     }
 
     async fn search_remote(

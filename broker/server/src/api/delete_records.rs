@@ -47,7 +47,8 @@ async fn delete(
         return Err(ErrorCode::InvalidTopicException);
     }
     // The records of a topic that is only compacted must not be deleted by offset, as in Kafka.
-    if !topic.config().cleanup_policy.delete {
+    let config = topic.config();
+    if config.cleanup_policy.compact && !config.cleanup_policy.delete {
         return Err(ErrorCode::PolicyViolation);
     }
     let partition = topic.open_partition(index)?;

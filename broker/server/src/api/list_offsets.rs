@@ -2,15 +2,14 @@
 //!
 //! Special timestamps: -1 latest (the last stable offset for `read_committed`), -2 earliest, -3 the
 //! record of the largest timestamp (KIP-734), -4 earliest local (KIP-405), -5 latest tiered
-//! (KIP-1005), -6 earliest pending upload (KIP-1023). Without records in the remote store, -5 finds
-//! nothing and -6 is the earliest. Any other number is a time, and asks for the first record at or
-//! after it, which is looked up inside its batch. If nothing is found, offset and timestamp are -1.
-
-use std::time::Duration;
+//! (KIP-1005), -6 earliest pending upload (KIP-1023). -5 finds nothing without records in the remote
+//! store, and -6 nothing unless a tiered topic has records that are not there yet. Any other number
+//! is a time, and asks for the first record at or after it, which is looked up inside its batch. If
+//! nothing is found, offset and timestamp are -1.
 
 use streamgauge_process::logging;
 use streamgauge_protocol::error::ErrorCode;
-use streamgauge_replica::shard::tiers::RemoteError;
+use streamgauge_replica::shard::tiers::{RemoteError, WAIT_MAX};
 use streamgauge_security::Operation;
 use streamgauge_storage::log::TimestampOffset;
 use tokio::time::Instant;
@@ -35,13 +34,11 @@ const READ_COMMITTED: i8 = 1;
 /// First version whose answer has a leader epoch.
 const LEADER_EPOCH_VERSION: i16 = 4;
 
-/// How long one request waits for the remote store. The partitions that still need it then get
-/// KAFKA_STORAGE_ERROR, and their downloads go on for the client's retry.
-const REMOTE_WAIT_MAX: Duration = Duration::from_secs(3);
-
 pub async fn handle(context: Context, request: ListOffsetsRequest) -> ListOffsetsResponse {
     let read_committed = request.isolation_level == READ_COMMITTED;
-    let deadline = Instant::now() + REMOTE_WAIT_MAX;
+    // The partitions that still need the remote store by then get KAFKA_STORAGE_ERROR, and their
+    // downloads go on for the client's retry.
+    let deadline = Instant::now() + WAIT_MAX;
     let mut topics = Vec::with_capacity(request.topics.len());
     for ListOffsetsTopic {
         name, partitions, ..
@@ -109,7 +106,10 @@ async fn list(
         LATEST => at(offset_limit),
         EARLIEST => at(view.log_start_offset()),
         EARLIEST_LOCAL => at(log.log_start_offset()),
-        EARLIEST_PENDING_UPLOAD => at(remote_end.unwrap_or(0).max(log.log_start_offset())),
+        EARLIEST_PENDING_UPLOAD => match remote_end.unwrap_or(0).max(log.log_start_offset()) {
+            first if first < offset_limit && topic.config().tiering.is_enabled => at(first),
+            _ => Ok(None),
+        },
         LATEST_TIERED => match remote_end.filter(|end| *end > view.log_start_offset()) {
             Some(end) => at(end - 1),
             None => Ok(None),

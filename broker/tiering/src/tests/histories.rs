@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -13,7 +14,7 @@ use streamgauge_config::ConfigLoader;
 use streamgauge_protocol::batch::{
     BatchBuilder, BatchHeader, BatchIter, TransactionMarker, TransactionResult,
 };
-use streamgauge_replica::shard::tiers::{RemoteError, Tiers, WAIT_MAX, Wanted};
+use streamgauge_replica::shard::tiers::{RemoteError, Tiers, Wanted};
 use streamgauge_storage::log::ReadError;
 use tokio::time::Instant;
 
@@ -29,6 +30,8 @@ const SIZES: Sizes = Sizes {
     fan_out: 2,
 };
 const DAY_MS: i64 = 86_400_000;
+/// Enough for a few requests to a slow store.
+const PATIENCE: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Clone, Copy)]
 enum Step {
@@ -246,7 +249,7 @@ impl World {
                 at_least_one: true,
                 lists_aborted: true,
             };
-            let found = tiers.read_checked(wanted, WAIT_MAX).await?;
+            let found = tiers.read_checked(wanted, PATIENCE).await?;
             assert!(found.read.next_offset > offset);
             offset = found.read.next_offset;
             for batch in found.into_slices().into_iter().flat_map(BatchIter::new) {
@@ -259,9 +262,16 @@ impl World {
         };
         let time_ms = probe.header.max_timestamp;
         let first = kept.iter().find(|it| it.header.max_timestamp >= time_ms);
-        let found = tiers.offset_for_timestamp(time_ms, end, Instant::now() + WAIT_MAX);
+        let found = tiers.offset_for_timestamp(time_ms, end, Instant::now() + PATIENCE);
         let found = found.await?.map(|it| it.offset);
         assert_eq!(found, first.map(|it| it.header.base_offset.max(start)));
+        if salt.is_multiple_of(8) && log.active_remote().is_some() {
+            // Of equal timestamps, the first counts.
+            let largest = kept.iter().rev().max_by_key(|it| it.header.max_timestamp);
+            let found = tiers.max_timestamp(end, Instant::now() + PATIENCE).await?;
+            let found = found.map(|it| it.offset);
+            assert_eq!(found, largest.map(|it| it.header.base_offset.max(start)));
+        }
         Ok(())
     }
 
@@ -424,6 +434,36 @@ fn a_local_record_ages_the_objects_under_the_newest_clock() {
         world.take(Step::Append { producer, age_ms }).await;
         world.settle().await;
         assert_eq!(world.store.names(), [""; 0]);
+    });
+}
+
+#[test]
+fn the_largest_timestamp_is_found_wherever_records_were_deleted() {
+    run(async {
+        // The timestamps fall, so the largest of each object and page is the first to go.
+        let mut world = archived().await;
+        for percent in (5..100).step_by(5) {
+            world.take(Step::DeleteRecords { percent }).await;
+            world.check(0).await;
+        }
+    });
+}
+
+#[test]
+fn an_empty_cleanup_policy_keeps_all_records_but_not_on_the_disks() {
+    run(async {
+        let mut world = archived().await;
+        reconfigure(&world, |config| {
+            config.cleanup_policy.delete = false;
+            config.retention_ms = 500;
+        });
+        let (producer, age_ms) = (0, 0);
+        world.take(Step::Append { producer, age_ms }).await;
+        world.settle().await;
+        for log in &world.group().logs {
+            let starts = (log.reader().earliest_offset(), log.log_start_offset());
+            assert_eq!(starts, (0, 62));
+        }
     });
 }
 

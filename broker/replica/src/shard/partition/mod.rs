@@ -445,7 +445,8 @@ pub fn log_config(config: &TopicConfig) -> LogConfig {
         segment_jitter_ms: config.segment_jitter_ms,
         index_interval_bytes: config.index_interval_bytes.unsigned_abs(),
         segment_index_bytes: config.segment_index_bytes.unsigned_abs(),
-        delete: config.cleanup_policy.delete,
+        // An empty policy keeps all records, but in the store.
+        delete: config.cleanup_policy.delete || config.tiering.uploads(),
         retention_bytes: config.local_retention_bytes(),
         retention_ms: config.local_retention_ms(),
     }
