@@ -103,15 +103,7 @@ pub struct TooLong(pub usize);
 impl FetchResponse {
     /// The whole frame, size field included, in the pieces to write one after another.
     pub fn encode(&self, correlation_id: i32, version: i16) -> Result<Vec<Bytes>, TooLong> {
-        let mut writer = Writer {
-            flexible: version >= FLEXIBLE_FROM,
-            out: BytesMut::new(),
-            cuts: Vec::new(),
-            records_bytes: 0,
-        };
-        writer.out.put_i32(0);
-        writer.out.put_i32(correlation_id);
-        writer.no_tags();
+        let mut writer = Writer::response(correlation_id, version >= FLEXIBLE_FROM);
         writer.out.put_i32(self.throttle_time_ms);
         if version >= 7 {
             writer.out.put_i16(self.error_code);
@@ -131,7 +123,7 @@ impl FetchResponse {
             writer.no_tags();
         }
         if version >= 16 && !self.node_endpoints.is_empty() {
-            writer.node_endpoints(&self.node_endpoints)?;
+            writer.tagged_endpoints(&self.node_endpoints)?;
         } else {
             writer.no_tags();
         }
@@ -139,15 +131,34 @@ impl FetchResponse {
     }
 }
 
-struct Writer<'a> {
+/// Writes the fields of a response, and notes where records belong between them.
+pub(crate) struct Writer<'a> {
     flexible: bool,
-    out: BytesMut,
+    pub(crate) out: BytesMut,
     /// Positions in `out` at which records belong.
     cuts: Vec<(usize, &'a [Bytes])>,
     records_bytes: usize,
 }
 
 impl<'a> Writer<'a> {
+    fn new(flexible: bool) -> Self {
+        Self {
+            flexible,
+            out: BytesMut::new(),
+            cuts: Vec::new(),
+            records_bytes: 0,
+        }
+    }
+
+    /// Begins a frame, with room for its size.
+    pub(crate) fn response(correlation_id: i32, flexible: bool) -> Self {
+        let mut writer = Self::new(flexible);
+        writer.out.put_i32(0);
+        writer.out.put_i32(correlation_id);
+        writer.no_tags();
+        writer
+    }
+
     fn partition(&mut self, partition: &'a FetchPartition, version: i16) -> Result<(), TooLong> {
         self.out.put_i32(partition.partition_index);
         self.out.put_i16(partition.error_code);
@@ -171,12 +182,7 @@ impl<'a> Writer<'a> {
         if version >= 11 {
             self.out.put_i32(partition.preferred_read_replica);
         }
-        let bytes = partition.records.iter().map(Bytes::len).sum();
-        self.length(bytes)?;
-        if bytes > 0 {
-            self.cuts.push((self.out.len(), &partition.records));
-            self.records_bytes += bytes;
-        }
+        self.records(&partition.records)?;
         if self.flexible {
             let tags = u8::from(partition.diverging_epoch.is_some())
                 + u8::from(partition.current_leader.is_some());
@@ -197,28 +203,38 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    fn node_endpoints(&mut self, endpoints: &[NodeEndpoint]) -> Result<(), TooLong> {
-        let mut field = Writer {
-            flexible: true,
-            out: BytesMut::new(),
-            cuts: Vec::new(),
-            records_bytes: 0,
-        };
-        field.length(endpoints.len())?;
-        for endpoint in endpoints {
-            field.out.put_i32(endpoint.node_id);
-            field.text(Some(&endpoint.host))?;
-            field.out.put_i32(endpoint.port);
-            field.text(endpoint.rack.as_deref())?;
-            field.no_tags();
+    pub(crate) fn records(&mut self, records: &'a [Bytes]) -> Result<(), TooLong> {
+        let bytes = records.iter().map(Bytes::len).sum();
+        self.length(bytes)?;
+        if bytes > 0 {
+            self.cuts.push((self.out.len(), records));
+            self.records_bytes += bytes;
         }
+        Ok(())
+    }
+
+    pub(crate) fn endpoints(&mut self, endpoints: &[NodeEndpoint]) -> Result<(), TooLong> {
+        self.length(endpoints.len())?;
+        for endpoint in endpoints {
+            self.out.put_i32(endpoint.node_id);
+            self.text(Some(&endpoint.host))?;
+            self.out.put_i32(endpoint.port);
+            self.text(endpoint.rack.as_deref())?;
+            self.no_tags();
+        }
+        Ok(())
+    }
+
+    fn tagged_endpoints(&mut self, endpoints: &[NodeEndpoint]) -> Result<(), TooLong> {
+        let mut field = Writer::new(true);
+        field.endpoints(endpoints)?;
         self.out.put_slice(&[1, 0]);
         self.unsigned(u32::try_from(field.out.len()).map_err(|_| TooLong(field.out.len()))?);
         self.out.put_slice(&field.out);
         Ok(())
     }
 
-    fn finish(mut self) -> Result<Vec<Bytes>, TooLong> {
+    pub(crate) fn finish(mut self) -> Result<Vec<Bytes>, TooLong> {
         let total = self.out.len() - 4 + self.records_bytes;
         let size = i32::try_from(total).map_err(|_| TooLong(total))?;
         self.out[..4].copy_from_slice(&size.to_be_bytes());
@@ -237,7 +253,7 @@ impl<'a> Writer<'a> {
     }
 
     /// The length of an array or of bytes.
-    fn length(&mut self, length: usize) -> Result<(), TooLong> {
+    pub(crate) fn length(&mut self, length: usize) -> Result<(), TooLong> {
         let value = i32::try_from(length).map_err(|_| TooLong(length))?;
         if self.flexible {
             self.unsigned(value as u32 + 1);
@@ -247,7 +263,7 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    fn text(&mut self, text: Option<&str>) -> Result<(), TooLong> {
+    pub(crate) fn text(&mut self, text: Option<&str>) -> Result<(), TooLong> {
         match text {
             None if self.flexible => self.out.put_u8(0),
             None => self.out.put_i16(-1),
@@ -264,7 +280,7 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    fn no_tags(&mut self) {
+    pub(crate) fn no_tags(&mut self) {
         if self.flexible {
             self.out.put_u8(0);
         }

@@ -14,6 +14,8 @@ pub mod monitoring;
 
 pub mod newer;
 
+pub mod share_fetch_response;
+
 pub mod compression;
 pub mod error;
 pub mod fetch_response;

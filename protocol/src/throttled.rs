@@ -2,7 +2,7 @@
 
 use crate::messages;
 use crate::monitoring::MonitoringResponse;
-use crate::newer::{Cordonable, Newer, WithTopicIds};
+use crate::newer::{Cordonable, DescribedShareOffsets, Newer, ShareAcknowledged, WithTopicIds};
 
 pub trait Throttled {
     /// Does nothing if the response has no field for it. Versions without the field leave it out.
@@ -34,7 +34,8 @@ with_field! {
     UnregisterBrokerResponse DescribeTransactionsResponse ListTransactionsResponse
     GetTelemetrySubscriptionsResponse PushTelemetryResponse ListConfigResourcesResponse
     DescribeTopicPartitionsResponse AddRaftVoterResponse RemoveRaftVoterResponse
-    ConsumerGroupHeartbeatResponse ConsumerGroupDescribeResponse
+    ConsumerGroupHeartbeatResponse ConsumerGroupDescribeResponse ShareGroupHeartbeatResponse
+    ShareGroupDescribeResponse AlterShareGroupOffsetsResponse DeleteShareGroupOffsetsResponse
 }
 
 impl Throttled for messages::SaslHandshakeResponse {}
@@ -52,6 +53,18 @@ impl<M: Throttled> Throttled for Newer<M> {
 impl Throttled for Cordonable {
     fn set_throttle_time_ms(&mut self, time_ms: i32) {
         self.response.set_throttle_time_ms(time_ms);
+    }
+}
+
+impl Throttled for ShareAcknowledged {
+    fn set_throttle_time_ms(&mut self, time_ms: i32) {
+        self.response.throttle_time_ms = time_ms;
+    }
+}
+
+impl Throttled for DescribedShareOffsets {
+    fn set_throttle_time_ms(&mut self, time_ms: i32) {
+        self.throttle_time_ms = time_ms;
     }
 }
 

@@ -121,9 +121,18 @@ pub const APIS: &[Api] = &[
     api(72, "PushTelemetry", 0, 0, 0),
     api(74, "ListConfigResources", 0, 1, 0),
     api(75, "DescribeTopicPartitions", 0, 0, 0),
+    api(76, "ShareGroupHeartbeat", 1, 1, 0),
+    api(77, "ShareGroupDescribe", 1, 1, 0),
+    // Version 2 of both is coded by `newer`.
+    api(78, "ShareFetch", 1, 2, 0),
+    api(79, "ShareAcknowledge", 1, 2, 0),
     // Version 1 is read by `newer`.
     api(80, "AddRaftVoter", 0, 1, 0),
     api(81, "RemoveRaftVoter", 0, 0, 0),
+    // Version 1 is coded by `newer`.
+    api(90, "DescribeShareGroupOffsets", 0, 1, 0),
+    api(91, "AlterShareGroupOffsets", 0, 0, 0),
+    api(92, "DeleteShareGroupOffsets", 0, 0, 0),
     Api {
         is_advertised: false,
         ..api(MONITORING, "Monitoring", 0, 0, 0)

@@ -274,26 +274,6 @@ impl Connection {
         sent.map_err(|source| failure(&self.address, source))
     }
 
-    /// Sends version 0 of an API that Streamgauge does not serve, and returns the response frame.
-    pub(super) async fn call_undecoded<R: Request>(
-        &mut self,
-        api: &'static str,
-        request: &R,
-        after: Duration,
-    ) -> Result<Bytes, ClientError> {
-        let address = self.address.clone();
-        if self.served.get(&R::KEY).is_none_or(|(min, _)| *min > 0) {
-            return Err(ClientError::Unsupported { address, api });
-        }
-        let (_, frame) = self.encode(0, request)?;
-        let answer = timeout(after, self.round_trip(frame)).await;
-        answer.map_err(|_| ClientError::Timeout {
-            address,
-            api,
-            after,
-        })?
-    }
-
     pub(super) fn version_of<R: Request>(
         &self,
         version_max: i16,

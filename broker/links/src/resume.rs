@@ -6,13 +6,13 @@ use bytes::Bytes;
 use streamgauge_protocol::batch::{BatchHeader, BatchIter};
 use streamgauge_protocol::compression::Compression;
 use streamgauge_protocol::messages::fetch_response::PartitionData;
+use streamgauge_replica::shard::handle::PartitionHandle;
 use streamgauge_replica::shard::read::read;
+use streamgauge_replica::shard::tiers::Wanted;
 use streamgauge_replica::shard::view::PartitionView;
 use tokio::runtime::{Handle, RuntimeFlavor};
-use tokio::task::{JoinError, spawn_blocking};
-use streamgauge_replica::shard::handle::PartitionHandle;
-use streamgauge_replica::shard::tiers::Wanted;
 use tokio::task::spawn_blocking;
+use tokio::task::{JoinError, spawn_blocking};
 
 use crate::cursor::{Cursor, CursorError, LocalBatches};
 use crate::link::Error;

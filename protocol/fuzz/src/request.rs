@@ -6,7 +6,8 @@ use streamgauge_protocol::frame::{self, FrameError};
 use streamgauge_protocol::messages as m;
 use streamgauge_protocol::monitoring::MonitoringRequest;
 use streamgauge_protocol::newer::{
-    AddressedApiVersions, Newer, TxnMarkers, VoterAddition, WithTopicIds,
+    AddressedApiVersions, Newer, ShareAcknowledge, ShareFetch, TxnMarkers, VoterAddition,
+    WithTopicIds,
 };
 use streamgauge_protocol::versions::{Api, MONITORING};
 
@@ -70,8 +71,15 @@ macro_rules! with_request_type {
             72 => $function::<m::PushTelemetryRequest>($($argument),*),
             74 => $function::<m::ListConfigResourcesRequest>($($argument),*),
             75 => $function::<m::DescribeTopicPartitionsRequest>($($argument),*),
+            76 => $function::<m::ShareGroupHeartbeatRequest>($($argument),*),
+            77 => $function::<m::ShareGroupDescribeRequest>($($argument),*),
+            78 => $function::<ShareFetch>($($argument),*),
+            79 => $function::<ShareAcknowledge>($($argument),*),
             80 => $function::<VoterAddition>($($argument),*),
             81 => $function::<m::RemoveRaftVoterRequest>($($argument),*),
+            90 => $function::<Newer<m::DescribeShareGroupOffsetsRequest>>($($argument),*),
+            91 => $function::<m::AlterShareGroupOffsetsRequest>($($argument),*),
+            92 => $function::<m::DeleteShareGroupOffsetsRequest>($($argument),*),
             MONITORING => $function::<MonitoringRequest>($($argument),*),
             key => panic!("api {key} is served and has no request type here"),
         }

@@ -218,8 +218,46 @@ const LAYOUTS: &[(&str, &[Field])] = &[
         ]),
         nullable(&[TEXT, I32]),
     ]),
+    ("ShareGroupHeartbeat", &[
+        I32, I16, TEXT, TEXT, I32, I32,
+        nullable(&[array(&[UUID, I32S])]),
+    ]),
+    ("ShareGroupDescribe", &[
+        I32,
+        array(&[
+            I16, TEXT, TEXT, TEXT, I32, I32, TEXT,
+            array(&[TEXT, TEXT, I32, TEXT, TEXT, TEXTS, structure(&[array(&[UUID, TEXT, I32S])])]),
+            I32,
+        ]),
+    ]),
+    ("ShareFetch", &[
+        I32, I16, TEXT, I32,
+        array(&[
+            UUID,
+            array(&[
+                I32, I16, TEXT, I16, TEXT, structure(&[I32, I32]), BLOB,
+                array(&[I64, I64, I16]),
+            ]),
+        ]),
+        array(&[I32, TEXT, I32, TEXT]),
+    ]),
+    ("ShareAcknowledge", &[
+        I32, I16, TEXT, I32.since(2),
+        array(&[UUID, array(&[I32, I16, TEXT, structure(&[I32, I32])])]),
+        array(&[I32, TEXT, I32, TEXT]),
+    ]),
     ("AddRaftVoter", &[I32, I16, TEXT]),
     ("RemoveRaftVoter", &[I32, I16, TEXT]),
+    ("DescribeShareGroupOffsets", &[
+        I32,
+        array(&[
+            TEXT,
+            array(&[TEXT, UUID, array(&[I32, I64, I32, I64.since(1), I16, TEXT])]),
+            I16, TEXT,
+        ]),
+    ]),
+    ("AlterShareGroupOffsets", &[I32, I16, TEXT, array(&[TEXT, UUID, array(&[I32, I16, TEXT])])]),
+    ("DeleteShareGroupOffsets", &[I32, I16, TEXT, array(&[TEXT, UUID, I16, TEXT])]),
     ("Monitoring", &[I16, BLOB]),
 ];
 

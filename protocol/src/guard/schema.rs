@@ -106,8 +106,15 @@ pub(super) fn fields(api_key: i16) -> Option<&'static [Field]> {
         72 => PUSH_TELEMETRY,
         74 => LIST_CONFIG_RESOURCES,
         75 => DESCRIBE_TOPIC_PARTITIONS,
+        76 => SHARE_GROUP_HEARTBEAT,
+        77 => SHARE_GROUP_DESCRIBE,
+        78 => SHARE_FETCH,
+        79 => SHARE_ACKNOWLEDGE,
         80 => ADD_RAFT_VOTER,
         81 => REMOVE_RAFT_VOTER,
+        90 => DESCRIBE_SHARE_GROUP_OFFSETS,
+        91 => ALTER_SHARE_GROUP_OFFSETS,
+        92 => DELETE_SHARE_GROUP_OFFSETS,
         // An API of our own, see `versions::MONITORING`.
         0x5347 => MONITORING,
         _ => return None,
@@ -714,6 +721,84 @@ const DESCRIBE_TOPIC_PARTITIONS: &[Field] = &[
         text(),   // topic_name
         fixed(4), // partition_index
     ]), // cursor
+];
+
+const SHARE_GROUP_HEARTBEAT: &[Field] = &[
+    text(),   // group_id
+    text(),   // member_id
+    fixed(4), // member_epoch
+    text(),   // rack_id
+    texts(),  // subscribed_topic_names
+];
+
+const SHARE_GROUP_DESCRIBE: &[Field] = CONSUMER_GROUP_DESCRIBE;
+
+const SHARE_FETCH: &[Field] = &[
+    text(),            // group_id
+    text(),            // member_id
+    fixed(4),          // share_session_epoch
+    fixed(4),          // max_wait_ms
+    fixed(4),          // min_bytes
+    fixed(4),          // max_bytes
+    fixed(4),          // max_records
+    fixed(4),          // batch_size
+    fixed(1).since(2), // share_acquire_mode
+    fixed(1).since(2), // is_renew_ack
+    array(SHARE_TOPIC),
+    array(&[
+        fixed(16),  // topic_id
+        numbers(4), // partitions
+    ]), // forgotten_topics_data
+];
+
+const SHARE_ACKNOWLEDGE: &[Field] = &[
+    text(),            // group_id
+    text(),            // member_id
+    fixed(4),          // share_session_epoch
+    fixed(1).since(2), // is_renew_ack
+    array(SHARE_TOPIC),
+];
+
+/// A member may send an acknowledge type for each record that it holds. So that array of bytes is
+/// checked as a blob, which has the same encoding and does not count against the limit on elements.
+const SHARE_TOPIC: &[Field] = &[
+    fixed(16), // topic_id
+    array(&[
+        fixed(4), // partition_index
+        array(&[
+            fixed(8), // first_offset
+            fixed(8), // last_offset
+            blob(),   // acknowledge_types
+        ]), // acknowledgement_batches
+    ]), // partitions
+];
+
+const DESCRIBE_SHARE_GROUP_OFFSETS: &[Field] = &[
+    array(&[
+        text(), // group_id
+        array(&[
+            text(),     // topic_name
+            numbers(4), // partitions
+        ]), // topics
+    ]), // groups
+];
+
+const ALTER_SHARE_GROUP_OFFSETS: &[Field] = &[
+    text(), // group_id
+    array(&[
+        text(), // topic_name
+        array(&[
+            fixed(4), // partition_index
+            fixed(8), // start_offset
+        ]), // partitions
+    ]), // topics
+];
+
+const DELETE_SHARE_GROUP_OFFSETS: &[Field] = &[
+    text(), // group_id
+    array(&[
+        text(), // topic_name
+    ]), // topics
 ];
 
 const MONITORING: &[Field] = &[

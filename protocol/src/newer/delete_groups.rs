@@ -10,7 +10,7 @@ use kafka_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse};
 use kafka_protocol::protocol::buf::{ByteBuf, ByteBufMut};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion};
 
-use super::{Newer, encoded_size, put_length, put_unsigned_varint};
+use super::{Newer, encoded_size, put_length, put_nullable_string, put_unsigned_varint};
 use crate::error::{ErrorCode, ParseResponseErrorCode};
 
 /// The last version that the message crate has.
@@ -39,13 +39,7 @@ impl Encodable for Newer<DeleteGroupsResponse> {
             put_length(buf, result.group_id.len())?;
             buf.put_slice(result.group_id.as_bytes());
             buf.put_i16(result.error_code);
-            match result.error_code.err().and_then(message) {
-                Some(message) => {
-                    put_length(buf, message.len())?;
-                    buf.put_slice(message.as_bytes());
-                }
-                None => put_unsigned_varint(buf, 0),
-            }
+            put_nullable_string(buf, result.error_code.err().and_then(message))?;
             put_unsigned_varint(buf, 0);
         }
         put_unsigned_varint(buf, 0);

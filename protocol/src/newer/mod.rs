@@ -9,12 +9,20 @@ mod delete_groups;
 mod log_dirs;
 mod markers;
 mod offsets;
+mod share_delivery;
+mod share_offsets;
+#[cfg(test)]
+mod share_tests;
 mod txn_offsets;
 mod voters;
 
 pub use api_versions::AddressedApiVersions;
 pub use log_dirs::Cordonable;
 pub use markers::{TxnMarker, TxnMarkers};
+pub use share_delivery::{ShareAcknowledge, ShareAcknowledged, ShareFetch};
+pub use share_offsets::{
+    DescribedShareOffsets, ShareGroupOffsets, SharePartitionOffset, ShareTopicOffsets,
+};
 pub use txn_offsets::WithTopicIds;
 pub use voters::VoterAddition;
 
@@ -26,6 +34,33 @@ use uuid::Uuid;
 /// A message that can also be read or written in versions that the message crate does not have.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Newer<M>(pub M);
+
+/// The most elements for which an array is allocated before they are read.
+const PREALLOCATED_MAX: usize = 1_024;
+
+/// Gives the versions, all flexible, to a request and its response, so that clients can use them.
+macro_rules! flexible_messages {
+    (@message $message:ty, $header:literal, $min:literal, $max:literal) => {
+        impl $crate::codec::Message for $message {
+            const VERSIONS: $crate::codec::VersionRange = $crate::codec::VersionRange {
+                min: $min,
+                max: $max,
+            };
+            const DEPRECATED_VERSIONS: Option<$crate::codec::VersionRange> = None;
+        }
+
+        impl $crate::codec::HeaderVersion for $message {
+            fn header_version(_: i16) -> i16 {
+                $header
+            }
+        }
+    };
+    ($request:ty, $response:ty, $min:literal, $max:literal) => {
+        flexible_messages!(@message $request, 2, $min, $max);
+        flexible_messages!(@message $response, 1, $min, $max);
+    };
+}
+use flexible_messages;
 
 fn uuid<B: ByteBuf>(buf: &mut B) -> Result<Uuid> {
     Ok(Uuid::from_u128(buf.try_get_u128()?))
@@ -56,6 +91,22 @@ fn put_length<B: ByteBufMut>(buf: &mut B, length: usize) -> Result<()> {
     let length = u32::try_from(length)?.saturating_add(1);
     put_unsigned_varint(buf, length);
     Ok(())
+}
+
+fn put_nullable_string<B: ByteBufMut>(buf: &mut B, string: Option<&str>) -> Result<()> {
+    match string {
+        Some(string) => {
+            put_length(buf, string.len())?;
+            buf.put_slice(string.as_bytes());
+        }
+        None => buf.put_u8(0),
+    }
+    Ok(())
+}
+
+fn put_array<B: ByteBufMut>(buf: &mut B, elements: &[impl Encodable], version: i16) -> Result<()> {
+    put_length(buf, elements.len())?;
+    elements.iter().try_for_each(|it| it.encode(buf, version))
 }
 
 /// The size of a small message, found by encoding it.
@@ -98,7 +149,7 @@ fn nullable_array<T, B: ByteBuf>(
         count <= buf.remaining(),
         "an array of {count} elements does not fit the bytes that remain"
     );
-    let mut elements = Vec::new();
+    let mut elements = Vec::with_capacity(count.min(PREALLOCATED_MAX));
     for _ in 0..count {
         elements.push(element(buf)?);
     }
