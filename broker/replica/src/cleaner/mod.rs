@@ -41,6 +41,8 @@ pub struct Cleaner {
     /// How often that was not so.
     refusals: AtomicU64,
     pace: Pace,
+    /// The wait between two looks for work.
+    backoff: watch::Sender<Duration>,
     logs: Mutex<Logs>,
     pub meters: CleanerMeters,
 }
@@ -97,6 +99,10 @@ impl Drop for Claim<'_> {
     }
 }
 
+fn millis(ms: i64) -> Duration {
+    Duration::from_millis(ms.unsigned_abs())
+}
+
 impl Cleaner {
     /// `is_allowed` says whether all brokers of the cluster know what compaction leaves in a log.
     pub fn new(
@@ -109,6 +115,7 @@ impl Cleaner {
         Self {
             topics,
             pace: Pace::new(config.log_cleaner_io_max_bytes_per_second),
+            backoff: watch::Sender::new(millis(config.log_cleaner_backoff_ms)),
             config,
             is_allowed: Box::new(is_allowed),
             refusals: AtomicU64::new(0),
@@ -145,13 +152,12 @@ impl Cleaner {
         if !self.config.log_cleaner_enable {
             return;
         }
-        let backoff = Duration::from_millis(self.config.log_cleaner_backoff_ms.unsigned_abs());
         // The first look waits too, so that partitions and jobs recover before a large compaction.
         let mut had_work = false;
         while !*stopping.borrow_and_update() {
             let work = async {
                 if !had_work {
-                    tokio::time::sleep(backoff).await;
+                    self.back_off().await;
                 }
                 had_work = self.compact_dirtiest().await;
             };
@@ -163,6 +169,24 @@ impl Cleaner {
                     }
                 }
                 () = work => {}
+            }
+        }
+    }
+
+    /// Takes the dynamic value of `log.cleaner.backoff.ms`, if there is one. It also applies to
+    /// waits that have begun.
+    pub fn set_backoff_ms(&self, dynamic_ms: Option<i64>) {
+        let next = millis(dynamic_ms.unwrap_or(self.config.log_cleaner_backoff_ms));
+        self.backoff
+            .send_if_modified(|backoff| std::mem::replace(backoff, next) != next);
+    }
+
+    async fn back_off(&self) {
+        let (begun, mut backoff) = (Instant::now(), self.backoff.subscribe());
+        loop {
+            let left = backoff.borrow_and_update().saturating_sub(begun.elapsed());
+            if tokio::time::timeout(left, backoff.changed()).await.is_err() {
+                return;
             }
         }
     }

@@ -131,6 +131,26 @@ async fn the_first_look_after_a_start_waits_like_the_later_ones() {
     assert_eq!(started.elapsed(), backoff * 5 / 2, "a stop ends the wait");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_new_backoff_applies_to_the_wait_that_has_begun() {
+    let config = ConfigLoader::new().finish("test").unwrap();
+    let (topics, _) = topic(config.topic_defaults.clone(), Vec::new());
+    let (started, (looked, looks)) = (Instant::now(), unbounded());
+    let is_allowed = move || looked.send(started.elapsed().as_secs()).is_ok();
+    let cleaner = Arc::new(Cleaner::new(topics, Arc::new(config), is_allowed));
+    let (stop, stopping) = watch::channel(false);
+    tokio::join!(Arc::clone(&cleaner).run(stopping), async {
+        for (seconds, dynamic_ms) in [(1, Some(2_000)), (4, None)] {
+            tokio::time::sleep(Duration::from_secs(seconds)).await;
+            cleaner.set_backoff_ms(dynamic_ms);
+        }
+        tokio::time::sleep(Duration::from_secs(20)).await;
+        stop.send_replace(true);
+    });
+    // Without the dynamic value, the wait from second 4 on takes the default of 15 s.
+    assert_eq!(Vec::from_iter(looks.try_iter()), [2, 4, 19]);
+}
+
 #[test]
 fn a_log_is_compacted_once_its_records_have_waited_for_long() {
     let mut config = ConfigLoader::new().finish("test").unwrap().topic_defaults;

@@ -14,7 +14,7 @@ use streamgauge_cluster::controller::image::{BrokerInfo, Endpoint};
 use streamgauge_cluster::controller::levels;
 use streamgauge_cluster::controller::namesakes::SHARD_DIRECTORY_PREFIX;
 use streamgauge_cluster::controller::{self, Controller, ControllerError, Placed};
-use streamgauge_config::BrokerConfig;
+use streamgauge_config::{BrokerConfig, dynamic_long};
 use streamgauge_coordinators::coordinator::clock::Clock;
 use streamgauge_coordinators::group::service::GroupCoordinator;
 use streamgauge_coordinators::transaction::service::TransactionCoordinator;
@@ -338,6 +338,10 @@ pub async fn start(
             cluster::throttle::follow(Arc::clone(&node)),
         ),
         failures.spawn(
+            "the follower of the cleaner's backoff",
+            follow_cleaner_backoff(Arc::clone(&node), Arc::clone(&broker.cleaner)),
+        ),
+        failures.spawn(
             "the reporter of damaged replicas",
             cluster::damage::report(Arc::clone(&node)),
         ),
@@ -369,6 +373,22 @@ pub async fn start(
         stop,
         tasks,
     })
+}
+
+/// Gives the cleaner the dynamic value of `log.cleaner.backoff.ms`, until the broker stops.
+async fn follow_cleaner_backoff(node: Arc<Node>, cleaner: Arc<Cleaner>) {
+    let mut metadata = node.controller.changes();
+    loop {
+        let backoff_ms = node
+            .controller
+            .read(|image| dynamic_long(image, node.id(), "log.cleaner.backoff.ms"));
+        cleaner.set_backoff_ms(backoff_ms);
+        tokio::select! {
+            biased;
+            () = node.stopping() => return,
+            Ok(()) = metadata.changed() => {}
+        }
+    }
 }
 
 pub(super) fn meta_properties(
