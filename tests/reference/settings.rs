@@ -55,11 +55,13 @@ fn topic_settings() -> String {
 
 fn group_settings() -> String {
     let rows = GROUP_DEFINITIONS.iter().map(|setting| {
-        let [name, kind, ..] = common_cells(setting);
-        let default = format!("`group.{}`", setting.name);
+        let [name, kind, mut default, _] = common_cells(setting);
+        if setting.default.is_none() {
+            default = format!("`group.{}`", setting.name);
+        }
         [name, kind, default, description(setting, true)]
     });
-    table(["Setting", "Type", "Broker default", "Description"], rows)
+    table(["Setting", "Type", "Default", "Description"], rows)
 }
 
 fn client_metrics_settings() -> String {

@@ -230,6 +230,16 @@ impl BrokerConfig {
         read.remote()
     }
 
+    /// The settings of share groups.
+    #[doc(hidden)]
+    pub fn share(&self) -> super::share::ShareConfig {
+        let read = Reader {
+            settings: &self.settings,
+            problems: Vec::new(),
+        };
+        read.share()
+    }
+
     /// The value of `serve --mirror`.
     pub fn mirror(&self) -> Option<String> {
         Some(self.settings.value("streamgauge.mirror")?.to_string())
@@ -258,6 +268,7 @@ impl BrokerConfig {
         read.check_ports(&listeners);
         read.check_bounds();
         read.check_remote();
+        read.check_share();
         let http_listeners = read.http_listeners("http.listeners");
         let ingest = read.ingest();
         let with_grpc = [&http_listeners[..], &ingest.otlp_grpc_listeners].concat();

@@ -112,6 +112,11 @@ pub static BROKER_DEFINITIONS: &[Definition] = &[
     setting("default.replication.factor", Int, "1", AtLeast(1),
         "The replication factor of topics that are created without one."),
     setting("delete.topic.enable", Boolean, "true", Any, "Whether topics can be deleted."),
+    setting("errors.deadletterqueue.auto.create.topics.enable", Boolean, "false", Any,
+        "Whether the dead-letter topic of a share group is created if it does not exist."),
+    setting("errors.deadletterqueue.topic.name.prefix", String, "dlq.", Any,
+        "The prefix that the name of a dead-letter topic must have. If empty, any name is \
+         allowed."),
     setting("fetch.max.bytes", Int, "57671680", AtLeast(1_024),
         "The maximum size of a fetch response. The first batch is returned even if it is larger."),
     setting(FOLLOWER_THROTTLED_RATE, Long, LONG_MAX, AtLeast(0),
@@ -140,6 +145,9 @@ pub static BROKER_DEFINITIONS: &[Definition] = &[
          changes of ACLs. New topics are matched at the next heartbeat."),
     setting("group.consumer.session.timeout.ms", Int, "45000", AtLeast(1),
         "The time without a heartbeat after which a member of the consumer protocol is removed."),
+    setting("group.coordinator.rebalance.protocols", List, "classic,consumer,share", Any,
+        "Not needed: these protocols are enabled if metadata.version allows them. Kafka's \
+         default has streams in the place of share.").without_effect(),
     setting("group.initial.rebalance.delay.ms", Int, "3000", AtLeast(0),
         "How long a new consumer group waits for more members before its first rebalance. \
          `streamgauge demo` sets it to 0."),
@@ -149,6 +157,46 @@ pub static BROKER_DEFINITIONS: &[Definition] = &[
         "The maximum number of members in a group of the classic protocol."),
     setting("group.min.session.timeout.ms", Int, "6000", AtLeast(1),
         "The minimum session timeout that a group member can request."),
+    setting("group.share.assignment.interval.ms", Int, "1000", AtLeast(0),
+        "Default of the group config share.assignment.interval.ms."),
+    setting("group.share.delivery.count.limit", Int, "5", Between(2, 10),
+        "Default of the group config share.delivery.count.limit."),
+    setting("group.share.heartbeat.interval.ms", Int, "5000", AtLeast(1),
+        "Default of the group config share.heartbeat.interval.ms."),
+    setting("group.share.max.assignment.interval.ms", Int, "15000", AtLeast(0),
+        "The maximum of the group config share.assignment.interval.ms."),
+    setting("group.share.max.delivery.count.limit", Int, "10", Between(5, 25),
+        "The maximum of the group config share.delivery.count.limit."),
+    setting("group.share.max.heartbeat.interval.ms", Int, "15000", AtLeast(1),
+        "The maximum of the group config share.heartbeat.interval.ms."),
+    setting("group.share.max.partition.max.record.locks", Int, "4000", Between(2_000, 10_000),
+        "The maximum of the group config share.partition.max.record.locks."),
+    setting("group.share.max.record.lock.duration.ms", Int, "60000", Between(30_000, 3_600_000),
+        "The maximum of the group config share.record.lock.duration.ms."),
+    setting("group.share.max.session.timeout.ms", Int, "60000", AtLeast(1),
+        "The maximum of the group config share.session.timeout.ms."),
+    setting("group.share.max.share.sessions", Int, "2000", AtLeast(1),
+        "The maximum number of share sessions on this broker."),
+    setting("group.share.max.size", Int, "200", Between(1, 1_000),
+        "The maximum number of members in a share group."),
+    setting("group.share.min.assignment.interval.ms", Int, "0", AtLeast(0),
+        "The minimum of the group config share.assignment.interval.ms."),
+    setting("group.share.min.delivery.count.limit", Int, "2", Between(2, 5),
+        "The minimum of the group config share.delivery.count.limit."),
+    setting("group.share.min.heartbeat.interval.ms", Int, "5000", AtLeast(1),
+        "The minimum of the group config share.heartbeat.interval.ms."),
+    setting("group.share.min.partition.max.record.locks", Int, "100", Between(100, 2_000),
+        "The minimum of the group config share.partition.max.record.locks."),
+    setting("group.share.min.record.lock.duration.ms", Int, "15000", Between(1_000, 30_000),
+        "The minimum of the group config share.record.lock.duration.ms."),
+    setting("group.share.min.session.timeout.ms", Int, "45000", AtLeast(1),
+        "The minimum of the group config share.session.timeout.ms."),
+    setting("group.share.partition.max.record.locks", Int, "2000", Between(100, 10_000),
+        "Default of the group config share.partition.max.record.locks."),
+    setting("group.share.record.lock.duration.ms", Int, "30000", Between(1_000, 3_600_000),
+        "Default of the group config share.record.lock.duration.ms."),
+    setting("group.share.session.timeout.ms", Int, "45000", AtLeast(1),
+        "Default of the group config share.session.timeout.ms."),
     setting("http.allowed.hosts", List, "", Any,
         "Host names under which the HTTP port can be reached, in addition to IP addresses, \
          localhost, the machine's host name and the hosts of advertised.listeners. Other names are \
@@ -320,6 +368,20 @@ pub static BROKER_DEFINITIONS: &[Definition] = &[
          OAuthBearerValidatorCallbackHandler.").without_effect(),
     setting("sasl.server.max.receive.size", Int, "524288", AtLeast(1),
         "The maximum size in bytes of a request from a client that has not authenticated."),
+    setting("share.coordinator.snapshot.update.records.per.snapshot", Int, "500", Between(0, 500),
+        "The number of updates to a share-partition's state after which a snapshot of it is \
+         written."),
+    setting("share.coordinator.state.topic.min.isr", Short, "2", AtLeast(1),
+        "The min.insync.replicas of __share_group_state, capped at the topic's replica count."),
+    setting("share.coordinator.state.topic.num.partitions", Int, "50", AtLeast(1),
+        "The partition count of __share_group_state. Cannot be changed once the topic exists."),
+    setting("share.coordinator.state.topic.replication.factor", Short, "3", AtLeast(1),
+        "The replication factor of __share_group_state. If the cluster has fewer brokers, the \
+         topic is created with fewer replicas."),
+    setting("share.coordinator.state.topic.segment.bytes", Int, "104857600", AtLeast(1_048_576),
+        "The segment size of __share_group_state."),
+    setting("share.coordinator.write.timeout.ms", Int, "5000", AtLeast(1),
+        "The maximum time that a write to __share_group_state waits for replication."),
     setting("socket.listen.backlog.size", Int, "1024", AtLeast(1),
         "The maximum number of connections waiting to be accepted. Kafka's default is 50."),
     setting("socket.receive.buffer.bytes", Int, "-1", AtLeast(-1),
@@ -605,7 +667,7 @@ pub fn is_dynamic_only(name: &str) -> bool {
 
 /// Whether a running broker accepts a change of the setting. It does for the defaults of topic
 /// settings, which topics look up whenever the metadata changes, for settings that exist only at
-/// run time, for the limits of jobs and of connections, and for the least rate of backlogs.
+/// run time, and for those listed here.
 pub fn is_dynamic(name: &str) -> bool {
     is_dynamic_only(name)
         || is_topic_default(name)
@@ -615,6 +677,10 @@ pub fn is_dynamic(name: &str) -> bool {
             AGGREGATION_STATE_BYTES_MAX,
             CATCH_UP_RATE_MIN,
             CONNECTION_OVERRIDES,
+            "errors.deadletterqueue.auto.create.topics.enable",
+            "errors.deadletterqueue.topic.name.prefix",
+            "group.share.assignment.interval.ms",
+            "log.cleaner.backoff.ms",
             "max.connections",
             "max.connections.per.ip",
         ]

@@ -17,6 +17,8 @@ pub mod registry;
 #[doc(hidden)]
 pub mod remote;
 pub mod security;
+#[doc(hidden)]
+pub mod share;
 
 pub mod client_metrics;
 pub mod group;

@@ -91,9 +91,14 @@ pub trait ConfigImage {
         true
     }
 
-    /// The settings of consumer groups, by group id. `None` unless all brokers can read them.
+    /// The settings of groups, by group id. `None` unless all brokers can read them.
     fn group_overrides(&self) -> Option<&BTreeMap<String, ConfigMap>> {
         None
+    }
+
+    /// Whether all brokers know share groups and their settings.
+    fn has_share_groups(&self) -> bool {
+        false
     }
 }
 

@@ -22,8 +22,10 @@ fn load(yaml: &str) -> Result<BrokerConfig, ConfigError> {
 fn tables_are_sorted_and_their_defaults_are_valid() {
     assert!(TOPIC_DEFINITIONS.is_sorted_by_key(|topic| topic.definition.name));
     assert!(BROKER_DEFINITIONS.is_sorted_by_key(|definition| definition.name));
+    let groups = super::group::GROUP_DEFINITIONS;
+    assert!(groups.is_sorted_by_key(|definition| definition.name));
     let topics = TOPIC_DEFINITIONS.iter().map(|topic| &topic.definition);
-    for definition in topics.chain(BROKER_DEFINITIONS) {
+    for definition in topics.chain(BROKER_DEFINITIONS).chain(groups) {
         if let Some(default) = definition.default {
             definition.parse(default).unwrap();
         }
@@ -376,6 +378,7 @@ fn topic_defaults_and_limits_change_at_run_time() {
     assert!(is_dynamic("message.max.bytes"));
     assert!(is_dynamic(AGGREGATION_STATE_BYTES_MAX));
     assert!(is_dynamic(CATCH_UP_RATE_MIN));
+    assert!(is_dynamic("log.cleaner.backoff.ms"));
     assert!(!is_dynamic("log.retention.hours"));
     assert!(!is_dynamic("node.id"));
 }
@@ -413,6 +416,7 @@ fn every_setting_is_read_or_marked_as_without_effect() {
         "security.rs",
         "registry.rs",
         "remote.rs",
+        "share.rs",
     ]
     .map(read)
     .concat();

@@ -276,6 +276,12 @@ pub fn inherited_value(
     }
 }
 
+/// Whether share groups may write dead letters to a topic with these overrides.
+pub fn takes_dead_letters(overrides: &ConfigMap) -> bool {
+    let text = overrides.get("errors.deadletterqueue.group.enable");
+    text.is_some_and(|text| text.trim().eq_ignore_ascii_case("true"))
+}
+
 fn synonyms(topic: &TopicDefinition) -> impl Iterator<Item = &'static str> + Clone {
     topic.synonyms.iter().map(|synonym| synonym.name)
 }

@@ -97,7 +97,7 @@ pub static TOPIC_DEFINITIONS: &[TopicDefinition] = &[
         "How long a compacted topic retains tombstones, so that a consumer that reads from the \
          beginning has time to see them."), &[same("log.cleaner.delete.retention.ms")]),
     topic(Definition::new("errors.deadletterqueue.group.enable", Boolean, Some("false"), Any,
-        "Whether share groups can write undeliverable records to this topic.").without_effect(), &[]),
+        "Whether share groups can write undeliverable records to this topic."), &[]),
     topic(Definition::new("file.delete.delay.ms", Long, Some("60000"), AtLeast(0),
         "With tiered storage, the delay before expired objects are removed from the store."), &[same("log.segment.delete.delay.ms")]),
     topic(Definition::new("flush.messages", Long, Some(LONG_MAX), AtLeast(1),

@@ -754,6 +754,10 @@ impl ConfigImage for Image {
         self.may_write(Format::ConsumerGroups)
             .then_some(&*self.group_configs)
     }
+
+    fn has_share_groups(&self) -> bool {
+        self.may_write(Format::ShareGroups)
+    }
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@
 //! | 29 | 4.2-IV1 | everything before there were levels |
 //! | 30 | 4.3-IV0 | metadata snapshots, compaction, client metrics, security, witnesses, journals |
 //! | 31 | 4.4-IV0 | revised results, more formats and functions, result limits; KIP-848; links |
-//! | 32 | 4.4-IV1 | one planner; gaps, mirror prefixes, the metrics topic, marks of rules, tiering |
+//! | 32 | 4.4-IV1 | one planner; gaps, mirror prefixes, the metrics topic, tiering, share groups |
 
 use std::collections::BTreeMap;
 
@@ -31,6 +31,10 @@ pub const KNOWN: Levels = Levels {
     min: FIRST,
     max: 32,
 };
+
+/// Why a cluster below the level of [`Format::ShareGroups`] refuses them and their settings.
+pub const SHARE_GROUPS_NEED_LEVEL: &str = "share groups need metadata.version 32: upgrade all \
+                                           brokers, then raise it with kafka-features.sh";
 
 /// The level of clusters that have never set one.
 pub const FIRST: i16 = 29;
@@ -97,6 +101,8 @@ pub enum Format {
     Rejoin,
     /// The remote log of a partition: in its Raft log, its Raft snapshots and its start checkpoint.
     TieredStorage,
+    /// The records and settings of share groups, the topic of their state, and the requests for it.
+    ShareGroups,
 }
 
 impl Format {
@@ -129,6 +135,7 @@ impl Format {
             | Self::ChartOptions
             | Self::Cordon
             | Self::TieredStorage
+            | Self::ShareGroups
             | Self::Planner => 32,
         }
     }

@@ -110,7 +110,7 @@ pub enum MetadataRecord {
         name: String,
         configs: BTreeMap<String, String>,
     },
-    /// All settings of a consumer group.
+    /// All settings of a group.
     GroupConfigs {
         group_id: String,
         configs: BTreeMap<String, String>,

@@ -73,7 +73,7 @@ fn the_file_of_a_combined_node_starts_a_cluster_of_one() {
     assert_eq!(
         warning(&config, "Kafka"),
         "these Kafka settings have no meaning here and are ignored: inter.broker.listener.name, \
-         num.io.threads, share.coordinator.state.topic.min.isr"
+         num.io.threads"
     );
 }
 

@@ -5,11 +5,13 @@
 
 use std::collections::{HashMap, HashSet};
 
+use streamgauge_cluster::controller::decide::check_topic_name;
+use streamgauge_cluster::controller::levels::SHARE_GROUPS_NEED_LEVEL;
 use streamgauge_config::broker::parse_connection_overrides;
 use streamgauge_config::client_metrics::{
     Subscription, SubscriptionError, client_metrics_definition,
 };
-use streamgauge_config::group::{self, GROUPS_MAX, group_definition};
+use streamgauge_config::group::{self, DEAD_LETTER_TOPIC, GROUPS_MAX, group_definition};
 use streamgauge_config::{
     AGGREGATION, BrokerConfig, BrokerLayers, CONNECTION_OVERRIDES, ConfigImage, ConfigMap,
     ConfigType, ConfigValue, Definition, JOB_SETTINGS, TopicConfig, broker_definition, is_dynamic,
@@ -321,6 +323,17 @@ impl Resource<'_> {
         let new = self.apply(old.unwrap_or(&ConfigMap::new()), group_definition)?;
         group::check(&new, &config.settings)
             .map_err(|message| (ErrorCode::InvalidConfig, message))?;
+        if !image.has_share_groups() && new.keys().any(|name| group::is_of_share_groups(name)) {
+            let message = SHARE_GROUPS_NEED_LEVEL.to_owned();
+            return Err((ErrorCode::UnsupportedVersion, message));
+        }
+        let dead_letters = new.get(DEAD_LETTER_TOPIC).map(|name| name.trim());
+        if let Some(topic) = dead_letters.filter(|name| !name.is_empty()) {
+            check_topic_name(topic).map_err(|refusal| {
+                let message = format!("{DEAD_LETTER_TOPIC}: {}", refusal.message);
+                (ErrorCode::InvalidConfig, message)
+            })?;
+        }
         if old.is_none() && !new.is_empty() && groups.len() >= GROUPS_MAX {
             let message = format!("{GROUPS_MAX} groups have settings already; delete unused ones");
             return Err((ErrorCode::PolicyViolation, message));
@@ -605,6 +618,25 @@ mod tests {
         ] {
             assert_eq!(topic(operations), Err((code, message.to_owned())));
         }
+    }
+
+    #[test]
+    fn a_share_group_gets_settings_once_all_brokers_know_them() {
+        use streamgauge_cluster::controller::{image, record::MetadataRecord};
+        let code = |level, name: &str, value: &str| {
+            let mut image = image::Image::default();
+            image.apply(MetadataRecord::Level { level });
+            let group = resource(RESOURCE_GROUP, "g", &[(name, SET, Some(value))]);
+            let request = IncrementalAlterConfigsRequest::default().with_resources(vec![group]);
+            let decision = incremental_alter(&request, &image, &config(""), &|_, _, _| Ok(()));
+            decision.response.responses[0].error_code
+        };
+        assert_eq!(code(31, "consumer.session.timeout.ms", "50000"), 0);
+        let too_early = code(31, DEAD_LETTER_TOPIC, "dlq.a");
+        assert_eq!(too_early, ErrorCode::UnsupportedVersion.code());
+        assert_eq!(code(32, DEAD_LETTER_TOPIC, "dlq.a"), 0);
+        let misnamed = code(32, DEAD_LETTER_TOPIC, "dlq/a");
+        assert_eq!(misnamed, ErrorCode::InvalidConfig.code());
     }
 
     #[test]

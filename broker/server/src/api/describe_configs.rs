@@ -246,15 +246,13 @@ impl Describer<'_> {
         group_id: &str,
     ) -> DescribeConfigsResourceResult {
         let (name, groups) = (definition.name, self.image.group_overrides());
-        let own = groups.and_then(|groups| group::own_value(groups.get(group_id)?, name));
-        let (value, source) = match own {
-            Some(value) => (value.into(), ConfigSource::Group),
+        let (value, source) = match groups.and_then(|groups| groups.get(group_id)?.get(name)) {
+            Some(text) => (normalized(definition, text), ConfigSource::Group),
             None => (
-                group::default_value(self.layers.fixed, name),
+                group::inherited_text(definition, &self.layers).unwrap_or_default(),
                 ConfigSource::Default,
             ),
         };
-        let value = value.to_string();
         let synonyms = vec![synonym(name, Some(&value), source)];
         self.setting(definition, Some(value), source, synonyms)
     }

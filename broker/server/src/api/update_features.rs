@@ -1,8 +1,8 @@
 //! UpdateFeatures, versions 0 to 2 (KIP-584, KIP-778, KIP-1022): raises `metadata.version`.
 //!
 //! All features of a request are changed or none. `transaction.version` has one level only,
-//! `group.version` follows `metadata.version`, and other features of Kafka are not there. What a
-//! level means is explained in [`streamgauge_cluster::controller::levels`].
+//! `group.version` and `share.version` follow `metadata.version`, and other features of Kafka are
+//! not there. What a level means is explained in [`streamgauge_cluster::controller::levels`].
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use streamgauge_cluster::cluster::node::Node;
 use streamgauge_cluster::controller::decide::Refusal;
 use streamgauge_cluster::controller::image::Image;
 use streamgauge_cluster::controller::levels::{
-    Direction, Format, Levels, METADATA_VERSION, change_level, invalid,
+    Direction, Levels, METADATA_VERSION, change_level, invalid,
 };
 use streamgauge_cluster::controller::record::MetadataRecord;
 use streamgauge_coordinators::transaction::state::EPOCH_BUMP_VERSION;
@@ -20,7 +20,9 @@ use streamgauge_protocol::error::NO_ERROR;
 use streamgauge_security::{Operation, Resource};
 
 use super::Context;
-use super::api_versions::{GROUP_VERSION, TRANSACTION_VERSION};
+use super::api_versions::{
+    GROUP_VERSION, SHARE_VERSION, TRANSACTION_VERSION, group_version, share_version,
+};
 use super::kafka::update_features_request::FeatureUpdateKey;
 use super::kafka::update_features_response::UpdatableFeatureResult;
 use super::kafka::{UpdateFeaturesRequest, UpdateFeaturesResponse};
@@ -41,9 +43,13 @@ pub async fn handle(context: Context, request: UpdateFeaturesRequest) -> UpdateF
     let running = levels_of_running(node).await;
     let decided = context
         .write(move |image| {
+            let raised = updates
+                .iter()
+                .filter(|update| update.feature.as_str() == METADATA_VERSION);
+            let next = raised.fold(image.level(), |next, it| next.max(it.max_version_level));
             let records = updates
                 .iter()
-                .map(|update| decide(image, own_id, &running, update, version));
+                .map(|update| decide(image, own_id, &running, update, version, next));
             match records.collect::<Result<Vec<_>, _>>() {
                 Err(refusal) => (Vec::new(), Err(refusal)),
                 Ok(_) if request.validate_only => (Vec::new(), Ok(())),
@@ -84,13 +90,15 @@ async fn levels_of_running(node: &Node) -> BTreeMap<i32, Levels> {
     join_all(asked).await.into_iter().collect()
 }
 
-/// Decides about one feature. `running` has the levels that running brokers know.
+/// Decides about one feature. `running` has the levels that running brokers know, and `next` is the
+/// `metadata.version` after the request.
 fn decide(
     image: &Image,
     own_id: i32,
     running: &BTreeMap<i32, Levels>,
     update: &FeatureUpdateKey,
     version: i16,
+    next: i16,
 ) -> Result<Option<MetadataRecord>, Refusal> {
     let (feature, level) = (update.feature.as_str(), update.max_version_level);
     let direction = match (version, update.upgrade_type) {
@@ -110,15 +118,45 @@ fn decide(
             level,
             &format!("Broker {own_id} only supports version {EPOCH_BUMP_VERSION}."),
         )),
-        GROUP_VERSION if level == i16::from(image.may_write(Format::ConsumerGroups)) => Ok(None),
+        GROUP_VERSION if level == group_version(next) => Ok(None),
         GROUP_VERSION => Err(invalid(
             feature,
             level,
             "It is 1 from metadata.version 31 on, and 0 before.",
         )),
+        SHARE_VERSION if level == share_version(next) => Ok(None),
+        // Scripts for Kafka 4.1 enable share groups with level 1, which level 2 includes.
+        SHARE_VERSION if level == 1 && share_version(next) > 1 && direction == Direction::Up => {
+            Ok(None)
+        }
+        SHARE_VERSION => Err(invalid(
+            feature,
+            level,
+            "It is 2 from metadata.version 32 on, and 0 before.",
+        )),
         _ => {
             let reason = format!("Broker {own_id} does not support this feature.");
             Err(invalid(feature, level, &reason))
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn share_version_follows_the_metadata_version() {
+        let accepts = |level, upgrade_type, next| {
+            let update = FeatureUpdateKey::default()
+                .with_feature(StrBytes::from_static_str(SHARE_VERSION))
+                .with_max_version_level(level)
+                .with_upgrade_type(upgrade_type);
+            decide(&Image::default(), 1, &BTreeMap::new(), &update, 1, next).is_ok()
+        };
+        let upgrades = |next| [1, 2, 3].map(|level| accepts(level, UPGRADE, next));
+        assert_eq!(upgrades(31), [false; 3]);
+        assert_eq!(upgrades(32), [true, true, false]);
+        assert!(!accepts(0, SAFE_DOWNGRADE, 32) && !accepts(1, SAFE_DOWNGRADE, 32));
     }
 }
