@@ -39,6 +39,7 @@ const PREFIXES: &[(&str, &str)] = &[
     ("streamgauge_results", "streamgauge::results"),
     ("streamgauge_security", "streamgauge::security"),
     ("streamgauge_server", "streamgauge"),
+    ("streamgauge_share", "streamgauge::share"),
     ("streamgauge_tiering", "streamgauge::tiering"),
     ("streamgauge_transport", "streamgauge"),
     ("streamgauge_web", "streamgauge"),

@@ -20,6 +20,7 @@ use crate::shard::view::PartitionKey;
 /// Topics that the brokers keep for themselves (`Topic.INTERNAL_TOPICS`).
 pub const GROUP_METADATA_TOPIC: &str = "__consumer_offsets";
 pub const TRANSACTION_STATE_TOPIC: &str = "__transaction_state";
+pub const SHARE_STATE_TOPIC: &str = "__share_group_state";
 
 /// The topic of the notifier, which tells people of alerts.
 pub const ALERT_STATE_TOPIC: &str = "__alert_state";
@@ -31,9 +32,12 @@ pub const AUDIT_TOPIC: &str = "__audit";
 
 /// The metrics that the brokers write about themselves.
 pub const METRICS_TOPIC: &str = "__streamgauge_metrics";
-/// The UUID version in the id of that topic. Other topics have version 4, so the id tells the
-/// brokers' topic from one that a user has created under this name in an earlier release.
-const METRICS_TOPIC_ID_VERSION: usize = 8;
+
+/// Internal topics whose names were free in an earlier release.
+const NEWLY_RESERVED: [&str; 2] = [METRICS_TOPIC, SHARE_STATE_TOPIC];
+/// The UUID version in their ids. Other topics have version 4, so the id tells the brokers' topic
+/// from one that a user has created under its name.
+const RESERVED_ID_VERSION: usize = 8;
 
 /// The topic of the schema registry. Clients may create and write it, so it is not internal.
 pub const SCHEMAS_TOPIC: &str = "_schemas";
@@ -68,6 +72,7 @@ pub fn job_of(topic: &str) -> Option<(&str, u32)> {
 pub fn is_internal(topic: &str) -> bool {
     topic == GROUP_METADATA_TOPIC
         || topic == TRANSACTION_STATE_TOPIC
+        || topic == SHARE_STATE_TOPIC
         || topic == ALERT_STATE_TOPIC
         || topic == LINK_ALERTS_TOPIC
         || topic == AUDIT_TOPIC
@@ -78,14 +83,15 @@ pub fn is_internal(topic: &str) -> bool {
 /// Like [`is_internal`], for a topic that exists. A user's topic stays the user's when a release
 /// reserves its name.
 pub fn is_internal_topic(name: &str, id: Uuid) -> bool {
-    is_internal(name) && (name != METRICS_TOPIC || id.get_version_num() == METRICS_TOPIC_ID_VERSION)
+    is_internal(name)
+        && (!NEWLY_RESERVED.contains(&name) || id.get_version_num() == RESERVED_ID_VERSION)
 }
 
 /// The id for a new topic of this name, from a random one.
 pub fn topic_id_for(name: &str, random: Uuid) -> Uuid {
-    match name {
-        METRICS_TOPIC => uuid::Builder::from_custom_bytes(random.into_bytes()).into_uuid(),
-        _ => random,
+    match NEWLY_RESERVED.contains(&name) {
+        true => uuid::Builder::from_custom_bytes(random.into_bytes()).into_uuid(),
+        false => random,
     }
 }
 
@@ -95,6 +101,7 @@ pub fn is_essential(topic: &str) -> bool {
     [
         GROUP_METADATA_TOPIC,
         TRANSACTION_STATE_TOPIC,
+        SHARE_STATE_TOPIC,
         ALERT_STATE_TOPIC,
         LINK_ALERTS_TOPIC,
         SCHEMAS_TOPIC,

@@ -21,6 +21,7 @@
 //!          16 │ work for a job, JSON       to the leader of its partitions: `jobs::guest`
 //!          17 │ nothing                    to any broker, about its part of the links: `links`
 //!          18 │ a question, JSON           to any broker, about its health: `alerting::built_in`
+//!          19 │ about a share-partition    to its coordinator or its leader: `share`
 //!          30 │ a generation, JSON         to any broker, even one that starts: `generations`
 //!          31 │ a node id, JSON            from a broker without data, to a founder: `rejoin`
 //! answer    status u8 │ metadata offset i64 │ the command's answer, JSON, or the Kafka response
@@ -57,6 +58,7 @@ const REGISTRY: u8 = 15;
 const JOB_WORK: u8 = 16;
 const LINKS: u8 = 17;
 const HEALTH: u8 = 18;
+const SHARE: u8 = 19;
 pub(super) const GENERATION: u8 = 30;
 pub(super) const REJOIN: u8 = 31;
 
@@ -125,6 +127,7 @@ pub enum ClusterRequest {
     Levels,
     Links,
     Health(Bytes),
+    Share(Bytes),
 }
 
 /// Why a request of another broker is not served.
@@ -202,6 +205,10 @@ impl ClusterRequest {
                 bytes.put_u8(HEALTH);
                 bytes.extend_from_slice(question);
             }
+            Self::Share(request) => {
+                bytes.put_u8(SHARE);
+                bytes.extend_from_slice(request);
+            }
             Self::Lag(offsets) => {
                 bytes.put_u8(LAG);
                 bytes.extend_from_slice(offsets);
@@ -243,6 +250,7 @@ impl ClusterRequest {
             MONITORING => Self::Monitoring(bytes),
             REGISTRY => Self::Registry(bytes),
             HEALTH => Self::Health(bytes),
+            SHARE => Self::Share(bytes),
             LAG => Self::Lag(bytes),
             LEVELS => Self::Levels,
             LINKS => Self::Links,

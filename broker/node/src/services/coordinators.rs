@@ -81,6 +81,7 @@ impl Broker {
             },
             |index| self.transactions.resign(index),
         );
+        self.share_partitions.follow_leadership();
         self.coordinating.notifier.follow(
             || self.partitions_here(ALERT_STATE_TOPIC),
             |_, epoch, partition| {
@@ -104,6 +105,7 @@ impl Broker {
         coordinating.groups.lay_down_all(groups);
         let transactions = |index| self.transactions.resign(index);
         coordinating.transactions.lay_down_all(transactions);
+        self.share_partitions.resign();
         coordinating
             .notifier
             .lay_down_all(|_| self.notifier.resign());

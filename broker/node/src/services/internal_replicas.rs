@@ -13,7 +13,8 @@ use streamgauge_cluster::controller::reassign;
 use streamgauge_process::logging;
 use streamgauge_replica::topics::{
     ALERT_STATE_TOPIC, AUDIT_TOPIC, GROUP_METADATA_TOPIC, LINK_ALERTS_TOPIC, METRICS_TOPIC,
-    SCHEMAS_TOPIC, TRANSACTION_STATE_TOPIC, is_internal, is_internal_topic, job_of,
+    SCHEMAS_TOPIC, SHARE_STATE_TOPIC, TRANSACTION_STATE_TOPIC, is_internal, is_internal_topic,
+    job_of,
 };
 
 use super::Broker;
@@ -85,7 +86,9 @@ impl Broker {
             let factor = match topic.name.as_str() {
                 GROUP_METADATA_TOPIC | ALERT_STATE_TOPIC | LINK_ALERTS_TOPIC | AUDIT_TOPIC
                 | SCHEMAS_TOPIC => config.offsets_topic_replication_factor,
-                METRICS_TOPIC if is_internal_topic(&topic.name, topic.topic_id) => {
+                METRICS_TOPIC | SHARE_STATE_TOPIC
+                    if is_internal_topic(&topic.name, topic.topic_id) =>
+                {
                     config.offsets_topic_replication_factor
                 }
                 TRANSACTION_STATE_TOPIC => config.transaction_state_log_replication_factor,

@@ -43,6 +43,7 @@ use streamgauge_replica::shard::handle::ShardHandle;
 use streamgauge_results::Results;
 use streamgauge_security::Caller;
 use streamgauge_security::throttle::Throttles;
+use streamgauge_share::SharePartitions;
 use tokio::sync::Semaphore;
 
 use crate::telemetry::Telemetry;
@@ -60,6 +61,8 @@ pub struct Broker {
     pub node: Arc<Node>,
     pub groups: GroupCoordinator,
     pub transactions: TransactionCoordinator,
+    /// Delivers records to share groups, and keeps their state.
+    pub share_partitions: SharePartitions,
     /// The status of the aggregations that run here.
     pub jobs: Arc<StatusRegistry>,
     /// Tells people of alerts, if this broker leads the notifier's partition.

@@ -38,6 +38,7 @@ pub async fn serve(broker: Arc<Broker>, from: i32, payload: Bytes) -> Bytes {
         Ok(ClusterRequest::Monitoring(question)) => monitoring::serve(&broker, &question).await,
         Ok(ClusterRequest::Registry(question)) => broker.registry.serve(&question).await,
         Ok(ClusterRequest::Health(question)) => broker.notifier.serve_monitor(&question).await,
+        Ok(ClusterRequest::Share(request)) => broker.share_partitions.serve(&request).await,
         Ok(ClusterRequest::Lag(offsets)) => lag::serve(&broker, offsets).await,
         Ok(ClusterRequest::Links) => streamgauge_links::status::serve(node, &broker.links),
         Ok(ClusterRequest::Levels) => done(

@@ -38,6 +38,7 @@ use streamgauge_replica::topics::TopicRegistry;
 use streamgauge_results::Results;
 use streamgauge_security::audit::Audit;
 use streamgauge_security::throttle::Throttles;
+use streamgauge_share::SharePartitions;
 use streamgauge_storage::checkpoint::MetaProperties;
 use streamgauge_storage::disk::Disk;
 use streamgauge_web::metrics::SCRAPES_MAX;
@@ -276,6 +277,10 @@ pub async fn start(
         node: Arc::clone(&node),
         groups,
         transactions,
+        share_partitions: SharePartitions::new(
+            Arc::clone(&node),
+            Arc::new(ImageLookup(node.controller.clone())),
+        ),
         jobs: Default::default(),
         notifier: Notifier::new(receivers, Arc::new(clock::now_ms)),
         results: Results::new(Arc::new(BrokerCluster::new(Arc::clone(&node)))),

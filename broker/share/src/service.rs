@@ -1,0 +1,163 @@
+//! What the rest of the broker does with share-partitions.
+//!
+//! The operations on their state work on any broker, and may be repeated. Each retries through
+//! changes of the coordinator, and then fails with COORDINATOR_NOT_AVAILABLE; it may still have
+//! taken effect. For many partitions, run them side by side.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use streamgauge_cluster::cluster::ClusterAnswer;
+use streamgauge_cluster::cluster::node::Node;
+use streamgauge_cluster::controller::decide::Refusal;
+use streamgauge_coordinators::group::topics::TopicLookup;
+use streamgauge_protocol::error::ErrorCode;
+use streamgauge_replica::shard::view::PartitionKey;
+use streamgauge_replica::topics::SHARE_STATE_TOPIC;
+
+use crate::snapshot::{NO_START_OFFSET, ShareKey};
+use crate::store::Store;
+use crate::store::messages::{Operation, Reply, Request};
+
+/// The share-partitions of the cluster, as one broker reaches them.
+pub struct SharePartitions {
+    node: Arc<Node>,
+    store: Store,
+}
+
+/// How far a group is in a partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Summary {
+    /// The first offset that is not finished. `None` before the group's first fetch. It may lie
+    /// below the log's start until the next fetch.
+    pub start_offset: Option<i64>,
+    /// The finished offsets after the start offset. The lag leaves them out.
+    pub finished_count: i64,
+    /// Of the last leader that has loaded the state, or -1.
+    pub leader_epoch: i32,
+}
+
+impl SharePartitions {
+    pub fn new(node: Arc<Node>, topics: Arc<dyn TopicLookup>) -> Self {
+        let store = Store::new(Arc::clone(&node), topics);
+        Self { node, store }
+    }
+
+    /// Creates the group's state for a partition, unless it exists. Members get no records before
+    /// that. The first fetch then sets the start offset by `share.auto.offset.reset`.
+    pub async fn initialize(&self, group: &str, partition: PartitionKey) -> Result<(), Refusal> {
+        let metadata_offset = self.prepare(partition).await?;
+        let key = ShareKey::new(group, partition);
+        let operation = Operation::Initialize { metadata_offset };
+        self.ask(&key, operation).await.map(drop)
+    }
+
+    /// Sets the start offset, and forgets locks and delivery counts. Creates the state if there is
+    /// none. A negative offset leaves the start to `share.auto.offset.reset` again.
+    pub async fn reset(
+        &self,
+        group: &str,
+        partition: PartitionKey,
+        start_offset: i64,
+    ) -> Result<(), Refusal> {
+        let metadata_offset = self.prepare(partition).await?;
+        let reset = |state_epoch| Operation::Reset {
+            state_epoch,
+            metadata_offset,
+            start_offset: start_offset.max(NO_START_OFFSET),
+        };
+        self.replace(ShareKey::new(group, partition), reset).await
+    }
+
+    /// Succeeds also if there is no state, or no such topic. The state of a deleted topic goes by
+    /// itself.
+    pub async fn delete(&self, group: &str, partition: PartitionKey) -> Result<(), Refusal> {
+        self.store.create_topic().await?;
+        let delete = |state_epoch| Operation::Delete { state_epoch };
+        self.replace(ShareKey::new(group, partition), delete).await
+    }
+
+    /// `None` if the group has no state for the partition.
+    pub async fn summary(
+        &self,
+        group: &str,
+        partition: PartitionKey,
+    ) -> Result<Option<Summary>, Refusal> {
+        if self.store.topic().is_none() {
+            return Ok(None);
+        }
+        let key = ShareKey::new(group, partition);
+        let Reply::State(state) = self.ask(&key, Operation::Read).await? else {
+            return Ok(None);
+        };
+        Ok(Some(Summary {
+            start_offset: Some(state.snapshot.start_offset).filter(|offset| *offset >= 0),
+            finished_count: state.snapshot.finished_count(),
+            leader_epoch: state.writer.leader_epoch,
+        }))
+    }
+
+    /// Call this at each change of leadership.
+    pub fn follow_leadership(&self) {
+        self.store.follow_leadership();
+    }
+
+    /// Stops the share coordinators on this broker.
+    pub fn resign(&self) {
+        self.store.resign();
+    }
+
+    /// Answers `ClusterRequest::Share`.
+    pub async fn serve(&self, request: &[u8]) -> Bytes {
+        let Ok(request) = Request::decode(request) else {
+            return ClusterAnswer::not_done();
+        };
+        match self.store.ask_here(request).await {
+            Some(reply) => ClusterAnswer::done(0, &reply.encode()),
+            None => ClusterAnswer::not_done(),
+        }
+    }
+
+    /// Checks that a state can be created. Returns a metadata offset after the topic's creation.
+    async fn prepare(&self, partition: PartitionKey) -> Result<i64, Refusal> {
+        let controller = &self.node.controller;
+        let exists = controller.read(|image| {
+            let topic = image.topic_by_id(partition.topic_id);
+            let index = usize::try_from(partition.index).unwrap_or(usize::MAX);
+            topic.is_some_and(|topic| index < topic.partitions.len())
+        });
+        if !exists {
+            let message = "the topic or the partition does not exist";
+            return Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, message));
+        }
+        self.store.create_topic().await?;
+        // The image shows a record before the applied offset does.
+        let committed = controller.log().view().high_watermark();
+        Ok(committed.max(controller.applied_offset()))
+    }
+
+    /// The operation names the state epoch that it replaces, so that a late copy of it cannot undo
+    /// the progress since. The first attempt learns that epoch.
+    async fn replace(
+        &self,
+        key: ShareKey,
+        operation: impl Fn(i64) -> Operation,
+    ) -> Result<(), Refusal> {
+        let mut state_epoch = -1;
+        while let Reply::Fenced(current) = self.ask(&key, operation(state_epoch)).await? {
+            state_epoch = current;
+        }
+        Ok(())
+    }
+
+    async fn ask(&self, key: &ShareKey, operation: Operation) -> Result<Reply, Refusal> {
+        let key = key.clone();
+        let request = Request { key, operation };
+        let reply = tokio::time::timeout(self.store.write_timeout, self.store.ask(&request)).await;
+        reply.map_err(|_| {
+            let message = format!("a partition of {SHARE_STATE_TOPIC} is not available; retry");
+            Refusal::new(ErrorCode::CoordinatorNotAvailable, message)
+        })
+    }
+}

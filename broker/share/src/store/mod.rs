@@ -1,0 +1,195 @@
+//! The durable state of share-partitions. It runs the share coordinators of this broker, and sends
+//! each request to the coordinator of its share-partition, on whichever broker that is.
+
+mod machine;
+pub mod messages;
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use streamgauge_cluster::cluster::node::Node;
+use streamgauge_cluster::cluster::{ClusterAnswer, ClusterRequest};
+use streamgauge_cluster::controller::command::Command;
+use streamgauge_cluster::controller::decide::{NewTopic, Refusal};
+use streamgauge_coordinators::coordinator::clock::Clock;
+use streamgauge_coordinators::coordinator::coordinators::{Coordinators, partition_for};
+use streamgauge_coordinators::coordinator::leadership::Taken;
+use streamgauge_coordinators::coordinator::partition_log::PartitionLog;
+use streamgauge_coordinators::coordinator::runtime::RuntimeSettings;
+use streamgauge_coordinators::group::topics::TopicLookup;
+use streamgauge_process::{clock, ids};
+use streamgauge_protocol::error::ErrorCode;
+use streamgauge_replica::topics::{SHARE_STATE_TOPIC, TopicHandle};
+use tokio::sync::Semaphore;
+
+use machine::ShareCoordinator;
+use messages::{Reply, Request};
+
+const APPEND_BYTES_MAX: usize = 512 << 10;
+const MAILBOX_REQUESTS_MAX: usize = 1_024;
+/// A quarter of the requests that can wait for another broker.
+const REQUESTS_PER_BROKER_MAX: usize = 64;
+const RETRY_BACKOFF: Duration = Duration::from_millis(10);
+const RETRY_BACKOFF_MAX: Duration = Duration::from_millis(200);
+
+pub struct Store {
+    node: Arc<Node>,
+    topics: Arc<dyn TopicLookup>,
+    coordinators: Coordinators<ShareCoordinator>,
+    taken: Taken,
+    /// Permits for requests, by broker.
+    links: Mutex<BTreeMap<i32, Arc<Semaphore>>>,
+    creating: tokio::sync::Mutex<()>,
+    /// How long a write may take to commit.
+    pub write_timeout: Duration,
+}
+
+impl Store {
+    pub fn new(node: Arc<Node>, topics: Arc<dyn TopicLookup>) -> Self {
+        let commit_timeout_ms = node.config.offsets_commit_timeout_ms;
+        let settings = RuntimeSettings {
+            append_bytes_max: APPEND_BYTES_MAX,
+            commit_timeout_ms,
+            mailbox_requests_max: MAILBOX_REQUESTS_MAX,
+        };
+        let clock = Clock::new(clock::steady_ms, clock::now_ms);
+        Self {
+            node,
+            topics,
+            // Requests name their partition, so this count is not used.
+            coordinators: Coordinators::new(settings, clock, 1),
+            taken: Taken::default(),
+            links: Mutex::default(),
+            creating: tokio::sync::Mutex::default(),
+            write_timeout: Duration::from_millis(commit_timeout_ms.unsigned_abs()),
+        }
+    }
+
+    /// `None` until a share group has had a partition.
+    pub fn topic(&self) -> Option<Arc<TopicHandle>> {
+        let topic = self.node.topics.by_name(SHARE_STATE_TOPIC);
+        topic.filter(|topic| topic.is_internal())
+    }
+
+    /// Succeeds if the topic exists afterwards.
+    pub async fn create_topic(&self) -> Result<(), Refusal> {
+        let _creating = self.creating.lock().await;
+        match self.node.topics.by_name(SHARE_STATE_TOPIC) {
+            Some(topic) if topic.is_internal() => return Ok(()),
+            Some(_) => {
+                let message = format!(
+                    "share groups need the name {SHARE_STATE_TOPIC}, which a topic of an earlier \
+                     release has; delete that topic"
+                );
+                return Err(Refusal::new(ErrorCode::CoordinatorNotAvailable, message));
+            }
+            None => {}
+        }
+        let command = Command::CreateTopic(self.new_topic());
+        match self.node.command(command).await {
+            Err(refusal) if refusal.code != ErrorCode::TopicAlreadyExists => {
+                let message = format!("{SHARE_STATE_TOPIC} was not created: {refusal}");
+                Err(Refusal::new(ErrorCode::CoordinatorNotAvailable, message))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn new_topic(&self) -> NewTopic {
+        let config = &self.node.config;
+        let replicas = self
+            .node
+            .replicas_at_most(config.offsets_topic_replication_factor);
+        let configs = [
+            ("cleanup.policy", "compact".to_owned()),
+            ("compression.type", "producer".to_owned()),
+            (
+                "segment.bytes",
+                config.offsets_topic_segment_bytes.to_string(),
+            ),
+        ];
+        NewTopic {
+            name: SHARE_STATE_TOPIC.to_owned(),
+            partitions: config.offsets_topic_num_partitions,
+            replication_factor: replicas,
+            assignments: Vec::new(),
+            configs: BTreeMap::from(configs.map(|(name, value)| (name.to_owned(), value))),
+            internal: true,
+        }
+    }
+
+    /// Starts and stops coordinators, as this broker gains and loses their partitions.
+    pub fn follow_leadership(&self) {
+        self.taken.follow(
+            || self.topic().map_or_else(Vec::new, |topic| topic.handles()),
+            |index, epoch, partition| {
+                let log = Arc::new(PartitionLog::new(partition, epoch));
+                let topics = Arc::clone(&self.topics);
+                self.coordinators
+                    .become_leader(index, log, topics, |_| Box::new(|()| {}));
+            },
+            |index| self.coordinators.resign(index),
+        );
+    }
+
+    pub fn resign(&self) {
+        let resign = |index| self.coordinators.resign(index);
+        self.taken.lay_down_all(resign);
+    }
+
+    /// Repeats the request until its coordinator replies. The caller sets the time limit.
+    pub async fn ask(&self, request: &Request) -> Reply {
+        let mut backoff = RETRY_BACKOFF;
+        loop {
+            if let Some(reply) = self.ask_once(request).await {
+                return reply;
+            }
+            tokio::time::sleep(backoff).await;
+            backoff = (backoff * 2).min(RETRY_BACKOFF_MAX);
+        }
+    }
+
+    async fn ask_once(&self, request: &Request) -> Option<Reply> {
+        let topic = self.topic()?;
+        let index = coordinator_of(request, &topic);
+        let leader = self.node.leadership(topic.topic_id, index)?.leader;
+        match leader == self.node.id() {
+            true => self.coordinators.ask(index, request.clone()).await.ok(),
+            false => self.ask_broker(leader, request).await,
+        }
+    }
+
+    /// `None` unless the coordinator is on this broker, and has committed the request.
+    pub async fn ask_here(&self, request: Request) -> Option<Reply> {
+        let topic = self.topic()?;
+        let index = coordinator_of(&request, &topic);
+        self.coordinators.ask(index, request).await.ok()
+    }
+
+    /// After `None`, the request may have been carried out or not.
+    pub async fn ask_broker(&self, broker: i32, request: &Request) -> Option<Reply> {
+        let link = {
+            let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+            let new = || Arc::new(Semaphore::new(REQUESTS_PER_BROKER_MAX));
+            Arc::clone(links.entry(broker).or_insert_with(new))
+        };
+        // The wait is bounded, since the coordinator may have left a broker that does not answer.
+        let permit = tokio::time::timeout(self.write_timeout, link.acquire()).await;
+        let _permit = permit.ok()?.ok()?;
+        let request = ClusterRequest::Share(request.encode());
+        let cluster = &self.node.cluster;
+        let answer = cluster.ask(broker, &request, self.write_timeout).await;
+        Reply::decode(&ClusterAnswer::decode(answer.ok()?)?.payload).ok()
+    }
+}
+
+/// The partition of the state topic, by Kafka's rule.
+fn coordinator_of(Request { key, .. }: &Request, topic: &TopicHandle) -> i32 {
+    let topic_id = ids::to_base64(key.partition.topic_id);
+    let name = format!("{}:{topic_id}:{}", key.group, key.partition.index);
+    partition_for(&name, topic.partition_count())
+}
