@@ -98,6 +98,8 @@ simulate() {
     nice -n 19 cargo test --workspace --test simulation-brokers -- a_lost_disk
   step alerts-more-seeds env SIMULATION_FIRST=7 SIMULATION_SEEDS=21 \
     nice -n 19 cargo test --workspace --test simulation-brokers -- receivers_hear alerts_follow
+  step tiers-more-seeds env SIMULATION_FIRST=3 SIMULATION_SEEDS=27 \
+    nice -n 19 cargo test --workspace --test simulation-brokers -- tiered_records
 }
 
 run_ignored() {

@@ -3,7 +3,7 @@
 //!
 //! Each seed is one run. `SIMULATION_SEEDS=1000` runs more of them, starting at `SIMULATION_FIRST`.
 //! `SIMULATION_SEED=17` repeats one run, and `ALERTS_SEED=17` one of the scenario of alerts.
-//! `ROUTING_SEED=17` does so for the scenario of routes.
+//! `ROUTING_SEED=17` does so for the scenario of routes, and `TIERS_SEED=17` for tiered storage.
 
 // `host` replaces functions of Linux's C library.
 #![cfg(target_os = "linux")]
@@ -21,6 +21,7 @@ mod network;
 mod node;
 mod rollup;
 mod tally;
+mod tiers;
 mod topics;
 mod transfers;
 mod windows;
@@ -74,6 +75,12 @@ const LOST_DISKS: Scenario = Scenario {
     test: "a_lost_disk_breaks_no_promise",
     variable: "DISKS_SEED",
     seeds: 1,
+};
+
+const TIERS: Scenario = Scenario {
+    test: "tiered_records_stay_readable",
+    variable: "TIERS_SEED",
+    seeds: tiers::SEEDS,
 };
 
 /// One broker loses its disk twice, the second time while it may still be copying its replicas.
@@ -230,6 +237,25 @@ fn alerts_follow_their_routes() {
     }
 }
 
+#[test]
+fn tiered_records_stay_readable() {
+    let Some((_, sum)) = run_all(TIERS, tiers::run) else {
+        return;
+    };
+    for (count, what) in [
+        (sum.unanswered_uploads, "upload lost its answer"),
+        (sum.late_uploads, "upload arrived late"),
+        (sum.objects_deleted, "object was deleted"),
+        (sum.remote_reads, "fetch read from the store"),
+        (sum.remote_errors, "fetch met a failure of the store"),
+        (sum.transactions_committed, "transaction was committed"),
+        (sum.split_aborts, "aborted transaction crossed objects"),
+        (sum.local_copies, "replica copied only the local part"),
+    ] {
+        assert!(count > 0, "no {what}");
+    }
+}
+
 /// Otherwise a seed that fails could not be looked into.
 #[test]
 fn a_seed_is_one_run() {
@@ -248,4 +274,9 @@ fn a_seed_is_one_run() {
 #[test]
 fn a_seed_of_alerts_is_one_run() {
     assert_eq!(run(ALERTS, 4, 0, "off"), run(ALERTS, 4, 0, "info"));
+}
+
+#[test]
+fn a_seed_of_tiers_is_one_run() {
+    assert_eq!(run(TIERS, 1, 0, "off"), run(TIERS, 1, 0, "info"));
 }

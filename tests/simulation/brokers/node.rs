@@ -34,6 +34,7 @@ use uuid::Uuid;
 use crate::host;
 use crate::links::{self, Source};
 use crate::network::{Content, Letter, Network, Place, Wire, broker_id, broker_index};
+use crate::tiers::{self, SimulatedStore};
 
 const DIRECTORY: &str = "/data";
 const LISTENER: &str = "PLAINTEXT";
@@ -88,6 +89,8 @@ pub struct Node {
     pub skew_ms: i64,
     /// The source of the cluster's link, if it has one.
     pub source: Option<Source>,
+    /// The store of the cluster's tiered topics, if it has one.
+    pub store: Option<SimulatedStore>,
     pub receivers: Receivers,
     network: Network,
     life: Option<Life>,
@@ -102,6 +105,7 @@ impl Node {
             trouble: Trouble::None,
             skew_ms,
             source: None,
+            store: None,
             receivers: Receivers::default(),
             network,
             life: None,
@@ -199,7 +203,7 @@ impl Node {
             broker_id: config.node_id,
             number: 0,
             directory: shard_directory(&directory, 0),
-            retention_check_interval_ms: 5_000,
+            retention_check_interval_ms: if self.store.is_some() { 1_000 } else { 5_000 },
             producer_expiration_ms: config.producer_id_expiration_ms,
             producer_expiration_check_interval_ms: 5_000,
             seed,
@@ -246,6 +250,7 @@ impl Node {
             self.network.clone(),
             self.index,
             self.source.clone(),
+            self.store.clone(),
         ));
         self.life = Some(Life {
             shard,
@@ -301,6 +306,11 @@ impl Node {
         ];
         for (name, value) in settings {
             loader.program(name, &value);
+        }
+        if self.store.is_some() {
+            for (name, value) in tiers::SETTINGS {
+                loader.program(name, value);
+            }
         }
         if self.nodes > 1 {
             loader.program("controller.quorum.voters", &voters.join(","));
@@ -465,6 +475,7 @@ async fn run(
     network: Network,
     index: usize,
     source: Option<Source>,
+    store: Option<SimulatedStore>,
 ) {
     let known = Arc::clone(&start);
     let connect = move |_: &core::Identity, inbox: Arc<dyn Inbox>| {
@@ -477,6 +488,9 @@ async fn run(
     match started {
         Ok(started) => {
             let broker = started.broker;
+            if let Some(store) = store {
+                tiers::start(&broker, store);
+            }
             let (stop_jobs, stopped) = watch::channel(false);
             let jobs = supervise(
                 Arc::new(BrokerCluster::new(Arc::clone(&broker.node))),

@@ -29,6 +29,20 @@ pub struct Tally {
     /// Alerts that a receiver has heard of, beside `RuleBlind` and the built-in ones.
     pub alerts: u64,
     pub blind_alerts: u64,
+    pub uploads: u64,
+    /// Uploads that took effect, and whose answer was lost.
+    pub unanswered_uploads: u64,
+    /// Uploads that took effect after they had failed.
+    pub late_uploads: u64,
+    pub objects_deleted: u64,
+    /// Fetches that got records from the store.
+    pub remote_reads: u64,
+    /// Fetches that a failure of the store has failed.
+    pub remote_errors: u64,
+    /// Objects with an aborted batch whose marker lies after their end.
+    pub split_aborts: u64,
+    /// Replicas that skipped the records which only the store has.
+    pub local_copies: u64,
 }
 
 impl Tally {
@@ -39,7 +53,7 @@ impl Tally {
         }
     }
 
-    fn counts(&mut self) -> [&mut u64; 18] {
+    fn counts(&mut self) -> [&mut u64; 26] {
         [
             &mut self.starts,
             &mut self.damaged,
@@ -59,6 +73,14 @@ impl Tally {
             &mut self.mirrors_stopped,
             &mut self.alerts,
             &mut self.blind_alerts,
+            &mut self.uploads,
+            &mut self.unanswered_uploads,
+            &mut self.late_uploads,
+            &mut self.objects_deleted,
+            &mut self.remote_reads,
+            &mut self.remote_errors,
+            &mut self.split_aborts,
+            &mut self.local_copies,
         ]
     }
 }

@@ -6,7 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use streamgauge_protocol::batch::{BatchBuilder, TransactionResult};
+use bytes::Bytes;
+use streamgauge_protocol::batch::{
+    BatchBuilder, BatchHeader, BatchRecords, TransactionMarker, TransactionResult,
+};
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use streamgauge_protocol::messages::metadata_request::MetadataRequestTopic;
@@ -132,7 +135,7 @@ fn value(producer: u32, number: i64) -> String {
 }
 
 /// Reads what [`value`] wrote.
-pub fn read_value(value: &str) -> Option<(u32, i64)> {
+fn read_value(value: &str) -> Option<(u32, i64)> {
     let (producer, number) = value.split_once(':')?;
     Some((producer.parse().ok()?, number.parse().ok()?))
 }
@@ -146,11 +149,31 @@ pub struct Reader {
 }
 
 impl Reader {
-    pub fn record(&mut self, producer_id: i64, value: (u32, i64)) {
+    pub fn of(batches: impl IntoIterator<Item = Bytes>) -> Self {
+        let mut reader = Self::default();
+        for batch in batches {
+            let header = BatchHeader::parse(&batch).expect("a header");
+            if let Some(marker) =
+                TransactionMarker::of_batch(&batch).filter(|_| header.is_control())
+            {
+                reader.marker(header.producer_id, marker.result);
+                continue;
+            }
+            let records = BatchRecords::open(&batch, 1 << 20).expect("records");
+            for record in records.iter() {
+                let value = record.expect("a record").value.unwrap_or_default();
+                let value = read_value(&String::from_utf8_lossy(value));
+                reader.record(header.producer_id, value.expect("what was produced"));
+            }
+        }
+        reader
+    }
+
+    fn record(&mut self, producer_id: i64, value: (u32, i64)) {
         self.open.entry(producer_id).or_default().push(value);
     }
 
-    pub fn marker(&mut self, producer_id: i64, result: TransactionResult) {
+    fn marker(&mut self, producer_id: i64, result: TransactionResult) {
         let ended = self.open.remove(&producer_id).unwrap_or_default();
         if result == TransactionResult::Commit {
             self.committed.extend(ended);

@@ -84,6 +84,28 @@ impl World {
         });
     }
 
+    /// Waits until the brokers agree on metadata and leaders, and all replicas are in place.
+    pub fn await_health(&mut self) {
+        self.until("all brokers have one image", |world| {
+            world.images_differ().is_none()
+        });
+        self.until("all partitions are led", |world| world.unled().is_none());
+        self.until("all brokers know who leads and who is in sync", |world| {
+            world.leadership_unknown().is_none()
+        });
+        self.until("all damaged replicas are replaced", |world| {
+            world.damaged().is_none() && !world.finds_damage() && world.unled().is_none()
+        });
+    }
+
+    /// Restarts all nodes at once by a loss of power, and waits until they serve.
+    pub fn lose_power(&mut self) {
+        for node in 0..self.nodes.len() {
+            self.restart(node, true);
+        }
+        self.settle();
+    }
+
     fn end_faults(&mut self) {
         self.network.mend_links();
         self.network.set_unreliable(false);
@@ -126,7 +148,7 @@ impl World {
         self.tally.starts += 1;
         // Only this broker's disk is ever damaged, so that the others' replicas are a majority.
         let may_be_damaged = self.nodes.len() > 2 && node == self.damaged_node;
-        if may_be_damaged && self.is_troubled && self.random.one_in(3) {
+        if may_be_damaged && self.damages_logs && self.is_troubled && self.random.one_in(3) {
             self.damage(node);
         }
         let started = self.nodes[node].start(self.now_ms, seed);
@@ -180,7 +202,7 @@ impl World {
         self.around[node].stopped_until = 0;
     }
 
-    pub(super) fn restart(&mut self, node: usize, power_failure: bool) {
+    fn restart(&mut self, node: usize, power_failure: bool) {
         self.kill(node, power_failure);
         self.start(node);
     }

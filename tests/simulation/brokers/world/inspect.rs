@@ -26,7 +26,7 @@ impl World {
         let replicas = replicas.map_or_else(Vec::new, |broker| partitions(&broker));
         replicas.iter().any(|partition| {
             let view = partition.view();
-            let (mut offset, end) = (view.log_start_offset(), view.high_watermark());
+            let (mut offset, end) = (view.reader().log_start_offset(), view.high_watermark());
             while offset < end {
                 match view.reader().checking().read(offset, 1 << 20, end, true) {
                     Ok(read) if read.next_offset > offset => offset = read.next_offset,

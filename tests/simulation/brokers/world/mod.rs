@@ -23,6 +23,7 @@ use crate::links::{self, Source};
 use crate::network::{Content, Letter, Network, News, Place, broker_id};
 use crate::node::{Node, Trouble};
 use crate::tally::Tally;
+use crate::tiers::SimulatedStore;
 use crate::topics::Topics;
 use crate::transfers::Transfers;
 use crate::windows::{self, Orders};
@@ -55,6 +56,8 @@ struct Circumstances {
     is_behind: bool,
 }
 
+type Observer = Box<dyn Fn(&World)>;
+
 pub struct World {
     random: Random,
     now_ms: u64,
@@ -80,7 +83,10 @@ pub struct World {
     last_controller: (i32, i32),
     /// The node whose disk may lose synced data.
     damaged_node: usize,
+    /// Whether faults include damage to synced data on that node.
+    damages_logs: bool,
     is_troubled: bool,
+    observer: Option<Observer>,
 }
 
 impl World {
@@ -126,7 +132,9 @@ impl World {
             digest: 0xcbf2_9ce4_8422_2325,
             last_controller: (-1, -1),
             damaged_node,
+            damages_logs: true,
             is_troubled: false,
+            observer: None,
         }
     }
 
@@ -143,6 +151,16 @@ impl World {
             node.skew_ms %= skew_ms_max;
         }
         self.form();
+    }
+
+    /// Starts a cluster with tiered storage. Its logs are not damaged, since a broker leaves the
+    /// checksums of local batches to the consumer, and these consumers compare bytes.
+    pub fn form_with_store(&mut self, store: &SimulatedStore, skew_ms_max: i64) {
+        self.damages_logs = false;
+        for node in &mut self.nodes {
+            node.store = Some(store.clone());
+        }
+        self.form_with(&Receivers::default(), skew_ms_max);
     }
 
     fn form(&mut self) {
@@ -163,6 +181,14 @@ impl World {
         self.clients.spawn(task(client))
     }
 
+    /// Lets the clients finish what they have begun.
+    pub fn stop_clients(&mut self) {
+        self.everybody.stop();
+        self.until("all clients have their answers", |world| {
+            world.everybody.is_done()
+        });
+    }
+
     fn client(&mut self) -> Client {
         self.next_client += 1;
         let seed = self.random.number();
@@ -174,6 +200,11 @@ impl World {
             seed,
             &self.everybody,
         )
+    }
+
+    /// Has `observer` called whenever all brokers and clients have had their turn.
+    pub fn after_each_step(&mut self, observer: impl Fn(&World) + 'static) {
+        self.observer = Some(Box::new(observer));
     }
 
     /// Lets time pass until the condition holds.
@@ -215,6 +246,9 @@ impl World {
         });
         self.note_doubts();
         self.check_panics();
+        if let Some(observer) = &self.observer {
+            observer(self);
+        }
     }
 
     fn turn(&mut self, node: usize) {

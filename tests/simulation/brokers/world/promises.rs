@@ -4,8 +4,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use streamgauge_protocol::batch::{BatchHeader, BatchRecords, TransactionMarker};
-
 use super::World;
 use crate::tally::Tally;
 use crate::topics::{self, Fate};
@@ -80,20 +78,14 @@ impl World {
 
     /// Lets the clients finish, and checks that all promises were kept.
     pub fn finish(&mut self) -> Tally {
-        self.everybody.stop();
-        self.until("all clients have their answers", |world| {
-            world.everybody.is_done()
-        });
+        self.stop_clients();
         self.check_end();
         let compactions = self
             .brokers()
             .map(|broker| broker.cleaner.meters.runs.get());
         self.tally.compactions = compactions.sum();
         // All promises must also survive a loss of power on all nodes.
-        for node in 0..self.nodes.len() {
-            self.restart(node, true);
-        }
-        self.settle();
+        self.lose_power();
         self.check_end();
         self.until("nothing is left of deleted topics", |world| {
             world.stray().is_none()
@@ -117,16 +109,7 @@ impl World {
     }
 
     fn check_end(&mut self) {
-        self.until("all brokers have one image", |world| {
-            world.images_differ().is_none()
-        });
-        self.until("all partitions are led", |world| world.unled().is_none());
-        self.until("all brokers know who leads and who is in sync", |world| {
-            world.leadership_unknown().is_none()
-        });
-        self.until("all damaged replicas are replaced", |world| {
-            world.damaged().is_none() && !world.finds_damage() && world.unled().is_none()
-        });
+        self.await_health();
         self.check_topics();
         // What follows reads from leaders, and leadership may be on its way to preferred ones.
         self.until("all transactions have ended and can be read", |world| {
@@ -281,23 +264,7 @@ impl World {
 
     /// The committed records and open transactions of a partition.
     fn read_transfers(&self, index: i32) -> transfers::Reader {
-        let mut reader = transfers::Reader::default();
-        for batch in self.batches(transfers::TOPIC, index) {
-            let header = BatchHeader::parse(&batch).expect("a header");
-            if let Some(marker) =
-                TransactionMarker::of_batch(&batch).filter(|_| header.is_control())
-            {
-                reader.marker(header.producer_id, marker.result);
-                continue;
-            }
-            let records = BatchRecords::open(&batch, 1 << 20).expect("records");
-            for record in records.iter() {
-                let value = record.expect("a record").value.unwrap_or_default();
-                let value = transfers::read_value(&String::from_utf8_lossy(value));
-                reader.record(header.producer_id, value.expect("what was produced"));
-            }
-        }
-        reader
+        transfers::Reader::of(self.batches(transfers::TOPIC, index))
     }
 
     pub(super) fn results(&self, topic: &str) -> Vec<(windows::Window, windows::Sums)> {

@@ -1,0 +1,186 @@
+//! The object store that all simulated brokers share.
+//!
+//! A request takes effect when the store gets to it, whether or not its caller still waits or
+//! lives. So requests overtake each other, and those of a killed broker arrive after its restart.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use streamgauge_tests::random::Random;
+use streamgauge_tiering::{Reply, Store};
+use tokio::sync::oneshot;
+
+use crate::host::{sleep_ms, world_ms};
+use crate::tally::Tally;
+
+/// A longer list takes several requests, so a deletion may fail halfway.
+const DELETED_AT_ONCE: usize = 4;
+
+/// Clones are handles to the same store.
+#[derive(Clone)]
+pub struct SimulatedStore(Arc<Mutex<State>>);
+
+pub struct State {
+    pub objects: BTreeMap<String, Bytes>,
+    pub tally: Tally,
+    random: Random,
+    is_troubled: bool,
+    down_until_ms: i64,
+    /// By the time at which they take effect, and then in the order in which they were sent.
+    under_way: BTreeMap<(i64, u64), Effect>,
+    sent: u64,
+}
+
+type Effect = Box<dyn FnOnce(&mut State) + Send>;
+
+/// What becomes of a request.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Fate {
+    Prompt,
+    Slow,
+    Refused,
+    /// It takes effect, and then the caller gets an error.
+    AnswerLost,
+    /// The caller gets an error, and then it takes effect.
+    Late,
+}
+
+impl SimulatedStore {
+    pub fn new(seed: u64) -> Self {
+        Self(Arc::new(Mutex::new(State {
+            objects: BTreeMap::new(),
+            tally: Tally::default(),
+            random: Random::new(seed),
+            is_troubled: false,
+            down_until_ms: 0,
+            under_way: BTreeMap::new(),
+            sent: 0,
+        })))
+    }
+
+    pub fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn request<T: Send + 'static>(
+        &self,
+        effect: impl FnOnce(&mut State, Fate) -> Result<T, String> + Send + 'static,
+    ) -> Reply<'static, T> {
+        let mut state = self.lock();
+        let fate = state.draw_fate();
+        let random = &mut state.random;
+        let (applied_after_ms, fails_after_ms) = match fate {
+            Fate::Prompt => (Some(random.below(20)), None),
+            Fate::Slow => (Some(random.below(2_000)), None),
+            Fate::Refused => (None, Some(random.below(100))),
+            Fate::AnswerLost => (Some(random.below(20)), Some(100 + random.below(500))),
+            Fate::Late => (Some(600 + random.below(8_000)), Some(random.below(500))),
+        };
+        let (sender, answer) = oneshot::channel();
+        if let Some(delay_ms) = applied_after_ms {
+            state.sent += 1;
+            let place = (world_ms() + delay_ms as i64, state.sent);
+            let apply = move |state: &mut State| drop(sender.send(effect(state, fate)));
+            state.under_way.insert(place, Box::new(apply));
+        }
+        Box::pin(async move {
+            if let Some(delay_ms) = fails_after_ms {
+                sleep_ms(delay_ms).await;
+                return Err("the simulated store has failed".to_owned());
+            }
+            answer.await.expect("the store outlives the brokers")
+        })
+    }
+}
+
+impl State {
+    /// Whether requests meet faults and outages.
+    pub fn set_troubled(&mut self, is_troubled: bool) {
+        self.is_troubled = is_troubled;
+    }
+
+    pub fn is_idle(&self) -> bool {
+        self.under_way.is_empty()
+    }
+
+    /// Carries out the requests that are due. An outage may begin.
+    pub fn advance(&mut self) {
+        let now_ms = world_ms();
+        if now_ms >= self.down_until_ms && self.random.one_in(2_000) {
+            self.down_until_ms = now_ms + 500 + self.random.below(3_000) as i64;
+        }
+        let later = self.under_way.split_off(&(now_ms + 1, 0));
+        for effect in std::mem::replace(&mut self.under_way, later).into_values() {
+            effect(self);
+        }
+    }
+
+    fn draw_fate(&mut self) -> Fate {
+        match self.random.below(12) {
+            _ if !self.is_troubled => Fate::Prompt,
+            0 => Fate::Late,
+            _ if world_ms() < self.down_until_ms => Fate::Refused,
+            1 => Fate::Refused,
+            2 => Fate::AnswerLost,
+            3 => Fate::Slow,
+            _ => Fate::Prompt,
+        }
+    }
+}
+
+impl Store for SimulatedStore {
+    fn put<'a>(&'a self, name: &'a str, content: Bytes) -> Reply<'a, ()> {
+        let name = name.to_owned();
+        self.request(move |state, fate| {
+            state.tally.uploads += 1;
+            state.tally.unanswered_uploads += u64::from(fate == Fate::AnswerLost);
+            state.tally.late_uploads += u64::from(fate == Fate::Late);
+            let old = state.objects.insert(name.clone(), content.clone());
+            assert!(old.is_none_or(|old| old == content), "{name} is replaced");
+            Ok(())
+        })
+    }
+
+    fn get<'a>(&'a self, name: &'a str, bytes: Range<u64>) -> Reply<'a, Bytes> {
+        let name = name.to_owned();
+        self.request(move |state, _| match state.objects.get(&name) {
+            Some(object) => Ok(object.slice(bytes.start as usize..bytes.end as usize)),
+            None => Err(format!("object {name} is missing")),
+        })
+    }
+
+    fn list<'a>(&'a self, folder: &'a str) -> Reply<'a, Vec<String>> {
+        let prefix = format!("{folder}/");
+        self.request(move |state, _| {
+            let below = state.objects.keys().filter(|it| it.starts_with(&prefix));
+            Ok(Vec::from_iter(below.cloned()))
+        })
+    }
+
+    fn top_folders(&self) -> Reply<'_, Vec<String>> {
+        self.request(|state, _| {
+            let paths = state.objects.keys().filter_map(|it| it.split_once('/'));
+            let folders = BTreeSet::from_iter(paths.map(|(top, _)| top.to_owned()));
+            Ok(Vec::from_iter(folders))
+        })
+    }
+
+    fn delete(&self, names: Vec<String>) -> Reply<'_, ()> {
+        Box::pin(async move {
+            for some in names.chunks(DELETED_AT_ONCE) {
+                let some = some.to_vec();
+                let deleting = self.request(move |state, _| {
+                    for name in some {
+                        let was_there = state.objects.remove(&name).is_some();
+                        state.tally.objects_deleted += u64::from(was_there);
+                    }
+                    Ok(())
+                });
+                deleting.await?;
+            }
+            Ok(())
+        })
+    }
+}
