@@ -1,4 +1,7 @@
 //! Since when a topic has all its results. Before that, no result does not mean no records.
+//!
+//! A partition's first result bounds what it has lost. An empty partition does not say when or why
+//! it lost its results, so this broker remembers what it has seen of it: see [`Bound`].
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -21,10 +24,39 @@ const CACHE_TTL: Duration = Duration::from_secs(5);
 const READ_BYTES_MAX: usize = 4 * 1024;
 /// The first result of a partition is searched in this many reads.
 const READS_MAX: usize = 16;
+/// With more bounds, all are forgotten. That only marks more totals.
+const BOUNDS_MAX: usize = 100_000;
 
-/// The histories of the topics that were recently requested.
 #[derive(Default)]
-pub(super) struct Histories(Mutex<HashMap<Uuid, (Instant, History)>>);
+pub(super) struct Histories {
+    /// Those of the topics that were recently requested.
+    recent: Mutex<HashMap<Uuid, (Instant, History)>>,
+    /// By topic and partition.
+    bounds: Mutex<HashMap<(Uuid, i32), Bound>>,
+}
+
+/// The results of a partition below an offset are of windows that end at or before a time.
+#[derive(Debug, Clone, Copy)]
+struct Bound {
+    offset: i64,
+    until_ms: i64,
+}
+
+impl Histories {
+    /// Keeps the first bound that reaches an offset, since its time is the earliest. Returns the
+    /// time of the bound that is kept.
+    fn remember(&self, partition: (Uuid, i32), bound: Bound) -> i64 {
+        let mut bounds = lock(&self.bounds);
+        if bounds.len() > BOUNDS_MAX {
+            bounds.clear();
+        }
+        let kept = bounds.entry(partition).or_insert(bound);
+        if kept.offset < bound.offset {
+            *kept = bound;
+        }
+        kept.until_ms
+    }
+}
 
 /// See the top of this file.
 #[derive(Debug, Clone, Copy)]
@@ -33,9 +65,9 @@ pub(super) struct History {
     first_end: i64,
     /// Windows that end at or before this time may have lost results.
     pub deleted_until: i64,
-    /// True if all results of a partition were deleted. If retention did not do that, then windows
-    /// after `deleted_until` have lost results too.
-    pub has_emptied_partition: bool,
+    /// If all results of a partition were deleted, and perhaps not by retention: windows that end
+    /// at or before this time may have lost results too.
+    pub emptied_until: i64,
 }
 
 impl Default for History {
@@ -43,7 +75,7 @@ impl Default for History {
         History {
             first_end: i64::MAX,
             deleted_until: i64::MIN,
-            has_emptied_partition: false,
+            emptied_until: i64::MIN,
         }
     }
 }
@@ -83,7 +115,7 @@ impl Results {
         let refreshed = refreshing.await?;
         let trimmed_at = refreshed.trimmed_at();
         let history = match expired_until {
-            Some(expired_until) => self.history(topic, expired_until, trimmed_at).await?,
+            Some(expired_until) => (self.history(topic, expired_until, now_ms, trimmed_at)).await?,
             None => History::default(),
         };
         Ok(blocking(move || refreshed.take(|contents| take(contents, history))).await)
@@ -93,9 +125,10 @@ impl Results {
         &self,
         topic: &ResultTopic,
         expired_until: i64,
+        now_ms: i64,
         newer_than: Instant,
     ) -> Result<History, ResultsError> {
-        let (cache, topic_id) = (&self.histories.0, topic.derived.topic_id);
+        let (cache, topic_id) = (&self.histories.recent, topic.derived.topic_id);
         let cached = lock(cache).get(&topic_id).copied();
         let cached = cached.filter(|(at, _)| *at > newer_than && at.elapsed() < CACHE_TTL);
         if let Some((_, history)) = cached {
@@ -103,23 +136,59 @@ impl Results {
         }
         let read_at = Instant::now();
         let logs = topic.logs(&*self.cluster);
-        let starts = join_all(logs.iter().map(|log| first_result(topic, log))).await;
+        let mut reading = Vec::new();
+        for (partition, log) in (0..).zip(&logs) {
+            reading.push(self.history_of(topic, partition, log, expired_until, now_ms));
+        }
         let mut history = History::default();
-        for (partition, start) in (0..).zip(starts) {
-            let (offset, first_end) = start.map_err(|error| topic.unreadable(partition, error))?;
-            history.first_end = history.first_end.min(first_end);
-            if offset > 0 {
-                // Today's retention need not explain a deletion, so it is only the last resort.
-                let has_result = first_end < i64::MAX;
-                let deleted_until = if has_result { first_end } else { expired_until };
-                history.deleted_until = history.deleted_until.max(deleted_until);
-                history.has_emptied_partition |= !has_result;
-            }
+        for (partition, own) in (0..).zip(join_all(reading).await) {
+            let own = own.map_err(|error| topic.unreadable(partition, error))?;
+            history.first_end = history.first_end.min(own.first_end);
+            history.deleted_until = history.deleted_until.max(own.deleted_until);
+            history.emptied_until = history.emptied_until.max(own.emptied_until);
         }
         let mut cache = lock(cache);
         cache.retain(|_, (at, _)| at.elapsed() < CACHE_TTL);
         if history.first_end < i64::MAX {
             cache.insert(topic_id, (read_at, history));
+        }
+        Ok(history)
+    }
+
+    async fn history_of(
+        &self,
+        topic: &ResultTopic,
+        partition: i32,
+        log: &PartitionReader,
+        expired_until: i64,
+        now_ms: i64,
+    ) -> Result<History, LogError> {
+        let remember = |offset, until_ms| {
+            let key = (topic.derived.topic_id, partition);
+            self.histories.remember(key, Bound { offset, until_ms })
+        };
+        let is_expired = |end_ms: i64| end_ms <= expired_until && expired_until < now_ms;
+        let (start, first_end) = first_result(topic, log).await?;
+        // Retention is about to delete results, perhaps all of them.
+        if is_expired(first_end)
+            && let Ok(offset) = log.offset_at(expired_until).await
+        {
+            remember(offset, expired_until);
+        }
+        let mut history = History {
+            first_end,
+            ..History::default()
+        };
+        if start > 0 && first_end < i64::MAX {
+            history.deleted_until = first_end;
+        } else if start > 0 {
+            let open_ms = (topic.window_ms(now_ms)).filter(|_| topic.has_early_results());
+            let until_ms = remember(start, now_ms.saturating_add(open_ms.unwrap_or(0)));
+            // Today's retention need not explain a deletion, so it is only the last resort.
+            history.deleted_until = until_ms.min(expired_until);
+            if !is_expired(until_ms) {
+                history.emptied_until = until_ms;
+            }
         }
         Ok(history)
     }

@@ -50,7 +50,7 @@ pub struct PanelData {
     has_having: bool,
     /// True if some groups did not fit into memory. A combined panel then has no groups.
     lacks_groups: bool,
-    /// True if all results of a partition were deleted, so that combined values may lack them.
+    /// True if all results of a partition were deleted, and combined values may lack some of them.
     has_emptied_partition: bool,
     watermark: Option<i64>,
     is_quiet: bool,
@@ -170,13 +170,15 @@ impl Panel {
         let mut selection = self.select(contents, question);
         let closed_until = self.closed_until(contents, question.now_ms);
         let is_combined = self.by.is_some();
+        let after_ms = question.after_ms(&self.topic);
+        let after_ms = after_ms.saturating_sub(self.compare_ms.unwrap_or(0));
         let mut data = PanelData {
             series: Vec::new(),
             summary: None,
             is_combined,
             has_having: is_combined && self.topic.plan.results.having.is_some(),
             lacks_groups: contents.lacks_groups,
-            has_emptied_partition: is_combined && history.has_emptied_partition,
+            has_emptied_partition: is_combined && after_ms < history.emptied_until,
             watermark: contents.progress.map(|progress| progress.watermark),
             is_quiet: contents.progress.is_some_and(|progress| progress.is_quiet),
             keys: Vec::new(),

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use proptest::prelude::*;
 use streamgauge_aggregator::check::SourceTopic;
@@ -326,6 +327,60 @@ async fn a_total_is_marked_if_a_partition_has_lost_all_its_results() {
             let data = ask(cluster.clone(), &options(kind, &[]), &question(92, LAST)).await;
             assert_eq!(data.has_emptied_partition, is_marked, "{kind:?}");
         }
+    }
+}
+
+/// The shop of the second partition has results only in the first ten minutes.
+fn cluster_with_closed_shop() -> Arc<MemoryCluster> {
+    let open = (1..=LAST).map(|minute| ((minute, [0, 0]), [1, 0]));
+    let closed = (1..=10).map(|minute| ((minute, [1, 0]), [1, 0]));
+    cluster_with("{ tumbling: 1m }", &open.chain(closed).collect())
+}
+
+/// The total from one minute until another, which is now, while retention keeps so many minutes.
+/// With 0, it keeps all.
+async fn total(results: &Results, from: i64, now: i64, kept: i64) -> PanelData {
+    // No history of an earlier request is cached.
+    tokio::time::advance(Duration::from_secs(6)).await;
+    let panel = Panel::new(results.topic("t").unwrap(), &options(ChartType::Line, &[])).unwrap();
+    let question = ChartQuestion {
+        now_ms: T0 + now * MINUTE,
+        ..question(from, now)
+    };
+    let expired_until = T0 + (now - kept) * MINUTE;
+    let data = results.panel(&panel, &question, expired_until).await;
+    data.unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_partition_that_retention_has_emptied_marks_no_total() {
+    for (kept, is_marked) in [(80, false), (95, true)] {
+        let cluster = cluster_with_closed_shop();
+        let results = Results::new(cluster.clone());
+        assert!(!total(&results, 92, LAST, kept).await.has_emptied_partition);
+        // A retention of 95 minutes explains only half of this.
+        let deleting = cluster.partition("t", 1).delete_records(10);
+        deleting.await.unwrap();
+        for from in [0, 92] {
+            let data = total(&results, from, LAST, kept).await;
+            assert_eq!(data.has_emptied_partition, is_marked, "{kept} {from}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn totals_are_whole_from_the_time_at_which_a_partition_was_seen_empty() {
+    for kept in [0, 80] {
+        let cluster = cluster_with_closed_shop();
+        let deleting = cluster.partition("t", 1).delete_records(10);
+        deleting.await.unwrap();
+        let results = Results::new(cluster);
+        assert!(total(&results, 52, 60, kept).await.has_emptied_partition);
+        assert!(total(&results, 52, LAST, kept).await.has_emptied_partition);
+        let later = total(&results, 92, LAST, kept).await;
+        assert!(!later.has_emptied_partition, "{kept}");
+        let values = known(&later.series[0].chart.groups[0].values);
+        assert_eq!(values, [Some(1.0); 8], "{kept}");
     }
 }
 

@@ -109,15 +109,10 @@ pub(super) fn retention_ms(broker: &Broker, topic: &str) -> Option<i64> {
     (config.cleanup_policy.delete && config.retention_ms >= 0).then_some(config.retention_ms)
 }
 
-/// The time up to which a partition that has no results left may have lost some. Only a retention
-/// by time alone bounds that.
+/// The time up to which a partition that has no results left may have lost some to retention.
+/// Retention by size keeps the newest segment, so it empties no partition.
 pub(super) fn expired_until(broker: &Broker, topic: &str, now_ms: i64) -> i64 {
-    let found = broker.node.topics.by_name(topic);
-    match retention_ms(broker, topic) {
-        _ if found.is_some_and(|topic| topic.config().retention_bytes >= 0) => now_ms,
-        Some(retention_ms) => now_ms.saturating_sub(retention_ms),
-        None => now_ms,
-    }
+    now_ms.saturating_sub(retention_ms(broker, topic).unwrap_or(0))
 }
 
 /// `GET /api/dashboards/NAME/variables?from=&to=`, from the topics that the caller may read.
