@@ -229,6 +229,14 @@ impl Reader {
                     has_read = true;
                     continue;
                 }
+                // Only the history wants these changes, and new ones must not wait for them.
+                Err(error)
+                    if error.is_of_remote_store() && source.next_offset < source.known_offset =>
+                {
+                    (source.next_offset, source.is_cut) = (source.known_offset, true);
+                    has_read = true;
+                    continue;
+                }
                 Err(error) => {
                     logging::debug!(topic = source.topic, %error, "an alert topic cannot be read");
                     tokio::time::sleep(RETRY_DELAY).await;

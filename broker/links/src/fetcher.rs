@@ -21,6 +21,7 @@ use streamgauge_protocol::messages::{FetchRequest, FetchResponse, TopicName};
 use streamgauge_replica::shard::event::AppendError;
 use streamgauge_replica::shard::handle::{PartitionHandle, PendingAppend};
 use streamgauge_replica::shard::mirror::SourceEnd;
+use streamgauge_replica::shard::tiers::{self, RemoteError};
 use streamgauge_replica::shard::view::PartitionKey;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -31,7 +32,7 @@ use crate::board::{Failure, Throttled};
 use crate::cursor::{Cursor, CursorError};
 use crate::gaps::{self, OpenGap};
 use crate::link::{Error, Link, Mirrored, RETRY_BACKOFF, offset_of, refusal};
-use crate::resume::{offload, resume};
+use crate::resume::{offload, read_own, resume};
 use crate::tombstones::MissedTombstones;
 
 /// Jobs learn this often that a quiet mirror is complete.
@@ -44,6 +45,8 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 const METADATA_AGE_MAX: Duration = Duration::from_secs(3);
 /// Kafka's default of `transaction.max.timeout.ms`.
 const TRANSACTION_TIME_MAX: Duration = Duration::from_secs(900);
+/// How soon a partition looks again for a download from the remote store.
+const STORE_BACKOFF: Duration = Duration::from_millis(100);
 const UNCOMMITTED: &str = "earlier records are not committed yet";
 
 pub struct Assignment {
@@ -97,6 +100,8 @@ struct Partition {
     retry_at: Option<Instant>,
     /// The first offset of the source's oldest open transaction, and when it was first seen.
     open_transaction: Option<(i64, Instant)>,
+    /// Since when the cursor has waited for the mirror's own records in the remote store.
+    awaits_store_since: Option<Instant>,
 }
 
 impl Partition {
@@ -113,6 +118,21 @@ impl Partition {
                 data.partition_index
             )
         })
+    }
+
+    /// Keeps the cursor, so that a long verification goes on where it was.
+    fn await_store(&mut self, assigned: &Assigned, cursor: Cursor, error: &Error) {
+        let now = Instant::now();
+        (self.cursor, self.retry_at) = (Some(cursor), Some(now + STORE_BACKOFF));
+        if now - *self.awaits_store_since.get_or_insert(now) >= tiers::WAIT_MAX {
+            let error = format!(
+                "partition {}: the mirror waits to compare its last records with the source's: \
+                 {error}",
+                assigned.key().index
+            );
+            self.failure = Some(Failure::of_topic(assigned.topic(), error));
+            self.retry_at = Some(now + RETRY_BACKOFF);
+        }
     }
 
     fn fail(&mut self, assigned: &Assigned, error: Error) {
@@ -261,6 +281,7 @@ impl Fetcher {
                 partition
                     .cursor
                     .as_ref()
+                    .filter(|_| is_due)
                     .map(|it| (assigned, it.fetch_offset())),
             );
             self.partitions.insert(view.key(), partition);
@@ -334,8 +355,16 @@ impl Fetcher {
                 batches
             }
             None => {
+                let own = match read_own(&cursor, &assigned.handle).await {
+                    Err(error) if RemoteError::is_in(&error.to_string()) => {
+                        partition.await_store(assigned, cursor, &error);
+                        return Ok(());
+                    }
+                    own => own?,
+                };
+                partition.awaits_store_since = None;
                 let batches;
-                (cursor, batches) = resume(cursor, data, &assigned.handle).await?;
+                (cursor, batches) = resume(cursor, data, own).await?;
                 batches
             }
             Some(ErrorCode::OffsetOutOfRange) => self.out_of_range(assigned, &mut cursor).await?,

@@ -6,28 +6,20 @@ use bytes::Bytes;
 use streamgauge_protocol::batch::{BatchHeader, BatchIter};
 use streamgauge_protocol::compression::Compression;
 use streamgauge_protocol::messages::fetch_response::PartitionData;
-use streamgauge_replica::shard::read::read;
-use streamgauge_replica::shard::view::PartitionView;
-use tokio::runtime::{Handle, RuntimeFlavor};
-use tokio::task::{JoinError, spawn_blocking};
 use streamgauge_replica::shard::handle::PartitionHandle;
 use streamgauge_replica::shard::tiers::Wanted;
-use tokio::task::spawn_blocking;
+use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::task::{JoinError, spawn_blocking};
 
 use crate::cursor::{Cursor, CursorError, LocalBatches};
 use crate::link::Error;
 
 /// As much as a fetch asks for. One partition is read at a time.
 const READ_BYTES_MAX: usize = 2 << 20;
-/// The other partitions of the fetcher wait meanwhile. The download goes on for the next attempt.
-const REMOTE_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// Calls [`Cursor::resume`]. All that the cursor has copied must be committed.
-pub async fn resume(
-    mut cursor: Cursor,
-    data: &PartitionData,
-    mirror: &PartitionHandle,
-) -> Result<(Cursor, Result<Vec<Bytes>, CursorError>), Error> {
+/// The mirror's batches that the cursor compares next. All that it has copied must be committed.
+/// Does not wait for the remote store, since the fetcher's other partitions would wait too.
+pub async fn read_own(cursor: &Cursor, mirror: &PartitionHandle) -> Result<LocalBatches, Error> {
     let view = mirror.view();
     let (log_start_offset, end) = (view.log_start_offset(), cursor.next_offset());
     let offset = cursor.fetch_offset().min(end).max(log_start_offset);
@@ -38,18 +30,23 @@ pub async fn resume(
         at_least_one: true,
         lists_aborted: false,
     };
-    let found = mirror
-        .tiers()
-        .read_checked(wanted, REMOTE_WAIT_MAX)
-        .await?
-        .read;
+    let reading = mirror.tiers().read_checked(wanted, Duration::ZERO);
+    let found = reading.await?.read;
     let batches = found.slices.into_iter().flat_map(BatchIter::new);
-    let local = LocalBatches {
+    Ok(LocalBatches {
         batches: batches.collect::<Result<_, _>>()?,
         next_offset: found.next_offset,
         log_start_offset,
         compacted_to: view.reader().compacted_to(),
-    };
+    })
+}
+
+/// Calls [`Cursor::resume`].
+pub async fn resume(
+    mut cursor: Cursor,
+    data: &PartitionData,
+    local: LocalBatches,
+) -> Result<(Cursor, Result<Vec<Bytes>, CursorError>), Error> {
     let is_compressed = |header: &BatchHeader| header.compression() != Ok(Compression::None);
     let mut source = BatchIter::new(data.records.clone().unwrap_or_default()).flatten();
     let decompresses = source.any(|(header, _)| is_compressed(&header))

@@ -144,6 +144,8 @@ async fn first_result(topic: &ResultTopic, log: &PartitionReader) -> Result<(i64
                 start = start_offset;
                 start_offset
             }
+            // Charts of local results go on. They show no zeros before the first one.
+            Err(error) if error.is_of_remote_store() => break,
             Err(error) => return Err(error),
         };
         if first_end.is_some() || next_offset <= offset {

@@ -17,7 +17,7 @@ use streamgauge_protocol::memory::{BUDGET, Shortage};
 use super::{QUIET_TICK_MS, Running};
 use crate::error::JobError;
 use crate::partitions::log::{JobLog, LogError};
-use crate::source::schemas;
+use crate::source::{remote_store, schemas};
 
 /// The size of a stretch. A survey keeps up to 16 bytes for each.
 const STRETCH_BYTES: usize = 1 << 20;
@@ -91,7 +91,15 @@ impl Running<'_> {
         while !*self.task.stop.borrow() {
             let now_ms = (self.task.clock)();
             if !offsets.is_empty() && stretches.len() < STRETCHES_IN_FLIGHT_MAX {
-                let chunk = match log.read(offsets.start, STRETCH_BYTES).await {
+                let outcome = log.read(offsets.start, STRETCH_BYTES).await;
+                if outcome.as_ref().is_err_and(LogError::is_of_remote_store) {
+                    self.show_store_wait(source);
+                    self.publish(now_ms);
+                    tokio::time::sleep(remote_store::RETRY_INTERVAL).await;
+                    continue;
+                }
+                self.task.pauses.set_of_store(None);
+                let chunk = match outcome {
                     Ok(chunk) => chunk,
                     // These records are missed, which is reported when their turn comes.
                     Err(LogError::OutOfRange { start_offset, .. })

@@ -18,6 +18,7 @@ use streamgauge_protocol::batch::pieces::Pieces;
 use super::Running;
 use crate::error::JobError;
 use crate::partitions::log::JobLog;
+use crate::source::remote_store;
 use crate::source::tables::{self, TableMemory};
 
 /// The time between two looks at the ends of the streams, and what each partition adds to it.
@@ -72,13 +73,22 @@ impl Running<'_> {
         let mut memory = TableMemory::new(cluster, &plan.topic);
         let topics = Vec::from_iter(task.spec.inputs.iter().map(|input| input.topic));
         let (registry, mut stop) = (&*task.job.config.registry, task.stop.clone());
-        tokio::select! {
-            biased;
-            _ = stop.wait_for(|stop| *stop) => return Ok(()),
-            loaded = tables::load(&mut loader, (plan, &topics), registry, &mut memory) => {
-                loaded.map_err(|error| JobError::retry("a table cannot be read", error))?;
+        loop {
+            let loaded = tokio::select! {
+                biased;
+                _ = stop.wait_for(|stop| *stop) => return Ok(()),
+                loaded = tables::load(&mut loader, (plan, &topics), registry, &mut memory) => loaded,
+            };
+            match loaded {
+                Ok(()) => break,
+                Err(error) if error.is_of_remote_store() => {
+                    task.pauses.set_of_store(Some(remote_store::reason(None)));
+                    tokio::time::sleep(remote_store::RETRY_INTERVAL).await;
+                }
+                Err(error) => return Err(JobError::retry("a table cannot be read", error)),
             }
         }
+        task.pauses.set_of_store(None);
         self.lookups = Some(Lookups {
             tables: self.combiner.use_tables(loader),
             memory,

@@ -9,6 +9,7 @@ mod progress;
 mod read_ahead;
 mod reading;
 mod sending;
+mod store_wait;
 mod time;
 
 use std::borrow::Cow;
@@ -136,6 +137,7 @@ struct Running<'a> {
     /// True if an earlier combiner has sent records.
     is_resumed: bool,
     is_surveying: bool,
+    store_wait: Option<store_wait::StoreWait>,
     /// When the clock ends the next window, or when somebody is to be asked again whether it has.
     time_due_ms: Option<i64>,
 }
@@ -295,6 +297,7 @@ impl<'a> Running<'a> {
         }
         let mut settings = task.job.cluster.changes();
         settings.mark_changed();
+        task.pauses.set_of_store(None);
         Ok(Running {
             activity: task
                 .job
@@ -324,6 +327,7 @@ impl<'a> Running<'a> {
             is_outgrown: false,
             is_resumed,
             is_surveying: false,
+            store_wait: None,
             time_due_ms: None,
         })
     }

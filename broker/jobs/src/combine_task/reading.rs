@@ -23,7 +23,7 @@ use crate::source::shared_reads::JobColumns;
 
 impl Running<'_> {
     /// Reads a chunk of the partition with the lowest watermark. Returns false if all partitions
-    /// have been read to their ends.
+    /// have been read to their ends, or have to wait.
     pub(super) async fn read_next(&mut self) -> Result<bool, JobError> {
         let now_ms = (self.task.clock)();
         let lagging = self.mirrors.update(&mut self.combiner, now_ms);
@@ -71,6 +71,9 @@ impl Running<'_> {
                     now_ms,
                 )
                 .map_err(combine_error)?;
+        }
+        if self.awaits_store() {
+            return Ok(false);
         }
         available.retain(|partition| self.delegation.turn(*partition) != Turn::Held);
         available.retain(|partition| self.mirrors.may_read(&self.combiner, *partition));
@@ -133,6 +136,10 @@ impl Running<'_> {
                     .combiner
                     .skip_to(partition, start_offset)
                     .map_err(combine_error);
+            }
+            Err(error) if error.is_of_remote_store() => {
+                self.begin_store_wait(partition);
+                return Ok(());
             }
             Err(error) => return Err(JobError::retry("the source cannot be read", error)),
         };

@@ -11,6 +11,7 @@ use streamgauge_aggregator::in_place::is_changed;
 use streamgauge_aggregator::plan::Plan;
 use streamgauge_aggregator::version::{Duty, Gate};
 use streamgauge_process::logging;
+use streamgauge_replica::shard::tiers::RemoteError;
 use streamgauge_replica::space::is_refusal;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
@@ -27,6 +28,7 @@ use crate::merge::throttle::throttle;
 use crate::partitions::cluster::{JobCluster, TopicInfo};
 use crate::partitions::log::JobLog;
 use crate::remote::merge_place::MergePlace;
+use crate::source::remote_store;
 use crate::source::schemas::register_results;
 use crate::source::source_time::{SourceTime, SourceTimes};
 use crate::spec::{JobContext, JobSpec, STOP_TIME_MAX, TimeSpec, begin_anew};
@@ -77,6 +79,13 @@ pub async fn run_job(
                 if tokio::time::timeout(CHECK_INTERVAL, stopped).await.is_ok() {
                     break;
                 }
+            }
+            Err(JobError::Retry(reason))
+        }
+        // A search for the job's first offsets, or for its last outputs. Combine waits by itself.
+        Err(JobError::Retry(reason)) if RemoteError::is_in(&reason) => {
+            if status.set(JobState::Waiting, Some(&remote_store::reason(None))) {
+                logging::warn!(topic, reason, "aggregation waits");
             }
             Err(JobError::Retry(reason))
         }

@@ -105,7 +105,11 @@ impl JobLog for PartitionHandle {
         let partition = self.clone();
         Box::pin(async move {
             let view = partition.view();
-            let stable_offset = view.last_stable_offset();
+            let (start, stable_offset) = (view.log_start_offset(), view.last_stable_offset());
+            if time_ms == i64::MIN && start < view.reader().log_start_offset() {
+                // Readers of recent records ask this too, and must not depend on the store.
+                return Ok(start);
+            }
             let (log, deadline) = (partition.tiers(), Instant::now() + tiers::WAIT_MAX);
             match log
                 .offset_for_timestamp(time_ms, stable_offset, deadline)

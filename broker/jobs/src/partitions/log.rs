@@ -8,6 +8,7 @@ use futures_util::future::BoxFuture;
 use streamgauge_replica::shard::derived_times::{DerivedTime, DerivedTimes};
 use streamgauge_replica::shard::event::TimeBound;
 use streamgauge_replica::shard::mirror::SourceEnd;
+use streamgauge_replica::shard::tiers::RemoteError;
 use thiserror::Error;
 use tokio::sync::Notify;
 
@@ -142,4 +143,11 @@ pub enum LogError {
     OutOfRange { offset: i64, start_offset: i64 },
     #[error("{0}")]
     Failed(String),
+}
+
+impl LogError {
+    /// True if the records are in the remote store of a tiered topic, and that is slow or fails.
+    pub fn is_of_remote_store(&self) -> bool {
+        matches!(self, LogError::Failed(reason) if RemoteError::is_in(reason))
+    }
 }

@@ -4,6 +4,7 @@
 mod holes;
 pub(crate) mod losses;
 pub(crate) mod mirrors;
+pub(crate) mod remote_store;
 pub(crate) mod rewind;
 pub mod schemas;
 pub mod shared_reads;

@@ -1,6 +1,6 @@
 //! The pauses of a job's merge tasks, for the job's status. A merge task pauses while its state is
 //! at its limit. It then applies nothing more, so combine soon stops reading too. Nothing is lost,
-//! and nothing restarts. Combine itself pauses while it cannot get a schema.
+//! and nothing restarts. Combine itself pauses while it cannot get a schema or a remote record.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -52,6 +52,12 @@ impl Pauses {
     pub fn set_of_combine(&self, reason: Option<String>) {
         const NO_PARTITION: i32 = -1;
         self.set(NO_PARTITION, reason);
+    }
+
+    /// Notes that combine waits for the remote store, or with `None` that it has read from there.
+    pub(crate) fn set_of_store(&self, reason: Option<String>) {
+        const STORE: i32 = -2;
+        self.set(STORE, reason);
     }
 
     /// Notes that the job waits for a link, or with `None` that its mirrors are up to date.

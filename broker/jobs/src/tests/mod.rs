@@ -18,6 +18,7 @@ mod schemas;
 mod stages;
 mod state;
 mod status;
+mod store;
 mod times;
 mod trees;
 mod versions;

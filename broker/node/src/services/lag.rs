@@ -23,7 +23,8 @@ use streamgauge_protocol::batch::{BatchHeader, TimestampType};
 use streamgauge_replica::shard::handle::PartitionHandle;
 use streamgauge_replica::shard::tiers;
 use streamgauge_replica::shard::view::PartitionKey;
-use streamgauge_storage::log::LogReader;
+use streamgauge_storage::log::{LogReader, ReadSlices};
+use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::Broker;
@@ -32,6 +33,9 @@ use super::Broker;
 const PATIENCE: Duration = Duration::from_secs(2);
 /// Maximum number of offsets in a question to another broker.
 const ASKED_AT_ONCE: usize = 10_000;
+/// How long one question waits for records in the remote store, and for how many at a time.
+const STORE_PATIENCE: Duration = Duration::from_secs(1);
+const DOWNLOADS_MAX: usize = 16;
 const QUESTION_BYTES: usize = 28;
 const ANSWER_BYTES: usize = 16;
 const UNKNOWN: i64 = -1;
@@ -85,6 +89,12 @@ impl PartitionLag {
     }
 }
 
+impl PartitionEnd {
+    fn lacks_time(&self, committed: i64) -> bool {
+        committed < self.offset && self.unread_since_ms.is_none()
+    }
+}
+
 /// A committed offset whose partition's end is wanted.
 #[derive(Debug, Clone, Copy)]
 struct Wanted {
@@ -95,7 +105,7 @@ struct Wanted {
 /// The place of an answer: a group, and one of its partitions.
 type Place = (usize, usize);
 
-/// What to ask other brokers, by leader.
+/// What to ask, by leader. This broker is asked too, for records in the remote store.
 type Questions = BTreeMap<i32, Vec<(Place, Wanted)>>;
 
 /// The groups that this broker coordinates.
@@ -129,7 +139,7 @@ pub async fn of_groups(broker: &Arc<Broker>, reports: Vec<GroupReport>) -> Vec<G
 }
 
 async fn ask(
-    broker: &Broker,
+    broker: &Arc<Broker>,
     leader: i32,
     wanted: &[(Place, Wanted)],
 ) -> Vec<(Place, Option<PartitionEnd>)> {
@@ -146,8 +156,12 @@ async fn ask(
         question.put_i32(partition.index);
         question.put_i64(*committed);
     }
-    let request = ClusterRequest::Lag(question.freeze());
-    let answer = broker.node.cluster.ask(leader, &request, PATIENCE).await;
+    let answer = if leader == broker.node.id() {
+        Ok(serve(broker, question.freeze()).await)
+    } else {
+        let request = ClusterRequest::Lag(question.freeze());
+        broker.node.cluster.ask(leader, &request, PATIENCE).await
+    };
     let answer = answer.unwrap_or_else(|error| {
         logging::debug!(leader, %error, "a leader did not tell the ends of its partitions");
         Bytes::new()
@@ -167,7 +181,7 @@ async fn ask(
 pub async fn serve(broker: &Arc<Broker>, question: Bytes) -> Bytes {
     let here = Arc::clone(broker);
     let looking = tokio::task::spawn_blocking(move || {
-        let mut answer = BytesMut::with_capacity(question.len() / QUESTION_BYTES * ANSWER_BYTES);
+        let mut ends = Vec::with_capacity(question.len() / QUESTION_BYTES);
         for mut wanted in question.chunks_exact(QUESTION_BYTES) {
             let mut topic_id = [0; 16];
             wanted.copy_to_slice(&mut topic_id);
@@ -178,13 +192,22 @@ pub async fn serve(broker: &Arc<Broker>, question: Bytes) -> Bytes {
                 },
                 committed: wanted.get_i64(),
             };
-            let end = here.look_at_partition(wanted);
+            ends.push((wanted, here.look_at_partition(wanted)));
+        }
+        ends
+    });
+    let ends = looking.await.unwrap_or_default();
+    let mut answer = BytesMut::with_capacity(ends.len() * ANSWER_BYTES);
+    let deadline = Instant::now() + STORE_PATIENCE;
+    for some in ends.chunks(DOWNLOADS_MAX) {
+        let some = some.iter().copied();
+        let ends = Vec::from_iter(some.map(|(it, end)| broker.with_remote_time(it, end, deadline)));
+        for end in join_all(ends).await {
             answer.put_i64(end.map_or(UNKNOWN, |end| end.offset));
             answer.put_i64(end.and_then(|end| end.unread_since_ms).unwrap_or(UNKNOWN));
         }
-        answer.freeze()
-    });
-    looking.await.unwrap_or_default()
+    }
+    answer.freeze()
 }
 
 impl Broker {
@@ -210,13 +233,16 @@ impl Broker {
                         committed: offset.offset,
                     };
                     let end = self.look_at_partition(wanted);
-                    if end.is_none()
-                        && let Some(led) = self.node.leadership(topic.topic_id, offset.partition)
-                        && led.leader != self.node.id()
-                    {
+                    let own = self.node.id();
+                    let asked = match end {
+                        Some(end) => end.lacks_time(wanted.committed).then_some(own),
+                        None => (self.node.leadership(topic.topic_id, offset.partition))
+                            .map(|led| led.leader)
+                            .filter(|leader| *leader != own),
+                    };
+                    if let Some(leader) = asked {
                         let place = (groups.len(), partitions.len());
-                        let asked = elsewhere.entry(led.leader).or_default();
-                        asked.push((place, wanted));
+                        elsewhere.entry(leader).or_default().push((place, wanted));
                     }
                     partitions.push(PartitionLag {
                         topic: Arc::clone(&topic.name),
@@ -254,6 +280,23 @@ impl Broker {
             unread_since_ms,
         })
     }
+
+    /// Adds the time of a first unread record that is in the remote store.
+    async fn with_remote_time(
+        &self,
+        wanted: Wanted,
+        end: Option<PartitionEnd>,
+        deadline: Instant,
+    ) -> Option<PartitionEnd> {
+        let (key, mut end) = (wanted.partition, end?);
+        if end.lacks_time(wanted.committed) {
+            let partition = self.node.topics.by_id(key.topic_id)?.partition(key.index)?;
+            let times = &self.record_times;
+            let downloading = times.download(&partition, wanted.committed, end.offset, deadline);
+            end.unread_since_ms = downloading.await;
+        }
+        Some(end)
+    }
 }
 
 /// The times of old records that groups have to read next. Without it, groups that stand still
@@ -263,57 +306,71 @@ pub struct RecordTimes(Mutex<HashMap<(PartitionKey, i64), i64>>);
 
 impl RecordTimes {
     /// The time of the first record from `offset` on and below `end`. Records of one batch count as
-    /// equally old. That of a record in the remote store is unknown until its download has ended.
+    /// equally old. That of a record in the remote store is known only after [`Self::download`].
     fn find(&self, partition: &PartitionHandle, offset: i64, end: i64) -> Option<i64> {
         let view = partition.view();
         let (reader, offset) = (view.reader(), offset.max(view.log_start_offset()));
-        let is_remote = offset < reader.log_start_offset();
         // A read returns its first batch whole, so a limit of one byte is enough.
         let look = |reader: &LogReader| reader.read(offset, 1, end, true);
-        let in_memory = (!is_remote).then(|| reader.without_waiting(look)).flatten();
-        let is_cold = in_memory.is_none();
+        if let Some(Ok(read)) = reader.without_waiting(look) {
+            return first_time(&read);
+        }
         let key = (view.key(), offset);
-        if is_cold && let Some(time_ms) = self.with(|times| times.get(&key).copied()) {
-            return Some(time_ms);
+        let known = self.with(|times| times.get(&key).copied());
+        known.or_else(|| self.keep(key, &look(reader).ok()?))
+    }
+
+    /// Like [`Self::find`], for a record in the remote store. The download outlives the deadline.
+    async fn download(
+        &self,
+        partition: &PartitionHandle,
+        offset: i64,
+        end: i64,
+        deadline: Instant,
+    ) -> Option<i64> {
+        let view = partition.view();
+        let offset = offset.max(view.log_start_offset());
+        if offset >= view.reader().log_start_offset() {
+            return None;
         }
-        let read = if is_remote {
-            let wanted = tiers::Wanted {
-                offset,
-                bytes_max: 1,
-                offset_limit: end,
-                at_least_one: true,
-                lists_aborted: false,
-            };
-            let found = partition.tiers().try_read_remote(wanted, &Arc::default());
-            found.ok()?.read
-        } else {
-            in_memory.unwrap_or_else(|| look(reader)).ok()?
+        let wanted = tiers::Wanted {
+            offset,
+            bytes_max: 1,
+            offset_limit: end,
+            at_least_one: true,
+            lists_aborted: false,
         };
-        let header = BatchHeader::parse(read.slices.first()?).ok()?;
-        let time_ms = match header.timestamp_type() {
-            // After compaction, the base may be another time; see `has_delete_horizon`. An emptied
-            // batch has none.
-            TimestampType::CreateTime
-                if !header.has_delete_horizon() && header.records_count > 0 =>
-            {
-                header.base_timestamp
+        let wait_max = deadline.saturating_duration_since(Instant::now());
+        let found = partition.tiers().read_checked(wanted, wait_max).await;
+        self.keep((view.key(), offset), &found.ok()?.read)
+    }
+
+    fn keep(&self, key: (PartitionKey, i64), read: &ReadSlices) -> Option<i64> {
+        let time_ms = first_time(read)?;
+        self.with(|times| {
+            if times.len() >= TIMES_MAX {
+                times.clear();
             }
-            TimestampType::CreateTime | TimestampType::LogAppendTime => header.max_timestamp,
-        };
-        if is_cold {
-            self.with(|times| {
-                if times.len() >= TIMES_MAX {
-                    times.clear();
-                }
-                times.insert(key, time_ms);
-            });
-        }
+            times.insert(key, time_ms);
+        });
         Some(time_ms)
     }
 
     fn with<T>(&self, look: impl FnOnce(&mut HashMap<(PartitionKey, i64), i64>) -> T) -> T {
         look(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
+}
+
+fn first_time(read: &ReadSlices) -> Option<i64> {
+    let header = BatchHeader::parse(read.slices.first()?).ok()?;
+    Some(match header.timestamp_type() {
+        // After compaction, the base may be another time; see `has_delete_horizon`. An emptied
+        // batch has none.
+        TimestampType::CreateTime if !header.has_delete_horizon() && header.records_count > 0 => {
+            header.base_timestamp
+        }
+        TimestampType::CreateTime | TimestampType::LogAppendTime => header.max_timestamp,
+    })
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::Instant;
 
 use streamgauge_aggregator::adhoc::{DECISIVE_VALUES, Detection};
 use streamgauge_aggregator::decode::split_schema_id;
@@ -14,6 +14,7 @@ use streamgauge_aggregator::schema::{SchemaText, SchemaType};
 use streamgauge_client::{StartOffset, TopicPartition};
 
 use super::session::{Logs, Session, break_if};
+use super::{FETCH_WAIT, STALL_TIME_MAX, stalled};
 use crate::error::{OperationError, blocking};
 
 /// So many partitions are sampled at both ends.
@@ -133,7 +134,15 @@ impl Session {
         self.consumer
             .assign(partition.clone(), StartOffset::At(start))
             .await?;
-        for fetched in self.consumer.poll_batches(Duration::ZERO).await? {
+        // A broker answers without records until it has downloaded them from its remote store.
+        let (began, mut batches) = (Instant::now(), Vec::new());
+        while self.consumer.position(partition) == Some(start) {
+            if began.elapsed() > STALL_TIME_MAX {
+                return Err(stalled());
+            }
+            batches = self.consumer.poll_batches(FETCH_WAIT).await?;
+        }
+        for fetched in batches {
             let values = blocking(move || {
                 let (mut values, mut room) = (Vec::new(), extent.bytes);
                 let _ = fetched.visit(|_, record| {

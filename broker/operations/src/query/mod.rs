@@ -308,8 +308,7 @@ impl<'s> Query<'s> {
             run.push(source, batches.unwrap_or_default(), next);
         }
         if run.left().is_some() && self.progressed.elapsed() > STALL_TIME_MAX {
-            let reason = "the brokers have returned no records for a minute; check their state";
-            return Err(OperationError::Refused(reason.to_owned()));
+            return Err(stalled());
         }
         Ok(())
     }
@@ -348,4 +347,9 @@ impl<'s> Query<'s> {
             .extend(self.prepared.warnings.iter().cloned());
         summary
     }
+}
+
+fn stalled() -> OperationError {
+    let reason = "the brokers have returned no records for a minute; check their state";
+    OperationError::Refused(reason.to_owned())
 }

@@ -54,15 +54,22 @@ pub struct Block {
     pub aborted: Arc<[AbortedTransaction]>,
 }
 
+const UNREADABLE: &str = "the remote store cannot be read";
+
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RemoteError {
-    #[error("the remote store has not answered in time")]
+    #[error("{}: it has not answered in time", UNREADABLE)]
     Pending,
-    #[error("the remote store cannot be read: {0}")]
+    #[error("{}: {}", UNREADABLE, .0)]
     Failed(String),
 }
 
 impl RemoteError {
+    /// Whether a message, perhaps from another broker, has the text of such an error.
+    pub fn is_in(message: &str) -> bool {
+        message.contains(UNREADABLE)
+    }
+
     /// The cause of a read's error, if it lies with the store.
     pub fn of(error: &ReadError) -> Option<&Self> {
         match error {
@@ -162,11 +169,7 @@ impl<'a> Tiers<'a> {
 
     /// Like [`Self::try_read`], for an offset below the local start. It may find only offsets
     /// without records.
-    pub fn try_read_remote(
-        self,
-        wanted: Wanted,
-        waiter: &Arc<Notify>,
-    ) -> Result<Committed, ReadError> {
+    fn try_read_remote(self, wanted: Wanted, waiter: &Arc<Notify>) -> Result<Committed, ReadError> {
         let (offset, local_start) = (wanted.offset, self.local.log_start_offset());
         let out_of_range = |log_start_offset| ReadError::OffsetOutOfRange {
             offset,

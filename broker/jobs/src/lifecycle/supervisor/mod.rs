@@ -12,6 +12,7 @@ use streamgauge_aggregator::check::CompileFailure;
 use streamgauge_aggregator::plan::Plan;
 use streamgauge_aggregator::version::Version;
 use streamgauge_process::logging;
+use streamgauge_replica::shard::tiers::RemoteError;
 use streamgauge_replica::space::is_refusal;
 use streamgauge_replica::topics::{AGGREGATION_TOPIC_PREFIX, aggregation_topic, job_of};
 use tokio::sync::watch;
@@ -407,7 +408,7 @@ impl Supervisor {
         match &error {
             JobError::Retry(_) if was_asked => return,
             // The job has not failed, and its status says what it waits for.
-            JobError::Retry(reason) if is_refusal(reason) => return job.retry_later(),
+            JobError::Retry(reason) if is_for_storage(reason) => return job.retry_later(),
             JobError::Retry(_) => {
                 job.retry_later();
                 status.update(|status| status.restarts += 1);
@@ -531,4 +532,9 @@ impl SupervisedJob {
         self.retry_at = Some(Instant::now() + self.retry_delay);
         self.retry_delay = (self.retry_delay * 2).min(RETRY_MAX);
     }
+}
+
+/// Whether a job waits for disk space or for the remote store, which is no failure of its own.
+fn is_for_storage(reason: &str) -> bool {
+    is_refusal(reason) || RemoteError::is_in(reason)
 }

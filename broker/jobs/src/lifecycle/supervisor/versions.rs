@@ -7,11 +7,10 @@ use std::time::Duration;
 use streamgauge_aggregator::parallelism::lay_out_over;
 use streamgauge_aggregator::version::{Duty, Migration, Step, Version};
 use streamgauge_process::logging;
-use streamgauge_replica::space::is_refusal;
 use streamgauge_replica::topics::aggregation_topic;
 use tokio::time::Instant;
 
-use super::{RETRY_MAX, SWEEP_INTERVAL, SupervisedJob, Supervisor, versions};
+use super::{RETRY_MAX, SWEEP_INTERVAL, SupervisedJob, Supervisor, is_for_storage, versions};
 use crate::lifecycle::migration;
 use crate::lifecycle::prepare::{Compiled, NotYet, present_and_next};
 use crate::lifecycle::replan::replan;
@@ -199,12 +198,12 @@ impl Supervisor {
             return;
         };
         self.sweep_at = Some(Instant::now() + SWEEP_INTERVAL);
-        let (state, lacks_space) = self.statuses.cell(key).update(|status| {
-            let lacks_space = status.reason.as_deref().is_some_and(is_refusal);
-            (status.state, lacks_space)
+        let (state, awaits_storage) = self.statuses.cell(key).update(|status| {
+            let awaits_storage = status.reason.as_deref().is_some_and(is_for_storage);
+            (status.state, awaits_storage)
         });
         let is_stuck = topic.versions.duty(version.number) == Duty::End
-            && !lacks_space
+            && !awaits_storage
             && !matches!(state, JobState::Running | JobState::Paused);
         job.stuck_since = is_stuck.then(|| job.stuck_since.unwrap_or_else(Instant::now));
         let cannot_run = match &job.compiled.plan {

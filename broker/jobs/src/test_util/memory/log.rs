@@ -2,6 +2,7 @@
 //! committed.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::ops::Range;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
@@ -12,6 +13,7 @@ use streamgauge_protocol::batch::validate::with_timestamps;
 use streamgauge_protocol::batch::{BatchHeader, BatchRecords, RecordView, TimestampType};
 use streamgauge_replica::shard::derived_times::{DerivedTime, DerivedTimes};
 use streamgauge_replica::shard::event::TimeBound;
+use streamgauge_replica::shard::tiers::RemoteError;
 use tokio::sync::{Notify, oneshot};
 
 use crate::config::Clock;
@@ -46,6 +48,8 @@ struct Inner {
     is_leaderless: bool,
     is_slow: bool,
     is_stalled: bool,
+    /// The offsets that are in a remote store which fails.
+    unreachable: Range<i64>,
     /// Batches whose parts come back changed, until a checked read has the replica replaced.
     damaged: BTreeSet<i64>,
     /// The lowest offset from which whole batches were read, and their bytes.
@@ -195,6 +199,12 @@ impl MemoryLog {
         self.lock().is_stalled = is_stalled;
     }
 
+    /// Fails the reads of these offsets, and searches that end there, as a remote store does.
+    #[cfg(test)]
+    pub(crate) fn set_unreachable(&self, offsets: Range<i64>) {
+        self.lock().unreachable = offsets;
+    }
+
     pub fn forget_producers(&self) {
         let mut inner = self.lock();
         inner.tips.clear();
@@ -233,6 +243,13 @@ impl MemoryLog {
 }
 
 impl Inner {
+    fn reach(&self, offset: i64) -> Result<i64, LogError> {
+        match self.unreachable.contains(&offset) {
+            true => Err(LogError::Failed(RemoteError::Pending.to_string())),
+            false => Ok(offset),
+        }
+    }
+
     fn append_time(&mut self) -> Option<i64> {
         let (clock, least_ms) = self.append_clock.as_mut()?;
         *least_ms = clock().max(*least_ms);
@@ -344,6 +361,9 @@ impl JobLog for MemoryLog {
                 start_offset: inner.start_offset,
             })));
         }
+        if let Err(error) = inner.reach(offset) {
+            return Box::pin(std::future::ready(Err(error)));
+        }
         let mut chunk = Chunk {
             slices: Vec::new(),
             next_offset: offset,
@@ -355,6 +375,9 @@ impl JobLog for MemoryLog {
                 continue;
             }
             if bytes > 0 && (inner.is_slow || bytes + batch.len() > bytes_max) {
+                break;
+            }
+            if bytes > 0 && inner.reach(header.base_offset).is_err() {
                 break;
             }
             bytes += batch.len();
@@ -386,7 +409,7 @@ impl JobLog for MemoryLog {
         let mut records = self.records().into_iter();
         let found = records.find(|record| record.timestamp >= time_ms);
         let offset = found.map_or_else(|| self.stable_offset(), |record| record.offset);
-        Box::pin(std::future::ready(Ok(offset)))
+        Box::pin(std::future::ready(self.lock().reach(offset)))
     }
 
     fn stable_offset(&self) -> i64 {
