@@ -1,9 +1,9 @@
 //! Clients that others wrote: fetched once, kept in a cache, used by every test.
 //!
 //! Versions are pinned in `clients/java/pom.xml`, `clients/python/requirements.txt`,
-//! `flink/pom.xml`, `changes/pom.xml` and `page/package.json`. A cached set of clients is used as
-//! long as its pin has not changed. If a runtime is missing on this machine, the tests say so
-//! loudly, and fail under `CI`.
+//! `flink/pom.xml`, `changes/pom.xml`, `durability/tiering/pom.xml` and `page/package.json`. A
+//! cached set of clients is used as long as its pin has not changed. If a runtime is missing on
+//! this machine, the tests say so loudly, and fail under `CI`.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -49,6 +49,12 @@ pub fn java_of(version: &str) -> Option<Command> {
 pub fn mirror_maker() -> Option<Command> {
     let pom = clients_dir().join("java/mirror/pom.xml");
     Some(java_with(&maven("mirror-maker", &pom, &[])?))
+}
+
+/// `java` with Kafka's broker and `LocalTieredStorage` on its class path.
+pub fn tiered_kafka() -> Option<Command> {
+    let pom = Path::new(env!("CARGO_MANIFEST_DIR")).join("durability/tiering/pom.xml");
+    Some(java_with(&maven("tiered-kafka", &pom, &[])?))
 }
 
 /// `java` with Apache Flink, its SQL planner and its Kafka connector on its class path.

@@ -23,6 +23,7 @@
 pub mod capped;
 pub mod cluster;
 pub mod guide;
+pub mod minio;
 pub mod seed_case;
 
 pub mod broker;

@@ -9,7 +9,7 @@ use streamgauge_tests::process::run;
 use super::{Client, EARLIEST, EARLIEST_LOCAL, SETTINGS, SUM, Store, TIERED, TIME_MAX, until};
 
 /// The leader, once it has nothing below this offset on its disk.
-fn leader_from(cluster: &Cluster, offset: i64) -> (i32, Client) {
+pub fn leader_from(cluster: &Cluster, offset: i64) -> (i32, Client) {
     let mut found = None;
     until("a leader with that local start", || {
         let id = cluster.leader("events", 0);

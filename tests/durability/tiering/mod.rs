@@ -1,16 +1,21 @@
 //! Tiered topics read the same from both tiers, through restarts and a store that fails.
 
+mod beside_kafka;
 mod cluster;
+mod readers;
 mod s3;
+mod transactions;
 
 use std::fs;
 use std::net::SocketAddr;
 use std::ops::Range;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
+use bytes::Bytes;
 use streamgauge_protocol::batch::{BatchBuilder, BatchIter};
 use streamgauge_protocol::error::ErrorCode;
+use streamgauge_protocol::frame::{decode_response, encode_request};
 use streamgauge_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsTopic,
 };
@@ -18,9 +23,13 @@ use streamgauge_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use streamgauge_protocol::messages::list_offsets_request::{
     ListOffsetsPartition, ListOffsetsTopic,
 };
-use streamgauge_protocol::messages::{DeleteRecordsRequest, FetchRequest, ListOffsetsRequest};
+use streamgauge_protocol::messages::list_offsets_response::ListOffsetsPartitionResponse;
+use streamgauge_protocol::messages::{
+    DeleteRecordsRequest, FetchRequest, ListOffsetsRequest, ListOffsetsResponse,
+};
 use streamgauge_tests::broker::{Broker, only_streamgauge, streamgauge};
-use streamgauge_tests::http::get;
+use streamgauge_tests::http::{get, get_json, send};
+use streamgauge_tests::minio::objects_below;
 use streamgauge_tests::process::{Finished, poll, run_with_input};
 use streamgauge_tests::requests::{self, text};
 use streamgauge_tests::wire::Wire;
@@ -40,8 +49,10 @@ const SETTINGS: [&str; 7] = [
 const TIERED: &str = "-c remote.storage.enable=true -c local.retention.ms=1 -c retention.ms=-1";
 /// The timestamp of offset 0. Each further record is a second later.
 const FIRST_MS: i64 = 1_700_000_040_000;
+const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 const EARLIEST_LOCAL: i64 = -4;
+const LATEST_TIERED: i64 = -5;
 const SUM: &str = "topic: total\npartitions: 1\nfrom: { topic: events }\ngroup_by: [kind]\n\
                    aggregate: { n: sum(n) }\n";
 
@@ -79,22 +90,50 @@ impl Store {
     }
 
     fn objects(&self) -> usize {
-        count_objects(&self.path())
+        objects_below(&self.path()).len()
     }
-}
-
-/// MinIO keeps a folder for each object.
-fn count_objects(path: &Path) -> usize {
-    if path.extension().is_some_and(|it| it == "log") {
-        return 1;
-    }
-    let entries = fs::read_dir(path).into_iter().flatten().flatten();
-    entries.map(|entry| count_objects(&entry.path())).sum()
 }
 
 fn until(what: &str, mut holds: impl FnMut() -> bool) {
     let held = poll(TIME_MAX, || holds().then_some(()));
     assert!(held.is_some(), "not in time: {what}");
+}
+
+/// Waits until an HTTP route has this text.
+fn await_page(broker: &Broker, path: &str, wanted: &str) {
+    until(&format!("{wanted} in {path}"), || {
+        let (_, answer) = send(broker.http_address(), "GET", path, &[], b"");
+        answer.body.contains(wanted)
+    });
+}
+
+/// The name must stand alone, since the summary of another alert may mention it.
+fn await_alert(broker: &Broker, name: &str) {
+    await_page(broker, "/api/alerts", &format!("\"{name}\""));
+}
+
+/// Adds records of about 1 KB whose field `n` is their offset. Offset 0 would have `first_ms`.
+fn records(mut batch: BatchBuilder, offsets: Range<i64>, first_ms: i64) -> Bytes {
+    let pad = "x".repeat(1_000);
+    for n in offsets {
+        let value = format!(r#"{{"kind":"all","n":{n},"pad":"{pad}"}}"#);
+        batch = batch.record(first_ms + n * 1_000, None, Some(value.as_bytes()));
+    }
+    batch.build().unwrap()
+}
+
+fn fetch_request(topics: &[&str], offset: i64, wait_ms: i32) -> FetchRequest {
+    let partition = FetchPartition::default()
+        .with_fetch_offset(offset)
+        .with_partition_max_bytes(1 << 20);
+    let topics = topics.iter().map(|name| {
+        let topic = FetchTopic::default().with_topic(text(name));
+        topic.with_partitions(vec![partition.clone()])
+    });
+    FetchRequest::default()
+        .with_topics(topics.collect())
+        .with_min_bytes(1)
+        .with_max_wait_ms(wait_ms)
 }
 
 /// Asks one broker about partition 0 of its topics.
@@ -123,30 +162,42 @@ impl Client {
         Wire::connect_for(self.0, TIME_MAX)
     }
 
-    /// Writes records of about 1 KB whose field `n` is their offset.
     fn write(self, topic: &str, offsets: Range<i64>) {
-        self.await_offset(topic, -1, offsets.start);
-        let (mut wire, pad) = (self.wire(), "x".repeat(1_000));
+        self.write_at(topic, offsets, FIRST_MS);
+    }
+
+    /// Writes [`records`] in batches of 100.
+    fn write_at(self, topic: &str, offsets: Range<i64>, first_ms: i64) {
+        self.await_offset(topic, LATEST, offsets.start);
+        let mut wire = self.wire();
         for first in offsets.clone().step_by(100) {
-            let mut batch = BatchBuilder::new();
-            for n in first..offsets.end.min(first + 100) {
-                let value = format!(r#"{{"kind":"all","n":{n},"pad":"{pad}"}}"#);
-                batch = batch.record(FIRST_MS + n * 1_000, None, Some(value.as_bytes()));
-            }
-            let request = requests::produce(topic, 0, batch.build().unwrap());
+            let some = first..offsets.end.min(first + 100);
+            let request = requests::produce(topic, 0, records(BatchBuilder::new(), some, first_ms));
             let answer = wire.ask(9, &request).unwrap();
             let written = &answer.responses[0].partition_responses[0];
             assert_eq!((written.error_code, written.base_offset), (0, first));
         }
     }
 
-    fn offset(self, topic: &str, timestamp: i64) -> Option<i64> {
+    fn list_offset(self, topic: &str, timestamp: i64) -> Option<ListOffsetsPartitionResponse> {
         let partition = ListOffsetsPartition::default().with_timestamp(timestamp);
         let topic = ListOffsetsTopic::default().with_name(text(topic));
-        let topic = topic.with_partitions(vec![partition]);
-        let request = ListOffsetsRequest::default().with_topics(vec![topic]);
-        let answer = self.wire().ask(9, &request)?;
-        let found = &answer.topics[0].partitions[0];
+        let request = ListOffsetsRequest::default()
+            .with_replica_id((-1).into())
+            .with_timeout_ms(5_000)
+            .with_topics(vec![topic.with_partitions(vec![partition])]);
+        // Version 11 only allows one more timestamp, and the message crate lacks it.
+        let mut frame = encode_request(7, "wire", 10, &request).unwrap().to_vec();
+        frame[6..8].copy_from_slice(&11_i16.to_be_bytes());
+        let mut wire = self.wire();
+        wire.send(&frame);
+        let (_, mut answer): (_, ListOffsetsResponse) =
+            decode_response(Bytes::from(wire.answer()?), 10).unwrap();
+        answer.topics.remove(0).partitions.pop()
+    }
+
+    fn offset(self, topic: &str, timestamp: i64) -> Option<i64> {
+        let found = self.list_offset(topic, timestamp)?;
         (found.error_code == 0).then_some(found.offset)
     }
 
@@ -161,17 +212,7 @@ impl Client {
     }
 
     fn fetch_within(self, wait_ms: i32, topics: &[&str], offset: i64) -> Vec<(i16, Option<i64>)> {
-        let partition = FetchPartition::default()
-            .with_fetch_offset(offset)
-            .with_partition_max_bytes(1 << 20);
-        let topics = topics.iter().map(|name| {
-            let topic = FetchTopic::default().with_topic(text(name));
-            topic.with_partitions(vec![partition.clone()])
-        });
-        let request = FetchRequest::default()
-            .with_topics(topics.collect())
-            .with_min_bytes(1)
-            .with_max_wait_ms(wait_ms);
+        let request = fetch_request(topics, offset, wait_ms);
         let answer = self.wire().ask(11, &request).expect("an answer in time");
         let partitions = answer.responses.into_iter().flat_map(|it| it.partitions);
         let ends = partitions.map(|it| {
@@ -181,25 +222,52 @@ impl Client {
         ends.collect()
     }
 
-    fn delete_records(self, topic: &str, offset: i64) {
+    /// Until then, a fetch must find no records and no other error.
+    fn await_storage_error(self, topic: &str, offset: i64) {
+        let failed = (ErrorCode::KafkaStorageError.code(), None);
+        until("the fetch fails", || {
+            let answer = self.fetch_within(100, &[topic], offset)[0];
+            assert!([(0, None), failed].contains(&answer), "{answer:?}");
+            answer == failed
+        });
+    }
+
+    /// The error code, and the start of the log.
+    fn try_delete_records(self, topic: &str, offset: i64) -> (i16, i64) {
         let partition = DeleteRecordsPartition::default().with_offset(offset);
         let topic = DeleteRecordsTopic::default().with_name(text(topic));
-        let topic = topic.with_partitions(vec![partition]);
-        let request = DeleteRecordsRequest::default().with_topics(vec![topic]);
+        let request = DeleteRecordsRequest::default()
+            .with_timeout_ms(60_000)
+            .with_topics(vec![topic.with_partitions(vec![partition])]);
         let answer = self.wire().ask(1, &request).unwrap();
-        assert_eq!(answer.topics[0].partitions[0].low_watermark, offset);
+        let deleted = &answer.topics[0].partitions[0];
+        (deleted.error_code, deleted.low_watermark)
+    }
+
+    fn delete_records(self, topic: &str, offset: i64) {
+        assert_eq!(self.try_delete_records(topic, offset), (0, offset));
+    }
+
+    /// The row of a query for the number of records and the sum of `n`, or its error.
+    fn count_and_sum(self, topic: &str) -> Result<String, String> {
+        let query = format!("SELECT count(*) AS c, sum(n) AS s FROM {topic}");
+        let said = self.try_run(&["sql", "-o", "csv", &query], "");
+        let row = said.stdout.lines().last().filter(|_| said.status.success());
+        row.map(str::to_owned).ok_or(said.stderr)
     }
 
     /// A query must find exactly these records.
     fn expect_records(self, topic: &str, offsets: Range<i64>) {
-        let query = format!("SELECT count(*) AS c, sum(n) AS s FROM {topic}");
-        let said = self.try_run(&["sql", "-o", "csv", &query], "");
         let row = format!("{},{}", offsets.end - offsets.start, offsets.sum::<i64>());
-        assert_eq!(said.expect_success(&query).lines().last(), Some(&*row));
+        assert_eq!(self.count_and_sum(topic), Ok(row));
     }
 
     fn await_sum(self, offsets: Range<i64>) {
-        let sum = offsets.sum::<i64>().to_string();
+        self.await_total(offsets.sum());
+    }
+
+    fn await_total(self, sum: i64) {
+        let sum = sum.to_string();
         until(&format!("the job's sum {sum}"), || {
             let rows = self.try_run(&["topic", "rows", "total"], "").stdout;
             rows.split_whitespace().any(|word| word == sum)
@@ -226,32 +294,29 @@ fn all_readers_get_both_tiers_and_a_failing_store_is_never_out_of_range() {
     client.await_offset("plain", EARLIEST, 0);
     client.write("events", 3_000..3_100);
     let failed = (ErrorCode::KafkaStorageError.code(), None);
-    until("the fetch fails", || {
-        let answer = client.fetch_within(100, &["events"], 0)[0];
-        assert!([(0, None), failed].contains(&answer), "{answer:?}");
-        answer == failed
-    });
+    client.await_storage_error("events", 0);
     assert_eq!(
         client.fetch(&["events", "plain"], 0),
         [failed, (0, Some(1))]
     );
     assert_eq!(client.offset("events", FIRST_MS), None);
     client.run("apply -f -", SUM);
-    until("the alert", || {
-        let alerts = get(broker.http_address(), "/api/alerts", &[]).body;
-        alerts.contains("RemoteStoreFailing")
-    });
+    await_page(&broker, "/api/jobs/total", "waits for older records");
+    await_alert(&broker, "RemoteStoreFailing");
+    await_alert(&broker, "JobStopped");
     assert_eq!(client.offset("events", EARLIEST_LOCAL), Some(3_000));
     let metrics = get(broker.http_address(), "/metrics", &[]).body;
     assert!(metrics.contains("streamgauge_remote_failing 1"));
 
     store.mount();
     client.await_sum(0..3_100);
+    let job = get_json(broker.http_address(), "/api/jobs/total");
+    assert_eq!(job["restarts"], 0, "{job}");
     client.expect_records("events", 0..3_100);
     client.await_offset("events", FIRST_MS + 1_234_000, 1_234);
     client.await_offset("events", EARLIEST_LOCAL, 3_100);
     client.await_offset("events", -3, 3_099);
-    assert_eq!(client.offset("events", -5), Some(3_099));
+    assert_eq!(client.offset("events", LATEST_TIERED), Some(3_099));
 
     client.delete_records("events", 3_050);
     broker.kill_and_restart();
@@ -346,15 +411,24 @@ fn a_tiered_mirror_is_an_archive_of_its_source() {
     fs::write(&links, text).unwrap();
     let links = format!("streamgauge.links.file={}", links.display());
     let (mut broker, here) = store.broker("tiering-mirror", &[&links]);
-    here.await_offset("events", -1, 300);
+    here.await_offset("events", LATEST, 300);
     here.run(&format!("topic alter events {TIERED}"), "");
     here.await_offset("events", EARLIEST_LOCAL, 300);
-    // The link compares the mirror's last batches with the source's, and finds them in the store.
+    // The link compares the mirror's last batches with the source's, and needs the store for that.
+    store.unmount();
     broker.kill_and_restart();
     there.write("events", 300..400);
+    there.write("plain", 300..400);
+    await_page(
+        &broker,
+        "/api/links/there",
+        "waits to compare its last records",
+    );
+    here.await_offset("plain", LATEST, 400);
+    assert_eq!(here.offset("events", LATEST), Some(300));
+    store.mount();
     here.await_offset("events", EARLIEST_LOCAL, 400);
     there.run("topic delete events", "");
     here.expect_records("events", 0..400);
-    here.await_offset("plain", -1, 300);
-    assert_eq!(here.offset("plain", -5), Some(-1));
+    assert_eq!(here.offset("plain", LATEST_TIERED), Some(-1));
 }

@@ -74,10 +74,11 @@ impl Running<'_> {
         let topics = Vec::from_iter(task.spec.inputs.iter().map(|input| input.topic));
         let (registry, mut stop) = (&*task.job.config.registry, task.stop.clone());
         loop {
+            let loading = tables::load(&mut loader, (plan, &topics), registry, &mut memory);
             let loaded = tokio::select! {
                 biased;
                 _ = stop.wait_for(|stop| *stop) => return Ok(()),
-                loaded = tables::load(&mut loader, (plan, &topics), registry, &mut memory) => loaded,
+                loaded = loading => loaded,
             };
             match loaded {
                 Ok(()) => break,

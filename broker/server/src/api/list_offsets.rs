@@ -2,10 +2,10 @@
 //!
 //! Special timestamps: -1 latest (the last stable offset for `read_committed`), -2 earliest, -3 the
 //! record of the largest timestamp (KIP-734), -4 earliest local (KIP-405), -5 latest tiered
-//! (KIP-1005), -6 earliest pending upload (KIP-1023). -5 finds nothing without records in the remote
-//! store, and -6 nothing unless a tiered topic has records that are not there yet. Any other number
-//! is a time, and asks for the first record at or after it, which is looked up inside its batch. If
-//! nothing is found, offset and timestamp are -1.
+//! (KIP-1005), -6 earliest pending upload (KIP-1023). -5 finds nothing without records in the
+//! remote store, and -6 nothing unless a tiered topic has records that are not there yet. Any other
+//! number is a time, and asks for the first record at or after it, which is looked up inside its
+//! batch. If nothing is found, offset and timestamp are -1.
 
 use streamgauge_process::logging;
 use streamgauge_protocol::error::ErrorCode;

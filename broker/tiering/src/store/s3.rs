@@ -56,7 +56,7 @@ pub async fn open(config: &S3Config) -> Result<AmazonS3, String> {
         builder = builder.with_endpoint(endpoint);
     }
     if !config.signs_payload {
-        // SHA-256 of all records would take about as much CPU as their append did.
+        // SHA-256 of all records takes far more CPU than a CRC, here and on the server.
         builder = builder
             .with_unsigned_payload(true)
             .with_checksum_algorithm(Checksum::CRC64NVME);
