@@ -203,9 +203,14 @@ impl Connection {
 
     /// The high watermark, or `None` if the broker does not serve the partition.
     pub fn end_offset(&mut self, topic: &str, partition: i32) -> Option<i64> {
+        self.offset_at(topic, partition, -1)
+    }
+
+    /// The same for any timestamp of ListOffsets.
+    pub fn offset_at(&mut self, topic: &str, partition: i32, timestamp: i64) -> Option<i64> {
         let mut body = (-1_i32).to_be_bytes().to_vec();
         put_partition(&mut body, topic, partition);
-        body.extend((-1_i64).to_be_bytes());
+        body.extend(timestamp.to_be_bytes());
         let answer = self.request(LIST_OFFSETS, &body);
         // The response ends with error, timestamp and offset.
         let at = answer.len() - (2 + 8 + 8);
