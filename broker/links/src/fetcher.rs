@@ -13,6 +13,7 @@ use streamgauge_client::connection::Connection;
 use streamgauge_client::list_offsets::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP};
 use streamgauge_client::{Client, ClientError};
 use streamgauge_cluster::controller::gaps::GapKind;
+use streamgauge_process::blocking::offload;
 use streamgauge_protocol::codec::StrBytes;
 use streamgauge_protocol::error::{ErrorCode, ParseResponseErrorCode};
 use streamgauge_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
@@ -31,7 +32,7 @@ use crate::board::{Failure, Throttled};
 use crate::cursor::{Cursor, CursorError};
 use crate::gaps::{self, OpenGap};
 use crate::link::{Error, Link, Mirrored, RETRY_BACKOFF, offset_of, refusal};
-use crate::resume::{offload, resume};
+use crate::resume::resume;
 use crate::tombstones::MissedTombstones;
 
 /// Jobs learn this often that a quiet mirror is complete.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use streamgauge_process::blocking::offload;
 use streamgauge_protocol::batch::{BatchHeader, BatchIter};
 use streamgauge_protocol::compression::Compression;
 use streamgauge_protocol::messages::fetch_response::PartitionData;
@@ -10,9 +11,6 @@ use streamgauge_replica::shard::handle::PartitionHandle;
 use streamgauge_replica::shard::read::read;
 use streamgauge_replica::shard::tiers::Wanted;
 use streamgauge_replica::shard::view::PartitionView;
-use tokio::runtime::{Handle, RuntimeFlavor};
-use tokio::task::spawn_blocking;
-use tokio::task::{JoinError, spawn_blocking};
 
 use crate::cursor::{Cursor, CursorError, LocalBatches};
 use crate::link::Error;
@@ -63,15 +61,4 @@ pub async fn resume(
         true => offload(compare).await?,
         false => compare(),
     })
-}
-
-/// Runs work that may decompress batches on a blocking thread. The simulator runs a broker on one
-/// thread, and could not order the work of another.
-pub(crate) async fn offload<T: Send + 'static>(
-    work: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, JoinError> {
-    match Handle::current().runtime_flavor() {
-        RuntimeFlavor::CurrentThread => Ok(work()),
-        _ => spawn_blocking(work).await,
-    }
 }

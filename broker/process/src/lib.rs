@@ -2,6 +2,7 @@
 
 pub mod heap;
 
+pub mod blocking;
 pub mod clock;
 pub mod fatal;
 pub mod ids;
