@@ -2,6 +2,8 @@
 
 pub mod builder;
 pub mod control;
+#[doc(hidden)]
+pub mod excerpt;
 pub mod header;
 pub mod iter;
 pub mod mirror;
