@@ -10,6 +10,7 @@ use std::ops::RangeInclusive;
 use streamgauge_protocol::batch::BatchBuilder;
 use streamgauge_protocol::codec::Request;
 use streamgauge_protocol::messages::*;
+use streamgauge_protocol::newer::{ShareAcknowledge, ShareFetch};
 use streamgauge_protocol::versions::{self, Api};
 use streamgauge_tests::wire::Wire;
 use uuid::Uuid;
@@ -85,6 +86,7 @@ pub fn rows(id: Uuid) -> Vec<Row> {
     let mut rows = Rows::default();
     of_records(&mut rows, id);
     of_topics(&mut rows, id);
+    of_share_delivery(&mut rows, id);
     of_groups(&mut rows);
     of_transactions(&mut rows, id);
     of_the_cluster(&mut rows);
@@ -253,6 +255,36 @@ fn of_records(rows: &mut Rows, id: Uuid) {
             new!(DescribeProducersRequest, topics = vec![topic]),
         );
     }
+}
+
+/// The fetch asks for no records, and the acknowledgement has no session.
+fn of_share_delivery(rows: &mut Rows, id: Uuid) {
+    let needs = "Read Group, Read Topic";
+    let topic = new!(
+        share_fetch_request::FetchTopic,
+        topic_id = id,
+        partitions = one()
+    );
+    let request = new!(
+        ShareFetchRequest,
+        group_id = Some(text(GROUP)),
+        member_id = Some(text("fetcher")),
+        topics = vec![topic]
+    );
+    rows.add(needs, new!(ShareFetch, request = request));
+    let topic = new!(
+        share_acknowledge_request::AcknowledgeTopic,
+        topic_id = id,
+        partitions = one()
+    );
+    let request = new!(
+        ShareAcknowledgeRequest,
+        group_id = Some(text(GROUP)),
+        member_id = Some(text("stranger")),
+        share_session_epoch = 1,
+        topics = vec![topic]
+    );
+    rows.add(needs, new!(ShareAcknowledge, request = request));
 }
 
 fn of_topics(rows: &mut Rows, id: Uuid) {

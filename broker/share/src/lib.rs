@@ -3,8 +3,25 @@
 
 mod service;
 
+mod fetch;
+
+mod session;
+
+mod leader;
+
+mod slot;
+
+mod chunk;
+mod meters;
+mod sessions;
+
+mod partition;
 mod store;
 
 mod snapshot;
 
+pub use fetch::{Fetched, Limits};
+pub use leader::{DeadLetterProducer, Unwritten};
+pub use meters::Meters;
 pub use service::{SharePartitions, Summary};
+pub use session::{Commit, Connection, Session, SessionRequest};

@@ -5,6 +5,7 @@
 //! taken effect. For many partitions, run them side by side.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use streamgauge_cluster::cluster::ClusterAnswer;
@@ -14,15 +15,20 @@ use streamgauge_coordinators::group::topics::TopicLookup;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_replica::shard::view::PartitionKey;
 use streamgauge_replica::topics::SHARE_STATE_TOPIC;
+use tokio::time::timeout;
 
+use crate::leader::{DeadLetterProducer, Leader};
+use crate::meters::Meters;
+use crate::session::{Connection, Session, SessionRequest};
 use crate::snapshot::{NO_START_OFFSET, ShareKey};
-use crate::store::Store;
 use crate::store::messages::{Operation, Reply, Request};
+
+/// How long a reset waits for the partition's leader to hear of it.
+const INVALIDATE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The share-partitions of the cluster, as one broker reaches them.
 pub struct SharePartitions {
-    node: Arc<Node>,
-    store: Store,
+    leader: Arc<Leader>,
 }
 
 /// How far a group is in a partition.
@@ -39,9 +45,22 @@ pub struct Summary {
 }
 
 impl SharePartitions {
-    pub fn new(node: Arc<Node>, topics: Arc<dyn TopicLookup>) -> Self {
-        let store = Store::new(Arc::clone(&node), topics);
-        Self { node, store }
+    pub fn new(
+        node: Arc<Node>,
+        topics: Arc<dyn TopicLookup>,
+        producer: Box<dyn DeadLetterProducer>,
+    ) -> Self {
+        let leader = Arc::new(Leader::new(node, topics, producer));
+        Self { leader }
+    }
+
+    /// Opens, continues or closes the session of a request.
+    pub fn session(
+        &self,
+        connection: &Connection,
+        request: &SessionRequest<'_>,
+    ) -> Result<Session, Refusal> {
+        Session::begin(&self.leader, connection, request)
     }
 
     /// Creates the group's state for a partition, unless it exists. Members get no records before
@@ -73,7 +92,7 @@ impl SharePartitions {
     /// Succeeds also if there is no state, or no such topic. The state of a deleted topic goes by
     /// itself.
     pub async fn delete(&self, group: &str, partition: PartitionKey) -> Result<(), Refusal> {
-        self.store.create_topic().await?;
+        self.leader.store.create_topic().await?;
         let delete = |state_epoch| Operation::Delete { state_epoch };
         self.replace(ShareKey::new(group, partition), delete).await
     }
@@ -84,7 +103,7 @@ impl SharePartitions {
         group: &str,
         partition: PartitionKey,
     ) -> Result<Option<Summary>, Refusal> {
-        if self.store.topic().is_none() {
+        if self.leader.store.topic().is_none() {
             return Ok(None);
         }
         let key = ShareKey::new(group, partition);
@@ -98,14 +117,28 @@ impl SharePartitions {
         }))
     }
 
-    /// Call this at each change of leadership.
-    pub fn follow_leadership(&self) {
-        self.store.follow_leadership();
+    pub fn meters(&self) -> &Meters {
+        &self.leader.meters
     }
 
-    /// Stops the share coordinators on this broker.
+    pub fn session_count(&self) -> usize {
+        self.leader.sessions().count()
+    }
+
+    /// The number of share-partitions that this broker has loaded.
+    pub fn loaded_count(&self) -> usize {
+        self.leader.slot_count()
+    }
+
+    /// Call this at each change of leadership.
+    pub fn follow_leadership(&self) {
+        self.leader.store.follow_leadership();
+    }
+
+    /// Stops the share-partitions and the share coordinators on this broker.
     pub fn resign(&self) {
-        self.store.resign();
+        self.leader.unload_all();
+        self.leader.store.resign();
     }
 
     /// Answers `ClusterRequest::Share`.
@@ -113,7 +146,14 @@ impl SharePartitions {
         let Ok(request) = Request::decode(request) else {
             return ClusterAnswer::not_done();
         };
-        match self.store.ask_here(request).await {
+        let reply = match request.operation {
+            Operation::Invalidate { state_epoch } => {
+                self.unload(&request.key, state_epoch);
+                Some(Reply::Done(state_epoch))
+            }
+            _ => self.leader.store.ask_here(request).await,
+        };
+        match reply {
             Some(reply) => ClusterAnswer::done(0, &reply.encode()),
             None => ClusterAnswer::not_done(),
         }
@@ -121,7 +161,7 @@ impl SharePartitions {
 
     /// Checks that a state can be created. Returns a metadata offset after the topic's creation.
     async fn prepare(&self, partition: PartitionKey) -> Result<i64, Refusal> {
-        let controller = &self.node.controller;
+        let controller = &self.leader.node.controller;
         let exists = controller.read(|image| {
             let topic = image.topic_by_id(partition.topic_id);
             let index = usize::try_from(partition.index).unwrap_or(usize::MAX);
@@ -131,7 +171,7 @@ impl SharePartitions {
             let message = "the topic or the partition does not exist";
             return Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, message));
         }
-        self.store.create_topic().await?;
+        self.leader.store.create_topic().await?;
         // The image shows a record before the applied offset does.
         let committed = controller.log().view().high_watermark();
         Ok(committed.max(controller.applied_offset()))
@@ -145,16 +185,45 @@ impl SharePartitions {
         operation: impl Fn(i64) -> Operation,
     ) -> Result<(), Refusal> {
         let mut state_epoch = -1;
-        while let Reply::Fenced(current) = self.ask(&key, operation(state_epoch)).await? {
-            state_epoch = current;
+        loop {
+            match self.ask(&key, operation(state_epoch)).await? {
+                Reply::Fenced(current) => state_epoch = current,
+                Reply::Done(new) => {
+                    self.invalidate(key, new).await;
+                    return Ok(());
+                }
+                other => {
+                    let message = format!("the share coordinator has replied {other:?}");
+                    return Err(Refusal::new(ErrorCode::UnknownServerError, message));
+                }
+            }
         }
-        Ok(())
+    }
+
+    /// Has the partition's leader drop an older state. A leader that is not reached finds out at
+    /// its next write or check, and has no acknowledgement committed before that.
+    async fn invalidate(&self, key: ShareKey, state_epoch: i64) {
+        self.unload(&key, state_epoch);
+        let (node, store) = (&self.leader.node, &self.leader.store);
+        let led = node.leadership(key.partition.topic_id, key.partition.index);
+        if let Some(led) = led.filter(|led| led.leader != node.id()) {
+            let operation = Operation::Invalidate { state_epoch };
+            let request = Request { key, operation };
+            let _ = timeout(INVALIDATE_TIMEOUT, store.ask_broker(led.leader, &request)).await;
+        }
+    }
+
+    fn unload(&self, key: &ShareKey, state_epoch: i64) {
+        if let Some(slot) = self.leader.find(&key.group, key.partition) {
+            slot.unload_if_older_than(state_epoch);
+        }
     }
 
     async fn ask(&self, key: &ShareKey, operation: Operation) -> Result<Reply, Refusal> {
         let key = key.clone();
         let request = Request { key, operation };
-        let reply = tokio::time::timeout(self.store.write_timeout, self.store.ask(&request)).await;
+        let store = &self.leader.store;
+        let reply = timeout(store.write_timeout, store.ask(&request)).await;
         reply.map_err(|_| {
             let message = format!("a partition of {SHARE_STATE_TOPIC} is not available; retry");
             Refusal::new(ErrorCode::CoordinatorNotAvailable, message)

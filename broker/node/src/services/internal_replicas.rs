@@ -86,10 +86,11 @@ impl Broker {
             let factor = match topic.name.as_str() {
                 GROUP_METADATA_TOPIC | ALERT_STATE_TOPIC | LINK_ALERTS_TOPIC | AUDIT_TOPIC
                 | SCHEMAS_TOPIC => config.offsets_topic_replication_factor,
-                METRICS_TOPIC | SHARE_STATE_TOPIC
-                    if is_internal_topic(&topic.name, topic.topic_id) =>
-                {
+                METRICS_TOPIC if is_internal_topic(&topic.name, topic.topic_id) => {
                     config.offsets_topic_replication_factor
+                }
+                SHARE_STATE_TOPIC if is_internal_topic(&topic.name, topic.topic_id) => {
+                    config.share().state_topic_replication_factor
                 }
                 TRANSACTION_STATE_TOPIC => config.transaction_state_log_replication_factor,
                 name => {

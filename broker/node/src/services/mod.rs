@@ -12,6 +12,8 @@ pub mod alerts;
 mod audit;
 pub mod auto_creation;
 pub mod coordinators;
+#[doc(hidden)]
+pub mod dead_letters;
 pub mod fetch_sessions;
 pub mod flows;
 pub mod internal_replicas;

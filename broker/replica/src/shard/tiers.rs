@@ -106,15 +106,25 @@ impl<'a> Tiers<'a> {
         wanted: Wanted,
         wait_max: Duration,
     ) -> Result<Committed, ReadError> {
-        let local = &self.local.checking();
-        let (tiers, waiter) = (Tiers { local, ..self }, Arc::new(Notify::new()));
+        let waiter = Arc::new(Notify::new());
         let deadline = Instant::now() + wait_max;
         loop {
-            let read = tiers.try_read(wanted, &waiter).await;
+            let read = self.try_read_checked(wanted, &waiter).await;
             if !may_retry(read.as_ref().err(), &waiter, deadline).await {
                 return read;
             }
         }
+    }
+
+    /// Like [`Self::try_read`], but verifies the checksums of local batches too.
+    pub async fn try_read_checked(
+        self,
+        wanted: Wanted,
+        waiter: &Arc<Notify>,
+    ) -> Result<Committed, ReadError> {
+        let local = &self.local.checking();
+        let tiers = Tiers { local, ..self };
+        tiers.try_read(wanted, waiter).await
     }
 
     /// Does not wait for the store. After [`RemoteError::Pending`], `waiter` gets a notification

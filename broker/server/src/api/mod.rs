@@ -46,6 +46,7 @@ pub mod produce;
 pub mod sasl_authenticate;
 pub mod sasl_handshake;
 pub mod scram_credentials;
+mod share_delivery;
 pub mod telemetry;
 pub mod txn_offset_commit;
 pub mod unregister_broker;
@@ -177,7 +178,10 @@ pub fn handle(
 
 /// Whether these requests may have to wait until other clients have sent something.
 fn waits_for_clients(key: ApiKey) -> bool {
-    matches!(key, ApiKey::Fetch | ApiKey::JoinGroup | ApiKey::SyncGroup)
+    matches!(
+        key,
+        ApiKey::Fetch | ApiKey::ShareFetch | ApiKey::JoinGroup | ApiKey::SyncGroup
+    )
 }
 
 /// Whether only the controller decides the request in a frame.
@@ -431,6 +435,8 @@ fn dispatch(request: Request) -> Result<Handling, RequestError> {
     match key {
         ApiKey::Produce => produce::handle(request),
         ApiKey::Fetch => fetch::handle(request),
+        ApiKey::ShareFetch => share_delivery::fetch(request),
+        ApiKey::ShareAcknowledge => request.answer(share_delivery::acknowledge),
         ApiKey::ListOffsets => request.answer(list_offsets::handle),
         ApiKey::Metadata => request.answer(metadata::handle),
         ApiKey::OffsetCommit => request.answer(offsets::commit),

@@ -22,6 +22,8 @@ pub struct Peer {
     pub caller: Arc<Caller>,
     /// The client's name and version, once it has told them (KIP-511).
     pub software: Arc<OnceLock<(String, String)>>,
+    /// The connection's share sessions end when the last clone is dropped.
+    pub share: Arc<streamgauge_share::Connection>,
 }
 
 impl Peer {
@@ -43,6 +45,7 @@ impl Peer {
             turns: Turns::default(),
             caller: Caller::anonymous(address.ip()),
             software: Arc::default(),
+            share: Arc::default(),
         }
     }
 

@@ -23,6 +23,7 @@ use streamgauge_jobs::{BrokerCluster, JobsConfig};
 use streamgauge_node::services::Broker;
 use streamgauge_node::services::coordinators::ImageLookup;
 use streamgauge_node::services::coordinators::TransactionSurroundings;
+use streamgauge_node::services::dead_letters;
 use streamgauge_node::services::fetch_sessions::FetchSessions;
 use streamgauge_process::clock;
 use streamgauge_process::fatal::Failures;
@@ -280,6 +281,7 @@ pub async fn start(
         share_partitions: SharePartitions::new(
             Arc::clone(&node),
             Arc::new(ImageLookup(node.controller.clone())),
+            dead_letters::producer(Arc::clone(&node)),
         ),
         jobs: Default::default(),
         notifier: Notifier::new(receivers, Arc::new(clock::now_ms)),

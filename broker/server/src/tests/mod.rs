@@ -1,4 +1,5 @@
 //! Tests of lower crates that need a running broker.
 
 mod client;
+mod share_delivery;
 pub(crate) mod transactions;

@@ -15,6 +15,7 @@ use streamgauge_cluster::cluster::node::Node;
 use streamgauge_cluster::cluster::{ClusterAnswer, ClusterRequest};
 use streamgauge_cluster::controller::command::Command;
 use streamgauge_cluster::controller::decide::{NewTopic, Refusal};
+use streamgauge_cluster::controller::levels::{Format, SHARE_GROUPS_NEED_LEVEL};
 use streamgauge_coordinators::coordinator::clock::Clock;
 use streamgauge_coordinators::coordinator::coordinators::{Coordinators, partition_for};
 use streamgauge_coordinators::coordinator::leadership::Taken;
@@ -50,7 +51,7 @@ pub struct Store {
 
 impl Store {
     pub fn new(node: Arc<Node>, topics: Arc<dyn TopicLookup>) -> Self {
-        let commit_timeout_ms = node.config.offsets_commit_timeout_ms;
+        let commit_timeout_ms = node.config.share().state_write_timeout_ms;
         let settings = RuntimeSettings {
             append_bytes_max: APPEND_BYTES_MAX,
             commit_timeout_ms,
@@ -89,6 +90,10 @@ impl Store {
             }
             None => {}
         }
+        if !(self.node.controller).read(|image| image.may_write(Format::ShareGroups)) {
+            let code = ErrorCode::UnsupportedVersion;
+            return Err(Refusal::new(code, SHARE_GROUPS_NEED_LEVEL));
+        }
         let command = Command::CreateTopic(self.new_topic());
         match self.node.command(command).await {
             Err(refusal) if refusal.code != ErrorCode::TopicAlreadyExists => {
@@ -100,21 +105,23 @@ impl Store {
     }
 
     fn new_topic(&self) -> NewTopic {
-        let config = &self.node.config;
-        let replicas = self
-            .node
-            .replicas_at_most(config.offsets_topic_replication_factor);
+        let config = self.node.config.share();
+        let replicas = (self.node).replicas_at_most(config.state_topic_replication_factor);
+        // With fewer brokers than Kafka expects, the configured minimum could never be met.
+        let in_sync = config.state_topic_min_isr.min(i32::from(replicas));
         let configs = [
             ("cleanup.policy", "compact".to_owned()),
             ("compression.type", "producer".to_owned()),
+            ("max.message.bytes", (2 * APPEND_BYTES_MAX).to_string()),
+            ("min.insync.replicas", in_sync.to_string()),
             (
                 "segment.bytes",
-                config.offsets_topic_segment_bytes.to_string(),
+                config.state_topic_segment_bytes.to_string(),
             ),
         ];
         NewTopic {
             name: SHARE_STATE_TOPIC.to_owned(),
-            partitions: config.offsets_topic_num_partitions,
+            partitions: config.state_topic_partitions,
             replication_factor: replicas,
             assignments: Vec::new(),
             configs: BTreeMap::from(configs.map(|(name, value)| (name.to_owned(), value))),

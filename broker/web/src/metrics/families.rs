@@ -166,6 +166,21 @@ families! {
         REMOTE_FAILING: Gauge "streamgauge_remote_failing" [] "1 while the remote store fails for a partition or a reader on this broker.";
         REMOTE_CACHE_BYTES: Gauge "streamgauge_remote_cache_bytes" [] "The memory in use of streamgauge.remote.cache.bytes.";
     }
+    /// Delivery to share groups
+    share_delivery {
+        SHARE_ACQUIRED: Counter "streamgauge_share_acquired_records" [] "Deliveries of records to share groups.";
+        SHARE_ACKNOWLEDGED: Counter "streamgauge_share_acknowledged_records" ["type"] "Acknowledged records, by type: accept, release, reject, renew or gap.";
+        SHARE_EXPIRED: Counter "streamgauge_share_expired_locks" [] "Records that were not acknowledged within share.record.lock.duration.ms.";
+        SHARE_EXHAUSTED: Counter "streamgauge_share_exhausted_records" [] "Records that have reached share.delivery.count.limit, and are not delivered again.";
+        SHARE_DELETED: Counter "streamgauge_share_deleted_records" [] "Offsets that retention or DeleteRecords removed before a share group had finished them.";
+        SHARE_DEAD_LETTERS: Counter "streamgauge_share_dead_letters" [] "Records written to dead-letter topics.";
+        SHARE_DROPPED: Counter "streamgauge_share_dropped_dead_letters" [] "Records archived without their dead letter, because its topic is missing, not enabled or refuses it. The broker's log has the reason.";
+        SHARE_DEAD_LETTER_ERRORS: Counter "streamgauge_share_dead_letter_errors" [] "Failed attempts to write dead letters. They are repeated.";
+        SHARE_STATE_WRITES: Counter "streamgauge_share_state_writes" [] "Committed writes of the state of the share-partitions that this broker leads.";
+        SHARE_STATE_ERRORS: Counter "streamgauge_share_state_errors" [] "Loads and writes of that state that have timed out. They are repeated.";
+        SHARE_SESSIONS: Gauge "streamgauge_share_sessions" [] "The number of share sessions, of group.share.max.share.sessions.";
+        SHARE_PARTITIONS: Gauge "streamgauge_share_partitions" [] "The number of share-partitions that are loaded.";
+    }
     /// Broker health
     health {
         BUILD_INFO: Gauge "streamgauge_build_info" ["version"] "Always 1. The label is the version of the broker.";

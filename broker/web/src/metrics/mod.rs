@@ -16,6 +16,7 @@ mod receivers;
 pub mod recorder;
 mod remote;
 pub mod sampler;
+mod share;
 mod text;
 mod topics;
 
@@ -118,6 +119,7 @@ fn write(
     receivers::write(&mut text, receivers);
     links::write(&mut text, broker);
     remote::write(&mut text, node);
+    share::write(&mut text, broker);
     health::write(&mut text, broker);
     let (reporting, left_out) = broker.telemetry.reporting(now_ms);
     clients::write(&mut text, &reporting, left_out);

@@ -521,18 +521,8 @@ fn respond(context: &Context, plan: &Plan, topics: &Topics, parts: Vec<Part>) ->
             }),
         }
     }
-    let broker = &context.broker;
     let node_endpoints = match context.version >= NODE_ENDPOINT_VERSION {
-        true => hinted
-            .into_iter()
-            .filter_map(|leader| broker.node.address_of(leader, &context.peer.listener))
-            .map(|leader| NodeEndpoint {
-                node_id: leader.node_id,
-                host: StrBytes::from_string(leader.host),
-                port: i32::from(leader.port),
-                rack: leader.rack.map(StrBytes::from_string),
-            })
-            .collect(),
+        true => endpoints(context, hinted),
         false => Vec::new(),
     };
     FetchResponse {
@@ -542,6 +532,21 @@ fn respond(context: &Context, plan: &Plan, topics: &Topics, parts: Vec<Part>) ->
         topics: answered,
         node_endpoints,
     }
+}
+
+/// The addresses of the leaders that a response names.
+pub(super) fn endpoints(context: &Context, leaders: BTreeSet<i32>) -> Vec<NodeEndpoint> {
+    let node = &context.broker.node;
+    leaders
+        .into_iter()
+        .filter_map(|leader| node.address_of(leader, &context.peer.listener))
+        .map(|leader| NodeEndpoint {
+            node_id: leader.node_id,
+            host: StrBytes::from_string(leader.host),
+            port: i32::from(leader.port),
+            rack: leader.rack.map(StrBytes::from_string),
+        })
+        .collect()
 }
 
 #[cfg(test)]
