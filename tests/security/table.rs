@@ -448,6 +448,19 @@ fn of_groups(rows: &mut Rows) {
         new!(ConsumerGroupDescribeRequest, group_ids = vec![text(GROUP)]),
     )
     .note("also Describe on each assigned topic");
+    rows.add(
+        "Read Group, Describe Topic",
+        new!(
+            ShareGroupHeartbeatRequest,
+            group_id = text(GROUP),
+            subscribed_topic_names = Some(vec![text(TOPIC)])
+        ),
+    );
+    rows.add(
+        "Describe Group",
+        new!(ShareGroupDescribeRequest, group_ids = vec![text(GROUP)]),
+    )
+    .note("also Describe on each assigned topic");
     rows.add("", ListGroupsRequest::default())
         .note("lists the groups that the user may Describe; all with Describe on Cluster");
     rows.add(

@@ -369,8 +369,7 @@ pub static BROKER_DEFINITIONS: &[Definition] = &[
     setting("sasl.server.max.receive.size", Int, "524288", AtLeast(1),
         "The maximum size in bytes of a request from a client that has not authenticated."),
     setting("share.coordinator.snapshot.update.records.per.snapshot", Int, "500", Between(0, 500),
-        "The number of updates to a share-partition's state after which a snapshot of it is \
-         written."),
+        "Not needed: every write of a share-partition's state is a snapshot.").without_effect(),
     setting("share.coordinator.state.topic.min.isr", Short, "2", AtLeast(1),
         "The min.insync.replicas of __share_group_state, capped at the topic's replica count."),
     setting("share.coordinator.state.topic.num.partitions", Int, "50", AtLeast(1),

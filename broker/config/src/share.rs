@@ -18,7 +18,6 @@ pub struct ShareConfig {
     pub state_topic_min_isr: i32,
     pub state_topic_segment_bytes: i32,
     pub state_write_timeout_ms: i64,
-    pub state_updates_per_snapshot: usize,
     node_id: i32,
     session_timeout: Limits,
     heartbeat_interval: Limits,
@@ -142,8 +141,6 @@ impl Reader<'_> {
             state_topic_min_isr: self.number("share.coordinator.state.topic.min.isr"),
             state_topic_segment_bytes: self.number("share.coordinator.state.topic.segment.bytes"),
             state_write_timeout_ms: self.number("share.coordinator.write.timeout.ms"),
-            state_updates_per_snapshot: self
-                .number("share.coordinator.snapshot.update.records.per.snapshot"),
             node_id: self.number("node.id"),
             session_timeout: limits(group::SHARE_SESSION_TIMEOUT),
             heartbeat_interval: limits(group::SHARE_HEARTBEAT_INTERVAL),

@@ -53,6 +53,27 @@ impl SharePartitions {
         self.ask(&key, operation).await.map(drop)
     }
 
+    /// Like [`Self::initialize`], with the start offset that a new state gets.
+    pub async fn initialize_at(
+        &self,
+        group: &str,
+        partition: PartitionKey,
+        start_offset: i64,
+    ) -> Result<(), Refusal> {
+        // No state has this epoch, so none is replaced.
+        let operation = Operation::Reset {
+            state_epoch: -1,
+            metadata_offset: self.prepare(partition).await?,
+            start_offset,
+        };
+        let key = ShareKey::new(group, partition);
+        match self.ask(&key, operation).await? {
+            // A deposed coordinator may have said so.
+            Reply::Fenced(_) => self.initialize(group, partition).await,
+            _ => Ok(()),
+        }
+    }
+
     /// Sets the start offset, and forgets locks and delivery counts. Creates the state if there is
     /// none. A negative offset leaves the start to `share.auto.offset.reset` again.
     pub async fn reset(

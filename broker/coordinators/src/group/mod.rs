@@ -5,7 +5,8 @@
 //! which replies to give. The replies wait until the records have committed. After a failover the
 //! same records rebuild the same state.
 //!
-//! A group speaks the [`classic`] protocol, or the [`consumer`] protocol of KIP-848.
+//! A group speaks the [`classic`] protocol, or the [`consumer`] protocol of KIP-848, or it is a
+//! [`share`] group.
 
 pub mod classic;
 pub mod config;
@@ -13,6 +14,7 @@ pub mod consumer;
 pub mod coordinator;
 mod coordinator_consumer;
 mod coordinator_offsets;
+mod kinds;
 pub mod member;
 pub mod offsets;
 mod pending;
@@ -21,6 +23,8 @@ mod report;
 pub mod service;
 pub mod service_consumer;
 pub mod service_offsets;
+#[doc(hidden)]
+pub mod share;
 pub mod topics;
 
 pub use service::GroupCoordinator;

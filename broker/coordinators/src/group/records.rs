@@ -6,6 +6,7 @@
 //!          0, 1  offset commit:   string group, string topic, int32 partition
 //!          2     group metadata:  string group
 //!          3, 5 to 8, 16  see `consumer/records.rs`
+//!          10, 11, 14, 15  see `share/records.rs`
 //! value  int16 version | fields         (no value: a tombstone)
 //!          offset commit   v3  int64 offset, int32 leader epoch, string metadata,
 //!                              int64 commit timestamp

@@ -7,17 +7,17 @@
 
 use super::classic::{JoinReply, Joined};
 use super::config::GroupConfig;
-use super::coordinator::{
-    DeletedTopic, GroupReport, PartitionCoordinator, Reply, Request, RequestInfo, text,
-};
+use super::coordinator::{DeletedTopic, GroupReport, Reply, Request, RequestInfo, text};
+use super::kinds::{AllGroups, AnyRequest};
+use super::share::service::Host;
 use super::topics::{Catalog, TopicLookup};
 use crate::coordinator::clock::Clock;
-use crate::coordinator::coordinators::{self, Coordinators};
+use crate::coordinator::coordinators::{self, Coordinators, Mailbox};
 use crate::coordinator::log::CoordinatorLog;
 use crate::coordinator::machine::EndMarker;
 use crate::coordinator::runtime::RuntimeSettings;
 use std::collections::{HashMap, HashSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_protocol::messages::delete_groups_response::DeletableGroupResult;
 use streamgauge_protocol::messages::describe_groups_response::DescribedGroup;
@@ -41,7 +41,8 @@ const REPORTED_AT_ONCE: usize = 100;
 pub struct GroupCoordinator {
     pub(super) config: GroupConfig,
     pub(super) topics: Arc<dyn TopicLookup>,
-    coordinators: Coordinators<PartitionCoordinator>,
+    pub(super) coordinators: Coordinators<AllGroups>,
+    pub(super) share: OnceLock<Host>,
     /// With the version of `topics` at which it was last compared with them.
     catalog: Mutex<(Option<i64>, Arc<Catalog>)>,
 }
@@ -58,6 +59,7 @@ impl GroupCoordinator {
             coordinators: Coordinators::new(settings, clock, config.offsets_topic_partitions),
             config,
             topics,
+            share: OnceLock::new(),
             catalog: Mutex::default(),
         }
     }
@@ -65,10 +67,9 @@ impl GroupCoordinator {
     /// Called when this broker becomes the leader of an offsets partition; see
     /// [`Coordinators::become_leader`].
     pub fn become_leader(&self, partition: i32, log: Arc<dyn CoordinatorLog>) {
+        let settings = (self.config.clone(), self.share_limits());
         self.coordinators
-            .become_leader(partition, log, self.config.clone(), |_| {
-                Box::new(|never| match never {})
-            });
+            .become_leader(partition, log, settings, |mailbox| self.job_sink(mailbox));
     }
 
     /// Called when this broker no longer leads the partition. Waiting requests of its groups get
@@ -91,9 +92,11 @@ impl GroupCoordinator {
     pub async fn topics_deleted(&self, topics: Vec<DeletedTopic>) {
         // A coordinator that is still loading removes them afterwards. If a partition has moved,
         // its new leader hears of the deletion, too.
-        let asked = self.coordinators.all().into_iter().map(|mailbox| {
-            coordinators::ask(Some(mailbox), Request::TopicsDeleted(topics.clone()))
-        });
+        let asked = self
+            .coordinators
+            .all()
+            .into_iter()
+            .map(|mailbox| ask(mailbox, Request::TopicsDeleted(topics.clone())));
         futures_util::future::join_all(asked).await;
     }
 
@@ -142,7 +145,7 @@ impl GroupCoordinator {
         marker: EndMarker,
     ) -> Result<(), ErrorCode> {
         let request = Request::EndTransaction(marker);
-        match self.coordinators.ask(partition, request).await {
+        match self.ask_partition(partition, request).await {
             Ok(Reply::EndTransaction) => Ok(()),
             other => Err(unexpected(other)),
         }
@@ -153,7 +156,14 @@ impl GroupCoordinator {
         group_id: &str,
         request: Request,
     ) -> Result<Reply, ErrorCode> {
-        self.coordinators.ask_for(group_id, request).await
+        self.ask_partition(self.partition_for(group_id), request)
+            .await
+    }
+
+    async fn ask_partition(&self, partition: i32, request: Request) -> Result<Reply, ErrorCode> {
+        let request = AnyRequest::Consumer(request);
+        let reply = self.coordinators.ask(partition, request).await?;
+        reply.for_consumer()
     }
 
     pub(super) async fn ask_with_catalog(
@@ -338,7 +348,7 @@ impl GroupCoordinator {
     ) -> ListGroupsResponse {
         let mut response = ListGroupsResponse::default();
         for mailbox in self.coordinators.all() {
-            match coordinators::ask(Some(mailbox), Request::List).await {
+            match ask(mailbox, Request::List).await {
                 Ok(Reply::List(groups)) => response.groups.extend(groups),
                 Err(ErrorCode::NotCoordinator) => {}
                 other => {
@@ -368,18 +378,18 @@ impl GroupCoordinator {
         response
     }
 
-    /// The groups that this broker coordinates. Those whose partition is being loaded are missing.
+    /// The groups that this broker coordinates. Share groups are missing, and so are groups whose
+    /// partition is being loaded.
     pub async fn reports(&self) -> Vec<GroupReport> {
         let mut reports = Vec::new();
         for partition in self.coordinators.partitions() {
-            let Ok(Reply::List(groups)) = self.coordinators.ask(partition, Request::List).await
-            else {
+            let Ok(Reply::List(groups)) = self.ask_partition(partition, Request::List).await else {
                 continue;
             };
             for groups in groups.chunks(REPORTED_AT_ONCE) {
                 let ids = groups.iter().map(|group| group.group_id.to_string());
                 let request = Request::Report(ids.collect());
-                if let Ok(Reply::Report(some)) = self.coordinators.ask(partition, request).await {
+                if let Ok(Reply::Report(some)) = self.ask_partition(partition, request).await {
                     reports.extend(some);
                 }
             }
@@ -416,6 +426,11 @@ const GROUP_OPERATIONS: i32 = 1 << 3 // READ
     | 1 << 8 // DESCRIBE
     | 1 << 10 // DESCRIBE_CONFIGS
     | 1 << 11; // ALTER_CONFIGS
+
+async fn ask(mailbox: Mailbox<AllGroups>, request: Request) -> Result<Reply, ErrorCode> {
+    let reply = coordinators::ask(Some(mailbox), AnyRequest::Consumer(request)).await?;
+    reply.for_consumer()
+}
 
 /// The error of an answer, or UNKNOWN_SERVER_ERROR if the answer is of the wrong kind.
 pub(super) fn unexpected(answer: Result<Reply, ErrorCode>) -> ErrorCode {

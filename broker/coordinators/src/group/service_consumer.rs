@@ -21,7 +21,7 @@ use super::service::{GroupCoordinator, unexpected};
 use super::topics::{Catalog, by_topic};
 
 /// The longest member id, instance id and rack.
-const ID_BYTES_MAX: usize = 1_024;
+pub(super) const ID_BYTES_MAX: usize = 1_024;
 const PATTERN_BYTES_MAX: usize = 8_192;
 /// The most memory of a compiled pattern.
 const COMPILED_BYTES_MAX: usize = 1 << 20;

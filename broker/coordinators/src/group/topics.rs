@@ -56,6 +56,12 @@ impl Catalog {
         self.topics.get(name).copied()
     }
 
+    /// The name and the partition count.
+    pub(super) fn by_id(&self, id: Uuid) -> Option<(&str, i32)> {
+        let name = self.names.get(&id)?;
+        Some((name.as_str(), self.topic(name)?.1))
+    }
+
     pub(super) fn names(&self) -> impl Iterator<Item = &str> {
         self.topics.keys().map(String::as_str)
     }

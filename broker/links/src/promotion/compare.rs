@@ -258,7 +258,7 @@ impl Comparison {
                 "group '{name}' is ignored, so it may not continue where it is on the source"
             )),
             GroupKind::Share => found.losses.push(format!(
-                "share group '{name}' reads the topic on the source, and Streamgauge has no share \
+                "share group '{name}' reads the topic on the source, and links do not copy share \
                  groups; let it finish there, and name it in --ignore-group"
             )),
             GroupKind::Unmatched => {

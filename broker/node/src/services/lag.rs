@@ -128,6 +128,23 @@ pub async fn of_groups(broker: &Arc<Broker>, reports: Vec<GroupReport>) -> Vec<G
     groups
 }
 
+/// The high watermark of a partition on any broker. `None` if its leader does not answer.
+pub(super) async fn end_offset(broker: &Broker, partition: PartitionKey) -> Option<i64> {
+    // No record is unread from here on, so the disk is not touched.
+    let committed = i64::MAX;
+    let wanted = Wanted {
+        partition,
+        committed,
+    };
+    let node = &broker.node;
+    let leader = node.leadership(partition.topic_id, partition.index)?.leader;
+    let end = match leader == node.id() {
+        true => broker.look_at_partition(wanted),
+        false => ask(broker, leader, &[((0, 0), wanted)]).await.pop()?.1,
+    };
+    Some(end?.offset)
+}
+
 async fn ask(
     broker: &Broker,
     leader: i32,

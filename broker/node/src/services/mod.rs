@@ -22,6 +22,8 @@ mod metrics_topic;
 pub mod plans;
 pub mod produce;
 pub mod records;
+#[doc(hidden)]
+pub mod share_store;
 pub mod tail;
 pub mod verify;
 

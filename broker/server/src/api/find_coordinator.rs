@@ -1,5 +1,6 @@
 //! FindCoordinator 0-6 (KIP-699: several keys from version 4 on), for groups and transactions.
-//! Share groups get INVALID_REQUEST.
+//! Share groups are groups here. The key type of Kafka's share coordinator, which only its brokers
+//! use, gets INVALID_REQUEST.
 
 use streamgauge_cluster::controller::image::BrokerAddress;
 use streamgauge_process::logging;

@@ -46,6 +46,7 @@ pub mod produce;
 pub mod sasl_authenticate;
 pub mod sasl_handshake;
 pub mod scram_credentials;
+mod share_groups;
 pub mod telemetry;
 pub mod txn_offset_commit;
 pub mod unregister_broker;
@@ -451,6 +452,8 @@ fn dispatch(request: Request) -> Result<Handling, RequestError> {
         }),
         ApiKey::ConsumerGroupHeartbeat => request.answer(consumer_groups::heartbeat),
         ApiKey::ConsumerGroupDescribe => request.answer(consumer_groups::describe),
+        ApiKey::ShareGroupHeartbeat => request.answer(share_groups::heartbeat),
+        ApiKey::ShareGroupDescribe => request.answer(share_groups::describe),
         ApiKey::OffsetDelete => request.answer(offsets::delete),
         ApiKey::SaslHandshake => request.answer(sasl_handshake::handle),
         ApiKey::SaslAuthenticate => request.answer(sasl_authenticate::handle),

@@ -24,6 +24,7 @@ use streamgauge_node::services::Broker;
 use streamgauge_node::services::coordinators::ImageLookup;
 use streamgauge_node::services::coordinators::TransactionSurroundings;
 use streamgauge_node::services::fetch_sessions::FetchSessions;
+use streamgauge_node::services::share_store::BrokerShareStore;
 use streamgauge_process::clock;
 use streamgauge_process::fatal::Failures;
 use streamgauge_process::logging;
@@ -313,6 +314,10 @@ pub async fn start(
     });
     let surroundings = TransactionSurroundings(Arc::downgrade(&broker));
     broker.transactions.connect(Arc::new(surroundings));
+    let share_store = Arc::new(BrokerShareStore(Arc::downgrade(&broker)));
+    broker
+        .groups
+        .connect_share_groups(config.share(), share_store);
     let _ = inbox.broker.set(Arc::downgrade(&broker));
     tokio::select! {
         biased;

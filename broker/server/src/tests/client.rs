@@ -16,23 +16,24 @@ use crate::server::{self, RunningBroker};
 const POLL_WAIT: Duration = Duration::from_millis(100);
 const POLLS_MAX: usize = 300;
 
-async fn broker(directory: &Path, port: u16) -> RunningBroker {
+pub(super) async fn broker(directory: &Path, port: u16) -> RunningBroker {
     let mut loader = ConfigLoader::new();
     loader.program("log.dirs", directory.to_str().unwrap());
     loader.program("listeners", &format!("PLAINTEXT://127.0.0.1:{port}"));
     loader.program("group.initial.rebalance.delay.ms", "0");
     loader.program("offsets.topic.num.partitions", "1");
+    loader.program("share.coordinator.state.topic.num.partitions", "1");
     server::start(loader.finish("localhost").unwrap())
         .await
         .unwrap()
 }
 
-async fn client(broker: &RunningBroker) -> Client {
+pub(super) async fn client(broker: &RunningBroker) -> Client {
     let options = ClientOptions::new(&broker.address.to_string());
     Client::connect(options).await.unwrap()
 }
 
-async fn create(client: &mut Client, name: &str, partitions: i32) {
+pub(super) async fn create(client: &mut Client, name: &str, partitions: i32) {
     let topic = NewTopic {
         name: name.to_owned(),
         partitions: Some(partitions),
@@ -41,7 +42,7 @@ async fn create(client: &mut Client, name: &str, partitions: i32) {
     client.create_topic(&topic, false).await.unwrap();
 }
 
-fn value<'a>(topic: &'a str, value: &'a str) -> ProducerRecord<'a> {
+pub(super) fn value<'a>(topic: &'a str, value: &'a str) -> ProducerRecord<'a> {
     ProducerRecord {
         topic,
         timestamp: 1,

@@ -1,4 +1,5 @@
 //! Tests of lower crates that need a running broker.
 
 mod client;
+mod share_groups;
 pub(crate) mod transactions;

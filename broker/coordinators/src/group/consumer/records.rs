@@ -263,11 +263,11 @@ fn read_tag<T>(
     Ok(found)
 }
 
-fn write_count(count: usize, out: &mut Writer) {
+pub(in crate::group) fn write_count(count: usize, out: &mut Writer) {
     out.unsigned_varint(count as u32 + 1);
 }
 
-fn write_nullable(text: Option<&str>, out: &mut Writer) {
+pub(in crate::group) fn write_nullable(text: Option<&str>, out: &mut Writer) {
     match text {
         Some(text) => out.compact_string(text),
         None => out.unsigned_varint(0),
@@ -281,12 +281,14 @@ fn read_target_epoch(reader: &mut Reader<'_>) -> Result<(i32, i64), WireError> {
     ))
 }
 
-fn write_topics(topics: &BTreeSet<String>, out: &mut Writer) {
+pub(in crate::group) fn write_topics(topics: &BTreeSet<String>, out: &mut Writer) {
     write_count(topics.len(), out);
     topics.iter().for_each(|topic| out.compact_string(topic));
 }
 
-fn read_topics(reader: &mut Reader<'_>) -> Result<BTreeSet<String>, WireError> {
+pub(in crate::group) fn read_topics(
+    reader: &mut Reader<'_>,
+) -> Result<BTreeSet<String>, WireError> {
     let count = reader.compact_count()?;
     (0..count).map(|_| reader.compact_string()).collect()
 }
@@ -347,7 +349,10 @@ fn read_classic(reader: &mut Reader<'_>) -> Result<Option<ClassicMember>, WireEr
 }
 
 /// Writes partitions by topic, with their epochs if they have any.
-fn write_partitions<'p>(all: impl Iterator<Item = (&'p Partition, Option<i32>)>, out: &mut Writer) {
+pub(in crate::group) fn write_partitions<'p>(
+    all: impl Iterator<Item = (&'p Partition, Option<i32>)>,
+    out: &mut Writer,
+) {
     let all = Vec::from_iter(all.map(|((topic, index), epoch)| (topic, *index, epoch)));
     let topics = Vec::from_iter(all.chunk_by(|one, next| one.0 == next.0));
     write_count(topics.len(), out);
@@ -373,7 +378,7 @@ fn write_partitions<'p>(all: impl Iterator<Item = (&'p Partition, Option<i32>)>,
 }
 
 /// A partition without an epoch gets `epoch`.
-fn read_partitions(
+pub(in crate::group) fn read_partitions(
     reader: &mut Reader<'_>,
     epoch: i32,
 ) -> Result<BTreeMap<Partition, i32>, WireError> {

@@ -1,0 +1,21 @@
+//! Share groups (KIP-932): their members, and the partitions for which they have state.
+//!
+//! ```text
+//! a member subscribes -> its partitions get state (`partitions.rs`) -> they are assigned
+//!   -> each member learns its part at its next heartbeat (`members.rs`)
+//! ```
+//!
+//! Members may read the same partition, so nothing is revoked first. The state itself, with the
+//! start offset and the records in flight, is behind [`ShareStore`].
+
+mod assignor;
+pub(super) mod groups;
+mod members;
+mod partitions;
+pub(super) mod records;
+pub(super) mod service;
+#[cfg(test)]
+mod tests;
+
+pub use partitions::{Change, Changes, Failures, Outcomes};
+pub use service::{KnownTopic, ShareStore};
