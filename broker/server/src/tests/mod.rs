@@ -2,4 +2,5 @@
 
 mod client;
 mod share_delivery;
+mod share_groups;
 pub(crate) mod transactions;
