@@ -12,6 +12,7 @@ use streamgauge_cluster::cluster::node::Node;
 use streamgauge_cluster::controller::decide::Refusal;
 use streamgauge_config::share::{ShareConfig, ShareGroupConfig};
 use streamgauge_coordinators::group::topics::TopicLookup;
+use streamgauge_process::clock;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_replica::shard::handle::PartitionHandle;
 use streamgauge_replica::shard::view::PartitionKey;
@@ -66,7 +67,8 @@ impl Leader {
             sessions: Mutex::new(Sessions::new(config.sessions_max, config.group_size_max)),
             config,
             cache_bytes: Arc::new(Semaphore::new(CACHE_BYTES)),
-            last_number: AtomicI64::new(0),
+            // A sole replica that cannot write keeps its leader epoch through a restart.
+            last_number: AtomicI64::new(clock::now_ms().saturating_mul(1_000)),
         }
     }
 

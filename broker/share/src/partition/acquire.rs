@@ -40,9 +40,9 @@ impl SharePartition {
         self.next_available(from).map(|(offsets, _)| offsets.start)
     }
 
-    /// Acquires records among the offsets in `read`, in ascending order. `batches` are all that have
-    /// records to deliver there. The offsets between them are finished: markers, aborted records,
-    /// empty batches and the gaps of compaction.
+    /// Acquires records among the offsets in `read`, in ascending order. `batches` are all that
+    /// have records to deliver there. The offsets between them are finished: markers, aborted
+    /// records, empty batches and the gaps of compaction.
     pub fn acquire(
         &mut self,
         claim: &mut Claim,

@@ -293,7 +293,7 @@ impl SharePartition {
         &self.spans[self.spans.partition_point(|span| span.end <= offset)..]
     }
 
-    /// Spans with exactly these offsets, except those before the start offset. The caller tidies up.
+    /// Spans with exactly these offsets, from the start offset on. The caller tidies up.
     fn spans_mut(&mut self, offsets: Range<i64>) -> &mut [Span] {
         let (first, end) = (offsets.start.max(self.start_offset), offsets.end);
         if first >= end {

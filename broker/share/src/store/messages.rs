@@ -25,7 +25,7 @@ const RECORD_VERSION: i16 = 0;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Fence {
     pub leader_epoch: i32,
-    /// Counts the loads of the leader's process.
+    /// Grows with each load on that leader.
     pub load: i64,
 }
 
