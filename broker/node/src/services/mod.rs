@@ -12,6 +12,8 @@ pub mod alerts;
 mod audit;
 pub mod auto_creation;
 pub mod coordinators;
+#[doc(hidden)]
+pub mod dead_letters;
 pub mod fetch_sessions;
 pub mod flows;
 pub mod internal_replicas;
@@ -22,6 +24,8 @@ mod metrics_topic;
 pub mod plans;
 pub mod produce;
 pub mod records;
+#[doc(hidden)]
+pub mod share_store;
 pub mod tail;
 pub mod verify;
 

@@ -23,7 +23,9 @@ use streamgauge_jobs::{BrokerCluster, JobsConfig};
 use streamgauge_node::services::Broker;
 use streamgauge_node::services::coordinators::ImageLookup;
 use streamgauge_node::services::coordinators::TransactionSurroundings;
+use streamgauge_node::services::dead_letters;
 use streamgauge_node::services::fetch_sessions::FetchSessions;
+use streamgauge_node::services::share_store::BrokerShareStore;
 use streamgauge_process::clock;
 use streamgauge_process::fatal::Failures;
 use streamgauge_process::logging;
@@ -280,6 +282,7 @@ pub async fn start(
         share_partitions: SharePartitions::new(
             Arc::clone(&node),
             Arc::new(ImageLookup(node.controller.clone())),
+            dead_letters::producer(Arc::clone(&node)),
         ),
         jobs: Default::default(),
         notifier: Notifier::new(receivers, Arc::new(clock::now_ms)),
@@ -313,6 +316,10 @@ pub async fn start(
     });
     let surroundings = TransactionSurroundings(Arc::downgrade(&broker));
     broker.transactions.connect(Arc::new(surroundings));
+    let share_store = Arc::new(BrokerShareStore(Arc::downgrade(&broker)));
+    broker
+        .groups
+        .connect_share_groups(config.share(), share_store);
     let _ = inbox.broker.set(Arc::downgrade(&broker));
     tokio::select! {
         biased;
