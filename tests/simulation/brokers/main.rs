@@ -31,6 +31,7 @@ use std::process::Command;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use streamgauge::replication::membership::Membership;
 use tally::{Ended, Tally};
 use world::{World, watch_panics};
 
@@ -130,6 +131,9 @@ fn run_here(scenario: Scenario, seed: u64, body: fn(u64) -> Ended) {
         )
         .init();
     watch_panics();
+    // `protobuf` makes hash maps when it first prints a type, as the log does with Raft's members.
+    // On the run's thread, that would change the keys of all later maps, but only with the log on.
+    drop(format!("{:?}", Membership::default().conf));
     // A thread keeps the random keys that it has once drawn for its hash maps, so every run needs a
     // new thread.
     let thread = std::thread::Builder::new().name(format!("seed {seed}"));
