@@ -119,6 +119,8 @@ impl Scenario {
         client.await_offset("events", LATEST, 0);
         self.look("empty", "events");
         client.write_at("recent", 0..400, recent_ms);
+        // Kafka refuses a search by time until it has loaded the partition's remote metadata.
+        client.await_offset("recent", recent_ms, 0);
         self.look("all local", "recent");
         for topic in ["plain", "kept", "events", "ending"] {
             client.write(topic, 0..300);
