@@ -86,6 +86,7 @@ pub fn rows(id: Uuid) -> Vec<Row> {
     of_records(&mut rows, id);
     of_topics(&mut rows, id);
     of_groups(&mut rows);
+    of_share_offsets(&mut rows);
     of_transactions(&mut rows, id);
     of_the_cluster(&mut rows);
     rows.0
@@ -489,6 +490,51 @@ fn of_groups(rows: &mut Rows) {
         "Delete Group, Read Topic",
         new!(
             OffsetDeleteRequest,
+            group_id = text(GROUP),
+            topics = vec![topic]
+        ),
+    );
+}
+
+/// [`GROUP`] is a consumer group, so these change nothing.
+fn of_share_offsets(rows: &mut Rows) {
+    use describe_share_group_offsets_request as describe;
+    let topic = new!(
+        describe::DescribeShareGroupOffsetsRequestTopic,
+        topic_name = text(MISSING),
+        partitions = one()
+    );
+    let group = new!(
+        describe::DescribeShareGroupOffsetsRequestGroup,
+        group_id = text(GROUP),
+        topics = Some(vec![topic])
+    );
+    rows.add(
+        "Describe Group, Describe Topic",
+        new!(DescribeShareGroupOffsetsRequest, groups = vec![group]),
+    )
+    .note("without topics, lists those that the user may Describe");
+    let topic = new!(
+        alter_share_group_offsets_request::AlterShareGroupOffsetsRequestTopic,
+        topic_name = text(TOPIC),
+        partitions = one()
+    );
+    rows.add(
+        "Read Group, Read Topic",
+        new!(
+            AlterShareGroupOffsetsRequest,
+            group_id = text(GROUP),
+            topics = vec![topic]
+        ),
+    );
+    let topic = new!(
+        delete_share_group_offsets_request::DeleteShareGroupOffsetsRequestTopic,
+        topic_name = text(TOPIC)
+    );
+    rows.add(
+        "Delete Group, Read Topic",
+        new!(
+            DeleteShareGroupOffsetsRequest,
             group_id = text(GROUP),
             topics = vec![topic]
         ),

@@ -40,6 +40,7 @@ pub use group::{GroupConsumer, GroupOptions};
 pub use producer::{Acks, Producer, ProducerOptions, ProducerRecord};
 pub use range_assignor::decode_assignment;
 pub use security::ClientSecurity;
+pub use share_groups::ShareOffset;
 pub use transport::Transport;
 
 /// An offset that a group has committed, with the consumer's metadata.

@@ -78,7 +78,7 @@ async fn round(link: &Link, source: &mut Client) -> Result<Report, Error> {
         }
     }
     let mut groups = source.list_groups().await?;
-    groups.retain(|it| is_copied(link, it));
+    groups.retain(|it| is_moved(link, it));
     let listed = BTreeSet::from_iter(groups.iter().map(|it| &it.group));
     let mirrored = BTreeSet::from_iter(mirrors.iter().map(|it| &it.topic.name));
     copies.retain(|group, offsets| {
@@ -92,6 +92,12 @@ async fn round(link: &Link, source: &mut Client) -> Result<Report, Error> {
                 "'{text}' matches no group that the link may describe"
             ));
         }
+    }
+    let (share_groups, groups): (Vec<_>, Vec<_>) = groups.into_iter().partition(is_share);
+    if let Some(ListedGroup { group, .. }) = share_groups.first() {
+        report.warnings.push(format!(
+            "the start offsets of share groups, such as '{group}', are copied only by `link promote`"
+        ));
     }
     for ListedGroup { group, .. } in groups {
         let copying = async {
@@ -113,6 +119,16 @@ pub fn has_members_here(group: &str) -> String {
 
 pub fn is_copied(link: &Link, group: &ListedGroup) -> bool {
     has_offsets(group) && link.config.copies_group(&group.group)
+}
+
+/// Whether a promotion moves the group's position. A start offset has no metadata that could mark
+/// it as a copy, so it is copied only then.
+pub fn is_moved(link: &Link, group: &ListedGroup) -> bool {
+    (has_offsets(group) || is_share(group)) && link.config.copies_group(&group.group)
+}
+
+pub fn is_share(group: &ListedGroup) -> bool {
+    group.protocol_type == "share"
 }
 
 /// Share groups and those of Kafka Connect's workers have no committed offsets.
@@ -169,6 +185,20 @@ pub async fn commit(
             known.extend(before);
             Ok(Copied::HasMembersHere)
         }
+        Err(error) => Err(error),
+    }
+}
+
+/// Sets the start offsets of a share group.
+pub async fn commit_start_offsets(
+    local: &mut Client,
+    group: &str,
+    changes: &[(TopicPartition, CommittedOffset)],
+) -> Result<Copied, ClientError> {
+    let offsets = Vec::from_iter(changes.iter().map(|(id, it)| (id.clone(), it.offset)));
+    match local.set_share_offsets(group, &offsets).await {
+        Ok(()) => Ok(Copied::Done),
+        Err(error) if error.code() == Some(ErrorCode::NonEmptyGroup) => Ok(Copied::HasMembersHere),
         Err(error) => Err(error),
     }
 }

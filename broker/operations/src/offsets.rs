@@ -1,4 +1,4 @@
-//! Resets the committed offsets of a consumer group.
+//! Resets the committed offsets of a consumer group, or the start offsets of a share group.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ pub struct Reset<'r> {
     pub group: &'r str,
     /// An offset outside of the log becomes its nearer end.
     pub to: StartOffset,
-    /// If empty, all partitions with committed offsets are reset.
+    /// If empty, all partitions for which the group has offsets are reset.
     pub topics: &'r [String],
     /// The only partition of `topics` to reset.
     pub partition: Option<i32>,
@@ -30,10 +30,39 @@ pub struct Moved {
     pub new: i64,
 }
 
+enum GroupType {
+    Consumer,
+    Share,
+}
+
 impl Reset<'_> {
+    /// A group that does not exist becomes a consumer group.
     pub async fn run(&self, mut client: Client) -> Result<Vec<Moved>, OperationError> {
+        if client.describe_share_group(self.group).await?.is_some() {
+            return self.run_for_share_group(client).await;
+        }
+        let committed = client.committed_offsets(self.group).await?.into_iter();
+        let committed = committed.map(|(id, offset)| (id, Some(offset))).collect();
+        self.apply(client, GroupType::Consumer, committed).await
+    }
+
+    /// A group that does not exist becomes a share group.
+    pub async fn run_for_share_group(
+        &self,
+        mut client: Client,
+    ) -> Result<Vec<Moved>, OperationError> {
+        let starts = client.share_offsets(self.group).await?.into_iter();
+        let starts = starts.map(|(id, it)| (id, it.start_offset)).collect();
+        self.apply(client, GroupType::Share, starts).await
+    }
+
+    async fn apply(
+        &self,
+        mut client: Client,
+        group_type: GroupType,
+        committed: BTreeMap<TopicPartition, Option<i64>>,
+    ) -> Result<Vec<Moved>, OperationError> {
         let group = self.group;
-        let committed = BTreeMap::from_iter(client.committed_offsets(group).await?);
         let mut partitions = self.named_partitions(&mut client).await?;
         if self.topics.is_empty() {
             partitions.extend(committed.keys().cloned());
@@ -61,16 +90,21 @@ impl Reset<'_> {
             offsets.push((partition, offset));
         }
         if !self.dry_run {
-            let set = consumer.client().set_offsets(group, &offsets).await;
+            let set = match group_type {
+                GroupType::Consumer => consumer.client().set_offsets(group, &offsets).await,
+                GroupType::Share => consumer.client().set_share_offsets(group, &offsets).await,
+            };
             set.map_err(|error| match error.code() {
-                Some(ErrorCode::UnknownMemberId) => OperationError::Refused(format!(
-                    "group {group} has members; stop its consumers first"
-                )),
+                Some(ErrorCode::UnknownMemberId | ErrorCode::NonEmptyGroup) => {
+                    OperationError::Refused(format!(
+                        "group {group} has members; stop its consumers first"
+                    ))
+                }
                 _ => error.into(),
             })?;
         }
         let moves = offsets.into_iter().map(|(id, new)| Moved {
-            committed: committed.get(&id).copied(),
+            committed: committed.get(&id).copied().flatten(),
             topic: id.topic,
             partition: id.partition,
             new,

@@ -1,7 +1,10 @@
 //! `group list|describe|reset-offsets|delete`.
 
+use std::collections::BTreeMap;
+
 use clap::{Args, Subcommand};
-use streamgauge_client::{Consumer, ConsumerOptions};
+use streamgauge_client::admin::DescribedGroup;
+use streamgauge_client::{Client, Consumer, ConsumerOptions, TopicPartition};
 use streamgauge_protocol::error::ErrorCode;
 
 use super::ConnectArgs;
@@ -12,13 +15,13 @@ use super::topic::row;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum GroupCommand {
-    /// List all consumer groups.
+    /// List all consumer groups and share groups.
     List(ListArgs),
-    /// Show the members, committed offsets and lag of a consumer group.
+    /// Show the members, offsets and lag of a group.
     Describe(GroupArgs),
-    /// Set the committed offsets of a consumer group that has no members.
+    /// Set the committed offsets, or a share group's start offsets, while the group has no members.
     ResetOffsets(ResetArgs),
-    /// Delete a consumer group that has no members, and its committed offsets.
+    /// Delete a group that has no members, and its offsets.
     Delete(GroupArgs),
 }
 
@@ -30,7 +33,7 @@ pub(super) struct ListArgs {
 
 #[derive(Debug, Args)]
 pub(super) struct GroupArgs {
-    /// The id of the consumer group.
+    /// The id of the group.
     group: String,
     #[command(flatten)]
     connect: ConnectArgs,
@@ -72,6 +75,9 @@ async fn list(args: &ListArgs) -> Result<(), CommandError> {
 
 async fn describe(args: &GroupArgs) -> Result<(), CommandError> {
     let mut client = args.connect.connect_briefly().await?;
+    if let Some(group) = client.describe_share_group(&args.group).await? {
+        return describe_share_group(client, &group).await;
+    }
     let group = client.describe_group(&args.group).await?;
     let committed = client.committed_offsets(&args.group).await?;
     if group.state == "Dead" && committed.is_empty() {
@@ -80,14 +86,7 @@ async fn describe(args: &GroupArgs) -> Result<(), CommandError> {
             args.group
         )));
     }
-    let mut text = format!(
-        "group: {}\nstate: {}\n",
-        printable(&group.group),
-        group.state
-    );
-    if !group.protocol.is_empty() {
-        text.push_str(&format!("assignor: {}\n", printable(&group.protocol)));
-    }
+    let mut text = heading(&group);
     let mut consumer = Consumer::new(client, ConsumerOptions::default());
     let mut rows = vec![row([
         "TOPIC",
@@ -115,8 +114,6 @@ async fn describe(args: &GroupArgs) -> Result<(), CommandError> {
             .members
             .iter()
             .find(|member| member.partitions.contains(&partition));
-        let shown =
-            |number: Option<i64>| number.map_or("-".to_owned(), |number| number.to_string());
         rows.push(vec![
             partition.topic,
             partition.partition.to_string(),
@@ -130,4 +127,65 @@ async fn describe(args: &GroupArgs) -> Result<(), CommandError> {
     }
     text.push_str(&table(&rows));
     print(&text)
+}
+
+/// A partition can have many members, so these get a table of their own.
+async fn describe_share_group(
+    mut client: Client,
+    group: &DescribedGroup,
+) -> Result<(), CommandError> {
+    let mut offsets = client.share_offsets(&group.group).await?;
+    let mut readers = BTreeMap::<&TopicPartition, usize>::new();
+    let mut members = vec![row(["MEMBER", "CLIENT", "HOST", "PARTITIONS"])];
+    for member in &group.members {
+        for partition in &member.partitions {
+            offsets.entry(partition.clone()).or_default();
+            *readers.entry(partition).or_default() += 1;
+        }
+        members.push(vec![
+            member.member_id.clone(),
+            member.client_id.clone(),
+            member.host.clone(),
+            member.partitions.len().to_string(),
+        ]);
+    }
+    let mut consumer = Consumer::new(client, ConsumerOptions::default());
+    let mut rows = vec![row([
+        "TOPIC",
+        "PARTITION",
+        "START",
+        "END",
+        "LAG",
+        "MEMBERS",
+    ])];
+    for (partition, offset) in &offsets {
+        let end = consumer.end_offset(partition).await.ok();
+        rows.push(vec![
+            partition.topic.clone(),
+            partition.partition.to_string(),
+            shown(offset.start_offset),
+            shown(end),
+            shown(offset.lag),
+            readers.get(partition).copied().unwrap_or(0).to_string(),
+        ]);
+    }
+    let mut text = format!("{}type: share\n{}", heading(group), table(&rows));
+    if !group.members.is_empty() {
+        text.push('\n');
+        text.push_str(&table(&members));
+    }
+    print(&text)
+}
+
+fn heading(group: &DescribedGroup) -> String {
+    let (name, state) = (printable(&group.group), &group.state);
+    let mut text = format!("group: {name}\nstate: {state}\n");
+    if !group.protocol.is_empty() {
+        text.push_str(&format!("assignor: {}\n", printable(&group.protocol)));
+    }
+    text
+}
+
+fn shown(number: Option<i64>) -> String {
+    number.map_or("-".to_owned(), |number| number.to_string())
 }

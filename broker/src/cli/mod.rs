@@ -95,7 +95,7 @@ enum Command {
     /// List, remove and rebalance the brokers of the cluster.
     #[command(subcommand)]
     Broker(broker::BrokerCommand),
-    /// List, describe, reset and delete consumer groups.
+    /// List, describe, reset and delete consumer groups and share groups.
     #[command(subcommand)]
     Group(group::GroupCommand),
     /// List, describe, test, explain, pause, reset and delete jobs.

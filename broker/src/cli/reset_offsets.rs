@@ -11,18 +11,21 @@ use super::topic::row;
 
 #[derive(Debug, Args)]
 pub(super) struct ResetArgs {
-    /// The id of the consumer group.
+    /// The id of the group.
     group: String,
     /// The new position: earliest, latest, an offset, or a time such as 2026-03-02T10:00:00Z. An
     /// offset outside of the log becomes its nearer end.
     #[arg(long, value_parser = position)]
     to: StartOffset,
-    /// A topic to reset; may be repeated. Default: all partitions with committed offsets.
+    /// A topic to reset; may be repeated. Default: all partitions for which the group has offsets.
     #[arg(long = "topic", value_name = "TOPIC")]
     topics: Vec<String>,
     /// Reset only this partition of the topics.
     #[arg(long, requires = "topics")]
     partition: Option<i32>,
+    /// If the group does not exist, create a share group instead of a consumer group.
+    #[arg(long)]
+    share: bool,
     /// Show the new offsets without committing them.
     #[arg(long)]
     dry_run: bool,
@@ -38,7 +41,11 @@ pub(super) async fn run(args: &ResetArgs) -> Result<(), CommandError> {
         partition: args.partition,
         dry_run: args.dry_run,
     };
-    let moves = reset.run(args.connect.connect_briefly().await?).await?;
+    let client = args.connect.connect_briefly().await?;
+    let moves = match args.share {
+        true => reset.run_for_share_group(client).await?,
+        false => reset.run(client).await?,
+    };
     let mut rows = vec![row(["TOPIC", "PARTITION", "COMMITTED", "NEW"])];
     rows.extend(moves.into_iter().map(|it| {
         let old = it

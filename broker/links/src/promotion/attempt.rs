@@ -272,9 +272,16 @@ impl Attempt<'_> {
         }
         let mut local = link.connect_locally().await.map_err(|it| it.to_string());
         for (group, changes) in by_group {
+            let is_share =
+                (candidates.iter()).any(|it| it.comparison.share_groups.contains(&group));
             let outcome = match &mut local {
                 Ok(local) => {
-                    let committing = offsets::commit(local, copies, &group, &changes);
+                    let committing = async {
+                        match is_share {
+                            true => offsets::commit_start_offsets(local, &group, &changes).await,
+                            false => offsets::commit(local, copies, &group, &changes).await,
+                        }
+                    };
                     match timeout_at(self.deadline, committing).await {
                         Ok(outcome) => outcome.map_err(|it| it.to_string()),
                         Err(_) => Err(OUT_OF_TIME.to_owned()),

@@ -64,6 +64,8 @@ pub struct Group {
     /// On the source, a member may read the topic, or the offsets have moved in the quiet time.
     pub is_reading: bool,
     pub has_members_here: bool,
+    /// It is a share group on only one of the clusters.
+    pub has_other_type_here: bool,
     pub source: BTreeMap<i32, CommittedOffset>,
     pub here: BTreeMap<i32, (CommittedOffset, Origin)>,
 }
@@ -74,6 +76,7 @@ pub enum GroupKind {
     #[default]
     Copied,
     Unmatched,
+    /// A share group that the link's `groups` match. Its offsets are start offsets.
     Share,
     /// The operator has said that it need not move.
     Ignored,
@@ -87,6 +90,8 @@ pub struct Comparison {
     pub replicas: usize,
     /// The offsets to commit here, with their group and partition.
     pub commits: Vec<(String, i32, CommittedOffset)>,
+    /// The groups in `commits` that are share groups.
+    pub share_groups: Vec<String>,
 }
 
 pub fn compare(facts: &Facts, layers: Layers<'_>) -> Comparison {
@@ -253,14 +258,17 @@ impl Comparison {
     fn group(&mut self, facts: &Facts, group: &Group) {
         let (found, name) = (&mut self.findings, &group.name);
         match group.kind {
+            GroupKind::Copied | GroupKind::Share if group.has_other_type_here => {
+                found.losses.push(format!(
+                    "group '{name}' is a share group on only one of the clusters, so it cannot \
+                     move; delete it here, or name it in --ignore-group"
+                ));
+            }
             GroupKind::Copied => self.copied_group(facts, group),
             GroupKind::Ignored => found.differences.push(format!(
                 "group '{name}' is ignored, so it may not continue where it is on the source"
             )),
-            GroupKind::Share => found.losses.push(format!(
-                "share group '{name}' reads the topic on the source, and Streamgauge has no share \
-                 groups; let it finish there, and name it in --ignore-group"
-            )),
+            GroupKind::Share => self.share_group(facts, group),
             GroupKind::Unmatched => {
                 let mut different = group.source.iter().filter_map(|(index, there)| {
                     let here = group.here.get(index);
@@ -281,6 +289,24 @@ impl Comparison {
                 }
             }
         }
+    }
+
+    fn share_group(&mut self, facts: &Facts, group: &Group) {
+        self.copied_group(facts, group);
+        let (differences, name) = (&mut self.findings.differences, &group.name);
+        self.share_groups.push(name.clone());
+        differences.push(format!(
+            "share group '{name}' moves with its start offsets alone: records that it has finished \
+             after them come again, and its delivery counts and group settings are not copied"
+        ));
+        let all = (0..).take(facts.source.ends.len());
+        let unstarted = all.filter(|index: &i32| !group.source.contains_key(index));
+        differences.extend(first_of(unstarted, |index| {
+            format!(
+                "share group '{name}' has no start offset for partition {index} on the source; \
+                 unless it has one here, share.auto.offset.reset decides"
+            )
+        }));
     }
 
     fn copied_group(&mut self, facts: &Facts, group: &Group) {

@@ -8,14 +8,14 @@ use streamgauge_client::admin::{ConfigEntry, ListedGroup};
 use streamgauge_client::bulk::ByTopic;
 use streamgauge_client::list_offsets::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP};
 use streamgauge_client::retry::Retry;
-use streamgauge_client::{Client, ClientError, CommittedOffset, TopicPartition};
+use streamgauge_client::{Client, ClientError, CommittedOffset, ShareOffset, TopicPartition};
 use streamgauge_protocol::messages::metadata_response::MetadataResponseTopic;
 use tokio::time::{Instant, sleep};
 
 use super::compare::{Facts, Group, GroupKind, Log, Replicas};
 use crate::config::Pattern;
 use crate::link::{Error, Link, Links, Mirrored, count, topics_by_name};
-use crate::offsets::{Offsets, has_offsets, is_copied, origin};
+use crate::offsets::{Offsets, Origin, has_offsets, is_copied, is_moved, is_share, origin};
 use crate::status::verified_since;
 
 /// Each group takes a few round trips, so many groups are spread over several connections.
@@ -42,12 +42,15 @@ struct SourceGroup {
     is_share: bool,
     /// The topics that its members may read.
     read: BTreeSet<String>,
+    /// The topics for which a share group has state, with or without start offsets.
+    with_state: BTreeSet<String>,
     committed: Offsets,
 }
 
 /// A group on this cluster.
 #[derive(Default)]
 struct LocalGroup {
+    is_share: bool,
     has_members: bool,
     committed: Offsets,
     last_copies: Offsets,
@@ -180,31 +183,40 @@ fn reader(
     let committed = offsets(source);
     let kind = match source.is_some_and(|it| it.is_share) {
         _ if ignored.iter().any(|it| it.text == name || it.matches(name)) => GroupKind::Ignored,
+        _ if !link.config.copies_group(name) => GroupKind::Unmatched,
         true => GroupKind::Share,
-        false if link.config.copies_group(name) => GroupKind::Copied,
-        false => GroupKind::Unmatched,
+        false => GroupKind::Copied,
     };
+    // Kafka also reports no start offset if it cannot read the state.
+    let has_state = source.is_some_and(|it| it.with_state.contains(topic));
     // Consumers that assign their own partitions are no members.
     let is_reading = [earlier, source]
         .iter()
         .flatten()
         .any(|it| it.read.contains(topic))
-        || kind == GroupKind::Copied && offsets(earlier) != committed;
+        || kind == GroupKind::Copied && offsets(earlier) != committed
+        || kind == GroupKind::Unmatched && has_state;
     let here = BTreeMap::from_iter(local.into_iter().flat_map(|group| {
         of_topic(&group.committed, local_topic).map(|(id, it)| {
-            (
-                id.partition,
-                (it.clone(), origin(it, group.last_copies.get(id))),
-            )
+            let origin = match group.is_share {
+                true => Origin::Unknown,
+                false => origin(it, group.last_copies.get(id)),
+            };
+            (id.partition, (it.clone(), origin))
         })
     }));
-    let reads =
-        is_reading || !committed.is_empty() || kind == GroupKind::Copied && !here.is_empty();
+    let reads = is_reading
+        || has_state
+        || !committed.is_empty()
+        || kind == GroupKind::Copied && !here.is_empty();
     reads.then(|| Group {
         name: name.to_owned(),
         kind,
         is_reading,
         has_members_here: local.is_some_and(|it| it.has_members),
+        has_other_type_here: source
+            .zip(local)
+            .is_some_and(|(there, here)| there.is_share != here.is_share),
         source: committed,
         here,
     })
@@ -256,7 +268,7 @@ async fn source_groups(
         let name = &listed.group;
         match group {
             Ok(group) => drop(groups.insert(name.clone(), group)),
-            Err(error) if error.is_retriable() || is_copied(link, listed) => {
+            Err(error) if error.is_retriable() || is_moved(link, listed) => {
                 return Err(error);
             }
             Err(error) => warnings.push(format!(
@@ -284,15 +296,8 @@ async fn read_group(
     listed: &ListedGroup,
 ) -> Result<SourceGroup, ClientError> {
     let (name, mut group) = (listed.group.as_str(), SourceGroup::default());
-    if listed.protocol_type == "share" {
-        group.is_share = true;
-        group.read.extend(source.share_group_topics(name).await?);
-        if group.read.is_empty() && listed.state != "Empty" {
-            return Err(ClientError::Invalid {
-                what: format!("share group {name}"),
-                reason: "it has members, and no offsets yet".to_owned(),
-            });
-        }
+    if is_share(listed) {
+        return read_share_group(source, name).await;
     }
     // An export's group holds offsets of the exporting cluster, and reads nothing.
     if !has_offsets(listed) || name.starts_with("streamgauge-export-") {
@@ -318,6 +323,33 @@ async fn read_group(
     Ok(group)
 }
 
+/// The members come first: once there are none, the start offsets stand still.
+async fn read_share_group(source: &mut Client, name: &str) -> Result<SourceGroup, ClientError> {
+    let described = source.describe_share_group(name).await?;
+    let members = described.map_or_else(Vec::new, |it| it.members);
+    let offsets = source.share_offsets(name).await?;
+    let with_state = BTreeSet::from_iter(offsets.keys().map(|id| id.topic.clone()));
+    let assigned = members.iter().flat_map(|it| &it.partitions);
+    let mut read = BTreeSet::from_iter(assigned.map(|id| id.topic.clone()));
+    if members.iter().any(|it| it.partitions.is_empty()) {
+        read.extend(with_state.iter().cloned());
+    }
+    Ok(SourceGroup {
+        is_share: true,
+        read,
+        with_state,
+        committed: start_offsets(offsets),
+    })
+}
+
+fn start_offsets(offsets: BTreeMap<TopicPartition, ShareOffset>) -> Offsets {
+    let started = offsets.into_iter().filter_map(|(id, it)| {
+        let (offset, metadata) = (it.start_offset?, String::new());
+        Some((id, CommittedOffset { offset, metadata }))
+    });
+    started.collect()
+}
+
 /// The groups here that the source has too, or that the link copies.
 async fn local_groups(
     link: &Link,
@@ -326,11 +358,16 @@ async fn local_groups(
 ) -> Result<BTreeMap<String, LocalGroup>, ClientError> {
     let copies = link.copies.lock().await;
     let mut groups = BTreeMap::new();
-    for ListedGroup { group, state, .. } in list_patiently(local).await? {
+    for listed in list_patiently(local).await? {
+        let (is_share, ListedGroup { group, state, .. }) = (is_share(&listed), listed);
         if on_source.contains_key(&group) || link.config.copies_group(&group) {
             let found = LocalGroup {
+                is_share,
                 has_members: state != "Empty",
-                committed: local.fetch_offsets(&group, false).await?,
+                committed: match is_share {
+                    true => start_offsets(local.share_offsets(&group).await?),
+                    false => local.fetch_offsets(&group, false).await?,
+                },
                 last_copies: copies.get(&group).cloned().unwrap_or_default(),
             };
             groups.insert(group, found);

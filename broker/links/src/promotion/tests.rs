@@ -87,6 +87,12 @@ fn each_difference_is_a_loss_a_wait_a_change_or_named() {
         facts.groups[0].kind = GroupKind::Unmatched;
         &mut facts.groups[0]
     }
+    fn share(facts: &mut Facts) -> &mut Group {
+        let group = &mut facts.groups[0];
+        group.kind = GroupKind::Share;
+        group.here.insert(0, (at(5), Origin::Unknown));
+        group
+    }
     type Case = (fn(&mut Facts), &'static str, &'static str);
     let cases: &[Case] = &[
         (|_| (), "", ""),
@@ -128,10 +134,27 @@ fn each_difference_is_a_loss_a_wait_a_change_or_named() {
             "D",
             "no offset on the source",
         ),
+        (|it| share(it).here.clear(), "D", "start offsets alone"),
+        (|it| share(it).is_reading = true, "WD", "still reads"),
         (
-            |it| it.groups[0].kind = GroupKind::Share,
+            |it| share(it).source.clear(),
+            "DDD",
+            "share.auto.offset.reset",
+        ),
+        (
+            |it| drop(share(it).source.insert(0, at(3))),
+            "LD",
+            "If it was rewound",
+        ),
+        (
+            |it| share(it).has_other_type_here = true,
             "L",
-            "share group 'billing'",
+            "only one of",
+        ),
+        (
+            |it| it.groups[0].has_other_type_here = true,
+            "L",
+            "only one of",
         ),
         (
             |it| it.groups[0].kind = GroupKind::Ignored,
@@ -156,6 +179,16 @@ fn each_difference_is_a_loss_a_wait_a_change_or_named() {
             "case {number}: {found:?}"
         );
     }
+}
+
+#[test]
+fn a_share_group_gets_the_start_offset_of_the_source() {
+    let mut facts = equal();
+    facts.groups[0].kind = GroupKind::Share;
+    facts.groups[0].here.clear();
+    let comparison = compare_with(&facts, None);
+    assert_eq!(comparison.commits, [("billing".to_owned(), 0, at(5))]);
+    assert_eq!(comparison.share_groups, ["billing"]);
 }
 
 #[test]

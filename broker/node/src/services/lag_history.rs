@@ -1,4 +1,4 @@
-//! The lag of consumer groups over the last hours, and a list of all groups by how late they are.
+//! The lag of groups over the last hours, and a list of all groups by how late they are.
 //!
 //! Each broker watches the groups that it coordinates. It looks every few seconds, and less often
 //! if there are so many groups that looking takes long. What a broker has seen is lost when it
@@ -13,7 +13,8 @@ use streamgauge_process::clock;
 use tokio::time::Instant;
 
 use super::Broker;
-use super::lag::{self, GroupLag, PartitionLag};
+use super::group_progress::{self, GroupProgress, GroupType, PartitionProgress};
+use super::lag::GroupLag;
 
 /// The time between two looks.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -29,7 +30,7 @@ const AGE_S_MAX: u32 = 6 * 3600;
 /// become one. This leaves some 150 of them.
 const FINENESS: u32 = 24;
 
-/// A consumer group in one line.
+/// A group in one line.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct GroupLine {
     pub name: String,
@@ -42,20 +43,46 @@ pub struct GroupLine {
     pub behind_ms: Option<i64>,
 }
 
-impl GroupLine {
-    pub fn new(group: &GroupLag, now_ms: i64) -> GroupLine {
-        let known = || group.partitions.iter().filter_map(PartitionLag::records);
-        GroupLine {
+/// A [`GroupLine`] with the type of its group, and with what its figures leave out.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct GroupEntry {
+    #[serde(flatten)]
+    pub line: GroupLine,
+    #[serde(default, rename = "type")]
+    pub group_type: GroupType,
+    /// The number of partitions whose lag is unknown.
+    #[serde(default)]
+    pub unknown_lags: usize,
+}
+
+impl GroupEntry {
+    pub fn new(group: &GroupProgress, now_ms: i64) -> GroupEntry {
+        let partitions = || group.partitions.iter();
+        let known = || partitions().filter_map(PartitionProgress::records);
+        let line = GroupLine {
             name: group.group_id.clone(),
             state: group.state.name().to_owned(),
             members: group.members,
             lag: known().next().map(|_| known().sum()),
-            behind_ms: group
-                .partitions
-                .iter()
-                .filter_map(|partition| partition.age_ms(now_ms))
-                .max(),
+            behind_ms: partitions().filter_map(|it| it.age_ms(now_ms)).max(),
+        };
+        GroupEntry {
+            line,
+            group_type: group.group_type,
+            unknown_lags: group.unknown_lags(),
         }
+    }
+
+    /// Like [`GroupLine::order`], after the groups whose lag is not wholly known.
+    pub fn order(&self) -> (bool, (std::cmp::Reverse<Option<i64>>, &str)) {
+        (self.unknown_lags == 0, self.line.order())
+    }
+}
+
+impl GroupLine {
+    pub fn new(group: &GroupLag, now_ms: i64) -> GroupLine {
+        GroupEntry::new(&group.clone().into(), now_ms).line
     }
 
     /// Sorts the group that is furthest behind first.
@@ -70,15 +97,20 @@ pub struct LagHistory(Mutex<Seen>);
 
 #[derive(Debug, Default)]
 struct Seen {
-    /// In the order of [`GroupLine::order`].
-    groups: Arc<Vec<GroupLine>>,
+    /// In the order of [`GroupEntry::order`].
+    groups: Arc<Vec<GroupEntry>>,
     courses: HashMap<String, Course>,
 }
 
 impl LagHistory {
     /// The groups that this broker coordinates.
-    pub fn groups(&self) -> Arc<Vec<GroupLine>> {
+    pub fn entries(&self) -> Arc<Vec<GroupEntry>> {
         Arc::clone(&self.lock().groups)
+    }
+
+    /// The lines of [`Self::entries`].
+    pub fn groups(&self) -> Arc<Vec<GroupLine>> {
+        Arc::new(self.entries().iter().map(|it| it.line.clone()).collect())
     }
 
     /// Times in milliseconds since the epoch, and the lag of a group then.
@@ -88,11 +120,11 @@ impl LagHistory {
         course.map_or_else(Vec::new, Course::points)
     }
 
-    fn note(&self, mut groups: Vec<GroupLine>, now_ms: i64) {
+    fn note(&self, mut groups: Vec<GroupEntry>, now_ms: i64) {
         groups.sort_by(|one, other| one.order().cmp(&other.order()));
         let mut seen = self.lock();
         let mut courses = std::mem::take(&mut seen.courses);
-        for group in groups.iter().take(GROUPS_MAX) {
+        for GroupEntry { line: group, .. } in groups.iter().take(GROUPS_MAX) {
             let mut course = courses.remove(&group.name).unwrap_or_default();
             if let Some(lag) = group.lag {
                 course.push(seconds(now_ms), lag as f32);
@@ -110,9 +142,9 @@ impl LagHistory {
     pub async fn follow(broker: Arc<Broker>) {
         loop {
             let began = Instant::now();
-            let groups = lag::of_groups_here(&broker).await;
+            let groups = group_progress::of_groups_here(&broker).await;
             let now_ms = clock::now_ms();
-            let lines = groups.iter().map(|group| GroupLine::new(group, now_ms));
+            let lines = groups.iter().map(|group| GroupEntry::new(group, now_ms));
             broker.lag_history.note(lines.collect(), now_ms);
             let rest = rest_after(began.elapsed());
             tokio::select! {

@@ -14,6 +14,7 @@ pub mod auto_creation;
 pub mod coordinators;
 pub mod fetch_sessions;
 pub mod flows;
+pub mod group_progress;
 pub mod internal_replicas;
 pub mod lag;
 pub mod lag_history;

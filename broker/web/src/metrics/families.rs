@@ -64,13 +64,14 @@ families! {
         REPLICAS: Gauge "kafka_topic_partition_replicas" ["topic", "partition"] "The number of replicas of the partition.";
         IN_SYNC_REPLICAS: Gauge "kafka_topic_partition_in_sync_replica" ["topic", "partition"] "The number of in-sync replicas of the partition.";
         UNDER_REPLICATED: Gauge "kafka_topic_partition_under_replicated_partition" ["topic", "partition"] "1 if not all replicas are in sync.";
-        GROUP_OFFSET: Gauge "kafka_consumergroup_current_offset" ["consumergroup", "topic", "partition"] "The offset that the group has committed.";
+        GROUP_OFFSET: Gauge "kafka_consumergroup_current_offset" ["consumergroup", "topic", "partition"] "The offset that the group has committed, or the start offset of a share group.";
         GROUP_OFFSET_SUM: Gauge "kafka_consumergroup_current_offset_sum" ["consumergroup", "topic"] "The sum of the group's committed offsets.";
-        GROUP_LAG: Gauge "kafka_consumergroup_lag" ["consumergroup", "topic", "partition"] "The group's lag in the partition: the number of records after its committed offset.";
+        GROUP_LAG: Gauge "kafka_consumergroup_lag" ["consumergroup", "topic", "partition"] "The group's lag in the partition: the number of records after its committed offset, or those that a share group has not finished.";
         GROUP_LAG_SUM: Gauge "kafka_consumergroup_lag_sum" ["consumergroup", "topic"] "The sum of the group's lag over the partitions of the topic.";
         GROUP_LAG_SECONDS: Gauge "kafka_consumergroup_lag_seconds" ["consumergroup", "topic", "partition"] "The age, by record timestamp, of the first record that the group has not consumed. Not provided by kafka_exporter.";
         GROUP_LAG_SECONDS_MAX: Gauge "kafka_consumergroup_lag_seconds_max" ["consumergroup", "topic"] "The maximum of kafka_consumergroup_lag_seconds over the partitions of the topic.";
         GROUP_MEMBERS: Gauge "kafka_consumergroup_members" ["consumergroup"] "The number of members of the group.";
+        SHARE_GROUP_UNKNOWN_LAGS: Gauge "streamgauge_share_group_unknown_lags" ["consumergroup"] "The number of partitions in which the lag of a share group is unknown. Only share groups have this series. Not provided by kafka_exporter.";
     }
     /// Compatible with the JMX exporter
     jmx {

@@ -1,25 +1,31 @@
-//! The consumer groups that this broker coordinates.
+//! The groups that this broker coordinates. Share groups have the series of consumer groups, so
+//! that every alert on lag covers them.
 
 use streamgauge_coordinators::group::classic::GroupState;
-use streamgauge_node::services::lag::{GroupLag, PartitionLag};
+use streamgauge_node::services::group_progress::{GroupProgress, GroupType, PartitionProgress};
 
 use super::families as f;
 use super::text::{Label, Text};
 
-pub fn write_as_exporter(text: &mut Text<'_>, groups: &[GroupLag], now_ms: i64) {
-    let age = |partition: &PartitionLag| partition.age_ms(now_ms).map(|ms| ms as f64 / 1_000.0);
+pub fn write_as_exporter(text: &mut Text<'_>, groups: &[GroupProgress], now_ms: i64) {
+    let age =
+        |partition: &PartitionProgress| partition.age_ms(now_ms).map(|ms| ms as f64 / 1_000.0);
     text.family(&f::GROUP_MEMBERS);
     for group in groups {
         text.value(&[(&*group.group_id).into()], group.members);
     }
     text.family(&f::GROUP_OFFSET);
     each_partition(groups, |labels, partition| {
-        text.value(labels, partition.committed);
+        if let Some(offset) = partition.offset {
+            text.value(labels, offset);
+        }
     });
     text.family(&f::GROUP_OFFSET_SUM);
     each_topic(groups, |labels, partitions| {
-        let sum: i64 = partitions.iter().map(|partition| partition.committed).sum();
-        text.value(labels, sum);
+        let offsets = partitions.iter().map(|partition| partition.offset);
+        if let Some(sum) = offsets.sum::<Option<i64>>() {
+            text.value(labels, sum);
+        }
     });
     text.family(&f::GROUP_LAG);
     each_partition(groups, |labels, partition| {
@@ -30,7 +36,7 @@ pub fn write_as_exporter(text: &mut Text<'_>, groups: &[GroupLag], now_ms: i64) 
     text.family(&f::GROUP_LAG_SUM);
     each_topic(groups, |labels, partitions| {
         // With an unknown lag, a sum would be too small.
-        let lags = partitions.iter().map(PartitionLag::records);
+        let lags = partitions.iter().map(PartitionProgress::records);
         if let Some(sum) = lags.sum::<Option<i64>>() {
             text.value(labels, sum);
         }
@@ -48,11 +54,20 @@ pub fn write_as_exporter(text: &mut Text<'_>, groups: &[GroupLag], now_ms: i64) 
             text.value(labels, ages.into_iter().fold(0.0, f64::max));
         }
     });
+    text.family(&f::SHARE_GROUP_UNKNOWN_LAGS);
+    for group in groups.iter().filter(|it| it.group_type == GroupType::Share) {
+        text.value(&[(&*group.group_id).into()], group.unknown_lags());
+    }
 }
 
-pub fn write_as_kafka(text: &mut Text<'_>, groups: &[GroupLag]) {
+pub fn write_as_kafka(text: &mut Text<'_>, groups: &[GroupProgress]) {
+    let groups = || {
+        groups
+            .iter()
+            .filter(|it| it.group_type == GroupType::Consumer)
+    };
     text.family(&f::GROUP_COUNT);
-    text.value(&[], groups.len());
+    text.value(&[], groups().count());
     for (family, state) in [
         (&f::GROUPS_EMPTY, GroupState::Empty),
         (&f::GROUPS_PREPARING, GroupState::PreparingRebalance),
@@ -60,12 +75,15 @@ pub fn write_as_kafka(text: &mut Text<'_>, groups: &[GroupLag]) {
         (&f::GROUPS_STABLE, GroupState::Stable),
     ] {
         text.family(family);
-        let count = groups.iter().filter(|group| group.state == state).count();
+        let count = groups().filter(|group| group.state == state).count();
         text.value(&[], count);
     }
 }
 
-fn each_partition(groups: &[GroupLag], mut write: impl FnMut(&[Label<'_>], &PartitionLag)) {
+fn each_partition(
+    groups: &[GroupProgress],
+    mut write: impl FnMut(&[Label<'_>], &PartitionProgress),
+) {
     for group in groups {
         for partition in &group.partitions {
             let labels = [
@@ -78,7 +96,7 @@ fn each_partition(groups: &[GroupLag], mut write: impl FnMut(&[Label<'_>], &Part
     }
 }
 
-fn each_topic(groups: &[GroupLag], mut write: impl FnMut(&[Label<'_>], &[PartitionLag])) {
+fn each_topic(groups: &[GroupProgress], mut write: impl FnMut(&[Label<'_>], &[PartitionProgress])) {
     for group in groups {
         let topics = group
             .partitions
@@ -98,7 +116,7 @@ mod tests {
 
     use super::*;
     use crate::metrics::text::Format;
-    use streamgauge_node::services::lag::PartitionEnd;
+    use streamgauge_node::services::lag::{GroupLag, PartitionEnd, PartitionLag};
 
     fn partition(topic: &str, partition: i32, end: Option<(i64, i64)>) -> PartitionLag {
         PartitionLag {
@@ -131,7 +149,7 @@ mod tests {
             true
         };
         let mut text = Text::new(Format::Prometheus, true, &mut sink);
-        write_as_exporter(&mut text, &[group], 2_000);
+        write_as_exporter(&mut text, &[group.into()], 2_000);
         text.end();
         let written = String::from_utf8(written).unwrap();
         let lines: Vec<&str> = written

@@ -26,7 +26,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use streamgauge_alerting::overview::Health;
 use streamgauge_node::services::Broker;
-use streamgauge_node::services::lag::{self, GroupLag};
+use streamgauge_node::services::group_progress::{self, GroupProgress};
 use streamgauge_process::clock;
 pub use text::Format;
 use text::Text;
@@ -68,7 +68,7 @@ pub async fn scrape(broker: &Arc<Broker>, format: Format) -> Result<Scrape, &'st
     let Ok(Ok(place)) = place else {
         return Err("others are reading the metrics; ask again");
     };
-    let groups = timeout(PATIENCE, lag::of_groups_here(broker)).await;
+    let groups = timeout(PATIENCE, group_progress::of_groups_here(broker)).await;
     let groups = groups.map_err(|_| "the consumer groups did not report in time; ask again")?;
     // This fails at once on a broker that does not run the notifier.
     let receivers = timeout(NOTIFIER_PATIENCE, broker.notifier.health()).await;
@@ -89,7 +89,7 @@ pub async fn scrape(broker: &Arc<Broker>, format: Format) -> Result<Scrape, &'st
 /// Writes everything, as fast as the client takes it.
 fn write(
     broker: &Broker,
-    groups: &[GroupLag],
+    groups: &[GroupProgress],
     receivers: &BTreeMap<String, Health>,
     format: Format,
     runtime: &Handle,

@@ -12,7 +12,7 @@ use streamgauge_alerting::overview::Health;
 use streamgauge_jobs::BrokerCluster;
 use streamgauge_jobs::cluster::JobCluster;
 use streamgauge_node::services::Broker;
-use streamgauge_node::services::lag::{self, GroupLag};
+use streamgauge_node::services::group_progress::{self, GroupProgress};
 use streamgauge_process::{clock, logging};
 use streamgauge_replica::topics::METRICS_TOPIC;
 use tokio::time::{sleep, timeout};
@@ -90,7 +90,7 @@ async fn record(broker: &Arc<Broker>) -> Result<usize, String> {
             .to_owned());
     }
     // The other metrics matter most when a coordinator or the notifier does not answer.
-    let groups = timeout(PATIENCE, lag::of_groups_here(broker)).await;
+    let groups = timeout(PATIENCE, group_progress::of_groups_here(broker)).await;
     let groups = groups.unwrap_or_default();
     let receivers = timeout(NOTIFIER_PATIENCE, broker.notifier.health()).await;
     let receivers = receivers.ok().and_then(Result::ok).unwrap_or_default();
@@ -108,7 +108,7 @@ async fn record(broker: &Arc<Broker>) -> Result<usize, String> {
 /// The series that grow with the number of groups, jobs and topics come last, in case of the limit.
 fn sample(
     broker: &Broker,
-    groups: &[GroupLag],
+    groups: &[GroupProgress],
     receivers: &BTreeMap<String, Health>,
     now_ms: i64,
 ) -> Result<(Vec<Bytes>, usize), String> {

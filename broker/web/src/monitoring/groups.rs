@@ -1,5 +1,6 @@
-//! The consumer groups of the cluster: who keeps up, and who does not.
+//! The consumer groups and share groups of the cluster: who keeps up, and who does not.
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -7,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use streamgauge_client::{TopicPartition, decode_assignment};
 use streamgauge_coordinators::group::coordinator::{RequestInfo, text};
 use streamgauge_node::services::Broker;
-use streamgauge_node::services::lag;
-use streamgauge_node::services::lag_history::GroupLine;
+use streamgauge_node::services::group_progress::{self, GroupProgress, GroupType};
+use streamgauge_node::services::lag_history::GroupEntry;
 use streamgauge_process::clock;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_protocol::messages::{DescribeGroupsRequest, GroupId};
@@ -23,7 +24,7 @@ const TREND_MS: i64 = 60_000;
 #[derive(Debug, Serialize, Deserialize)]
 struct DescribedGroup {
     #[serde(flatten)]
-    line: GroupLine,
+    entry: GroupEntry,
     /// How many records a second the lag grows; negative while the group catches up.
     trend: f64,
     times: Vec<i64>,
@@ -31,27 +32,37 @@ struct DescribedGroup {
     partitions: Vec<ReadPartition>,
 }
 
+/// A member of a group, and its assignment.
+struct Member {
+    id: String,
+    host: String,
+    partitions: Vec<TopicPartition>,
+}
+
 /// A partition that a group reads.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 struct ReadPartition {
     topic: String,
     partition: i32,
-    /// `None` before the first commit.
+    /// `None` before the first commit. Of a share group, it is the start offset.
     committed: Option<i64>,
     /// `None` if the partition's leader is silent.
     end: Option<i64>,
     lag: Option<i64>,
     behind_ms: Option<i64>,
+    /// One of the partition's `members`. Only a share group has several.
     member: Option<String>,
     host: Option<String>,
+    #[serde(default)]
+    members: usize,
 }
 
 /// `GET /api/groups?filter=&limit=`: those first that are the furthest behind.
 pub(super) async fn list(broker: &Arc<Broker>, question: &Question) -> Result<Answer, Problem> {
     let wanted = Wanted::of(question)?;
-    let groups = broker.lag_history.groups();
-    let here = wanted.take(groups.iter().collect(), |group| &group.name);
-    let mut listed = here.map(GroupLine::clone);
+    let groups = broker.lag_history.entries();
+    let here = wanted.take(groups.iter().collect(), |group| &group.line.name);
+    let mut listed = here.map(GroupEntry::clone);
     if question.scope == Scope::Cluster {
         let (answers, _) = ask_others(broker, question).await;
         for (_, answer) in answers {
@@ -75,8 +86,8 @@ pub(super) async fn describe(
     let now_ms = clock::now_ms();
     let range = range(question, now_ms)?;
     let unknown = || Problem::not_found(format!("there is no consumer group {name}"));
-    let described = match broker.groups.report(name).await {
-        Ok(Some(report)) => report,
+    let group = match group_progress::of_group(broker, name).await {
+        Ok(Some(group)) => group,
         Ok(None) => return Err(unknown()),
         Err(ErrorCode::NotCoordinator) if question.scope == Scope::Cluster => {
             let (answers, silent) = ask_others(broker, question).await;
@@ -93,53 +104,21 @@ pub(super) async fn describe(
             )));
         }
     };
-    let members = members(broker, name).await;
-    let mut groups = lag::of_groups(broker, vec![described]).await;
-    let group = groups.pop().ok_or_else(unknown)?;
-    let line = GroupLine::new(&group, now_ms);
-    let mut partitions: Vec<ReadPartition> = group
-        .partitions
-        .iter()
-        .map(|read| ReadPartition {
-            topic: read.topic.to_string(),
-            partition: read.partition,
-            committed: Some(read.committed),
-            end: read.end.map(|end| end.offset),
-            lag: read.records(),
-            behind_ms: read.age_ms(now_ms),
-            member: None,
-            host: None,
-        })
-        .collect();
-    for (place, (member, host)) in members {
-        let mut read = partitions.iter_mut();
-        let read =
-            read.find(|read| (&read.topic, read.partition) == (&place.topic, place.partition));
-        match read {
-            Some(read) => (read.member, read.host) = (Some(member), Some(host)),
-            None => partitions.push(ReadPartition {
-                topic: place.topic,
-                partition: place.partition,
-                committed: None,
-                end: None,
-                lag: None,
-                behind_ms: None,
-                member: Some(member),
-                host: Some(host),
-            }),
-        }
-    }
-    partitions
-        .sort_by(|one, other| (&one.topic, one.partition).cmp(&(&other.topic, other.partition)));
+    let members = match group.group_type {
+        GroupType::Share => share_members(broker, name).await,
+        _ => consumer_members(broker, name).await,
+    };
+    let entry = GroupEntry::new(&group, now_ms);
+    let partitions = partitions(&group, members, now_ms);
     let mut course = broker.lag_history.course(name);
-    if let Some(lag) = line.lag {
+    if let Some(lag) = entry.line.lag {
         course.push((now_ms, lag as f32));
     }
     let trend = trend(&course);
     course.retain(|(at_ms, _)| range.contains(at_ms));
     let (times, lags) = course.into_iter().unzip();
     json(&DescribedGroup {
-        line,
+        entry,
         trend,
         times,
         lags,
@@ -157,35 +136,81 @@ fn range(question: &Question, now_ms: i64) -> Result<RangeInclusive<i64>, Proble
     Ok(from_ms..=question.number("to")?.map_or(now_ms, absolute))
 }
 
-/// The partitions that members of the group read, with the member's id and host.
-async fn members(broker: &Broker, group: &str) -> Vec<(TopicPartition, (String, String))> {
+/// Those with offsets and those with members, in order.
+fn partitions(group: &GroupProgress, members: Vec<Member>, now_ms: i64) -> Vec<ReadPartition> {
+    let mut all = BTreeMap::new();
+    for read in &group.partitions {
+        let shown = ReadPartition {
+            topic: read.topic.to_string(),
+            partition: read.partition,
+            committed: read.offset,
+            end: read.end.map(|end| end.offset),
+            lag: read.records(),
+            behind_ms: read.age_ms(now_ms),
+            ..ReadPartition::default()
+        };
+        all.insert(TopicPartition::new(&read.topic, read.partition), shown);
+    }
+    for member in members {
+        // Kafka writes the host as /10.0.4.21.
+        let host = member.host.trim_start_matches('/');
+        for id in member.partitions {
+            let shown = all.entry(id).or_insert_with_key(|id| ReadPartition {
+                topic: id.topic.clone(),
+                partition: id.partition,
+                ..ReadPartition::default()
+            });
+            (shown.member, shown.host) = (Some(member.id.clone()), Some(host.to_owned()));
+            shown.members += 1;
+        }
+    }
+    all.into_values().collect()
+}
+
+async fn consumer_members(broker: &Broker, group: &str) -> Vec<Member> {
     let request = DescribeGroupsRequest::default().with_groups(vec![GroupId(text(group))]);
     let described = broker
         .groups
         .describe_groups(RequestInfo::default(), request);
-    let groups = described.await.groups.into_iter();
-    let classic = groups.flat_map(|group| group.members).map(|member| {
-        let partitions = decode_assignment(member.member_assignment).unwrap_or_default();
-        (member.member_id, member.client_host, partitions)
-    });
-    let described = broker.groups.describe_consumer_group(GroupId(text(group)));
-    let consumers = described.await.members.into_iter().map(|member| {
-        let partitions = member.assignment.topic_partitions.iter().flat_map(|topic| {
-            topic
-                .partitions
-                .iter()
-                .map(|index| TopicPartition::new(&topic.topic_name, *index))
+    let mut members = Vec::new();
+    for member in described.await.groups.into_iter().flat_map(|it| it.members) {
+        members.push(Member {
+            id: member.member_id.to_string(),
+            host: member.client_host.to_string(),
+            partitions: decode_assignment(member.member_assignment).unwrap_or_default(),
         });
-        (member.member_id, member.client_host, partitions.collect())
+    }
+    let described = broker.groups.describe_consumer_group(GroupId(text(group)));
+    for member in described.await.members {
+        let topics = member.assignment.topic_partitions.iter();
+        let topics = topics.map(|it| (it.topic_name.as_str(), it.partitions.as_slice()));
+        members.push(Member::new(&member.member_id, &member.client_host, topics));
+    }
+    members
+}
+
+async fn share_members(broker: &Broker, group: &str) -> Vec<Member> {
+    let described = broker.groups.describe_share_group(group).await;
+    let members = described.unwrap_or_default().members;
+    let members = members.iter().map(|member| {
+        let topics = member.assignment.topic_partitions.iter();
+        let topics = topics.map(|it| (it.topic_name.as_str(), it.partitions.as_slice()));
+        Member::new(&member.member_id, &member.client_host, topics)
     });
-    let read = classic.chain(consumers).flat_map(|(id, host, partitions)| {
-        let id = id.to_string();
-        // Kafka writes the host as /10.0.4.21.
-        let host = host.trim_start_matches('/').to_owned();
-        let each = partitions.into_iter();
-        each.map(move |partition| (partition, (id.clone(), host.clone())))
-    });
-    read.collect()
+    members.collect()
+}
+
+impl Member {
+    fn new<'a>(id: &str, host: &str, topics: impl Iterator<Item = (&'a str, &'a [i32])>) -> Self {
+        let partitions = topics.flat_map(|(topic, indexes)| {
+            (indexes.iter()).map(move |index| TopicPartition::new(topic, *index))
+        });
+        Self {
+            id: id.to_owned(),
+            host: host.to_owned(),
+            partitions: partitions.collect(),
+        }
+    }
 }
 
 /// The mean change a second over the last minute.

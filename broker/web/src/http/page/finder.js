@@ -24,7 +24,7 @@ const dialog = h(
 document.body.append(dialog);
 /** The names that each section has found for the text. */
 const hits = { jobs: [], topics: [], groups: [] };
-const KINDS = { jobs: 'job', topics: 'topic', groups: 'consumer group' };
+const KINDS = { jobs: 'job', topics: 'topic', groups: 'group' };
 const SHOWN_OF_EACH = 4;
 let at = 0;
 

@@ -10,15 +10,16 @@ import { listAndDetail } from './list.js';
 import { resetOffsets } from './offsets.js';
 
 const BEHIND_MS_MAX = 30_000;
+const OFFSET_COLUMN = 3;
 const COLUMNS = [['Partition'], ['Lag', 'n'], ['In time', 'n'], ['Committed', 'n'], ['End', 'n'], ['Read by']];
 
 export function groups(main, context) {
   listAndDetail(main, context, {
     view: 'groups',
-    title: 'Consumer groups',
+    title: 'Groups',
     emptyText: 'Nobody reads yet. A group appears with its first member.',
-    figure: (g) => late(g.behind_ms),
-    warn: (g) => g.behind_ms > BEHIND_MS_MAX,
+    figure: (g) => (g.unknown_lags ? 'lag unknown' : late(g.behind_ms)),
+    warn: (g) => g.unknown_lags > 0 || g.behind_ms > BEHIND_MS_MAX,
     detail: (content, name) =>
       content.append(
         part(context.on, () => api(['groups', name], span()), (node) => group(node, context.onLeave), { rows: 8 }),
@@ -45,6 +46,7 @@ function group(node, onLeave) {
   onLeave(chart.destroy);
   return (g) => {
     text(title, g.name);
+    text(heads[OFFSET_COLUMN], g.type === 'share' ? 'Start offset' : 'Committed');
     reset.onclick = () => resetOffsets(g.name, [...new Set(g.partitions.map((p) => p.topic))]);
     answer.replaceChildren(...explain(g));
     const { from, to } = range();
@@ -63,20 +65,27 @@ function update(p) {
     late(p.behind_ms),
     number(p.committed),
     number(p.end),
-    p.member ? `${p.member}, ${p.host}` : 'nobody',
+    p.members > 1 ? plural(p.members, 'member') : p.member ? `${p.member}, ${p.host}` : 'nobody',
   ];
   cells.forEach((value, i) => text(this.children[i], value));
 }
 
-function explain({ members, lag, behind_ms: behind, trend, partitions }) {
+function explain({ type, members, lag, unknown_lags: unknown, behind_ms: behind, trend, partitions }) {
   const topics = [...new Set(partitions.map((p) => p.topic))];
+  const isShare = type === 'share';
+  const who = plural(members, 'member') + (isShare ? ' in a share group' : '');
+  if (unknown)
+    return [
+      h('b', {}, `The lag is unknown in ${plural(unknown, 'partition')}.`),
+      isShare ? ' A broker does not answer, or no member has fetched there yet.' : ' A leader does not answer.',
+      ` ${who}${lag ? `, at least ${plural(lag, 'record')} to read` : ''}.`,
+    ];
   if (!members)
     return [
-      h('b', {}, 'Nobody reads for this group.'),
+      h('b', {}, `Nobody reads for this ${isShare ? 'share ' : ''}group.`),
       lag ? ` ${plural(lag, 'record')} of ${topics.join(', ')} wait, the oldest for ${duration(behind)}.` : '',
     ];
-  const who = plural(members, 'member');
-  if (lag == null) return [h('b', {}, `${who}.`), ' Nothing is committed yet.'];
+  if (lag == null) return [h('b', {}, `${who}.`), isShare ? ' Nothing is assigned yet.' : ' Nothing is committed yet.'];
   if (lag < 100) return [h('b', {}, 'It keeps up.'), ` ${who}, ${plural(lag, 'record')} to read.`];
   const rest = ` ${who}, ${plural(lag, 'record')} to read, ${duration(behind)} behind.`;
   if (trend > 1) return [h('b', {}, `It falls behind by ${plural(Math.ceil(trend), 'record')} a second.`), rest];

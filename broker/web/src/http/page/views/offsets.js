@@ -1,4 +1,4 @@
-// Resets the committed offsets of a consumer group, after a dry run.
+// Resets the committed offsets of a consumer group, or a share group's start offsets, after a dry run.
 
 import { labelled, openForm, select } from '../dialog.js';
 import { h } from '../dom.js';
