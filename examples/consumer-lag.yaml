@@ -1,4 +1,4 @@
-# The lag of each consumer group, from the brokers' own metrics, with an alert.
+# The lag of each consumer group and share group, from the brokers' own metrics, with an alert.
 #
 # To try it, with a group that has read nothing of 1,500 records:
 #

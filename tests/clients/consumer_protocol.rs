@@ -98,7 +98,7 @@ fn beat(
 }
 
 /// Returns the output of a command, or its error message.
-fn command(broker: &Broker, arguments: &str, input: &str) -> Result<String, String> {
+pub fn command(broker: &Broker, arguments: &str, input: &str) -> Result<String, String> {
     let mut command = streamgauge();
     command
         .args(arguments.split(' '))

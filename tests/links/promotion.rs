@@ -149,11 +149,16 @@ pub fn groups_that_cannot_move_stop_it(kafka: &Kafka) {
     commit(&source.bootstrap, "nightly", topic, 4, "");
     let request = json!({ "topic": topic, "configs": { "group.id": "readers-queue" } });
     source.call("share", request);
+    for group in ["other-queue", "readers-reset"] {
+        let reset = format!("group reset-offsets {group} --share --topic {topic} --to 4");
+        command(&source.bootstrap, &reset, "").expect_success(&reset);
+    }
 
     let named = [
         "group 'other-team'",
         "group 'nightly'",
-        "share group 'readers-queue' reads",
+        "group 'other-queue' reads",
+        "share group 'readers-queue' moves",
     ];
     let report = settled(&local, "readers --dry-run", 1);
     assert_mentions(&report, &named);
@@ -163,11 +168,14 @@ pub fn groups_that_cannot_move_stop_it(kafka: &Kafka) {
 
     drop(matched);
     assert_mentions(&promote(&local, topic, 1), &named);
-    let ignoring = "readers --ignore-group other-.*|nightly --ignore-group readers-queue";
+    let ignoring = "readers --ignore-group other-.*|nightly";
     assert_mentions(
         &promote(&local, ignoring, 0),
         &["group 'other-team' is ignored"],
     );
+    let moved = local.run("group describe readers-reset", "");
+    let moved = Vec::from_iter(moved.split_whitespace()).join(" ");
+    assert_mentions(&moved, &["type: share", "readers 0 4 10 6 0"]);
 }
 
 pub fn a_prefix_separates_two_sources(kafka: &Kafka) {

@@ -406,9 +406,9 @@ impl Connection {
 
 /// Whether a request does no harm if the broker has already processed it.
 fn is_repeatable(api: &str) -> bool {
-    const OTHERS: &str = "AddOffsetsToTxn AddPartitionsToTxn ConsumerGroupDescribe EndTxn Fetch \
-        FindCoordinator Heartbeat Metadata OffsetCommit OffsetFetch ShareGroupDescribe \
-        TxnOffsetCommit";
+    const OTHERS: &str = "AddOffsetsToTxn AddPartitionsToTxn AlterShareGroupOffsets \
+        ConsumerGroupDescribe EndTxn Fetch FindCoordinator Heartbeat Metadata OffsetCommit \
+        OffsetFetch ShareGroupDescribe TxnOffsetCommit";
     api.starts_with("Describe") || api.starts_with("List") || OTHERS.split(' ').any(|it| it == api)
 }
 

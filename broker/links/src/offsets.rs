@@ -96,7 +96,8 @@ async fn round(link: &Link, source: &mut Client) -> Result<Report, Error> {
     let (share_groups, groups): (Vec<_>, Vec<_>) = groups.into_iter().partition(is_share);
     if let Some(ListedGroup { group, .. }) = share_groups.first() {
         report.warnings.push(format!(
-            "the start offsets of share groups, such as '{group}', are copied only by `link promote`"
+            "the start offsets of share groups, such as '{group}', are copied only by \
+             `link promote`"
         ));
     }
     for ListedGroup { group, .. } in groups {

@@ -397,6 +397,18 @@ impl GroupCoordinator {
         reports
     }
 
+    /// The share groups that this broker coordinates, except those whose partition is being loaded.
+    pub async fn share_group_ids(&self) -> Vec<String> {
+        let mut ids = Vec::new();
+        for partition in self.coordinators.partitions() {
+            if let Ok(Reply::List(groups)) = self.ask_partition(partition, Request::List).await {
+                let share = groups.iter().filter(|it| it.group_type.as_str() == "share");
+                ids.extend(share.map(|group| group.group_id.to_string()));
+            }
+        }
+        ids
+    }
+
     /// DeleteGroups 0-3 (KIP-229). Only groups without members can be deleted.
     pub async fn delete_groups(&self, request: DeleteGroupsRequest) -> DeleteGroupsResponse {
         let mut response = DeleteGroupsResponse::default();

@@ -257,18 +257,30 @@ mod tests {
 
     #[test]
     fn groups_are_listed_by_how_late_they_are_and_forgotten_when_they_go() {
-        let line = |name: &str, behind_ms| GroupLine {
-            name: name.to_owned(),
-            lag: Some(3),
-            behind_ms,
-            ..GroupLine::default()
+        let line = |name: &str, behind_ms| GroupEntry {
+            line: GroupLine {
+                name: name.to_owned(),
+                lag: Some(3),
+                behind_ms,
+                ..GroupLine::default()
+            },
+            ..GroupEntry::default()
+        };
+        let blind = GroupEntry {
+            unknown_lags: 1,
+            ..line("d", None)
         };
         let history = LagHistory::default();
-        let groups = [line("a", None), line("b", Some(0)), line("c", Some(9))];
+        let groups = [
+            line("a", None),
+            line("b", Some(0)),
+            line("c", Some(9)),
+            blind,
+        ];
         history.note(groups.to_vec(), 60_000);
         let listed = history.groups();
         let names: Vec<&str> = listed.iter().map(|group| &*group.name).collect();
-        assert_eq!(names, ["c", "b", "a"]);
+        assert_eq!(names, ["d", "c", "b", "a"]);
         history.note(vec![line("a", None)], 120_000);
         assert_eq!(history.course("a"), [(60_000, 3.0), (120_000, 3.0)]);
         assert_eq!(history.course("b"), []);

@@ -48,6 +48,7 @@ pub mod sasl_handshake;
 pub mod scram_credentials;
 mod share_delivery;
 mod share_groups;
+mod share_offsets;
 pub mod telemetry;
 pub mod txn_offset_commit;
 pub mod unregister_broker;
@@ -460,6 +461,9 @@ fn dispatch(request: Request) -> Result<Handling, RequestError> {
         ApiKey::ConsumerGroupDescribe => request.answer(consumer_groups::describe),
         ApiKey::ShareGroupHeartbeat => request.answer(share_groups::heartbeat),
         ApiKey::ShareGroupDescribe => request.answer(share_groups::describe),
+        ApiKey::DescribeShareGroupOffsets => request.answer(share_offsets::describe),
+        ApiKey::AlterShareGroupOffsets => request.answer(share_offsets::alter),
+        ApiKey::DeleteShareGroupOffsets => request.answer(share_offsets::delete),
         ApiKey::OffsetDelete => request.answer(offsets::delete),
         ApiKey::SaslHandshake => request.answer(sasl_handshake::handle),
         ApiKey::SaslAuthenticate => request.answer(sasl_authenticate::handle),

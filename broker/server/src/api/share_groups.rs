@@ -85,7 +85,7 @@ async fn describe_one(context: &Context, group_id: &str) -> Result<DescribedGrou
 }
 
 /// Fails while the cluster has no share groups.
-fn config_of(context: &Context, group_id: &str) -> Result<ShareGroupConfig, Refusal> {
+pub(super) fn config_of(context: &Context, group_id: &str) -> Result<ShareGroupConfig, Refusal> {
     let (groups, controller) = (&context.broker.groups, &context.broker.node.controller);
     let config = controller.read(|image| groups.share_group_config(image, group_id));
     config.ok_or_else(|| {
@@ -94,11 +94,15 @@ fn config_of(context: &Context, group_id: &str) -> Result<ShareGroupConfig, Refu
     })
 }
 
-fn demand(context: &Context, operation: Operation, resource: Resource<'_>) -> Result<(), Refusal> {
+pub(super) fn demand(
+    context: &Context,
+    operation: Operation,
+    resource: Resource<'_>,
+) -> Result<(), Refusal> {
     let demanded = context.demand(operation, resource);
     demanded.map_err(|refusal| Refusal(refusal.code, refusal.message))
 }
 
-fn message_of(message: String) -> Option<StrBytes> {
+pub(super) fn message_of(message: String) -> Option<StrBytes> {
     Some(StrBytes::from_string(message)).filter(|it| !it.is_empty())
 }

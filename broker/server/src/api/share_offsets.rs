@@ -30,6 +30,7 @@ use super::kafka::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, DeleteShareGroupOffsetsRequest,
     DeleteShareGroupOffsetsResponse, DescribeShareGroupOffsetsRequest, TopicName,
 };
+use super::share_groups::{config_of, demand, message_of};
 
 /// An offset, a lag or an epoch that is not known.
 const UNKNOWN: i8 = -1;
@@ -77,7 +78,8 @@ async fn describe_group(
         Some(topics) => named_partitions(context, topics, &mut described),
         None => known_partitions(context, group_id).await?,
     };
-    let found = group_progress::of_share_partitions(&context.broker, group_id, wanted.clone()).await;
+    let found =
+        group_progress::of_share_partitions(&context.broker, group_id, wanted.clone()).await;
     for ((name, key), read) in wanted.into_iter().zip(found) {
         let (topic_id, partitions) = described.entry(name).or_default();
         *topic_id = key.topic_id;
@@ -191,7 +193,9 @@ async fn alter_topics(
         responses.push(response);
     }
     let groups = &context.broker.groups;
-    let failures = groups.reset_share_offsets(&request.group_id, offsets).await?;
+    let failures = groups
+        .reset_share_offsets(&request.group_id, offsets)
+        .await?;
     for topic in &mut responses {
         for partition in &mut topic.partitions {
             if let Some(error) = failures.get(&(topic.topic_id, partition.partition_index)) {
@@ -264,15 +268,13 @@ fn deletion_of(
 
 /// Checks that the cluster has share groups, and that the client has this right on the group.
 fn admit(context: &Context, operation: Operation, group_id: &str) -> Result<(), Refusal> {
-    let demanded = context.demand(operation, Resource::Group(group_id));
-    demanded.map_err(|refusal| Refusal(refusal.code, refusal.message))?;
-    super::share_groups::config_of(context, group_id).map(drop)
+    demand(context, operation, Resource::Group(group_id))?;
+    config_of(context, group_id).map(drop)
 }
 
 fn error_of<T>(outcome: &Result<T, Refusal>) -> (i16, Option<StrBytes>) {
-    let Err(Refusal(code, message)) = outcome else {
-        return (0, None);
-    };
-    let message = Some(StrBytes::from_string(message.clone())).filter(|it| !it.is_empty());
-    (code.code(), message)
+    match outcome {
+        Ok(_) => (0, None),
+        Err(Refusal(code, message)) => (code.code(), message_of(message.clone())),
+    }
 }

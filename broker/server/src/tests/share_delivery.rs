@@ -10,6 +10,7 @@ use streamgauge_client::connection::Connection;
 use streamgauge_client::{Client, ClientOptions};
 use streamgauge_config::ConfigLoader;
 use streamgauge_coordinators::transaction::ending::Marker;
+use streamgauge_node::services::group_progress::of_share_partitions;
 use streamgauge_node::services::markers::write_marker;
 use streamgauge_process::clock;
 use streamgauge_protocol::batch::header::parse_verified;
@@ -147,6 +148,11 @@ impl Host {
         summary?.start_offset
     }
 
+    async fn lag(&self) -> Option<i64> {
+        let partitions = vec![(TOPIC.into(), self.key())];
+        of_share_partitions(&self.0.broker, GROUP, partitions).await[0].records()
+    }
+
     async fn member(&self, id: &'static str) -> Member {
         until(|| self.partition(TOPIC).view().is_serving()).await;
         Member {
@@ -271,6 +277,11 @@ async fn members_share_a_batch_and_their_acknowledgements_outlive_the_broker() {
     assert_eq!(b.acknowledge(3, &[ACCEPT, ACCEPT]).await, None);
     assert_eq!(a.acknowledge(0, &[ACCEPT, RELEASE, REJECT]).await, None);
     assert_eq!(host.start_offset().await, Some(1));
+    assert_eq!(
+        host.lag().await,
+        Some(96),
+        "offsets 0 and 2 to 4 are finished"
+    );
 
     host.0.stop().await;
     let host = Host::start(directory.path()).await;

@@ -22,8 +22,9 @@ pub fn write_as_exporter(text: &mut Text<'_>, groups: &[GroupProgress], now_ms: 
     });
     text.family(&f::GROUP_OFFSET_SUM);
     each_topic(groups, |labels, partitions| {
-        let offsets = partitions.iter().map(|partition| partition.offset);
-        if let Some(sum) = offsets.sum::<Option<i64>>() {
+        // A client may set any offset.
+        let add = |sum: i64, it: &PartitionProgress| Some(sum.saturating_add(it.offset?));
+        if let Some(sum) = partitions.iter().try_fold(0, add) {
             text.value(labels, sum);
         }
     });
