@@ -139,7 +139,7 @@ pub async fn of_groups(broker: &Arc<Broker>, reports: Vec<GroupReport>) -> Vec<G
 }
 
 /// The high watermark of a partition on any broker. `None` if its leader does not answer.
-pub(super) async fn end_offset(broker: &Broker, partition: PartitionKey) -> Option<i64> {
+pub(super) async fn end_offset(broker: &Arc<Broker>, partition: PartitionKey) -> Option<i64> {
     // No record is unread from here on, so the disk is not touched.
     let committed = i64::MAX;
     let wanted = Wanted {

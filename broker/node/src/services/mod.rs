@@ -16,6 +16,7 @@ pub mod coordinators;
 pub mod dead_letters;
 pub mod fetch_sessions;
 pub mod flows;
+pub mod group_progress;
 pub mod internal_replicas;
 pub mod lag;
 pub mod lag_history;

@@ -81,7 +81,7 @@ async fn starts_at_end(broker: &Broker, group_id: &str) -> bool {
 }
 
 async fn apply_one(
-    broker: &Broker,
+    broker: &Arc<Broker>,
     group_id: &str,
     key: PartitionKey,
     change: Change,
