@@ -49,6 +49,10 @@ impl<M: Machine> Coordinators<M> {
         }
     }
 
+    pub(crate) fn clock(&self) -> Clock {
+        self.clock.clone()
+    }
+
     /// The partition that an id belongs to.
     pub fn partition_for(&self, id: &str) -> i32 {
         partition_for(id, self.partition_count.load(Ordering::Relaxed))

@@ -1,6 +1,9 @@
 //! Carries out what the group coordinator decides about the state of share groups.
 
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::{Arc, Weak};
+use std::task::Poll;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -11,7 +14,7 @@ use streamgauge_coordinators::group::share::{Change, Changes, Outcomes, ShareSto
 use streamgauge_process::logging;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_replica::shard::view::PartitionKey;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{Broker, lag};
 
@@ -30,7 +33,7 @@ impl ShareStore for BrokerShareStore {
         changes: Changes,
         time_max: Duration,
     ) -> BoxFuture<'static, Outcomes> {
-        let broker = self.0.upgrade();
+        let (broker, deadline) = (self.0.upgrade(), Instant::now() + time_max);
         Box::pin(async move {
             let Some(broker) = broker else {
                 return Outcomes::new();
@@ -40,11 +43,22 @@ impl ShareStore for BrokerShareStore {
             tokio::select! {
                 biased;
                 () = broker.node.stopping() => return Outcomes::new(),
-                _ = timeout(time_max, applying) => {}
+                () = run_before(deadline, applying) => {}
             }
             outcomes(&group_id, count, results)
         })
     }
+}
+
+/// Unlike `timeout_at` alone, this takes no further step once the deadline has passed, as after a
+/// pause of the process.
+async fn run_before(deadline: Instant, work: impl Future<Output = ()>) {
+    let mut work = pin!(work);
+    let checked = poll_fn(|context| match Instant::now() < deadline {
+        true => work.as_mut().poll(context),
+        false => Poll::Ready(()),
+    });
+    let _ = timeout_at(deadline, checked).await;
 }
 
 type Results = Vec<(PartitionKey, Result<(), Refusal>)>;
@@ -122,4 +136,18 @@ fn outcomes(group_id: &str, count: usize, results: Results) -> Outcomes {
     results
         .map(|(key, it)| ((key.topic_id, key.index), it.map_err(|it| it.code)))
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn work_takes_no_step_after_its_deadline() {
+        for (seconds, expected) in [(0, false), (3_600, true)] {
+            let (deadline, mut has_run) = (Instant::now() + Duration::from_secs(seconds), false);
+            run_before(deadline, async { has_run = true }).await;
+            assert_eq!(has_run, expected);
+        }
+    }
 }

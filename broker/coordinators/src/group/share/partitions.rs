@@ -8,7 +8,8 @@
 //! So the group's log names every partition that may have state, whenever a coordinator fails. A
 //! group runs one job at a time, or a late deletion could remove state that is in use again. For
 //! the same reason, a coordinator that loads pending partitions waits until its predecessor's job
-//! must have ended.
+//! must have ended. A deletion that is still on its way then is harmless: it names a state epoch
+//! that the job has read in time, and newer states have other epochs.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,9 +26,9 @@ use crate::group::topics::Catalog;
 
 /// The most partitions that a group can subscribe to, with those for which it has state.
 pub const PARTITIONS_MAX: usize = 10_000;
-/// How long a job may run.
-pub const JOB_TIME_MAX: Duration = Duration::from_secs(10);
-/// After this time, a job counts as ended. It includes the commit that precedes the job.
+/// How long a job may run. It includes the commit that precedes the job.
+const JOB_TIME_MS_MAX: i64 = 10_000;
+/// After this time, a job counts as ended.
 pub const JOB_TIMEOUT_MS: i64 = 15_000;
 /// The wait after a job that has achieved nothing.
 pub const RETRY_MS: i64 = 1_000;
@@ -310,6 +311,13 @@ impl ShareGroup {
             self.write(Part::Topics(Some(topics)), now_ms);
         }
     }
+}
+
+/// How long a job may still run. The time counts from the decision, which precedes the loading of
+/// any later coordinator, however late this one learns of the commit.
+pub fn time_left(started_ms: i64, now_ms: i64) -> Duration {
+    let left_ms = JOB_TIME_MS_MAX.saturating_sub(now_ms.saturating_sub(started_ms));
+    Duration::from_millis(left_ms.max(0).unsigned_abs())
 }
 
 /// Admin clients retry after this error.

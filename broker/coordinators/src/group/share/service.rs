@@ -16,7 +16,7 @@ use uuid::Uuid;
 
 use super::groups::{ShareReply, ShareRequest, StoreJob};
 use super::members::{Heartbeat, JOIN_EPOCH, LEAVE_EPOCH, Limits, topic_bytes};
-use super::partitions::{Changes, Failures, JOB_TIME_MAX, Outcomes};
+use super::partitions::{Changes, Failures, Outcomes, time_left};
 use crate::coordinator::coordinators;
 use crate::coordinator::runtime::{EffectSink, Envelope};
 use crate::group::GroupCoordinator;
@@ -31,7 +31,7 @@ const PROVISIONAL_INTERVAL_MS: i32 = 500;
 
 /// Where the start offsets and the records in flight of share groups are kept.
 pub trait ShareStore: Send + Sync + 'static {
-    /// Makes the changes, and makes none after `time_max`.
+    /// Makes the changes, and begins none later than `time_max` after this call.
     fn apply(
         &self,
         group_id: String,
@@ -199,11 +199,13 @@ impl GroupCoordinator {
         mailbox: WeakSender<Envelope<AllGroups>>,
     ) -> EffectSink<AllGroups> {
         let store = self.share.get().map(|host| Arc::clone(&host.store));
+        let clock = self.coordinators.clock();
         Box::new(move |job: StoreJob| {
             // A job that is not run times out.
             let Some(store) = &store else { return };
             let (group_id, started_ms, mailbox) = (job.group_id, job.started_ms, mailbox.clone());
-            let applying = store.apply(group_id.clone(), job.changes, JOB_TIME_MAX);
+            let time_max = time_left(started_ms, clock.now_ms());
+            let applying = store.apply(group_id.clone(), job.changes, time_max);
             drop(tokio::spawn(async move {
                 let ended = ShareRequest::JobEnded {
                     started_ms,

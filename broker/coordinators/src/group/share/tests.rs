@@ -10,7 +10,7 @@ use uuid::Uuid;
 
 use super::groups::{ShareReply, ShareRequest, StoreJob};
 use super::members::{Accepted, Heartbeat, Limits};
-use super::partitions::{Change, JOB_TIMEOUT_MS, Outcomes, PARTITIONS_MAX, RETRY_MS};
+use super::partitions::{Change, JOB_TIMEOUT_MS, Outcomes, PARTITIONS_MAX, RETRY_MS, time_left};
 use crate::coordinator::batch;
 use crate::coordinator::machine::{LogRecord, Machine, Token};
 use crate::group::config::GroupConfig;
@@ -371,6 +371,12 @@ fn offsets_can_be_set_before_the_first_member_and_deleted_by_topic() {
     rig.run_job(2);
     assert!(rig.store.is_empty());
     assert_eq!(rig.listed(), ["share Empty"]);
+}
+
+#[test]
+fn a_job_that_begins_late_still_ends_before_it_times_out() {
+    let left_ms = |late_ms: i64| time_left(7, 7 + late_ms).as_millis();
+    assert_eq!([0, 8_000, JOB_TIMEOUT_MS].map(left_ms), [10_000, 2_000, 0]);
 }
 
 #[test]
