@@ -101,11 +101,12 @@ async fn apply_one(
     change: Change,
     starts_at_end: bool,
 ) -> Result<(), Refusal> {
-    let partitions = &broker.share_partitions;
+    let (partitions, controller) = (&broker.share_partitions, &broker.node.controller);
+    let exists = || controller.read(|image| image.topic_by_id(key.topic_id).is_some());
     match change {
         // The end is fixed before any member has the partition, so none of them misses a record
         // that is written after its assignment.
-        Change::Initialize if starts_at_end => {
+        Change::Initialize if starts_at_end && exists() => {
             let end = lag::end_offset(broker, key).await.ok_or_else(|| {
                 let message = "the partition's leader does not answer";
                 Refusal::new(ErrorCode::LeaderNotAvailable, message)

@@ -47,7 +47,8 @@ pub enum Change {
 }
 
 pub type Changes = BTreeMap<Partition, Change>;
-/// A partition that is missing has run out of time.
+/// A partition that is missing has run out of time. UNKNOWN_TOPIC_OR_PARTITION means that its topic
+/// is deleted.
 pub type Outcomes = BTreeMap<Partition, Result<(), ErrorCode>>;
 /// These changes may have taken effect or not.
 pub type Failures = BTreeMap<Partition, ErrorCode>;
@@ -266,6 +267,10 @@ impl ShareGroup {
             let outcome = outcomes.get(partition).copied();
             if let Err(error) = outcome.unwrap_or(Err(ErrorCode::CoordinatorNotAvailable)) {
                 failures.insert(*partition, error);
+                // The job came from a catalog that was older than the topic's deletion.
+                if error == ErrorCode::UnknownTopicOrPartition {
+                    topics.remove(&partition.0);
+                }
             } else if let Some(topic) = topics.get_mut(&partition.0) {
                 topic.pending.remove(&partition.1);
                 if *change != Change::Delete {

@@ -380,6 +380,18 @@ fn a_job_that_begins_late_still_ends_before_it_times_out() {
 }
 
 #[test]
+fn a_topic_that_was_deleted_before_its_job_is_forgotten() {
+    let mut rig = Rig::new(2);
+    rig.told("a", 0);
+    let started_ms = rig.job.take().unwrap().started_ms;
+    rig.send_share(ShareRequest::JobEnded {
+        started_ms,
+        outcomes: Outcomes::from([((TOPIC, 0), Err(ErrorCode::UnknownTopicOrPartition))]),
+    });
+    assert_eq!(rig.known().1, Partitions::new());
+}
+
+#[test]
 fn too_many_partitions_are_refused_and_leave_no_group() {
     let mut rig = Rig::new(PARTITIONS_MAX as i32 + 1);
     assert_eq!(rig.beat("a", 0), Err(ErrorCode::GroupMaxSizeReached));
