@@ -281,13 +281,7 @@ impl ShareGroup {
         if must_wait || self.checked_version == Some(catalog.version()) {
             return;
         }
-        let mut subscribers: BTreeMap<(Uuid, i32), Vec<usize>> = BTreeMap::new();
-        for (at, member) in self.members.values().enumerate() {
-            let names = member.subscription.topics.iter();
-            for topic in names.filter_map(|name| catalog.topic(name)) {
-                subscribers.entry(topic).or_default().push(at);
-            }
-        }
+        let subscribers = self.subscribers(catalog);
         self.initialize(subscribers.keys().copied(), catalog, now_ms);
         let mut pools = Pools::new();
         for ((id, _), members) in subscribers {
@@ -305,6 +299,18 @@ impl ShareGroup {
         self.target_epoch = self.epoch;
         self.checked_version = Some(catalog.version());
         self.assignable_ms = now_ms.saturating_add(interval_ms.into());
+    }
+
+    /// The indexes of the members, by the id and the partition count of each subscribed topic.
+    pub fn subscribers(&self, catalog: &Catalog) -> BTreeMap<(Uuid, i32), Vec<usize>> {
+        let mut subscribers: BTreeMap<(Uuid, i32), Vec<usize>> = BTreeMap::new();
+        for (at, member) in self.members.values().enumerate() {
+            let names = member.subscription.topics.iter();
+            for topic in names.filter_map(|name| catalog.topic(name)) {
+                subscribers.entry(topic).or_default().push(at);
+            }
+        }
+        subscribers
     }
 
     fn remove(&mut self, id: String, now_ms: i64) {

@@ -135,6 +135,25 @@ impl KnownPartitions {
         Err(Refusal(ErrorCode::GroupMaxSizeReached, message))
     }
 
+    fn initializations(&self, topics: impl Iterator<Item = (Uuid, i32)>) -> Changes {
+        let mut changes = Changes::new();
+        for (id, count) in topics {
+            let known = self.topics.get(&id);
+            let first_count = known.map_or(count, |it| it.first_count);
+            let lacks =
+                |index: &i32| known.is_none_or(|it| !it.is_deleting && !it.ready.contains(index));
+            changes.extend(
+                (0..count)
+                    .filter(lacks)
+                    .map(|index| match index < first_count {
+                        true => ((id, index), Change::Initialize),
+                        false => ((id, index), Change::InitializeAdded),
+                    }),
+            );
+        }
+        changes
+    }
+
     fn deletions(&self, is_chosen: impl Fn(&Uuid, &Topic) -> bool) -> Changes {
         let mut changes = Changes::new();
         for (id, topic) in self.topics.iter().filter(|(id, it)| is_chosen(id, it)) {
@@ -154,21 +173,7 @@ impl ShareGroup {
         catalog: &Catalog,
         now_ms: i64,
     ) {
-        let mut changes = Changes::new();
-        for (id, count) in topics {
-            let known = self.known.topics.get(&id);
-            let first_count = known.map_or(count, |it| it.first_count);
-            let lacks =
-                |index: &i32| known.is_none_or(|it| !it.is_deleting && !it.ready.contains(index));
-            changes.extend(
-                (0..count)
-                    .filter(lacks)
-                    .map(|index| match index < first_count {
-                        true => ((id, index), Change::Initialize),
-                        false => ((id, index), Change::InitializeAdded),
-                    }),
-            );
-        }
+        let changes = self.known.initializations(topics);
         if !changes.is_empty() && !self.known.is_busy() {
             self.start(changes, None, catalog, now_ms);
         }
@@ -302,7 +307,10 @@ impl ShareGroup {
         match self.known.job.as_ref().map(|job| job.started_ms) {
             Some(started_ms) => self.finish(started_ms, &Outcomes::new(), now_ms),
             None => {
-                let changes = self.known.deletions(|_, topic| topic.is_deleting);
+                let mut changes = self.known.deletions(|_, topic| topic.is_deleting);
+                // No other job gets a turn between the attempts of a deletion that keeps failing.
+                let subscribed = self.subscribers(catalog).into_keys();
+                changes.extend(self.known.initializations(subscribed));
                 self.start(changes, None, catalog, now_ms);
             }
         }

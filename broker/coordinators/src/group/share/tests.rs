@@ -392,6 +392,23 @@ fn a_topic_that_was_deleted_before_its_job_is_forgotten() {
 }
 
 #[test]
+fn a_deletion_that_keeps_failing_does_not_hold_up_other_topics() {
+    let mut rig = Rig::new(1);
+    rig.found();
+    rig.beat("a", -1).unwrap();
+    rig.send_share(ShareRequest::DeleteTopics(BTreeSet::from([TOPIC])));
+    rig.run_job(0);
+    // Its changes come first in a job, so it alone is confirmed.
+    let other = Uuid::from_u128(0);
+    rig.set_topic(other, 1);
+    let (epoch, _) = rig.told("a", 0);
+    rig.pass(RETRY_MS);
+    rig.run_job(1);
+    assert_eq!(rig.told("a", epoch).1, [0]);
+    assert_eq!(rig.known().1, Partitions::from([(other, 0), (TOPIC, 0)]));
+}
+
+#[test]
 fn too_many_partitions_are_refused_and_leave_no_group() {
     let mut rig = Rig::new(PARTITIONS_MAX as i32 + 1);
     assert_eq!(rig.beat("a", 0), Err(ErrorCode::GroupMaxSizeReached));
