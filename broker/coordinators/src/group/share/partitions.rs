@@ -8,7 +8,8 @@
 //! So the group's log names every partition that may have state, whenever a coordinator fails. A
 //! group runs one job at a time, or a late deletion could remove state that is in use again. For
 //! the same reason, a coordinator that loads pending partitions waits until its predecessor's job
-//! must have ended.
+//! must have ended. A deletion that is still on its way then is harmless: it names a state epoch
+//! that the job has read in time, and newer states have other epochs.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,9 +26,9 @@ use crate::group::topics::Catalog;
 
 /// The most partitions that a group can subscribe to, with those for which it has state.
 pub const PARTITIONS_MAX: usize = 10_000;
-/// How long a job may run.
-pub const JOB_TIME_MAX: Duration = Duration::from_secs(10);
-/// After this time, a job counts as ended. It includes the commit that precedes the job.
+/// How long a job may run. It includes the commit that precedes the job.
+const JOB_TIME_MS_MAX: i64 = 10_000;
+/// After this time, a job counts as ended.
 pub const JOB_TIMEOUT_MS: i64 = 15_000;
 /// The wait after a job that has achieved nothing.
 pub const RETRY_MS: i64 = 1_000;
@@ -46,7 +47,8 @@ pub enum Change {
 }
 
 pub type Changes = BTreeMap<Partition, Change>;
-/// A partition that is missing has run out of time.
+/// A partition that is missing has run out of time. UNKNOWN_TOPIC_OR_PARTITION means that its topic
+/// is deleted.
 pub type Outcomes = BTreeMap<Partition, Result<(), ErrorCode>>;
 /// These changes may have taken effect or not.
 pub type Failures = BTreeMap<Partition, ErrorCode>;
@@ -133,6 +135,25 @@ impl KnownPartitions {
         Err(Refusal(ErrorCode::GroupMaxSizeReached, message))
     }
 
+    fn initializations(&self, topics: impl Iterator<Item = (Uuid, i32)>) -> Changes {
+        let mut changes = Changes::new();
+        for (id, count) in topics {
+            let known = self.topics.get(&id);
+            let first_count = known.map_or(count, |it| it.first_count);
+            let lacks =
+                |index: &i32| known.is_none_or(|it| !it.is_deleting && !it.ready.contains(index));
+            changes.extend(
+                (0..count)
+                    .filter(lacks)
+                    .map(|index| match index < first_count {
+                        true => ((id, index), Change::Initialize),
+                        false => ((id, index), Change::InitializeAdded),
+                    }),
+            );
+        }
+        changes
+    }
+
     fn deletions(&self, is_chosen: impl Fn(&Uuid, &Topic) -> bool) -> Changes {
         let mut changes = Changes::new();
         for (id, topic) in self.topics.iter().filter(|(id, it)| is_chosen(id, it)) {
@@ -152,21 +173,7 @@ impl ShareGroup {
         catalog: &Catalog,
         now_ms: i64,
     ) {
-        let mut changes = Changes::new();
-        for (id, count) in topics {
-            let known = self.known.topics.get(&id);
-            let first_count = known.map_or(count, |it| it.first_count);
-            let lacks =
-                |index: &i32| known.is_none_or(|it| !it.is_deleting && !it.ready.contains(index));
-            changes.extend(
-                (0..count)
-                    .filter(lacks)
-                    .map(|index| match index < first_count {
-                        true => ((id, index), Change::Initialize),
-                        false => ((id, index), Change::InitializeAdded),
-                    }),
-            );
-        }
+        let changes = self.known.initializations(topics);
         if !changes.is_empty() && !self.known.is_busy() {
             self.start(changes, None, catalog, now_ms);
         }
@@ -265,6 +272,10 @@ impl ShareGroup {
             let outcome = outcomes.get(partition).copied();
             if let Err(error) = outcome.unwrap_or(Err(ErrorCode::CoordinatorNotAvailable)) {
                 failures.insert(*partition, error);
+                // The job came from a catalog that was older than the topic's deletion.
+                if error == ErrorCode::UnknownTopicOrPartition {
+                    topics.remove(&partition.0);
+                }
             } else if let Some(topic) = topics.get_mut(&partition.0) {
                 topic.pending.remove(&partition.1);
                 if *change != Change::Delete {
@@ -296,7 +307,10 @@ impl ShareGroup {
         match self.known.job.as_ref().map(|job| job.started_ms) {
             Some(started_ms) => self.finish(started_ms, &Outcomes::new(), now_ms),
             None => {
-                let changes = self.known.deletions(|_, topic| topic.is_deleting);
+                let mut changes = self.known.deletions(|_, topic| topic.is_deleting);
+                // No other job gets a turn between the attempts of a deletion that keeps failing.
+                let subscribed = self.subscribers(catalog).into_keys();
+                changes.extend(self.known.initializations(subscribed));
                 self.start(changes, None, catalog, now_ms);
             }
         }
@@ -310,6 +324,13 @@ impl ShareGroup {
             self.write(Part::Topics(Some(topics)), now_ms);
         }
     }
+}
+
+/// How long a job may still run. The time counts from the decision, which precedes the loading of
+/// any later coordinator, however late this one learns of the commit.
+pub fn time_left(started_ms: i64, now_ms: i64) -> Duration {
+    let left_ms = JOB_TIME_MS_MAX.saturating_sub(now_ms.saturating_sub(started_ms));
+    Duration::from_millis(left_ms.max(0).unsigned_abs())
 }
 
 /// Admin clients retry after this error.

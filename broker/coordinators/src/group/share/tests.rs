@@ -10,7 +10,7 @@ use uuid::Uuid;
 
 use super::groups::{ShareReply, ShareRequest, StoreJob};
 use super::members::{Accepted, Heartbeat, Limits};
-use super::partitions::{Change, JOB_TIMEOUT_MS, Outcomes, PARTITIONS_MAX, RETRY_MS};
+use super::partitions::{Change, JOB_TIMEOUT_MS, Outcomes, PARTITIONS_MAX, RETRY_MS, time_left};
 use crate::coordinator::batch;
 use crate::coordinator::machine::{LogRecord, Machine, Token};
 use crate::group::config::GroupConfig;
@@ -371,6 +371,41 @@ fn offsets_can_be_set_before_the_first_member_and_deleted_by_topic() {
     rig.run_job(2);
     assert!(rig.store.is_empty());
     assert_eq!(rig.listed(), ["share Empty"]);
+}
+
+#[test]
+fn a_job_that_begins_late_still_ends_before_it_times_out() {
+    let left_ms = |late_ms: i64| time_left(7, 7 + late_ms).as_millis();
+    assert_eq!([0, 8_000, JOB_TIMEOUT_MS].map(left_ms), [10_000, 2_000, 0]);
+}
+
+#[test]
+fn a_topic_that_was_deleted_before_its_job_is_forgotten() {
+    let mut rig = Rig::new(2);
+    rig.told("a", 0);
+    let started_ms = rig.job.take().unwrap().started_ms;
+    rig.send_share(ShareRequest::JobEnded {
+        started_ms,
+        outcomes: Outcomes::from([((TOPIC, 0), Err(ErrorCode::UnknownTopicOrPartition))]),
+    });
+    assert_eq!(rig.known().1, Partitions::new());
+}
+
+#[test]
+fn a_deletion_that_keeps_failing_does_not_hold_up_other_topics() {
+    let mut rig = Rig::new(1);
+    rig.found();
+    rig.beat("a", -1).unwrap();
+    rig.send_share(ShareRequest::DeleteTopics(BTreeSet::from([TOPIC])));
+    rig.run_job(0);
+    // Its changes come first in a job, so it alone is confirmed.
+    let other = Uuid::from_u128(0);
+    rig.set_topic(other, 1);
+    let (epoch, _) = rig.told("a", 0);
+    rig.pass(RETRY_MS);
+    rig.run_job(1);
+    assert_eq!(rig.told("a", epoch).1, [0]);
+    assert_eq!(rig.known().1, Partitions::from([(other, 0), (TOPIC, 0)]));
 }
 
 #[test]
