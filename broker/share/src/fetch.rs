@@ -168,6 +168,12 @@ impl Fetch<'_> {
         let (rules, mut from) = (session.rules, 0);
         while let Some(next) = slot.next(&self.waiter, from, rules, clock::steady_ms()) {
             fetched.error = None;
+            // Also past the fetch's own deadline, or rare polls without a wait would get nothing.
+            let deadline = session.arrival + session.leader.store.write_timeout;
+            let deadline = self.claim.is_empty().then_some(deadline);
+            if !slot.has_lease(session.arrival, deadline).await {
+                break;
+            }
             let chunk = match next.chunk {
                 Some(chunk) => chunk,
                 None => match self.read(slot, next.offset).await {

@@ -46,6 +46,7 @@ pub struct Session {
     pub(crate) leader: Arc<Leader>,
     pub(crate) member: Arc<Member>,
     pub(crate) rules: Rules,
+    pub(crate) arrival: Instant,
     partitions: Arc<BTreeSet<PartitionKey>>,
     epoch: i32,
 }
@@ -96,6 +97,7 @@ impl Session {
         Ok(Self {
             leader: Arc::clone(leader),
             rules: Rules::of(&leader.config_of(group)),
+            arrival: Instant::now(),
             member,
             partitions,
             epoch,

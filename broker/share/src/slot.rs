@@ -7,18 +7,24 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use streamgauge_cluster::controller::decide::Refusal;
 use streamgauge_process::{clock, logging};
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_replica::shard::handle::PartitionHandle;
 use tokio::sync::{Notify, OwnedSemaphorePermit, watch};
+use tokio::time::{Instant, timeout_at};
 
 use crate::chunk::{Chunk, offset_limit};
 use crate::meters::Meters;
 use crate::partition::{Acquired, Claim, Rules, SharePartition};
 use crate::sessions::Member;
 use crate::snapshot::ShareKey;
+
+/// A committed write shows that no other leader had loaded the state when it was sent. Fetches that
+/// arrive within this time from then may acquire records.
+pub const LEASE: Duration = Duration::from_millis(250);
 
 pub struct Slot {
     pub key: ShareKey,
@@ -34,10 +40,11 @@ pub struct Slot {
     inner: Mutex<Inner>,
 }
 
-/// What acknowledgements wait for.
+/// What requests wait for.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Progress {
     pub committed_version: i64,
+    lease_end: Option<Instant>,
     pub is_unloaded: bool,
 }
 
@@ -145,7 +152,8 @@ impl Slot {
         result
     }
 
-    pub fn committed(&self, version: i64, start_offset: i64) {
+    /// The write was first sent at `sent`, or later.
+    pub fn committed(&self, version: i64, start_offset: i64, sent: Instant) {
         let mut inner = self.lock();
         let Some(state) = &mut inner.state else {
             return;
@@ -157,10 +165,31 @@ impl Slot {
         for cached in &mut inner.chunks {
             cached.take_if(|(chunk, _)| chunk.offsets.end <= start_offset);
         }
+        self.progress.send_modify(|progress| {
+            progress.committed_version = version;
+            progress.lease_end = Some(sent + LEASE);
+        });
         self.pass_turn(&inner);
-        drop(inner);
-        self.progress
-            .send_modify(|progress| progress.committed_version = version);
+    }
+
+    /// Whether the lease covers a fetch that came at `arrival`. If not, has it renewed, and waits
+    /// for that until `deadline`, unless writes are failing. The arrival counts and not the present
+    /// time, so that commits slower than the lease do not stop the delivery.
+    pub async fn has_lease(&self, arrival: Instant, deadline: Option<Instant>) -> bool {
+        let mut progress = self.progress.subscribe();
+        loop {
+            let seen = *progress.borrow_and_update();
+            if seen.is_unloaded || Some(arrival) < seen.lease_end {
+                return !seen.is_unloaded;
+            }
+            self.change(&mut self.lock(), SharePartition::demand_write);
+            let Some(deadline) = deadline.filter(|_| self.failure().is_none()) else {
+                return false;
+            };
+            if timeout_at(deadline, progress.changed()).await.is_err() {
+                return false;
+            }
+        }
     }
 
     /// Returns when the task is to look at the locks next: at `latest_ms`, or at a deadline before.

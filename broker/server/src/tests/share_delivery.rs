@@ -2,7 +2,7 @@
 //! members need no heartbeats.
 
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use streamgauge_client::admin::NewTopic;
@@ -27,6 +27,7 @@ use streamgauge_storage::producer_state::Verification;
 use crate::server::{self, RunningBroker};
 
 const PATIENCE: Duration = Duration::from_secs(20);
+const LEASE: Duration = Duration::from_millis(250);
 const GROUP: &str = "workers";
 const TOPIC: &str = "orders";
 const GROUP_RESOURCE: i8 = 32;
@@ -191,10 +192,8 @@ impl Member {
         let response = self.call_fetch(records, 15_000).await;
         let partition = &response.responses[0].partitions[0];
         assert_eq!(partition.error_code, 0, "{partition:?}");
-        let ranges = partition.acquired_records.iter();
-        let ranges = ranges.map(|it| (it.first_offset, it.last_offset, it.delivery_count));
         let batches = partition.records.clone().unwrap();
-        (ranges.collect(), records_of(batches))
+        (acquired(&response), records_of(batches))
     }
 
     async fn fetch(&mut self, records: i32) -> Ranges {
@@ -229,6 +228,12 @@ impl Member {
 
 fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
+}
+
+fn acquired(response: &m::ShareFetchResponse) -> Ranges {
+    let partitions = response.responses.iter().flat_map(|it| &it.partitions);
+    let ranges = partitions.flat_map(|it| &it.acquired_records);
+    Vec::from_iter(ranges.map(|it| (it.first_offset, it.last_offset, it.delivery_count)))
 }
 
 fn records_of(batches: Bytes) -> Vec<RecordView> {
@@ -374,5 +379,39 @@ async fn rejected_and_exhausted_records_get_dead_letters_or_are_counted_as_dropp
     let expected = [(1, "1", "1"), (2, "2", "2")]
         .map(|(value, offset, count)| (value, Bytes::from(offset), Bytes::from(count)));
     assert_eq!(Vec::from_iter(found), expected);
+    host.0.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_delivers_only_under_a_lease_which_the_next_one_waits_out() {
+    let directory = tempfile::tempdir().unwrap();
+    let host = Host::with_group(directory.path(), &[]).await;
+    host.produce(5).await;
+    host.0.stop().await;
+    let host = Host::start(directory.path()).await;
+    let mut a = host.member("a").await;
+    let begun = Instant::now();
+    assert_eq!(a.fetch(1).await, [(0, 0, 1)]);
+    assert_eq!(a.acknowledge(0, &[ACCEPT]).await, None);
+    assert!(begun.elapsed() >= LEASE);
+
+    tokio::time::sleep(LEASE).await;
+    assert_eq!(acquired(&a.call_fetch(1, 0).await), [(1, 1, 1)]);
+
+    // The load of a later leader, of which this broker's replica has not heard.
+    let load: [&[u8]; 7] = [
+        &[GROUP.len() as u8 + 1],
+        GROUP.as_bytes(),
+        a.key.topic_id.as_bytes(),
+        &a.key.index.to_be_bytes(),
+        &4_i16.to_be_bytes(),
+        &i32::MAX.to_be_bytes(),
+        &0_i64.to_be_bytes(),
+    ];
+    host.share().serve(&load.concat()).await;
+    let summary = host.share().summary(GROUP, a.key).await.unwrap();
+    assert_eq!(summary.unwrap().leader_epoch, i32::MAX);
+    tokio::time::sleep(LEASE).await;
+    assert!(acquired(&a.call_fetch(1, 0).await).is_empty());
     host.0.stop().await;
 }

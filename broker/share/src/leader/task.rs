@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{Leader, dead_letters};
 use crate::partition::{Rules, SharePartition};
-use crate::slot::Slot;
+use crate::slot::{LEASE, Slot};
 use crate::snapshot::{NO_START_OFFSET, Snapshot};
 use crate::store::messages::{Fence, Operation, Reply, Request};
 
@@ -79,7 +79,7 @@ impl Task {
 
     /// Returns the state epoch. After a failure, the slot has the error for fetches.
     async fn load(&self) -> Option<i64> {
-        let slot = &self.slot;
+        let (slot, sent) = (&self.slot, Instant::now());
         let mut state = match self.ask(Operation::Load(self.writer)).await {
             Reply::State(state) => state,
             Reply::Missing => {
@@ -118,7 +118,7 @@ impl Task {
         }
         let loaded = SharePartition::new(&state.snapshot, state.version, Rules::of(&config));
         slot.loaded(state.state_epoch, loaded);
-        slot.committed(state.version, start_offset);
+        slot.committed(state.version, start_offset, sent);
         Some(state.state_epoch)
     }
 
@@ -147,12 +147,16 @@ impl Task {
         let changes = |state: &SharePartition| {
             (!state.is_committed()).then(|| (state.version(), state.snapshot()))
         };
+        if slot.leader_epoch > 0 {
+            // An earlier leader may deliver until its lease ends. The margin is for clock drift.
+            sleep(LEASE + LEASE / 5).await;
+        }
         loop {
             if let Some((version, snapshot)) = slot.read(changes)? {
-                let start_offset = snapshot.start_offset;
+                let (start_offset, sent) = (snapshot.start_offset, Instant::now());
                 self.write(state_epoch, version, snapshot).await?;
                 self.leader.meters.state_writes.add(1);
-                slot.committed(version, start_offset);
+                slot.committed(version, start_offset, sent);
             } else if timeout(TICK, slot.changed.notified()).await.is_err()
                 && slot.idle_ms(clock::steady_ms()) <= TICK_MS
             {

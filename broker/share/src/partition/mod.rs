@@ -153,6 +153,11 @@ impl SharePartition {
         self.committed_version == self.version
     }
 
+    /// Asks for a write although nothing has changed, unless one is due anyway.
+    pub fn demand_write(&mut self) {
+        self.version += i64::from(self.is_committed());
+    }
+
     /// Whether nothing is lost if this is dropped.
     pub fn is_at_rest(&self) -> bool {
         let rests = |span: &Span| matches!(span.state, State::Available | State::Finished);
