@@ -48,6 +48,7 @@ pub struct Session {
     pub(crate) rules: Rules,
     pub(crate) arrival: Instant,
     partitions: Arc<BTreeSet<PartitionKey>>,
+    fetches: usize,
     epoch: i32,
 }
 
@@ -72,9 +73,9 @@ impl Session {
             ..
         } = *request;
         let mut sessions = leader.sessions();
-        let (member, partitions, has_grown) = if epoch == FINAL_EPOCH {
+        let (member, partitions, fetches, has_grown) = if epoch == FINAL_EPOCH {
             let member = sessions.close(group, member).ok_or_else(not_found)?;
-            (member, Arc::default(), false)
+            (member, Arc::default(), 0, false)
         } else {
             let session = match epoch {
                 INITIAL_EPOCH => sessions.open(group, member, connection.number(leader))?,
@@ -83,10 +84,12 @@ impl Session {
             let count = session.partitions.len();
             if let Some(forgotten) = request.forgotten {
                 session.change(request.partitions, forgotten);
+                session.fetches = session.fetches.wrapping_add(1);
             }
             let partitions = Arc::clone(&session.partitions);
             let has_grown = partitions.len() > count;
-            (Arc::clone(&session.member), partitions, has_grown)
+            let member = Arc::clone(&session.member);
+            (member, partitions, session.fetches, has_grown)
         };
         drop(sessions);
         if has_grown && let Err(refusal) = check_known(leader, partitions.iter()) {
@@ -100,6 +103,7 @@ impl Session {
             arrival: Instant::now(),
             member,
             partitions,
+            fetches,
             epoch,
         })
     }
@@ -108,10 +112,10 @@ impl Session {
         i32::try_from(self.rules.lock_duration_ms).unwrap_or(i32::MAX)
     }
 
-    /// The partitions to fetch from. Each request begins with another, so that none starves.
+    /// The partitions to fetch from. Each fetch begins with another, so that none starves.
     pub fn partitions(&self) -> Vec<PartitionKey> {
         let mut partitions = Vec::from_iter(self.partitions.iter().copied());
-        let first = self.epoch.unsigned_abs() as usize % partitions.len().max(1);
+        let first = self.fetches % partitions.len().max(1);
         partitions.rotate_left(first);
         partitions
     }

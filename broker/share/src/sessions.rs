@@ -33,6 +33,8 @@ pub struct Member {
 pub struct Session {
     pub member: Arc<Member>,
     pub partitions: Arc<BTreeSet<PartitionKey>>,
+    /// The number of ShareFetch requests so far.
+    pub fetches: usize,
     next_epoch: i32,
     connection: i64,
 }
@@ -103,6 +105,7 @@ impl Sessions {
         Ok(members.entry(Arc::clone(&member.id)).or_insert(Session {
             member,
             partitions: Arc::default(),
+            fetches: 0,
             next_epoch: 1,
             connection,
         }))

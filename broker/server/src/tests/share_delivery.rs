@@ -108,11 +108,15 @@ impl Host {
 
     /// Appends one batch with values of 100 bytes.
     async fn produce(&self, records: u8) {
+        self.produce_to(TOPIC, records).await;
+    }
+
+    async fn produce_to(&self, topic: &str, records: u8) {
         let mut batch = BatchBuilder::new();
         for number in 0..records {
             batch.push(clock::now_ms(), None, Some(&[number; 100]), &[]);
         }
-        let appended = (self.partition(TOPIC)).append(batch.build().unwrap(), Acks::All);
+        let appended = (self.partition(topic)).append(batch.build().unwrap(), Acks::All);
         appended.answer().await.unwrap();
     }
 
@@ -413,5 +417,32 @@ async fn a_leader_delivers_only_under_a_lease_which_the_next_one_waits_out() {
     assert_eq!(summary.unwrap().leader_epoch, i32::MAX);
     tokio::time::sleep(LEASE).await;
     assert!(acquired(&a.call_fetch(1, 0).await).is_empty());
+    host.0.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn partitions_take_turns_also_if_each_fetch_is_acknowledged_separately() {
+    let directory = tempfile::tempdir().unwrap();
+    let host = Host::with_group(directory.path(), &[]).await;
+    host.create("refunds", Vec::new()).await;
+    let refunds = host.partition("refunds").view().key();
+    host.share().initialize(GROUP, refunds).await.unwrap();
+    host.produce(5).await;
+    host.produce_to("refunds", 5).await;
+    let (mut a, mut b) = (host.member("a").await, host.member("b").await);
+    b.key = refunds;
+    // These load both share-partitions.
+    assert_eq!(a.fetch(1).await, b.fetch(1).await);
+
+    a.key = refunds;
+    let mut served = Vec::new();
+    for _ in 0..2 {
+        let response = a.call_fetch(1, 15_000).await;
+        a.key.topic_id = response.responses[0].topic_id;
+        served.push(a.key.topic_id);
+        let offset = acquired(&response)[0].0;
+        assert_eq!(a.acknowledge(offset, &[ACCEPT]).await, None);
+    }
+    assert_ne!(served[0], served[1]);
     host.0.stop().await;
 }
