@@ -173,9 +173,18 @@ struct Member {
 impl Member {
     /// With a strict record limit.
     async fn call_fetch(&mut self, records: i32, wait_ms: i32) -> m::ShareFetchResponse {
+        self.call_fetch_with(records, wait_ms, |_| {}).await
+    }
+
+    async fn call_fetch_with(
+        &mut self,
+        records: i32,
+        wait_ms: i32,
+        change: impl FnOnce(&mut m::ShareFetchRequest),
+    ) -> m::ShareFetchResponse {
         use m::share_fetch_request::{FetchPartition, FetchTopic};
         let topic = FetchTopic::default().with_topic_id(self.key.topic_id);
-        let fetch = ShareFetch {
+        let mut fetch = ShareFetch {
             request: m::ShareFetchRequest::default()
                 .with_group_id(Some(m::GroupId(text(GROUP))))
                 .with_member_id(Some(text(self.id)))
@@ -187,6 +196,7 @@ impl Member {
             share_acquire_mode: ShareFetch::RECORD_LIMIT,
             is_renew_ack: false,
         };
+        change(&mut fetch.request);
         self.epoch += 1;
         self.connection.call(&fetch, 2, PATIENCE).await.unwrap().0
     }
@@ -444,5 +454,36 @@ async fn partitions_take_turns_also_if_each_fetch_is_acknowledged_separately() {
         assert_eq!(a.acknowledge(offset, &[ACCEPT]).await, None);
     }
     assert_ne!(served[0], served[1]);
+    host.0.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_fetch_commits_its_acknowledgements_and_waits_for_its_minimum_of_bytes() {
+    let directory = tempfile::tempdir().unwrap();
+    let host = Host::with_group(directory.path(), &[]).await;
+    host.produce(10).await;
+    let mut a = host.member("a").await;
+    assert_eq!(a.fetch(2).await, [(0, 1, 1)]);
+    let batch = m::share_fetch_request::AcknowledgementBatch::default()
+        .with_last_offset(1)
+        .with_acknowledge_types(vec![ACCEPT, RELEASE]);
+    let fetch = a.call_fetch_with(2, 15_000, |request| {
+        request.topics[0].partitions[0].acknowledgement_batches = vec![batch];
+    });
+    let response = fetch.await;
+    assert_eq!(
+        response.responses[0].partitions[0].acknowledge_error_code,
+        0
+    );
+    assert_eq!(acquired(&response), [(1, 1, 2), (2, 2, 1)]);
+    assert_eq!(host.start_offset().await, Some(1));
+
+    // A wait of a minute would exceed the client's patience.
+    let fetch = a.call_fetch_with(1, 60_000, |request| request.min_bytes = 100);
+    assert_eq!(acquired(&fetch.await), [(3, 3, 1)]);
+    let begun = Instant::now();
+    let fetch = a.call_fetch_with(1, 100, |request| request.min_bytes = 100_000);
+    assert_eq!(acquired(&fetch.await), [(4, 4, 1)]);
+    assert!(begun.elapsed() >= Duration::from_millis(100));
     host.0.stop().await;
 }
