@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use streamgauge_process::blocking::offload;
 use streamgauge_protocol::batch::BatchIter;
 use streamgauge_storage::AbortedTransaction;
 use streamgauge_storage::log::remote::{RemoteLog, find_record};
@@ -353,6 +354,6 @@ async fn may_retry(error: Option<&ReadError>, waiter: &Notify, deadline: Instant
 async fn blocking<T: Send + 'static>(
     search: impl FnOnce() -> Result<T, ReadError> + Send + 'static,
 ) -> Result<T, ReadError> {
-    let found = tokio::task::spawn_blocking(search).await;
+    let found = offload(search).await;
     found.map_err(io::Error::other)?
 }
