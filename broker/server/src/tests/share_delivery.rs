@@ -2,7 +2,7 @@
 //! members need no heartbeats.
 
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use streamgauge_client::admin::NewTopic;
@@ -28,6 +28,7 @@ use streamgauge_storage::producer_state::Verification;
 use crate::server::{self, RunningBroker};
 
 const PATIENCE: Duration = Duration::from_secs(20);
+const LEASE: Duration = Duration::from_millis(250);
 const GROUP: &str = "workers";
 const TOPIC: &str = "orders";
 const GROUP_RESOURCE: i8 = 32;
@@ -108,11 +109,15 @@ impl Host {
 
     /// Appends one batch with values of 100 bytes.
     async fn produce(&self, records: u8) {
+        self.produce_to(TOPIC, records).await;
+    }
+
+    async fn produce_to(&self, topic: &str, records: u8) {
         let mut batch = BatchBuilder::new();
         for number in 0..records {
             batch.push(clock::now_ms(), None, Some(&[number; 100]), &[]);
         }
-        let appended = (self.partition(TOPIC)).append(batch.build().unwrap(), Acks::All);
+        let appended = (self.partition(topic)).append(batch.build().unwrap(), Acks::All);
         appended.answer().await.unwrap();
     }
 
@@ -174,9 +179,18 @@ struct Member {
 impl Member {
     /// With a strict record limit.
     async fn call_fetch(&mut self, records: i32, wait_ms: i32) -> m::ShareFetchResponse {
+        self.call_fetch_with(records, wait_ms, |_| {}).await
+    }
+
+    async fn call_fetch_with(
+        &mut self,
+        records: i32,
+        wait_ms: i32,
+        change: impl FnOnce(&mut m::ShareFetchRequest),
+    ) -> m::ShareFetchResponse {
         use m::share_fetch_request::{FetchPartition, FetchTopic};
         let topic = FetchTopic::default().with_topic_id(self.key.topic_id);
-        let fetch = ShareFetch {
+        let mut fetch = ShareFetch {
             request: m::ShareFetchRequest::default()
                 .with_group_id(Some(m::GroupId(text(GROUP))))
                 .with_member_id(Some(text(self.id)))
@@ -188,6 +202,7 @@ impl Member {
             share_acquire_mode: ShareFetch::RECORD_LIMIT,
             is_renew_ack: false,
         };
+        change(&mut fetch.request);
         self.epoch += 1;
         self.connection.call(&fetch, 2, PATIENCE).await.unwrap().0
     }
@@ -197,10 +212,8 @@ impl Member {
         let response = self.call_fetch(records, 15_000).await;
         let partition = &response.responses[0].partitions[0];
         assert_eq!(partition.error_code, 0, "{partition:?}");
-        let ranges = partition.acquired_records.iter();
-        let ranges = ranges.map(|it| (it.first_offset, it.last_offset, it.delivery_count));
         let batches = partition.records.clone().unwrap();
-        (ranges.collect(), records_of(batches))
+        (acquired(&response), records_of(batches))
     }
 
     async fn fetch(&mut self, records: i32) -> Ranges {
@@ -235,6 +248,12 @@ impl Member {
 
 fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
+}
+
+fn acquired(response: &m::ShareFetchResponse) -> Ranges {
+    let partitions = response.responses.iter().flat_map(|it| &it.partitions);
+    let ranges = partitions.flat_map(|it| &it.acquired_records);
+    Vec::from_iter(ranges.map(|it| (it.first_offset, it.last_offset, it.delivery_count)))
 }
 
 fn records_of(batches: Bytes) -> Vec<RecordView> {
@@ -385,5 +404,97 @@ async fn rejected_and_exhausted_records_get_dead_letters_or_are_counted_as_dropp
     let expected = [(1, "1", "1"), (2, "2", "2")]
         .map(|(value, offset, count)| (value, Bytes::from(offset), Bytes::from(count)));
     assert_eq!(Vec::from_iter(found), expected);
+    host.0.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_delivers_only_under_a_lease_which_the_next_one_waits_out() {
+    let directory = tempfile::tempdir().unwrap();
+    let host = Host::with_group(directory.path(), &[]).await;
+    host.produce(5).await;
+    host.0.stop().await;
+    let host = Host::start(directory.path()).await;
+    let mut a = host.member("a").await;
+    let begun = Instant::now();
+    assert_eq!(a.fetch(1).await, [(0, 0, 1)]);
+    assert_eq!(a.acknowledge(0, &[ACCEPT]).await, None);
+    assert!(begun.elapsed() >= LEASE);
+
+    tokio::time::sleep(LEASE).await;
+    assert_eq!(acquired(&a.call_fetch(1, 0).await), [(1, 1, 1)]);
+
+    // The load of a later leader, of which this broker's replica has not heard.
+    let load: [&[u8]; 7] = [
+        &[GROUP.len() as u8 + 1],
+        GROUP.as_bytes(),
+        a.key.topic_id.as_bytes(),
+        &a.key.index.to_be_bytes(),
+        &4_i16.to_be_bytes(),
+        &i32::MAX.to_be_bytes(),
+        &0_i64.to_be_bytes(),
+    ];
+    host.share().serve(&load.concat()).await;
+    let summary = host.share().summary(GROUP, a.key).await.unwrap();
+    assert_eq!(summary.unwrap().leader_epoch, i32::MAX);
+    tokio::time::sleep(LEASE).await;
+    assert!(acquired(&a.call_fetch(1, 0).await).is_empty());
+    host.0.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn partitions_take_turns_also_if_each_fetch_is_acknowledged_separately() {
+    let directory = tempfile::tempdir().unwrap();
+    let host = Host::with_group(directory.path(), &[]).await;
+    host.create("refunds", Vec::new()).await;
+    let refunds = host.partition("refunds").view().key();
+    host.share().initialize(GROUP, refunds).await.unwrap();
+    host.produce(5).await;
+    host.produce_to("refunds", 5).await;
+    let (mut a, mut b) = (host.member("a").await, host.member("b").await);
+    b.key = refunds;
+    // These load both share-partitions.
+    assert_eq!(a.fetch(1).await, b.fetch(1).await);
+
+    a.key = refunds;
+    let mut served = Vec::new();
+    for _ in 0..2 {
+        let response = a.call_fetch(1, 15_000).await;
+        a.key.topic_id = response.responses[0].topic_id;
+        served.push(a.key.topic_id);
+        let offset = acquired(&response)[0].0;
+        assert_eq!(a.acknowledge(offset, &[ACCEPT]).await, None);
+    }
+    assert_ne!(served[0], served[1]);
+    host.0.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_fetch_commits_its_acknowledgements_and_waits_for_its_minimum_of_bytes() {
+    let directory = tempfile::tempdir().unwrap();
+    let host = Host::with_group(directory.path(), &[]).await;
+    host.produce(10).await;
+    let mut a = host.member("a").await;
+    assert_eq!(a.fetch(2).await, [(0, 1, 1)]);
+    let batch = m::share_fetch_request::AcknowledgementBatch::default()
+        .with_last_offset(1)
+        .with_acknowledge_types(vec![ACCEPT, RELEASE]);
+    let fetch = a.call_fetch_with(2, 15_000, |request| {
+        request.topics[0].partitions[0].acknowledgement_batches = vec![batch];
+    });
+    let response = fetch.await;
+    assert_eq!(
+        response.responses[0].partitions[0].acknowledge_error_code,
+        0
+    );
+    assert_eq!(acquired(&response), [(1, 1, 2), (2, 2, 1)]);
+    assert_eq!(host.start_offset().await, Some(1));
+
+    // A wait of a minute would exceed the client's patience.
+    let fetch = a.call_fetch_with(1, 60_000, |request| request.min_bytes = 100);
+    assert_eq!(acquired(&fetch.await), [(3, 3, 1)]);
+    let begun = Instant::now();
+    let fetch = a.call_fetch_with(1, 100, |request| request.min_bytes = 100_000);
+    assert_eq!(acquired(&fetch.await), [(4, 4, 1)]);
+    assert!(begun.elapsed() >= Duration::from_millis(100));
     host.0.stop().await;
 }
