@@ -100,6 +100,8 @@ simulate() {
     nice -n 19 cargo test --workspace --test simulation-brokers -- receivers_hear alerts_follow
   step tiers-more-seeds env SIMULATION_FIRST=3 SIMULATION_SEEDS=27 \
     nice -n 19 cargo test --workspace --test simulation-brokers -- tiered_records
+  step shares-more-seeds env SIMULATION_FIRST=3 SIMULATION_SEEDS=27 \
+    nice -n 19 cargo test --workspace --test simulation-brokers -- shared_records
 }
 
 run_ignored() {

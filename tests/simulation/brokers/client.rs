@@ -1,5 +1,6 @@
 //! Clients: tasks on their own runtime that speak Kafka's protocol with the simulated brokers.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -62,6 +63,8 @@ pub struct Client {
     number: u32,
     network: Network,
     nodes: usize,
+    /// By broker: how many connections this client has closed.
+    hang_ups: BTreeMap<usize, u32>,
     pub random: Random,
     everybody: Arc<Everybody>,
 }
@@ -79,6 +82,7 @@ impl Client {
             number,
             network,
             nodes,
+            hang_ups: BTreeMap::new(),
             random: Random::new(seed.wrapping_add(u64::from(number) << 32)),
             everybody: Arc::clone(everybody),
         }
@@ -122,14 +126,27 @@ impl Client {
         request: &R,
     ) -> Option<R::Response> {
         let frame = encode_request(1, "client", version, request).expect("a valid request");
-        let call = self
-            .network
-            .ask(self.number, broker, frame.slice(FRAME_SIZE_BYTES..))?;
+        let call = self.network.ask(
+            self.connection(broker),
+            broker,
+            frame.slice(FRAME_SIZE_BYTES..),
+        )?;
         let answer = tokio::time::timeout(PATIENCE, call.answer()).await.ok()??;
         let answer = answer.slice(FRAME_SIZE_BYTES..);
         let (_, response) =
             decode_response::<R::Response>(answer, version).expect("a broker's answer");
         Some(response)
+    }
+
+    /// Closes the connection to a broker. The next request opens another, and may arrive first.
+    pub fn hang_up(&mut self, broker: usize) {
+        self.network.hang_up(self.connection(broker), broker);
+        *self.hang_ups.entry(broker).or_default() += 1;
+    }
+
+    /// The network takes each connection for a client of its own.
+    fn connection(&self, broker: usize) -> u32 {
+        self.number + (self.hang_ups.get(&broker).unwrap_or(&0) << 16)
     }
 
     /// Reports that a promise was not kept.

@@ -3,7 +3,8 @@
 //!
 //! Each seed is one run. `SIMULATION_SEEDS=1000` runs more of them, starting at `SIMULATION_FIRST`.
 //! `SIMULATION_SEED=17` repeats one run, and `ALERTS_SEED=17` one of the scenario of alerts.
-//! `ROUTING_SEED=17` does so for the scenario of routes, and `TIERS_SEED=17` for tiered storage.
+//! `ROUTING_SEED=17` does so for the scenario of routes, `TIERS_SEED=17` for tiered storage, and
+//! `SHARES_SEED=17` for share groups.
 
 // `host` replaces functions of Linux's C library.
 #![cfg(target_os = "linux")]
@@ -20,6 +21,7 @@ mod links;
 mod network;
 mod node;
 mod rollup;
+mod shares;
 mod tally;
 mod tiers;
 mod topics;
@@ -81,6 +83,12 @@ const TIERS: Scenario = Scenario {
     test: "tiered_records_stay_readable",
     variable: "TIERS_SEED",
     seeds: tiers::SEEDS,
+};
+
+const SHARES: Scenario = Scenario {
+    test: "shared_records_are_finished_once",
+    variable: "SHARES_SEED",
+    seeds: shares::SEEDS,
 };
 
 /// One broker loses its disk twice, the second time while it may still be copying its replicas.
@@ -256,6 +264,26 @@ fn tiered_records_stay_readable() {
     }
 }
 
+#[test]
+fn shared_records_are_finished_once() {
+    let Some((_, sum)) = run_all(SHARES, shares::run) else {
+        return;
+    };
+    for (count, what) in [
+        (sum.share_renewed, "lock was renewed"),
+        (sum.share_expired, "lock expired"),
+        (sum.share_refused, "acknowledgement was refused"),
+        (sum.share_lost_answers, "answer was lost"),
+        (sum.share_failed_over, "record came again from a new leader"),
+        (sum.share_rejected, "rejected record got a dead letter"),
+        (sum.share_exhausted, "record reached the delivery limit"),
+        (sum.share_aborted, "record was aborted"),
+        (sum.share_overtaken, "deletion overtook a group"),
+    ] {
+        assert!(count > 0, "no {what}");
+    }
+}
+
 /// Otherwise a seed that fails could not be looked into.
 #[test]
 fn a_seed_is_one_run() {
@@ -279,4 +307,9 @@ fn a_seed_of_alerts_is_one_run() {
 #[test]
 fn a_seed_of_tiers_is_one_run() {
     assert_eq!(run(TIERS, 1, 0, "off"), run(TIERS, 1, 0, "info"));
+}
+
+#[test]
+fn a_seed_of_shares_is_one_run() {
+    assert_eq!(run(SHARES, 1, 0, "off"), run(SHARES, 1, 0, "info"));
 }

@@ -49,6 +49,8 @@ pub enum Content {
         call: u64,
         payload: Bytes,
     },
+    /// A client has closed its connection.
+    HangUp,
 }
 
 #[derive(Clone)]
@@ -308,6 +310,12 @@ impl Network {
             call,
             answer,
         })
+    }
+
+    /// Tells a broker that a client has closed its connection.
+    pub fn hang_up(&self, client: u32, broker: usize) {
+        let (from, to) = (Place::Client(client), Place::Broker(broker));
+        self.net().post(from, to, Content::HangUp);
     }
 
     /// Sends a broker's answer to a call.

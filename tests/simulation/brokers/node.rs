@@ -1,6 +1,7 @@
 //! A broker: the production core on a disk in memory, with a runtime of its own. The world moves
 //! its clock and turns its shard.
 
+use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -34,6 +35,7 @@ use uuid::Uuid;
 use crate::host;
 use crate::links::{self, Source};
 use crate::network::{Content, Letter, Network, Place, Wire, broker_id, broker_index};
+use crate::shares;
 use crate::tiers::{self, SimulatedStore};
 
 const DIRECTORY: &str = "/data";
@@ -77,6 +79,8 @@ struct Life {
     next_tick_ms: u64,
     start: Arc<Mutex<Start>>,
     failures: Failures,
+    /// The open connections, by client.
+    peers: BTreeMap<u32, Peer>,
     runtime: Runtime,
 }
 
@@ -91,6 +95,8 @@ pub struct Node {
     pub source: Option<Source>,
     /// The store of the cluster's tiered topics, if it has one.
     pub store: Option<SimulatedStore>,
+    /// Share sessions end with their connection, so connections then outlast a request.
+    pub has_share_groups: bool,
     pub receivers: Receivers,
     network: Network,
     life: Option<Life>,
@@ -106,6 +112,7 @@ impl Node {
             skew_ms,
             source: None,
             store: None,
+            has_share_groups: false,
             receivers: Receivers::default(),
             network,
             life: None,
@@ -260,6 +267,7 @@ impl Node {
             next_tick_ms: now_ms + TICK_MS,
             start,
             failures,
+            peers: BTreeMap::new(),
             runtime,
         });
         Ok(())
@@ -310,6 +318,11 @@ impl Node {
         if self.store.is_some() {
             for (name, value) in tiers::SETTINGS {
                 loader.program(name, value);
+            }
+        }
+        if self.has_share_groups {
+            for (name, value) in shares::settings() {
+                loader.program(name, &value);
             }
         }
         if self.nodes > 1 {
@@ -375,9 +388,9 @@ impl Node {
     }
 
     /// Handles a message that has arrived. Tasks for it run on this broker's runtime.
-    pub fn receive(&self, letter: Letter) {
-        let Some(life) = &self.life else { return };
-        let inbox = self.start_of(|start| start.inbox.clone());
+    pub fn receive(&mut self, letter: Letter) {
+        let (inbox, broker) = (self.start_of(|start| start.inbox.clone()), self.broker());
+        let Some(life) = &mut self.life else { return };
         match (letter.content, letter.from) {
             (Content::Raft(messages), Place::Broker(from)) => {
                 if let Some(inbox) = inbox {
@@ -398,20 +411,29 @@ impl Node {
                 });
             }
             (Content::Request { call, payload }, Place::Client(client)) => {
-                let Some(broker) = self.broker() else {
+                let Some(broker) = broker else {
                     // The broker does not accept connections yet.
                     self.network.forget(call);
                     return;
                 };
                 let (network, here) = (self.network.clone(), self.index);
+                let peer = match self.has_share_groups {
+                    true => life.peers.entry(client).or_insert_with(new_peer).clone(),
+                    false => new_peer(),
+                };
                 life.runtime.spawn(async move {
-                    match serve_client(&broker, payload).await {
+                    match serve_client(&broker, peer, payload).await {
                         Some(answer) => network.answer(here, Place::Client(client), call, answer),
                         None => network.forget(call),
                     }
                 });
             }
             (Content::Answer { call, payload }, _) => self.network.answered(call, payload),
+            (Content::HangUp, Place::Client(client)) => {
+                let peer = life.peers.remove(&client);
+                life.runtime.spawn(async move { drop(peer) });
+            }
+            (Content::HangUp, Place::Broker(_)) => unreachable!("only clients hang up"),
             (_, Place::Client(_)) => unreachable!("clients send requests"),
         }
     }
@@ -448,12 +470,15 @@ impl Node {
     }
 }
 
-/// Handles a request as a connection would.
-async fn serve_client(broker: &Arc<Broker>, frame: Bytes) -> Option<Bytes> {
-    let peer = Peer::new(
+fn new_peer() -> Peer {
+    Peer::new(
         SocketAddr::from((Ipv4Addr::LOCALHOST, 1)),
         Arc::from(LISTENER),
-    );
+    )
+}
+
+/// Handles a request as a connection would.
+async fn serve_client(broker: &Arc<Broker>, peer: Peer, frame: Bytes) -> Option<Bytes> {
     let answer = api::handle(broker, &peer, frame, Arc::new(()))
         .ok()?
         .answer

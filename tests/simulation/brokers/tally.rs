@@ -43,6 +43,26 @@ pub struct Tally {
     pub split_aborts: u64,
     /// Replicas that skipped the records which only the store has.
     pub local_copies: u64,
+    /// Confirmed acceptances of share consumers.
+    pub share_accepted: u64,
+    pub share_renewed: u64,
+    /// Acknowledgements that came after the end of their lock.
+    pub share_refused: u64,
+    pub share_lost_answers: u64,
+    /// Records that came again after their lock had expired.
+    pub share_expired: u64,
+    /// Records that came again from a later leader.
+    pub share_failed_over: u64,
+    /// Records that a deposed leader delivered after its successor had finished them.
+    pub share_stale: u64,
+    /// Records with a dead letter after a rejection.
+    pub share_rejected: u64,
+    /// Records with a dead letter after their last delivery.
+    pub share_exhausted: u64,
+    /// Aborted records that a group with `read_committed` had to pass.
+    pub share_aborted: u64,
+    /// Records that were deleted before a group had finished them.
+    pub share_overtaken: u64,
 }
 
 impl Tally {
@@ -53,7 +73,7 @@ impl Tally {
         }
     }
 
-    fn counts(&mut self) -> [&mut u64; 26] {
+    fn counts(&mut self) -> [&mut u64; 37] {
         [
             &mut self.starts,
             &mut self.damaged,
@@ -81,6 +101,17 @@ impl Tally {
             &mut self.remote_errors,
             &mut self.split_aborts,
             &mut self.local_copies,
+            &mut self.share_accepted,
+            &mut self.share_renewed,
+            &mut self.share_refused,
+            &mut self.share_lost_answers,
+            &mut self.share_expired,
+            &mut self.share_failed_over,
+            &mut self.share_stale,
+            &mut self.share_rejected,
+            &mut self.share_exhausted,
+            &mut self.share_aborted,
+            &mut self.share_overtaken,
         ]
     }
 }

@@ -7,9 +7,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 use streamgauge_protocol::batch::BatchBuilder;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use streamgauge_protocol::messages::delete_records_request::{
+    DeleteRecordsPartition, DeleteRecordsTopic,
+};
 use streamgauge_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use streamgauge_protocol::messages::{
-    CreateTopicsRequest, DeleteTopicsRequest, InitProducerIdRequest, ProduceRequest, TopicName,
+    CreateTopicsRequest, DeleteRecordsRequest, DeleteTopicsRequest, InitProducerIdRequest,
+    ProduceRequest, TopicName,
 };
 use uuid::Uuid;
 
@@ -118,6 +122,19 @@ pub fn new_topic(name: &str, partitions: i32, configs: &[(&str, &str)]) -> Creat
                 .with_replication_factor(-1)
                 .with_configs(configs.collect()),
         ])
+}
+
+/// A request to delete the records before `offset`.
+pub fn delete_records(name: &str, index: i32, offset: i64) -> DeleteRecordsRequest {
+    let partition = DeleteRecordsPartition::default()
+        .with_partition_index(index)
+        .with_offset(offset);
+    let topic = DeleteRecordsTopic::default()
+        .with_name(text(name))
+        .with_partitions(vec![partition]);
+    DeleteRecordsRequest::default()
+        .with_topics(vec![topic])
+        .with_timeout_ms(10_000)
 }
 
 async fn create(client: &mut Client, name: &str, fate: Fate) -> Fate {

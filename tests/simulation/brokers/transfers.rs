@@ -38,7 +38,7 @@ const TIMEOUT_MS: i32 = 15_000;
 const ABORT_ONE_IN: u64 = 4;
 const DIE_ONE_IN: u64 = 10;
 
-const GROUP_KEY: i8 = 0;
+pub const GROUP_KEY: i8 = 0;
 const TRANSACTION_KEY: i8 = 1;
 
 /// The outcome of a transaction that its producer was told.
@@ -531,7 +531,7 @@ impl Producer {
     }
 }
 
-async fn find(client: &mut Client, kind: i8, key: &str) -> Option<usize> {
+pub async fn find(client: &mut Client, kind: i8, key: &str) -> Option<usize> {
     let request = FindCoordinatorRequest::default()
         .with_key_type(kind)
         .with_key(text(key));
@@ -540,7 +540,7 @@ async fn find(client: &mut Client, kind: i8, key: &str) -> Option<usize> {
     (answer.error_code == 0).then(|| broker_index(answer.node_id.0))
 }
 
-async fn leader(client: &mut Client, partition: i32) -> Option<usize> {
+pub async fn leader(client: &mut Client, partition: i32) -> Option<usize> {
     let request = MetadataRequest::default().with_topics(Some(vec![
         MetadataRequestTopic::default().with_name(Some(TopicName(text(TOPIC)))),
     ]));

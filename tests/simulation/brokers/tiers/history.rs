@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::Bytes;
+use streamgauge::shard::view::PartitionView;
 use streamgauge_protocol::batch::{BatchHeader, BatchIter, TransactionMarker, TransactionResult};
 
 #[derive(Default)]
@@ -51,6 +52,19 @@ impl History {
         let is_before = |it: &Batch| it.header.next_offset() <= offsets.start;
         let rest = &self.batches[self.batches.partition_point(is_before)..];
         &rest[..rest.partition_point(|it| it.header.base_offset < offsets.end)]
+    }
+
+    /// Appends what this replica has committed beyond the history's end.
+    pub fn copy_committed(&mut self, view: &PartitionView) {
+        let (log, limit) = (view.reader(), view.high_watermark());
+        while (log.log_start_offset()..limit).contains(&self.end()) {
+            let read = log.read(self.end(), 1 << 20, limit, true);
+            let read = read.expect("a log can be read");
+            assert!(read.bytes > 0, "a log ends before its high watermark");
+            for slice in read.slices {
+                self.append(slice);
+            }
+        }
     }
 
     pub fn append(&mut self, batches: Bytes) {

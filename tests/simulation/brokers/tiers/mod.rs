@@ -9,7 +9,7 @@ mod model;
 
 mod archive;
 
-mod history;
+pub mod history;
 mod store;
 
 use std::sync::Arc;

@@ -133,7 +133,7 @@ impl Partition {
             Some((broker_index(broker.node.id()), Arc::clone(replica.view())))
         }));
         for (_, view) in &replicas {
-            self.copy_committed(view);
+            self.history.copy_committed(view);
         }
         if let Some(retention_ms) = self.retention_ms {
             self.history.expire(world_ms() + SKEW_MS_MAX - retention_ms);
@@ -145,18 +145,6 @@ impl Partition {
         }
         let key = PartitionKey { topic_id, index };
         self.archive.check(key, &self.history, store)
-    }
-
-    fn copy_committed(&mut self, view: &PartitionView) {
-        let (log, limit) = (view.reader(), view.high_watermark());
-        while (log.log_start_offset()..limit).contains(&self.history.end()) {
-            let read = log.read(self.history.end(), 1 << 20, limit, true);
-            let read = read.expect("a log can be read");
-            assert!(read.bytes > 0, "a log ends before its high watermark");
-            for slice in read.slices {
-                self.history.append(slice);
-            }
-        }
     }
 
     fn check_starts(&self, view: &PartitionView) -> Result<(), String> {

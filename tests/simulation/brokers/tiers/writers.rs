@@ -1,14 +1,10 @@
 //! Producers without transactions, and operators that delete records and topics and move replicas.
 
 use streamgauge_protocol::batch::{BATCH_HEADER_BYTES, BatchBuilder};
-use streamgauge_protocol::messages::DeleteRecordsRequest;
-use streamgauge_protocol::messages::delete_records_request::{
-    DeleteRecordsPartition, DeleteRecordsTopic,
-};
 use streamgauge_tests::requests;
 
 use super::model::Shared;
-use crate::client::{Client, text};
+use crate::client::Client;
 use crate::host::world_ms;
 use crate::network::broker_id;
 use crate::topics::{self, Fate};
@@ -101,15 +97,7 @@ pub async fn delete_records(mut client: Client, shared: Shared, place: usize) {
             quarters => target.first_kept + (end - target.first_kept) * quarters / 4,
         };
         shared.lock().partitions[place].history.release(offset);
-        let partition = DeleteRecordsPartition::default()
-            .with_partition_index(target.index)
-            .with_offset(offset);
-        let topic = DeleteRecordsTopic::default()
-            .with_name(text(&target.topic))
-            .with_partitions(vec![partition]);
-        let request = DeleteRecordsRequest::default()
-            .with_topics(vec![topic])
-            .with_timeout_ms(10_000);
+        let request = topics::delete_records(&target.topic, target.index, offset);
         client.call(target.leader.node, 1, &request).await;
     }
 }

@@ -163,6 +163,15 @@ impl World {
         self.form_with(&Receivers::default(), skew_ms_max);
     }
 
+    /// Starts a cluster for share groups. Its logs are not damaged, since the model copies them.
+    pub fn form_with_share_groups(&mut self) {
+        self.damages_logs = false;
+        for node in &mut self.nodes {
+            node.has_share_groups = true;
+        }
+        self.form_with(&Receivers::default(), SKEW_MS_MAX as i64);
+    }
+
     fn form(&mut self) {
         for node in 0..self.nodes.len() {
             self.start(node);
@@ -340,6 +349,7 @@ impl World {
                 }
             }
             Content::Pulse(mark) => fold(mark.epoch),
+            Content::HangUp => {}
             Content::Request { payload, .. } | Content::Answer { payload, .. } => {
                 payload.iter().for_each(|byte| fold(u64::from(*byte)))
             }
