@@ -1,13 +1,17 @@
-//! The part of a log that is in a remote store (tiered storage).
+//! The part of a log that is in a remote store: its older tier, or its backup.
 //!
 //! A [`RemoteLog`] is the payload of a Raft entry, and the newest one is saved with the log's start.
-//! Retention removes no segment that it does not cover.
+//! Retention removes no segment of a tiered log that it does not cover.
 //!
 //! ```text
 //! remote log   version u8 = 0 | phase u8 | revision u64 | generation u64 | start offset i64 |
-//!              end offset i64 | start position u64 | end position u64 | extents, to the end
-//! extent       level u8 | id u64 | base offset i64 | end offset i64 | position u64 | bytes u64 |
-//!              index bytes u32 | largest timestamp i64 | upload time i64
+//!              end offset i64 | start position u64 | end position u64 | lineage |
+//!              complete at i64 | sync time i64 | restored index u64 |
+//!              1 if the last extent is the tail u8 | extents, to the end
+//! lineage      sequence u64 | author u64 | the author's first sequence u64
+//! extent       level u8 | id u64 | sequence u64 | base offset i64 | end offset i64 |
+//!              position u64 | bytes u64 | index bytes u32 | largest timestamp i64 |
+//!              upload time i64
 //! ```
 //!
 //! Numbers are big-endian.
@@ -29,7 +33,7 @@ use crate::error::StorageError;
 const VERSION: u8 = 0;
 
 /// What a partition has in the store.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RemoteLog {
     pub phase: Phase,
     /// The Raft index of the entry with this state. The entry itself has that of the state before.
@@ -39,22 +43,69 @@ pub struct RemoteLog {
     pub generation: u64,
     /// The log start offset of both tiers together. DeleteRecords may move it past the end.
     pub start_offset: i64,
-    /// Every record from the start up to here is in the store. Never decreases in a generation.
+    /// Every record from the start up to here is in the extents. Never decreases while tiered.
     pub end_offset: i64,
     /// The position of the first object that retention has not removed.
     pub start_position: u64,
     /// The bytes of all batches that this generation has uploaded.
     pub end_position: u64,
+    pub lineage: Lineage,
+    /// A log that is uploaded anew replaces its earlier copy only once it reaches this offset.
+    pub complete_at: i64,
+    /// When an upload last reached the last stable offset.
+    pub synced_ms: i64,
+    /// The last Raft entry that a restore has given all first replicas; 0 if there is none.
+    pub restored_index: u64,
+    /// A small object that begins at the end offset. Only a restore reads it, and the next upload
+    /// replaces it.
+    pub tail: Option<Extent>,
     /// In the order of their offsets.
     pub extents: Vec<Extent>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Phase {
+    /// The objects are the older tier of the log.
     Active = 0,
     /// The objects are no longer part of the log, and have yet to be deleted.
     Deleting = 1,
+    #[default]
     Off = 2,
+    /// The objects are a copy of the local log, which only a restore reads.
+    Backup = 3,
+}
+
+/// The place of a state in its partition's history. It tells the predecessors of a state from the
+/// states of a history that a recovery or a copy of the data directories has left.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Lineage {
+    /// Rises with each state.
+    pub sequence: u64,
+    /// A random id of the leadership that has proposed the state.
+    pub author: u64,
+    /// That author has proposed all states from this sequence on.
+    pub since: u64,
+}
+
+impl Lineage {
+    /// That of the next state, if this author proposes it.
+    pub fn next(self, author: u64) -> Self {
+        let sequence = self.sequence.saturating_add(1);
+        let since = match author == self.author {
+            true => self.since,
+            false => sequence,
+        };
+        Self {
+            sequence,
+            author,
+            since,
+        }
+    }
+
+    /// Whether a state with this sequence and author is neither this one nor a predecessor.
+    pub fn excludes(self, sequence: u64, author: u64) -> bool {
+        sequence > self.sequence || (sequence >= self.since && author != self.author)
+    }
 }
 
 /// A range of offsets in the store: at level 0 an object with batches, and above that a page that
@@ -64,6 +115,8 @@ pub struct Extent {
     pub level: u8,
     /// Random, so that no name is used twice.
     pub id: u64,
+    /// That of the first state to name it. No later state names it unless that one does.
+    pub sequence: u64,
     pub base_offset: i64,
     pub end_offset: i64,
     /// The bytes of the batches that were uploaded before this range.
@@ -83,6 +136,16 @@ impl RemoteLog {
         self.end_position.saturating_sub(self.start_position)
     }
 
+    /// Whether the state names objects.
+    pub fn is_live(&self) -> bool {
+        matches!(self.phase, Phase::Active | Phase::Backup)
+    }
+
+    /// The offset up to which the store has the records, including those of the tail.
+    pub fn reach(&self) -> i64 {
+        self.tail.map_or(self.end_offset, |tail| tail.end_offset)
+    }
+
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = vec![VERSION, self.phase as u8];
         bytes.put_u64(self.revision);
@@ -91,14 +154,22 @@ impl RemoteLog {
         bytes.put_i64(self.end_offset);
         bytes.put_u64(self.start_position);
         bytes.put_u64(self.end_position);
+        bytes.put_u64(self.lineage.sequence);
+        bytes.put_u64(self.lineage.author);
+        bytes.put_u64(self.lineage.since);
+        bytes.put_i64(self.complete_at);
+        bytes.put_i64(self.synced_ms);
+        bytes.put_u64(self.restored_index);
+        bytes.put_u8(u8::from(self.tail.is_some()));
         Extent::encode_all(&self.extents, &mut bytes);
+        Extent::encode_all(self.tail.as_slice(), &mut bytes);
         bytes
     }
 
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let mut rest = bytes.strip_prefix(&[VERSION])?;
-        let phases = [Phase::Active, Phase::Deleting, Phase::Off];
-        Some(Self {
+        let phases = [Phase::Active, Phase::Deleting, Phase::Off, Phase::Backup];
+        let mut remote = Self {
             phase: *phases.get(usize::from(rest.try_get_u8().ok()?))?,
             revision: rest.try_get_u64().ok()?,
             generation: rest.try_get_u64().ok()?,
@@ -106,8 +177,21 @@ impl RemoteLog {
             end_offset: rest.try_get_i64().ok()?,
             start_position: rest.try_get_u64().ok()?,
             end_position: rest.try_get_u64().ok()?,
-            extents: Extent::decode_all(rest)?,
-        })
+            lineage: Lineage {
+                sequence: rest.try_get_u64().ok()?,
+                author: rest.try_get_u64().ok()?,
+                since: rest.try_get_u64().ok()?,
+            },
+            complete_at: rest.try_get_i64().ok()?,
+            synced_ms: rest.try_get_i64().ok()?,
+            restored_index: rest.try_get_u64().ok()?,
+            tail: None,
+            extents: Vec::new(),
+        };
+        let has_tail = rest.try_get_u8().ok()? == 1;
+        remote.extents = Extent::decode_all(rest)?;
+        remote.tail = remote.extents.pop_if(|_| has_tail);
+        Some(remote)
     }
 }
 
@@ -120,6 +204,7 @@ impl Extent {
         for extent in extents {
             bytes.put_u8(extent.level);
             bytes.put_u64(extent.id);
+            bytes.put_u64(extent.sequence);
             bytes.put_i64(extent.base_offset);
             bytes.put_i64(extent.end_offset);
             bytes.put_u64(extent.position);
@@ -136,6 +221,7 @@ impl Extent {
             extents.push(Self {
                 level: bytes.try_get_u8().ok()?,
                 id: bytes.try_get_u64().ok()?,
+                sequence: bytes.try_get_u64().ok()?,
                 base_offset: bytes.try_get_i64().ok()?,
                 end_offset: bytes.try_get_i64().ok()?,
                 position: bytes.try_get_u64().ok()?,
@@ -237,6 +323,13 @@ impl Log {
             .log_start_offset
             .store(offset, Ordering::Release);
         Ok(())
+    }
+
+    /// The offset from which on compaction must keep tombstones and markers, since the backup may
+    /// have the records that they end.
+    pub(super) fn backup_end_offset(&self) -> i64 {
+        let backup = self.remote().filter(|it| it.phase == Phase::Backup);
+        backup.map_or(i64::MAX, |it| it.end_offset)
     }
 
     /// The offset from which on retention must keep the segments, since the store lacks them.

@@ -94,8 +94,8 @@ pub fn fate_of_internal(kind: u8, payload: &[u8]) -> InternalFate {
         Some(InternalKind::NoOp) if payload.is_empty() => InternalFate::Goes,
         Some(InternalKind::NoOp) => InternalFate::SaysTime,
         Some(InternalKind::Removed) => InternalFate::Goes,
-        // A tiered topic is not compacted, so few of these meet the cleaner.
-        Some(InternalKind::Remote) => InternalFate::Stays,
+        // A backup adds one of these with each upload.
+        Some(InternalKind::Remote) => InternalFate::SaysState,
         Some(InternalKind::ConfChange | InternalKind::LogStart | InternalKind::Settled) | None => {
             InternalFate::Stays
         }

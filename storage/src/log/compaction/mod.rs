@@ -191,11 +191,12 @@ impl Log {
     pub fn begin_compaction(
         &self,
         settings: &CompactionSettings,
-        bounds: Bounds,
+        mut bounds: Bounds,
     ) -> Result<Option<Compaction>, StorageError> {
         if self.failed {
             return Err(StorageError::Failed);
         }
+        bounds.deletions_to = bounds.deletions_to.min(self.backup_end_offset());
         let reader = self.reader();
         let mut segments =
             reader.compactable(bounds.offset_limit, settings.lag_ms_min, bounds.now_ms);

@@ -45,6 +45,8 @@ pub enum InternalFate {
     /// It says a time, which counts until another frame with a time comes.
     SaysTime,
     Goes,
+    /// It holds a whole state, which the next frame with this fate replaces.
+    SaysState,
 }
 
 /// Says what becomes of an internal frame, by its kind and payload.
@@ -79,6 +81,8 @@ pub struct Rules {
     ended: HashMap<i64, i64>,
     /// The last known frame with a time.
     last_time: Option<FrameId>,
+    /// The last known frame with a state.
+    last_state: Option<FrameId>,
     /// The last known frame that takes offsets.
     last_batch: Option<FrameId>,
     /// Whether a whole batch has been noted.
@@ -100,6 +104,7 @@ impl Rules {
             aborted: HashMap::new(),
             ended: HashMap::new(),
             last_time: None,
+            last_state: None,
             last_batch: None,
             has_keys: false,
             last_horizon_ms: Cell::new(None),
@@ -138,8 +143,10 @@ impl Rules {
         batch: &Bytes,
     ) -> Result<bool, ReadError> {
         if header.is_internal() {
-            if self.fate(batch) == InternalFate::SaysTime {
-                self.last_time = Some(id);
+            match self.fate(batch) {
+                InternalFate::SaysTime => self.last_time = Some(id),
+                InternalFate::SaysState => self.last_state = Some(id),
+                InternalFate::Stays | InternalFate::Goes => {}
             }
         } else if !header.is_control() && header.records_count > 0 && !self.is_aborted(header) {
             for piece in Pieces::open(batch, Wait::Forever)? {
@@ -185,7 +192,10 @@ impl Rules {
             return Ok(match self.fate(batch) {
                 InternalFate::Stays => Left::All,
                 InternalFate::SaysTime if is_last_time => Left::All,
-                InternalFate::SaysTime | InternalFate::Goes => Left::Nothing,
+                InternalFate::SaysState if is_it(self.last_state) => Left::All,
+                InternalFate::SaysTime | InternalFate::SaysState | InternalFate::Goes => {
+                    Left::Nothing
+                }
             });
         }
         let must_stay = is_last_time || is_it(self.last_batch) || self.is_last_of_producer(header);

@@ -12,6 +12,7 @@ use streamgauge_protocol::batch::{
 };
 use streamgauge_protocol::compression::Compression;
 
+use super::super::remote::{Phase, RemoteLog};
 use super::super::{Entry, LogConfig, LogStart};
 use super::*;
 use crate::disk::sim::{Faults, SimDisk};
@@ -22,6 +23,7 @@ const RETENTION_MS: i64 = 1_000;
 const NO_OP: u8 = 0;
 const SETTING: u8 = 1;
 const TIME: u8 = 2;
+const STATE: u8 = 5;
 
 fn directory() -> PathBuf {
     PathBuf::from("/data/orders-0")
@@ -44,6 +46,7 @@ fn settings() -> CompactionSettings {
         internal: |kind, _| match kind {
             NO_OP => InternalFate::Goes,
             TIME => InternalFate::SaysTime,
+            STATE => InternalFate::SaysState,
             _ => InternalFate::Stays,
         },
     }
@@ -560,6 +563,47 @@ fn deletions_and_markers_stay_until_all_replicas_have_compacted_them() {
         assert_eq!(first_offsets(&world), left);
         world.check();
     }
+}
+
+#[test]
+fn a_deletion_stays_until_the_backup_has_it() {
+    let mut world = World::new();
+    world.put_one(1, true);
+    world.put_one(1, false);
+    for (revision, end_offset, is_left) in [(1, 1, true), (2, 2, false)] {
+        let backup = RemoteLog {
+            phase: Phase::Backup,
+            revision,
+            end_offset,
+            ..RemoteLog::default()
+        };
+        world.log.set_remote(backup).unwrap();
+        for _ in 0..3 {
+            world.now_ms += RETENTION_MS;
+            (0..60).for_each(|_| world.put_one(9, true));
+            world.compact();
+        }
+        assert_eq!(world.headers()[0].base_offset == 1, is_left);
+        world.check();
+    }
+}
+
+#[test]
+fn only_the_last_frame_with_a_state_stays() {
+    let mut world = World::new();
+    let mut last = world.log.last_index();
+    for _ in 0..5 {
+        world.put_one(1, true);
+        world.internal(STATE);
+        last = world.log.last_index();
+    }
+    (0..60).for_each(|_| world.put_one(9, true));
+    world.compact();
+    let (first, end) = (world.log.first_index(), world.log.last_index().next());
+    let mut stubs = world.log.entry_stubs(first, end).unwrap();
+    stubs.retain(|stub| matches!(stub.internal, Some((STATE, _))));
+    assert_eq!(Vec::from_iter(stubs.iter().map(|stub| stub.index)), [last]);
+    world.check();
 }
 
 #[test]

@@ -209,7 +209,10 @@ impl RaftGroup {
         membership: &Membership,
     ) -> Result<RaftIndex, StorageError> {
         let last = log.last_index();
-        let known = RaftIndex(hard_state.commit.clamp(log.first_index().0 - 1, last.0));
+        // Otherwise Raft would hand out all entries of a restored log at once.
+        let restored = log.remote().map_or(0, |remote| remote.restored_index);
+        let commit = hard_state.commit.max(restored);
+        let known = RaftIndex(commit.clamp(log.first_index().0 - 1, last.0));
         if !membership.is_sole_voter(raft_id) {
             return Ok(known);
         }
