@@ -485,11 +485,17 @@ pub static BROKER_DEFINITIONS: &[Definition] = &[
         "The URL of an S3-compatible server. By default, that of Amazon S3 in the region."),
     setting("streamgauge.remote.region", String, "us-east-1", NotEmpty,
         "The region of the S3 bucket."),
+    setting("streamgauge.remote.restore", Boolean, "false", Any,
+        "Whether brokers that form a cluster on empty data directories restore it from the remote \
+         store. It has no effect on a cluster that exists."),
     unset("streamgauge.remote.secret.access.key", Password, Any,
         "The secret of streamgauge.remote.access.key.id."),
     unset("streamgauge.remote.ssl.truststore.location", String, NotEmpty,
         "A PEM file with the authorities that may certify the S3 server. By default, those that \
          the machine trusts."),
+    setting("streamgauge.remote.upload.interval.ms", Long, "300000", AtLeast(1),
+        "How often the new records of tiered and backed-up topics are uploaded, however few they \
+         are. A restore can lose the records of this long."),
     unset("streamgauge.remote.url", String, NotEmpty,
         "The store for tiered storage: s3://BUCKET/PREFIX, or file:///FOLDER for a folder that \
          all brokers share."),

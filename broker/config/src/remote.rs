@@ -9,6 +9,9 @@ use super::broker::Reader;
 
 pub const SYSTEM_ENABLE: &str = "remote.log.storage.system.enable";
 pub const URL: &str = "streamgauge.remote.url";
+pub const RESTORE: &str = "streamgauge.remote.restore";
+/// A setting of topics.
+pub const BACKUP: &str = "streamgauge.remote.backup";
 const ENDPOINT: &str = "streamgauge.remote.endpoint";
 const CREDENTIALS: &str = "streamgauge.remote.credentials";
 const KEY_ID: &str = "streamgauge.remote.access.key.id";
@@ -21,7 +24,11 @@ pub struct RemoteConfig {
     /// `None` if no topic can be tiered.
     pub store: Option<StoreConfig>,
     pub cache_bytes: usize,
+    /// At most the upload interval.
     pub task_interval: Duration,
+    pub upload_interval_ms: i64,
+    /// Whether a new cluster begins with the contents of the store.
+    pub restores: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -58,12 +65,16 @@ impl Reader<'_> {
     /// The settings must have passed [`Self::check_remote`].
     pub(super) fn remote(&self) -> RemoteConfig {
         let cache_bytes = self.integer("streamgauge.remote.cache.bytes");
-        let interval_ms = self.number("remote.log.manager.task.interval.ms");
+        let upload_interval_ms = self.integer("streamgauge.remote.upload.interval.ms");
+        let interval_ms = self.integer("remote.log.manager.task.interval.ms");
+        let interval_ms = interval_ms.min(upload_interval_ms).unsigned_abs();
         RemoteConfig {
             is_enabled: self.bool("remote.log.storage.system.enable"),
             store: self.store().ok().flatten(),
             cache_bytes: usize::try_from(cache_bytes).unwrap_or(usize::MAX),
             task_interval: Duration::from_millis(interval_ms),
+            upload_interval_ms,
+            restores: self.bool(RESTORE),
         }
     }
 
@@ -77,6 +88,9 @@ impl Reader<'_> {
         let url = self.text(URL);
         if url.is_some() && !self.bool(SYSTEM_ENABLE) {
             return Err((URL, format!("needs {SYSTEM_ENABLE}=true")));
+        }
+        if url.is_none() && self.bool(RESTORE) {
+            return Err((RESTORE, format!("needs {URL}")));
         }
         if let Some(place) = url.as_ref().and_then(|url| url.strip_prefix("s3://")) {
             return self.s3(place).map(|s3| Some(StoreConfig::S3(s3)));
@@ -179,6 +193,15 @@ mod tests {
         assert_eq!((&*s3.bucket, &*s3.prefix), ("b", "c/d"));
         assert!(matches!(s3.credentials, Credentials::Keys { .. }));
         assert!(store("s3://b", &format!("{CREDENTIALS}: instance\n{keys}")).is_err());
+    }
+
+    #[test]
+    fn a_restore_needs_a_store() {
+        let mut loader = ConfigLoader::new();
+        loader.yaml("s.yaml", &format!("{RESTORE}: true"));
+        let refusal = loader.finish("here").unwrap_err().to_string();
+        assert!(refusal.contains(&format!("needs {URL}")), "{refusal}");
+        assert!(store("file:///a", &format!("{RESTORE}: true")).is_ok());
     }
 
     #[test]

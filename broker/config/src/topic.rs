@@ -64,6 +64,8 @@ pub struct Tiering {
     pub is_enabled: bool,
     pub is_copy_disabled: bool,
     pub deletes_on_disable: bool,
+    /// Whether the store has a copy of the local log, if the topic is not tiered.
+    pub is_backed_up: bool,
     /// -1: no limit; -2: that of both tiers.
     pub local_retention_bytes: i64,
     /// -1: no limit; -2: that of both tiers.
@@ -369,6 +371,7 @@ impl Reader<'_> {
             is_enabled: flag("remote.storage.enable")?,
             is_copy_disabled: flag("remote.log.copy.disable")?,
             deletes_on_disable: flag("remote.log.delete.on.disable")?,
+            is_backed_up: flag("streamgauge.remote.backup")?,
             local_retention_bytes: self.long("local.retention.bytes")?,
             local_retention_ms: self.long("local.retention.ms")?,
             delete_delay_ms: self.long("file.delete.delay.ms")?,

@@ -185,6 +185,9 @@ pub static TOPIC_DEFINITIONS: &[TopicDefinition] = &[
         &[same("log.roll.jitter.ms"), hours("log.roll.jitter.hours")]),
     topic(Definition::new("segment.ms", Long, Some("604800000"), AtLeast(1),
         "The age at which a new segment is rolled even if the active segment is not full."), &[same("log.roll.ms"), hours("log.roll.hours")]),
+    topic(Definition::new("streamgauge.remote.backup", Boolean, Some("false"), Any,
+        "Whether the remote store has a copy of the topic, from which a lost cluster can be \
+         restored. The topic may be compacted. A tiered topic needs no such copy."), &[]),
     topic(Definition::new("unclean.leader.election.enable", Boolean, Some("false"), Only("false",
         "A leader needs a majority of the replicas; unclean election is not supported"),
         "Whether a replica that lacks acknowledged records can be elected leader. This is not \

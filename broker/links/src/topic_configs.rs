@@ -25,11 +25,12 @@ const ALWAYS_SET: [&str; 8] = [
     "retention.ms",
 ];
 
-/// A mirror is tiered only by the link's `configs` or by an operator.
-const TIERING_SWITCHES: [&str; 3] = [
+/// A mirror is tiered or backed up only by the link's `configs` or by an operator.
+const TIERING_SWITCHES: [&str; 4] = [
     "remote.log.copy.disable",
     "remote.log.delete.on.disable",
     REMOTE_ENABLE,
+    streamgauge_config::remote::BACKUP,
 ];
 const REMOTE_ENABLE: &str = "remote.storage.enable";
 

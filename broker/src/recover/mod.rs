@@ -10,6 +10,7 @@
 mod group;
 mod metadata;
 mod survivor;
+mod tiering;
 
 use std::path::PathBuf;
 
@@ -76,7 +77,7 @@ pub fn run(
     check_brokers(&image, &survivors, lost)?;
     let voters = image.voters().cloned().unwrap_or_else(|| best.voters());
     let mut fates = vec![(quorum.name.clone(), quorum.fate(&voter_ids(&voters, None)))];
-    let mut records = Vec::new();
+    let mut records = tiering::keep(&image, &survivors);
     for topic in image.topics() {
         for (index, replicas) in (0..).zip(&topic.partitions) {
             if !replicas.iter().any(|broker| lost.contains(broker)) {

@@ -126,6 +126,7 @@ fn a_metadata_record_is_decoded_and_classified() {
         Broker(_) | BrokerRemoved { .. } | BrokerConfigs { .. } | Voters { .. } => "broker",
         Topic { .. } | TopicRemoved { .. } | TopicConfigs { .. } | Mirror { .. } => "topic",
         DirectoryReplaced { .. } | BrokerReadmitted { .. } => "broker",
+        StoreClaim { .. } => "cluster",
         Gaps { .. } => "link",
         PartitionsAdded { .. } | PartitionReassigning { .. } | PartitionReassigned { .. } => {
             "partition"

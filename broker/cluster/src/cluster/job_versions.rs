@@ -318,7 +318,7 @@ fn check_position(
 }
 
 /// How a new version of a job takes the revisions of its source; `None` if it appends.
-fn revisions_of(image: &Image, topic: &str, declaration: &str) -> Option<Revisions> {
+pub(super) fn revisions_of(image: &Image, topic: &str, declaration: &str) -> Option<Revisions> {
     if !image.may_write(Format::Upserts) {
         return None;
     }

@@ -25,6 +25,8 @@ pub mod rejoin;
 mod relay;
 pub mod replica_count;
 mod request;
+#[doc(hidden)]
+pub mod restored_metadata;
 pub mod throttle;
 pub mod tiered_topics;
 pub mod witnesses;

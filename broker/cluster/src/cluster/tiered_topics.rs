@@ -1,9 +1,9 @@
-//! Decides which topics may be tiered, and how tiering may end (KIP-405, KIP-950).
+//! Decides which topics may be tiered or backed up, and how tiering may end (KIP-405, KIP-950).
 
-use streamgauge_config::remote::{SYSTEM_ENABLE, URL};
+use streamgauge_config::remote::{BACKUP, SYSTEM_ENABLE, URL};
 use streamgauge_config::{BrokerConfig, BrokerLayers, ConfigMap, TopicConfig};
 use streamgauge_protocol::error::ErrorCode;
-use streamgauge_replica::topics::{SCHEMAS_TOPIC, is_internal};
+use streamgauge_replica::topics::{SCHEMAS_TOPIC, TRANSACTION_STATE_TOPIC, is_internal, job_of};
 
 use crate::controller::decide::Refusal;
 use crate::controller::image::Image;
@@ -24,6 +24,27 @@ pub fn check_tiering(
     let tiered = check_change(image, config, topic, old, new)?;
     tiered.map_or(Ok(()), |resolved| check_limits(&resolved))
 }
+
+/// Switches tiering on for a topic that has remote records, but whose metadata is from before. Its
+/// retention may have been raised since, so it gets none. Returns whether the configs have changed.
+pub fn keep_tiering(configs: &mut ConfigMap) -> bool {
+    let is_on = |text: &String| text.trim().eq_ignore_ascii_case("true");
+    if configs.get(ENABLE).is_some_and(is_on) {
+        return false;
+    }
+    for (name, value) in [
+        (ENABLE, "true"),
+        ("retention.bytes", "-1"),
+        ("retention.ms", "-1"),
+    ] {
+        configs.insert(name.to_owned(), value.to_owned());
+    }
+    true
+}
+
+/// What the operator is told if [`keep_tiering`] has changed a topic.
+pub const TIERING_KEPT: &str = "the metadata lacks the change that has tiered this topic; it is \
+    tiered again, with unlimited retention, so check its settings";
 
 /// Checks the configs that a link gives its mirrors. The source may lower its retention below the
 /// local one, and the lower limit then counts.
@@ -68,6 +89,12 @@ fn check_change(
     if resolved.tiering.deletes_on_disable {
         check_level(image, "remote.log.delete.on.disable")?;
     }
+    if new.contains_key(BACKUP) {
+        check_level(image, BACKUP)?;
+    }
+    if resolved.tiering.is_backed_up && !old.is_some_and(|old| resolve(old).tiering.is_backed_up) {
+        check_backup(config, topic)?;
+    }
     if !resolved.tiering.is_enabled {
         // This is the only check of consent: leaders delete the objects once tiering is off.
         return match was_enabled && !resolved.tiering.deletes_on_disable {
@@ -96,17 +123,33 @@ fn check_change(
 }
 
 fn check_start(image: &Image, config: &BrokerConfig, topic: &str) -> Result<(), String> {
-    if config.remote().store.is_none() {
-        return Err(format!(
-            "{ENABLE} needs a remote store: set {SYSTEM_ENABLE}=true and {URL} on all brokers."
-        ));
-    }
+    check_store(config, ENABLE)?;
     check_level(image, ENABLE)?;
     match is_internal(topic) || topic == SCHEMAS_TOPIC {
         true => Err(format!(
             "The brokers depend on topic '{topic}', so it cannot have {ENABLE}=true."
         )),
         false => Ok(()),
+    }
+}
+
+fn check_backup(config: &BrokerConfig, topic: &str) -> Result<(), String> {
+    check_store(config, BACKUP)?;
+    match topic == TRANSACTION_STATE_TOPIC || job_of(topic).is_some() {
+        true => Err(format!(
+            "A restore keeps neither transactions nor the state of jobs, so topic '{topic}' cannot \
+             have {BACKUP}=true."
+        )),
+        false => Ok(()),
+    }
+}
+
+fn check_store(config: &BrokerConfig, name: &str) -> Result<(), String> {
+    match config.remote().store {
+        Some(_) => Ok(()),
+        None => Err(format!(
+            "{name} needs a remote store: set {SYSTEM_ENABLE}=true and {URL} on all brokers."
+        )),
     }
 }
 
@@ -184,6 +227,21 @@ mod tests {
             (&compacting, 32, "t", "compacted"),
         ] {
             let refusal = check(broker, level, topic, "", ON).unwrap_err();
+            assert!(refusal.contains(reason), "{refusal}");
+        }
+    }
+
+    #[test]
+    fn a_backup_needs_a_store_and_the_level_and_allows_compaction() {
+        let on = format!("{BACKUP}=true cleanup.policy=compact");
+        assert_eq!(check(STORE, 32, "t", "", &on), Ok(()));
+        for (broker, level, topic, reason) in [
+            ("node.id: 1", 32, "t", "needs a remote store"),
+            (STORE, 31, "t", "too low"),
+            (STORE, 32, "__aggregation-t", "state of jobs"),
+            (STORE, 32, "__transaction_state", "transactions"),
+        ] {
+            let refusal = check(broker, level, topic, "", &on).unwrap_err();
             assert!(refusal.contains(reason), "{refusal}");
         }
     }

@@ -21,6 +21,7 @@ use super::levels::{self, Format, Levels};
 use super::mirrors::Mirror;
 use super::record::MetadataRecord;
 use super::rejoin::Rejoins;
+use super::store_claim::StoreClaim;
 
 /// A topic as the metadata log declares it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -109,6 +110,7 @@ pub struct Image {
     cluster_id: String,
     /// `None` until the cluster has set one.
     level: Option<i16>,
+    store_claim: StoreClaim,
     topics: BTreeMap<String, Arc<Topic>>,
     names: HashMap<Uuid, String>,
     brokers: BTreeMap<i32, BrokerInfo>,
@@ -154,6 +156,7 @@ pub enum Piece {
         quorum_epoch: u64,
         next_producer_id: i64,
     },
+    StoreClaim(StoreClaim),
     Broker(BrokerInfo),
     FormerBroker {
         node_id: i32,
@@ -248,6 +251,7 @@ impl Image {
         match legacy_jobs::with_mark(self, record) {
             MetadataRecord::Cluster { cluster_id } => self.cluster_id = cluster_id,
             MetadataRecord::Level { level } => self.level = Some(level),
+            MetadataRecord::StoreClaim { claim } => self.store_claim = claim,
             // It describes the image as it is; see `snapshot`.
             MetadataRecord::Snapshot { .. } => {}
             MetadataRecord::Broker(info) => {
@@ -428,6 +432,7 @@ impl Image {
         let Image {
             cluster_id,
             level,
+            store_claim,
             topics,
             names: _,
             brokers,
@@ -479,6 +484,8 @@ impl Image {
             quorum_epoch: *quorum_epoch,
             next_producer_id: *next_producer_id,
         };
+        // Brokers below the level of tiered storage cannot read this piece.
+        let claim = Some(store_claim.clone()).filter(|it| *it != StoreClaim::default());
         let brokers = brokers.values().cloned().map(Piece::Broker);
         let former = former.iter().map(|(id, directory)| Piece::FormerBroker {
             node_id: *id,
@@ -510,6 +517,7 @@ impl Image {
                 declaration: declaration.to_string(),
             });
         std::iter::once(cluster)
+            .chain(claim.map(Piece::StoreClaim))
             .chain(brokers)
             .chain(former)
             .chain(rejoins.pieces())
@@ -543,6 +551,7 @@ impl Image {
                 self.quorum_epoch = quorum_epoch;
                 self.next_producer_id = next_producer_id;
             }
+            Piece::StoreClaim(claim) => self.store_claim = claim,
             Piece::Broker(info) => drop(self.brokers.insert(info.node_id, info)),
             Piece::FormerBroker {
                 node_id,
@@ -609,6 +618,11 @@ impl Image {
     /// The cluster's id; empty before the first record of a new log.
     pub fn cluster_id(&self) -> &str {
         &self.cluster_id
+    }
+
+    #[doc(hidden)]
+    pub fn store_claim(&self) -> &StoreClaim {
+        &self.store_claim
     }
 
     /// The brokers that vote on the metadata; `None` while these are the cluster's founders.

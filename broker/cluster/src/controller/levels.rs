@@ -96,6 +96,7 @@ pub enum Format {
     /// Replaced data directories in the metadata log; the generations that brokers exchange.
     Rejoin,
     /// The remote log of a partition: in its Raft log, its Raft snapshots and its start checkpoint.
+    /// The cluster's claim on the remote store, in the metadata log.
     TieredStorage,
 }
 

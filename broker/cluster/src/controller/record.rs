@@ -19,18 +19,21 @@ use super::image::{BrokerInfo, Piece};
 use super::job_gaps::JobGaps;
 use super::legacy_jobs::stored_configs;
 use super::mirrors::Mirror;
+use super::store_claim::StoreClaim;
 
 /// One change of the cluster's metadata.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "kebab-case")]
 pub enum MetadataRecord {
-    /// The identity of the cluster; the first record of a new log.
+    /// The identity of the cluster; in the first batch of a new log.
     Cluster { cluster_id: String },
     /// The formats that brokers may write from here on; see [`super::levels`].
     Level { level: i16 },
     /// A piece of the image as it was at the offset `begins_at`, where the snapshot has its first
     /// record; see [`super::snapshot`].
     Snapshot { begins_at: i64, piece: Piece },
+    /// The cluster's claim on the remote store, replacing the one that it had.
+    StoreClaim { claim: StoreClaim },
     /// A broker that is new, or has come back with another address.
     Broker(BrokerInfo),
     /// A broker is gone for good.

@@ -9,6 +9,7 @@ use uuid::Uuid;
 use super::*;
 use crate::controller::image::{BrokerInfo, Endpoint};
 use crate::controller::levels::{FIRST, KNOWN};
+use crate::controller::store_claim::{Epoch, StoreClaim};
 
 /// The records of a snapshot as they are read from the log.
 fn records(image: &Image, begins_at: i64) -> Vec<(MetadataRecord, usize)> {
@@ -95,6 +96,12 @@ fn change() -> impl Strategy<Value = MetadataRecord> {
     prop_oneof![
         "[a-z]{3}".prop_map(|cluster_id| Record::Cluster { cluster_id }),
         (FIRST..=KNOWN.max).prop_map(|level| Record::Level { level }),
+        any::<u64>().prop_map(|id| Record::StoreClaim {
+            claim: StoreClaim {
+                epoch: Some(Epoch { number: 1, id }),
+                ..StoreClaim::of_restore()
+            }
+        }),
         broker().prop_map(Record::Broker),
         (1..4i32).prop_map(|node_id| Record::BrokerRemoved { node_id }),
         (1..4i32, topic_id()).prop_map(|(node_id, directory_id)| Record::DirectoryReplaced {

@@ -24,6 +24,7 @@ use super::record::MetadataRecord;
 use super::rejoin::Member;
 use super::shared_image::SharedImage;
 use super::snapshot::{Contents, UnknownLevel};
+use super::store_claim::StoreClaim;
 use super::{Controller, METADATA_TOPIC, METADATA_TOPIC_ID, QUEUE_LENGTH_MAX, Write};
 
 /// A snapshot is written in batches of about this size.
@@ -211,11 +212,17 @@ impl Writer {
             streamgauge_process::ids::to_base64(streamgauge_process::ids::new_id())
         });
         let level = levels::KNOWN.max;
+        // This comes first, so that no broker knows the cluster without knowing of its restore.
+        let restore = self.config.remote().restores.then(|| {
+            let claim = StoreClaim::of_restore();
+            MetadataRecord::StoreClaim { claim }
+        });
         let first = [
             MetadataRecord::Cluster { cluster_id },
             MetadataRecord::Level { level },
         ];
-        self.commit(first.to_vec()).await
+        let records = restore.into_iter().chain(first).collect();
+        self.commit(records).await
     }
 
     /// Tells the operator if the cluster could have newer formats. As in Kafka, it does not take them

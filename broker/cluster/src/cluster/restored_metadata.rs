@@ -1,0 +1,306 @@
+//! Decides the metadata records that give a new cluster the contents of a lost one.
+//!
+//! Topics keep their ids, and get replicas on the new brokers. Jobs lose their state: one that is
+//! ahead of a restored source would skip new records.
+
+use std::collections::BTreeSet;
+
+use streamgauge_aggregator::check::{parse, reset_clears};
+use streamgauge_aggregator::declaration::Clock;
+use streamgauge_aggregator::version::{Begin, Position, Version, Versions};
+use streamgauge_config::{
+    AGGREGATION, AGGREGATION_PAUSED, AGGREGATION_PAUSED_REASON, ConfigMap, is_dynamic_only,
+};
+use streamgauge_replica::topics::job_of;
+use uuid::Uuid;
+
+use super::job_versions::{revisions_of, text_for};
+use super::tiered_topics::{TIERING_KEPT, keep_tiering};
+use crate::controller::decide::{NewTopic, Placement, create_topic};
+use crate::controller::image::{Image, Piece, Topic};
+use crate::controller::job_steps::{default_cleanup_policy, producer_ids_of};
+use crate::controller::record::MetadataRecord;
+
+/// The lost cluster may have given out producer ids after its last image.
+const SKIPPED_PRODUCER_IDS: i64 = 1 << 32;
+/// The version that recomputes a restored job.
+const RECOMPUTING_VERSION: u32 = 2;
+
+#[derive(Debug, Default)]
+pub struct RestoredMetadata {
+    /// The topics come last, since their settings depend on the other records when they are opened.
+    pub records: Vec<MetadataRecord>,
+    /// Each with the name of the topic that it is about.
+    pub warnings: Vec<(String, String)>,
+}
+
+/// `lost` is the image from the store, and `cluster` that of the new cluster. `tiered` has the
+/// topics that begin with remote records.
+pub fn decide(
+    lost: &Image,
+    mut cluster: Image,
+    placement: &Placement,
+    tiered: &BTreeSet<Uuid>,
+) -> Result<RestoredMetadata, String> {
+    let mut restored = RestoredMetadata::default();
+    let kept = lost.pieces().filter_map(|piece| record_of(piece, &cluster));
+    restored.records.extend(kept);
+    let mut next_producer_id = lost.next_producer_id().saturating_add(SKIPPED_PRODUCER_IDS);
+    let mut topics = Vec::new();
+    for topic in lost.topics().filter(|topic| job_of(&topic.name).is_none()) {
+        let (topic_id, mut configs) = (topic.topic_id, topic.configs.clone());
+        configs.retain(|name, _| !name.ends_with(".throttled.replicas"));
+        let mut warn = |text: String| restored.warnings.push((topic.name.clone(), text));
+        let versions = pause_job(lost, topic, &mut configs, &mut next_producer_id);
+        if tiered.contains(&topic_id) && keep_tiering(&mut configs) {
+            warn(TIERING_KEPT.to_owned());
+        }
+        let wanted = topic.replication_factor();
+        let factor = wanted.min(placement.brokers.len());
+        if factor < wanted {
+            warn(format!(
+                "the replication factor is {factor} instead of {wanted}, for lack of brokers"
+            ));
+        }
+        let new = NewTopic {
+            name: topic.name.clone(),
+            partitions: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
+            replication_factor: i16::try_from(factor).unwrap_or(i16::MAX),
+            assignments: Vec::new(),
+            configs,
+            internal: true,
+        };
+        let record = create_topic(&cluster, placement, &new, topic_id);
+        let record = record.map_err(|refusal| refusal.message)?;
+        cluster.apply(record.clone());
+        topics.extend(versions.map(|versions| MetadataRecord::JobVersions { topic_id, versions }));
+        topics.push(record);
+    }
+    let producer_ids = MetadataRecord::ProducerIds { next_producer_id };
+    restored.records.push(producer_ids);
+    restored.records.append(&mut topics);
+    Ok(restored)
+}
+
+/// The record for a piece that a restore takes as it is.
+fn record_of(piece: Piece, cluster: &Image) -> Option<MetadataRecord> {
+    Some(match piece {
+        Piece::BrokerConfigs {
+            broker_id,
+            mut configs,
+        } => {
+            if broker_id.is_some_and(|id| cluster.broker(id).is_none()) {
+                return None;
+            }
+            // These belong to reassignments among the lost brokers.
+            configs.retain(|name, _| !is_dynamic_only(name));
+            MetadataRecord::BrokerConfigs { broker_id, configs }
+        }
+        Piece::Dashboard { name, declaration } => {
+            let declaration = Some(declaration);
+            MetadataRecord::Dashboard { name, declaration }
+        }
+        Piece::ClientMetrics { name, configs } => {
+            MetadataRecord::ClientMetricsConfigs { name, configs }
+        }
+        Piece::GroupConfigs { group_id, configs } => {
+            MetadataRecord::GroupConfigs { group_id, configs }
+        }
+        Piece::Owner { topic_id, owner } => MetadataRecord::Owner { topic_id, owner },
+        Piece::Mirror { topic_id, mirror } => MetadataRecord::Mirror { topic_id, mirror },
+        Piece::Policy(change) => MetadataRecord::Policy {
+            changes: vec![change],
+        },
+        Piece::Gaps {
+            topic_id,
+            partition,
+            gaps,
+        } => MetadataRecord::Gaps {
+            topic_id,
+            partition,
+            gaps,
+        },
+        Piece::Cluster { .. }
+        | Piece::StoreClaim(_)
+        | Piece::Broker(_)
+        | Piece::FormerBroker { .. }
+        | Piece::RejoiningBroker { .. }
+        | Piece::LostMember { .. }
+        | Piece::Topic(_)
+        | Piece::JobVersions { .. }
+        | Piece::JobGaps { .. }
+        | Piece::End => return None,
+    })
+}
+
+/// Pauses the job of a derived topic, and returns the versions with which it is to resume. Alert
+/// rules have none, since they cannot be reset: they begin as if they had just been declared.
+fn pause_job(
+    lost: &Image,
+    topic: &Topic,
+    configs: &mut ConfigMap,
+    next_producer_id: &mut i64,
+) -> Option<Versions> {
+    let (name, stored) = (&topic.name, topic.configs.get(AGGREGATION)?);
+    if stored.trim().is_empty() {
+        return None;
+    }
+    let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
+    // A job that cannot be bound anew says why once it is resumed.
+    let text = text_for(lost, name, stored, partitions, true).unwrap_or_else(|_| stored.clone());
+    let reason = format!(
+        "it was restored without its state; see docs/operations/restore.md, and then: streamgauge \
+         job resume {name}"
+    );
+    configs.insert(AGGREGATION.to_owned(), text.clone());
+    configs.insert(AGGREGATION_PAUSED.to_owned(), "true".to_owned());
+    configs.insert(AGGREGATION_PAUSED_REASON.to_owned(), reason);
+    default_cleanup_policy(Some(&topic.configs), configs);
+    let declared = parse(&text).ok().filter(|job| job.rules.is_empty())?;
+    let from = match declared.time.clock {
+        Some(Clock::Processing) => Position::Latest,
+        _ => Position::Earliest,
+    };
+    let mut revisions = revisions_of(lost, name, &text);
+    if let Some(revisions) = &mut revisions {
+        revisions.origin_version = RECOMPUTING_VERSION;
+    }
+    let mut version = |begin| {
+        let mut version = Version::new(text.clone(), partitions, Some(*next_producer_id), begin);
+        version.revisions = revisions;
+        *next_producer_id = next_producer_id.saturating_add(producer_ids_of(&text, partitions));
+        version
+    };
+    // The reset stands behind a version that only ends. So it counts as under way, and the
+    // operator's own reset replaces it before it has written anything.
+    let mut versions = Versions::of(version(Begin::Declared));
+    let mut reset = version(Begin::Reset(from));
+    reset.clears_topic = true;
+    versions.add(reset, None).ok()?;
+    let before = lost.versions_of(topic.topic_id);
+    let earlier = before.into_iter().flat_map(|versions| versions.all());
+    let clears_topic = reset_clears(name, earlier.map(|old| old.declaration.as_str()), &text);
+    versions.newest_mut()?.clears_topic = clears_topic;
+    versions.has_changed_keys = !clears_topic && before.is_some_and(|it| it.has_changed_keys);
+    Some(versions)
+}
+
+#[cfg(test)]
+mod tests {
+    use streamgauge_aggregator::version::Duty;
+    use streamgauge_config::{AGGREGATION_RESET, CORDONED_BROKERS, ConfigImage};
+
+    use super::*;
+    use crate::cluster::job_versions::with_versions;
+    use crate::controller::levels::KNOWN;
+
+    const TABLE: &str = "topic: t\nfrom: { topic: s }\ngroup_by: [k]\naggregate: { n: count(*) }\n";
+    const WINDOWS: &str = "topic: t\nfrom: { topic: s }\ntime: record\nwindow: { tumbling: 1m }\n\
+                           aggregate: { n: count(*) }\n";
+
+    fn placement() -> Placement {
+        Placement {
+            brokers: vec![7, 8],
+            fenced: Vec::new(),
+            partitions_default: 1,
+            replication_factor_default: 1,
+        }
+    }
+
+    fn empty() -> Image {
+        let mut image = Image::default();
+        image.apply(MetadataRecord::Level { level: KNOWN.max });
+        image
+    }
+
+    fn map(pairs: &[(&str, &str)]) -> ConfigMap {
+        ConfigMap::from_iter(pairs.iter().map(|it| (it.0.to_owned(), it.1.to_owned())))
+    }
+
+    /// The topics get the ids from 10 on.
+    fn lost(topics: &[(&str, ConfigMap)]) -> Image {
+        let mut image = empty();
+        for (id, (name, configs)) in (10..).zip(topics) {
+            image.apply(MetadataRecord::Topic {
+                name: (*name).to_owned(),
+                topic_id: Uuid::from_u128(id),
+                partitions: vec![vec![1, 2, 3]],
+                witnesses: Vec::new(),
+                configs: configs.clone(),
+            });
+        }
+        image
+    }
+
+    fn restore(lost: &Image, tiered: &[u128]) -> (Image, Vec<(String, String)>) {
+        let tiered = tiered.iter().copied().map(Uuid::from_u128).collect();
+        let restored = decide(lost, empty(), &placement(), &tiered).unwrap();
+        let mut image = empty();
+        for record in restored.records {
+            image.apply(MetadataRecord::decode(&record.encode()).unwrap());
+        }
+        (image, restored.warnings)
+    }
+
+    #[test]
+    fn topics_keep_their_ids_and_settings_but_nothing_of_the_lost_brokers() {
+        let throttled = ("leader.replication.throttled.replicas", "0:1");
+        let kept = ("retention.ms", "5");
+        let mut old = lost(&[
+            ("s", map(&[throttled, kept])),
+            ("__aggregation-t", map(&[])),
+        ]);
+        let configs = map(&[(CORDONED_BROKERS, "7"), ("log.retention.ms", "9")]);
+        let broker_id = None;
+        old.apply(MetadataRecord::BrokerConfigs { broker_id, configs });
+        let next_producer_id = 3_000;
+        old.apply(MetadataRecord::ProducerIds { next_producer_id });
+        let (image, warnings) = restore(&old, &[]);
+        let topic = image.topic_by_id(Uuid::from_u128(10)).unwrap();
+        assert_eq!(image.topics().count(), 1);
+        assert_eq!(topic.partitions, [[7, 8]]);
+        assert_eq!(topic.configs, map(&[kept]));
+        assert!(warnings[0].1.contains("is 2 instead of 3"), "{warnings:?}");
+        let defaults = map(&[("log.retention.ms", "9")]);
+        assert_eq!(image.broker_overrides(None), Some(&defaults));
+        assert_eq!(image.next_producer_id(), 3_000 + (1 << 32));
+    }
+
+    #[test]
+    fn a_topic_that_was_tiered_after_the_image_keeps_its_remote_records() {
+        let (image, warnings) = restore(&lost(&[("s", map(&[("retention.ms", "5")]))]), &[10]);
+        let configs = &image.topic("s").unwrap().configs;
+        assert_eq!(configs["remote.storage.enable"], "true");
+        assert_eq!(configs["retention.ms"], "-1");
+        assert_eq!(warnings[0].1, TIERING_KEPT);
+    }
+
+    #[test]
+    fn a_job_resumes_from_the_start_unless_it_is_reset_first() {
+        for (text, is_table) in [(TABLE, true), (WINDOWS, false)] {
+            let old = lost(&[("s", map(&[])), ("t", map(&[(AGGREGATION, text)]))]);
+            let (mut image, _) = restore(&old, &[]);
+            let topic_id = Uuid::from_u128(11);
+            let reading = |image: &Image| {
+                let versions = image.versions_of(topic_id).unwrap();
+                let all = versions.all().iter();
+                let reading = all.filter(|it| versions.duty(it.number) != Duty::End);
+                Vec::from_iter(reading.map(|it| (it.number, it.begin.clone(), it.clears_topic)))
+            };
+            let earliest = Begin::Reset(Position::Earliest);
+            assert_eq!(reading(&image), [(RECOMPUTING_VERSION, earliest, is_table)]);
+
+            let mut configs = image.topic("t").unwrap().configs.clone();
+            assert_eq!(configs[AGGREGATION_PAUSED], "true");
+            configs.insert(AGGREGATION_RESET.to_owned(), "latest".to_owned());
+            let reset = MetadataRecord::TopicConfigs { topic_id, configs };
+            let mut next_producer_id = image.next_producer_id();
+            let records = with_versions(&image, &placement(), reset, &mut next_producer_id);
+            for record in records.unwrap() {
+                image.apply(record);
+            }
+            let latest = Begin::Reset(Position::Latest);
+            assert_eq!(reading(&image), [(3, latest, is_table)]);
+        }
+    }
+}
