@@ -8,6 +8,8 @@
 //! {"silence":3}
 //! {"sent":"ops"}                                            when a message last reached a receiver
 //! ```
+//!
+//! A restore rewrites alerts and positions; see `internal_topics.rs` in `broker/tiering`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! What the leader of a tiered partition does: it uploads, applies retention, and cleans up.
+//! What the leader of a tiered or backed-up partition does: it uploads, applies retention,
+//! publishes the manifest, and cleans up.
 //!
 //! An object is in the store before the entry that names it is proposed. Every step starts from the
 //! committed state, so after a failure at any point, this leader or another simply takes it again.
@@ -6,18 +7,22 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use streamgauge_cluster::controller::store_claim::Epoch;
 use streamgauge_config::TopicConfig;
 use streamgauge_process::logging;
-use streamgauge_replica::shard::view::PartitionKey;
 use streamgauge_storage::log::remote::{Extent, Phase, RemoteLog};
 use streamgauge_storage::log::{LogReader, ReadError};
 use tokio::sync::Semaphore;
 
 use crate::cache::Access;
 use crate::cleanup::Cleanup;
+use crate::epochs::Fence;
 use crate::names::{Folder, random_id};
 use crate::object::{Object, Sizes};
+use crate::phases::{self, Wanted};
+use crate::publisher::Publisher;
 use crate::reader::Reader;
+use crate::replica::Replica;
 use crate::retention::Retention;
 use crate::tree;
 
@@ -27,18 +32,6 @@ const SWEEPS_MAX: usize = 2;
 const SWEEP_INTERVAL_MS: i64 = 24 * 3_600_000;
 /// Further cleanups are left to a sweep.
 const CLEANUPS_MAX: usize = 64;
-
-/// The replica that leads, or believes so.
-pub trait Replica {
-    fn key(&self) -> PartitionKey;
-    fn log(&self) -> &LogReader;
-    fn last_stable_offset(&self) -> i64;
-    fn config(&self) -> Arc<TopicConfig>;
-    /// Whether [`Self::config`] now shows every change that the controller has made.
-    fn refresh_config(&self) -> impl Future<Output = bool> + Send;
-    /// Whether the state is committed. Otherwise it may be committed later, or never.
-    fn propose(&self, remote: RemoteLog) -> impl Future<Output = bool> + Send;
-}
 
 /// What the archivers of a broker share.
 pub struct Shared {
@@ -61,9 +54,22 @@ impl Shared {
     }
 }
 
+/// What an archiver knows beside its topic's settings.
+#[derive(Debug, Clone, Copy)]
+pub struct Settings {
+    pub epoch: Epoch,
+    pub upload_interval_ms: i64,
+    pub has_store: bool,
+    pub is_always_backed_up: bool,
+}
+
 pub struct Archiver<R> {
     shared: Arc<Shared>,
     pub replica: R,
+    settings: Settings,
+    /// See [`Lineage::author`](streamgauge_storage::log::remote::Lineage::author).
+    author: u64,
+    publisher: Publisher,
     /// Each with the time at which it is due.
     cleanups: VecDeque<(i64, Cleanup)>,
     next_sweep_ms: i64,
@@ -82,10 +88,14 @@ pub struct Step {
 }
 
 impl<R: Replica + Sync> Archiver<R> {
-    pub fn new(shared: Arc<Shared>, replica: R) -> Self {
+    pub fn new(shared: Arc<Shared>, replica: R, settings: Settings) -> Self {
+        let author = random_id();
         Self {
             shared,
             replica,
+            settings,
+            author,
+            publisher: Publisher::new(author),
             cleanups: VecDeque::new(),
             next_sweep_ms: 0,
             has_orphans: false,
@@ -96,11 +106,11 @@ impl<R: Replica + Sync> Archiver<R> {
     /// Uploads at most one object. Retention, upload and cleanup do not wait for each other's
     /// success.
     pub async fn step(&mut self, now_ms: i64) -> Step {
-        let outcomes = match self.change_phase().await {
-            Some(outcome) => vec![outcome],
+        let mut outcomes = match self.change_phase(now_ms).await {
+            Some(is_committed) => vec![Ok(is_committed)],
             None => vec![self.expire(now_ms).await, self.upload(now_ms).await],
         };
-        self.clean_up(now_ms).await;
+        outcomes.push(self.publish_and_clean_up(now_ms).await);
         let has_advanced = outcomes.contains(&Ok(true));
         let failure = outcomes.into_iter().find_map(Result::err);
         Step {
@@ -109,61 +119,73 @@ impl<R: Replica + Sync> Archiver<R> {
         }
     }
 
-    /// Begins or ends tiering. `None` if it goes on.
-    async fn change_phase(&mut self) -> Option<Result<bool, String>> {
-        let (replica, old) = (&self.replica, self.replica.log().remote());
-        let local_start = replica.log().log_start_offset();
-        let must_end = |remote: &RemoteLog| {
-            let tiering = replica.config().tiering;
-            // The controller has required remote.log.delete.on.disable, which may be gone again.
-            !tiering.is_enabled || (tiering.is_copy_disabled && remote.extents.is_empty())
-        };
-        let next = match old.as_deref() {
-            Some(remote) if remote.phase == Phase::Active => {
-                // Outdated metadata could be from before tiering began.
-                if !(must_end(remote) && replica.refresh_config().await && must_end(remote)) {
-                    return None;
-                }
-                RemoteLog {
-                    phase: Phase::Deleting,
-                    start_offset: local_start,
-                    start_position: remote.end_position,
-                    extents: Vec::new(),
-                    ..remote.clone()
-                }
-            }
-            Some(remote) if remote.phase == Phase::Deleting => {
-                self.cleanups.clear();
-                self.cleanup_failure = None;
-                let folder = Folder::of(replica.key(), remote).path();
-                if let Err(reason) = self.shared.access.store.delete_all(&folder).await {
-                    return Some(Err(reason));
-                }
-                RemoteLog {
-                    phase: Phase::Off,
-                    ..remote.clone()
-                }
-            }
-            _ if !replica.config().tiering.uploads() => return Some(Ok(false)),
-            off => RemoteLog {
-                phase: Phase::Active,
-                revision: off.map_or(0, |it| it.revision),
+    /// Begins or ends tiering or a backup. `None` if the phase goes on.
+    async fn change_phase(&mut self, now_ms: i64) -> Option<bool> {
+        let old = self.replica.log().remote().unwrap_or_else(|| {
+            Arc::new(RemoteLog {
                 generation: random_id(),
-                start_offset: local_start,
-                end_offset: local_start,
-                start_position: 0,
-                end_position: 0,
-                extents: Vec::new(),
-            },
-        };
-        Some(Ok(replica.propose(next).await))
+                ..RemoteLog::default()
+            })
+        });
+        let phase = phases::next_phase(&old, self.wanted())?;
+        if matches!(phase, Phase::Deleting | Phase::Off) {
+            // Outdated metadata could be from before the phase began.
+            let is_refreshed = self.replica.refresh_config().await;
+            if !is_refreshed || phases::next_phase(&old, self.wanted()) != Some(phase) {
+                return None;
+            }
+        }
+        Some(self.begin(old, phase, now_ms).await)
+    }
+
+    fn wanted(&self) -> Wanted {
+        let tiering = self.replica.config().tiering;
+        let local_bytes = self.replica.log().size_in_bytes();
+        Wanted {
+            tiering,
+            is_backed_up: tiering.is_backed_up || self.settings.is_always_backed_up,
+            has_store: self.settings.has_store,
+            backup_bytes_max: 2 * local_bytes + self.shared.sizes.block_bytes as u64,
+        }
+    }
+
+    /// The objects of the phase before are left to a sweep.
+    async fn begin(&mut self, old: Arc<RemoteLog>, phase: Phase, now_ms: i64) -> bool {
+        let start = self.replica.log().log_start_offset();
+        let next = phases::begin(
+            &old,
+            phase,
+            start,
+            self.replica.last_stable_offset(),
+            now_ms,
+        );
+        self.next_sweep_ms = 0;
+        self.commit(&old, next, now_ms).await
+    }
+
+    /// Proposes the state that follows `old`. See [`Replica::propose`].
+    async fn commit(&mut self, old: &Arc<RemoteLog>, mut next: RemoteLog, now_ms: i64) -> bool {
+        next.lineage = old.lineage.next(self.author);
+        let drops_tail = old.tail.is_some() && old.tail != next.tail;
+        let is_committed = self.replica.propose(next).await;
+        if is_committed && drops_tail {
+            self.schedule(Cleanup::Tail(Arc::clone(old)), now_ms);
+        }
+        is_committed
     }
 
     async fn expire(&mut self, now_ms: i64) -> Result<bool, String> {
         let (log, config) = (self.replica.log(), self.replica.config());
-        let Some(remote) = log.active_remote() else {
+        let Some(old) = log.remote().filter(|it| it.is_live()) else {
             return Ok(false);
         };
+        let mut remote = RemoteLog::clone(&old);
+        if remote.phase == Phase::Backup {
+            remote.start_offset = remote.start_offset.max(log.log_start_offset());
+        } else if config.tiering.is_copy_disabled {
+            // Deletions would wait for an upload that never comes.
+            remote.complete_at = 0;
+        }
         let local_max_timestamp = match config.ages_by_newest_record {
             true => max_timestamp(log.clone()).await?,
             false => None,
@@ -176,13 +198,15 @@ impl<R: Replica + Sync> Archiver<R> {
             now_ms,
         };
         let folder = Folder::of(self.replica.key(), &remote);
-        let Some(next) = retention.apply(folder, &self.shared.reader).await? else {
+        let retained = retention.apply(folder, &self.shared.reader).await?;
+        let next = retained.unwrap_or(remote);
+        if next == *old {
             return Ok(false);
-        };
+        }
         let position = next.start_position;
-        let is_committed = self.replica.propose(next).await;
-        match is_committed && self.cleanups.len() < CLEANUPS_MAX {
-            true => self.schedule(Cleanup::Expired(remote, position), now_ms),
+        let is_committed = self.commit(&old, next, now_ms).await;
+        match is_committed {
+            true => self.schedule(Cleanup::Expired(old, position), now_ms),
             false => self.has_orphans = true,
         }
         Ok(is_committed)
@@ -192,34 +216,25 @@ impl<R: Replica + Sync> Archiver<R> {
         let (log, config) = (self.replica.log().clone(), self.replica.config());
         // In this order, a local start that the state has allowed cannot seem to lie after its end.
         let local_start = log.log_start_offset();
-        let Some(remote) = log.active_remote() else {
+        let Some(remote) = log.remote().filter(|it| it.is_live()) else {
             return Ok(false);
         };
-        let mut next = RemoteLog::clone(&remote);
-        if next.end_offset < local_start {
-            // DeleteRecords has removed these records, or retention before tiering began. The
-            // start moves too, since readers would skip a gap without an error.
-            next.end_offset = local_start;
-            next.start_offset = next.start_offset.max(local_start);
-            let is_committed = self.replica.propose(next).await;
-            if is_committed && remote.start_offset < local_start {
-                let folder = Folder::of(self.replica.key(), &remote).path();
-                logging::warn!(
-                    %folder,
-                    from = remote.start_offset,
-                    to = local_start,
-                    "the log start offset of a tiered partition has moved, since retention had \
-                     removed these records from its new leader before tiering began"
-                );
-            }
-            return Ok(is_committed);
+        if remote.end_offset < local_start {
+            return Ok(self.skip_to(&remote, local_start, now_ms).await);
         }
-        let due_to = log.settled_offset(oldest_local_ms(&config, now_ms));
-        let offsets = next.end_offset..due_to.min(self.replica.last_stable_offset());
-        if offsets.is_empty() || !config.tiering.uploads() {
+        let stable = self.replica.last_stable_offset();
+        let settled = log.settled_offset(oldest_local_ms(&config, now_ms));
+        let settled = settled.min(stable);
+        let age_ms = now_ms.saturating_sub(remote.synced_ms);
+        let is_late = !(0..self.settings.upload_interval_ms).contains(&age_ms);
+        let may_upload = remote.phase == Phase::Backup || config.tiering.uploads();
+        let end = phases::upload_end(&remote, settled, stable, is_late);
+        let Some(end) = end.filter(|_| may_upload) else {
             return Ok(false);
-        }
+        };
+        let (mut next, offsets) = (RemoteLog::clone(&remote), remote.end_offset..end);
         let shared = Arc::clone(&self.shared);
+        self.fence(&shared).check().await?;
         let permit = shared.uploads.acquire().await;
         let sizes = shared.sizes;
         let read = tokio::task::spawn_blocking(move || Object::read(&log, offsets, sizes)).await;
@@ -228,25 +243,58 @@ impl<R: Replica + Sync> Archiver<R> {
             Ok(_) | Err(ReadError::OffsetOutOfRange { .. }) => return Ok(false),
             Err(error) => return Err(error.to_string()),
         };
+        // Nothing waits for a small object, so it is replaced until it has the size of a block.
+        let is_tail = settled <= remote.end_offset
+            && object.end_offset == end
+            && (1..sizes.block_bytes).contains(&object.batch_bytes);
+        if object.end_offset >= stable {
+            next.synced_ms = now_ms;
+        }
         let had_orphans = std::mem::replace(&mut self.has_orphans, true);
-        self.put(object, &mut next, now_ms).await?;
+        self.put(object, is_tail, &mut next, now_ms).await?;
         drop(permit);
-        let is_committed = self.replica.propose(next).await;
-        if is_committed {
-            self.has_orphans = false;
-            if had_orphans {
-                self.next_sweep_ms = now_ms;
-            }
+        self.has_orphans = false;
+        let is_committed = self.commit(&remote, next, now_ms).await;
+        self.has_orphans |= !is_committed;
+        if is_committed && had_orphans {
+            self.next_sweep_ms = now_ms;
         }
         Ok(is_committed)
     }
 
+    /// DeleteRecords or retention has removed the records up to `start` before their upload. The
+    /// remote start moves too, since readers would skip a gap without an error.
+    async fn skip_to(&mut self, remote: &Arc<RemoteLog>, start: i64, now_ms: i64) -> bool {
+        let mut next = RemoteLog::clone(remote);
+        (next.start_offset, next.end_offset) = (next.start_offset.max(start), start);
+        (next.tail, next.complete_at) = (None, remote.complete_at.max(remote.reach()));
+        let is_committed = self.commit(remote, next, now_ms).await;
+        if is_committed && remote.phase == Phase::Active && remote.start_offset < start {
+            let folder = Folder::of(self.replica.key(), remote).path();
+            logging::warn!(
+                %folder,
+                from = remote.start_offset,
+                to = start,
+                "the log start offset of a tiered partition has moved, since retention had \
+                 removed these records from its new leader before tiering began"
+            );
+        }
+        is_committed
+    }
+
     /// Stores the object and the pages that it completes, and adds it to `remote`.
-    async fn put(&self, object: Object, remote: &mut RemoteLog, now_ms: i64) -> Result<(), String> {
+    async fn put(
+        &self,
+        object: Object,
+        is_tail: bool,
+        remote: &mut RemoteLog,
+        now_ms: i64,
+    ) -> Result<(), String> {
         let extent = Extent {
             level: 0,
             id: random_id(),
-            base_offset: std::mem::replace(&mut remote.end_offset, object.end_offset),
+            sequence: remote.lineage.next(self.author).sequence,
+            base_offset: remote.end_offset,
             end_offset: object.end_offset,
             position: remote.end_position,
             bytes: object.batch_bytes as u64,
@@ -254,11 +302,15 @@ impl<R: Replica + Sync> Archiver<R> {
             max_timestamp: object.max_timestamp,
             uploaded_ms: now_ms,
         };
-        if extent.bytes == 0 {
-            return Ok(());
+        remote.tail = is_tail.then_some(extent);
+        let mut pages = Vec::new();
+        if !is_tail {
+            (remote.end_offset, remote.end_position) = (extent.end_offset, extent.end_position());
+            if extent.bytes == 0 {
+                return Ok(());
+            }
+            pages = tree::append(&mut remote.extents, extent, self.shared.sizes.fan_out);
         }
-        remote.end_position = extent.end_position();
-        let pages = tree::append(&mut remote.extents, extent, self.shared.sizes.fan_out);
         let folder = Folder::of(self.replica.key(), remote);
         let Access { store, status, .. } = &self.shared.access;
         for (extent, content) in [(extent, object.content)].into_iter().chain(pages) {
@@ -272,6 +324,10 @@ impl<R: Replica + Sync> Archiver<R> {
     /// Readers on other replicas may still use an earlier state, so a cleanup waits. After a
     /// failure it does not, since only its success ends the alert.
     fn schedule(&mut self, cleanup: Cleanup, now_ms: i64) {
+        if !cleanup.is_sweep() && self.cleanups.len() >= CLEANUPS_MAX {
+            self.has_orphans = true;
+            return;
+        }
         let delay_ms = match (&cleanup, &self.cleanup_failure) {
             (Cleanup::Sweep(_), Some(_)) => 0,
             _ => self.replica.config().tiering.delete_delay_ms,
@@ -280,26 +336,57 @@ impl<R: Replica + Sync> Archiver<R> {
         self.cleanups.push_back((due_ms, cleanup));
     }
 
-    async fn clean_up(&mut self, now_ms: i64) {
-        let has_sweep = (self.cleanups.iter()).any(|(_, it)| matches!(it, Cleanup::Sweep(_)));
-        if !has_sweep
-            && now_ms >= self.next_sweep_ms
-            && let Some(remote) = self.replica.log().active_remote()
-        {
-            self.next_sweep_ms = now_ms.saturating_add(SWEEP_INTERVAL_MS);
-            self.schedule(Cleanup::Sweep(remote), now_ms);
+    /// Nothing is deleted while the store has an earlier manifest, which may name it.
+    async fn publish_and_clean_up(&mut self, now_ms: i64) -> Result<bool, String> {
+        let Some(remote) = self.replica.log().remote() else {
+            return Ok(false);
+        };
+        let shared = Arc::clone(&self.shared);
+        let fence = self.fence(&shared);
+        let sweep = self.cleanups.iter().find(|(_, it)| it.is_sweep());
+        match sweep.map(|(at_ms, _)| *at_ms) {
+            // The sweep would take the objects of a copy of this cluster for orphans.
+            Some(at_ms) if at_ms <= now_ms => self.publisher.forget(),
+            None if now_ms >= self.next_sweep_ms && remote.is_live() => {
+                self.next_sweep_ms = now_ms.saturating_add(SWEEP_INTERVAL_MS);
+                self.schedule(Cleanup::Sweep(Arc::clone(&remote)), now_ms);
+                self.publisher.forget();
+            }
+            _ => {}
         }
+        let publishing = self.publisher.publish(&self.replica, fence, &remote);
+        if !publishing.await? {
+            return Ok(false);
+        }
+        if remote.is_live() {
+            return Ok(self.clean_up(&shared, now_ms).await);
+        }
+        self.cleanups.clear();
+        self.cleanup_failure = None;
+        let folder = Folder::of(self.replica.key(), &remote);
+        let sweep = Cleanup::Sweep(Arc::clone(&remote));
+        sweep.run(folder, fence, &shared.reader).await?;
+        Ok(self.begin(remote, Phase::Off, now_ms).await)
+    }
+
+    /// Returns whether the state has changed.
+    async fn clean_up(&mut self, shared: &Shared, now_ms: i64) -> bool {
+        let fence = self.fence(shared);
         while let Some((_, cleanup)) = self.cleanups.pop_front_if(|(at_ms, _)| *at_ms <= now_ms) {
-            let (shared, is_sweep) = (&self.shared, matches!(cleanup, Cleanup::Sweep(_)));
-            let _permit = match is_sweep {
+            let _permit = match cleanup.is_sweep() {
                 true => Some(shared.sweeps.acquire().await),
                 false => None,
             };
-            let folder = Folder::of(self.replica.key(), cleanup.state());
-            let run = cleanup.run(folder, &*shared.access.store, &shared.reader);
-            let failure = match run.await {
-                Ok(missing) => missing.first().map(|name| {
-                    let count = missing.len();
+            let (state, key) = (cleanup.state(), self.replica.key());
+            let folder = Folder::of(key, state);
+            let failure = match cleanup.run(folder, fence, &shared.reader).await {
+                Ok(missing) if is_replaceable(state, &missing) => {
+                    self.cleanup_failure = None;
+                    // Further cleanups must wait for the next manifest.
+                    return self.upload_again(state, now_ms).await;
+                }
+                Ok(missing) => missing.first().map(|extent| {
+                    let (count, name) = (missing.len(), folder.name(extent));
                     format!("{count} of its objects are missing, the first of them {name}")
                 }),
                 Err(reason) => Some(reason),
@@ -307,11 +394,44 @@ impl<R: Replica + Sync> Archiver<R> {
             if failure.is_some() {
                 self.next_sweep_ms = now_ms;
             }
-            if failure.is_some() || is_sweep {
+            if failure.is_some() || cleanup.is_sweep() {
                 self.cleanup_failure = failure;
             }
         }
+        false
     }
+
+    /// Forgets the backup or the tail of the state `swept`, of which objects are missing.
+    async fn upload_again(&mut self, swept: &RemoteLog, now_ms: i64) -> bool {
+        self.next_sweep_ms = now_ms;
+        let Some(remote) = self.replica.log().remote() else {
+            return false;
+        };
+        let is_backup = (swept.phase, remote.phase) == (Phase::Backup, Phase::Backup);
+        if !is_backup && (remote.tail.is_none() || remote.tail != swept.tail) {
+            return false;
+        }
+        let folder = Folder::of(self.replica.key(), &remote).path();
+        logging::warn!(%folder, "objects are missing from the store, and are uploaded again");
+        if is_backup {
+            return self.begin(remote, Phase::Backup, now_ms).await;
+        }
+        let mut next = RemoteLog::clone(&remote);
+        (next.tail, next.synced_ms) = (None, 0);
+        self.commit(&remote, next, now_ms).await
+    }
+
+    fn fence<'a>(&self, shared: &'a Shared) -> Fence<'a> {
+        Fence {
+            store: &*shared.access.store,
+            epoch: self.settings.epoch,
+        }
+    }
+}
+
+/// Whether objects of this state are missing, and the local log has all their records.
+fn is_replaceable(state: &RemoteLog, missing: &[Extent]) -> bool {
+    !missing.is_empty() && (state.phase == Phase::Backup || missing == state.tail.as_slice())
 }
 
 /// The search may read from the disk.

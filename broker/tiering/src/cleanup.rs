@@ -1,58 +1,60 @@
 //! Deletes the objects that are not part of a partition's log.
 //!
-//! Both ways are safe with any state that was once committed, so they need no leadership: a later
-//! state adds only objects and pages that end after this state's end.
+//! All ways are safe with any state that was once committed, so they need no leadership: a later
+//! state adds only objects and pages with a later sequence. The manifest of that state, or of a
+//! later one, must be in the store.
 
-use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
 use streamgauge_storage::log::remote::{Extent, RemoteLog};
 
-use crate::names::{Folder, end_offset_of};
+use crate::epochs::Fence;
+use crate::names::Folder;
 use crate::reader::Reader;
-use crate::store::Store;
+use crate::survey::Survey;
 
 pub enum Cleanup {
     /// The objects of a state that end at or before a position, after retention has removed them.
     Expired(Arc<RemoteLog>, u64),
+    /// The tail of a state, after the next state has replaced it.
+    Tail(Arc<RemoteLog>),
     /// Whatever else the store lists: failed uploads, and what another leader did not get to.
     Sweep(Arc<RemoteLog>),
 }
 
 impl Cleanup {
     pub fn state(&self) -> &RemoteLog {
-        let (Self::Expired(remote, _) | Self::Sweep(remote)) = self;
+        let (Self::Expired(remote, _) | Self::Tail(remote) | Self::Sweep(remote)) = self;
         remote
     }
 
-    /// Returns the names of the objects that the state has and the store does not.
+    pub fn is_sweep(&self) -> bool {
+        matches!(self, Self::Sweep(_))
+    }
+
+    /// A sweep returns the objects that the state has and the store does not.
     pub async fn run(
         &self,
         folder: Folder,
-        store: &dyn Store,
+        fence: Fence<'_>,
         reader: &Reader,
-    ) -> Result<Vec<String>, String> {
-        let remote = self.state();
-        let end = match self {
-            Self::Expired(_, position) => *position,
-            Self::Sweep(_) => remote.end_position,
-        };
-        let extents = ending_in(remote.start_position..end, remote, folder, reader).await?;
-        let mut names: BTreeSet<String> = extents.iter().map(|it| folder.name(it)).collect();
+    ) -> Result<Vec<Extent>, String> {
         let unwanted = match self {
-            Self::Expired(..) => std::mem::take(&mut names).into_iter().collect(),
-            Self::Sweep(_) => {
-                let mut listed = store.list(&folder.path()).await?;
-                listed.retain(|name| {
-                    let end = end_offset_of(name);
-                    !names.remove(name) && end.is_some_and(|end| end <= remote.end_offset)
-                });
-                listed
+            Self::Expired(remote, end) => {
+                ending_in(remote.start_position..*end, remote, folder, reader).await?
+            }
+            Self::Tail(remote) => Vec::from_iter(remote.tail),
+            Self::Sweep(remote) => {
+                let survey = Survey::of(fence.store, folder, remote).await?;
+                let missing = survey.missing();
+                fence.delete(survey.orphans).await?;
+                return Ok(missing);
             }
         };
-        store.delete(unwanted).await?;
-        Ok(names.into_iter().collect())
+        let names = Vec::from_iter(unwanted.iter().map(|it| folder.name(it)));
+        fence.delete(names).await?;
+        Ok(Vec::new())
     }
 }
 

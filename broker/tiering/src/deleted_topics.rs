@@ -17,7 +17,8 @@ use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
 use crate::cache::Access;
-use crate::store::Store;
+use crate::epochs::Fence;
+use crate::images;
 
 const SUBJECT: &str = "the search for objects of deleted topics";
 /// An upload may arrive after its topic's objects were deleted.
@@ -67,10 +68,14 @@ async fn search(
             searched_at = None;
         }
         was_controller = is_controller;
-        if searched_at.is_none_or(|at| at.elapsed() >= SEARCH_INTERVAL) {
+        if searched_at.is_none_or(|at| at.elapsed() >= SEARCH_INTERVAL)
+            && let Some(epoch) = images::epoch_of(node)
+        {
+            let store = &*access.store;
+            let fence = Fence { store, epoch };
             let deleted: HashSet<Uuid> = deletions.borrow_and_update().iter().copied().collect();
-            let outcome = match mark(&*access.store, &deleted).await {
-                Ok(()) if is_controller => delete_strays(node, &*access.store, &mut reported).await,
+            let outcome = match mark(fence, &deleted).await {
+                Ok(()) if is_controller => delete_strays(node, fence, &mut reported).await,
                 marked => marked.map(|()| true),
             };
             match outcome {
@@ -94,31 +99,38 @@ fn marker_folder(topic_id: &str) -> String {
     format!("{topic_id}/deleted")
 }
 
+/// A topic that an earlier epoch has deleted may have been restored.
+fn marker_name(fence: Fence<'_>, topic_id: &str) -> String {
+    format!("{}/{}", marker_folder(topic_id), fence.epoch)
+}
+
 /// Marks the folders of those `deleted` topics that have objects.
-pub async fn mark(store: &dyn Store, deleted: &HashSet<Uuid>) -> Result<(), String> {
+pub async fn mark(fence: Fence<'_>, deleted: &HashSet<Uuid>) -> Result<(), String> {
     if deleted.is_empty() {
         return Ok(());
     }
-    for topic_id in store.top_folders().await? {
+    fence.check().await?;
+    for topic_id in fence.store.top_folders().await? {
         if from_base64(&topic_id).is_some_and(|id| deleted.contains(&id)) {
-            let name = format!("{}/marker", marker_folder(&topic_id));
-            store.put(&name, Bytes::from_static(b"deleted\n")).await?;
+            let name = marker_name(fence, &topic_id);
+            let content = Bytes::from_static(b"deleted\n");
+            fence.store.put(&name, content).await?;
         }
     }
     Ok(())
 }
 
 /// Returns `false`, and deletes nothing, if the folder has no marker.
-pub async fn delete_if_marked(store: &dyn Store, topic_id: &str) -> Result<bool, String> {
-    let markers = store.list(&marker_folder(topic_id)).await?;
-    if markers.is_empty() {
+pub async fn delete_if_marked(fence: Fence<'_>, topic_id: &str) -> Result<bool, String> {
+    let markers = fence.store.list(&marker_folder(topic_id)).await?;
+    if !markers.contains(&marker_name(fence, topic_id)) {
         return Ok(false);
     }
     // The marker goes last, so that another controller can finish the deletion.
-    let mut objects = store.list(topic_id).await?;
+    let mut objects = fence.store.list(topic_id).await?;
     objects.retain(|name| !markers.contains(name));
-    store.delete(objects).await?;
-    store.delete(markers).await?;
+    fence.delete(objects).await?;
+    fence.delete(markers).await?;
     Ok(true)
 }
 
@@ -126,10 +138,10 @@ pub async fn delete_if_marked(store: &dyn Store, topic_id: &str) -> Result<bool,
 /// folders that the log has named.
 async fn delete_strays(
     node: &Node,
-    store: &dyn Store,
+    fence: Fence<'_>,
     reported: &mut HashSet<String>,
 ) -> Result<bool, String> {
-    let mut folders = store.top_folders().await?;
+    let mut folders = fence.store.top_folders().await?;
     let keep_strays = |folders: &mut Vec<String>| {
         let topics = topic_ids(node);
         folders.retain(|name| from_base64(name).is_some_and(|id| !topics.contains(&id)));
@@ -138,21 +150,18 @@ async fn delete_strays(
     if folders.is_empty() {
         return Ok(true);
     }
-    // A deposed controller may not know the newest topics. This entry changes nothing, and its
-    // commit proves that the metadata log here has every topic that the listing could show.
-    let log = node.controller.log();
-    if log.delete_records(0).await.is_err() {
-        return Ok(false);
-    }
-    let high_watermark = log.view().high_watermark();
-    node.controller.wait_applied(high_watermark).await;
-    if node.controller.applied_offset() < high_watermark {
+    // The image must have every topic that the listing could show.
+    if !images::is_current(node).await {
         return Ok(false);
     }
     keep_strays(&mut folders);
+    // A restore must not bring back a topic without its objects.
+    if !images::publish(node, fence).await? {
+        return Ok(false);
+    }
     reported.retain(|name| folders.contains(name));
     for topic_id in folders {
-        if delete_if_marked(store, &topic_id).await? {
+        if delete_if_marked(fence, &topic_id).await? {
             logging::info!(%topic_id, "the objects of a deleted topic were removed");
         } else if reported.insert(topic_id.clone()) {
             logging::warn!(

@@ -2,28 +2,41 @@
 //! that all replicas can remove them from their disks.
 //!
 //! The partition's Raft log says what is in the store, as a
-//! [`RemoteLog`](streamgauge_storage::log::remote::RemoteLog). The store is never asked what the
-//! log contains. docs/internals/tiered-storage.md gives the reasons.
+//! [`RemoteLog`](streamgauge_storage::log::remote::RemoteLog). The store has a copy of that state
+//! and of the metadata, from which only a [`restore`] reads. docs/internals/tiered-storage.md gives
+//! the reasons.
 
 mod supervisor;
 
 mod deleted_topics;
+pub mod restore;
 
 mod archiver;
+mod images;
 
 mod cleanup;
+mod internal_topics;
+mod publisher;
 mod retention;
 
+mod manifest;
+mod phases;
 mod reader;
 
 mod cache;
-mod names;
+mod document;
+mod epochs;
 mod object;
+mod survey;
 
+mod names;
+mod replica;
 mod store;
 mod tree;
 
 #[cfg(test)]
 mod tests;
 
+pub use manifest::Manifest;
+pub use store::{Reply, Store};
 pub use supervisor::start;

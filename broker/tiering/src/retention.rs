@@ -1,7 +1,7 @@
 //! Applies `retention.ms` and `retention.bytes` to the objects of a partition.
 
 use streamgauge_config::TopicConfig;
-use streamgauge_storage::log::remote::{Extent, RemoteLog};
+use streamgauge_storage::log::remote::{Extent, Phase, RemoteLog};
 
 use crate::names::Folder;
 use crate::reader::Reader;
@@ -54,8 +54,10 @@ impl Retention<'_> {
             .saturating_sub(extent.end_position());
         let is_in_excess = u64::try_from(self.config.retention_bytes)
             .is_ok_and(|bytes_max| bytes_after + self.local_bytes >= bytes_max);
+        // A backup only follows the start of the local log.
         extent.end_offset <= self.remote.start_offset
-            || self.config.cleanup_policy.delete
+            || self.remote.phase == Phase::Active
+                && self.config.cleanup_policy.delete
                 && (is_in_excess || extent.level == 0 && self.is_too_old(extent))
     }
 

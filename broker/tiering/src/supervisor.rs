@@ -1,4 +1,4 @@
-//! Runs an [`Archiver`] for each tiered partition that this broker leads.
+//! Runs an [`Archiver`] for each tiered or backed-up partition that this broker leads.
 
 use std::collections::HashMap;
 use std::io;
@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use streamgauge_cluster::cluster::node::Node;
-use streamgauge_cluster::controller::levels::Format;
 use streamgauge_config::TopicConfig;
 use streamgauge_process::clock;
 use streamgauge_replica::shard::handle::{PartitionHandle, ShardHandle};
@@ -18,11 +17,13 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use crate::archiver::{Archiver, Replica, Shared};
+use crate::archiver::{Archiver, Settings, Shared};
 use crate::cache::Access;
-use crate::deleted_topics;
+use crate::internal_topics::is_always_backed_up;
 use crate::object::Sizes;
+use crate::replica::Replica;
 use crate::store::ConfiguredStore;
+use crate::{deleted_topics, images};
 
 const THREADS: usize = 2;
 /// Every request to a folder that hangs takes one of these.
@@ -54,10 +55,13 @@ pub fn start(
     }
     Ok(async move {
         let interval = config.task_interval;
-        let deleting = deleted_topics::run(Arc::clone(&node), access, interval);
+        let deleting = futures_util::future::join(
+            images::run(Arc::clone(&node), access.clone(), interval),
+            deleted_topics::run(Arc::clone(&node), access, interval),
+        );
         tokio::select! {
             () = supervise(&node, &shared, interval) => {}
-            () = deleting, if threads.is_some() => {}
+            _ = deleting, if threads.is_some() => {}
         }
     })
 }
@@ -87,12 +91,24 @@ impl Drop for Threads {
 
 async fn supervise(node: &Arc<Node>, shared: &Arc<Shared>, interval: Duration) {
     let mut tasks: HashMap<PartitionKey, JoinHandle<()>> = HashMap::new();
+    let config = node.config.remote();
+    let has_store = config.store.is_some();
     loop {
         tasks.retain(|_, task| !task.is_finished());
-        let may_write = (node.controller).read(|image| image.may_write(Format::TieredStorage));
-        for topic in node.topics.all().into_iter().filter(|_| may_write) {
+        // The controller claims the store only once the cluster's level allows remote logs.
+        let Some(epoch) = images::epoch_of(node) else {
+            sleep(interval).await;
+            continue;
+        };
+        for topic in node.topics.all() {
+            let settings = Settings {
+                epoch,
+                upload_interval_ms: config.upload_interval_ms,
+                has_store,
+                is_always_backed_up: has_store && is_always_backed_up(&topic.name),
+            };
             for partition in topic.handles() {
-                if !needs_archiver(&topic, &partition) {
+                if !needs_archiver(&topic, &partition, settings) {
                     continue;
                 }
                 tasks.entry(partition.view().key()).or_insert_with(|| {
@@ -101,8 +117,9 @@ async fn supervise(node: &Arc<Node>, shared: &Arc<Shared>, interval: Duration) {
                         topic: Arc::clone(&topic),
                         partition,
                     };
-                    let archiver = Archiver::new(Arc::clone(shared), led);
-                    shared.access.runtime.spawn(archive(archiver, interval))
+                    let archiver = Archiver::new(Arc::clone(shared), led, settings);
+                    let archiving = archive(archiver, settings, interval);
+                    shared.access.runtime.spawn(archiving)
                 });
             }
             tokio::task::coop::consume_budget().await;
@@ -111,24 +128,27 @@ async fn supervise(node: &Arc<Node>, shared: &Arc<Shared>, interval: Duration) {
     }
 }
 
-fn needs_archiver(topic: &TopicHandle, partition: &PartitionHandle) -> bool {
-    let view = partition.view();
+fn needs_archiver(topic: &TopicHandle, partition: &PartitionHandle, settings: Settings) -> bool {
+    let (view, tiering) = (partition.view(), topic.config().tiering);
+    // Most partitions of the groups' topic never have a record.
+    let needs_backup =
+        (tiering.is_backed_up || settings.is_always_backed_up) && view.last_stable_offset() > 0;
     let has_objects = || {
         view.reader()
             .remote()
             .is_some_and(|it| it.phase != Phase::Off)
     };
-    view.is_serving() && (topic.config().tiering.uploads() || has_objects())
+    view.is_serving() && (tiering.uploads() || needs_backup || has_objects())
 }
 
-async fn archive(mut archiver: Archiver<Led>, interval: Duration) {
+async fn archive(mut archiver: Archiver<Led>, settings: Settings, interval: Duration) {
     let led = &archiver.replica;
     let subject = format!("partition {}-{}", led.topic.name, led.key().index);
     let (node, leader_epoch) = (Arc::clone(&led.node), led.partition.view().leader_epoch());
     let status = node.topics.remote_status();
     // Another leader may have deleted objects, so the cleanups of an earlier term are outdated.
     let is_needed = |led: &Led| {
-        needs_archiver(&led.topic, &led.partition)
+        needs_archiver(&led.topic, &led.partition, settings)
             && led.partition.view().leader_epoch() == leader_epoch
     };
     while is_needed(&archiver.replica) {
@@ -164,6 +184,10 @@ impl Replica for Led {
 
     fn last_stable_offset(&self) -> i64 {
         self.partition.view().last_stable_offset()
+    }
+
+    fn leader_epoch(&self) -> i32 {
+        self.partition.view().leader_epoch()
     }
 
     fn config(&self) -> Arc<TopicConfig> {

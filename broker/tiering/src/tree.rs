@@ -16,16 +16,18 @@ use streamgauge_storage::log::remote::Extent;
 pub type Page = Arc<[Extent]>;
 
 /// Adds an object to a root, and returns the pages that must be in the store before that root
-/// counts. Each of them ends with the new object, on which the sweep relies.
+/// counts. Each of them has the sequence of the new object, on which the sweep relies.
 pub fn append(root: &mut Vec<Extent>, object: Extent, fan_out: usize) -> Vec<(Extent, Bytes)> {
     let (mut last, mut pages) = (object, Vec::new());
     loop {
         root.push(last);
         let run = root.iter().rev().take_while(|it| it.level == last.level);
-        if run.count() < fan_out {
+        // A restore may have left a longer run, by adding the tail.
+        let count = run.count();
+        if count < fan_out {
             return pages;
         }
-        let children = root.split_off(root.len() - fan_out);
+        let children = root.split_off(root.len() - count);
         let mut content = Vec::new();
         Extent::encode_all(&children, &mut content);
         content.extend(crc32fast::hash(&content).to_be_bytes());

@@ -155,8 +155,8 @@ impl Findings {
         self.check_certificates(id, machine, now_ms);
         if let Some(failure) = &machine.remote_failure {
             let summary = format!(
-                "The remote store fails on broker {id}, so tiered topics may fill its disk, and \
-                 readers of old records wait. It fails for {failure}"
+                "The remote store fails on broker {id}, so tiered topics may fill its disk, \
+                 readers of old records may wait, and backups fall behind. It fails for {failure}"
             );
             let key = Key::new(Kind::RemoteStoreFailing, id);
             self.add(key, self.delay_ms, &summary);

@@ -86,7 +86,8 @@ pub struct Core {
 }
 
 /// Opens the metadata, connects to the other brokers through `connect` (a broker alone has no
-/// transport), and returns when the cluster knows this broker. Must be called on a tokio runtime.
+/// transport), and returns when the cluster knows this broker and is not being restored. Must be
+/// called on a tokio runtime.
 pub async fn start(
     ground: Ground,
     connect: impl FnOnce(&Identity, Arc<dyn Inbox>) -> Result<Option<Arc<dyn Transport>>, ServeError>,
@@ -312,6 +313,11 @@ pub async fn start(
     tokio::select! {
         biased;
         registered = node.register(&info) => registered.map_err(ServeError::Refused)?,
+        reason = node.cluster.disowned() => return Err(refused(reason)),
+    }
+    tokio::select! {
+        biased;
+        () = streamgauge_tiering::restore::run(&node, &disk) => {}
         reason = node.cluster.disowned() => return Err(refused(reason)),
     }
     broker.follow_coordinators();

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -13,6 +14,7 @@ use streamgauge_cluster::cluster::rejoin::{self, Answer};
 use streamgauge_cluster::controller::METADATA_TOPIC;
 use streamgauge_cluster::controller::decide::Refusal;
 use streamgauge_config::BrokerConfig;
+use streamgauge_config::remote::RESTORE;
 use streamgauge_process::{ids, logging};
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_replica::peers::guest::{self, Guest, Response};
@@ -20,6 +22,7 @@ use streamgauge_storage::StorageError;
 use streamgauge_storage::checkpoint::MetaProperties;
 use streamgauge_storage::disk::Disk;
 use streamgauge_storage::log::Log;
+use streamgauge_tiering::restore::find_cluster;
 use streamgauge_transport::tls::PeerTls;
 use tokio::net::TcpListener;
 
@@ -60,6 +63,25 @@ pub(super) async fn if_empty(
         logging::warn!("this broker has lost its data; it copies its replicas from the others");
     }
     Ok(())
+}
+
+/// The settings with which to start. A founder of a restored cluster takes the id of the lost one.
+pub(super) async fn config_for_restore(
+    config: &Arc<BrokerConfig>,
+    disk: &dyn Disk,
+    directory: &Path,
+) -> Result<Arc<BrokerConfig>, ServeError> {
+    let is_founder = config.voters().contains(&config.node_id);
+    if !(config.remote().restores && is_founder && is_empty(disk, directory)?) {
+        return Ok(Arc::clone(config));
+    }
+    let found = find_cluster(config).await;
+    let mut config = BrokerConfig::clone(config);
+    config.cluster_id = Some(found.map_err(|reason| ServeError::Security {
+        part: RESTORE.to_owned(),
+        reason,
+    })?);
+    Ok(Arc::new(config))
 }
 
 /// Whether the directory has neither an identity nor replicas. A first start that was interrupted

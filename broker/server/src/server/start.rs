@@ -245,6 +245,7 @@ async fn start_guarded(
     if let Some(socket) = &peer_socket {
         rejoin::if_empty(&config, &*disk, &directory, socket, peer_tls.as_ref()).await?;
     }
+    let config = rejoin::config_for_restore(&config, &*disk, &directory).await?;
 
     let cluster = Arc::new(Cluster::new(config.node_id));
     let disk = match space::open(&config, Arc::clone(&disk), &directory) {

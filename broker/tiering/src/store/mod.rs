@@ -36,14 +36,10 @@ pub trait Store: Send + Sync {
 
     /// An object that does not exist is no error.
     fn delete(&self, names: Vec<String>) -> Reply<'_, ()>;
-
-    fn delete_all<'a>(&'a self, folder: &'a str) -> Reply<'a, ()> {
-        Box::pin(async move { self.delete(self.list(folder).await?).await })
-    }
 }
 
 /// This cluster's part of the store in the broker's settings. It is opened by the first request, so
-/// a broker also starts while the store is down.
+/// a broker also starts while the store is down. With an empty cluster id, it is the whole store.
 pub struct ConfiguredStore {
     config: Option<StoreConfig>,
     cluster_id: String,

@@ -1,14 +1,17 @@
-//! Random histories of a tiered partition, against the list of the batches that were appended.
+//! Random histories of a tiered or backed-up partition, against the list of the batches that were
+//! appended.
 //!
 //! After each step, the leader must return every record within retention while the store works. No
 //! replica may return anything wrong, or "out of range", whatever the store does. The follower runs
-//! an archiver too, like a leader that has not heard of its deposal.
+//! an archiver too, like a leader that has not heard of its deposal. A restore must give a
+//! prefix of the log after each step, also while the cluster before the last restore runs on.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
 use proptest::prelude::*;
+use streamgauge_cluster::controller::store_claim::Epoch;
 use streamgauge_config::ConfigLoader;
 use streamgauge_protocol::batch::{
     BatchBuilder, BatchHeader, BatchIter, TransactionMarker, TransactionResult,
@@ -17,9 +20,10 @@ use streamgauge_replica::shard::tiers::{RemoteError, Tiers, WAIT_MAX, Wanted};
 use streamgauge_storage::log::ReadError;
 use tokio::time::Instant;
 
-use super::memory_store::{Fault, MemoryStore};
+use super::memory_store::{FIRST_EPOCH, Fault, MemoryStore};
 use super::replicas::{Group, KEY, Member, Proposals};
-use crate::archiver::{Archiver, Shared};
+use crate::archiver::{Archiver, Settings, Shared};
+use crate::names::sequence_of;
 use crate::object::Sizes;
 use crate::reader::Reader;
 
@@ -28,10 +32,11 @@ const SIZES: Sizes = Sizes {
     object_bytes: 350,
     fan_out: 2,
 };
-const DAY_MS: i64 = 86_400_000;
+pub const DAY_MS: i64 = 86_400_000;
+pub const UPLOAD_INTERVAL_MS: i64 = 300;
 
 #[derive(Debug, Clone, Copy)]
-enum Step {
+pub enum Step {
     /// Producer 0 has no transactions. The timestamp is so much before the clock.
     Append {
         producer: i64,
@@ -54,15 +59,20 @@ enum Step {
     },
     Store(Fault),
     Raft(Proposals),
+    Restore,
+    OldClustersDelete,
 }
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
-    use Fault::{DelaysUploads, Down, FlipsBits, HidesObjects, LosesAnswers, Slow};
+    use Fault::{
+        DelaysDeletions, DelaysUploads, Down, FlipsBits, HidesObjects, LosesAnswers, Slow,
+    };
     let faults = vec![
         Down,
         Slow,
         LosesAnswers,
         DelaysUploads,
+        DelaysDeletions,
         HidesObjects,
         FlipsBits,
     ];
@@ -81,29 +91,36 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
         6 => Just(Step::Store(Fault::None)),
         2 => prop::sample::select(mishaps).prop_map(Step::Raft),
         5 => Just(Step::Raft(Proposals::Commit)),
+        1 => Just(Step::Restore),
+        2 => Just(Step::OldClustersDelete),
     ];
     prop::collection::vec(step, 1..200)
 }
 
-struct Appended {
-    header: BatchHeader,
-    batch: Bytes,
-    is_aborted: bool,
+pub struct Appended {
+    pub header: BatchHeader,
+    pub batch: Bytes,
+    pub is_aborted: bool,
 }
 
-struct World {
-    store: Arc<MemoryStore>,
-    group: Arc<Mutex<Group>>,
-    archivers: Vec<Archiver<Member>>,
-    now_ms: i64,
-    appended: Vec<Appended>,
+pub struct World {
+    pub store: Arc<MemoryStore>,
+    pub epoch: Epoch,
+    pub group: Arc<Mutex<Group>>,
+    pub archivers: Vec<Archiver<Member>>,
+    /// Those of the clusters that a restore has replaced.
+    pub old_archivers: Vec<Archiver<Member>>,
+    pub now_ms: i64,
+    pub appended: Vec<Appended>,
     /// The places in `appended` of each open transaction.
-    open: BTreeMap<i64, Vec<usize>>,
-    deleted_to: i64,
+    pub open: BTreeMap<i64, Vec<usize>>,
+    pub deleted_to: i64,
+    /// How far a restore has been seen to reach.
+    pub saved_to: Option<i64>,
 }
 
 impl World {
-    fn new(retention_ms: i64, retention_bytes: i64) -> Self {
+    pub fn new(retention_ms: i64, retention_bytes: i64) -> Self {
         let mut config = ConfigLoader::new().finish("test").unwrap().topic_defaults;
         (config.retention_ms, config.retention_bytes) = (retention_ms, retention_bytes);
         config.tiering.is_enabled = true;
@@ -111,26 +128,35 @@ impl World {
         config.tiering.local_retention_bytes = 300;
         config.tiering.delete_delay_ms = 100;
         let mut world = Self {
-            store: Arc::default(),
+            store: Arc::new(MemoryStore::claimed()),
+            epoch: FIRST_EPOCH,
             group: Arc::new(Mutex::new(Group::new(config))),
             archivers: Vec::new(),
+            old_archivers: Vec::new(),
             now_ms: 1_000,
             appended: Vec::new(),
             open: BTreeMap::new(),
             deleted_to: 0,
+            saved_to: None,
         };
         world.archivers = vec![world.archiver(0), world.archiver(1)];
         world
     }
 
-    fn group(&self) -> MutexGuard<'_, Group> {
+    pub fn group(&self) -> MutexGuard<'_, Group> {
         self.group.lock().unwrap()
     }
 
-    fn archiver(&self, id: usize) -> Archiver<Member> {
+    pub fn archiver(&self, id: usize) -> Archiver<Member> {
         let (group, log) = (Arc::clone(&self.group), self.group().logs[id].reader());
         let shared = Shared::new(self.store.access(), 1 << 20, SIZES);
-        Archiver::new(shared, Member { group, id, log })
+        let settings = Settings {
+            epoch: self.epoch,
+            upload_interval_ms: UPLOAD_INTERVAL_MS,
+            has_store: true,
+            is_always_backed_up: false,
+        };
+        Archiver::new(shared, Member { group, id, log }, settings)
     }
 
     fn append(&mut self, batch: Bytes) {
@@ -142,13 +168,16 @@ impl World {
         });
     }
 
-    async fn take(&mut self, step: Step) {
+    pub async fn take(&mut self, step: Step) {
         let (leader, now_ms) = (self.group().leader, self.now_ms);
+        let first_producer = 10 * self.epoch.number as i64;
         match step {
             Step::Append { producer, age_ms } => {
                 let (mut batch, count) = (BatchBuilder::new(), self.appended.len());
                 if producer > 0 {
-                    batch = batch.producer(producer, 0, 0).transactional();
+                    batch = batch
+                        .producer(first_producer + producer, 0, 0)
+                        .transactional();
                     self.open.entry(producer).or_default().push(count);
                 }
                 let value = count.to_string();
@@ -169,7 +198,8 @@ impl World {
                     },
                     coordinator_epoch: 0,
                 };
-                self.append(marker.to_batch(producer, 0, now_ms).unwrap());
+                let batch = marker.to_batch(first_producer + producer, 0, now_ms);
+                self.append(batch.unwrap());
             }
             Step::Wait(time_ms) => self.now_ms += time_ms,
             Step::Archive { is_leader } => {
@@ -193,13 +223,18 @@ impl World {
             }
             Step::Store(fault) => self.store.set_fault(fault),
             Step::Raft(proposals) => self.group().proposals = proposals,
+            Step::Restore => self.restore().await,
+            Step::OldClustersDelete => drop(self.let_old_clusters_delete().await),
         }
     }
 
-    async fn check(&self, salt: usize) {
+    pub async fn check(&self, salt: usize) {
         let leader = self.group().leader;
         self.check_start();
-        let works = matches!(self.store.fault(), Fault::None | Fault::DelaysUploads);
+        let works = matches!(
+            self.store.fault(),
+            Fault::None | Fault::DelaysUploads | Fault::DelaysDeletions
+        );
         for id in 0..2 {
             if let Err(error) = self.read_all(id, salt).await {
                 assert!(RemoteError::of(&error).is_some(), "replica {id}: {error}");
@@ -214,9 +249,10 @@ impl World {
         let group = self.group();
         let start = group.logs[group.leader].reader().earliest_offset();
         assert!(start >= self.deleted_to);
-        let mut bytes_after = 0;
+        // A restored log has an entry without records.
+        let mut bytes_after = 100 * i64::from(self.epoch != FIRST_EPOCH);
         for Appended { header, batch, .. } in self.appended.iter().rev() {
-            let (age_ms, config) = (self.now_ms - header.max_timestamp, &group.config);
+            let (age_ms, config) = (self.now_ms - header.largest_timestamp(), &group.config);
             let may_go = header.base_offset < self.deleted_to
                 || (0..age_ms).contains(&config.retention_ms)
                 || (0..=bytes_after).contains(&config.retention_bytes);
@@ -254,6 +290,7 @@ impl World {
             }
         }
         assert!(expected.next().is_none(), "records are missing");
+        let kept = Vec::from_iter(kept.iter().filter(|it| it.header.records_count > 0));
         let Some(probe) = kept.get(salt * 7 % kept.len().max(1)) else {
             return Ok(());
         };
@@ -266,7 +303,7 @@ impl World {
     }
 
     /// Ends all faults and transactions, and lets both replicas do all that they can.
-    async fn settle(&mut self) {
+    pub async fn settle(&mut self) {
         self.take(Step::Store(Fault::None)).await;
         self.take(Step::Raft(Proposals::Commit)).await;
         for producer in 1..3 {
@@ -275,7 +312,7 @@ impl World {
         }
         let leader = self.group().leader;
         self.archivers[leader] = self.archiver(leader);
-        for wait_ms in [1_000, 1_000, DAY_MS, 1_000] {
+        for wait_ms in [1_000, 1_000, DAY_MS, 1_000, 1_000] {
             self.now_ms += wait_ms;
             loop {
                 let step = self.archivers[leader].step(self.now_ms).await;
@@ -291,22 +328,28 @@ impl World {
         }
     }
 
-    /// After [`Self::settle`]: nothing is local, and the store has no more than retention allows.
-    fn check_tidy(&self) {
+    /// After [`Self::settle`]: nothing of a tiered log is local, and the store has no more than
+    /// retention allows.
+    pub fn check_tidy(&self) {
         let group = self.group();
         let remote = group.logs[0].remote().unwrap();
-        assert!(
-            group
-                .logs
-                .iter()
-                .all(|it| it.log_start_offset() == group.end_offset())
-        );
-        assert!(group.config.retention_ms < 0 || remote.size_in_bytes() == 0);
-        if let Ok(bytes_max) = u64::try_from(group.config.retention_bytes) {
+        let is_tiered = group.config.tiering.is_enabled;
+        let starts = Vec::from_iter(group.logs.iter().map(|it| it.log_start_offset()));
+        if is_tiered {
+            assert_eq!(starts, [group.end_offset(); 2]);
+            assert!(group.config.retention_ms < 0 || remote.size_in_bytes() == 0);
+        } else {
+            assert_eq!(remote.start_offset, starts[group.leader]);
+        }
+        if is_tiered && let Ok(bytes_max) = u64::try_from(group.config.retention_bytes) {
             assert!(remote.size_in_bytes() <= bytes_max + SIZES.object_bytes as u64);
         }
-        let mut covered_to = 0;
-        for name in self.store.names().iter().filter(|it| it.ends_with(".log")) {
+        let (mut covered_to, last_sequence) = (0, remote.lineage.sequence);
+        let objects = self.store.objects();
+        for name in objects.iter().filter(|it| !it.ends_with(".page")) {
+            if self.may_have_orphans(is_tiered) && sequence_of(name) > Some(last_sequence) {
+                continue;
+            }
             // A failed first attempt to begin tiering uploads nothing.
             assert!(name.contains(&format!("{:016x}", remote.generation)));
             let mut offsets = name.rsplit('/').next().unwrap().split('-');
@@ -318,9 +361,15 @@ impl World {
             covered_to = end;
         }
     }
+
+    /// The last uploads of an old cluster, or of a backup's deposed leader, stay until the log has
+    /// had as many states.
+    fn may_have_orphans(&self, is_tiered: bool) -> bool {
+        !is_tiered || self.epoch != FIRST_EPOCH
+    }
 }
 
-fn run(history: impl Future<Output = ()>) {
+pub fn run(history: impl Future<Output = ()>) {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     let runtime = runtime.enable_time().start_paused(true).build().unwrap();
     runtime.block_on(history);
@@ -338,21 +387,31 @@ proptest! {
         steps in steps(),
         retention_ms in prop_oneof![Just(-1), 500..3_000i64],
         retention_bytes in prop_oneof![Just(-1), 1_000..5_000i64],
+        is_backup in prop::bool::weighted(0.3),
     ) {
         run(async {
             let mut world = World::new(retention_ms, retention_bytes);
+            if is_backup {
+                world.back_up_instead();
+            }
             for (number, step) in steps.into_iter().enumerate() {
                 world.take(step).await;
                 world.check(number).await;
+                world.check_restorable().await;
             }
             world.settle().await;
+            if world.may_have_orphans(!is_backup) {
+                // Retention has added states since the last sweep.
+                world.settle().await;
+            }
             world.check_tidy();
+            world.check_all_restorable().await;
         });
     }
 }
 
 /// A partition whose 30 batches are only in the store.
-async fn archived() -> World {
+pub async fn archived() -> World {
     let mut world = World::new(-1, -1);
     for age_ms in 0..30 {
         world
@@ -367,7 +426,7 @@ async fn archived() -> World {
     world
 }
 
-fn reconfigure(world: &World, change: impl FnOnce(&mut streamgauge_config::TopicConfig)) {
+pub fn reconfigure(world: &World, change: impl FnOnce(&mut streamgauge_config::TopicConfig)) {
     let mut group = world.group();
     change(Arc::make_mut(&mut group.config));
     group.configure();
@@ -381,13 +440,13 @@ fn switching_off_deletes_the_objects_even_if_the_consent_is_removed_at_once() {
         reconfigure(&world, |config| config.tiering.is_enabled = false);
         world.deleted_to = 60;
         world.settle().await;
-        assert_eq!(world.store.names(), [""; 0]);
+        assert_eq!(world.store.objects(), [""; 0]);
         reconfigure(&world, |config| config.tiering.is_enabled = true);
         let (producer, age_ms) = (0, 0);
         world.take(Step::Append { producer, age_ms }).await;
         world.settle().await;
         world.check_tidy();
-        assert_eq!(world.store.names().len(), 1);
+        assert_eq!(world.store.objects().len(), 1);
     });
 }
 
@@ -395,15 +454,15 @@ fn switching_off_deletes_the_objects_even_if_the_consent_is_removed_at_once() {
 fn without_copies_retention_takes_the_objects_first_and_then_the_segments() {
     run(async {
         let mut world = archived().await;
-        let names = world.store.names();
+        let names = world.store.objects();
         reconfigure(&world, |config| config.tiering.is_copy_disabled = true);
         let (producer, age_ms) = (0, 0);
         world.take(Step::Append { producer, age_ms }).await;
         world.settle().await;
-        assert_eq!(world.store.names(), names);
+        assert_eq!(world.store.objects(), names);
         reconfigure(&world, |config| config.retention_ms = DAY_MS / 2);
         world.settle().await;
-        assert_eq!(world.store.names(), [""; 0]);
+        assert_eq!(world.store.objects(), [""; 0]);
         assert_eq!(world.group().logs[1].reader().earliest_offset(), 62);
     });
 }
@@ -412,18 +471,18 @@ fn without_copies_retention_takes_the_objects_first_and_then_the_segments() {
 fn a_local_record_ages_the_objects_under_the_newest_clock() {
     run(async {
         let mut world = archived().await;
-        let names = world.store.names();
+        let names = world.store.objects();
         reconfigure(&world, |config| {
             config.tiering.is_copy_disabled = true;
             config.ages_by_newest_record = true;
             config.retention_ms = DAY_MS / 2;
         });
         world.settle().await;
-        assert_eq!(world.store.names(), names);
+        assert_eq!(world.store.objects(), names);
         let (producer, age_ms) = (0, 0);
         world.take(Step::Append { producer, age_ms }).await;
         world.settle().await;
-        assert_eq!(world.store.names(), [""; 0]);
+        assert_eq!(world.store.objects(), [""; 0]);
     });
 }
 
@@ -455,7 +514,7 @@ fn a_new_leader_that_lacks_records_after_the_remote_end_leaves_no_gap() {
 fn a_sweep_reports_an_object_that_somebody_has_deleted() {
     run(async {
         let mut world = archived().await;
-        let name = world.store.names().remove(0);
+        let name = world.store.objects().remove(0);
         assert!(name.ends_with(".log"));
         let store = world.store.access().store;
         store.delete(vec![name.clone()]).await.unwrap();

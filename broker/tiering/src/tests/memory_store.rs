@@ -6,10 +6,14 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use streamgauge_cluster::controller::store_claim::Epoch;
 use tokio::runtime::Handle;
 
 use crate::cache::Access;
+use crate::epochs::{Marker, name_of};
 use crate::store::{Reply, Store};
+
+pub const FIRST_EPOCH: Epoch = Epoch { number: 0, id: 5 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Fault {
@@ -17,10 +21,12 @@ pub enum Fault {
     None,
     Down,
     Slow,
-    /// Requests take effect, and fail.
+    /// Requests take effect, and fail. Listings work, since one precedes every other request.
     LosesAnswers,
     /// Uploads fail, and take effect when the fault changes.
     DelaysUploads,
+    /// The same for deletions, as if their sender were frozen.
+    DelaysDeletions,
     /// Reads fail as if the object did not exist.
     HidesObjects,
     FlipsBits,
@@ -34,9 +40,17 @@ struct State {
     fault: Fault,
     objects: BTreeMap<String, Bytes>,
     delayed: Vec<(String, Bytes)>,
+    delayed_deletions: Vec<String>,
 }
 
 impl MemoryStore {
+    /// The store as the controller of a new cluster leaves it, but for the image.
+    pub fn claimed() -> Self {
+        let store = Self::default();
+        store.insert(&name_of(FIRST_EPOCH, Marker::Active), Bytes::new());
+        store
+    }
+
     pub fn access(self: &Arc<Self>) -> Access {
         Access {
             store: Arc::clone(self) as _,
@@ -49,6 +63,14 @@ impl MemoryStore {
         let state = &mut *self.0.lock().unwrap();
         state.fault = fault;
         state.objects.extend(state.delayed.drain(..));
+        for name in state.delayed_deletions.drain(..) {
+            state.objects.remove(&name);
+        }
+    }
+
+    /// Leaves the delayed requests under way, and returns the fault before.
+    pub fn swap_fault(&self, fault: Fault) -> Fault {
+        std::mem::replace(&mut self.0.lock().unwrap().fault, fault)
     }
 
     pub fn fault(&self) -> Fault {
@@ -56,12 +78,25 @@ impl MemoryStore {
     }
 
     pub fn insert(&self, name: &str, content: Bytes) {
-        let old = self.0.lock().unwrap().objects.insert(name.into(), content);
-        assert!(old.is_none(), "{name} is used twice");
+        let objects = &mut self.0.lock().unwrap().objects;
+        let old = objects.insert(name.into(), content.clone());
+        assert!(old.is_none_or(|old| old == content), "{name} is used twice");
+    }
+
+    pub fn remove(&self, name: &str) -> Bytes {
+        self.0.lock().unwrap().objects.remove(name).unwrap()
     }
 
     pub fn names(&self) -> Vec<String> {
         self.0.lock().unwrap().objects.keys().cloned().collect()
+    }
+
+    /// The names without those of manifests and markers.
+    pub fn objects(&self) -> Vec<String> {
+        let mut names = self.names();
+        let suffixes = [".log", ".backup", ".page"];
+        names.retain(|name| suffixes.iter().any(|suffix| name.ends_with(suffix)));
+        names
     }
 
     fn request<'a, T: Send>(
@@ -106,11 +141,15 @@ impl Store for MemoryStore {
     }
 
     fn list<'a>(&'a self, folder: &'a str) -> Reply<'a, Vec<String>> {
-        self.request(move || {
+        let list = move || {
             let mut names = self.names();
             names.retain(|name| name.starts_with(&format!("{folder}/")));
-            Ok(names)
-        })
+            Ok::<_, String>(names)
+        };
+        match self.fault() {
+            Fault::LosesAnswers => Box::pin(std::future::ready(list())),
+            _ => self.request(list),
+        }
     }
 
     fn top_folders(&self) -> Reply<'_, Vec<String>> {
@@ -124,8 +163,12 @@ impl Store for MemoryStore {
 
     fn delete(&self, names: Vec<String>) -> Reply<'_, ()> {
         self.request(move || {
-            let objects = &mut self.0.lock().unwrap().objects;
-            objects.retain(|name, _| !names.contains(name));
+            let state = &mut *self.0.lock().unwrap();
+            if state.fault == Fault::DelaysDeletions {
+                state.delayed_deletions.extend(names);
+                return Err("timed out".to_owned());
+            }
+            state.objects.retain(|name, _| !names.contains(name));
             Ok(())
         })
     }

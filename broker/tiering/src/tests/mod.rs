@@ -3,6 +3,7 @@
 mod histories;
 mod memory_store;
 mod replicas;
+mod restores;
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -13,26 +14,47 @@ use streamgauge_replica::shard::tiers::RemoteError;
 use streamgauge_storage::log::remote::Extent;
 use uuid::Uuid;
 
-use self::memory_store::{Fault, MemoryStore};
+use self::memory_store::{FIRST_EPOCH, Fault, MemoryStore};
 use crate::cache::{Cache, Part};
 use crate::deleted_topics::{delete_if_marked, mark};
+use crate::epochs::{Fence, Marker};
 use crate::tree;
 
 #[tokio::test]
 async fn only_the_folder_of_a_topic_that_was_seen_deleted_is_deleted() {
-    let store = MemoryStore::default();
+    let store = &MemoryStore::claimed();
+    let epoch = FIRST_EPOCH;
+    let fence = Fence { store, epoch };
     let ids = [7, 8, 9].map(Uuid::from_u128);
     let [deleted, unknown] = [ids[0], ids[1]].map(to_base64);
     for folder in [&deleted, &unknown] {
         store.insert(&format!("{folder}/0/0/a.log"), vec![7; 10].into());
     }
-    assert_eq!(delete_if_marked(&store, &deleted).await, Ok(false));
+    assert_eq!(delete_if_marked(fence, &deleted).await, Ok(false));
     // The third topic has no objects, and gets no marker.
     let seen = HashSet::from([ids[0], ids[2]]);
-    mark(&store, &seen).await.unwrap();
-    assert_eq!(delete_if_marked(&store, &deleted).await, Ok(true));
-    assert_eq!(delete_if_marked(&store, &unknown).await, Ok(false));
-    assert_eq!(store.names(), [format!("{unknown}/0/0/a.log")]);
+    mark(fence, &seen).await.unwrap();
+    assert_eq!(delete_if_marked(fence, &deleted).await, Ok(true));
+    assert_eq!(delete_if_marked(fence, &unknown).await, Ok(false));
+    let mut names = store.names();
+    names.retain(|name| !name.starts_with("epochs/"));
+    assert_eq!(names, [format!("{unknown}/0/0/a.log")]);
+}
+
+#[tokio::test]
+async fn neither_cluster_deletes_a_topic_that_a_restore_has_brought_back() {
+    let (store, id) = (&MemoryStore::claimed(), Uuid::from_u128(7));
+    let (topic, mut epoch) = (to_base64(id), FIRST_EPOCH);
+    store.insert(&format!("{topic}/0/0/a.log"), vec![7; 10].into());
+    let old = Fence { store, epoch };
+    mark(old, &HashSet::from([id])).await.unwrap();
+    epoch.number += 1;
+    let new = Fence { store, epoch };
+    new.mark(Marker::Claimed).await.unwrap();
+    assert!(delete_if_marked(old, &topic).await.is_err());
+    new.mark(Marker::Active).await.unwrap();
+    assert_eq!(delete_if_marked(new, &topic).await, Ok(false));
+    assert_eq!(store.objects().len(), 1);
 }
 
 #[test]
@@ -42,6 +64,7 @@ fn the_root_stays_small_however_many_objects_there_are() {
         let object = Extent {
             level: 0,
             id: 0,
+            sequence: 0,
             base_offset: number,
             end_offset: number + 1,
             position: number.unsigned_abs(),

@@ -16,13 +16,17 @@ use streamgauge_storage::log::{Entry, Log, LogConfig, LogReader, LogStart};
 use streamgauge_storage::producer_state::{ProducerBatch, ProducerState};
 use uuid::Uuid;
 
-use crate::archiver::Replica;
+use crate::manifest::Manifest;
+use crate::replica::Replica;
+use crate::restore::Seed;
+use crate::store::Store;
 
 pub const KEY: PartitionKey = PartitionKey {
     topic_id: Uuid::from_u128(7),
     index: 0,
 };
 const DIRECTORY: &str = "/t-0";
+const SEGMENT_BYTES: [u64; 2] = [500, 730];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Proposals {
@@ -62,11 +66,49 @@ impl Group {
             )
             .unwrap()
         };
+        let logs = disks.iter().map(create).collect();
+        Self::with_logs(Arc::new(config), logs, disks)
+    }
+
+    /// The replicas as a restore leaves them.
+    pub async fn restored(
+        config: Arc<TopicConfig>,
+        store: &dyn Store,
+        manifest: &Manifest,
+        now_ms: i64,
+    ) -> Self {
+        let (disks, mut logs) = ([SimDisk::new(), SimDisk::new()], Vec::new());
+        for (disk, segment_bytes) in disks.iter().zip(SEGMENT_BYTES) {
+            let seed = Seed {
+                key: KEY,
+                manifest: manifest.clone(),
+                rewrite: None,
+                disk: Arc::new(disk.clone()),
+                directory: DIRECTORY.into(),
+                config: LogConfig {
+                    segment_bytes,
+                    ..LogConfig::default()
+                },
+                now_ms,
+            };
+            seed.write(store).await.unwrap();
+            disk.crash(&mut || 0);
+            let (disk, directory) = (Arc::new(disk.clone()), Path::new(DIRECTORY));
+            let (log, report) = Log::open(disk, directory, LogConfig::default(), now_ms).unwrap();
+            assert!(report.corruption.is_none());
+            logs.push(log);
+        }
+        let entries = |log: &Log| log.entries(log.first_index(), log.last_index().next(), u64::MAX);
+        assert_eq!(entries(&logs[0]).unwrap(), entries(&logs[1]).unwrap());
+        Self::with_logs(config, logs, disks)
+    }
+
+    fn with_logs(config: Arc<TopicConfig>, logs: Vec<Log>, disks: [SimDisk; 2]) -> Self {
         let mut group = Self {
-            config: Arc::new(config),
+            config,
             leader: 0,
             proposals: Proposals::Commit,
-            logs: disks.iter().map(create).collect(),
+            logs,
             disks,
             producers: ProducerState::new(),
             committed: Vec::new(),
@@ -77,7 +119,7 @@ impl Group {
     }
 
     pub fn configure(&mut self) {
-        for (log, segment_bytes) in self.logs.iter_mut().zip([500, 730]) {
+        for (log, segment_bytes) in self.logs.iter_mut().zip(SEGMENT_BYTES) {
             log.configure(LogConfig {
                 segment_bytes,
                 ..log_config(&self.config)
@@ -90,6 +132,11 @@ impl Group {
         self.logs[0].next_offset()
     }
 
+    pub fn term(&self) -> Term {
+        let log = &self.logs[0];
+        log.term(log.last_index()).unwrap().max(Term(1))
+    }
+
     pub fn last_stable_offset(&self) -> i64 {
         let start = self.logs[self.leader].log_start_offset();
         let stable = self.producers.last_stable_offset(start, self.end_offset());
@@ -99,7 +146,8 @@ impl Group {
     /// Returns the batch as it is stored.
     pub fn append(&mut self, batch: Bytes, now_ms: i64) -> Bytes {
         let marker = TransactionMarker::of_batch(&batch);
-        let batch = StampedBatch::stamp(batch, self.end_offset(), 0).unwrap();
+        let (term, offset) = (self.term(), self.end_offset());
+        let batch = StampedBatch::stamp(batch, offset, term.leader_epoch()).unwrap();
         let header: BatchHeader = batch.header();
         let marker = marker.filter(|_| header.is_control());
         if let Some(batch) = ProducerBatch::from_header(&header, marker) {
@@ -109,7 +157,7 @@ impl Group {
         for log in &mut self.logs {
             let entry = Entry {
                 index: log.last_index().next(),
-                term: Term(1),
+                term,
                 batch: batch.clone(),
             };
             log.append(&[entry], now_ms).unwrap();
@@ -118,6 +166,16 @@ impl Group {
             }
         }
         batch.to_bytes()
+    }
+
+    /// Appends what compaction leaves of so many records.
+    pub fn append_gap(&mut self, records: i64) {
+        let (term, offset) = (self.term(), self.end_offset());
+        for log in &mut self.logs {
+            let batch = StampedBatch::gap(1, offset, offset + records, term.leader_epoch());
+            let (index, batch) = (log.last_index().next(), batch.unwrap());
+            log.append(&[Entry { index, term, batch }], 0).unwrap();
+        }
     }
 
     pub fn delete_records(&mut self, offset: i64) {
@@ -176,6 +234,10 @@ impl Replica for Member {
         self.group.lock().unwrap().last_stable_offset()
     }
 
+    fn leader_epoch(&self) -> i32 {
+        self.group.lock().unwrap().term().leader_epoch()
+    }
+
     fn config(&self) -> Arc<TopicConfig> {
         Arc::clone(&self.group.lock().unwrap().config)
     }
@@ -193,7 +255,7 @@ impl Replica for Member {
             remote.revision,
             self.log.remote().map_or(0, |it| it.revision)
         );
-        remote.revision = group.committed.len() as u64 + 1;
+        remote.revision += 1;
         let remote = RemoteLog::decode(&remote.encode()).unwrap();
         group.committed.push(Change::Remote(remote));
         group.catch_up(self.id);

@@ -1,0 +1,180 @@
+//! Fences a cluster whose folder a restore has taken over, without clocks or conditional requests.
+//!
+//! A cluster deletes in three steps: it publishes what no longer names the objects, finds no marker
+//! of a later epoch, and deletes only what it had chosen before it looked. A restore puts its
+//! marker first, and then reads what is published. So either the cluster sees the marker, or the
+//! restore sees that the objects are gone, however long any request takes.
+
+use bytes::Bytes;
+use streamgauge_cluster::controller::store_claim::Epoch;
+
+use crate::names::random_id;
+use crate::store::Store;
+
+const FOLDER: &str = "epochs";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Marker {
+    /// A restore has begun.
+    Claimed,
+    /// The epoch has an image, and the manifests that it began with. A restore can take it.
+    Active,
+    /// The store has records that the cluster lacks. Until the operator deletes this marker, the
+    /// cluster deletes nothing, and leaves what a restore would take as it is.
+    Held,
+}
+
+const SUFFIXES: [(Marker, &str); 3] = [
+    (Marker::Claimed, "claimed"),
+    (Marker::Active, "active"),
+    (Marker::Held, "held"),
+];
+
+/// The markers in a cluster's folder.
+pub struct Markers(Vec<(Epoch, Marker)>);
+
+impl Markers {
+    pub async fn list(store: &dyn Store) -> Result<Self, String> {
+        let names = store.list(FOLDER).await?;
+        Ok(Self(names.iter().filter_map(|it| parse(it)).collect()))
+    }
+
+    /// The epoch that a restore takes.
+    pub fn last_active(&self) -> Option<Epoch> {
+        let active = self.0.iter().filter(|it| it.1 == Marker::Active);
+        active.map(|it| it.0).max()
+    }
+
+    /// A new epoch that is later than all of these.
+    pub fn next_epoch(&self) -> Epoch {
+        let last = self.0.iter().map(|it| it.0.number).max();
+        Epoch {
+            number: last.map_or(0, |number| number.saturating_add(1)),
+            id: random_id(),
+        }
+    }
+
+    pub fn has(&self, epoch: Epoch, marker: Marker) -> bool {
+        self.0.contains(&(epoch, marker))
+    }
+
+    /// Fails unless the folder is that of `own`, or nobody's.
+    pub fn check(&self, own: Option<Epoch>) -> Result<(), String> {
+        let Some(last) = self.0.iter().map(|it| it.0).max() else {
+            return Ok(());
+        };
+        if !self.0.iter().any(|it| Some(it.0) == own) {
+            let reason = "the store has another cluster with this cluster's id, so this one \
+                          uploads and deletes nothing; give it another streamgauge.remote.url, or \
+                          see docs/operations/restore.md to restore the other one";
+            return Err(reason.to_owned());
+        }
+        match Some(last) == own {
+            true => Ok(()),
+            false => Err(format!(
+                "a restore has taken over the store (epoch {last}), so this cluster uploads and \
+                 deletes nothing; move its clients to the restored cluster, and stop it"
+            )),
+        }
+    }
+
+    /// Fails if the epoch may publish nothing.
+    pub fn check_not_held(&self, epoch: Epoch) -> Result<(), String> {
+        match self.has(epoch, Marker::Held) {
+            false => Ok(()),
+            true => Err(format!(
+                "the store has records that this cluster lacks, so nothing is deleted, and a \
+                 restore would lack all that is new; see docs/operations/restore.md, and delete \
+                 the object {} to go on",
+                name_of(epoch, Marker::Held)
+            )),
+        }
+    }
+}
+
+/// The store as one epoch may use it.
+#[derive(Clone, Copy)]
+pub struct Fence<'a> {
+    pub store: &'a dyn Store,
+    pub epoch: Epoch,
+}
+
+impl Fence<'_> {
+    /// Fails if the epoch may not even upload.
+    pub async fn check(self) -> Result<Markers, String> {
+        let markers = Markers::list(self.store).await?;
+        markers.check(Some(self.epoch))?;
+        Ok(markers)
+    }
+
+    /// False until the controller has published the epoch's first image.
+    pub async fn may_publish(self) -> Result<bool, String> {
+        let markers = self.check().await?;
+        markers.check_not_held(self.epoch)?;
+        Ok(markers.has(self.epoch, Marker::Active))
+    }
+
+    /// The only way to delete. Nothing that is published may name these objects.
+    pub async fn delete(self, names: Vec<String>) -> Result<(), String> {
+        if names.is_empty() {
+            return Ok(());
+        }
+        match self.may_publish().await? {
+            true => self.store.delete(names).await,
+            false => Err("the store lacks the metadata of this cluster".to_owned()),
+        }
+    }
+
+    pub async fn mark(self, marker: Marker) -> Result<(), String> {
+        let name = name_of(self.epoch, marker);
+        self.store.put(&name, Bytes::from_static(b"marker\n")).await
+    }
+
+    /// Puts [`Marker::Held`].
+    pub async fn hold(self) -> Result<(), String> {
+        self.check().await?;
+        self.mark(Marker::Held).await
+    }
+}
+
+pub fn name_of(epoch: Epoch, marker: Marker) -> String {
+    let suffix = SUFFIXES.iter().find(|it| it.0 == marker);
+    format!("{FOLDER}/{epoch}.{}", suffix.map_or("", |it| it.1))
+}
+
+fn parse(name: &str) -> Option<(Epoch, Marker)> {
+    let (epoch, suffix) = name.rsplit_once('/')?.1.split_once('.')?;
+    let (marker, _) = SUFFIXES.iter().find(|it| it.1 == suffix)?;
+    Some((Epoch::parse(epoch)?, *marker))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn epoch(number: u64, id: u64) -> Epoch {
+        Epoch { number, id }
+    }
+
+    #[test]
+    fn only_the_last_epoch_that_has_a_marker_may_write() {
+        let (first, second) = (epoch(0, 5), epoch(1, 2));
+        let markers = [(first, Marker::Active), (second, Marker::Claimed)];
+        let names = markers.map(|(epoch, marker)| name_of(epoch, marker));
+        let markers = Markers(names.iter().filter_map(|it| parse(it)).collect());
+        assert_eq!(markers.check(Some(second)), Ok(()));
+        assert!(
+            markers
+                .check(Some(first))
+                .unwrap_err()
+                .contains("restore has")
+        );
+        for stranger in [None, Some(epoch(0, 9)), Some(epoch(7, 0))] {
+            assert!(markers.check(stranger).unwrap_err().contains("another"));
+            assert_eq!(Markers(Vec::new()).check(stranger), Ok(()));
+        }
+        // A restore that was given up does not count, but its number is taken.
+        assert_eq!(markers.last_active(), Some(first));
+        assert_eq!(markers.next_epoch().number, 2);
+    }
+}

@@ -1,0 +1,218 @@
+//! The topics that are always backed up, and how a restore adapts their records to the other logs.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use serde_json::Value;
+use streamgauge_cluster::controller::image::Image;
+use streamgauge_coordinators::coordinator::machine::LogRecord;
+use streamgauge_coordinators::group::records::CoordinatorRecord;
+use streamgauge_process::ids::from_base64;
+use streamgauge_replica::shard::view::PartitionKey;
+use streamgauge_replica::topics::{ALERT_STATE_TOPIC, GROUP_METADATA_TOPIC, SCHEMAS_TOPIC};
+use uuid::Uuid;
+
+/// Takes a key and its last value, and returns the value to restore; `None` drops the key. The log
+/// then has only these records, in their old order. Every replica must get the same result.
+pub type Rewrite = fn(&[u8], Bytes, &Restored) -> Option<Bytes>;
+
+/// A topic without a [`Rewrite`] is restored as it was.
+const TOPICS: &[(&str, Option<Rewrite>)] = &[
+    (ALERT_STATE_TOPIC, Some(rewrite_alert_state)),
+    (GROUP_METADATA_TOPIC, Some(rewrite_group)),
+    (SCHEMAS_TOPIC, None),
+];
+
+/// The cluster as a restore brings it back.
+pub struct Restored {
+    pub image: Image,
+    /// Of the partitions that are not empty.
+    pub end_offsets: BTreeMap<PartitionKey, i64>,
+    /// The time of the restore, which is the same on all brokers.
+    pub now_ms: i64,
+}
+
+impl Restored {
+    /// `None` if there is no such partition.
+    pub fn end_offset(&self, topic_id: Uuid, index: i32) -> Option<i64> {
+        let topic = self.image.topic_by_id(topic_id)?;
+        topic.partitions.get(usize::try_from(index).ok()?)?;
+        let end = self.end_offsets.get(&PartitionKey { topic_id, index });
+        Some(end.copied().unwrap_or(0))
+    }
+}
+
+pub fn is_always_backed_up(topic: &str) -> bool {
+    TOPICS.iter().any(|it| it.0 == topic)
+}
+
+pub fn rewrite_of(topic: &str) -> Option<Rewrite> {
+    TOPICS.iter().find(|it| it.0 == topic)?.1
+}
+
+/// A group past the end of its partition would skip new records, and so would a member of the lost
+/// cluster that commits. Times count from the restore, so that the outage expires no offsets.
+fn rewrite_group(key: &[u8], value: Bytes, restored: &Restored) -> Option<Bytes> {
+    let Ok(Some(mut record)) = CoordinatorRecord::decode(key, Some(&value[..])) else {
+        return Some(value);
+    };
+    match &mut record {
+        CoordinatorRecord::OffsetCommit {
+            key,
+            value: Some(commit),
+        } => {
+            let topic_id = restored.image.topic(&key.topic)?.topic_id;
+            let end = restored.end_offset(topic_id, key.partition);
+            commit.offset = commit
+                .offset
+                .min(end.filter(|_| commit.may_be_of(topic_id))?);
+            commit.leader_epoch = -1;
+            commit.commit_timestamp_ms = restored.now_ms;
+        }
+        CoordinatorRecord::GroupMetadata {
+            value: Some(group), ..
+        } => {
+            group.members.clear();
+            (group.protocol, group.leader) = (None, None);
+            group.generation = group.generation.saturating_add(1);
+            group.current_state_timestamp_ms = restored.now_ms;
+        }
+        // Such a group keeps its offsets, and gets its protocol again with its first member.
+        CoordinatorRecord::Consumer { .. } => return None,
+        _ => return Some(value),
+    }
+    record.encode_value()
+}
+
+/// See `records.rs` in `broker/alerting` for the format. Rules come back without their state, so
+/// they would never resolve the alerts that they had raised. Built-in alerts have the nil topic id.
+fn rewrite_alert_state(key: &[u8], value: Bytes, restored: &Restored) -> Option<Bytes> {
+    let parse = |bytes: &[u8]| serde_json::from_slice::<Value>(bytes).unwrap_or_default();
+    let id_of = |id: &Value| from_base64(id.as_str()?);
+    let key = parse(key);
+    if key.get("alert").is_some() {
+        let topic_id = id_of(parse(&value[..]).get("topic_id")?)?;
+        return topic_id.is_nil().then_some(value);
+    }
+    let Some(place) = key.get("position") else {
+        return Some(value);
+    };
+    let index = i32::try_from(place.get("partition")?.as_i64()?).ok()?;
+    let end = restored.end_offset(id_of(place.get("topic")?)?, index)?;
+    let offset = parse(&value[..]).as_i64()?.min(end);
+    Some(offset.to_string().into())
+}
+
+#[cfg(test)]
+mod tests {
+    use streamgauge_cluster::controller::record::MetadataRecord;
+    use streamgauge_coordinators::group::records::{
+        GroupMetadataValue, MemberMetadata, OffsetCommitKey, OffsetCommitValue,
+    };
+    use streamgauge_process::ids::to_base64;
+
+    use super::*;
+
+    const TOPIC_ID: Uuid = Uuid::from_u128(7);
+
+    /// Of the two partitions of `t`, the first ends at 50, and the second is empty.
+    fn restored() -> Restored {
+        let (mut image, topic_id) = (Image::default(), TOPIC_ID);
+        image.apply(MetadataRecord::Topic {
+            name: "t".to_owned(),
+            topic_id,
+            partitions: vec![vec![1]; 2],
+            witnesses: Vec::new(),
+            configs: BTreeMap::new(),
+        });
+        Restored {
+            image,
+            end_offsets: BTreeMap::from([(PartitionKey { topic_id, index: 0 }, 50)]),
+            now_ms: 900,
+        }
+    }
+
+    fn rewritten(record: &CoordinatorRecord) -> Option<CoordinatorRecord> {
+        let key = record.encode_key();
+        let value = rewrite_group(&key, record.encode_value().unwrap(), &restored())?;
+        CoordinatorRecord::decode(&key, Some(&value[..])).unwrap()
+    }
+
+    #[test]
+    fn no_committed_offset_lies_past_the_restored_end() {
+        for (topic, topic_id, partition, offset, expected) in [
+            ("t", TOPIC_ID, 0, 20, Some(20)),
+            ("t", Uuid::nil(), 0, 80, Some(50)),
+            ("t", TOPIC_ID, 1, 80, Some(0)),
+            ("t", TOPIC_ID, 2, 80, None),
+            ("t", Uuid::from_u128(8), 0, 20, None),
+            ("unknown", Uuid::nil(), 0, 20, None),
+        ] {
+            let commit = |offset, leader_epoch, time_ms| CoordinatorRecord::OffsetCommit {
+                key: OffsetCommitKey {
+                    group_id: "g".to_owned(),
+                    topic: topic.to_owned(),
+                    partition,
+                },
+                value: Some(OffsetCommitValue {
+                    offset,
+                    leader_epoch,
+                    metadata: "kept".to_owned(),
+                    commit_timestamp_ms: time_ms,
+                    expire_timestamp_ms: None,
+                    topic_id,
+                }),
+            };
+            let expected = expected.map(|offset| commit(offset, -1, 900));
+            assert_eq!(rewritten(&commit(offset, 3, 100)), expected);
+        }
+    }
+
+    #[test]
+    fn a_group_comes_back_without_members() {
+        let member = MemberMetadata {
+            member_id: "m".to_owned(),
+            group_instance_id: None,
+            client_id: "c".to_owned(),
+            client_host: "h".to_owned(),
+            rebalance_timeout_ms: 1,
+            session_timeout_ms: 1,
+            subscription: Bytes::new(),
+            assignment: Bytes::new(),
+        };
+        let group = |generation, time_ms, members: Vec<MemberMetadata>| {
+            let leader = members.first().map(|it| it.member_id.clone());
+            CoordinatorRecord::GroupMetadata {
+                group_id: "g".to_owned(),
+                value: Some(GroupMetadataValue {
+                    protocol_type: "consumer".to_owned(),
+                    generation,
+                    protocol: leader.as_ref().map(|_| "range".to_owned()),
+                    leader,
+                    current_state_timestamp_ms: time_ms,
+                    members,
+                }),
+            }
+        };
+        let empty = group(5, 900, Vec::new());
+        assert_eq!(rewritten(&group(4, 100, vec![member])), Some(empty));
+    }
+
+    #[test]
+    fn the_notifier_keeps_silences_and_reads_on_from_the_restored_end() {
+        let [own, nil] = [TOPIC_ID, Uuid::nil()].map(to_base64);
+        let position = format!(r#"{{"position":{{"topic":"{own}","partition":0}}}}"#);
+        let [of_rule, built_in] = [own, nil].map(|id| format!(r#"{{"topic_id":"{id}"}}"#));
+        for (key, value, expected) in [
+            (position.as_str(), "80", Some("50")),
+            (position.as_str(), "20", Some("20")),
+            (r#"{"silence":3}"#, "{}", Some("{}")),
+            (r#"{"alert":"81"}"#, of_rule.as_str(), None),
+            (r#"{"alert":"81"}"#, built_in.as_str(), Some(&*built_in)),
+        ] {
+            let value = Bytes::from(value.to_owned());
+            let found = rewrite_alert_state(key.as_bytes(), value, &restored());
+            assert_eq!(found.as_deref(), expected.map(str::as_bytes), "{key}");
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! What a restore takes from a cluster's folder. This only reads.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::future::try_join_all;
+use streamgauge_cluster::controller::image::Image;
+use streamgauge_cluster::controller::store_claim::Epoch;
+use streamgauge_process::ids::to_base64;
+use streamgauge_replica::shard::view::PartitionKey;
+use streamgauge_storage::log::remote::{Extent, RemoteLog};
+
+use crate::epochs::Markers;
+use crate::images;
+use crate::manifest::{self, Manifest};
+use crate::names::Folder;
+use crate::store::Store;
+use crate::survey::{Survey, load_page};
+
+pub const PARTITIONS_AT_ONCE: usize = 16;
+
+pub struct Choice {
+    pub image: Image,
+    /// The other partitions come back empty.
+    pub partitions: BTreeMap<PartitionKey, Chosen>,
+}
+
+#[derive(Debug, Clone)]
+pub struct Chosen {
+    /// Its extents have all records from its start offset to its end offset. It has no tail.
+    pub manifest: Manifest,
+    /// The objects that the store has lost. The manifest was shortened so as not to need them.
+    pub missing: Vec<String>,
+}
+
+/// Takes the newest image and manifests of the last active epoch. `None` if there is no such epoch.
+pub async fn choose(store: &dyn Store) -> Result<Option<Choice>, String> {
+    let Some(epoch) = Markers::list(store).await?.last_active() else {
+        return Ok(None);
+    };
+    let image = images::load(store, epoch).await?;
+    let folders = BTreeSet::from_iter(store.top_folders().await?);
+    let mut keys = Vec::new();
+    for topic in image.topics() {
+        let topic_id = topic.topic_id;
+        if folders.contains(&to_base64(topic_id)) {
+            let indexes = (0..).take(topic.partitions.len());
+            keys.extend(indexes.map(|index| PartitionKey { topic_id, index }));
+        }
+    }
+    let mut partitions = BTreeMap::new();
+    for keys in keys.chunks(PARTITIONS_AT_ONCE) {
+        let choosing = Vec::from_iter(keys.iter().map(|key| choose_partition(store, epoch, *key)));
+        let chosen = try_join_all(choosing).await?;
+        let chosen = keys.iter().zip(chosen);
+        partitions.extend(chosen.filter_map(|(key, chosen)| Some((*key, chosen?))));
+    }
+    Ok(Some(Choice { image, partitions }))
+}
+
+/// `None` if the epoch has no records of the partition.
+pub async fn choose_partition(
+    store: &dyn Store,
+    epoch: Epoch,
+    key: PartitionKey,
+) -> Result<Option<Chosen>, String> {
+    let listed = manifest::list(store, key).await?;
+    let Some(newest) = listed.into_iter().filter(|it| it.epoch == epoch).max() else {
+        return Ok(None);
+    };
+    let mut manifest = Manifest::get(store, &newest.name).await?;
+    let remote = &mut manifest.remote;
+    if !remote.is_live() {
+        return Ok(None);
+    }
+    let folder = Folder::of(key, remote);
+    let mut objects = Survey::of(store, folder, remote).await?.objects;
+    objects.retain(|(object, _)| object.end_offset > remote.start_offset);
+    if let Some(tail) = remote.tail.take() {
+        remote.extents.push(tail);
+        (remote.end_offset, remote.end_position) = (tail.end_offset, tail.end_position());
+    }
+    remote.end_offset = remote.end_offset.max(remote.start_offset);
+    remote.complete_at = 0;
+    // A log has no holes, so it is the first run of objects that exist.
+    let lost_first = objects.iter().take_while(|(_, exists)| !exists).count();
+    let (before, after) = objects.split_at(lost_first);
+    if let Some((last, _)) = before.last() {
+        (remote.start_offset, remote.start_position) = (last.end_offset, last.end_position());
+    }
+    let first_hole = after.iter().find(|(_, exists)| !exists).map(|it| it.0);
+    if let Some(hole) = first_hole {
+        cut_before(store, folder, remote, hole).await?;
+    }
+    let start = remote.start_position;
+    remote.extents.retain(|it| it.end_position() > start);
+    let missing = objects.iter().filter(|(_, exists)| !exists);
+    let missing = missing.map(|(object, _)| folder.name(object)).collect();
+    Ok(Some(Chosen { manifest, missing }))
+}
+
+async fn cut_before(
+    store: &dyn Store,
+    folder: Folder,
+    remote: &mut RemoteLog,
+    hole: Extent,
+) -> Result<(), String> {
+    while let Some(last) = remote.extents.pop_if(|it| it.end_offset > hole.base_offset) {
+        if last.level > 0 && last.base_offset < hole.base_offset {
+            let children = load_page(store, folder, &last).await?;
+            remote.extents.extend_from_slice(&children);
+        }
+    }
+    (remote.end_offset, remote.end_position) = (hole.base_offset, hole.position);
+    Ok(())
+}

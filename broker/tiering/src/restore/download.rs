@@ -1,0 +1,91 @@
+//! Reads the batches of a remote log in order, as a log without transactions would have them.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use streamgauge_protocol::batch::retain::{emptied, without_transaction};
+use streamgauge_protocol::batch::{BatchHeader, BatchIter};
+use streamgauge_replica::shard::view::PartitionKey;
+use streamgauge_storage::log::remote::{Extent, RemoteLog};
+
+use crate::document;
+use crate::names::Folder;
+use crate::object::Index;
+use crate::store::Store;
+use crate::survey::load_page;
+
+/// The marker of a transaction may lie after the last object. So aborted batches lose their
+/// records, and the others count as written outside of a transaction.
+pub struct Download<'a> {
+    store: &'a dyn Store,
+    folder: Folder,
+    start_offset: i64,
+    /// The next one is the last.
+    extents: Vec<Extent>,
+}
+
+impl<'a> Download<'a> {
+    /// Leaves out the tail, which a chosen manifest does not have.
+    pub fn new(store: &'a dyn Store, key: PartitionKey, remote: &RemoteLog) -> Self {
+        Self {
+            store,
+            folder: Folder::of(key, remote),
+            start_offset: remote.start_offset,
+            extents: remote.extents.iter().rev().copied().collect(),
+        }
+    }
+
+    /// The first batch may begin before the start offset.
+    pub async fn next_object(&mut self) -> Result<Option<Vec<Bytes>>, String> {
+        while let Some(extent) = self.extents.pop() {
+            if extent.end_offset <= self.start_offset {
+                continue;
+            }
+            if extent.level > 0 {
+                let page = load_page(self.store, self.folder, &extent).await?;
+                self.extents.extend(page.iter().rev());
+                continue;
+            }
+            let name = self.folder.name(&extent);
+            let bytes = extent.bytes + u64::from(extent.index_bytes);
+            let content = Bytes::from(document::read(self.store, &name, bytes).await?);
+            let batches = batches_of(&content, &extent, self.start_offset);
+            return batches.map(Some).ok_or_else(|| document::damaged(&name));
+        }
+        Ok(None)
+    }
+}
+
+/// `None` if the object is damaged.
+fn batches_of(content: &Bytes, object: &Extent, start_offset: i64) -> Option<Vec<Bytes>> {
+    let index = Index::decode(content.get(usize::try_from(object.bytes).ok()?..)?)?;
+    let aborted = index.aborted.iter();
+    let aborted: BTreeMap<(i64, i64), i64> = aborted
+        .map(|it| ((it.producer_id, it.last_offset), it.first_offset))
+        .collect();
+    let is_aborted = |header: &BatchHeader| {
+        let own = (header.producer_id, header.base_offset)..=(header.producer_id, i64::MAX);
+        let next_aborted = aborted.range(own).next();
+        next_aborted.is_some_and(|(_, first_offset)| *first_offset <= header.last_offset())
+    };
+    let mut batches = Vec::new();
+    for place in &index.blocks {
+        let [from, to] = [place.bytes.start, place.bytes.end].map(usize::try_from);
+        let block = content.get(from.ok()?..to.ok()?)?;
+        if crc32fast::hash(block) != place.crc {
+            return None;
+        }
+        for batch in BatchIter::new(content.slice_ref(block)) {
+            let (header, batch) = batch.ok()?;
+            if header.next_offset() <= start_offset {
+                continue;
+            }
+            batches.push(match header.is_transactional() && !header.is_control() {
+                true if is_aborted(&header) => without_transaction(&emptied(&header).ok()?).ok()?,
+                true => without_transaction(&batch).ok()?,
+                false => batch,
+            });
+        }
+    }
+    Some(batches)
+}

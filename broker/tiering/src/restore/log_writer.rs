@@ -1,0 +1,235 @@
+//! Writes the log with which a restored replica starts.
+//!
+//! Raft takes entries with the same index and term for the same. So the entries depend only on the
+//! plan and the objects, and are alike on all replicas.
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use streamgauge_process::ids::to_base64;
+use streamgauge_protocol::batch::{BatchBuilder, BatchHeader, Pieces, StampedBatch};
+use streamgauge_protocol::memory::Wait;
+use streamgauge_replica::replication::log_storage::InternalKind;
+use streamgauge_replica::shard::view::PartitionKey;
+use streamgauge_storage::Term;
+use streamgauge_storage::disk::Disk;
+use streamgauge_storage::log::remote::{Phase, RemoteLog};
+use streamgauge_storage::log::{Entry, Log, LogConfig, LogStart};
+use streamgauge_storage::producer_state::ProducerState;
+
+use super::download::Download;
+use crate::internal_topics::{Restored, Rewrite};
+use crate::manifest::Manifest;
+use crate::phases;
+use crate::store::Store;
+
+/// Clients ignore a leader with a lower epoch than they have seen, and the lost cluster may have
+/// had elections after its last manifest.
+const SKIPPED_EPOCHS: i32 = 1_000;
+const REWRITTEN_BATCH_BYTES: usize = 64 << 10;
+
+type Failure = Box<dyn Error + Send + Sync>;
+
+/// A replica that is to be restored.
+pub struct Seed {
+    pub key: PartitionKey,
+    pub manifest: Manifest,
+    pub rewrite: Option<(Rewrite, Arc<Restored>)>,
+    pub disk: Arc<dyn Disk>,
+    /// Must not exist.
+    pub directory: PathBuf,
+    pub config: LogConfig,
+    pub now_ms: i64,
+}
+
+impl Seed {
+    /// The log is durable when this succeeds. That of a tiered partition has no local records.
+    pub async fn write(self, store: &dyn Store) -> Result<(), String> {
+        let is_backup = self.manifest.remote.phase == Phase::Backup;
+        let mut download = Download::new(store, self.key, &self.manifest.remote);
+        let mut writer = Writer::new(self);
+        if is_backup {
+            while let Some(batches) = download.next_object().await? {
+                writer = blocking(move || writer.take(batches).map(|()| writer)).await?;
+            }
+        }
+        blocking(move || writer.finish()).await
+    }
+}
+
+pub async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
+) -> Result<T, String> {
+    let done = tokio::task::spawn_blocking(work).await;
+    let done = done.map_err(|error| error.to_string())?;
+    done.map_err(|error| error.to_string())
+}
+
+struct Writer {
+    seed: Seed,
+    /// `None` until the offset of its first batch is known.
+    log: Option<Log>,
+    term: Term,
+    /// If the topic is rewritten: the offset, the timestamp and the last value of each key.
+    values: BTreeMap<Vec<u8>, (i64, i64, Bytes)>,
+}
+
+impl Writer {
+    fn new(seed: Seed) -> Self {
+        Self {
+            seed,
+            log: None,
+            term: Term(1),
+            values: BTreeMap::new(),
+        }
+    }
+
+    fn take(&mut self, batches: Vec<Bytes>) -> Result<(), Failure> {
+        for batch in batches {
+            let header = BatchHeader::parse(&batch)?;
+            if self.seed.rewrite.is_some() {
+                self.note_values(&header, &batch)?;
+                continue;
+            }
+            let start_offset = self.seed.manifest.remote.start_offset;
+            self.open(start_offset.min(header.base_offset))?;
+            self.skip_to(header.base_offset)?;
+            self.raise_term(header.partition_leader_epoch);
+            self.append_records(batch)?;
+        }
+        Ok(())
+    }
+
+    fn note_values(&mut self, header: &BatchHeader, batch: &Bytes) -> Result<(), Failure> {
+        if header.is_control() || header.records_count == 0 {
+            return Ok(());
+        }
+        for piece in Pieces::open(batch, Wait::Forever)? {
+            let piece = piece?;
+            for record in piece.iter() {
+                let record = record?;
+                let key = record.key.unwrap_or_default().to_vec();
+                let (offset, timestamp) = (record.offset, record.timestamp);
+                match record.value.map(Bytes::copy_from_slice) {
+                    Some(value) => self.values.insert(key, (offset, timestamp, value)),
+                    None => self.values.remove(&key),
+                };
+            }
+        }
+        Ok(())
+    }
+
+    fn finish(mut self) -> Result<(), Failure> {
+        let (old, now_ms) = (self.seed.manifest.remote.clone(), self.seed.now_ms);
+        let rewrite = self.seed.rewrite.take();
+        let rewrite = rewrite.filter(|_| old.phase == Phase::Backup);
+        self.open(match old.phase == Phase::Backup && rewrite.is_none() {
+            true => old.start_offset,
+            false => old.end_offset,
+        })?;
+        self.skip_to(old.end_offset)?;
+        let last_epoch = self.seed.manifest.leader_epoch;
+        self.raise_term(last_epoch.saturating_add(SKIPPED_EPOCHS));
+        let remote = match rewrite {
+            Some((rewrite, restored)) => {
+                self.append_values(rewrite, &restored)?;
+                let end = self.log()?.next_offset();
+                phases::begin(&old, Phase::Backup, old.end_offset, end, now_ms)
+            }
+            None => old,
+        };
+        let (end, epoch) = (self.log()?.next_offset(), self.term.leader_epoch());
+        let no_op = StampedBatch::internal(InternalKind::NoOp as u8, &[], end, epoch);
+        self.append(no_op)?;
+        let log = self.log()?;
+        let last_index = log.last_index().0;
+        log.set_remote(RemoteLog {
+            revision: last_index,
+            restored_index: last_index,
+            lineage: remote.lineage.next(0),
+            synced_ms: 0,
+            ..remote
+        })?;
+        // No producer of the lost cluster goes on, so recovery need not read the batches.
+        log.write_producer_snapshot(&ProducerState::new(), end)?;
+        log.close()?;
+        Ok(self.seed.disk.sync_dir(&self.seed.directory)?)
+    }
+
+    fn append_values(&mut self, rewrite: Rewrite, restored: &Restored) -> Result<(), Failure> {
+        let mut values = Vec::from_iter(std::mem::take(&mut self.values));
+        values.sort_by_key(|(_, (offset, ..))| *offset);
+        let mut batch = BatchBuilder::new();
+        for (key, (_, timestamp, value)) in values {
+            if let Some(value) = rewrite(&key, value, restored) {
+                batch.push(timestamp, Some(&key[..]), Some(&value[..]), &[]);
+            }
+            if batch.size_in_bytes() >= REWRITTEN_BATCH_BYTES {
+                self.append_records(std::mem::take(&mut batch).build()?)?;
+            }
+        }
+        match batch.records_count() {
+            0 => Ok(()),
+            _ => self.append_records(batch.build()?),
+        }
+    }
+
+    /// Creates the log, unless it exists.
+    fn open(&mut self, offset: i64) -> Result<(), Failure> {
+        if self.log.is_some() {
+            return Ok(());
+        }
+        // An empty replica that comes later is behind this start, and so gets the remote log.
+        let start = LogStart {
+            index: LogStart::of_new_partition().index.next(),
+            term: self.term,
+            offset,
+        };
+        let seed = &self.seed;
+        let (disk, config) = (Arc::clone(&seed.disk), seed.config.clone());
+        let topic_id = to_base64(seed.key.topic_id);
+        let log = Log::create(disk, &seed.directory, config, start, &topic_id, seed.now_ms)?;
+        self.log = Some(log);
+        Ok(())
+    }
+
+    fn log(&mut self) -> Result<&mut Log, Failure> {
+        Ok(self.log.as_mut().ok_or("the log is not open")?)
+    }
+
+    fn raise_term(&mut self, leader_epoch: i32) {
+        self.term = self.term.max(Term::from_leader_epoch(leader_epoch));
+    }
+
+    /// Fills the offsets that compaction has freed with gaps.
+    fn skip_to(&mut self, offset: i64) -> Result<(), Failure> {
+        loop {
+            let from = self.log()?.next_offset();
+            if from == offset {
+                return Ok(());
+            }
+            let to = offset.min(from.saturating_add(i32::MAX.into()));
+            let gap = StampedBatch::gap(1, from, to, self.term.leader_epoch());
+            self.append(gap.ok_or_else(|| format!("its objects overlap at offset {offset}"))?)?;
+        }
+    }
+
+    fn append_records(&mut self, batch: Bytes) -> Result<(), Failure> {
+        let offset = self.log()?.next_offset();
+        self.append(StampedBatch::stamp(
+            batch,
+            offset,
+            self.term.leader_epoch(),
+        )?)
+    }
+
+    fn append(&mut self, batch: StampedBatch) -> Result<(), Failure> {
+        let (term, now_ms) = (self.term, self.seed.now_ms);
+        let log = self.log()?;
+        let index = log.last_index().next();
+        Ok(log.append(&[Entry { index, term, batch }], now_ms)?)
+    }
+}

@@ -1,0 +1,24 @@
+//! Gives a new cluster the metadata and the records that a lost one has left in the store.
+//!
+//! 1. The controller claims a new epoch, which fences the lost cluster.
+//! 2. It [`choose`]s what to restore, and commits the name of a plan.
+//! 3. Every founder writes the logs of its replicas from that plan, and reports that it is ready.
+//! 4. The controller creates the topics, whose replicas find their logs in place.
+//!
+//! Each step can be taken again, and the metadata log says which one is next.
+
+mod steps;
+
+mod log_writer;
+mod plan;
+
+mod choice;
+mod clusters;
+mod download;
+
+pub use choice::{Choice, Chosen, choose, choose_partition};
+pub use clusters::find_cluster;
+pub use download::Download;
+#[cfg(test)]
+pub(crate) use log_writer::Seed;
+pub use steps::run;

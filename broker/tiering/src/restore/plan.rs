@@ -1,0 +1,165 @@
+//! What the controller has decided to restore. It is too large for the metadata log, which only has
+//! the name of its object.
+//!
+//! ```text
+//! body        the fields in one line of JSON | partitions
+//! partition   topic id | index i32 | bytes of the manifest u32 | manifest
+//! ```
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::{Buf, BufMut};
+use serde::{Deserialize, Serialize};
+use streamgauge_aggregator::plan::timestamp_text;
+use streamgauge_cluster::cluster::restored_metadata::{self, RestoredMetadata};
+use streamgauge_cluster::controller::decide::Placement;
+use streamgauge_cluster::controller::image::{Image, Topic};
+use streamgauge_cluster::controller::record::MetadataRecord;
+use streamgauge_process::logging;
+use streamgauge_replica::shard::view::PartitionKey;
+use streamgauge_storage::log::remote::Phase;
+use uuid::Uuid;
+
+use super::choice::Choice;
+use crate::internal_topics::{Restored, is_always_backed_up};
+use crate::manifest::Manifest;
+
+#[derive(Serialize, Deserialize)]
+pub struct Plan {
+    created_ms: i64,
+    /// The brokers that get replicas.
+    pub brokers: Vec<i32>,
+    pub records: Vec<MetadataRecord>,
+    /// Each with the name of its topic.
+    warnings: Vec<(String, String)>,
+    pub lacks_objects: bool,
+    #[serde(skip)]
+    pub manifests: BTreeMap<PartitionKey, Manifest>,
+}
+
+impl Plan {
+    /// `cluster` is the image of the new cluster.
+    pub fn new(
+        choice: Choice,
+        cluster: Image,
+        placement: &Placement,
+        now_ms: i64,
+    ) -> Result<Self, String> {
+        let Choice { image, partitions } = choice;
+        let tiered: BTreeSet<Uuid> = partitions
+            .iter()
+            .filter(|(_, chosen)| chosen.manifest.remote.phase == Phase::Active)
+            .map(|(key, _)| key.topic_id)
+            .collect();
+        let RestoredMetadata { records, warnings } =
+            restored_metadata::decide(&image, cluster, placement, &tiered)?;
+        let mut plan = Self {
+            created_ms: now_ms,
+            brokers: placement.brokers.clone(),
+            records,
+            warnings,
+            lacks_objects: false,
+            manifests: BTreeMap::new(),
+        };
+        for (key, chosen) in partitions {
+            if let Some(first) = chosen.missing.first()
+                && let Some(topic) = image.topic_by_id(key.topic_id)
+            {
+                let (index, count) = (key.index, chosen.missing.len());
+                let warning = format!(
+                    "partition {index} is incomplete: {count} of its objects are missing, the \
+                     first of them {first}"
+                );
+                plan.warnings.push((topic.name.clone(), warning));
+                plan.lacks_objects = true;
+            }
+            plan.manifests.insert(key, chosen.manifest);
+        }
+        Ok(plan)
+    }
+
+    pub fn encode(&self) -> Result<Vec<u8>, String> {
+        let mut body = serde_json::to_vec(self).map_err(|error| error.to_string())?;
+        body.push(b'\n');
+        for (key, manifest) in &self.manifests {
+            let manifest = manifest.encode();
+            body.put_u128(key.topic_id.as_u128());
+            body.put_i32(key.index);
+            body.put_u32(manifest.len() as u32);
+            body.extend(manifest);
+        }
+        Ok(body)
+    }
+
+    pub fn decode(body: &[u8]) -> Option<Self> {
+        let mut parts = body.splitn(2, |byte| *byte == b'\n');
+        let mut plan: Self = serde_json::from_slice(parts.next()?).ok()?;
+        let mut rest = parts.next()?;
+        while !rest.is_empty() {
+            let key = PartitionKey {
+                topic_id: Uuid::from_u128(rest.try_get_u128().ok()?),
+                index: rest.try_get_i32().ok()?,
+            };
+            let bytes = rest.try_get_u32().ok()? as usize;
+            let (manifest, after) = rest.split_at_checked(bytes)?;
+            plan.manifests.insert(key, Manifest::decode(manifest)?);
+            rest = after;
+        }
+        Some(plan)
+    }
+
+    pub fn restored(&self) -> Restored {
+        let mut image = Image::default();
+        for record in &self.records {
+            image.apply(record.clone());
+        }
+        let manifests = self.manifests.iter();
+        let end_offsets = manifests.map(|(key, manifest)| (*key, manifest.remote.end_offset));
+        Restored {
+            image,
+            end_offsets: end_offsets.collect(),
+            now_ms: self.created_ms,
+        }
+    }
+
+    /// Logs what each partition reaches to.
+    pub fn report(&self, restored: &Restored) {
+        for topic in restored.image.topics() {
+            self.report_topic(topic);
+        }
+        for (topic, warning) in &self.warnings {
+            logging::warn!(%topic, "{warning}");
+        }
+    }
+
+    fn report_topic(&self, topic: &Topic) {
+        let (name, topic_id) = (&topic.name, topic.topic_id);
+        let indexes = (0..).take(topic.partitions.len());
+        let manifests = indexes.map(|index| self.manifests.get(&PartitionKey { topic_id, index }));
+        let manifests = Vec::from_iter(manifests);
+        if manifests.iter().all(Option::is_none) {
+            logging::warn!(topic = %name, "the topic comes back empty");
+            return;
+        }
+        for (partition, manifest) in manifests.into_iter().enumerate() {
+            let Some(Manifest { remote, .. }) = manifest else {
+                // Most partitions of the groups' topic never have a record.
+                if !is_always_backed_up(name) {
+                    logging::warn!(topic = %name, partition, "the partition comes back empty");
+                }
+                continue;
+            };
+            let time_ms = remote.extents.last().map(|it| it.max_timestamp);
+            let last_time = time_ms.filter(|it| *it >= 0).map(timestamp_text);
+            let last_time = last_time.as_deref().unwrap_or("none");
+            logging::info!(
+                topic = %name,
+                partition,
+                start_offset = remote.start_offset,
+                end_offset = remote.end_offset,
+                %last_time,
+                "the partition is restored"
+            );
+        }
+    }
+}
