@@ -1,6 +1,7 @@
 //! Tiered topics read the same from both tiers, through restarts and a store that fails.
 
 mod cluster;
+mod restore;
 mod s3;
 
 use std::fs;
