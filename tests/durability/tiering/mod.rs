@@ -3,6 +3,7 @@
 mod beside_kafka;
 mod cluster;
 mod readers;
+mod restore;
 mod s3;
 mod transactions;
 

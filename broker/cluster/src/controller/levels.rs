@@ -100,6 +100,7 @@ pub enum Format {
     /// Replaced data directories in the metadata log; the generations that brokers exchange.
     Rejoin,
     /// The remote log of a partition: in its Raft log, its Raft snapshots and its start checkpoint.
+    /// The cluster's claim on the remote store, in the metadata log.
     TieredStorage,
     /// The records and settings of share groups, the topic of their state, and the requests for it.
     ShareGroups,
