@@ -233,6 +233,10 @@ impl<R: Replica + Sync> Archiver<R> {
             return Ok(false);
         };
         let (mut next, offsets) = (RemoteLog::clone(&remote), remote.end_offset..end);
+        if config.cleanup_policy.compact && remote.reach() < remote.complete_at {
+            // Compaction may have removed a key's record for one that came after the backup began.
+            next.complete_at = remote.complete_at.max(settled);
+        }
         let shared = Arc::clone(&self.shared);
         self.fence(&shared).check().await?;
         let permit = shared.uploads.acquire().await;

@@ -35,6 +35,7 @@ impl World {
     pub fn back_up_instead(&self) {
         reconfigure(self, |config| {
             (config.tiering.is_enabled, config.tiering.is_backed_up) = (false, true);
+            config.cleanup_policy.compact = true;
         });
     }
 
@@ -287,6 +288,23 @@ fn a_backup_never_has_a_deletion_without_the_records_that_replace_the_deleted_on
             assert_eq!(remote.start_offset..remote.end_offset, expected);
             world.archivers[0].step(world.now_ms).await;
         }
+    });
+}
+
+#[test]
+fn a_new_backup_is_published_only_with_all_that_may_have_been_compacted() {
+    run(async {
+        let mut world = backed_up();
+        world.append_batches(20).await;
+        assert!(world.archivers[0].step(world.now_ms).await.has_advanced);
+        world.append_batches(20).await;
+        let sealed_to = world.group().logs[0].reader().settled_offset(0);
+        assert!(sealed_to > 60);
+        while world.chosen().await.is_none() {
+            assert!(world.archivers[0].step(world.now_ms).await.has_advanced);
+        }
+        world.check_restorable().await;
+        assert!(world.saved_to >= Some(sealed_to));
     });
 }
 
