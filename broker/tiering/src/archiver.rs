@@ -139,13 +139,17 @@ impl<R: Replica + Sync> Archiver<R> {
     }
 
     fn wanted(&self) -> Wanted {
-        let tiering = self.replica.config().tiering;
+        let config = self.replica.config();
+        let tiering = config.tiering;
         let local_bytes = self.replica.log().size_in_bytes();
         Wanted {
             tiering,
             is_backed_up: tiering.is_backed_up || self.settings.is_always_backed_up,
             has_store: self.settings.has_store,
-            backup_bytes_max: 2 * local_bytes + self.shared.sizes.block_bytes as u64,
+            backup_bytes_max: match config.cleanup_policy.compact {
+                true => 2 * local_bytes + self.shared.sizes.block_bytes as u64,
+                false => u64::MAX,
+            },
         }
     }
 

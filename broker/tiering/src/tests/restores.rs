@@ -309,6 +309,24 @@ fn a_new_backup_is_published_only_with_all_that_may_have_been_compacted() {
 }
 
 #[test]
+fn a_backup_without_compaction_keeps_its_last_objects_when_most_records_go() {
+    run(async {
+        let mut world = backed_up();
+        reconfigure(&world, |config| config.cleanup_policy.compact = false);
+        world.append_batches(30).await;
+        world.settle().await;
+        let before = world.store.objects();
+        world.take(Step::DeleteRecords { percent: 90 }).await;
+        world.take(Step::ExpireLocally(0)).await;
+        world.settle().await;
+        let after = world.store.objects();
+        assert!(after.len() < before.len());
+        assert!(after.iter().all(|name| before.contains(name)), "{after:?}");
+        world.check_all_restorable().await;
+    });
+}
+
+#[test]
 fn a_compacted_log_keeps_its_offsets() {
     run(async {
         let mut world = backed_up();
