@@ -32,7 +32,7 @@ impl Retention<'_> {
             }
             if self.has_expired(&extent) {
                 last_expired = Some(extent);
-            } else if extent.level == 0 {
+            } else if extent.level == 0 || !self.may_expire_within(&extent) {
                 break;
             } else {
                 stack.extend(reader.load_page(folder, &extent).await?.iter().rev());
@@ -45,6 +45,15 @@ impl Retention<'_> {
             remote.extents.retain(|it| it.end_offset > last.end_offset);
             remote
         }))
+    }
+
+    /// Otherwise an idle partition would read its first pages in every interval, for nothing.
+    fn may_expire_within(&self, page: &Extent) -> bool {
+        let config = self.config;
+        page.base_offset < self.remote.start_offset
+            || self.remote.phase == Phase::Active
+                && config.cleanup_policy.delete
+                && (config.retention_bytes >= 0 || config.retention_ms >= 0)
     }
 
     fn has_expired(&self, extent: &Extent) -> bool {

@@ -24,9 +24,10 @@ use tokio::time::Instant;
 use super::memory_store::{FIRST_EPOCH, Fault, MemoryStore};
 use super::replicas::{Group, KEY, Member, Proposals};
 use crate::archiver::{Archiver, Settings, Shared};
-use crate::names::sequence_of;
+use crate::names::{Folder, sequence_of};
 use crate::object::Sizes;
 use crate::reader::Reader;
+use crate::retention::Retention;
 
 const SIZES: Sizes = Sizes {
     block_bytes: 200,
@@ -474,6 +475,27 @@ fn without_copies_retention_takes_the_objects_first_and_then_the_segments() {
         world.settle().await;
         assert_eq!(world.store.objects(), [""; 0]);
         assert_eq!(world.group().logs[1].reader().earliest_offset(), 62);
+    });
+}
+
+#[test]
+fn unlimited_retention_reads_no_page() {
+    run(async {
+        let world = archived().await;
+        let config = Arc::clone(&world.group().config);
+        let remote = world.group().logs[0].remote().unwrap();
+        assert!(remote.extents[0].level > 0);
+        world.store.set_fault(Fault::Down);
+        let retention = Retention {
+            config: &config,
+            remote: &remote,
+            local_bytes: 0,
+            local_max_timestamp: None,
+            now_ms: world.now_ms,
+        };
+        let reader = Reader::new(&world.store.access(), 1 << 20);
+        let retained = retention.apply(Folder::of(KEY, &remote), &reader).await;
+        assert_eq!(retained, Ok(None));
     });
 }
 
