@@ -25,3 +25,4 @@ pub use leader::{DeadLetterProducer, Unwritten};
 pub use meters::Meters;
 pub use service::{SharePartitions, Summary};
 pub use session::{Commit, Connection, Session, SessionRequest};
+pub use store::restore::restored_state;

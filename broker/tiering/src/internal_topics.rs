@@ -7,9 +7,13 @@ use serde_json::Value;
 use streamgauge_cluster::controller::image::Image;
 use streamgauge_coordinators::coordinator::machine::LogRecord;
 use streamgauge_coordinators::group::records::CoordinatorRecord;
+use streamgauge_coordinators::group::share::restored_value;
 use streamgauge_process::ids::from_base64;
 use streamgauge_replica::shard::view::PartitionKey;
-use streamgauge_replica::topics::{ALERT_STATE_TOPIC, GROUP_METADATA_TOPIC, SCHEMAS_TOPIC};
+use streamgauge_replica::topics::{
+    ALERT_STATE_TOPIC, GROUP_METADATA_TOPIC, SCHEMAS_TOPIC, SHARE_STATE_TOPIC,
+};
+use streamgauge_share::restored_state;
 use uuid::Uuid;
 
 /// Takes a key and its last value, and returns the value to restore; `None` drops the key. The log
@@ -21,6 +25,7 @@ const TOPICS: &[(&str, Option<Rewrite>)] = &[
     (ALERT_STATE_TOPIC, Some(rewrite_alert_state)),
     (GROUP_METADATA_TOPIC, Some(rewrite_group)),
     (SCHEMAS_TOPIC, None),
+    (SHARE_STATE_TOPIC, Some(rewrite_share_state)),
 ];
 
 /// The cluster as a restore brings it back.
@@ -54,7 +59,7 @@ pub fn rewrite_of(topic: &str) -> Option<Rewrite> {
 /// cluster that commits. Times count from the restore, so that the outage expires no offsets.
 fn rewrite_group(key: &[u8], value: Bytes, restored: &Restored) -> Option<Bytes> {
     let Ok(Some(mut record)) = CoordinatorRecord::decode(key, Some(&value[..])) else {
-        return Some(value);
+        return rewrite_share_group(key, value, restored);
     };
     match &mut record {
         CoordinatorRecord::OffsetCommit {
@@ -82,6 +87,19 @@ fn rewrite_group(key: &[u8], value: Bytes, restored: &Restored) -> Option<Bytes>
         _ => return Some(value),
     }
     record.encode_value()
+}
+
+fn rewrite_share_group(key: &[u8], value: Bytes, restored: &Restored) -> Option<Bytes> {
+    restored_value(key, value, |topic_id| {
+        let topic = restored.image.topic_by_id(topic_id);
+        topic.map_or(0, |it| {
+            i32::try_from(it.partitions.len()).unwrap_or(i32::MAX)
+        })
+    })
+}
+
+fn rewrite_share_state(key: &[u8], value: Bytes, restored: &Restored) -> Option<Bytes> {
+    restored_state(key, value, |it| restored.end_offset(it.topic_id, it.index))
 }
 
 /// See `records.rs` in `broker/alerting` for the format. Rules come back without their state, so
@@ -196,6 +214,31 @@ mod tests {
         };
         let empty = group(5, 900, Vec::new());
         assert_eq!(rewritten(&group(4, 100, vec![member])), Some(empty));
+    }
+
+    #[test]
+    fn share_groups_are_rewritten_in_both_of_their_topics() {
+        let rewrite = |topic: &str, key: &[u8], value: &Bytes| {
+            rewrite_of(topic).unwrap()(key, value.clone(), &restored())
+        };
+        // The epoch of the group `g`, and the assignment of its member `m`.
+        let epoch = Bytes::from([&[0, 0, 0, 0, 0, 4][..], &[0; 9]].concat());
+        let found = rewrite(GROUP_METADATA_TOPIC, b"\0\x0b\0\x01g", &epoch);
+        assert_eq!(found, Some(epoch));
+        let assignment = Bytes::from([&[0; 11][..], &[1, 0]].concat());
+        let found = rewrite(GROUP_METADATA_TOPIC, b"\0\x0e\0\x01g\0\x01m", &assignment);
+        assert_eq!(found, None);
+
+        // A state without a writer and without runs.
+        let key = [&b"\x03\xe8\x02g"[..], TOPIC_ID.as_bytes(), &[0; 4]].concat();
+        let state = |start: i64| {
+            let head = [&[0; 18][..], &[0xff; 4], &[0; 16]].concat();
+            Bytes::from([&head[..], &start.to_be_bytes(), &[1]].concat())
+        };
+        assert_eq!(
+            rewrite(SHARE_STATE_TOPIC, &key, &state(80)),
+            Some(state(50))
+        );
     }
 
     #[test]

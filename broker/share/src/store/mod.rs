@@ -3,6 +3,7 @@
 
 mod machine;
 pub mod messages;
+pub mod restore;
 
 #[cfg(test)]
 mod tests;

@@ -13,9 +13,11 @@ pub(super) mod groups;
 mod members;
 mod partitions;
 pub(super) mod records;
+mod restore;
 pub(super) mod service;
 #[cfg(test)]
 mod tests;
 
 pub use partitions::{Change, Changes, Failures, Outcomes};
+pub use restore::restored_value;
 pub use service::{KnownTopic, ShareStore};
