@@ -90,7 +90,8 @@ impl<'l> Session<'l> {
         let starts = local
             .list_offsets(topic, 0..partitions, EARLIEST_TIMESTAMP, true)
             .await?;
-        let position = Position::resume(&target, committed, &starts, clock::now_ms());
+        let epoch = link.node.controller.read(|image| image.store_claim().epoch);
+        let position = Position::resume(&target, committed, &starts, epoch, clock::now_ms());
         let position = position.ok_or_else(|| {
             format!(
                 "an earlier release has forced its promotion, and not stored the offsets. On the \
@@ -98,6 +99,15 @@ impl<'l> Session<'l> {
                  first local offsets to export"
             )
         })?;
+        if position.is_of_other_epoch {
+            return Err(format!(
+                "its position is from the other side of a restore, and could skip records. On the \
+                 source, delete the group {id} to export the topic again. Or set its offset in \
+                 each partition to at most the end_offset that the restore has logged, or 0 if \
+                 the partition came back empty; see docs/operations/restore.md"
+            )
+            .into());
+        }
         let options = ConsumerOptions {
             fetch_bytes_max: FETCH_BYTES_MAX,
             partition_bytes_max: FETCH_BYTES_MAX / partitions.max(1),

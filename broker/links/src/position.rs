@@ -3,16 +3,20 @@
 //!
 //! The source stores it as the offsets of a group. Their metadata is the target's topic id and the
 //! time at which the export was last complete, as in `q1Sh-9_ISia_zwGINzRvyQ 1767268800000`. For
-//! the results of a job, the two numbers of [`Oldest`] follow.
+//! the results of a job, the two numbers of [`Oldest`] follow. A cluster that was restored from
+//! the remote store adds its epoch, as in `epoch=1-5f0c9d27a1b3e864`.
 
 use std::collections::BTreeMap;
 
 use streamgauge_client::{CommittedOffset, TopicPartition};
+use streamgauge_cluster::controller::store_claim::Epoch;
 use streamgauge_process::ids;
 
 use crate::early_expiry::Oldest;
 use crate::link::offset_of;
 use crate::target::{Overlap, Target};
+
+const EPOCH_PREFIX: &str = "epoch=";
 
 pub struct Position {
     /// The next local offset to export, by partition.
@@ -21,6 +25,11 @@ pub struct Position {
     pub is_new: bool,
     /// Only for a topic that ages by write time.
     pub oldest: Option<Oldest>,
+    /// True if a restore lies between the commit and this cluster. The offsets may then stand for
+    /// other records, even if they are below the local end.
+    pub is_of_other_epoch: bool,
+    /// `None` unless this cluster was restored.
+    epoch: Option<Epoch>,
     target_id: String,
     /// All records that were committed here at this time have been exported. 0 if unknown.
     complete_at_ms: i64,
@@ -34,6 +43,7 @@ impl Position {
         target: &Target,
         mut committed: BTreeMap<TopicPartition, CommittedOffset>,
         starts: &[i64],
+        epoch: Option<Epoch>,
         now_ms: i64,
     ) -> Option<Position> {
         let target_id = ids::to_base64(target.id);
@@ -57,6 +67,10 @@ impl Position {
             known.map_or_else(|| offset_of(firsts, index).unwrap_or(0), |it| it.offset)
         });
         let time_of = |it: &CommittedOffset| parse(&it.metadata).map_or(0, |(_, time)| time);
+        let epoch = epoch.filter(|it| it.number > 0);
+        let is_of_other_epoch = committed
+            .values()
+            .any(|it| parse(&it.metadata).is_some() && parse_epoch(&it.metadata) != epoch);
         Some(Position {
             offsets: offsets.collect(),
             is_new,
@@ -64,6 +78,8 @@ impl Position {
                 .values()
                 .filter_map(|it| parse_oldest(&it.metadata))
                 .max(),
+            is_of_other_epoch,
+            epoch,
             target_id,
             complete_at_ms: committed.values().map(time_of).min().unwrap_or(new_at_ms),
             goal: None,
@@ -74,11 +90,13 @@ impl Position {
         let oldest = self
             .oldest
             .map(|it| format!(" {} {}", it.age_ms, it.exported_ms));
+        let epoch = self.epoch.map(|it| format!(" {EPOCH_PREFIX}{it}"));
         format!(
-            "{} {}{}",
+            "{} {}{}{}",
             self.target_id,
             self.complete_at_ms,
-            oldest.unwrap_or_default()
+            oldest.unwrap_or_default(),
+            epoch.unwrap_or_default()
         )
     }
 
@@ -116,6 +134,10 @@ fn parse(metadata: &str) -> Option<(&str, i64)> {
     Some((fields.next()?, fields.next()?.parse().ok()?))
 }
 
+fn parse_epoch(metadata: &str) -> Option<Epoch> {
+    Epoch::parse(metadata.rsplit_once(EPOCH_PREFIX)?.1)
+}
+
 fn parse_oldest(metadata: &str) -> Option<Oldest> {
     let mut fields = metadata.split(' ').skip(2);
     Some(Oldest {
@@ -131,6 +153,15 @@ mod tests {
     use super::*;
 
     fn resume(overlap: Overlap, committed: &[i64], metadata: &str) -> Option<Position> {
+        resume_in(None, overlap, committed, metadata)
+    }
+
+    fn resume_in(
+        epoch: Option<Epoch>,
+        overlap: Overlap,
+        committed: &[i64],
+        metadata: &str,
+    ) -> Option<Position> {
         let target = Target {
             name: "t".to_owned(),
             id: Uuid::from_u128(1),
@@ -141,7 +172,7 @@ mod tests {
             let partition = TopicPartition::new("t", index);
             (partition, CommittedOffset { offset, metadata })
         });
-        Position::resume(&target, committed.collect(), &[3, 4], 1_000)
+        Position::resume(&target, committed.collect(), &[3, 4], epoch, 1_000)
     }
 
     #[test]
@@ -158,6 +189,23 @@ mod tests {
         ] {
             let offsets = resume(overlap, committed, metadata).map(|it| it.offsets);
             assert_eq!(offsets, expected.map(Vec::from), "{committed:?}");
+        }
+    }
+
+    #[test]
+    fn a_position_does_not_outlast_a_restore_unless_an_operator_has_set_it() {
+        let resume = |number: u64, metadata: &str| {
+            let epoch = Some(Epoch { number, id: 9 });
+            resume_in(epoch, Overlap::None, &[7, 8], metadata).unwrap()
+        };
+        for writer in 0..3 {
+            let set_by_operator = resume(writer, "");
+            assert!(!set_by_operator.is_of_other_epoch);
+            for reader in 0..3 {
+                let position = resume(reader, &set_by_operator.metadata());
+                assert_eq!(position.is_of_other_epoch, reader != writer);
+                assert!(position.oldest.is_none());
+            }
         }
     }
 
