@@ -14,6 +14,7 @@ use streamgauge_aggregator::plan::timestamp_text;
 use streamgauge_cluster::cluster::restored_metadata::{self, RestoredMetadata};
 use streamgauge_cluster::controller::decide::Placement;
 use streamgauge_cluster::controller::image::{Image, Topic};
+use streamgauge_cluster::controller::mirrors::MirrorState;
 use streamgauge_cluster::controller::record::MetadataRecord;
 use streamgauge_process::logging;
 use streamgauge_replica::shard::view::PartitionKey;
@@ -74,6 +75,15 @@ impl Plan {
                 plan.lacks_objects = true;
             }
             plan.manifests.insert(key, chosen.manifest);
+        }
+        for record in &mut plan.records {
+            if let MetadataRecord::Mirror { topic_id, mirror } = record {
+                let topic_id = *topic_id;
+                mirror.is_forced |= clamp_promotion(&mut mirror.state, |index| {
+                    let manifest = plan.manifests.get(&PartitionKey { topic_id, index });
+                    manifest.map_or(0, |it| it.remote.end_offset)
+                });
+            }
         }
         Ok(plan)
     }
@@ -161,5 +171,39 @@ impl Plan {
                 "the partition is restored"
             );
         }
+    }
+}
+
+/// An export of a promoted mirror begins at these offsets, and would skip new records below them.
+/// Returns true if they now differ from the source's end offsets, as after a forced promotion.
+fn clamp_promotion(state: &mut MirrorState, end_of: impl Fn(i32) -> i64) -> bool {
+    let MirrorState::Promoted {
+        source_ends: Some(ends),
+    } = state
+    else {
+        return false;
+    };
+    let clamped = (0..)
+        .zip(ends.iter())
+        .map(|(index, end)| end_of(index).min(*end));
+    let clamped: Vec<i64> = clamped.collect();
+    let has_changed = clamped != *ends;
+    *ends = clamped;
+    has_changed
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_promotion_lies_past_the_restored_end() {
+        let promoted = |ends: [i64; 3]| MirrorState::Promoted {
+            source_ends: Some(ends.to_vec()),
+        };
+        let mut state = promoted([70, 70, 70]);
+        assert!(!clamp_promotion(&mut state, |_| 70));
+        assert!(clamp_promotion(&mut state, |index| 50 * i64::from(index)));
+        assert_eq!(state, promoted([0, 50, 70]));
     }
 }
