@@ -11,7 +11,7 @@ use streamgauge_coordinators::group::share::restored_value;
 use streamgauge_process::ids::from_base64;
 use streamgauge_replica::shard::view::PartitionKey;
 use streamgauge_replica::topics::{
-    ALERT_STATE_TOPIC, GROUP_METADATA_TOPIC, SCHEMAS_TOPIC, SHARE_STATE_TOPIC,
+    ALERT_STATE_TOPIC, GROUP_METADATA_TOPIC, SCHEMAS_TOPIC, SHARE_STATE_TOPIC, is_internal_topic,
 };
 use streamgauge_share::restored_state;
 use uuid::Uuid;
@@ -51,8 +51,10 @@ pub fn is_always_backed_up(topic: &str) -> bool {
     TOPICS.iter().any(|it| it.0 == topic)
 }
 
-pub fn rewrite_of(topic: &str) -> Option<Rewrite> {
-    TOPICS.iter().find(|it| it.0 == topic)?.1
+/// A user's topic from a release that had not reserved its name is restored as it was.
+pub fn rewrite_of(topic: &str, topic_id: Uuid) -> Option<Rewrite> {
+    let rewrite = TOPICS.iter().find(|it| it.0 == topic)?.1;
+    rewrite.filter(|_| is_internal_topic(topic, topic_id))
 }
 
 /// A group past the end of its partition would skip new records, and so would a member of the lost
@@ -128,6 +130,7 @@ mod tests {
         GroupMetadataValue, MemberMetadata, OffsetCommitKey, OffsetCommitValue,
     };
     use streamgauge_process::ids::to_base64;
+    use streamgauge_replica::topics::topic_id_for;
 
     use super::*;
 
@@ -219,8 +222,13 @@ mod tests {
     #[test]
     fn share_groups_are_rewritten_in_both_of_their_topics() {
         let rewrite = |topic: &str, key: &[u8], value: &Bytes| {
-            rewrite_of(topic).unwrap()(key, value.clone(), &restored())
+            rewrite_of(topic, topic_id_for(topic, TOPIC_ID)).unwrap()(
+                key,
+                value.clone(),
+                &restored(),
+            )
         };
+        assert!(rewrite_of(SHARE_STATE_TOPIC, TOPIC_ID).is_none());
         // The epoch of the group `g`, and the assignment of its member `m`.
         let epoch = Bytes::from([&[0, 0, 0, 0, 0, 4][..], &[0; 9]].concat());
         let found = rewrite(GROUP_METADATA_TOPIC, b"\0\x0b\0\x01g", &epoch);

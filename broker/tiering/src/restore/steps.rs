@@ -216,7 +216,8 @@ impl Restorer<'_> {
             let seed = Seed {
                 key,
                 manifest: manifest.clone(),
-                rewrite: rewrite_of(&topic.name).map(|rewrite| (rewrite, Arc::clone(restored))),
+                rewrite: rewrite_of(&topic.name, key.topic_id)
+                    .map(|rewrite| (rewrite, Arc::clone(restored))),
                 disk: Arc::clone(self.disk),
                 directory: temporary.clone(),
                 config: self.log_config(&restored.image, topic),
