@@ -41,6 +41,11 @@ impl StoreClaim {
             ..Self::default()
         }
     }
+
+    /// Whether the cluster is being restored, or has been.
+    pub fn began_with_restore(&self) -> bool {
+        self.restore.is_some() || self.epoch.is_some_and(|it| it.number > 0)
+    }
 }
 
 impl Epoch {
@@ -57,5 +62,22 @@ impl Epoch {
 impl fmt::Display for Epoch {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{}-{:016x}", self.number, self.id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_claim_tells_a_restored_cluster_from_a_new_one() {
+        let claimed = |number| StoreClaim {
+            epoch: Some(Epoch { number, id: 9 }),
+            ..StoreClaim::default()
+        };
+        assert!(!StoreClaim::default().began_with_restore());
+        assert!(!claimed(0).began_with_restore());
+        assert!(StoreClaim::of_restore().began_with_restore());
+        assert!(claimed(1).began_with_restore());
     }
 }

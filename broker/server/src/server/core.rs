@@ -14,6 +14,7 @@ use streamgauge_cluster::controller::image::{BrokerInfo, Endpoint};
 use streamgauge_cluster::controller::levels;
 use streamgauge_cluster::controller::namesakes::SHARD_DIRECTORY_PREFIX;
 use streamgauge_cluster::controller::{self, Controller, ControllerError, Placed};
+use streamgauge_config::remote::RESTORE;
 use streamgauge_config::{BrokerConfig, dynamic_long};
 use streamgauge_coordinators::coordinator::clock::Clock;
 use streamgauge_coordinators::group::service::GroupCoordinator;
@@ -237,6 +238,9 @@ pub async fn start(
         peers.set_cluster_id(cluster_id.clone());
     }
     if properties.is_none() {
+        if !joins {
+            check_restore_has_begun(&config, &controller)?;
+        }
         meta_properties(&config, cluster_id.clone(), directory_id).write(&*disk, &directory)?;
     }
 
@@ -390,6 +394,24 @@ pub async fn start(
         cluster_id,
         stop,
         tasks,
+    })
+}
+
+/// The first controller decides whether the cluster is restored. If it lacks the setting, the other
+/// founders must not serve its cluster, which has neither the lost records nor their ACLs.
+fn check_restore_has_begun(
+    config: &BrokerConfig,
+    controller: &Controller,
+) -> Result<(), ServeError> {
+    let has_begun = controller.read(|image| image.store_claim().began_with_restore());
+    if has_begun || !config.remote().restores {
+        return Ok(());
+    }
+    Err(ServeError::Security {
+        part: RESTORE.to_owned(),
+        reason: "a broker without this setting has founded a new cluster. To restore, start all \
+                 brokers with it, on empty data directories; to join that cluster, remove it"
+            .to_owned(),
     })
 }
 
