@@ -32,8 +32,8 @@ impl Archive {
         }
     }
 
-    /// Every offset of the state must be in an object that it names, and that exists. Only another
-    /// state or a deletion can change that.
+    /// Every offset of the state and of its tail must be in an object that it names, and that
+    /// exists. Only another state or a deletion can change that.
     pub fn check(
         &mut self,
         key: PartitionKey,
@@ -47,7 +47,7 @@ impl Archive {
         self.checked_at = deletions;
         let verified = std::mem::take(&mut self.named);
         let mut covered_to = state.start_offset;
-        let mut stack = Vec::from_iter(state.extents.iter().rev().copied());
+        let mut stack = Vec::from_iter(state.extents.iter().chain(&state.tail).rev().copied());
         while let Some(extent) = stack.pop() {
             if extent.end_offset <= state.start_offset {
                 continue;
@@ -71,7 +71,7 @@ impl Archive {
             }
             self.named.insert(name);
         }
-        match covered_to < state.end_offset {
+        match covered_to < state.reach() {
             true => Err(format!("no object has offset {covered_to} of {state:?}")),
             false => Ok(()),
         }

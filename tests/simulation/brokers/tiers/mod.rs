@@ -32,10 +32,11 @@ pub use store::SimulatedStore;
 pub const SEEDS: u64 = 3;
 
 /// The brokers need a URL to accept tiered topics, but never open it.
-pub const SETTINGS: [(&str, &str); 3] = [
+pub const SETTINGS: [(&str, &str); 4] = [
     ("remote.log.storage.system.enable", "true"),
     ("streamgauge.remote.url", "file:///simulated"),
     ("remote.log.manager.task.interval.ms", "200"),
+    ("streamgauge.remote.upload.interval.ms", "2000"),
 ];
 
 /// A block has about three batches, and a short run has pages of several levels.
@@ -189,7 +190,7 @@ impl Run {
         });
         self.await_end_of(|_, store| {
             let mut names = store.objects.keys();
-            let left = names.find(|it| it.starts_with(&folder) != it.ends_with("/marker"));
+            let left = names.find(|it| it.starts_with(&folder) != it.contains("/deleted/"));
             left.map(|name| format!("a deleted topic has left {name}"))
         });
     }

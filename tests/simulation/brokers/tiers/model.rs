@@ -200,12 +200,16 @@ impl Partition {
     }
 
     /// An object that must go once nobody writes: one that the state does not name, or any if the
-    /// topic has a `retention.ms`.
+    /// topic has a `retention.ms`. The state's own manifest stays, twice if an upload came late.
     pub fn garbage(&self, store: &store::State) -> Option<String> {
         let folder = format!("{}/{}/", to_base64(self.topic_id?), self.index);
+        let state = self.archive.state.as_ref();
+        let newest = format!("/{:020}-", state.map_or(0, |it| it.lineage.sequence));
         let mut names = store.objects.keys().filter(|it| it.starts_with(&folder));
-        let name =
-            names.find(|it| self.retention_ms.is_some() || !self.archive.named.contains(*it));
+        let name = names.find(|it| match store::is_manifest(it) {
+            true => !it.contains(&newest),
+            false => self.retention_ms.is_some() || !self.archive.named.contains(*it),
+        });
         name.map(|name| format!("the store still has {name}"))
     }
 }

@@ -130,13 +130,24 @@ impl State {
     }
 }
 
+pub fn is_manifest(name: &str) -> bool {
+    name.contains("/manifests/")
+}
+
+/// Whether this is an object with batches or a page. The tally counts only those.
+fn is_extent(name: &str) -> bool {
+    matches!(name.rsplit_once('.'), Some((_, "log" | "backup" | "page")))
+}
+
 impl Store for SimulatedStore {
     fn put<'a>(&'a self, name: &'a str, content: Bytes) -> Reply<'a, ()> {
         let name = name.to_owned();
         self.request(move |state, fate| {
-            state.tally.uploads += 1;
-            state.tally.unanswered_uploads += u64::from(fate == Fate::AnswerLost);
-            state.tally.late_uploads += u64::from(fate == Fate::Late);
+            if is_extent(&name) {
+                state.tally.uploads += 1;
+                state.tally.unanswered_uploads += u64::from(fate == Fate::AnswerLost);
+                state.tally.late_uploads += u64::from(fate == Fate::Late);
+            }
             let old = state.objects.insert(name.clone(), content.clone());
             assert!(old.is_none_or(|old| old == content), "{name} is replaced");
             Ok(())
@@ -174,7 +185,7 @@ impl Store for SimulatedStore {
                 let deleting = self.request(move |state, _| {
                     for name in some {
                         let was_there = state.objects.remove(&name).is_some();
-                        state.tally.objects_deleted += u64::from(was_there);
+                        state.tally.objects_deleted += u64::from(was_there && is_extent(&name));
                     }
                     Ok(())
                 });
