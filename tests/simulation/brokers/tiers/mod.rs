@@ -1,6 +1,6 @@
 //! A scenario of its own: tiered topics, while the brokers and their [`store`] fail. [`model`]
-//! keeps the history of each partition and checks both tiers after every step, and [`readers`]
-//! check what consumers get.
+//! keeps the history of each partition and checks both tiers and [`restores`] after every step,
+//! and [`readers`] check what consumers get.
 
 mod readers;
 mod writers;
@@ -8,6 +8,7 @@ mod writers;
 mod model;
 
 mod archive;
+mod restores;
 
 pub mod history;
 mod store;
@@ -38,6 +39,9 @@ pub const SETTINGS: [(&str, &str); 4] = [
     ("remote.log.manager.task.interval.ms", "200"),
     ("streamgauge.remote.upload.interval.ms", "2000"),
 ];
+
+/// As in [`SETTINGS`].
+const UPLOAD_INTERVAL_MS: i64 = 2_000;
 
 /// A block has about three batches, and a short run has pages of several levels.
 const SIZES: Sizes = Sizes {
@@ -86,6 +90,7 @@ pub fn run(seed: u64) -> Ended {
     run.store.lock().set_troubled(false);
     run.world.stop_clients();
     run.check_uploads();
+    run.check_restore();
     run.check_transactions();
     // The caches are empty after this, and each new leader sweeps.
     run.world.lose_power();
@@ -155,6 +160,14 @@ impl Run {
             let backlog = model.find(|partition| partition.backlog());
             backlog.or_else(|| is_busy.then(|| "requests are under way".to_owned()))
         });
+    }
+
+    /// A restore must give the whole of each log.
+    fn check_restore(&mut self) {
+        self.await_within(UPLOAD_INTERVAL_MS, |model, _| {
+            model.find(|partition| partition.restore_lag())
+        });
+        self.shared.lock().check_whole_restore(&self.store.lock());
     }
 
     /// Readers were compared with the markers in the history. This compares those with what the
@@ -231,7 +244,15 @@ impl Run {
 
     /// Lets time pass until `problem` finds nothing.
     fn await_end_of(&mut self, problem: impl Fn(&Model, &store::State) -> Option<String>) {
-        let deadline_ms = world_ms() + PATIENCE_MS;
+        self.await_within(PATIENCE_MS, problem);
+    }
+
+    fn await_within(
+        &mut self,
+        duration_ms: i64,
+        problem: impl Fn(&Model, &store::State) -> Option<String>,
+    ) {
+        let deadline_ms = world_ms() + duration_ms;
         self.world.until("the store has caught up", |world| {
             let Some(problem) = problem(&self.shared.lock(), &self.store.lock()) else {
                 return true;

@@ -3,6 +3,7 @@
 //!
 //! That takes three checks. No replica's start passes such a record. No replica's local start
 //! passes the end of its remote log. The store has the objects of the newest remote log.
+//! [`restores`] checks what would be left if all brokers were lost.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -10,10 +11,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use streamgauge::ids::to_base64;
 use streamgauge::services::Broker;
 use streamgauge::shard::view::{PartitionKey, PartitionView};
+use streamgauge_tiering::restore::Choice;
 use uuid::Uuid;
 
 use super::archive::Archive;
 use super::history::History;
+use super::restores::{self, Restored};
 use super::store;
 use crate::host::world_ms;
 use crate::network::broker_index;
@@ -31,6 +34,8 @@ pub struct Model {
     /// Clients name a partition by its place here. Those of deleted topics stay.
     pub partitions: Vec<Partition>,
     pub tally: Tally,
+    /// What a restore would have taken at the last change of the metadata in the store.
+    choice: Option<Choice>,
 }
 
 #[derive(Default)]
@@ -43,6 +48,7 @@ pub struct Partition {
     pub is_deleted: bool,
     pub history: History,
     pub archive: Archive,
+    restored: Restored,
     retention_ms: Option<i64>,
     leader: Option<Leader>,
     /// The lowest local start among the running replicas.
@@ -105,6 +111,43 @@ impl Model {
                 panic!("{}-{}: {violation}", partition.topic, partition.index);
             }
         }
+        if let Some(name) = store.changed.iter().find(|it| it.ends_with(".held")) {
+            panic!("the store is put on hold, though no log has gone back: {name}");
+        }
+        let is_global =
+            |name: &String| name.starts_with("metadata/") || name.starts_with("epochs/");
+        if !store.changed.is_empty() {
+            self.check_restore(store, store.changed.iter().any(is_global));
+        }
+    }
+
+    /// Checks a restore that downloads every object.
+    pub fn check_whole_restore(&mut self, store: &store::State) {
+        for partition in &mut self.partitions {
+            partition.restored.forget_objects();
+        }
+        self.check_restore(store, true);
+    }
+
+    /// Unless `is_anew`, this keeps the image, and looks only at the folders that have changed.
+    fn check_restore(&mut self, store: &store::State, is_anew: bool) {
+        if is_anew {
+            let choice = restores::choose_all(store.view());
+            let choice = choice.unwrap_or_else(|violation| panic!("{violation}"));
+            assert!(
+                choice.is_some() || self.choice.is_none(),
+                "a restore finds no cluster any more"
+            );
+            self.choice = choice;
+        }
+        let Some(choice) = &self.choice else {
+            return;
+        };
+        for partition in &mut self.partitions {
+            if let Err(violation) = partition.check_restore(store, choice, is_anew) {
+                panic!("{}-{}: {violation}", partition.topic, partition.index);
+            }
+        }
     }
 
     /// The first thing that `look` finds in a partition that still exists.
@@ -145,6 +188,39 @@ impl Partition {
         }
         let key = PartitionKey { topic_id, index };
         self.archive.check(key, &self.history, store)
+    }
+
+    fn check_restore(
+        &mut self,
+        store: &store::State,
+        choice: &Choice,
+        is_anew: bool,
+    ) -> Result<(), String> {
+        let (Some(topic_id), index) = (self.topic_id, self.index) else {
+            return Ok(());
+        };
+        // A deleted topic keeps its objects as long as a restore would bring it back.
+        if choice.image.topic_by_id(topic_id).is_none() {
+            return match self.is_deleted {
+                true => Ok(()),
+                false => self.restored.note(None),
+            };
+        }
+        let (key, view) = (PartitionKey { topic_id, index }, store.view());
+        let folder = folder_of(topic_id, index);
+        let chosen = if is_anew {
+            choice.partitions.get(&key).cloned()
+        } else if store.changed.iter().any(|it| it.starts_with(&folder)) {
+            restores::choose_again(view, choice, key)?
+        } else {
+            return Ok(());
+        };
+        self.restored.note(chosen.as_ref())?;
+        // The history of a deleted topic is not kept up.
+        match chosen.filter(|_| !self.is_deleted) {
+            Some(it) => (self.restored).compare(view, key, &it.manifest.remote, &self.history),
+            None => Ok(()),
+        }
     }
 
     fn check_starts(&self, view: &PartitionView) -> Result<(), String> {
@@ -199,10 +275,17 @@ impl Partition {
         }
     }
 
+    /// What keeps a restore from giving the whole log.
+    pub fn restore_lag(&self) -> Option<String> {
+        let (restored_to, end) = (self.restored.end_offset, self.history.end());
+        let lag = || format!("a restore ends at {restored_to:?}, the log at {end}");
+        (restored_to != Some(end)).then(lag)
+    }
+
     /// An object that must go once nobody writes: one that the state does not name, or any if the
     /// topic has a `retention.ms`. The state's own manifest stays, twice if an upload came late.
     pub fn garbage(&self, store: &store::State) -> Option<String> {
-        let folder = format!("{}/{}/", to_base64(self.topic_id?), self.index);
+        let folder = folder_of(self.topic_id?, self.index);
         let state = self.archive.state.as_ref();
         let newest = format!("/{:020}-", state.map_or(0, |it| it.lineage.sequence));
         let mut names = store.objects.keys().filter(|it| it.starts_with(&folder));
@@ -212,4 +295,8 @@ impl Partition {
         });
         name.map(|name| format!("the store still has {name}"))
     }
+}
+
+fn folder_of(topic_id: Uuid, index: i32) -> String {
+    format!("{}/{index}/", to_base64(topic_id))
 }

@@ -4,6 +4,7 @@
 //! lives. So requests overtake each other, and those of a killed broker arrive after its restart.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::future::ready;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -24,6 +25,8 @@ pub struct SimulatedStore(Arc<Mutex<State>>);
 
 pub struct State {
     pub objects: BTreeMap<String, Bytes>,
+    /// The names whose upload or deletion in the last step can alter what a restore gives.
+    pub changed: Vec<String>,
     pub tally: Tally,
     random: Random,
     is_troubled: bool,
@@ -32,6 +35,10 @@ pub struct State {
     under_way: BTreeMap<(i64, u64), Effect>,
     sent: u64,
 }
+
+/// The objects as they are, without faults or delays, and only for reading.
+#[derive(Clone, Copy)]
+pub struct View<'a>(&'a BTreeMap<String, Bytes>);
 
 type Effect = Box<dyn FnOnce(&mut State) + Send>;
 
@@ -51,6 +58,7 @@ impl SimulatedStore {
     pub fn new(seed: u64) -> Self {
         Self(Arc::new(Mutex::new(State {
             objects: BTreeMap::new(),
+            changed: Vec::new(),
             tally: Tally::default(),
             random: Random::new(seed),
             is_troubled: false,
@@ -105,8 +113,13 @@ impl State {
         self.under_way.is_empty()
     }
 
+    pub fn view(&self) -> View<'_> {
+        View(&self.objects)
+    }
+
     /// Carries out the requests that are due. An outage may begin.
     pub fn advance(&mut self) {
+        self.changed.clear();
         let now_ms = world_ms();
         if now_ms >= self.down_until_ms && self.random.one_in(2_000) {
             self.down_until_ms = now_ms + 500 + self.random.below(3_000) as i64;
@@ -114,6 +127,19 @@ impl State {
         let later = self.under_way.split_off(&(now_ms + 1, 0));
         for effect in std::mem::replace(&mut self.under_way, later).into_values() {
             effect(self);
+        }
+    }
+
+    fn remove(&mut self, name: String) {
+        if self.objects.remove(&name).is_none() {
+            return;
+        }
+        self.tally.objects_deleted += u64::from(is_extent(&name));
+        // A restore takes the last manifest or image of a folder.
+        let folder = name.rsplit_once('/').map_or("", |(folder, _)| folder);
+        let is_replaced = !is_extent(&name) && self.view().below(folder).last() > Some(&name);
+        if !is_replaced {
+            self.changed.push(name);
         }
     }
 
@@ -147,6 +173,8 @@ impl Store for SimulatedStore {
                 state.tally.uploads += 1;
                 state.tally.unanswered_uploads += u64::from(fate == Fate::AnswerLost);
                 state.tally.late_uploads += u64::from(fate == Fate::Late);
+            } else {
+                state.changed.push(name.clone());
             }
             let old = state.objects.insert(name.clone(), content.clone());
             assert!(old.is_none_or(|old| old == content), "{name} is replaced");
@@ -156,26 +184,16 @@ impl Store for SimulatedStore {
 
     fn get<'a>(&'a self, name: &'a str, bytes: Range<u64>) -> Reply<'a, Bytes> {
         let name = name.to_owned();
-        self.request(move |state, _| match state.objects.get(&name) {
-            Some(object) => Ok(object.slice(bytes.start as usize..bytes.end as usize)),
-            None => Err(format!("object {name} is missing")),
-        })
+        self.request(move |state, _| state.view().read(&name, bytes))
     }
 
     fn list<'a>(&'a self, folder: &'a str) -> Reply<'a, Vec<String>> {
-        let prefix = format!("{folder}/");
-        self.request(move |state, _| {
-            let below = state.objects.keys().filter(|it| it.starts_with(&prefix));
-            Ok(Vec::from_iter(below.cloned()))
-        })
+        let folder = folder.to_owned();
+        self.request(move |state, _| Ok(Vec::from_iter(state.view().below(&folder).cloned())))
     }
 
     fn top_folders(&self) -> Reply<'_, Vec<String>> {
-        self.request(|state, _| {
-            let paths = state.objects.keys().filter_map(|it| it.split_once('/'));
-            let folders = BTreeSet::from_iter(paths.map(|(top, _)| top.to_owned()));
-            Ok(Vec::from_iter(folders))
-        })
+        self.request(|state, _| Ok(state.view().folders()))
     }
 
     fn delete(&self, names: Vec<String>) -> Reply<'_, ()> {
@@ -184,8 +202,7 @@ impl Store for SimulatedStore {
                 let some = some.to_vec();
                 let deleting = self.request(move |state, _| {
                     for name in some {
-                        let was_there = state.objects.remove(&name).is_some();
-                        state.tally.objects_deleted += u64::from(was_there && is_extent(&name));
+                        state.remove(name);
                     }
                     Ok(())
                 });
@@ -193,5 +210,48 @@ impl Store for SimulatedStore {
             }
             Ok(())
         })
+    }
+}
+
+impl<'a> View<'a> {
+    fn read(self, name: &str, bytes: Range<u64>) -> Result<Bytes, String> {
+        match self.0.get(name) {
+            Some(object) => Ok(object.slice(bytes.start as usize..bytes.end as usize)),
+            None => Err(format!("object {name} is missing")),
+        }
+    }
+
+    fn below(self, folder: &str) -> impl Iterator<Item = &'a String> + use<'a> {
+        // '0' follows '/'.
+        let names = format!("{folder}/")..format!("{folder}0");
+        self.0.range(names).map(|(name, _)| name)
+    }
+
+    fn folders(self) -> Vec<String> {
+        let paths = self.0.keys().filter_map(|it| it.split_once('/'));
+        let folders = BTreeSet::from_iter(paths.map(|(top, _)| top));
+        Vec::from_iter(folders.into_iter().map(str::to_owned))
+    }
+}
+
+impl Store for View<'_> {
+    fn put<'a>(&'a self, name: &'a str, _: Bytes) -> Reply<'a, ()> {
+        Box::pin(ready(Err(format!("a reader has put {name}"))))
+    }
+
+    fn get<'a>(&'a self, name: &'a str, bytes: Range<u64>) -> Reply<'a, Bytes> {
+        Box::pin(ready(self.read(name, bytes)))
+    }
+
+    fn list<'a>(&'a self, folder: &'a str) -> Reply<'a, Vec<String>> {
+        Box::pin(ready(Ok(Vec::from_iter(self.below(folder).cloned()))))
+    }
+
+    fn top_folders(&self) -> Reply<'_, Vec<String>> {
+        Box::pin(ready(Ok(self.folders())))
+    }
+
+    fn delete(&self, names: Vec<String>) -> Reply<'_, ()> {
+        Box::pin(ready(Err(format!("a reader has deleted {names:?}"))))
     }
 }
