@@ -106,7 +106,8 @@ impl Minio {
         sizes.sum()
     }
 
-    fn bucket(&self) -> PathBuf {
+    /// The folder in which the server keeps the objects.
+    pub fn bucket(&self) -> PathBuf {
         self.directory.join("data").join(BUCKET)
     }
 

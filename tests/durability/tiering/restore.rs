@@ -2,9 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command};
 
 use streamgauge_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use streamgauge_protocol::messages::offset_commit_request::{
@@ -14,22 +12,21 @@ use streamgauge_protocol::messages::{
     AlterClientQuotasRequest, DescribeClientQuotasRequest, FindCoordinatorRequest,
     InitProducerIdRequest, OffsetCommitRequest, OffsetFetchRequest, ProducerId,
 };
-use streamgauge_tests::broker::{
-    Broker, empty_directory, free_port, only_streamgauge, streamgauge,
-};
+use streamgauge_tests::broker::{Broker, free_port, only_streamgauge, streamgauge};
 use streamgauge_tests::cluster::{Cluster, NODES};
-use streamgauge_tests::fetch::{missing, on_path};
 use streamgauge_tests::guide::follow_with;
 use streamgauge_tests::http::{get, get_json, send};
-use streamgauge_tests::process::{latest_output, poll, run, spawn_logged};
+use streamgauge_tests::process::{latest_output, poll, run};
 use streamgauge_tests::requests::{self, text};
 
-use super::{Client, EARLIEST, EARLIEST_LOCAL, SETTINGS, SUM, Store, TIERED, TIME_MAX, until};
+use super::s3::{PREFIX, minio, with_common};
+use super::{
+    Client, EARLIEST, EARLIEST_LOCAL, LATEST, SETTINGS, SUM, Store, TIERED, TIME_MAX, until,
+};
 
 const RESTORE: &str = "streamgauge.remote.restore=true";
 const UPLOADS_SOON: &str = "streamgauge.remote.upload.interval.ms=100";
 const BACKED_UP: &str = "-c streamgauge.remote.backup=true -c retention.ms=-1";
-const LATEST: i64 = -1;
 
 /// The files and folders below a folder, without unfinished uploads. MinIO keeps a folder for each
 /// object.
@@ -339,50 +336,6 @@ fn a_missing_object_shortens_a_partition_until_it_is_put_back() {
     client.expect_records("events", 0..300);
 }
 
-/// A server on the loopback interface, with one bucket.
-struct Minio {
-    child: Child,
-    bucket: PathBuf,
-    settings: [String; 4],
-}
-
-impl Minio {
-    fn start() -> Minio {
-        let (directory, port) = (empty_directory("e2e", "restore-minio"), free_port());
-        let (address, bucket) = (format!("127.0.0.1:{port}"), directory.join("data/archive"));
-        fs::create_dir_all(&bucket).unwrap();
-        let mut server = Command::new("minio");
-        server.args(["server", "--address", &address, "--certs-dir"]);
-        server.args([directory.join("certs"), directory.join("data")]);
-        server.envs([
-            ("MINIO_ROOT_USER", "example-key"),
-            ("MINIO_ROOT_PASSWORD", "example-secret"),
-            ("MINIO_UPDATE", "off"),
-            ("MINIO_BROWSER", "off"),
-        ]);
-        let settings = [
-            "url=s3://archive/some/prefix".to_owned(),
-            format!("endpoint=http://{address}"),
-            "access.key.id=example-key".to_owned(),
-            "secret.access.key=example-secret".to_owned(),
-        ];
-        let minio = Minio {
-            child: spawn_logged(server, &directory.join("minio.log")),
-            bucket,
-            settings: settings.map(|setting| format!("streamgauge.remote.{setting}")),
-        };
-        until("MinIO listens", || TcpStream::connect(&address).is_ok());
-        minio
-    }
-}
-
-impl Drop for Minio {
-    fn drop(&mut self) {
-        drop(self.child.kill());
-        drop(self.child.wait());
-    }
-}
-
 /// Checks that both topics end at `end`, appends to them, and waits until a restore has that too.
 fn go_on(cluster: &Cluster, bucket: &Path, end: i64) {
     for topic in ["events", "kept"] {
@@ -398,17 +351,12 @@ fn go_on(cluster: &Cluster, bucket: &Path, end: i64) {
 
 #[test]
 fn three_brokers_restore_from_s3_however_often_they_are_killed() {
-    if only_streamgauge("the S3 store") {
+    let Some(minio) = minio("restore") else {
         return;
-    }
-    if !on_path("minio") {
-        missing::<()>("MinIO", "the tests of restores from S3");
-        return;
-    }
-    let minio = Minio::start();
-    let (bucket, store) = (&minio.bucket, minio.settings.each_ref().map(String::as_str));
-    let more = [UPLOADS_SOON, "auto.leader.rebalance.enable=false"];
-    let mut settings = [&SETTINGS[..], &store, &more].concat();
+    };
+    let (bucket, store) = (&minio.bucket(), minio.settings(PREFIX));
+    let mut settings = with_common(&store);
+    settings.extend([UPLOADS_SOON, "auto.leader.rebalance.enable=false"]);
     let lost = Cluster::start_prepared("restore-s3-lost", &settings, |_, _| ());
     Client(lost.address(1)).run(&format!("topic create events {TIERED}"), "");
     Client(lost.address(1)).run(&format!("topic create kept {BACKED_UP}"), "");

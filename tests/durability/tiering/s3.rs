@@ -15,16 +15,16 @@ use super::{
     await_alert, await_page, until,
 };
 
-const PREFIX: &str = "some/prefix";
+pub(super) const PREFIX: &str = "some/prefix";
 
-fn minio(name: &str) -> Option<Minio> {
+pub(super) fn minio(name: &str) -> Option<Minio> {
     if only_streamgauge("the S3 store") {
         return None;
     }
     Minio::start(empty_directory("e2e", &format!("minio-{name}")))
 }
 
-fn with_common(store: &[String]) -> Vec<&str> {
+pub(super) fn with_common(store: &[String]) -> Vec<&str> {
     let mut settings = SETTINGS.to_vec();
     settings.extend(store.iter().map(String::as_str));
     settings
