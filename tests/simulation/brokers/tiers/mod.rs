@@ -1,6 +1,6 @@
 //! A scenario of its own: tiered topics, while the brokers and their [`store`] fail. [`model`]
-//! keeps the history of each partition and checks both tiers after every step, and [`readers`]
-//! check what consumers get.
+//! keeps the history of each partition and checks both tiers and [`restores`] after every step,
+//! and [`readers`] check what consumers get.
 
 mod readers;
 mod writers;
@@ -8,6 +8,7 @@ mod writers;
 mod model;
 
 mod archive;
+mod restores;
 
 pub mod history;
 mod store;
@@ -32,11 +33,15 @@ pub use store::SimulatedStore;
 pub const SEEDS: u64 = 3;
 
 /// The brokers need a URL to accept tiered topics, but never open it.
-pub const SETTINGS: [(&str, &str); 3] = [
+pub const SETTINGS: [(&str, &str); 4] = [
     ("remote.log.storage.system.enable", "true"),
     ("streamgauge.remote.url", "file:///simulated"),
     ("remote.log.manager.task.interval.ms", "200"),
+    ("streamgauge.remote.upload.interval.ms", "2000"),
 ];
+
+/// As in [`SETTINGS`].
+const UPLOAD_INTERVAL_MS: i64 = 2_000;
 
 /// A block has about three batches, and a short run has pages of several levels.
 const SIZES: Sizes = Sizes {
@@ -85,6 +90,7 @@ pub fn run(seed: u64) -> Ended {
     run.store.lock().set_troubled(false);
     run.world.stop_clients();
     run.check_uploads();
+    run.check_restore();
     run.check_transactions();
     // The caches are empty after this, and each new leader sweeps.
     run.world.lose_power();
@@ -156,6 +162,14 @@ impl Run {
         });
     }
 
+    /// A restore must give the whole of each log.
+    fn check_restore(&mut self) {
+        self.await_within(UPLOAD_INTERVAL_MS, |model, _| {
+            model.find(|partition| partition.restore_lag())
+        });
+        self.shared.lock().check_whole_restore(&self.store.lock());
+    }
+
     /// Readers were compared with the markers in the history. This compares those with what the
     /// producers were told.
     fn check_transactions(&self) {
@@ -189,7 +203,7 @@ impl Run {
         });
         self.await_end_of(|_, store| {
             let mut names = store.objects.keys();
-            let left = names.find(|it| it.starts_with(&folder) != it.ends_with("/marker"));
+            let left = names.find(|it| it.starts_with(&folder) != it.contains("/deleted/"));
             left.map(|name| format!("a deleted topic has left {name}"))
         });
     }
@@ -230,7 +244,15 @@ impl Run {
 
     /// Lets time pass until `problem` finds nothing.
     fn await_end_of(&mut self, problem: impl Fn(&Model, &store::State) -> Option<String>) {
-        let deadline_ms = world_ms() + PATIENCE_MS;
+        self.await_within(PATIENCE_MS, problem);
+    }
+
+    fn await_within(
+        &mut self,
+        duration_ms: i64,
+        problem: impl Fn(&Model, &store::State) -> Option<String>,
+    ) {
+        let deadline_ms = world_ms() + duration_ms;
         self.world.until("the store has caught up", |world| {
             let Some(problem) = problem(&self.shared.lock(), &self.store.lock()) else {
                 return true;
