@@ -11,5 +11,6 @@ mod kcat;
 mod listeners;
 mod mirror_maker;
 mod python;
+mod share;
 mod tools;
 mod transactions;

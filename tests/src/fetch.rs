@@ -45,6 +45,17 @@ pub fn java_of(version: &str) -> Option<Command> {
     Some(java_with(&jars))
 }
 
+/// Like [`java`], with Apache Kafka 4.4, whose share groups have dead-letter queues.
+pub fn java_4_4() -> Option<Command> {
+    Some(java_with(&kafka_4_4_jars()?))
+}
+
+/// `java` with Spring Kafka on its class path.
+pub fn spring_kafka() -> Option<Command> {
+    let pom = clients_dir().join("share/spring/pom.xml");
+    Some(java_with(&maven("spring-kafka", &pom, &[])?))
+}
+
 /// `java` with MirrorMaker 2 on its class path.
 pub fn mirror_maker() -> Option<Command> {
     let pom = clients_dir().join("java/mirror/pom.xml");
@@ -79,6 +90,12 @@ fn java_with(jars: &Path) -> Command {
 /// The directory with Apache Kafka's jars: broker, clients and tools.
 pub fn kafka_jars() -> Option<PathBuf> {
     maven("kafka", &clients_dir().join("java/pom.xml"), &[])
+}
+
+/// Like [`kafka_jars`], with Apache Kafka 4.4.
+pub fn kafka_4_4_jars() -> Option<PathBuf> {
+    let pom = clients_dir().join("java/pom.xml");
+    maven("kafka-4.4.0", &pom, &["-Dkafka.version=4.4.0"])
 }
 
 /// The directory with the jars that `pom` names.
@@ -174,6 +191,23 @@ pub fn go_program(name: &str, source: &Path) -> Option<PathBuf> {
         run(go, FETCH_TIME_MAX).expect_success("building a Go program");
     });
     Some(directory.join(name))
+}
+
+/// The tests of franz-go's package `kgo`, as a program.
+pub fn franz_go_tests() -> Option<PathBuf> {
+    const MODULE: &str = "module suite\ngo 1.26.0\nrequire github.com/twmb/franz-go v1.22.5\n";
+    if !on_path("go") {
+        return missing("Go", "franz-go's tests");
+    }
+    let directory = cached_as("franz-go-tests", MODULE.as_bytes(), |into| {
+        fs::create_dir_all(into).expect("the cache directory can be made");
+        fs::write(into.join("go.mod"), MODULE).expect("go.mod can be written");
+        let mut go = Command::new("go");
+        go.args(["test", "-mod=mod", "-c", "github.com/twmb/franz-go/pkg/kgo"])
+            .current_dir(into);
+        run(go, FETCH_TIME_MAX).expect_success("building franz-go's tests");
+    });
+    Some(directory.join("kgo.test"))
 }
 
 /// Prometheus 3, which Debian lacks. It is built from its Go module, without optimization and

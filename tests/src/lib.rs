@@ -11,6 +11,7 @@
 //! - `STREAMGAUGE_TEST_JAVA_LOG`: log level of Kafka's clients: `error` (the default), `info`,
 //!   `debug`;
 //! - `STREAMGAUGE_TEST_CACHE`: where fetched clients are kept;
+//! - `CONFLUENT_KAFKA_PYTHON`: a checkout of that client, whose share consumer tests then run;
 //! - `CLUSTER_SECONDS`: how long the cluster's histories go on with randomly chosen faults;
 //!   `CLUSTER_SEED` is the seed of that choice;
 //! - `CLUSTER_FAULTS`: names of the faults to choose from, as the output shows them, separated by
