@@ -5,7 +5,7 @@
 
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Child;
 use std::time::{Duration, Instant};
 
@@ -19,7 +19,7 @@ use streamgauge_tests::fetch::kafka_jars;
 use streamgauge_tests::process::{poll, spawn_logged};
 use streamgauge_tests::requests::{self, text};
 
-use crate::server::{Column, Peer, cpu_seconds_of, kafka_java};
+use crate::server::{Column, KEEP_JIT_THREADS, Peer, cpu_seconds_of, kafka_java_of};
 
 pub const NODES: usize = 3;
 const TIME_MAX: Duration = Duration::from_secs(120);
@@ -34,6 +34,9 @@ struct Node {
 /// Three brokers. They are killed, and their directories removed, when this is dropped.
 pub struct Cluster {
     pub peer: Peer,
+    /// Kafka's jars, if it is Kafka that runs.
+    jars: Option<PathBuf>,
+    settings: Vec<String>,
     directory: PathBuf,
     nodes: Vec<Node>,
 }
@@ -45,9 +48,19 @@ impl Cluster {
     /// # Panics
     /// If a broker does not do what it should; the same holds for all functions here.
     pub fn start(peer: Peer) -> Option<Self> {
-        if peer == Peer::Kafka {
-            kafka_jars()?;
-        }
+        let jars = match peer {
+            Peer::Streamgauge => None,
+            Peer::Kafka => Some(kafka_jars()?),
+        };
+        Some(Self::start_with(jars, &[]))
+    }
+
+    /// Starts the Kafka that is in `jars`, or else Streamgauge, with more settings.
+    pub fn start_with(jars: Option<PathBuf>, settings: &[String]) -> Self {
+        let peer = match jars {
+            Some(_) => Peer::Kafka,
+            None => Peer::Streamgauge,
+        };
         let directory = empty_directory("benches", &format!("cluster-{}", peer.name()));
         let nodes = (0..NODES).map(|_| Node {
             port: free_port(),
@@ -56,18 +69,20 @@ impl Cluster {
         });
         let mut cluster = Self {
             peer,
+            jars,
+            settings: settings.to_vec(),
             directory,
             nodes: nodes.collect(),
         };
         for id in 1..=NODES {
             fs::create_dir_all(cluster.directory_of(id)).expect("a directory can be made");
-            if peer == Peer::Kafka {
-                cluster.format(id);
+            if let Some(jars) = &cluster.jars {
+                cluster.format(jars, id);
             }
             cluster.launch(id);
         }
         cluster.wait_until_whole();
-        Some(cluster)
+        cluster
     }
 
     pub fn directory_of(&self, id: usize) -> PathBuf {
@@ -89,8 +104,8 @@ impl Cluster {
 
     pub fn launch(&mut self, id: usize) {
         let directory = self.directory_of(id);
-        let command = match self.peer {
-            Peer::Streamgauge => {
+        let command = match &self.jars {
+            None => {
                 let mut command = streamgauge();
                 command.arg("serve").arg("--data-dir");
                 command.arg(directory.join("data"));
@@ -98,11 +113,14 @@ impl Cluster {
                 command.args(["--node-id", &id.to_string()]);
                 command.args(["--peers", &self.voters()]);
                 command.args(["--set", "min.insync.replicas=2"]);
+                for setting in &self.settings {
+                    command.arg("--set").arg(setting);
+                }
                 command
             }
-            Peer::Kafka => {
-                let mut command = kafka_java();
-                command.arg("kafka.Kafka");
+            Some(jars) => {
+                let mut command = kafka_java_of(jars);
+                command.args([KEEP_JIT_THREADS, "kafka.Kafka"]);
                 command.arg(directory.join("server.properties"));
                 command
             }
@@ -110,7 +128,7 @@ impl Cluster {
         self.nodes[id - 1].child = Some(spawn_logged(command, &directory.join("broker.log")));
     }
 
-    fn format(&self, id: usize) {
+    fn format(&self, jars: &Path, id: usize) {
         let directory = self.directory_of(id);
         let node = &self.nodes[id - 1];
         let properties = format!(
@@ -118,13 +136,14 @@ impl Cluster {
              listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{}\n\
              advertised.listeners=PLAINTEXT://127.0.0.1:{port}\ncontroller.listener.names=CONTROLLER\n\
              listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT\nlog.dirs={}\n\
-             min.insync.replicas=2\n",
+             min.insync.replicas=2\n{}\n",
             self.voters(),
             node.peer_port,
             directory.join("data").display(),
+            self.settings.join("\n"),
             port = node.port,
         );
-        format_kafka(kafka_java(), &directory, &properties, TIME_MAX);
+        format_kafka(kafka_java_of(jars), &directory, &properties, TIME_MAX);
     }
 
     pub fn kill(&mut self, id: usize) {
@@ -140,8 +159,13 @@ impl Cluster {
     }
 
     pub fn cpu_seconds_of_each(&self) -> Vec<f64> {
+        self.process_ids().into_iter().map(cpu_seconds_of).collect()
+    }
+
+    /// Those of the running brokers.
+    pub fn process_ids(&self) -> Vec<u32> {
         let running = self.nodes.iter().filter_map(|node| node.child.as_ref());
-        running.map(|child| cpu_seconds_of(child.id())).collect()
+        running.map(Child::id).collect()
     }
 
     /// Waits until every broker names all brokers in its metadata.

@@ -149,15 +149,19 @@ impl Server {
 
     /// Starts one of several independent Kafka brokers, with [`KEEP_JIT_THREADS`].
     pub fn start_kafka(name: &str) -> Option<Server> {
-        kafka_jars()?;
-        let program = Box::new(|| {
-            let mut java = kafka_java();
+        Some(Self::start_kafka_of(kafka_jars()?, name, &[]))
+    }
+
+    /// The same with the jars of another version, and with settings.
+    pub fn start_kafka_of(jars: PathBuf, name: &str, settings: &[String]) -> Server {
+        let program = Box::new(move || {
+            let mut java = kafka_java_of(&jars);
             java.arg(KEEP_JIT_THREADS);
             java
         });
         let (peer, directory) = (Peer::Kafka, empty_directory("benches", name));
-        let broker = Broker::start_in(directory, broker::Peer::Kafka, program, Vec::new());
-        Some(Server { peer, broker })
+        let broker = Broker::start_in(directory, broker::Peer::Kafka, program, settings.to_vec());
+        Server { peer, broker }
     }
 
     pub fn kill(&mut self) {
@@ -262,8 +266,14 @@ impl Drop for Server {
 
 /// `java` with Kafka's class path and the JVM options of a production broker.
 pub(crate) fn kafka_java() -> Command {
-    let jars = kafka_jars().expect("looked for already").join("*");
+    kafka_java_of(&kafka_jars().expect("looked for already"))
+}
+
+pub(crate) fn kafka_java_of(jars: &Path) -> Command {
     let mut command = Command::new("java");
-    command.args(KAFKA_JVM_OPTIONS).arg("-cp").arg(jars);
+    command
+        .args(KAFKA_JVM_OPTIONS)
+        .arg("-cp")
+        .arg(jars.join("*"));
     command
 }
