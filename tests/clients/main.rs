@@ -11,6 +11,7 @@ mod kcat;
 mod listeners;
 mod mirror_maker;
 mod python;
+mod share;
 mod share_offsets;
 mod tools;
 mod transactions;
