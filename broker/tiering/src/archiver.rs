@@ -20,7 +20,7 @@ use crate::epochs::Fence;
 use crate::names::{Folder, random_id};
 use crate::object::{Object, Sizes};
 use crate::phases::{self, Wanted};
-use crate::publisher::Publisher;
+use crate::publisher::{Publisher, UNCHECKED};
 use crate::reader::Reader;
 use crate::replica::Replica;
 use crate::retention::Retention;
@@ -67,8 +67,6 @@ pub struct Archiver<R> {
     shared: Arc<Shared>,
     pub replica: R,
     settings: Settings,
-    /// See [`Lineage::author`](streamgauge_storage::log::remote::Lineage::author).
-    author: u64,
     publisher: Publisher,
     /// Each with the time at which it is due.
     cleanups: VecDeque<(i64, Cleanup)>,
@@ -89,13 +87,11 @@ pub struct Step {
 
 impl<R: Replica + Sync> Archiver<R> {
     pub fn new(shared: Arc<Shared>, replica: R, settings: Settings) -> Self {
-        let author = random_id();
         Self {
             shared,
             replica,
             settings,
-            author,
-            publisher: Publisher::new(author),
+            publisher: Publisher::new(random_id()),
             cleanups: VecDeque::new(),
             next_sweep_ms: 0,
             has_orphans: false,
@@ -169,7 +165,7 @@ impl<R: Replica + Sync> Archiver<R> {
 
     /// Proposes the state that follows `old`. See [`Replica::propose`].
     async fn commit(&mut self, old: &Arc<RemoteLog>, mut next: RemoteLog, now_ms: i64) -> bool {
-        next.lineage = old.lineage.next(self.author);
+        next.lineage = old.lineage.next(self.publisher.author());
         let drops_tail = old.tail.is_some() && old.tail != next.tail;
         let is_committed = self.replica.propose(next).await;
         if is_committed && drops_tail {
@@ -301,7 +297,7 @@ impl<R: Replica + Sync> Archiver<R> {
         let extent = Extent {
             level: 0,
             id: random_id(),
-            sequence: remote.lineage.next(self.author).sequence,
+            sequence: remote.lineage.next(self.publisher.author()).sequence,
             base_offset: remote.end_offset,
             end_offset: object.end_offset,
             position: remote.end_position,
@@ -368,6 +364,10 @@ impl<R: Replica + Sync> Archiver<R> {
         }
         if remote.is_live() {
             return Ok(self.clean_up(&shared, now_ms).await);
+        }
+        if remote.lineage.author == UNCHECKED {
+            // The publisher has committed a later state.
+            return Ok(true);
         }
         self.cleanups.clear();
         self.cleanup_failure = None;

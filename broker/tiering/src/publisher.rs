@@ -8,9 +8,16 @@ use crate::manifest::{self, Manifest, Version};
 use crate::phases::is_incomplete;
 use crate::replica::Replica;
 
+/// The author of all leaders that have not compared the log with the store's manifests yet. As they
+/// share it, [`Lineage::since`] stays where the log may have left the store's history, however many
+/// of them commit. No manifest has this author.
+pub const UNCHECKED: u64 = u64::MAX;
+
 pub struct Publisher {
     /// See [`Lineage::author`].
     author: u64,
+    /// A listing has shown only predecessors of the log's state.
+    is_checked: bool,
     published: Option<Version>,
 }
 
@@ -18,7 +25,16 @@ impl Publisher {
     pub fn new(author: u64) -> Self {
         Self {
             author,
+            is_checked: false,
             published: None,
+        }
+    }
+
+    /// The author of the next state.
+    pub fn author(&self) -> u64 {
+        match self.is_checked {
+            true => self.author,
+            false => UNCHECKED,
         }
     }
 
@@ -34,8 +50,8 @@ impl Publisher {
         fence: Fence<'_>,
         remote: &RemoteLog,
     ) -> Result<bool, String> {
-        let (key, version) = (replica.key(), Version::of(remote));
-        if self.published == Some(version) {
+        let key = replica.key();
+        if self.published == Some(Version::of(remote)) {
             return Ok(true);
         }
         if remote.phase == Phase::Off || is_incomplete(remote, replica.last_stable_offset()) {
@@ -56,13 +72,18 @@ impl Publisher {
             self.overtake(replica, fence, remote, foreign).await?;
             return Ok(false);
         }
+        self.is_checked = true;
         if !fence.may_publish().await? {
             return Ok(false);
         }
+        let Some(remote) = self.with_author(replica, remote).await else {
+            return Ok(false);
+        };
+        let version = Version::of(&remote);
         if newest < Some(version) {
             let manifest = Manifest {
                 leader_epoch: replica.leader_epoch(),
-                remote: remote.clone(),
+                remote,
             };
             manifest.put(fence.store, fence.epoch, key).await?;
         }
@@ -71,6 +92,28 @@ impl Publisher {
         let older = Vec::from_iter(listed.into_iter().map(|it| it.name));
         fence.delete(older).await?;
         Ok(true)
+    }
+
+    /// The state to publish. One of [`UNCHECKED`] is first committed again with this author.
+    async fn with_author<R: Replica + Sync>(
+        &self,
+        replica: &R,
+        remote: &RemoteLog,
+    ) -> Option<RemoteLog> {
+        if remote.lineage.author != UNCHECKED {
+            return Some(remote.clone());
+        }
+        let lineage = remote.lineage.next(self.author);
+        let next = RemoteLog {
+            lineage,
+            ..remote.clone()
+        };
+        if !replica.propose(next).await {
+            return None;
+        }
+        let current = replica.log().remote()?;
+        let is_complete = !is_incomplete(&current, replica.last_stable_offset());
+        (current.lineage == lineage && is_complete).then(|| RemoteLog::clone(&current))
     }
 
     /// The store has a state that this log does not know. Unless it is that of a later leader, the

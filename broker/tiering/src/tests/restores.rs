@@ -240,6 +240,35 @@ fn a_log_that_has_gone_back_deletes_nothing_until_the_hold_is_lifted() {
 }
 
 #[test]
+fn leaders_that_commit_while_the_store_is_down_do_not_hide_that_the_log_has_gone_back() {
+    run(async {
+        let mut world = archived().await;
+        world.restore().await;
+        let copy = world.chosen().await.unwrap().manifest;
+        world.append_batches(10).await;
+        world.settle().await;
+        let stored = world.chosen().await.unwrap().manifest.remote.lineage;
+        let later = world.store.objects();
+
+        world.start_from(&copy).await;
+        world.store.set_fault(Fault::Down);
+        // Each leader commits a change of phase, which needs no store.
+        for round in copy.remote.lineage.sequence..stored.sequence + 2 {
+            reconfigure(&world, |it| it.tiering.is_enabled = !it.tiering.is_enabled);
+            let step = world.archiver(0).step(world.now_ms).await;
+            assert!(step.has_advanced, "{round}");
+        }
+        world.store.set_fault(Fault::None);
+        for days in 1..4 {
+            world.archivers[0].step(world.now_ms + days * DAY_MS).await;
+        }
+        let hold = name_of(world.epoch, Marker::Held);
+        assert!(world.store.names().contains(&hold));
+        assert_eq!(world.store.objects(), later);
+    });
+}
+
+#[test]
 fn few_records_wait_for_the_upload_interval_and_share_their_object_with_later_ones() {
     run(async {
         let mut world = backed_up();
