@@ -14,6 +14,7 @@ use streamgauge_storage::log::remote::{Extent, Phase, RemoteLog};
 use streamgauge_storage::log::{LogReader, ReadError};
 use tokio::sync::Semaphore;
 
+use crate::backoff::Backoff;
 use crate::cache::Access;
 use crate::cleanup::Cleanup;
 use crate::epochs::Fence;
@@ -30,6 +31,7 @@ use crate::tree;
 const UPLOADS_MAX: usize = 4;
 const SWEEPS_MAX: usize = 2;
 const SWEEP_INTERVAL_MS: i64 = 24 * 3_600_000;
+const SWEEP_BACKOFF_MAX_MS: i64 = 3_600_000;
 /// Further cleanups are left to a sweep.
 const CLEANUPS_MAX: usize = 64;
 
@@ -71,6 +73,7 @@ pub struct Archiver<R> {
     /// Each with the time at which it is due.
     cleanups: VecDeque<(i64, Cleanup)>,
     next_sweep_ms: i64,
+    sweep_backoff: Backoff,
     /// The store may have objects that only a sweep can find.
     has_orphans: bool,
     /// Why the last cleanup has failed.
@@ -94,6 +97,7 @@ impl<R: Replica + Sync> Archiver<R> {
             publisher: Publisher::new(random_id()),
             cleanups: VecDeque::new(),
             next_sweep_ms: 0,
+            sweep_backoff: Backoff::default(),
             has_orphans: false,
             cleanup_failure: None,
         }
@@ -345,6 +349,7 @@ impl<R: Replica + Sync> Archiver<R> {
         let Some(remote) = self.replica.log().remote() else {
             return Ok(false);
         };
+        self.publisher.check_hold(now_ms)?;
         let shared = Arc::clone(&self.shared);
         let fence = self.fence(&shared);
         let sweep = self.cleanups.iter().find(|(_, it)| it.is_sweep());
@@ -399,8 +404,14 @@ impl<R: Replica + Sync> Archiver<R> {
                 }),
                 Err(reason) => Some(reason),
             };
-            if failure.is_some() {
-                self.next_sweep_ms = now_ms;
+            match (failure.is_some(), cleanup.is_sweep()) {
+                (true, true) => {
+                    let delay_ms = self.sweep_backoff.next_delay_ms(SWEEP_BACKOFF_MAX_MS);
+                    self.next_sweep_ms = now_ms.saturating_add(delay_ms);
+                }
+                (true, false) if self.cleanup_failure.is_none() => self.next_sweep_ms = now_ms,
+                (false, true) => self.sweep_backoff = Backoff::default(),
+                (_, false) => {}
             }
             if failure.is_some() || cleanup.is_sweep() {
                 self.cleanup_failure = failure;

@@ -23,6 +23,7 @@ mod manifest;
 mod phases;
 mod reader;
 
+mod backoff;
 mod cache;
 mod document;
 mod epochs;

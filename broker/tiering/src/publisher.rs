@@ -1,12 +1,17 @@
 //! Keeps a partition's manifest at its committed state, and notices if the log has gone back.
 
+use std::ops::Range;
+
 use streamgauge_process::logging;
 use streamgauge_storage::log::remote::{Lineage, Phase, RemoteLog};
 
-use crate::epochs::Fence;
+use crate::backoff::Backoff;
+use crate::epochs::{Fence, Marker};
 use crate::manifest::{self, Manifest, Version};
 use crate::phases::is_incomplete;
 use crate::replica::Replica;
+
+const HOLD_BACKOFF_MAX_MS: i64 = 300_000;
 
 /// The author of all leaders that have not compared the log with the store's manifests yet. As they
 /// share it, [`Lineage::since`] stays where the log may have left the store's history, however many
@@ -19,6 +24,11 @@ pub struct Publisher {
     /// A listing has shown only predecessors of the log's state.
     is_checked: bool,
     published: Option<Version>,
+    /// The error of the last attempt, if it found the store on hold.
+    hold: Option<String>,
+    /// The times at which that error is repeated without a request.
+    pause_ms: Range<i64>,
+    backoff: Backoff,
 }
 
 impl Publisher {
@@ -27,6 +37,9 @@ impl Publisher {
             author,
             is_checked: false,
             published: None,
+            hold: None,
+            pause_ms: 0..0,
+            backoff: Backoff::default(),
         }
     }
 
@@ -36,6 +49,20 @@ impl Publisher {
             true => self.author,
             false => UNCHECKED,
         }
+    }
+
+    /// Fails while the store was on hold, and it is too early to call [`Self::publish`] again.
+    pub fn check_hold(&mut self, now_ms: i64) -> Result<(), String> {
+        match &self.hold {
+            Some(reason) if self.pause_ms.contains(&now_ms) => return Err(reason.clone()),
+            Some(_) => {
+                let delay_ms = self.backoff.next_delay_ms(HOLD_BACKOFF_MAX_MS);
+                self.pause_ms = now_ms..now_ms.saturating_add(delay_ms);
+            }
+            None => self.backoff = Backoff::default(),
+        }
+        self.hold = None;
+        Ok(())
     }
 
     /// Makes the next call of [`Self::publish`] look at the store in any case.
@@ -73,7 +100,12 @@ impl Publisher {
             return Ok(false);
         }
         self.is_checked = true;
-        if !fence.may_publish().await? {
+        let markers = fence.check().await?;
+        if let Err(reason) = markers.check_not_held(fence.epoch) {
+            self.hold = Some(reason.clone());
+            return Err(reason);
+        }
+        if !markers.has(fence.epoch, Marker::Active) {
             return Ok(false);
         }
         let Some(remote) = self.with_author(replica, remote).await else {

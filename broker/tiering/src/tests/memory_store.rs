@@ -44,6 +44,7 @@ struct State {
     /// The number of ranges in each request for a run.
     runs: Vec<usize>,
     delayed_deletions: Vec<String>,
+    listings: usize,
 }
 
 impl MemoryStore {
@@ -92,6 +93,10 @@ impl MemoryStore {
 
     pub fn names(&self) -> Vec<String> {
         self.0.lock().unwrap().objects.keys().cloned().collect()
+    }
+
+    pub fn listings(&self) -> usize {
+        self.0.lock().unwrap().listings
     }
 
     pub fn runs(&self) -> Vec<usize> {
@@ -155,6 +160,7 @@ impl Store for MemoryStore {
     }
 
     fn list<'a>(&'a self, folder: &'a str) -> Reply<'a, Vec<String>> {
+        self.0.lock().unwrap().listings += 1;
         let list = move || {
             let mut names = self.names();
             names.retain(|name| name.starts_with(&format!("{folder}/")));

@@ -370,3 +370,36 @@ fn a_compacted_log_keeps_its_offsets() {
         world.check(0).await;
     });
 }
+
+#[test]
+fn a_missing_object_and_a_hold_are_reported_in_each_step_but_seldom_looked_for() {
+    run(async {
+        for is_held in [false, true] {
+            let mut world = archived().await;
+            let (name, content) = if is_held {
+                let name = name_of(world.epoch, Marker::Held);
+                world.store.insert(&name, Bytes::new());
+                (name, None)
+            } else {
+                let name = world.store.objects().remove(0);
+                let content = world.store.remove(&name);
+                (name, Some(content))
+            };
+            world.now_ms += DAY_MS;
+            world.archivers[0].step(world.now_ms).await;
+            let before = world.store.listings();
+            for _ in 0..200 {
+                world.now_ms += 1_000;
+                let step = world.archivers[0].step(world.now_ms).await;
+                assert!(step.failure.unwrap().contains(&name));
+            }
+            assert!(world.store.listings() - before < 50);
+            match content {
+                Some(content) => world.store.insert(&name, content),
+                None => drop(world.store.remove(&name)),
+            }
+            let step = world.archivers[0].step(world.now_ms + 300_000).await;
+            assert_eq!(step.failure, None);
+        }
+    });
+}
