@@ -121,6 +121,13 @@ impl Publisher {
         }
         self.published = Some(version);
         listed.retain(|it| (it.epoch, it.version) < (fence.epoch, version));
+        if let Some(replaced) = listed.iter().max().filter(|_| newest.is_none()) {
+            logging::warn!(
+                manifest = replaced.name,
+                "a new partition replaces the manifest of one that was not restored; the objects \
+                 of that one stay until the topic is deleted"
+            );
+        }
         let older = Vec::from_iter(listed.into_iter().map(|it| it.name));
         fence.delete(older).await?;
         Ok(true)

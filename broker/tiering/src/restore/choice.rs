@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::future::try_join_all;
 use streamgauge_cluster::controller::image::Image;
 use streamgauge_cluster::controller::store_claim::Epoch;
-use streamgauge_process::ids::to_base64;
+use streamgauge_process::ids::{from_base64, to_base64};
 use streamgauge_replica::shard::view::PartitionKey;
 use streamgauge_storage::log::remote::{Extent, RemoteLog};
 
@@ -22,6 +22,8 @@ pub struct Choice {
     pub image: Image,
     /// The other partitions come back empty.
     pub partitions: BTreeMap<PartitionKey, Chosen>,
+    /// The partitions that have a manifest, and that the image lacks. They are not restored.
+    pub unknown: BTreeSet<PartitionKey>,
 }
 
 #[derive(Debug, Clone)]
@@ -54,7 +56,38 @@ pub async fn choose(store: &dyn Store) -> Result<Option<Choice>, String> {
         let chosen = keys.iter().zip(chosen);
         partitions.extend(chosen.filter_map(|(key, chosen)| Some((*key, chosen?))));
     }
-    Ok(Some(Choice { image, partitions }))
+    let mut unknown = with_manifests(store, epoch, &folders).await?;
+    for key in &keys {
+        unknown.remove(key);
+    }
+    Ok(Some(Choice {
+        image,
+        partitions,
+        unknown,
+    }))
+}
+
+/// The partitions in these top folders that have a manifest of the epoch.
+async fn with_manifests(
+    store: &dyn Store,
+    epoch: Epoch,
+    folders: &BTreeSet<String>,
+) -> Result<BTreeSet<PartitionKey>, String> {
+    let (mut keys, infix) = (BTreeSet::new(), format!("/manifests/{epoch}/"));
+    for folder in folders {
+        let Some(topic_id) = from_base64(folder) else {
+            continue;
+        };
+        for name in store.list(folder).await? {
+            let index = name
+                .split_once(infix.as_str())
+                .and_then(|it| it.0.rsplit_once('/'));
+            if let Some(index) = index.and_then(|it| it.1.parse().ok()) {
+                keys.insert(PartitionKey { topic_id, index });
+            }
+        }
+    }
+    Ok(keys)
 }
 
 /// `None` if the epoch has no records of the partition.
@@ -112,4 +145,30 @@ async fn cut_before(
     }
     (remote.end_offset, remote.end_position) = (hole.base_offset, hole.position);
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::tests::memory_store::{FIRST_EPOCH, MemoryStore};
+
+    #[tokio::test]
+    async fn the_manifests_of_an_epoch_are_found_without_the_image() {
+        let (store, topic_id) = (MemoryStore::claimed(), Uuid::from_u128(7));
+        let (topic, other) = (to_base64(topic_id), Epoch { number: 1, id: 2 });
+        for (index, epoch) in [(0, FIRST_EPOCH), (1, other), (12, FIRST_EPOCH)] {
+            store.insert(
+                &format!("{topic}/{index}/manifests/{epoch}/a"),
+                Bytes::new(),
+            );
+        }
+        store.insert(&format!("{topic}/3/0/a.log"), Bytes::new());
+        let folders = BTreeSet::from_iter(store.top_folders().await.unwrap());
+        let found = with_manifests(&store, FIRST_EPOCH, &folders).await.unwrap();
+        let expected = [0, 12].map(|index| PartitionKey { topic_id, index });
+        assert_eq!(found, BTreeSet::from(expected));
+    }
 }

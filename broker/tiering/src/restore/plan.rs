@@ -16,6 +16,7 @@ use streamgauge_cluster::controller::decide::Placement;
 use streamgauge_cluster::controller::image::{Image, Topic};
 use streamgauge_cluster::controller::mirrors::MirrorState;
 use streamgauge_cluster::controller::record::MetadataRecord;
+use streamgauge_process::ids::to_base64;
 use streamgauge_process::logging;
 use streamgauge_replica::shard::view::PartitionKey;
 use streamgauge_storage::log::remote::Phase;
@@ -24,6 +25,7 @@ use uuid::Uuid;
 use super::choice::Choice;
 use crate::internal_topics::{Restored, is_always_backed_up};
 use crate::manifest::Manifest;
+use crate::names::partition_path;
 
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
@@ -46,7 +48,11 @@ impl Plan {
         placement: &Placement,
         now_ms: i64,
     ) -> Result<Self, String> {
-        let Choice { image, partitions } = choice;
+        let Choice {
+            image,
+            partitions,
+            unknown,
+        } = choice;
         let tiered: BTreeSet<Uuid> = partitions
             .iter()
             .filter(|(_, chosen)| chosen.manifest.remote.phase == Phase::Active)
@@ -62,6 +68,16 @@ impl Plan {
             lacks_objects: false,
             manifests: BTreeMap::new(),
         };
+        for key in unknown {
+            let topic = image.topic_by_id(key.topic_id);
+            let topic = topic.map_or_else(|| to_base64(key.topic_id), |it| it.name.clone());
+            let (index, folder) = (key.index, partition_path(key));
+            let warning = format!(
+                "partition {index} is not restored, since the saved metadata lacks it; its objects \
+                 stay in the folder {folder}"
+            );
+            plan.warnings.push((topic, warning));
+        }
         for (key, chosen) in partitions {
             if let Some(first) = chosen.missing.first()
                 && let Some(topic) = image.topic_by_id(key.topic_id)

@@ -1,7 +1,7 @@
 //! Archivers and readers over real logs, with a store in memory that fails.
 
 mod histories;
-mod memory_store;
+pub(crate) mod memory_store;
 mod replicas;
 mod restores;
 
