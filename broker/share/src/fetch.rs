@@ -66,6 +66,7 @@ impl Session {
             waiter: Arc::new(Notify::new()),
             claim: Claim::new(
                 member,
+                self.member.session,
                 limits.records_max,
                 limits.is_strict,
                 limits.bytes_max,

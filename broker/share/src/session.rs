@@ -93,7 +93,12 @@ impl Session {
         };
         drop(sessions);
         if has_grown && let Err(refusal) = check_known(leader, partitions.iter()) {
-            leader.sessions().close(&member.group, &member.id);
+            let mut sessions = leader.sessions();
+            // Otherwise the session under this id is a later one.
+            if !member.is_closed() {
+                sessions.close(&member.group, &member.id);
+            }
+            drop(sessions);
             leader.release(&member);
             return Err(refusal);
         }
@@ -137,7 +142,8 @@ impl Session {
         let slot = slot.filter(|slot| slot.is_led()).ok_or_else(no_locks)?;
         let version = slot.update(|state| {
             state.rules = self.rules;
-            state.acknowledge(&self.member.id, &acknowledgements, clock::steady_ms())
+            let Member { id, session, .. } = &*self.member;
+            state.acknowledge(id, *session, &acknowledgements, clock::steady_ms())
         });
         Ok(Commit {
             version: version.ok_or_else(no_locks)??,

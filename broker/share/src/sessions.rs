@@ -18,6 +18,7 @@ pub struct Sessions {
     count: usize,
     count_max: usize,
     per_group_max: usize,
+    opened: i64,
     /// By group and member.
     groups: BTreeMap<Arc<str>, BTreeMap<Arc<str>, Session>>,
 }
@@ -27,6 +28,8 @@ pub struct Sessions {
 pub struct Member {
     pub group: Arc<str>,
     pub id: Arc<str>,
+    /// A later session has a greater number.
+    pub session: i64,
     is_closed: AtomicBool,
 }
 
@@ -66,6 +69,7 @@ impl Sessions {
             count_max,
             // A member that has gone may leave its session until its connection times out.
             per_group_max: 2 * group_size_max,
+            opened: 0,
             groups: BTreeMap::new(),
         }
     }
@@ -95,9 +99,11 @@ impl Sessions {
                 self.per_group_max
             )));
         }
+        self.opened += 1;
         let member = Arc::new(Member {
             group: Arc::from(group),
             id: Arc::from(member),
+            session: self.opened,
             is_closed: AtomicBool::new(false),
         });
         self.count += 1;

@@ -22,7 +22,7 @@ use streamgauge_protocol::newer::{ShareAcknowledge, ShareFetch};
 use streamgauge_replica::shard::event::Acks;
 use streamgauge_replica::shard::handle::PartitionHandle;
 use streamgauge_replica::shard::view::PartitionKey;
-use streamgauge_share::SharePartitions;
+use streamgauge_share::{SessionRequest, SharePartitions};
 use streamgauge_storage::producer_state::Verification;
 
 use crate::server::{self, RunningBroker};
@@ -352,6 +352,31 @@ async fn a_waiting_fetch_gets_what_is_appended_released_abandoned_or_expired() {
     let mut a = host.member("a").await;
     assert_eq!(a.fetch(1).await, [(0, 0, 1)]);
     assert_eq!(a.fetch(1).await, [(0, 0, 2)]);
+    host.0.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_slow_close_leaves_the_locks_of_the_members_next_session() {
+    let directory = tempfile::tempdir().unwrap();
+    let host = Host::with_group(directory.path(), &[]).await;
+    host.produce(3).await;
+    let (mut a, mut b) = (host.member("a").await, host.member("b").await);
+    assert_eq!(a.fetch(1).await, [(0, 0, 1)]);
+    let last = SessionRequest {
+        group: GROUP,
+        member: a.id,
+        epoch: -1,
+        partitions: &[],
+        forgotten: None,
+        has_acknowledgements: false,
+    };
+    let connection = streamgauge_share::Connection::default();
+    let closing = host.share().session(&connection, &last).unwrap();
+    a.epoch = 0;
+    assert_eq!(a.fetch(1).await, [(1, 1, 1)]);
+    drop(closing);
+    assert_eq!(b.fetch(3).await, [(0, 0, 2), (2, 2, 1)]);
+    assert_eq!(a.acknowledge(1, &[ACCEPT]).await, None);
     host.0.stop().await;
 }
 

@@ -152,7 +152,7 @@ impl Leader {
         }
     }
 
-    /// Releases what the member holds, also in partitions that its session has forgotten.
+    /// Releases the locks of a closed session, also in partitions that it has forgotten.
     pub fn release(&self, member: &Member) {
         let rules = Rules::of(&self.config_of(&member.group));
         let slots = self.slots();
@@ -160,7 +160,7 @@ impl Leader {
         for slot in of_group.flat_map(BTreeMap::values) {
             slot.update(|state| {
                 state.rules = rules;
-                state.release_all_of(&member.id);
+                state.release_all_of(&member.id, member.session);
             });
         }
     }

@@ -97,6 +97,7 @@ impl SharePartition {
     pub fn acknowledge(
         &mut self,
         member: &str,
+        own_session: i64,
         acknowledgements: &[Acknowledgement],
         now_ms: i64,
     ) -> Result<i64, Refusal> {
@@ -113,7 +114,13 @@ impl SharePartition {
                     AckType::Release => exhausted += span.release(&rules, version),
                     AckType::Reject => span.give_up(Cause::Rejected, &rules, version),
                     AckType::Renew => {
-                        if let State::Acquired { deadline_ms, .. } = &mut span.state {
+                        if let State::Acquired {
+                            session,
+                            deadline_ms,
+                            ..
+                        } = &mut span.state
+                        {
+                            *session = own_session.max(*session);
                             *deadline_ms = now_ms + rules.lock_duration_ms;
                         }
                     }

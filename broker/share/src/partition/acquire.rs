@@ -9,6 +9,7 @@ use super::{Rules, SharePartition, State};
 #[derive(Debug)]
 pub struct Claim {
     member: Arc<str>,
+    session: i64,
     records_left: i64,
     /// Otherwise a batch is taken to its end (KIP-1206).
     is_strict: bool,
@@ -76,6 +77,7 @@ impl SharePartition {
                 span.deliveries = deliveries;
                 span.state = State::Acquired {
                     member: Arc::clone(&claim.member),
+                    session: claim.session,
                     deadline_ms,
                 };
             }
@@ -105,9 +107,16 @@ impl SharePartition {
 
 impl Claim {
     /// The first batch may exceed `bytes_max`.
-    pub fn new(member: Arc<str>, records_max: i64, is_strict: bool, bytes_max: usize) -> Self {
+    pub fn new(
+        member: Arc<str>,
+        session: i64,
+        records_max: i64,
+        is_strict: bool,
+        bytes_max: usize,
+    ) -> Self {
         Self {
             member,
+            session,
             records_left: records_max,
             is_strict,
             bytes_left: bytes_max,

@@ -90,6 +90,8 @@ enum State {
     Available,
     Acquired {
         member: Arc<str>,
+        /// The number of the session that has acquired or last renewed the lock.
+        session: i64,
         deadline_ms: i64,
     },
     /// Since that version.
@@ -207,13 +209,14 @@ impl SharePartition {
 
     /// Releases the records whose locks have run out.
     pub fn expire(&mut self, now_ms: i64) {
-        let expired = self.release_where(|_, deadline_ms| deadline_ms <= now_ms);
+        let expired = self.release_where(|_, _, deadline_ms| deadline_ms <= now_ms);
         self.counts.expired += expired;
     }
 
-    /// Releases all that a member holds. As in Kafka, these deliveries count.
-    pub fn release_all_of(&mut self, holder: &str) {
-        self.release_where(|member, _| member == holder);
+    /// Releases what a member holds through a closed session and those before it. It may have
+    /// opened another since. As in Kafka, these deliveries count.
+    pub fn release_all_of(&mut self, holder: &str, closed_session: i64) {
+        self.release_where(|member, session, _| member == holder && session <= closed_session);
     }
 
     /// Finishes the available offsets below the log's start. The holder of a record there may still
@@ -254,15 +257,16 @@ impl SharePartition {
         self.tidy();
     }
 
-    /// Returns the number of offsets released. `is_released` gets the holder and the deadline.
-    fn release_where(&mut self, is_released: impl Fn(&str, i64) -> bool) -> u64 {
+    /// Returns the number of offsets released. `is_released` gets the fields of a lock.
+    fn release_where(&mut self, is_released: impl Fn(&str, i64, i64) -> bool) -> u64 {
         let mut released = 0;
         for span in &mut self.spans {
             if let State::Acquired {
                 member,
+                session,
                 deadline_ms,
             } = &span.state
-                && is_released(member, *deadline_ms)
+                && is_released(member, *session, *deadline_ms)
             {
                 released += span.length();
                 self.counts.exhausted += span.release(&self.rules, self.version + 1);

@@ -145,7 +145,7 @@ impl World {
     }
 
     fn fetch(&mut self, member: usize, records_max: i64, is_strict: bool) {
-        let mut claim = Claim::new(Arc::from(MEMBERS[member]), records_max, is_strict, 1_000);
+        let mut claim = Claim::new(Arc::from(MEMBERS[member]), 0, records_max, is_strict, 1_000);
         let log = 0..self.records.len() as i64;
         let acquired = (self.real).acquire(&mut claim, log, &self.batches, self.now_ms);
         let mut found = Vec::new();
@@ -204,7 +204,7 @@ impl World {
         let end = end.min(first + count);
         let offsets = first as i64..end as i64;
         let acknowledgements = [Acknowledgement { offsets, kind }];
-        let outcome = (self.real).acknowledge(MEMBERS[member], &acknowledgements, self.now_ms);
+        let outcome = (self.real).acknowledge(MEMBERS[member], 0, &acknowledgements, self.now_ms);
         let open = first.max(self.start()).min(end)..end;
         let open = &mut self.records[open];
         assert_eq!(outcome.is_ok(), open.iter().all(|it| it.is_held_by(member)));
@@ -233,7 +233,7 @@ impl World {
                 self.release(|(_, deadline_ms)| deadline_ms <= now_ms);
             }
             Step::Close(member) => {
-                self.real.release_all_of(MEMBERS[member]);
+                self.real.release_all_of(MEMBERS[member], 0);
                 self.release(|(holder, _)| holder == member);
             }
             Step::DeleteBefore(distance) => {

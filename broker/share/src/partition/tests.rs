@@ -26,6 +26,7 @@ const RULES: Rules = Rules {
 struct Queue {
     state: SharePartition,
     batches: Vec<Extent>,
+    session: i64,
     now_ms: i64,
 }
 
@@ -38,6 +39,7 @@ impl Queue {
         Self {
             state: SharePartition::new(&Snapshot::at(0), 0, rules),
             batches: batches.collect(),
+            session: 0,
             now_ms: 0,
         }
     }
@@ -50,14 +52,17 @@ impl Queue {
     }
 
     fn take(&mut self, member: &str, records: i64) -> Vec<(i64, i64, i16)> {
-        self.fetch(Claim::new(Arc::from(member), records, true, usize::MAX))
+        let claim = Claim::new(Arc::from(member), self.session, records, true, usize::MAX);
+        self.fetch(claim)
     }
 
     /// Returns the version that the answer waits for.
     fn ack(&mut self, member: &str, offsets: Range<i64>, types: &[i8]) -> Result<i64, ErrorCode> {
         let batch = (offsets.start, offsets.end - 1, types);
         let parsed = parse_acknowledgements([batch].into_iter(), true).unwrap();
-        let outcome = self.state.acknowledge(member, &parsed, self.now_ms);
+        let outcome = self
+            .state
+            .acknowledge(member, self.session, &parsed, self.now_ms);
         outcome.map_err(|refusal| refusal.code)
     }
 
@@ -74,7 +79,7 @@ impl Queue {
 #[test]
 fn a_fetch_takes_whole_batches_unless_its_limit_is_strict() {
     let mut queue = Queue::new(RULES);
-    let claim = |records, bytes| Claim::new(Arc::from("a"), records, false, bytes);
+    let claim = |records, bytes| Claim::new(Arc::from("a"), 0, records, false, bytes);
     assert_eq!(queue.take("b", 3), [(0, 3, 1)]);
     assert_eq!(queue.fetch(claim(18, 9_999)), [(3, 20, 1), (20, 40, 1)]);
     assert_eq!(queue.fetch(claim(500, 1)), [(40, 60, 1)]);
@@ -142,11 +147,23 @@ fn after_a_failover_a_released_record_has_its_count_and_a_locked_one_comes_again
 }
 
 #[test]
+fn a_closed_session_releases_earlier_locks_but_none_that_a_later_one_acquired_or_renewed() {
+    let mut queue = Queue::new(RULES);
+    for session in 1..=3 {
+        queue.session = session;
+        queue.take("a", 2);
+    }
+    queue.ack("a", 3..4, &[RENEW]).unwrap();
+    queue.state.release_all_of("a", 2);
+    assert_eq!(queue.take("b", 4), [(0, 3, 2), (6, 7, 1)]);
+}
+
+#[test]
 fn deliveries_shrink_near_the_limit_and_the_last_has_one_record() {
     let mut queue = Queue::new(RULES);
     for (end, deliveries) in [(16, 1), (16, 2), (16, 3), (8, 4), (1, 5)] {
         assert_eq!(queue.take("a", 16), [(0, end, deliveries)]);
-        queue.state.release_all_of("a");
+        queue.state.release_all_of("a", 0);
     }
     assert_eq!(queue.state.start_offset(), 1);
     assert_eq!(queue.state.counts.exhausted, 1);
