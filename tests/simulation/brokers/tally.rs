@@ -53,8 +53,6 @@ pub struct Tally {
     pub share_expired: u64,
     /// Records that came again from a later leader.
     pub share_failed_over: u64,
-    /// Records that a deposed leader delivered after its successor had finished them.
-    pub share_stale: u64,
     /// Records with a dead letter after a rejection.
     pub share_rejected: u64,
     /// Records with a dead letter after their last delivery.
@@ -73,7 +71,7 @@ impl Tally {
         }
     }
 
-    fn counts(&mut self) -> [&mut u64; 37] {
+    fn counts(&mut self) -> [&mut u64; 36] {
         [
             &mut self.starts,
             &mut self.damaged,
@@ -107,7 +105,6 @@ impl Tally {
             &mut self.share_lost_answers,
             &mut self.share_expired,
             &mut self.share_failed_over,
-            &mut self.share_stale,
             &mut self.share_rejected,
             &mut self.share_exhausted,
             &mut self.share_aborted,

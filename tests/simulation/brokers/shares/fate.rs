@@ -75,11 +75,10 @@ impl Call {
     }
 
     /// Whether this fetch must have known of that confirmed acknowledgement. A later leader must,
-    /// whenever it was asked: its load fences the writes of earlier ones. An earlier leader need
-    /// not, since acquiring writes nothing.
+    /// whenever it was asked: its load fences the writes of earlier ones. Any other must if the
+    /// fetch was sent after the confirmation: by then, the leases of earlier leaders have ended.
     fn must_know(&self, finish: &Call) -> bool {
-        let (epoch, finish_epoch) = (self.before.epoch, finish.after.epoch);
-        epoch > finish_epoch || (epoch == finish_epoch && self.sent_ms > finish.answered_ms)
+        self.before.epoch > finish.after.epoch || self.sent_ms > finish.answered_ms
     }
 }
 
@@ -100,11 +99,6 @@ impl Fate {
         if let Some(finish) = self.finishes.iter().find(|it| fetch.must_know(it)) {
             return Err(comes_again(&fetch, finish));
         }
-        let is_stale = self
-            .finishes
-            .iter()
-            .any(|it| fetch.sent_ms > it.answered_ms);
-        tally.share_stale += u64::from(is_stale);
         if let Some(last) = self.locks.last() {
             let has_expired = last.given_up_ms == i64::MAX && last.fetch.has_leader_of(&fetch);
             tally.share_expired += u64::from(has_expired);
@@ -251,7 +245,8 @@ mod tests {
             (None, 3, 200, true),
             (Some(Ack::Renew), 2, LOCK_MS, false),
             (Some(Ack::Release), 2, 200, true),
-            (Some(Ack::Accept), 1, 200, true),
+            (Some(Ack::Accept), 1, 105, true),
+            (Some(Ack::Accept), 1, 200, false),
             (Some(Ack::Accept), 2, 200, false),
             (Some(Ack::Reject), 3, 50, false),
         ] {
