@@ -162,6 +162,7 @@ fn what_is_unknown_has_no_offset_and_no_lag() {
 
     assert_eq!(alter(wire, "t", 0, 2), 0);
     assert_eq!(delete(wire, "none", "t"), ErrorCode::GroupIdNotFound.code());
+    assert_eq!(delete(wire, "", "t"), ErrorCode::InvalidGroupId.code());
     heartbeat(wire, 0);
     assert_eq!(delete(wire, "g", "t"), ErrorCode::NonEmptyGroup.code());
     heartbeat(wire, -1);

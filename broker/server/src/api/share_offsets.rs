@@ -224,6 +224,10 @@ async fn delete_topics(
 ) -> Result<Vec<DeleteShareGroupOffsetsResponseTopic>, Refusal> {
     let (group_id, groups) = (request.group_id.as_str(), &context.broker.groups);
     admit(context, Operation::Delete, group_id)?;
+    if group_id.is_empty() {
+        let message = "the group id is empty".to_owned();
+        return Err(Refusal(ErrorCode::InvalidGroupId, message));
+    }
     let mut topics = Vec::new();
     for asked in request.topics {
         let topic = context.topic(Operation::Read, &asked.topic_name);
