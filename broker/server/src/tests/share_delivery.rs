@@ -311,7 +311,10 @@ async fn members_share_a_batch_and_their_acknowledgements_outlive_the_broker() {
     assert_eq!(a.acknowledge(5, &[ACCEPT]).await, not_held);
     assert_eq!(a.fetch(2).await, [(4, 5, 1)]);
     host.partition(TOPIC).delete_records(50).await.unwrap();
+    assert_eq!(host.lag().await, Some(96), "as in Kafka, until a fetch");
     assert_eq!(a.fetch(1).await, [(50, 50, 1)]);
+    assert_eq!(a.acknowledge(4, &[ACCEPT, ACCEPT]).await, None);
+    assert_eq!(host.lag().await, Some(50));
     host.share().delete(GROUP, host.key()).await.unwrap();
     assert_eq!(host.start_offset().await, None);
     assert!(
