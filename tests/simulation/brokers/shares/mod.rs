@@ -97,12 +97,13 @@ impl Run {
         for index in 0..PARTITIONS {
             writers.push(self.spawn(|client, _| operators::produce(client, index)));
         }
+        let mut members = Vec::new();
         for group in 0..GROUPS.len() {
             for _ in 0..MEMBERS_PER_GROUP {
-                self.spawn(|client, shared| members::consume(client, shared, group));
+                members.push(self.spawn(|client, shared| members::consume(client, shared, group)));
             }
         }
-        self.spawn(|client, shared| operators::audit(client, shared, writers));
+        self.spawn(|client, shared| operators::audit(client, shared, writers, members));
     }
 
     /// Cuts the leader of a partition off until it has a successor, and a moment longer.

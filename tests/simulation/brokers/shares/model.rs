@@ -52,7 +52,7 @@ pub struct Model {
     leaderships: Vec<[Leadership; PARTITIONS as usize]>,
     /// By group.
     fates: [BTreeMap<Position, Fate>; GROUPS.len()],
-    /// The final check is done, and the members can end.
+    /// The members are to end, so that the final check can follow.
     pub is_over: bool,
     pub tally: Tally,
 }
@@ -218,7 +218,7 @@ impl Model {
         Some((batch.kind, records.find(|it| it.offset == offset)?))
     }
 
-    /// Call this when all start offsets are at the ends of the partitions.
+    /// Call this when all start offsets are at the ends of the partitions, and no request is open.
     pub fn check_end(&mut self) -> Result<(), String> {
         let (letters, unseen) = (self.check_dead_letters()?, Fate::default());
         let mut all = Vec::new();

@@ -91,28 +91,37 @@ pub async fn delete_records(mut client: Client, shared: Shared) {
 }
 
 /// Waits for the writers to end and the start offsets to reach the ends, and checks all records.
-pub async fn audit(mut client: Client, shared: Shared, writers: Vec<JoinHandle<()>>) {
+pub async fn audit(
+    mut client: Client,
+    shared: Shared,
+    writers: Vec<JoinHandle<()>>,
+    members: Vec<JoinHandle<()>>,
+) {
     for writer in writers {
         writer.await.expect("a writer ends");
     }
     let deadline_ms = world_ms() + PATIENCE_MS;
-    let checked = loop {
+    let reached = loop {
         client.pause(500).await;
         let mut starts = Vec::new();
         for group in &GROUPS {
             starts.push(start_offsets(&mut client, group.name).await);
         }
-        let mut model = shared.lock();
+        let model = shared.lock();
         let ends = Some(Vec::from_iter(model.histories.iter().map(|it| it.end())));
         if starts.iter().all(|it| *it == ends) {
-            break model.check_end();
+            break Ok(());
         }
         if world_ms() > deadline_ms {
             break Err(format!("the groups start at {starts:?}, not at {ends:?}"));
         }
     };
     shared.lock().is_over = true;
-    if let Err(violation) = checked {
+    // An acknowledgement moves the start offset before its member has the answer and reports it.
+    for member in members {
+        member.await.expect("a member ends");
+    }
+    if let Err(violation) = reached.and_then(|()| shared.lock().check_end()) {
         client.violation(violation);
     }
 }
