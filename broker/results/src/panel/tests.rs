@@ -339,7 +339,7 @@ fn cluster_with_closed_shop() -> Arc<MemoryCluster> {
 
 /// The total from one minute until another, which is now, while retention keeps so many minutes.
 /// With 0, it keeps all.
-async fn total(results: &Results, from: i64, now: i64, kept: i64) -> PanelData {
+async fn total_with_retention(results: &Results, from: i64, now: i64, kept: i64) -> PanelData {
     // No history of an earlier request is cached.
     tokio::time::advance(Duration::from_secs(6)).await;
     let panel = Panel::new(results.topic("t").unwrap(), &options(ChartType::Line, &[])).unwrap();
@@ -357,12 +357,12 @@ async fn a_partition_that_retention_has_emptied_marks_no_total() {
     for (kept, is_marked) in [(80, false), (95, true)] {
         let cluster = cluster_with_closed_shop();
         let results = Results::new(cluster.clone());
-        assert!(!total(&results, 92, LAST, kept).await.has_emptied_partition);
+        assert!(!total_with_retention(&results, 92, LAST, kept).await.has_emptied_partition);
         // A retention of 95 minutes explains only half of this.
         let deleting = cluster.partition("t", 1).delete_records(10);
         deleting.await.unwrap();
         for from in [0, 92] {
-            let data = total(&results, from, LAST, kept).await;
+            let data = total_with_retention(&results, from, LAST, kept).await;
             assert_eq!(data.has_emptied_partition, is_marked, "{kept} {from}");
         }
     }
@@ -375,9 +375,9 @@ async fn totals_are_whole_from_the_time_at_which_a_partition_was_seen_empty() {
         let deleting = cluster.partition("t", 1).delete_records(10);
         deleting.await.unwrap();
         let results = Results::new(cluster);
-        assert!(total(&results, 52, 60, kept).await.has_emptied_partition);
-        assert!(total(&results, 52, LAST, kept).await.has_emptied_partition);
-        let later = total(&results, 92, LAST, kept).await;
+        assert!(total_with_retention(&results, 52, 60, kept).await.has_emptied_partition);
+        assert!(total_with_retention(&results, 52, LAST, kept).await.has_emptied_partition);
+        let later = total_with_retention(&results, 92, LAST, kept).await;
         assert!(!later.has_emptied_partition, "{kept}");
         let values = known(&later.series[0].chart.groups[0].values);
         assert_eq!(values, [Some(1.0); 8], "{kept}");
