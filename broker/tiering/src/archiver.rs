@@ -261,6 +261,8 @@ impl<R: Replica + Sync> Archiver<R> {
         let had_orphans = std::mem::replace(&mut self.has_orphans, true);
         self.put(object, is_tail, &mut next, now_ms).await?;
         drop(permit);
+        // The object may have gone into an empty mount point, if the store has left meanwhile.
+        self.fence(&shared).confirm().await?;
         self.has_orphans = false;
         let is_committed = self.commit(&remote, next, now_ms).await;
         self.has_orphans |= !is_committed;

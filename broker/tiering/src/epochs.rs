@@ -12,10 +12,11 @@ use crate::names::random_id;
 use crate::store::Store;
 
 const FOLDER: &str = "epochs";
+const CONFIRM_ATTEMPTS: usize = 3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Marker {
-    /// A restore has begun.
+    /// A new cluster or a restore has taken the folder.
     Claimed,
     /// The epoch has an image, and the manifests that it began with. A restore can take it.
     Active,
@@ -58,10 +59,10 @@ impl Markers {
         self.0.contains(&(epoch, marker))
     }
 
-    /// Fails unless the folder is that of `own`, or nobody's.
+    /// Fails unless the folder is that of `own`. Without an epoch, it must be nobody's.
     pub fn check(&self, own: Option<Epoch>) -> Result<(), String> {
         let Some(last) = self.0.iter().map(|it| it.0).max() else {
-            return Ok(());
+            return own.map_or(Ok(()), |epoch| Err(describe_emptied(epoch)));
         };
         if !self.0.iter().any(|it| Some(it.0) == own) {
             let reason = "the store has another cluster with this cluster's id, so this one \
@@ -107,6 +108,17 @@ impl Fence<'_> {
         Ok(markers)
     }
 
+    /// Like [`Self::check`], after an upload. A failed listing is repeated, to save the upload.
+    pub async fn confirm(self) -> Result<(), String> {
+        let mut listed = Markers::list(self.store).await;
+        for _ in 1..CONFIRM_ATTEMPTS {
+            if listed.is_err() {
+                listed = Markers::list(self.store).await;
+            }
+        }
+        listed?.check(Some(self.epoch))
+    }
+
     /// False until the controller has published the epoch's first image.
     pub async fn may_publish(self) -> Result<bool, String> {
         let markers = self.check().await?;
@@ -130,11 +142,29 @@ impl Fence<'_> {
         self.store.put(&name, Bytes::from_static(b"marker\n")).await
     }
 
+    /// Puts the first marker of a new cluster, unless another cluster has taken the folder.
+    pub async fn take_folder(self) -> Result<(), String> {
+        let markers = Markers::list(self.store).await?;
+        match markers.0.is_empty() {
+            true => self.mark(Marker::Claimed).await,
+            false => markers.check(Some(self.epoch)),
+        }
+    }
+
     /// Puts [`Marker::Held`].
     pub async fn hold(self) -> Result<(), String> {
         self.check().await?;
         self.mark(Marker::Held).await
     }
+}
+
+fn describe_emptied(epoch: Epoch) -> String {
+    format!(
+        "the store lacks this cluster's marker, so nothing is uploaded or deleted; mount its file \
+         system, or check streamgauge.remote.url. If its objects are lost for good, see \
+         docs/operations/tiered-storage.md, and create the object {} in the cluster's folder",
+        name_of(epoch, Marker::Claimed)
+    )
 }
 
 pub fn name_of(epoch: Epoch, marker: Marker) -> String {
@@ -171,8 +201,10 @@ mod tests {
         );
         for stranger in [None, Some(epoch(0, 9)), Some(epoch(7, 0))] {
             assert!(markers.check(stranger).unwrap_err().contains("another"));
-            assert_eq!(Markers(Vec::new()).check(stranger), Ok(()));
         }
+        assert_eq!(Markers(Vec::new()).check(None), Ok(()));
+        let emptied = Markers(Vec::new()).check(Some(first)).unwrap_err();
+        assert!(emptied.contains(&name_of(first, Marker::Claimed)));
         // A restore that was given up does not count, but its number is taken.
         assert_eq!(markers.last_active(), Some(first));
         assert_eq!(markers.next_epoch().number, 2);

@@ -22,6 +22,8 @@ use crate::store::Store;
 
 const SUBJECT: &str = "the metadata";
 const FOLDER: &str = "metadata";
+/// A new cluster raises [`StoreClaim::image_base`] to this once its marker is in the store.
+const MARKED_BASE: u64 = 1;
 
 pub async fn run(node: Arc<Node>, access: Access, interval: Duration) {
     // The offset of the image that this broker has published last.
@@ -40,9 +42,30 @@ pub async fn run(node: Arc<Node>, access: Access, interval: Duration) {
     }
 }
 
-/// `None` until the controller has claimed the store.
+/// `None` until the store has had a marker of the cluster's epoch. From then on, a store without
+/// one is not the cluster's store. A restore puts its marker before any broker serves.
 pub fn epoch_of(node: &Node) -> Option<Epoch> {
-    node.controller.read(|image| image.store_claim().epoch)
+    node.controller.read(|image| {
+        let claim = image.store_claim();
+        let is_marked = claim.image_base >= MARKED_BASE || claim.began_with_restore();
+        claim.epoch.filter(|_| is_marked)
+    })
+}
+
+/// Commits an epoch, puts its marker, and commits that it is there. Each step can be repeated.
+async fn begin_epoch(node: &Node, store: &dyn Store) -> Result<(), String> {
+    let claimed = || node.controller.read(|image| image.store_claim().epoch);
+    if claimed().is_none() {
+        let markers = Markers::list(store).await?;
+        markers.check(None)?;
+        claim(node, markers.next_epoch()).await;
+    }
+    if let Some(epoch) = claimed() {
+        Fence { store, epoch }.take_folder().await?;
+        let raise = |claim: &mut StoreClaim| claim.image_base = claim.image_base.max(MARKED_BASE);
+        change_claim(node, raise).await;
+    }
+    Ok(())
 }
 
 async fn maintain(
@@ -51,9 +74,7 @@ async fn maintain(
     published_at: &mut Option<i64>,
 ) -> Result<(), String> {
     if epoch_of(node).is_none() {
-        let markers = Markers::list(store).await?;
-        markers.check(None)?;
-        claim(node, markers.next_epoch()).await;
+        begin_epoch(node, store).await?;
     }
     let Some(epoch) = epoch_of(node) else {
         return Ok(());

@@ -99,8 +99,8 @@ impl Publisher {
             self.overtake(replica, fence, remote, foreign).await?;
             return Ok(false);
         }
-        self.is_checked = true;
         let markers = fence.check().await?;
+        self.is_checked = true;
         if let Err(reason) = markers.check_not_held(fence.epoch) {
             self.hold = Some(reason.clone());
             return Err(reason);

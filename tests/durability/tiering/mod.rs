@@ -433,3 +433,45 @@ fn a_tiered_mirror_is_an_archive_of_its_source() {
     here.expect_records("events", 0..400);
     assert_eq!(here.offset("plain", LATEST_TIERED), Some(-1));
 }
+
+#[test]
+fn an_emptied_store_fails_until_it_is_back_or_given_up() {
+    if only_streamgauge("the folder store") {
+        return;
+    }
+    let store = Store::new();
+    let (mut broker, client) = store.broker("tiering-emptied", &[]);
+    client.run(&format!("topic create events {TIERED}"), "");
+    client.write("events", 0..100);
+    client.await_offset("events", EARLIEST_LOCAL, 100);
+    let cluster = fs::read_dir(store.path()).unwrap().next().unwrap();
+    let epochs = cluster.unwrap().path().join("epochs");
+    let marker = fs::read_dir(&epochs).unwrap().next().unwrap();
+    let marker = marker.unwrap().path().with_extension("claimed");
+
+    // A request that is under way could create folders in the mount point.
+    broker.kill();
+    store.unmount();
+    fs::create_dir(store.path()).unwrap();
+    broker.restart();
+    client.write("events", 100..200);
+    await_alert(&broker, "RemoteStoreFailing");
+    await_page(&broker, "/api/alerts", "marker, so nothing is uploaded");
+    assert_eq!(client.offset("events", EARLIEST_LOCAL), Some(100));
+    assert_eq!(fs::read_dir(store.path()).unwrap().count(), 0);
+
+    fs::remove_dir(store.path()).unwrap();
+    store.mount();
+    client.await_offset("events", EARLIEST_LOCAL, 200);
+    client.expect_records("events", 0..200);
+
+    broker.kill();
+    store.unmount();
+    fs::create_dir_all(&epochs).unwrap();
+    fs::write(marker, "").unwrap();
+    broker.restart();
+    client.write("events", 200..300);
+    client.delete_records("events", 200);
+    client.await_offset("events", EARLIEST_LOCAL, 300);
+    client.expect_records("events", 200..300);
+}
