@@ -23,7 +23,7 @@ use crate::internal_topics::is_always_backed_up;
 use crate::object::Sizes;
 use crate::replica::Replica;
 use crate::store::{ConfiguredStore, Store};
-use crate::{deleted_topics, images};
+use crate::{deleted_topics, images, restore};
 
 const THREADS: usize = 2;
 /// Every request to a folder that hangs takes one of these.
@@ -46,9 +46,10 @@ pub fn start(
     let runtime = runtime.map_or_else(Handle::current, |it| it.handle().clone());
     let cluster_id = node.controller.read(|image| image.cluster_id().to_owned());
     let store = Arc::new(ConfiguredStore::new(config.store, cluster_id));
+    let warning = restore::warn_of_other_clusters(Arc::clone(&node));
     let running = start_with(node, shards, store, Sizes::default(), runtime);
     Ok(async move {
-        running.await;
+        futures_util::future::join(running, warning).await;
         drop(threads);
     })
 }

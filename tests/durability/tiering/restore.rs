@@ -272,6 +272,33 @@ fn an_empty_broker_gets_everything_back_and_can_be_restored_again() {
 }
 
 #[test]
+fn a_forgotten_restore_setting_is_reported_and_can_be_made_up_for() {
+    if only_streamgauge("the folder store") {
+        return;
+    }
+    let store = Store::new();
+    let (lost, client) = store.broker("restore-forgotten-lost", &[UPLOADS_SOON]);
+    client.run(&format!("topic create events {TIERED}"), "");
+    client.write("events", 0..100);
+    await_saved(&store.path(), &lost.data_dir(), client, &["events"]);
+    let metadata = client.wire().ask(9, &requests::metadata(None)).unwrap();
+    let cluster_id = metadata.cluster_id.unwrap().to_string();
+    drop(lost);
+
+    let (mut new, _) = store.broker("restore-forgotten-new", &[]);
+    await_logged(new.scratch_dir(), &["has other clusters", &cluster_id]);
+    until("both clusters", || {
+        find(&store.path(), &[".active"]).len() == 2
+    });
+    new.kill();
+
+    let id = format!("cluster.id={cluster_id}");
+    let (_broker, client) = store.broker("restore-forgotten", &[RESTORE, &id]);
+    client.await_offset("events", LATEST, 100);
+    client.expect_records("events", 0..100);
+}
+
+#[test]
 fn an_old_cluster_that_runs_on_and_deletes_does_no_harm() {
     if only_streamgauge("the folder store") {
         return;

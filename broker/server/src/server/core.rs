@@ -242,6 +242,13 @@ pub async fn start(
             check_restore_has_begun(&config, &controller)?;
         }
         meta_properties(&config, cluster_id.clone(), directory_id).write(&*disk, &directory)?;
+    } else if !joins && check_restore_has_begun(&config, &controller).is_err() {
+        logging::warn!(
+            %cluster_id,
+            "nothing is restored, since the data directory already has a cluster. To restore, \
+             start all brokers on empty data directories, with the lost cluster's id as \
+             cluster.id; otherwise remove streamgauge.remote.restore"
+        );
     }
 
     tokio::select! {

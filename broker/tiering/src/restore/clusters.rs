@@ -1,7 +1,12 @@
 //! Finds the cluster to restore among the folders of the store.
 
+use std::sync::Arc;
+
+use streamgauge_cluster::cluster::node::Node;
 use streamgauge_config::BrokerConfig;
 use streamgauge_config::remote::{RESTORE, URL};
+use streamgauge_process::logging;
+use tokio::time::sleep;
 
 use crate::epochs::Markers;
 use crate::images;
@@ -9,6 +14,7 @@ use crate::store::{ConfiguredStore, Store};
 
 /// The root of a file system has this folder, which only its administrator may list.
 const LOST_AND_FOUND: &str = "lost+found";
+const NAMED_CLUSTERS_MAX: usize = 10;
 
 /// Returns the id of the cluster that `cluster.id` names, or else of the only one in the store.
 pub async fn find_cluster(config: &BrokerConfig) -> Result<String, String> {
@@ -45,4 +51,54 @@ pub async fn find_cluster(config: &BrokerConfig) -> Result<String, String> {
             ))
         }
     }
+}
+
+/// Warns once if this broker controls a new cluster beside others, since a restore may have been
+/// meant. A cluster is new if it was not restored, and has only internal topics at this call.
+pub(crate) fn warn_of_other_clusters(node: Arc<Node>) -> impl Future<Output = ()> {
+    let (own, is_new) = node.controller.read(|image| {
+        let is_empty = image.topics().all(|topic| topic.name.starts_with('_'));
+        let is_new = is_empty && !image.store_claim().began_with_restore();
+        (image.cluster_id().to_owned(), is_new)
+    });
+    async move {
+        if !is_new || node.config.remote().store.is_none() {
+            return;
+        }
+        let interval = node.config.remote().task_interval;
+        let others = loop {
+            // The task that publishes the metadata reports a failing store.
+            if node.controller.is_active()
+                && let Ok(others) = other_clusters(&node, &own).await
+            {
+                break others;
+            }
+            sleep(interval).await;
+        };
+        if !others.is_empty() {
+            let clusters = others.join(", ");
+            logging::warn!(
+                %clusters,
+                "this cluster is new, and the remote store has other clusters. To restore one of \
+                 them instead, stop all brokers, and start them on empty data directories with \
+                 streamgauge.remote.restore=true and its id as cluster.id"
+            );
+        }
+    }
+}
+
+async fn other_clusters(node: &Node, own: &str) -> Result<Vec<String>, String> {
+    let store_of = |id: &str| ConfiguredStore::new(node.config.remote().store, id.to_owned());
+    let (folders, mut others) = (store_of("").top_folders().await?, Vec::new());
+    for id in folders {
+        if id == own || others.len() == NAMED_CLUSTERS_MAX {
+            continue;
+        }
+        // A folder of somebody else may be unreadable.
+        let markers = Markers::list(&store_of(&id)).await;
+        if markers.is_ok_and(|it| it.last_active().is_some()) {
+            others.push(id);
+        }
+    }
+    Ok(others)
 }

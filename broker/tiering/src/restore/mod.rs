@@ -18,6 +18,7 @@ mod download;
 
 pub use choice::{Choice, Chosen, choose, choose_partition};
 pub use clusters::find_cluster;
+pub(crate) use clusters::warn_of_other_clusters;
 pub use download::Download;
 #[cfg(test)]
 pub(crate) use log_writer::Seed;
