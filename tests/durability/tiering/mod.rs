@@ -475,3 +475,28 @@ fn an_emptied_store_fails_until_it_is_back_or_given_up() {
     client.await_offset("events", EARLIEST_LOCAL, 300);
     client.expect_records("events", 200..300);
 }
+
+#[test]
+fn the_upload_lag_counts_the_active_segment_once_it_is_due() {
+    if only_streamgauge("the folder store") {
+        return;
+    }
+    let store = Store::new();
+    store.unmount();
+    let soon = "streamgauge.remote.upload.interval.ms=100";
+    let (broker, client) = store.broker("tiering-lag", &[soon]);
+    client.run(
+        "topic create events -c remote.storage.enable=true -c retention.ms=-1",
+        "",
+    );
+    client.write("events", 0..100);
+    let lag = || {
+        let metrics = get(broker.http_address(), "/metrics", &[]).body;
+        let name = "streamgauge_remote_upload_lag_bytes{";
+        let line = metrics.lines().find(|line| line.starts_with(name))?;
+        line.rsplit(' ').next()?.parse::<u64>().ok()
+    };
+    until("the records are due", || lag() > Some(100_000));
+    store.mount();
+    until("nothing is due", || lag() == Some(0));
+}

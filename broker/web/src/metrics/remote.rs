@@ -1,6 +1,9 @@
 //! Tiered storage: what this broker's partitions have in the store, and how the store serves it.
 
 use streamgauge_cluster::cluster::node::Node;
+use streamgauge_config::TopicConfig;
+use streamgauge_process::clock;
+use streamgauge_replica::shard::handle::PartitionHandle;
 use streamgauge_replica::topics::TopicHandle;
 
 use super::families as f;
@@ -8,9 +11,17 @@ use super::text::Text;
 
 pub fn write(text: &mut Text<'_>, node: &Node) {
     let mut topics = node.topics.all();
-    topics.retain(|topic| topic.config().tiering.is_enabled);
+    topics.retain(|topic| {
+        let tiering = topic.config().tiering;
+        tiering.is_enabled || tiering.is_backed_up
+    });
     topics.sort_by(|one, other| one.name.cmp(&other.name));
-    let sizes = Vec::from_iter(topics.iter().filter_map(|it| Some((&*it.name, sizes(it)?))));
+    let interval_ms = node.config.remote().upload_interval_ms;
+    let sizes = Vec::from_iter(
+        topics
+            .iter()
+            .filter_map(|it| Some((&*it.name, sizes(it, interval_ms)?))),
+    );
     text.family(&f::REMOTE_BYTES);
     for (topic, sizes) in &sizes {
         text.value(&[(*topic).into()], sizes.remote_bytes);
@@ -39,15 +50,38 @@ struct Sizes {
 }
 
 /// `None` if this broker leads no partition of the topic.
-fn sizes(topic: &TopicHandle) -> Option<Sizes> {
+fn sizes(topic: &TopicHandle, interval_ms: i64) -> Option<Sizes> {
+    let config = topic.config();
     let mut sizes: Option<Sizes> = None;
     for partition in topic.handles().iter().filter(|it| it.view().is_serving()) {
         let (sizes, log) = (sizes.get_or_insert_default(), partition.view().reader());
         let remote = log.active_remote();
         sizes.remote_bytes += remote.as_ref().map_or(0, |it| it.size_in_bytes());
-        if topic.config().tiering.uploads() {
-            sizes.waiting_bytes += log.sealed_bytes_after(remote.map_or(0, |it| it.end_offset));
+        if config.tiering.uploads() || (config.tiering.is_backed_up && !config.tiering.is_enabled) {
+            sizes.waiting_bytes += due_bytes(partition, &config, interval_ms);
         }
     }
     sizes
+}
+
+/// What the partition's archiver would upload now. The part of the active segment is estimated from
+/// its offsets, since a scrape must not read the disk.
+fn due_bytes(partition: &PartitionHandle, config: &TopicConfig, interval_ms: i64) -> u64 {
+    let (view, now_ms) = (partition.view(), clock::now_ms());
+    let log = view.reader();
+    let remote = log.remote().filter(|it| it.is_live());
+    let (reach, synced_ms) = remote.map_or((0, 0), |it| (it.reach(), it.synced_ms));
+    let (sealed, base) = (log.sealed_bytes_after(reach), log.settled_offset(0));
+    let is_late = !(0..interval_ms).contains(&now_ms.saturating_sub(synced_ms));
+    let age_ms = config.local_retention_ms();
+    let is_awaited = config.local_retention_bytes() == 0
+        || (age_ms >= 0 && log.settled_offset(now_ms.saturating_sub(age_ms)) > base);
+    let due = view.last_stable_offset() - reach.max(base);
+    if due <= 0 || !(is_late || is_awaited) {
+        return sealed;
+    }
+    let all = (log.log_end_offset() - base).max(due);
+    let active = u128::from(log.bytes_from(base)) * u128::from(due.unsigned_abs());
+    let active = active.div_ceil(u128::from(all.unsigned_abs()));
+    sealed.saturating_add(u64::try_from(active).unwrap_or(u64::MAX))
 }
