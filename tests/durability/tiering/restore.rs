@@ -251,6 +251,8 @@ fn an_empty_broker_gets_everything_back_and_can_be_restored_again() {
     there.write("orders", 10..20);
     client.await_offset("orders", LATEST, 20);
     client.expect_records("orders", 0..20);
+    let jobs = client.run("job list", "");
+    assert!(jobs.matches("job resume total").count() <= 1, "{jobs}");
     client.run("job resume total", "");
     client.write("events", 300..400);
     client.await_sum(0..400);

@@ -148,10 +148,7 @@ fn pause_job(
     let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
     // A job that cannot be bound anew says why once it is resumed.
     let text = text_for(lost, name, stored, partitions, true).unwrap_or_else(|_| stored.clone());
-    let reason = format!(
-        "it was restored without its state; see docs/operations/restore.md, and then: streamgauge \
-         job resume {name}"
-    );
+    let reason = "it was restored without its state; see docs/operations/restore.md".to_owned();
     configs.insert(AGGREGATION.to_owned(), text.clone());
     configs.insert(AGGREGATION_PAUSED.to_owned(), "true".to_owned());
     configs.insert(AGGREGATION_PAUSED_REASON.to_owned(), reason);

@@ -19,6 +19,7 @@ use tokio::sync::OnceCell;
 /// For a download, and for each further part of a listing or a deletion.
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(30);
 const UPLOAD_TIME_MAX: Duration = Duration::from_secs(120);
+const NO_BUCKET: &str = "NoSuchBucket";
 
 pub type Reply<'a, T> = BoxFuture<'a, Result<T, String>>;
 
@@ -68,7 +69,11 @@ impl ConfiguredStore {
             // An upload would create the folder, perhaps where a file system should be mounted.
             let path = folder.clone();
             if blocking(move || path.is_dir()).await != Ok(true) {
-                return Err(format!("{} is no readable folder", folder.display()));
+                return Err(format!(
+                    "{} is no readable folder; create or mount it, let the broker read it, or \
+                     correct {URL}",
+                    folder.display()
+                ));
             }
         }
         self.opened.get_or_try_init(|| self.connect(config)).await
@@ -187,12 +192,57 @@ async fn blocking<T: Send + 'static>(
 
 fn describe_get(name: &str, error: Error) -> String {
     match error {
-        Error::NotFound { .. } => format!("object {name} is missing"),
+        Error::NotFound { .. } if !error.to_string().contains(NO_BUCKET) => {
+            format!("object {name} is missing")
+        }
         error => describe(error),
     }
 }
 
-/// In one line: a server's error comes with an XML document.
 fn describe(error: Error) -> String {
-    error.to_string().replace('\n', " ")
+    explain(&error.to_string().replace('\n', " "))
+}
+
+/// Replaces a server's XML document by its code, its message, and the settings to check.
+fn explain(error: &str) -> String {
+    let element = |name: &str| {
+        let (_, rest) = error.split_once(&format!("<{name}>"))?;
+        Some(rest.split_once('<')?.0)
+    };
+    let Some(code) = element("Code") else {
+        return error.to_owned();
+    };
+    let remedy = match code {
+        "InvalidAccessKeyId" => "; check streamgauge.remote.access.key.id",
+        "SignatureDoesNotMatch" => "; check streamgauge.remote.secret.access.key",
+        "AccessDenied" => {
+            "; streamgauge.remote.access.key.id or the instance's role needs the rights to get, \
+             put, list and delete below streamgauge.remote.url"
+        }
+        NO_BUCKET => "; create the bucket, or correct streamgauge.remote.url",
+        "AuthorizationHeaderMalformed" | "PermanentRedirect" => "; check streamgauge.remote.region",
+        _ => "",
+    };
+    let message = element("Message").map_or_else(String::new, |it| format!(" ({it})"));
+    format!("the store answers {code}{message}{remedy}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_of_the_server_names_the_setting_and_has_no_xml() {
+        for (code, setting) in [
+            ("InvalidAccessKeyId", "remote.access.key.id"),
+            ("SignatureDoesNotMatch", "remote.secret.access.key"),
+            (NO_BUCKET, URL),
+        ] {
+            let xml = format!("<Error><Code>{code}</Code><Message>No.</Message></Error>");
+            let said = explain(&format!("Generic S3 error: {xml}"));
+            assert!(said.starts_with(&format!("the store answers {code} (No.); ")));
+            assert!(said.ends_with(setting), "{said}");
+        }
+        assert_eq!(explain("connection refused"), "connection refused");
+    }
 }
