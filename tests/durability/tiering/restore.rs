@@ -12,7 +12,7 @@ use streamgauge_protocol::messages::{
     AlterClientQuotasRequest, DescribeClientQuotasRequest, FindCoordinatorRequest,
     InitProducerIdRequest, OffsetCommitRequest, OffsetFetchRequest, ProducerId,
 };
-use streamgauge_tests::broker::{Broker, free_port, only_streamgauge, streamgauge};
+use streamgauge_tests::broker::{Broker, Peer, free_port, only_streamgauge, streamgauge};
 use streamgauge_tests::cluster::{Cluster, NODES};
 use streamgauge_tests::guide::follow_with;
 use streamgauge_tests::http::{get, get_json, send};
@@ -293,6 +293,13 @@ fn a_forgotten_restore_setting_is_reported_and_can_be_made_up_for() {
         find(&store.path(), &[".active"]).len() == 2
     });
     new.kill();
+    let url = store.setting();
+    let settings = [&SETTINGS[..], &[url.as_str(), RESTORE]].concat();
+    let late = Broker::start_prepared(Peer::chosen(), "restore-late", &settings, |data| {
+        fs::rename(new.data_dir(), data).unwrap();
+    });
+    await_logged(late.scratch_dir(), &["nothing is restored"]);
+    drop(late);
 
     let id = format!("cluster.id={cluster_id}");
     let (_broker, client) = store.broker("restore-forgotten", &[RESTORE, &id]);
