@@ -12,7 +12,7 @@ use streamgauge_protocol::messages::{
     AlterClientQuotasRequest, DescribeClientQuotasRequest, FindCoordinatorRequest,
     InitProducerIdRequest, OffsetCommitRequest, OffsetFetchRequest, ProducerId,
 };
-use streamgauge_tests::broker::{Broker, free_port, only_streamgauge, streamgauge};
+use streamgauge_tests::broker::{Broker, Peer, free_port, only_streamgauge, streamgauge};
 use streamgauge_tests::cluster::{Cluster, NODES};
 use streamgauge_tests::guide::follow_with;
 use streamgauge_tests::http::{get, get_json, send};
@@ -251,6 +251,8 @@ fn an_empty_broker_gets_everything_back_and_can_be_restored_again() {
     there.write("orders", 10..20);
     client.await_offset("orders", LATEST, 20);
     client.expect_records("orders", 0..20);
+    let jobs = client.run("job list", "");
+    assert!(jobs.matches("job resume total").count() <= 1, "{jobs}");
     client.run("job resume total", "");
     client.write("events", 300..400);
     client.await_sum(0..400);
@@ -269,6 +271,40 @@ fn an_empty_broker_gets_everything_back_and_can_be_restored_again() {
     client.write("events", 400..500);
     client.await_sum(0..500);
     client.expect_records("events", 0..500);
+}
+
+#[test]
+fn a_forgotten_restore_setting_is_reported_and_can_be_made_up_for() {
+    if only_streamgauge("the folder store") {
+        return;
+    }
+    let store = Store::new();
+    let (lost, client) = store.broker("restore-forgotten-lost", &[UPLOADS_SOON]);
+    client.run(&format!("topic create events {TIERED}"), "");
+    client.write("events", 0..100);
+    await_saved(&store.path(), &lost.data_dir(), client, &["events"]);
+    let metadata = client.wire().ask(9, &requests::metadata(None)).unwrap();
+    let cluster_id = metadata.cluster_id.unwrap().to_string();
+    drop(lost);
+
+    let (mut new, _) = store.broker("restore-forgotten-new", &[]);
+    await_logged(new.scratch_dir(), &["has other clusters", &cluster_id]);
+    until("both clusters", || {
+        find(&store.path(), &[".active"]).len() == 2
+    });
+    new.kill();
+    let url = store.setting();
+    let settings = [&SETTINGS[..], &[url.as_str(), RESTORE]].concat();
+    let late = Broker::start_prepared(Peer::chosen(), "restore-late", &settings, |data| {
+        fs::rename(new.data_dir(), data).unwrap();
+    });
+    await_logged(late.scratch_dir(), &["nothing is restored"]);
+    drop(late);
+
+    let id = format!("cluster.id={cluster_id}");
+    let (_broker, client) = store.broker("restore-forgotten", &[RESTORE, &id]);
+    client.await_offset("events", LATEST, 100);
+    client.expect_records("events", 0..100);
 }
 
 #[test]
