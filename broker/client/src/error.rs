@@ -116,6 +116,10 @@ pub(super) fn check(
 fn said(code: ErrorCode, message: &Option<String>) -> String {
     match message {
         Some(message) if !message.is_empty() => format!("{message} ({code:?})"),
+        _ if code == ErrorCode::KafkaStorageError => format!(
+            "a broker's disk or the remote store fails; see the broker's log and the alert \
+             RemoteStoreFailing ({code:?})"
+        ),
         _ => format!("{code:?}"),
     }
 }

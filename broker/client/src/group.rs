@@ -24,7 +24,7 @@ use tokio::time::Instant;
 
 use super::TopicPartition;
 use super::cluster::{ANY_VERSION, Client, name_of, text};
-use super::consumer::{ConsumedRecord, Consumer, ConsumerOptions, StartOffset};
+use super::consumer::{ConsumedRecord, Consumer, ConsumerOptions, ReadFailure, StartOffset};
 use super::error::{ClientError, check};
 use super::range_assignor::{
     RANGE, assign, decode_assignment, decode_subscription, encode_assignment, encode_subscription,
@@ -113,6 +113,11 @@ impl GroupConsumer {
         self.consumer
             .poll(wait.min(self.options.heartbeat_interval))
             .await
+    }
+
+    /// See [`Consumer::failures`].
+    pub fn failures(&self) -> Vec<ReadFailure> {
+        self.consumer.failures()
     }
 
     /// Notes that the caller has processed `record` and those before it in its partition.

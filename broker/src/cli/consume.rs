@@ -1,10 +1,12 @@
 //! `consume TOPIC`: prints a line for each record. It reads alone or as a member of a group.
 
+use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::time::Duration;
 
 use clap::Args;
 use streamgauge_aggregator::decode::Schemas;
+use streamgauge_client::consumer::ReadFailure;
 use streamgauge_client::{
     ClientError, ConsumedRecord, Consumer, ConsumerOptions, GroupConsumer, GroupOptions,
     StartOffset, TopicPartition,
@@ -21,6 +23,8 @@ use super::terminal::stop_signal;
 const POLL_WAIT_MAX: Duration = Duration::from_millis(500);
 /// How long a consumer keeps trying if brokers do not answer.
 const OPERATION_TIME_MAX: Duration = Duration::from_secs(60);
+/// A failure that is over sooner is not reported.
+const WARNING_DELAY: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Args)]
 pub(super) struct ConsumeArgs {
@@ -52,7 +56,8 @@ pub(super) struct ConsumeArgs {
     /// Exit after this many records.
     #[arg(short = 'n', long, value_parser = clap::value_parser!(u64).range(1..))]
     max_messages: Option<u64>,
-    /// Exit if no record arrives for this long, such as 10s. With --max-messages, this is an error.
+    /// Exit if no record arrives for this long, such as 10s. With --max-messages, or while a
+    /// partition cannot be read, this is an error.
     #[arg(long, value_parser = humantime::parse_duration)]
     timeout: Option<Duration>,
     #[command(flatten)]
@@ -121,10 +126,13 @@ async fn print_records(args: &ConsumeArgs, source: &mut Source) -> Result<(), Co
     let mut stopped = std::pin::pin!(stop_signal());
     let mut out = Vec::new();
     let schemas = Schemas::default();
+    let mut reported = BTreeSet::new();
     while left > 0 {
         let idle = last_record_at.elapsed();
         let wait = match args.timeout {
-            Some(timeout) if idle >= timeout => return ended_idle(args, left, timeout),
+            Some(timeout) if idle >= timeout => {
+                return ended_idle(args, left, timeout, &source.failures());
+            }
             Some(timeout) => POLL_WAIT_MAX.min(timeout - idle),
             None => POLL_WAIT_MAX,
         };
@@ -132,6 +140,7 @@ async fn print_records(args: &ConsumeArgs, source: &mut Source) -> Result<(), Co
             records = source.poll(wait) => records?,
             _ = &mut stopped => return Ok(()),
         };
+        warn_of(source.failures(), &mut reported);
         if records.is_empty() {
             continue;
         }
@@ -165,7 +174,32 @@ async fn print_records(args: &ConsumeArgs, source: &mut Source) -> Result<(), Co
     Ok(())
 }
 
-fn ended_idle(args: &ConsumeArgs, left: u64, timeout: Duration) -> Result<(), CommandError> {
+/// Reports each failure once.
+fn warn_of(mut failures: Vec<ReadFailure>, reported: &mut BTreeSet<TopicPartition>) {
+    failures.retain(|it| it.since.elapsed() >= WARNING_DELAY);
+    for failure in (failures.iter()).filter(|it| !reported.contains(&it.partition)) {
+        eprintln!("warning: {}; still trying", described(failure));
+    }
+    *reported = failures.into_iter().map(|it| it.partition).collect();
+}
+
+fn described(failure: &ReadFailure) -> String {
+    let (partition, offset) = (&failure.partition, failure.offset);
+    let reason = failure.reason.strip_prefix(&format!("{partition}: "));
+    let reason = reason.unwrap_or(&failure.reason);
+    format!("{partition} cannot be read at offset {offset}: {reason}")
+}
+
+fn ended_idle(
+    args: &ConsumeArgs,
+    left: u64,
+    timeout: Duration,
+    failures: &[ReadFailure],
+) -> Result<(), CommandError> {
+    if !failures.is_empty() {
+        let lines = Vec::from_iter(failures.iter().map(described));
+        return Err(CommandError::Refused(lines.join("\n")));
+    }
     match args.max_messages {
         None => Ok(()),
         Some(wanted) => Err(CommandError::Refused(format!(
@@ -181,6 +215,13 @@ impl Source {
         match self {
             Source::Alone(consumer) => consumer.poll(wait).await,
             Source::Member(member) => member.poll(wait).await,
+        }
+    }
+
+    fn failures(&self) -> Vec<ReadFailure> {
+        match self {
+            Source::Alone(consumer) => consumer.failures(),
+            Source::Member(member) => member.failures(),
         }
     }
 

@@ -301,6 +301,10 @@ fn all_readers_get_both_tiers_and_a_failing_store_is_never_out_of_range() {
         [failed, (0, Some(1))]
     );
     assert_eq!(client.offset("events", FIRST_MS), None);
+    let said = client.refusal("consume events --from-beginning --timeout 4s");
+    for part in ["events-0 cannot be read at offset 0", "RemoteStoreFailing"] {
+        assert!(said.contains(part), "{said}");
+    }
     client.run("apply -f -", SUM);
     await_page(&broker, "/api/jobs/total", "waits for older records");
     await_alert(&broker, "RemoteStoreFailing");

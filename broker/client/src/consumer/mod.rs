@@ -1,5 +1,6 @@
 //! Reads partitions from given offsets on.
 
+mod failures;
 mod records;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,12 +14,15 @@ use streamgauge_protocol::memory::BUDGET;
 use streamgauge_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use streamgauge_protocol::messages::fetch_response::{AbortedTransaction, PartitionData};
 use streamgauge_protocol::messages::{BrokerId, FetchRequest, FetchResponse};
+use tokio::time::Instant;
 
 use super::TopicPartition;
 use super::cluster::{Client, name_of};
 use super::error::{ClientError, check};
 use super::list_offsets::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP};
 use super::retry::Retry;
+use failures::Failures;
+pub use failures::ReadFailure;
 pub use records::FirstRecords;
 
 /// Later versions name topics by id.
@@ -106,6 +110,7 @@ pub struct Consumer {
     /// Next offset by partition.
     positions: BTreeMap<TopicPartition, i64>,
     retry: Option<Retry>,
+    failures: Failures,
     fetches: usize,
     /// See [`Consumer::take_compacted`].
     compacted: BTreeSet<TopicPartition>,
@@ -118,6 +123,7 @@ impl Consumer {
             options,
             positions: BTreeMap::new(),
             retry: None,
+            failures: Failures::default(),
             fetches: 0,
             compacted: BTreeSet::new(),
         }
@@ -139,6 +145,7 @@ impl Consumer {
         start: StartOffset,
     ) -> Result<(), ClientError> {
         let offset = self.offset_of(&partition, start).await?;
+        self.failures.forget(&partition);
         self.positions.insert(partition, offset);
         Ok(())
     }
@@ -181,6 +188,13 @@ impl Consumer {
 
     pub fn unassign_all(&mut self) {
         self.positions.clear();
+        self.failures = Failures::default();
+    }
+
+    /// The partitions with a storage error, or with another error that has outlasted an election.
+    /// Polls return no error for them until the operation timeout.
+    pub fn failures(&self) -> Vec<ReadFailure> {
+        self.failures.lasting(Instant::now())
     }
 
     /// The offset of the log's end.
@@ -237,13 +251,18 @@ impl Consumer {
         let mut failed = None;
         let mut topics: BTreeMap<i32, Vec<FetchTopic>> = BTreeMap::new();
         let positions: Vec<_> = self.positions.clone().into_iter().collect();
+        let mut asked = Vec::with_capacity(positions.len());
         for (partition, offset) in positions {
             match self.client.leader_of(&partition).await {
                 Ok(leader) => {
                     let topics = topics.entry(leader).or_default();
                     add_partition(topics, &partition, offset, self.options.partition_bytes_max);
+                    asked.push((leader, partition, offset));
                 }
-                Err(error) if error.is_retriable() => failed = Some(error),
+                Err(error) if error.is_retriable() => {
+                    self.failures.note(&partition, offset, &error);
+                    failed = Some(error);
+                }
                 Err(error) => return Err(error),
             }
         }
@@ -274,7 +293,7 @@ impl Consumer {
             .call_each(requests.collect(), FETCH_VERSION_MAX, time_max)
             .await;
         let mut records = Vec::new();
-        for (_, answer) in answers {
+        for (leader, answer) in answers {
             match answer {
                 Ok(response) => {
                     if let Some(error) = self.take(response, &mut records).await? {
@@ -285,6 +304,9 @@ impl Consumer {
                     let topics: Vec<String> =
                         self.positions.keys().map(|p| p.topic.clone()).collect();
                     topics.iter().for_each(|topic| self.client.forget(topic));
+                    for (_, partition, offset) in asked.iter().filter(|it| it.0 == leader) {
+                        self.failures.note(partition, *offset, &error);
+                    }
                     failed = Some(error);
                 }
                 Err(error) => return Err(error),
@@ -314,6 +336,9 @@ impl Consumer {
                     }
                     Err(error) if error.is_retriable() => {
                         self.client.forget(&partition.topic);
+                        if let Some(offset) = self.position(&partition) {
+                            self.failures.note(&partition, offset, &error);
+                        }
                         failed = Some(error);
                     }
                     Err(error) => return Err(error),
@@ -352,6 +377,12 @@ impl Consumer {
                 batches.push((header, bytes));
             }
         }
+        let end = match self.options.reads_committed {
+            true => data.last_stable_offset,
+            false => data.high_watermark,
+        };
+        let withholds_records = *position == offset && offset < end;
+        self.failures.note_answer(&partition, withholds_records);
         Ok(Some(Fetched {
             partition,
             offset,
