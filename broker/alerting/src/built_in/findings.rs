@@ -149,10 +149,12 @@ impl Findings {
         let Broker::Up(Some(machine)) = broker else {
             self.leave_undecided(Kind::DiskNearlyFull, id);
             self.leave_undecided(Kind::RemoteStoreFailing, id);
+            self.leave_undecided(Kind::DeadLettersFailing, id);
             return self.leave_undecided(Kind::CertificateExpiring, id);
         };
         self.check_disk(id, machine);
         self.check_certificates(id, machine, now_ms);
+        self.check_dead_letters(id, machine);
         if let Some(failure) = &machine.remote_failure {
             let summary = format!(
                 "The remote store fails on broker {id}, so tiered topics may fill its disk, \
@@ -160,6 +162,19 @@ impl Findings {
             );
             let key = Key::new(Kind::RemoteStoreFailing, id);
             self.add(key, self.delay_ms, &summary);
+        }
+    }
+
+    /// A broker reports only what is lost or has lasted, so the alert does not wait.
+    fn check_dead_letters(&mut self, id: i32, machine: &Machine) {
+        for (group, failure) in &machine.dead_letter_failures {
+            let summary = format!(
+                "Dead letters of share group {group} {failure}. Check that topic, and the group's \
+                 errors.deadletterqueue.topic.name. The log of broker {id} has offsets"
+            );
+            let mut key = Key::new(Kind::DeadLettersFailing, id);
+            key.group.insert("consumergroup".to_owned(), group.clone());
+            self.add(key, 0, &summary);
         }
     }
 

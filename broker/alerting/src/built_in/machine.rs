@@ -1,4 +1,7 @@
-//! What only a broker itself can know: its disk, its certificates, and the remote store.
+//! What only a broker itself can know: its disk, its certificates, the remote store, and its dead
+//! letters.
+
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
@@ -13,6 +16,8 @@ pub struct Machine {
     pub certificates: Vec<Certificate>,
     /// What fails between this broker and the store of tiered topics.
     pub(crate) remote_failure: Option<String>,
+    /// What has lately happened to the dead letters of each share group that has a failure.
+    pub(crate) dead_letter_failures: BTreeMap<String, String>,
     pub(crate) disk_percent_max: u64,
     pub(crate) certificate_days_min: i64,
 }

@@ -40,11 +40,12 @@ pub(crate) enum Kind {
     JobNearLimit,
     NotifierDown,
     RemoteStoreFailing,
+    DeadLettersFailing,
 }
 
 /// Each kind with its name, its severity, and the label that names its subject.
 #[rustfmt::skip]
-const KINDS: [(Kind, &str, &str, &str); 9] = [
+const KINDS: [(Kind, &str, &str, &str); 10] = [
     (Kind::BrokerDown, "BrokerDown", "critical", "broker"),
     (Kind::PartitionsOffline, "PartitionsOffline", "critical", "broker"),
     (Kind::PartitionsUnderReplicated, "PartitionsUnderReplicated", "warning", "broker"),
@@ -54,6 +55,7 @@ const KINDS: [(Kind, &str, &str, &str); 9] = [
     (Kind::JobNearLimit, "JobNearLimit", "warning", "job"),
     (Kind::NotifierDown, "NotifierDown", "critical", "topic"),
     (Kind::RemoteStoreFailing, "RemoteStoreFailing", "critical", "broker"),
+    (Kind::DeadLettersFailing, "DeadLettersFailing", "critical", "broker"),
 ];
 
 impl Kind {

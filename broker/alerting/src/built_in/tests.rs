@@ -55,6 +55,7 @@ fn machine(used_bytes: u64) -> Machine {
         }),
         certificates: Vec::new(),
         remote_failure: None,
+        dead_letter_failures: Default::default(),
         disk_percent_max: 85,
         certificate_days_min: 14,
     }
@@ -215,6 +216,28 @@ fn a_remote_store_that_keeps_failing_fires_for_its_broker() {
     assert_eq!(run.see(&failing, 60), ["+RemoteStoreFailing 3"]);
     assert!(run.firing[0].summary().ends_with("partition t-0: refused"));
     assert_eq!(run.see(&working, 60), ["-RemoteStoreFailing 3"]);
+}
+
+#[test]
+fn a_dropped_dead_letter_fires_at_once_for_its_group() {
+    let failure = "from orders to dlq.ordres are dropped: the topic does not exist";
+    let failing = Machine {
+        dead_letter_failures: [("workers".to_owned(), failure.to_owned())].into(),
+        ..machine(10)
+    };
+    let mut run = Run::default();
+    let failing = with_broker(3, Broker::Up(Some(failing)));
+    assert_eq!(run.see(&failing, 5), ["+DeadLettersFailing 3"]);
+    assert_eq!(run.firing[0].labels["consumergroup"], "workers");
+    assert!(run.firing[0].summary().contains(failure));
+    assert_eq!(run.see(&with_broker(3, Broker::Up(None)), 60), NOTHING);
+    assert_eq!(run.see(&healthy(), 60), ["-DeadLettersFailing 3"]);
+}
+
+#[test]
+fn a_reading_of_another_release_is_readable() {
+    let machine: Machine = serde_json::from_str(r#"{"of_a_later_release":1}"#).unwrap();
+    assert!(machine.dead_letter_failures.is_empty());
 }
 
 #[test]

@@ -7,6 +7,7 @@ use streamgauge_cluster::cluster::node::Node;
 use streamgauge_cluster::controller::image::Topic;
 use streamgauge_config::AGGREGATION_PAUSED_REASON;
 use streamgauge_jobs::{StatusRegistry, overview};
+use streamgauge_process::clock;
 use streamgauge_transport::tls::Acceptor;
 
 use crate::built_in::findings::Workload;
@@ -30,6 +31,7 @@ pub async fn machine(node: &Node, listeners: &[(String, Acceptor)]) -> Machine {
         disk: disk.ok().flatten(),
         certificates,
         remote_failure: node.topics.remote_status().failure(),
+        dead_letter_failures: (node.cluster.dead_letter_failures).by_group(clock::steady_ms()),
         disk_percent_max: config.alert_disk_percent,
         certificate_days_min: config.alert_certificate_days,
     }

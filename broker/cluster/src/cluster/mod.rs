@@ -7,6 +7,7 @@ pub mod append_times;
 mod callers;
 pub mod create_topics;
 pub mod damage;
+pub mod dead_letters;
 mod evacuation;
 pub mod generations;
 pub mod job_level;
@@ -42,6 +43,7 @@ use uuid::Uuid;
 
 pub use request::{ClusterAnswer, ClusterRequest, HandOver, UnreadableRequest};
 
+use dead_letters::DeadLetterFailures;
 use generations::Generations;
 use leaders::{Copies, Leadership, Table};
 use losses::Losses;
@@ -133,6 +135,7 @@ pub struct Cluster {
     pub may_journal: Arc<AtomicBool>,
     /// The free space of this broker's disk. Not set if the broker keeps no floor.
     pub space: OnceLock<Arc<Space>>,
+    pub dead_letter_failures: DeadLetterFailures,
     /// The reason for which the other brokers refuse this one for good.
     disowned: watch::Sender<Option<String>>,
     generations: OnceLock<Arc<Generations>>,
@@ -151,6 +154,7 @@ impl Cluster {
             backlogs: Arc::default(),
             may_journal: Arc::default(),
             space: OnceLock::new(),
+            dead_letter_failures: DeadLetterFailures::default(),
             disowned: watch::Sender::new(None),
             generations: OnceLock::new(),
         }

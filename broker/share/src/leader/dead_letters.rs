@@ -3,7 +3,7 @@
 //! A record is finished only after its dead letter is committed, so a new leader writes that again
 //! if need be. Failures are retried without end, and the record holds back the window meanwhile.
 //! Only if the configuration rules the dead letter out is the record archived without it, as in
-//! Kafka; that is logged as an error and counted.
+//! Kafka; that is logged as an error and counted. Both raise the alert `DeadLettersFailing`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -61,6 +61,7 @@ fn retriable(error: impl ToString) -> Unwritten {
 /// Returns when the share-partition is unloaded.
 pub async fn run(leader: &Leader, slot: &Slot) {
     let mut logged_ms = 0;
+    let mut failing_since_ms = None;
     while let Some(mut letters) =
         slot.read(|state| Vec::from_iter(state.dead_letters().take(LETTERS_PER_BATCH_MAX)))
     {
@@ -78,17 +79,39 @@ pub async fn run(leader: &Leader, slot: &Slot) {
         }
         match written {
             Ok(()) => {}
-            Err(Unwritten::Refused(_)) => {
+            Err(Unwritten::Refused(reason)) => {
+                report(leader, slot, "are dropped", &reason);
                 leader.meters.dead_letters_dropped.add(letters.len() as u64);
             }
-            Err(Unwritten::Retriable(_)) => {
+            Err(Unwritten::Retriable(reason)) => {
+                let since_ms = *failing_since_ms.get_or_insert_with(clock::steady_ms);
+                let delay_ms = leader.node.config.self_monitoring().alert_delay_ms;
+                if clock::steady_ms() - since_ms >= delay_ms {
+                    report(
+                        leader,
+                        slot,
+                        "keep failing, and hold the group back",
+                        &reason,
+                    );
+                }
                 leader.meters.dead_letter_errors.add(1);
                 tokio::time::sleep(RETRY_BACKOFF).await;
                 continue;
             }
         }
+        failing_since_ms = None;
         slot.update(|state| state.archive(&letters));
     }
+}
+
+/// Raises the built-in alert.
+fn report(leader: &Leader, slot: &Slot, outcome: &str, reason: &str) {
+    let (group, topic) = (&*slot.key.group, &*slot.topic);
+    let config = leader.config_of(&slot.key.group);
+    let target = config.dead_letter_topic.as_deref().unwrap_or_default();
+    let failure = format!("from {topic} to {target} {outcome}: {reason}");
+    let failures = &leader.node.cluster.dead_letter_failures;
+    failures.note(group, failure, clock::steady_ms());
 }
 
 fn log(slot: &Slot, letters: &[DeadLetter], unwritten: &Unwritten) {
