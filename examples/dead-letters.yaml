@@ -1,24 +1,25 @@
 # An alert for records that a share group has rejected, or has failed on too often.
 #
-# A job skips records without a value, so the group must copy its records into the dead letters.
-# `format: text` reads JSON and any other UTF-8; for Avro or Protobuf, name that format.
+# It counts what is appended to the topics `dlq.*`, from the brokers' own metrics. A job over such a
+# topic would skip the dead letters without a value, which are the default. Counting begins with a
+# topic's first sample, up to 15 s after its creation, so create the topic in advance.
 #
 # To try it, with a share group `workers` that rejects a record:
 #
 #   streamgauge topic create dlq.orders --config errors.deadletterqueue.group.enable=true
 #   streamgauge apply -f examples/dead-letters.yaml
 #   kafka-configs.sh --bootstrap-server localhost:9092 --alter --group workers --add-config \
-#     errors.deadletterqueue.topic.name=dlq.orders,errors.deadletterqueue.copy.record.enable=true
+#     errors.deadletterqueue.topic.name=dlq.orders
 #   streamgauge consume dead-letter-alerts --from-beginning
 topic: dead-letters
-description: The dead letters of each share group, per minute.
-from: { topic: dlq.orders, format: text }
-time: processing
-group_by:
-  consumer: header('__dlq.errors.group')
-  topic: header('__dlq.errors.topic')
+description: The new records of each dead-letter topic, per minute.
+from: { topic: __streamgauge_metrics }
+time: { field: time, max_out_of_orderness: 10s }
+where: name = 'kafka_server_brokertopicmetrics_messagesin_total' and attributes.topic like 'dlq.%'
+group_by: { topic: attributes.topic }
 window: { tumbling: 1m }
-aggregate: { letters: count(*) }
+aggregate:
+  letters: increase(value, _key, start => start_time)
 ---
 topic: dead-letter-alerts
 from: { topic: dead-letters }
@@ -27,5 +28,5 @@ rules:
     expr: letters > 0
     keep_firing_for: 15m
     annotations:
-      summary: "{{ $labels.consumer }} has given up on records of {{ $labels.topic }}"
+      summary: "A share group has given up on records; see {{ $labels.topic }}"
 # notify: [ops]                          # needs a receiver, as in settings/receivers.yaml

@@ -187,11 +187,12 @@ fn lag_and_a_full_disk_are_sent_at_night_and_a_missing_backup_in_the_morning() {
     ];
     on(&broker, "apply -f -", &example("consumer-lag", &in_seconds));
     on(&broker, "topic create dlq.orders", "");
-    let in_seconds = [("tumbling: 1m", "tumbling: 1s")];
-    on(&broker, "apply -f -", &example("dead-letters", &in_seconds));
-    let headers = r#"{"__dlq.errors.group":"workers","__dlq.errors.topic":"orders"}"#;
-    let letter = format!(r#"{{"value":"no order","headers":{headers}}}"#);
-    on(&broker, "produce dlq.orders --format json", &letter);
+    let dead_letters = example("dead-letters", &in_seconds[..2]);
+    on(&broker, "apply -f -", &dead_letters);
+    // The counter needs a reading from before the letter.
+    on(&broker, "consume dead-letters --from-beginning -n 1", "");
+    let letter = r#"{"value":null,"headers":{"__dlq.errors.group":"workers"}}"#;
+    on(&broker, "produce dlq.orders --format json", letter);
     on(&broker, "produce backlog", &"{}\n".repeat(1_500));
     for (group, to) in [("shipping", "latest"), ("billing", "earliest")] {
         let reset = format!("group reset-offsets {group} --topic backlog --to {to}");
@@ -204,7 +205,7 @@ fn lag_and_a_full_disk_are_sent_at_night_and_a_missing_backup_in_the_morning() {
     });
     let mut notices = vec![
         ("ops", "ConsumerLag", "billing"),
-        ("ops", "DeadLetters", "workers"),
+        ("ops", "DeadLetters", "dlq.orders"),
         ("oncall", "DiskNearlyFull", "% full"),
     ];
     on_call.expect(&notices, &["shipping"]);
