@@ -87,8 +87,9 @@ public class Load {
         int read = delivered.count();
         double seconds = (System.nanoTime() - begun) / 1e9;
         ask("end " + read);
-        stop();
+        // A member that closes releases its last records, which the others then get again.
         if (delivered.repeats() > 0) throw new IllegalStateException(delivered.repeats() + " records came again");
+        stop();
         figure("records/s", read / seconds);
         figure("bytes of state per record", (stateBytes() - stateBytes) / (double) delivered.count());
     }
