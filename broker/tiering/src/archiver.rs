@@ -308,7 +308,7 @@ impl<R: Replica + Sync> Archiver<R> {
             end_offset: object.end_offset,
             position: remote.end_position,
             bytes: object.batch_bytes as u64,
-            index_bytes: (object.content.len() - object.batch_bytes) as u32,
+            index_bytes: object.index_bytes as u32,
             max_timestamp: object.max_timestamp,
             uploaded_ms: now_ms,
         };
@@ -323,9 +323,10 @@ impl<R: Replica + Sync> Archiver<R> {
         }
         let folder = Folder::of(self.replica.key(), remote);
         let Access { store, status, .. } = &self.shared.access;
-        for (extent, content) in [(extent, object.content)].into_iter().chain(pages) {
-            let bytes = content.len() as u64;
-            store.put(&folder.name(&extent), content).await?;
+        let pages = pages.into_iter().map(|(extent, page)| (extent, vec![page]));
+        for (extent, parts) in [(extent, object.parts)].into_iter().chain(pages) {
+            let bytes = parts.iter().map(|part| part.len() as u64).sum();
+            store.put_parts(&folder.name(&extent), parts).await?;
             status.uploaded_bytes.add(bytes);
         }
         Ok(())

@@ -22,6 +22,8 @@ use streamgauge_storage::log::{LogReader, ReadError};
 use crate::tree::verified;
 
 pub const BLOCK_BYTES: usize = 1 << 20;
+/// Shorter slices of the log are copied together, or an upload would take a write for every few.
+const PART_BYTES_MIN: usize = 32 << 10;
 
 /// A single batch may be larger than a block or an object.
 #[derive(Debug, Clone, Copy)]
@@ -43,8 +45,9 @@ impl Default for Sizes {
 }
 
 pub struct Object {
-    /// The batches, and then the index.
-    pub content: Bytes,
+    /// The batches, and then the index. Large parts are slices of the log.
+    pub parts: Vec<Bytes>,
+    pub index_bytes: usize,
     /// 0 if the offsets have no records.
     pub batch_bytes: usize,
     pub end_offset: i64,
@@ -65,7 +68,7 @@ pub struct BlockPlace {
 }
 
 impl Object {
-    /// Copies the first of these offsets, which must lie below the last stable one. May wait for
+    /// Reads the first of these offsets, which must lie below the last stable one. May wait for
     /// the disk.
     pub fn read(log: &LogReader, offsets: Range<i64>, sizes: Sizes) -> Result<Self, ReadError> {
         let (log, mut slices, mut batch_bytes) = (log.checking(), Vec::<Bytes>::new(), 0_usize);
@@ -94,7 +97,11 @@ impl Object {
                 if let Some(last) = blocks.pop_if(has_room) {
                     block.bytes.start = last.bytes.start;
                     block.max_timestamp = block.max_timestamp.max(last.max_timestamp);
+                    block.crc = last.crc;
                 }
+                let mut crc = crc32fast::Hasher::new_with_initial(block.crc);
+                crc.update(&batch);
+                block.crc = crc.finalize();
                 blocks.push(block);
             }
             slices.extend(read.slices);
@@ -111,16 +118,12 @@ impl Object {
                 log_end_offset: log.log_end_offset(),
             });
         }
-        // A buffer that grew would be copied again.
-        let index_bytes = 4 + 24 * blocks.len() + 32 * aborted.len() + 4;
-        let mut content = Vec::with_capacity(batch_bytes + index_bytes);
-        for slice in slices {
-            content.extend_from_slice(&slice);
-        }
-        let index = encode_index(&content, &blocks, &aborted);
-        content.extend(index);
+        let index = encode_index(&blocks, &aborted);
+        let index_bytes = index.len();
+        slices.push(index.into());
         Ok(Self {
-            content: content.into(),
+            parts: coalesce(&slices),
+            index_bytes,
             batch_bytes,
             end_offset,
             max_timestamp: blocks.iter().map(|it| it.max_timestamp).max().unwrap_or(-1),
@@ -128,15 +131,24 @@ impl Object {
     }
 }
 
-fn encode_index(batches: &[u8], blocks: &[BlockPlace], aborted: &[AbortedTransaction]) -> Vec<u8> {
+fn coalesce(slices: &[Bytes]) -> Vec<Bytes> {
+    let is_short = |slice: &Bytes| slice.len() < PART_BYTES_MIN;
+    let runs = slices.chunk_by(|one, next| is_short(one) && is_short(next));
+    let join = |run: &[Bytes]| match run {
+        [only] => only.clone(),
+        _ => run.concat().into(),
+    };
+    runs.map(join).collect()
+}
+
+fn encode_index(blocks: &[BlockPlace], aborted: &[AbortedTransaction]) -> Vec<u8> {
     let mut index = Vec::new();
     index.put_u32(blocks.len() as u32);
     for block in blocks {
-        let batches = &batches[block.bytes.start as usize..block.bytes.end as usize];
         index.put_i64(block.end_offset);
-        index.put_u32(batches.len() as u32);
+        index.put_u32((block.bytes.end - block.bytes.start) as u32);
         index.put_i64(block.max_timestamp);
-        index.put_u32(crc32fast::hash(batches));
+        index.put_u32(block.crc);
     }
     for transaction in aborted {
         index.put_i64(transaction.producer_id);
@@ -172,5 +184,30 @@ impl Index {
         }
         let aborted = aborted.into();
         Some(Self { blocks, aborted })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_short_slices_are_copied() {
+        let lengths = [
+            1,
+            2,
+            PART_BYTES_MIN,
+            PART_BYTES_MIN,
+            3,
+            PART_BYTES_MIN,
+            4,
+            5,
+        ];
+        let slice = |(byte, length)| Bytes::from(vec![byte; length]);
+        let slices = Vec::from_iter((0_u8..).zip(lengths).map(slice));
+        let parts = coalesce(&slices);
+        assert_eq!(parts.concat(), slices.concat());
+        assert_eq!(parts.len(), 6);
+        assert_eq!(parts[1].as_ptr(), slices[2].as_ptr());
     }
 }

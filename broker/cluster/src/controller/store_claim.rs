@@ -10,7 +10,7 @@ pub struct StoreClaim {
     /// `None` until the controller has looked at the store. It never changes after that.
     pub epoch: Option<Epoch>,
     /// An image in the store is numbered by its offset in the metadata log plus this, which rises
-    /// when that log has gone back.
+    /// when that log has gone back. A new cluster raises it to 1 once its marker is in the store.
     pub image_base: u64,
     /// No broker serves clients while this is set.
     pub restore: Option<Restore>,

@@ -357,7 +357,11 @@ async fn a_partition_that_retention_has_emptied_marks_no_total() {
     for (kept, is_marked) in [(80, false), (95, true)] {
         let cluster = cluster_with_closed_shop();
         let results = Results::new(cluster.clone());
-        assert!(!total_with_retention(&results, 92, LAST, kept).await.has_emptied_partition);
+        assert!(
+            !total_with_retention(&results, 92, LAST, kept)
+                .await
+                .has_emptied_partition
+        );
         // A retention of 95 minutes explains only half of this.
         let deleting = cluster.partition("t", 1).delete_records(10);
         deleting.await.unwrap();
@@ -375,8 +379,16 @@ async fn totals_are_whole_from_the_time_at_which_a_partition_was_seen_empty() {
         let deleting = cluster.partition("t", 1).delete_records(10);
         deleting.await.unwrap();
         let results = Results::new(cluster);
-        assert!(total_with_retention(&results, 52, 60, kept).await.has_emptied_partition);
-        assert!(total_with_retention(&results, 52, LAST, kept).await.has_emptied_partition);
+        assert!(
+            total_with_retention(&results, 52, 60, kept)
+                .await
+                .has_emptied_partition
+        );
+        assert!(
+            total_with_retention(&results, 52, LAST, kept)
+                .await
+                .has_emptied_partition
+        );
         let later = total_with_retention(&results, 92, LAST, kept).await;
         assert!(!later.has_emptied_partition, "{kept}");
         let values = known(&later.series[0].chart.groups[0].values);

@@ -28,6 +28,11 @@ pub trait Store: Send + Sync {
     /// The object is durable when this succeeds.
     fn put<'a>(&'a self, name: &'a str, content: Bytes) -> Reply<'a, ()>;
 
+    /// Like [`Self::put`], without joining the parts first where the store allows that.
+    fn put_parts<'a>(&'a self, name: &'a str, parts: Vec<Bytes>) -> Reply<'a, ()> {
+        self.put(name, parts.concat().into())
+    }
+
     fn get<'a>(&'a self, name: &'a str, bytes: Range<u64>) -> Reply<'a, Bytes>;
 
     /// Adjacent ranges, in one request where that is cheaper. Each has a buffer of its own, so that
@@ -99,9 +104,16 @@ impl ConfiguredStore {
 
 impl Store for ConfiguredStore {
     fn put<'a>(&'a self, name: &'a str, content: Bytes) -> Reply<'a, ()> {
+        self.put_parts(name, vec![content])
+    }
+
+    fn put_parts<'a>(&'a self, name: &'a str, parts: Vec<Bytes>) -> Reply<'a, ()> {
         Box::pin(async move {
             let (store, path) = (self.open().await?, Path::from(name));
-            let put = within(UPLOAD_TIME_MAX, store.put(&path, content.into()));
+            let put = within(
+                UPLOAD_TIME_MAX,
+                store.put(&path, parts.into_iter().collect()),
+            );
             put.await?.map(drop).map_err(describe)
         })
     }
