@@ -158,11 +158,11 @@ pub fn groups_that_cannot_move_stop_it(kafka: &Kafka) {
         "group 'other-team'",
         "group 'nightly'",
         "group 'other-queue' reads",
-        "share group 'readers-queue' moves",
     ];
+    let moves = "share group 'readers-queue' moves";
     let report = settled(&local, "readers --dry-run", 1);
     assert_mentions(&report, &named);
-    assert_mentions(&report, &["group 'readers-own' still reads"]);
+    assert_mentions(&report, &["group 'readers-own' still reads", moves]);
     let unread = promote(&local, "readers-none", 0);
     assert!(!unread.contains("group '"), "{unread}");
 
@@ -171,7 +171,7 @@ pub fn groups_that_cannot_move_stop_it(kafka: &Kafka) {
     let ignoring = "readers --ignore-group other-.*|nightly";
     assert_mentions(
         &promote(&local, ignoring, 0),
-        &["group 'other-team' is ignored"],
+        &["group 'other-team' is ignored", moves],
     );
     let moved = local.run("group describe readers-reset", "");
     let moved = Vec::from_iter(moved.split_whitespace()).join(" ");
