@@ -481,14 +481,17 @@ fn of_groups(rows: &mut Rows) {
         new!(ConsumerGroupDescribeRequest, group_ids = vec![text(GROUP)]),
     )
     .note("also Describe on each assigned topic");
-    rows.add(
-        "Read Group, Describe Topic",
-        new!(
-            ShareGroupHeartbeatRequest,
-            group_id = text(GROUP),
-            subscribed_topic_names = Some(vec![text(TOPIC)])
-        ),
-    );
+    for member in ["", "member"] {
+        rows.add(
+            "Read Group, Describe Topic",
+            new!(
+                ShareGroupHeartbeatRequest,
+                group_id = text(GROUP),
+                member_id = text(member),
+                subscribed_topic_names = Some(vec![text(TOPIC)])
+            ),
+        );
+    }
     rows.add(
         "Describe Group",
         new!(ShareGroupDescribeRequest, group_ids = vec![text(GROUP)]),

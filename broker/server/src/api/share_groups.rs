@@ -37,6 +37,11 @@ async fn checked_heartbeat(
     request: ShareGroupHeartbeatRequest,
 ) -> Result<ShareGroupHeartbeatResponse, Refusal> {
     demand(context, Operation::Read, Resource::Group(&request.group_id))?;
+    // Kafka checks this before the rights on topics.
+    if request.member_id.is_empty() {
+        let message = "the member id is empty".to_owned();
+        return Err(Refusal(ErrorCode::InvalidRequest, message));
+    }
     for topic in request.subscribed_topic_names.iter().flatten() {
         demand(context, Operation::Describe, Resource::Topic(topic))?;
     }

@@ -233,15 +233,13 @@ async fn delete_topics(
         let topic = context.topic(Operation::Read, &asked.topic_name);
         topics.push((asked.topic_name, topic.map(|it| it.topic_id)));
     }
-    let (mut known, mut failures) = (BTreeSet::new(), Failures::new());
-    let denied = Err(ErrorCode::TopicAuthorizationFailed);
-    if topics.iter().any(|(_, id)| *id != denied) {
-        let with_state = groups.share_group_topics(group_id).await?;
-        known.extend(with_state.iter().map(|topic| topic.id));
-        let ids = BTreeSet::from_iter(topics.iter().filter_map(|(_, id)| id.ok()));
+    let with_state = groups.share_group_topics(group_id).await?;
+    let known = BTreeSet::from_iter(with_state.iter().map(|topic| topic.id));
+    let ids = BTreeSet::from_iter(topics.iter().filter_map(|(_, id)| id.ok()));
+    if !ids.is_empty() {
         context.note_deletion("offsets", group_id.into());
-        failures = groups.delete_share_offsets(group_id, ids).await?;
     }
+    let failures = groups.delete_share_offsets(group_id, ids).await?;
     let responses = topics.into_iter().map(|(name, id)| {
         let (error_code, error_message) = error_of(&deletion_of(id, &known, &failures));
         DeleteShareGroupOffsetsResponseTopic::default()
