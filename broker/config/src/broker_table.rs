@@ -331,6 +331,9 @@ pub static BROKER_DEFINITIONS: &[Definition] = &[
          quota of all samples in one burst."),
     setting("quota.window.size.seconds", Int, "1", AtLeast(1),
         "The duration of each sample of a client quota."),
+    setting("remote.log.manager.copy.max.bytes.per.second", Long, "9223372036854775807", AtLeast(1),
+        "The maximum average rate of this broker's uploads to the remote store. The backups of \
+         internal topics and schemas are exempt."),
     setting("remote.log.manager.task.interval.ms", Long, "30000", AtLeast(1),
         "How often the leader of a tiered partition looks for records to upload or to expire."),
     setting("remote.log.storage.system.enable", Boolean, "false", Any,
@@ -694,6 +697,7 @@ pub fn is_dynamic(name: &str) -> bool {
             "log.cleaner.backoff.ms",
             "max.connections",
             "max.connections.per.ip",
+            "remote.log.manager.copy.max.bytes.per.second",
         ]
         .contains(&name)
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use streamgauge_security::Secret;
 
 use super::broker::Reader;
+use super::settings::{BrokerLayers, ConfigImage, StaticSettings};
 
 pub const SYSTEM_ENABLE: &str = "remote.log.storage.system.enable";
 pub const URL: &str = "streamgauge.remote.url";
@@ -58,6 +59,14 @@ pub enum Credentials {
     },
     /// From the metadata service of the cloud.
     Instance,
+}
+
+/// The limit of a broker's uploads in bytes per second, if it has one. It can change at run time.
+pub fn copy_rate(image: &dyn ConfigImage, node_id: i32, settings: &StaticSettings) -> Option<u64> {
+    let layers = BrokerLayers::new(image, node_id, settings);
+    let rate = layers.value("remote.log.manager.copy.max.bytes.per.second")?;
+    let rate = rate.as_integer().filter(|rate| *rate < i64::MAX)?;
+    Some(rate.unsigned_abs())
 }
 
 /// The setting at fault, and why.

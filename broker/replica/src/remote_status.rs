@@ -17,6 +17,8 @@ pub struct RemoteStatus {
     pub uploaded_bytes: Counter,
     pub downloaded_bytes: Counter,
     pub errors: Counter,
+    /// The time in which an upload has waited for the throttle.
+    pub throttled_ms: Counter,
     cached_bytes: AtomicU64,
     /// By what has failed.
     failures: Mutex<BTreeMap<String, Failure>>,

@@ -6,6 +6,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use streamgauge_cluster::controller::store_claim::Epoch;
 use streamgauge_config::TopicConfig;
@@ -13,6 +14,7 @@ use streamgauge_process::{blocking, logging};
 use streamgauge_storage::log::remote::{Extent, Phase, RemoteLog};
 use streamgauge_storage::log::{LogReader, ReadError};
 use tokio::sync::Semaphore;
+use tokio::time::timeout;
 
 use crate::backoff::Backoff;
 use crate::cache::Access;
@@ -25,10 +27,13 @@ use crate::publisher::{Publisher, UNCHECKED};
 use crate::reader::Reader;
 use crate::replica::Replica;
 use crate::retention::Retention;
+use crate::throttle::{Throttle, Turn};
 use crate::tree;
 
 /// Each upload has its object in memory.
 const UPLOADS_MAX: usize = 4;
+/// After this wait for the throttle, an archiver attends to retention and to new settings.
+const THROTTLE_WAIT_MAX: Duration = Duration::from_secs(30);
 const SWEEPS_MAX: usize = 2;
 const SWEEP_INTERVAL_MS: i64 = 24 * 3_600_000;
 const SWEEP_BACKOFF_MAX_MS: i64 = 3_600_000;
@@ -40,16 +45,18 @@ pub struct Shared {
     pub access: Access,
     pub reader: Arc<Reader>,
     sizes: Sizes,
+    throttle: Throttle,
     uploads: Semaphore,
     sweeps: Semaphore,
 }
 
 impl Shared {
-    pub fn new(access: Access, cache_bytes: usize, sizes: Sizes) -> Arc<Self> {
+    pub fn new(access: Access, cache_bytes: usize, sizes: Sizes, throttle: Throttle) -> Arc<Self> {
         Arc::new(Self {
             reader: Arc::new(Reader::new(&access, cache_bytes)),
             access,
             sizes,
+            throttle,
             uploads: Semaphore::new(UPLOADS_MAX),
             sweeps: Semaphore::new(SWEEPS_MAX),
         })
@@ -83,7 +90,7 @@ pub struct Archiver<R> {
 /// The outcome of [`Archiver::step`].
 #[derive(Debug, Default)]
 pub struct Step {
-    /// The state has changed, so another step may find more to do.
+    /// The state has changed or an upload is throttled, so the next step should follow at once.
     pub has_advanced: bool,
     pub failure: Option<String>,
 }
@@ -242,6 +249,9 @@ impl<R: Replica + Sync> Archiver<R> {
             next.complete_at = remote.complete_at.max(settled);
         }
         let shared = Arc::clone(&self.shared);
+        let Some(turn) = self.await_turn(&shared).await else {
+            return Ok(true);
+        };
         self.fence(&shared).check().await?;
         let permit = shared.uploads.acquire().await;
         let sizes = shared.sizes;
@@ -251,6 +261,7 @@ impl<R: Replica + Sync> Archiver<R> {
             Ok(_) | Err(ReadError::OffsetOutOfRange { .. }) => return Ok(false),
             Err(error) => return Err(error.to_string()),
         };
+        turn.charge(object.batch_bytes + object.index_bytes);
         // Nothing waits for a small object, so it is replaced until it has the size of a block.
         let is_tail = settled <= remote.end_offset
             && object.end_offset == end
@@ -270,6 +281,15 @@ impl<R: Replica + Sync> Archiver<R> {
             self.next_sweep_ms = now_ms;
         }
         Ok(is_committed)
+    }
+
+    /// A backlog of records must not hold up the backups of committed offsets and schemas.
+    async fn await_turn<'a>(&self, shared: &'a Shared) -> Option<Turn<'a>> {
+        if self.settings.is_always_backed_up {
+            return Some(Turn::default());
+        }
+        let turn = shared.throttle.turn(&shared.access.status);
+        timeout(THROTTLE_WAIT_MAX, turn).await.ok()
     }
 
     /// DeleteRecords or retention has removed the records up to `start` before their upload. The

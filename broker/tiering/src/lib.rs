@@ -29,6 +29,7 @@ mod document;
 mod epochs;
 mod object;
 mod survey;
+mod throttle;
 
 mod names;
 mod replica;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use streamgauge_cluster::cluster::node::Node;
 use streamgauge_config::TopicConfig;
+use streamgauge_config::remote::copy_rate;
 use streamgauge_process::clock;
 use streamgauge_replica::shard::handle::{PartitionHandle, ShardHandle};
 use streamgauge_replica::shard::view::PartitionKey;
@@ -23,6 +24,7 @@ use crate::internal_topics::is_always_backed_up;
 use crate::object::Sizes;
 use crate::replica::Replica;
 use crate::store::{ConfiguredStore, Store};
+use crate::throttle::Throttle;
 use crate::{deleted_topics, images, restore};
 
 const THREADS: usize = 2;
@@ -69,7 +71,11 @@ pub fn start_with(
         status: Arc::clone(node.topics.remote_status()),
         runtime,
     };
-    let shared = Shared::new(access.clone(), config.cache_bytes, sizes);
+    let throttle = Throttle::new({
+        let node = Arc::clone(&node);
+        move || (node.controller).read(|image| copy_rate(image, node.id(), &node.config.settings))
+    });
+    let shared = Shared::new(access.clone(), config.cache_bytes, sizes, throttle);
     for shard in shards {
         shard.attach_remote(Arc::clone(&shared.reader) as _);
     }

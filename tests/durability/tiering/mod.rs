@@ -21,12 +21,16 @@ use streamgauge_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsTopic,
 };
 use streamgauge_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use streamgauge_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
 use streamgauge_protocol::messages::list_offsets_request::{
     ListOffsetsPartition, ListOffsetsTopic,
 };
 use streamgauge_protocol::messages::list_offsets_response::ListOffsetsPartitionResponse;
 use streamgauge_protocol::messages::{
-    DeleteRecordsRequest, FetchRequest, ListOffsetsRequest, ListOffsetsResponse,
+    DeleteRecordsRequest, FetchRequest, IncrementalAlterConfigsRequest, ListOffsetsRequest,
+    ListOffsetsResponse,
 };
 use streamgauge_tests::broker::{Broker, only_streamgauge, streamgauge};
 use streamgauge_tests::http::{get, get_json, send};
@@ -54,6 +58,7 @@ const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
+const UPLOAD_LAG: &str = "streamgauge_remote_upload_lag_bytes{";
 const SUM: &str = "topic: total\npartitions: 1\nfrom: { topic: events }\ngroup_by: [kind]\n\
                    aggregate: { n: sum(n) }\n";
 
@@ -106,6 +111,13 @@ fn await_page(broker: &Broker, path: &str, wanted: &str) {
         let (_, answer) = send(broker.http_address(), "GET", path, &[], b"");
         answer.body.contains(wanted)
     });
+}
+
+/// The value of the first series with this prefix.
+fn metric(broker: &Broker, prefix: &str) -> Option<f64> {
+    let metrics = get(broker.http_address(), "/metrics", &[]).body;
+    let line = metrics.lines().find(|line| line.starts_with(prefix))?;
+    line.rsplit(' ').next()?.parse().ok()
 }
 
 /// The name must stand alone, since the summary of another alert may mention it.
@@ -494,13 +506,39 @@ fn the_upload_lag_counts_the_active_segment_once_it_is_due() {
         "",
     );
     client.write("events", 0..100);
-    let lag = || {
-        let metrics = get(broker.http_address(), "/metrics", &[]).body;
-        let name = "streamgauge_remote_upload_lag_bytes{";
-        let line = metrics.lines().find(|line| line.starts_with(name))?;
-        line.rsplit(' ').next()?.parse::<u64>().ok()
-    };
-    until("the records are due", || lag() > Some(100_000));
+    let lag = || metric(&broker, UPLOAD_LAG);
+    until("the records are due", || lag() > Some(100_000.0));
     store.mount();
-    until("nothing is due", || lag() == Some(0));
+    until("nothing is due", || lag() == Some(0.0));
+}
+
+#[test]
+fn a_throttle_holds_back_uploads_until_it_is_raised() {
+    if only_streamgauge("the folder store") {
+        return;
+    }
+    const BROKER: i8 = 4;
+    const RATE: &str = "remote.log.manager.copy.max.bytes.per.second";
+    let store = Store::new();
+    let (broker, client) = store.broker("tiering-throttle", &[&format!("{RATE}=1")]);
+    client.run(&format!("topic create events {TIERED}"), "");
+    client.write("events", 0..100);
+    client.await_offset("events", LATEST_TIERED, 99);
+    client.write("events", 100..200);
+    until("an upload waits", || {
+        metric(&broker, "streamgauge_remote_upload_throttle_seconds_total") > Some(1.0)
+    });
+    assert_eq!(client.offset("events", LATEST_TIERED), Some(99));
+    assert!(metric(&broker, UPLOAD_LAG) > Some(100_000.0));
+
+    let raised = AlterableConfig::default()
+        .with_name(text(RATE))
+        .with_value(Some(text("1000000")));
+    let resource = AlterConfigsResource::default()
+        .with_resource_type(BROKER)
+        .with_configs(vec![raised]);
+    let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+    let answer = client.wire().ask(1, &request).unwrap();
+    assert_eq!(answer.responses[0].error_code, 0);
+    client.await_offset("events", LATEST_TIERED, 199);
 }

@@ -28,6 +28,7 @@ use crate::names::{Folder, sequence_of};
 use crate::object::Sizes;
 use crate::reader::Reader;
 use crate::retention::Retention;
+use crate::throttle::Throttle;
 
 const SIZES: Sizes = Sizes {
     block_bytes: 200,
@@ -153,7 +154,7 @@ impl World {
 
     pub fn archiver(&self, id: usize) -> Archiver<Member> {
         let (group, log) = (Arc::clone(&self.group), self.group().logs[id].reader());
-        let shared = Shared::new(self.store.access(), 1 << 20, SIZES);
+        let shared = Shared::new(self.store.access(), 1 << 20, SIZES, Throttle::new(|| None));
         let settings = Settings {
             epoch: self.epoch,
             upload_interval_ms: UPLOAD_INTERVAL_MS,

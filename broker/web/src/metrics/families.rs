@@ -162,6 +162,7 @@ families! {
         REMOTE_BYTES: Gauge "streamgauge_remote_bytes" ["topic"] "The size of the records in the remote store, of the partitions that this broker leads.";
         REMOTE_UPLOAD_LAG: Gauge "streamgauge_remote_upload_lag_bytes" ["topic"] "The size of the records that are due for upload, partly estimated, of the partitions that this broker leads.";
         REMOTE_UPLOADED: Counter "streamgauge_remote_uploaded_bytes" [] "Bytes written to the remote store.";
+        REMOTE_THROTTLED: Counter "streamgauge_remote_upload_throttle_seconds" [] "The time in which remote.log.manager.copy.max.bytes.per.second has held back an upload.";
         REMOTE_DOWNLOADED: Counter "streamgauge_remote_downloaded_bytes" [] "Bytes read from the remote store.";
         REMOTE_ERRORS: Counter "streamgauge_remote_errors" [] "Failed downloads, and rounds of uploading and deleting that have met a failure.";
         REMOTE_FAILING: Gauge "streamgauge_remote_failing" [] "1 while the remote store fails for a partition or a reader on this broker.";

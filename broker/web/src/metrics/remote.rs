@@ -41,6 +41,8 @@ pub fn write(text: &mut Text<'_>, node: &Node) {
         text.family(family);
         text.value(&[], value);
     }
+    text.family(&f::REMOTE_THROTTLED);
+    text.value(&[], status.throttled_ms.get() as f64 / 1_000.0);
 }
 
 #[derive(Default)]
