@@ -279,7 +279,6 @@ impl BrokerConfig {
         read.check_join_peers();
         read.check_bounds();
         read.check_remote();
-        read.check_share();
         let http_listeners = read.http_listeners("http.listeners");
         let ingest = read.ingest();
         let with_grpc = [&http_listeners[..], &ingest.otlp_grpc_listeners].concat();

@@ -150,22 +150,25 @@ impl Reader<'_> {
             record_locks: limits(group::RECORD_LOCKS),
         }
     }
+}
 
-    /// Unlike in Kafka, a default may lie outside the bounds, which only limit the groups' values.
-    pub(super) fn check_share(&mut self) {
-        for Bounded { min, max, .. } in group::SHARE_NUMBERS {
-            let (low, high) = (self.integer(min), self.integer(max));
-            if low > high {
-                self.conflict(Some(min), format!("{min} ({low}) > {max} ({high})"));
-            }
-        }
-        let heartbeat = group::SHARE_HEARTBEAT_INTERVAL.default;
-        let session = group::SHARE_SESSION_TIMEOUT.default;
-        if self.integer(heartbeat) >= self.integer(session) {
-            let reason = format!("{heartbeat} must be less than {session}");
-            self.conflict(Some(heartbeat), reason);
+/// The pairs of settings that contradict each other, with the reason. Unlike in Kafka, a default may
+/// lie outside the bounds, which only limit the groups' values.
+pub(super) fn conflicts(settings: &StaticSettings) -> Vec<([&'static str; 2], String)> {
+    let number = |name| settings.value(name).and_then(|value| value.as_integer());
+    let mut found = Vec::new();
+    for Bounded { min, max, .. } in group::SHARE_NUMBERS {
+        if number(min) > number(max) {
+            found.push(([min, max], format!("{min} must not be greater than {max}")));
         }
     }
+    let heartbeat = group::SHARE_HEARTBEAT_INTERVAL.default;
+    let session = group::SHARE_SESSION_TIMEOUT.default;
+    if number(heartbeat) >= number(session) {
+        let reason = format!("{heartbeat} must be less than {session}");
+        found.push(([heartbeat, session], reason));
+    }
+    found
 }
 
 #[cfg(test)]
@@ -274,13 +277,16 @@ mod tests {
     }
 
     #[test]
-    fn broker_settings_that_contradict_each_other_are_refused() {
+    fn broker_settings_that_contradict_each_other_have_their_defaults_with_a_warning() {
+        let defaults = format!("{:?}", load("").unwrap().share());
         for (settings, reason) in [
-            ("group.share.min.session.timeout.ms=60001", "(60001) > "),
+            ("group.share.min.session.timeout.ms=60001", "greater than"),
             ("group.share.session.timeout.ms=5000", "must be less than"),
         ] {
-            let error = load(settings).unwrap_err();
-            assert!(error.contains(reason), "{error}");
+            let config = load(settings).unwrap();
+            assert_eq!(format!("{:?}", config.share()), defaults);
+            let warnings = crate::advice::on_broker(&config).join("\n");
+            assert!(warnings.contains(reason), "{warnings}");
         }
     }
 
