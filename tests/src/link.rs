@@ -6,8 +6,8 @@
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
@@ -22,6 +22,8 @@ pub struct Direction {
     is_cut: AtomicBool,
     delay_ms: AtomicU64,
     bytes: AtomicU64,
+    /// A text, and the direction to cut before that text is passed on.
+    trigger: Mutex<Option<(String, Arc<Direction>)>>,
 }
 
 impl Direction {
@@ -44,6 +46,14 @@ impl Direction {
     pub fn delay(&self, time: Duration) {
         let delay_ms = u64::try_from(time.as_millis()).expect("a delay of hours");
         self.delay_ms.store(delay_ms, Ordering::SeqCst);
+    }
+
+    fn check_trigger(&self, bytes: &[u8]) {
+        let mut trigger = self.trigger.lock().unwrap();
+        let fired = trigger.take_if(|(text, _)| String::from_utf8_lossy(bytes).contains(&*text));
+        if let Some((_, other)) = fired {
+            other.cut();
+        }
     }
 }
 
@@ -87,6 +97,11 @@ impl Link {
 
     pub fn port(&self) -> u16 {
         self.port
+    }
+
+    /// Cuts the way back at the next request that has this text near its start.
+    pub fn cut_back_at(&self, text: &str) {
+        *self.there.trigger.lock().unwrap() = Some((text.to_owned(), Arc::clone(&self.back)));
     }
 }
 
@@ -140,6 +155,7 @@ impl Pump {
             match self.from.read(&mut buffer) {
                 Ok(0) => break,
                 Ok(bytes) => {
+                    self.direction.check_trigger(&buffer[..bytes]);
                     if !self.pass() || self.to.write_all(&buffer[..bytes]).is_err() {
                         break;
                     }

@@ -87,10 +87,11 @@ fn a_leader_that_is_killed_between_object_and_entry_leaves_no_gap_and_no_orphan(
     let (id, client) = leader_from(&cluster, 1_000);
 
     // The server stores the next object, and the leader never hears of it.
-    proxy.back.cut();
+    let end = format!("-{:020}-", 1_100);
+    proxy.cut_back_at(&end);
     client.write("events", 1_000..1_100);
     let of_last_batch = || {
-        let (mut objects, end) = (minio.objects(PREFIX), format!("-{:020}-", 1_100));
+        let mut objects = minio.objects(PREFIX);
         objects.retain(|it| it.to_string_lossy().contains(&end));
         objects
     };
