@@ -12,6 +12,7 @@ mod listeners;
 mod mirror_maker;
 mod python;
 mod share;
+mod share_dead_letters;
 mod share_offsets;
 mod tools;
 mod transactions;

@@ -14,10 +14,10 @@ use streamgauge_tests::wire::Wire;
 
 use crate::consumer_protocol::command;
 
-const TIME_MAX: Duration = Duration::from_secs(60);
+pub const TIME_MAX: Duration = Duration::from_secs(60);
 
 /// The share group `g` is at offset 1 of the topic `t`, which has three records.
-fn start(name: &str) -> Broker {
+pub fn start(name: &str) -> Broker {
     let settings = [
         "offsets.topic.num.partitions=1",
         "share.coordinator.state.topic.num.partitions=1",
@@ -32,7 +32,7 @@ fn start(name: &str) -> Broker {
     broker
 }
 
-fn heartbeat(wire: &mut Wire, epoch: i32) -> m::ShareGroupHeartbeatResponse {
+pub fn heartbeat(wire: &mut Wire, epoch: i32) -> m::ShareGroupHeartbeatResponse {
     let request = m::ShareGroupHeartbeatRequest::default()
         .with_group_id(text("g"))
         .with_member_id(text("m"))
