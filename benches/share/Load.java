@@ -208,9 +208,11 @@ public class Load {
     void join(String topic, int count, int perPoll, String mode, Work work) throws Exception {
         configure(ConfigResource.Type.GROUP, group, AlterConfigOp.OpType.SET,
                 Map.of("share.auto.offset.reset", "earliest"));
+        // For each poll, Kafka reads the headers of all batches within this limit, 50 MiB by default.
+        String fetchBytes = System.getenv().getOrDefault("BENCH_FETCH_BYTES", "131072");
         Map<String, Object> settings = Map.of("bootstrap.servers", bootstrap, "group.id", group,
                 "share.acknowledgement.mode", mode, "share.acquire.mode", "record_limit",
-                "max.poll.records", perPoll, "enable.metrics.push", false);
+                "max.poll.records", perPoll, "fetch.max.bytes", fetchBytes, "enable.metrics.push", false);
         for (int index = 0; index < count; index++) {
             int number = index;
             members.add(new Thread(() -> {
