@@ -152,8 +152,8 @@ impl Reader<'_> {
     }
 }
 
-/// The pairs of settings that contradict each other, with the reason. Unlike in Kafka, a default may
-/// lie outside the bounds, which only limit the groups' values.
+/// The pairs of settings that contradict each other, with the reason. Unlike in Kafka, a default
+/// may lie outside the bounds, which only limit the groups' values.
 pub(super) fn conflicts(settings: &StaticSettings) -> Vec<([&'static str; 2], String)> {
     let number = |name| settings.value(name).and_then(|value| value.as_integer());
     let mut found = Vec::new();

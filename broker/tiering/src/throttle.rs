@@ -1,7 +1,7 @@
 //! Limits the rate of a broker's uploads (KIP-956).
 //!
-//! An object is sent at full speed, and the next one waits until the rate has paid for it. Idle time
-//! earns no credit, so in any period the uploads exceed the rate by at most one object.
+//! An object is sent at full speed, and the next one waits until the rate has paid for it. Idle
+//! time earns no credit, so in any period the uploads exceed the rate by at most one object.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ struct Debt {
     at: Instant,
 }
 
-/// The permission for one upload. Under a limit, the next one waits until this is charged or dropped.
+/// The permission for one upload. Under a limit, the next one waits while this exists.
 #[derive(Default)]
 pub struct Turn<'a>(Option<MutexGuard<'a, Debt>>);
 

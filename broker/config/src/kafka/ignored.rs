@@ -18,8 +18,8 @@ pub(crate) fn may_ignore(name: &str, value: &str) -> bool {
     names.any(|listed| listed == name) || name.starts_with("zookeeper.") || is_default(name, value)
 }
 
-/// Whether earlier releases ignored this setting, whatever its value. An invalid value must then not
-/// stop a broker that is upgraded.
+/// Whether earlier releases ignored this setting, whatever its value. An invalid value must then
+/// not stop a broker that is upgraded.
 pub(crate) fn was_ignored(name: &str) -> bool {
     let families = [
         "errors.deadletterqueue.",
