@@ -1,4 +1,4 @@
-//! What the operator sees of dead letters that cannot be written.
+//! A dead letter that cannot be written raises an alert and is counted.
 
 use streamgauge_protocol::messages as m;
 use streamgauge_protocol::newer::{ShareAcknowledge, ShareFetch};
