@@ -153,13 +153,22 @@ impl World {
     }
 
     pub fn archiver(&self, id: usize) -> Archiver<Member> {
+        self.archiver_with(id, Throttle::new(|| None), false)
+    }
+
+    pub fn archiver_with(
+        &self,
+        id: usize,
+        throttle: Throttle,
+        is_always_backed_up: bool,
+    ) -> Archiver<Member> {
         let (group, log) = (Arc::clone(&self.group), self.group().logs[id].reader());
-        let shared = Shared::new(self.store.access(), 1 << 20, SIZES, Throttle::new(|| None));
+        let shared = Shared::new(self.store.access(), 1 << 20, SIZES, throttle);
         let settings = Settings {
             epoch: self.epoch,
             upload_interval_ms: UPLOAD_INTERVAL_MS,
             has_store: true,
-            is_always_backed_up: false,
+            is_always_backed_up,
         };
         Archiver::new(shared, Member { group, id, log }, settings)
     }

@@ -4,6 +4,7 @@ mod histories;
 pub(crate) mod memory_store;
 mod replicas;
 mod restores;
+mod throttled;
 
 use std::collections::HashSet;
 use std::sync::Arc;
