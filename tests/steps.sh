@@ -78,6 +78,8 @@ finish() {
         failed=$((failed + 1))
         printf '\n--- the end of %s\n' "$STEPS_DIR/$name.log"
         tail -n 40 "$STEPS_DIR/$name.log"
+        # The logs of a failed test's brokers follow its panic, and can fill those lines.
+        grep -a -m 3 -A 100 '^thread .* panicked at' "$STEPS_DIR/$name.log" | cut -c -300
         ;;
       *skipped) grep '^!!! SKIPPED' "$STEPS_DIR/$name.log" | sort -u | sed "s/^/$name: /" ;;
     esac

@@ -59,6 +59,15 @@ fn a_failure_fails_the_run_and_hides_no_other_step() {
 }
 
 #[test]
+fn the_summary_has_the_panic_of_a_test_that_printed_much_after_it() {
+    let finished = run_steps(
+        "step suite sh -c 'echo thread one panicked at main.rs; echo the cause; seq 500; exit 1'",
+    );
+    let (_, summary) = finished.stdout.split_once("suite FAILED after").unwrap();
+    assert!(summary.contains("the cause"), "{summary}");
+}
+
+#[test]
 fn a_lost_result_fails_the_run() {
     let killed = run_steps(
         "mkfifo pipe
