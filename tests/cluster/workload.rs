@@ -8,6 +8,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
+use rustix::process::{Pid, Signal, kill_process};
 use streamgauge_tests::cluster::Cluster;
 use streamgauge_tests::fetch::{java, python};
 use streamgauge_tests::history::{Event, PartitionLog, anomalies};
@@ -20,6 +21,8 @@ const COPIES: &str = "history-out";
 pub const PARTITIONS: i32 = 6;
 const PRODUCERS: usize = 2;
 const CONSUMERS: usize = 2;
+/// The file that takes the standard error of the clients.
+const LOG: &str = "clients.log";
 
 /// Maximum time that a fault may hold anything up if a majority survives it.
 const OUTAGE_MAX: Duration = Duration::from_secs(40);
@@ -62,7 +65,8 @@ impl Clients {
         let here = concat!(env!("CARGO_MANIFEST_DIR"), "/cluster");
         let python = || {
             let mut python = Command::new(python()?);
-            python.arg("-B");
+            // With the fault handler, SIGABRT prints the stacks of all threads.
+            python.args(["-B", "-X", "faulthandler"]);
             Some(python)
         };
         let (mut command, program) = match self {
@@ -104,7 +108,7 @@ impl Workload {
         if clients.use_transactions() {
             cluster.create_topic(COPIES, PARTITIONS);
         }
-        let log = fs::File::create(cluster.scratch_dir().join("clients.log"));
+        let log = fs::File::create(cluster.scratch_dir().join(LOG));
         command
             .args([&cluster.bootstrap(), TOPIC, &PARTITIONS.to_string()])
             .args([PRODUCERS.to_string(), CONSUMERS.to_string()])
@@ -198,20 +202,20 @@ impl Workload {
         cluster.wait_until_in_sync(TOPIC, OUTAGE_MAX);
         drop(self.input.take());
         let Some(status) = wait(&mut self.child, FINISH_TIME_MAX) else {
-            let _ = self.child.kill();
-            panic!("the clients had not ended after {FINISH_TIME_MAX:?}");
+            let report = self.abort(cluster);
+            panic!("the clients had not ended after {FINISH_TIME_MAX:?}\n{report}");
         };
         self.reader.join().expect("a readable history");
         let said = Arc::into_inner(self.said).expect("the reader has ended");
         let history = said.into_inner().expect("said").history;
-        let notes: Vec<&Event> = history
+        let notes = history
             .iter()
             .filter(|event| matches!(event, Event::Note(_)))
-            .collect();
+            .count();
         assert!(
             status.success() && history.last() == Some(&Event::Done),
             "the clients ended with {status}; they noted {:#?}",
-            &notes[notes.len().saturating_sub(20)..]
+            last_notes(&history)
         );
         let (logs, producer_epoch) = same_logs(cluster);
         let found = match self.clients.use_transactions() {
@@ -227,8 +231,7 @@ impl Workload {
             .filter(|event| matches!(event, Event::Read(..)))
             .count();
         println!(
-            "{acknowledged} values acknowledged, {read} read by the group, {} notes of the clients, {} anomalies",
-            notes.len(),
+            "{acknowledged} values acknowledged, {read} read by the group, {notes} notes of the clients, {} anomalies",
             found.len()
         );
         if !found.is_empty() {
@@ -239,6 +242,28 @@ impl Workload {
         }
         producer_epoch
     }
+
+    /// Ends clients that hang. Returns their last event, the end of their log and their last notes.
+    fn abort(&mut self, cluster: &Cluster) -> String {
+        let _ = kill_process(Pid::from_child(&self.child), Signal::ABORT);
+        let _ = self.child.wait();
+        let history = &self.said.lock().expect("said").history;
+        let log = fs::read_to_string(cluster.scratch_dir().join(LOG)).unwrap_or_default();
+        let lines: Vec<&str> = log.lines().collect();
+        format!(
+            "their last event was {:?}\n{}\nthey noted {:#?}",
+            history.last(),
+            lines[lines.len().saturating_sub(50)..].join("\n"),
+            last_notes(history)
+        )
+    }
+}
+
+fn last_notes(history: &[Event]) -> Vec<&Event> {
+    let notes = history.iter().filter(|it| matches!(it, Event::Note(_)));
+    let mut notes: Vec<&Event> = notes.rev().take(20).collect();
+    notes.reverse();
+    notes
 }
 
 impl Said {
