@@ -125,7 +125,7 @@ impl Scenario {
         );
     }
 
-    fn archive(&self, ending: &str) -> PathBuf {
+    pub fn archive(&self, ending: &str) -> PathBuf {
         here().join(format!("{}-{ending}.tar.gz", self.name))
     }
 
@@ -143,7 +143,7 @@ pub fn end(broker: &mut Broker, ending: &str) {
 }
 
 /// Returns the outputs once they have stopped changing.
-pub fn steady(broker: &Broker, outputs: fn(&Broker) -> String) -> String {
+pub fn steady(broker: &Broker, outputs: impl Fn(&Broker) -> String) -> String {
     let (mut last, mut since) = (outputs(broker), Instant::now());
     let steady = poll(TIME_MAX, || {
         let is_long_enough = since.elapsed() >= STEADY_TIME;

@@ -1,4 +1,4 @@
-//! Writes the records of `inputs.txt` to the source topics. That file describes its format.
+//! Writes the records of a file to the source topics. `inputs.txt` describes the format.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,6 @@ use streamgauge_tests::wire::Wire;
 
 use crate::{TIME_MAX, say};
 
-const INPUTS: &str = include_str!("inputs.txt");
 const START: &str = "2026-01-01T00:00:00Z";
 
 const PRODUCE: i16 = 9;
@@ -45,14 +44,14 @@ struct Record {
 }
 
 /// The batches of a phase, in the order of the file.
-pub fn batches(phase: &str) -> Vec<Batch> {
-    batches_later(phase, 0)
+pub fn batches(file: &'static str, phase: &str) -> Vec<Batch> {
+    batches_later(file, phase, 0)
 }
 
 /// The same batches, with all times so many hours later.
-pub fn batches_later(phase: &str, hours: i64) -> Vec<Batch> {
+pub fn batches_later(file: &'static str, phase: &str, hours: i64) -> Vec<Batch> {
     let heading = format!("[{phase}]");
-    let lines = INPUTS.lines().skip_while(|line| *line != heading).skip(1);
+    let lines = file.lines().skip_while(|line| *line != heading).skip(1);
     let lines = lines.take_while(|line| !line.starts_with('['));
     let mut batches: Vec<Batch> = Vec::new();
     for line in lines.filter(|line| !line.is_empty() && !line.starts_with('#')) {
@@ -113,21 +112,21 @@ impl Batch {
 }
 
 /// The number of partitions of each source topic. The first phase writes to all of them.
-fn topics() -> BTreeMap<&'static str, i32> {
-    let batches = batches("first").into_iter();
+pub fn topics(file: &'static str) -> BTreeMap<&'static str, i32> {
+    let batches = batches(file, "first").into_iter();
     batches.map(|it| (it.topic, it.partition + 1)).collect()
 }
 
-pub fn create_topics(broker: &Broker) {
-    for (topic, partitions) in topics() {
+pub fn create_topics(broker: &Broker, topics: BTreeMap<&str, i32>) {
+    for (topic, partitions) in topics {
         let command = format!("topic create {topic} --partitions {partitions}");
         say(broker, &command, "");
     }
 }
 
 /// Deletes all records of the source topics, as retention would.
-pub fn delete_records(broker: &Broker) {
-    let topics = topics().into_iter().map(|(topic, partitions)| {
+pub fn delete_records(broker: &Broker, topics: BTreeMap<&str, i32>) {
+    let topics = topics.into_iter().map(|(topic, partitions)| {
         let partitions = (0..partitions).map(|index| {
             DeleteRecordsPartition::default()
                 .with_partition_index(index)

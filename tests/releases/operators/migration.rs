@@ -9,7 +9,7 @@ use streamgauge_tests::broker::{Broker, only_streamgauge, streamgauge};
 use streamgauge_tests::http::get_json;
 use streamgauge_tests::process::{poll, run_with_input};
 
-use super::{FIRST_LEVEL, JOBS, inputs, read_outputs, scenario, wait_until_read};
+use super::{FIRST_LEVEL, INPUTS, JOBS, inputs, outputs, scenario, wait_until_read};
 use crate::scenario::Scenario;
 use crate::{TIME_MAX, raise_level, say};
 
@@ -172,13 +172,13 @@ fn wait_until_moved(broker: &Broker) {
 /// The same records, three days later, give the new versions as many results again.
 fn check_new_versions(broker: &Broker) {
     let counts = || {
-        let outputs = read_outputs(broker);
+        let outputs = outputs::read(broker, &JOBS);
         let is_of = |job: &str, line: &str| line.split(' ').next() == Some(job);
         INNER_JOINS.map(|job| outputs.lines().filter(|line| is_of(job, line)).count())
     };
     let twice = counts().map(|count| 2 * count);
     for phase in ["first", "second", "third", "fourth"] {
-        for batch in inputs::batches_later(phase, 72) {
+        for batch in inputs::batches_later(INPUTS, phase, 72) {
             batch.produce(broker);
         }
         wait_until_read(broker);

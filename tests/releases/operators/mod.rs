@@ -3,11 +3,18 @@
 //! The YAML files beside this one declare the jobs, and `inputs.txt` has their records in four
 //! phases. The release reads the first two, and the version under test the others. The results of
 //! each job depend on state that the release has written.
+//!
+//! [`counters`], [`planner`] and [`stages`] need level 32, and so have directories of their own.
 
+mod counters;
 mod in_place;
 mod inputs;
 mod migration;
 mod outputs;
+mod planner;
+mod stages;
+
+use std::collections::BTreeMap;
 
 use streamgauge_tests::broker::{Broker, only_streamgauge};
 use streamgauge_tests::http::get_json;
@@ -19,7 +26,7 @@ use crate::{TIME_MAX, kept_level, levels_from, say};
 const FIRST_LEVEL: i16 = 31;
 
 /// No record is deleted or compacted, however old the directories get.
-const SETTINGS: [&str; 7] = [
+const SETTINGS: [&str; 10] = [
     "streamgauge.shards=1",
     "num.partitions=1",
     "offsets.topic.num.partitions=1",
@@ -27,7 +34,13 @@ const SETTINGS: [&str; 7] = [
     "log.cleaner.enable=false",
     "streamgauge.aggregation.combine.interval.ms=20",
     "http.listeners=127.0.0.1:0",
+    "streamgauge.ingest.otlp.metrics.topic=metrics",
+    "streamgauge.ingest.prometheus.topic=samples",
+    // The metrics of so many jobs would be most of an archive.
+    "streamgauge.metrics.topic.interval.ms=0",
 ];
+/// The release of level 31 gets only the first settings, because it does not know all.
+const SETTINGS_OF_LEVEL_31: usize = 7;
 
 /// The `description` of each job says how its outputs are compared; see [`outputs`].
 const JOBS: [&str; 7] = [
@@ -44,54 +57,87 @@ const ALERTS: &str = include_str!("alerts.yaml");
 /// This rule is added after the upgrade. It fires for rows that only the job's state has.
 const NEW_RULE: &str = "  - { alert: Plenty, expr: level > 40 }\n";
 
+const INPUTS: &str = include_str!("inputs.txt");
+
+/// Jobs that share a data directory, with their source records.
+trait Suite {
+    const NAME: &str;
+    const JOBS: &[&str];
+    const INPUTS: &str = INPUTS;
+
+    fn scenario(level: i16) -> Scenario {
+        Scenario {
+            name: format!("{level}-{}", Self::NAME),
+            settings: match level {
+                31 => &SETTINGS[..SETTINGS_OF_LEVEL_31],
+                _ => &SETTINGS,
+            },
+            outputs: Self::outputs,
+            first: Self::first,
+            second: Self::second,
+            rest: Self::rest,
+        }
+    }
+
+    fn outputs(broker: &Broker) -> String {
+        outputs::read(broker, Self::JOBS)
+    }
+
+    fn first(broker: &Broker) {
+        inputs::create_topics(broker, Self::sources());
+        for jobs in Self::JOBS {
+            say(broker, "apply -f -", jobs);
+        }
+        // A lookup by processing time needs its table before its stream.
+        Self::produce(broker, "first", wait_until_read);
+    }
+
+    fn second(broker: &Broker) {
+        Self::produce(broker, "second", wait_until_read);
+        steady(broker, Self::outputs);
+        // A version that lost the state must not be able to compute it again.
+        inputs::delete_records(broker, Self::sources());
+    }
+
+    /// The last records meet the state after a replay of both versions' logs, and after this
+    /// version has written it as a checkpoint of its own.
+    fn rest(broker: &mut Broker) {
+        Self::produce(broker, "third", |_| ());
+        wait_until_read(broker);
+        broker.kill_and_restart();
+        wait_until_read(broker);
+        broker.stop();
+        broker.restart();
+        Self::produce(broker, "fourth", |_| ());
+    }
+
+    /// The number of partitions of each source topic.
+    fn sources() -> BTreeMap<&'static str, i32> {
+        inputs::topics(Self::INPUTS)
+    }
+
+    fn produce(broker: &Broker, phase: &str, after_batch: fn(&Broker)) {
+        for batch in inputs::batches(Self::INPUTS, phase) {
+            batch.produce(broker);
+            after_batch(broker);
+        }
+    }
+}
+
+struct Operators;
+
+impl Suite for Operators {
+    const NAME: &str = "operators";
+    const JOBS: &[&str] = &JOBS;
+}
+
 fn scenario(level: i16) -> Scenario {
     Scenario {
-        name: format!("{level}-operators"),
-        settings: &SETTINGS,
-        outputs: read_outputs,
-        first: |broker| {
-            inputs::create_topics(broker);
-            for jobs in JOBS {
-                say(broker, "apply -f -", jobs);
-            }
-            produce_in_order(broker, "first");
-        },
-        second: |broker| {
-            produce_in_order(broker, "second");
-            steady(broker, read_outputs);
-            // A version that lost the state must not be able to compute it again.
-            inputs::delete_records(broker);
-        },
-        // The last records meet the state after a replay of both versions' logs, and after this
-        // version has written it as a checkpoint of its own.
         rest: |broker| {
-            produce(broker, "third");
-            wait_until_read(broker);
-            broker.kill_and_restart();
-            wait_until_read(broker);
-            broker.stop();
-            broker.restart();
-            produce(broker, "fourth");
+            Operators::rest(broker);
             say(broker, "apply -f -", &format!("{ALERTS}{NEW_RULE}"));
         },
-    }
-}
-
-fn read_outputs(broker: &Broker) -> String {
-    outputs::read(broker, &JOBS)
-}
-
-fn produce(broker: &Broker, phase: &str) {
-    for batch in inputs::batches(phase) {
-        batch.produce(broker);
-    }
-}
-
-/// A lookup by processing time needs its table before its stream.
-fn produce_in_order(broker: &Broker, phase: &str) {
-    for batch in inputs::batches(phase) {
-        batch.produce(broker);
-        wait_until_read(broker);
+        ..Operators::scenario(level)
     }
 }
 
