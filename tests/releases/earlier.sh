@@ -29,13 +29,14 @@ upgrade)
 keep)
   level=$(grep "^[^ ]* $commit" tests/releases/commits | cut -d ' ' -f 1)
   case ${level:?tests/releases/commits does not name this commit} in
-  legacy) set -- legacy::keep ;;
-  29) set -- keep ;;
-  30) set -- keep features::keep ;;
-  *) set -- keep features::keep operators::keep groups::keep links::keep ;;
+  legacy) set -- --exact legacy::keep ;;
+  29) set -- --exact keep ;;
+  30) set -- --exact keep features::keep ;;
+  31) set -- --exact keep features::keep operators::keep groups::keep links::keep ;;
+  *) set -- keep --skip legacy:: ;;
   esac
   STREAMGAUGE_BIN=$STREAMGAUGE_OLD_BIN STREAMGAUGE_KEPT_LEVEL=$level \
-    cargo test --workspace --test releases -- --ignored --nocapture --test-threads 1 --exact "$@"
+    cargo test --workspace --test releases -- --ignored --nocapture --test-threads 1 "$@"
   ls -l tests/releases/"$level"*
   ;;
 esac

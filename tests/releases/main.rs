@@ -1,7 +1,7 @@
 //! Data of earlier releases: each release leaves a small data directory here, and this version must
 //! open it and find everything. [`keep`] writes such a directory, and `earlier.sh` runs it with the
 //! release's own program. [`legacy`], [`features`] and [`operators`] do the same for jobs of every
-//! kind, [`groups`] for consumer groups and [`links`] for mirrors and exports.
+//! kind, and the other scenarios for one feature each.
 
 mod features;
 mod groups;
@@ -127,9 +127,15 @@ fn values(broker: &Broker, topic: &str, count: usize) -> Vec<Value> {
 
 /// Writes the data directory of a broker that has ended as an archive.
 fn pack(broker: &Broker, archive: &Path) {
+    pack_folder(&broker.data_dir(), archive);
+}
+
+fn pack_folder(folder: &Path, archive: &Path) {
     let mut tar = Command::new("tar");
+    // The reserve is filler that does not compress, and a broker writes it again.
+    tar.arg("--exclude=disk.reserve");
     tar.args(["--sort=name", "-czSf"]).arg(archive);
-    tar.arg("-C").arg(broker.data_dir()).arg(".");
+    tar.arg("-C").arg(folder).arg(".");
     run(tar, TIME_MAX).expect_success("tar");
 }
 
