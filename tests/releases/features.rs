@@ -181,11 +181,11 @@ fn store_the_rest(broker: &Broker) {
     assert_eq!(answer.expect("a response").entries[0].error_code, 0);
 }
 
-/// The age of the data directory, by the timestamp of its first record.
-fn age_in_days(broker: &Broker) -> u64 {
+/// The age of the data directory, by the timestamp of a topic's first record.
+pub fn age_in_days(broker: &Broker, topic: &str) -> u64 {
     let first = say(
         broker,
-        "consume events --from-beginning --format json -n 1",
+        &format!("consume {topic} --from-beginning --format json -n 1"),
         "",
     );
     let first: serde_json::Value = serde_json::from_str(&first).expect("JSON");
@@ -194,7 +194,7 @@ fn age_in_days(broker: &Broker) -> u64 {
 }
 
 fn check_the_rest(broker: &Broker) {
-    let silence: &[&str] = match age_in_days(broker) < SILENCE_DAYS {
+    let silence: &[&str] = match age_in_days(broker, "events") < SILENCE_DAYS {
         true => &["Busy", "elm", "ann"],
         false => &[],
     };

@@ -3,12 +3,14 @@
 //! release's own program. [`legacy`], [`features`] and [`operators`] do the same for jobs of every
 //! kind, and the other scenarios for one feature each.
 
+mod dashboards;
 mod features;
 mod groups;
 mod legacy;
 mod links;
 mod operators;
 mod reader;
+mod routes;
 mod scenario;
 
 use std::path::{Path, PathBuf};
