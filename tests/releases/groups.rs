@@ -252,7 +252,7 @@ fn describe(broker: &Broker, group: &str) -> String {
 }
 
 /// Repeats a request until the coordinator has loaded its groups.
-fn ask<R: Request>(
+pub fn ask<R: Request>(
     broker: &Broker,
     version: i16,
     request: &R,

@@ -12,6 +12,7 @@ mod operators;
 mod reader;
 mod routes;
 mod scenario;
+mod shares;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
