@@ -55,7 +55,7 @@ fn start_linked(name: &str, source: &Broker, prepare: impl FnOnce(&Path)) -> Bro
 }
 
 /// Record `n` has the offset `n`, and the time of minute `n`.
-fn produce(broker: &Broker, topic: &str, numbers: RangeInclusive<i64>) {
+pub fn produce(broker: &Broker, topic: &str, numbers: RangeInclusive<i64>) {
     let lines = numbers.map(|n| format!("{{\"at\":\"2026-01-01T00:{n:02}:00Z\",\"n\":{n}}}\n"));
     let lines = String::from_iter(lines);
     say(broker, &format!("produce {topic}"), &lines);
@@ -63,7 +63,7 @@ fn produce(broker: &Broker, topic: &str, numbers: RangeInclusive<i64>) {
 
 /// Waits until a topic has enough records, and compares their field `n`. Returns their offsets.
 #[track_caller]
-fn expect(broker: &Broker, topic: &str, numbers: impl IntoIterator<Item = i64>) -> Vec<i64> {
+pub fn expect(broker: &Broker, topic: &str, numbers: impl IntoIterator<Item = i64>) -> Vec<i64> {
     let numbers = Vec::from_iter(numbers);
     let mut reader = Reader::connect(broker);
     let mut records = Vec::new();

@@ -13,6 +13,7 @@ mod reader;
 mod routes;
 mod scenario;
 mod shares;
+mod tiers;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
