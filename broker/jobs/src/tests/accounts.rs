@@ -186,9 +186,13 @@ impl History {
             let is_through = |(account, fates): &(Account, &[Fate])| {
                 (account.waiting, account.end_offset) == (0, fates.len() as u64)
             };
+            // An account does not wait for a partition that has no rows. If that lacks its cover
+            // when the source is deleted, a restart reports those offsets as missed.
+            let positions = job.merges.values().map(|it| it.progress.source_position);
             matches!(versions.all(), [only] if only.number == job.version)
                 && accounts.len() == self.fates.len()
                 && accounts.iter().all(is_through)
+                && BTreeSet::from_iter(positions).len() == 1
         };
         let so = |lives: &Lives| lives.running().is_some_and(|job| is_settled(&job));
         lives.wait_until("the job settles", so).await;
