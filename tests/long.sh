@@ -3,8 +3,9 @@
 # packages.
 #
 #   long.sh            runs the core of each, which is all but the tests in tests/outside-core
-#   long.sh --all      runs every test: also `cargo test --workspace`, the ignored tests, more seeds
-#                      of the simulators, the rolling upgrade and a few planted bugs
+#   long.sh --all      runs every test, with all its cases and a new seed for the properties
+#   long.sh --all PART...
+#                      runs only these parts: suites, packaging, workspace, ignored, upgrade, planted
 #   long.sh --check    only reports the programs that are missing
 #
 # They need Java 17 with Maven, Python 3, Node 20, Go, kcat, OpenSSL 3, curl and Chromium, and root
@@ -64,6 +65,19 @@ target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 program=${STREAMGAUGE_BIN:-$target/debug/streamgauge}
 suites=$(awk -F'"' '/^name = / { name = $2 } /^test = false/ { print name }' tests/Cargo.toml)
 
+all_parts="packaging ${suites//$'\n'/ } workspace ignored upgrade planted"
+parts=${*:2}
+for part in $parts; do
+  [[ " $all_parts " = *" $part "* ]] || abort "there is no part $part; choose from: $all_parts"
+done
+wants() { [[ " ${parts:-$all_parts} " = *" $1 "* ]]; }
+
+if $all; then
+  export TEST_SCALE=${TEST_SCALE:-1} PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-$RANDOM$RANDOM}
+  export STEP_TIME_MAX=${STEP_TIME_MAX:-4h}
+  echo "--- TEST_SCALE=$TEST_SCALE PROPTEST_RNG_SEED=$PROPTEST_RNG_SEED"
+fi
+
 run_suite() {
   local filter options=()
   if [ "$1" = packaging ]; then
@@ -80,28 +94,13 @@ run_suite() {
 # Runs the suites that no other worker has taken.
 work() {
   for suite in packaging $suites; do
+    wants "$suite" || continue
     if mkdir "$STEPS_DIR/$suite.taken" 2>/dev/null; then
       run_suite "$suite"
     elif [ ! -d "$STEPS_DIR/$suite.taken" ]; then
       abort "cannot write to $STEPS_DIR"
     fi
   done
-}
-
-# The simulators are deterministic, so they can use the time in which the suites wait.
-simulate() {
-  step shards-more-seeds env SIMULATION_FIRST=16 SIMULATION_SEEDS=284 \
-    nice -n 19 cargo test --workspace --test simulation -- whatever_fails
-  step brokers-more-seeds env SIMULATION_FIRST=8 SIMULATION_SEEDS=52 \
-    nice -n 19 cargo test --workspace --test simulation-brokers -- whatever_fails
-  step disks-more-seeds env SIMULATION_FIRST=1 SIMULATION_SEEDS=15 \
-    nice -n 19 cargo test --workspace --test simulation-brokers -- a_lost_disk
-  step alerts-more-seeds env SIMULATION_FIRST=7 SIMULATION_SEEDS=21 \
-    nice -n 19 cargo test --workspace --test simulation-brokers -- receivers_hear alerts_follow
-  step tiers-more-seeds env SIMULATION_FIRST=3 SIMULATION_SEEDS=27 \
-    nice -n 19 cargo test --workspace --test simulation-brokers -- tiered_records
-  step shares-more-seeds env SIMULATION_FIRST=3 SIMULATION_SEEDS=27 \
-    nice -n 19 cargo test --workspace --test simulation-brokers -- shared_records
 }
 
 run_ignored() {
@@ -116,8 +115,7 @@ run_ignored() {
   step large-state cargo test --workspace --test cluster -- --ignored ten_million_keys
 }
 
-# With the examples, the program's dependencies have the features that the tests give them.
-if ! step build-program cargo build --workspace --bins --examples; then
+if ! step build-program cargo build --features test-util; then
   skip long-suites 'the program does not compile'
   finish
   exit
@@ -128,13 +126,13 @@ step build-suites cargo build --workspace --keep-going --test '*'
 work &
 work &
 if $all; then
-  step cargo-test env JOBS_SEEDS=60 SPELLINGS_FULL=1 cargo test --workspace --no-fail-fast
-  simulate
+  # Properties and simulations need no real time, so they use that in which the suites wait.
+  wants workspace && step cargo-test nice -n 10 cargo test --workspace --no-fail-fast
   wait
-  run_ignored &
+  wants ignored && run_ignored &
   # These two build the broker again, each in a directory of its own.
-  step upgrade tests/releases/earlier.sh upgrade &
-  step planted-bugs nice -n 19 tests/simulation/planted-bugs.sh \
+  wants upgrade && step upgrade tests/releases/earlier.sh upgrade &
+  wants planted && step planted-bugs nice -n 19 tests/simulation/planted-bugs.sh \
     acknowledged-before-sync duplicates-appended brokers/markers-tried-once
 fi
 finish

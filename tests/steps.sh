@@ -64,7 +64,7 @@ abort() {
 }
 
 # Waits for the steps in the background. The outermost script then prints the table, and fails if a
-# step has failed.
+# step has failed. STEP_BUDGETS names a file with the seconds that each step may take.
 finish() {
   local name result failed=0
   wait
@@ -88,7 +88,18 @@ finish() {
   cat "$STEPS_DIR/table"
   if [ $failed = 0 ]; then result=passed; else result="$failed FAILED"; fi
   printf '%-22s %7s  %s\n' total $SECONDS "$result"
+  if [ -n "${STEP_BUDGETS-}" ]; then print_slowest "$STEP_BUDGETS"; fi
   [ $failed = 0 ] && rm -r "$STEPS_DIR"
+}
+
+# print_slowest BUDGETS: prints the total, the ten slowest steps, and any other that is over its
+# budget. That fails nothing, since machines differ.
+print_slowest() {
+  printf '\n%-22s %7s %7s\n' slowest seconds budget
+  { cat "$STEPS_DIR/table" && echo "total $SECONDS"; } | sort -k2,2nr | awk '
+    NR == FNR { budgets[$1] = $2; next }
+    { budget = budgets[($1 in budgets) ? $1 : "*"]; verdict = $2 > budget ? "  OVER BUDGET" : "" }
+    FNR <= 11 || verdict { printf "%-22s %7d %7d%s\n", $1, $2, budget, verdict }' "$1" -
 }
 
 # Each step has a process group of its own, which Ctrl-C does not reach.

@@ -28,15 +28,12 @@ async fn every_query_gives_the_results_of_a_plain_computation() {
     let server = Server::start_with(Peer::Streamgauge, &settings).expect("a broker");
     let stream = || events::generate(PER_SECOND).take(EVENTS);
     events::write(&server, stream()).await;
-    let queries = || {
-        (0..=22)
-            .map(|number| format!("q{number}"))
-            .chain(OTHERS.map(String::from))
-    };
-    queries().for_each(|query| jobs::start(&server, &query));
+    let numbered = (0..=22).map(|number| format!("q{number}"));
+    let queries = test_scale::sample(6, numbered.chain(OTHERS.map(String::from)));
+    queries.iter().for_each(|query| jobs::start(&server, query));
     let model = Model::new(stream());
     let mut failures = Vec::new();
-    for query in queries() {
+    for query in queries {
         let found = match query.as_str() {
             "q12" => bids_by_bidder(&server, model.bids.len()).await,
             _ => results(&server, &query).await,

@@ -12,5 +12,5 @@ fn main() -> ExitCode {
     if is_limited(Resource::Data) || is_limited(Resource::As) {
         streamgauge::heap::save_address_space();
     }
-    streamgauge::cli::main()
+    streamgauge::cli::main_with_commit(streamgauge_commit::commit!())
 }

@@ -490,7 +490,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(64))]
+        #![proptest_config(test_scale::cases(64))]
         #[test]
         fn hostile_bytes_are_errors_or_bounded(codec in 0i16..5, mut input in proptest::collection::vec(any::<u8>(), 0..200), start in any::<bool>()) {
             let codec = Compression::from_code(codec).unwrap();

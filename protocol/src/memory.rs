@@ -401,7 +401,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(16))]
+        #![proptest_config(test_scale::cases(16))]
         #[test]
         fn threads_stay_within_the_limit_and_all_get_their_turn(
             threads in prop::collection::vec(prop::collection::vec(1..=70usize, 20), 2..6),

@@ -10,8 +10,8 @@ use mutation::{Random, damage};
 use request::{Decoded, decode_frame};
 
 const SEED: u64 = 0x57AE_A6A0;
-const MUTATIONS_OF_A_FRAME: usize = 1_000;
-const MUTATIONS_OF_A_BATCH: usize = 4_000;
+const MUTATIONS_OF_A_FRAME: u64 = 1_000;
+const MUTATIONS_OF_A_BATCH: u64 = 4_000;
 
 #[test]
 fn damaged_frames_of_every_api_and_version_are_errors_and_no_panic() {
@@ -24,7 +24,7 @@ fn damaged_frames_of_every_api_and_version_are_errors_and_no_panic() {
             seed.api.name,
             seed.version
         );
-        for _ in 0..MUTATIONS_OF_A_FRAME {
+        for _ in 0..test_scale::count(250, MUTATIONS_OF_A_FRAME) {
             let mut frame = seed.frame.clone();
             // Key and version stay, so that every API gets its share.
             damage(&mut frame, 4, &mut random);
@@ -72,7 +72,7 @@ fn damaged_batches_are_errors_or_whole() {
     let mut random = Random(SEED);
     for seed in seeds::batches() {
         records::read_and_validate(&seed);
-        for _ in 0..MUTATIONS_OF_A_BATCH {
+        for _ in 0..test_scale::count(250, MUTATIONS_OF_A_BATCH) {
             let mut batch = seed.clone();
             damage(&mut batch, 0, &mut random);
             records::read_and_validate(&batch);

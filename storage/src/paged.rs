@@ -229,6 +229,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(test_scale::cases(256))]
+
         #[test]
         fn a_list_is_like_a_vector_whichever_writes_fail(
             steps in prop::collection::vec((0..12u8, 0..100u8), 0..100),

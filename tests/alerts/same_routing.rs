@@ -1,7 +1,7 @@
 //! Random routes, inhibit rules and time intervals notify the same receivers as in a real
 //! Alertmanager. Both get the same text, in which each seed has a subtree of its own.
 //!
-//! `ROUTING_SEEDS=100..140` chooses other seeds. The intervals lie around the present, but none has
+//! `ROUTING_FIRST=100` chooses other seeds. The intervals lie around the present, but none has
 //! an edge within [`STEADY_MINUTES`].
 
 use std::collections::BTreeSet;
@@ -290,9 +290,7 @@ fn random_routing_notifies_the_same_receivers_as_alertmanager() {
     let Some(package) = Alertmanager::fetch() else {
         return;
     };
-    let seeds = std::env::var("ROUTING_SEEDS").unwrap_or_else(|_| "0..20".to_owned());
-    let (first, end) = seeds.split_once("..").expect("seeds such as 0..20");
-    let seeds = first.parse().expect("a seed")..end.parse().expect("a seed");
+    let seeds = test_scale::seeds("ROUTING", 20, 20);
     let now = Timestamp::now();
     let (blocks, alerts) = generate(seeds, now);
 

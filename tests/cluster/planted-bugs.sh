@@ -41,7 +41,8 @@ for bug in "${bugs[@]}"; do
     cd "$copy/tree"
     git checkout --quiet .
     git apply "$patches/$bug.patch"
-    if ! CARGO_TARGET_DIR=$target cargo build --quiet --workspace --bins >"$copy/build" 2>&1; then
+    if ! CARGO_INCREMENTAL=1 CARGO_PROFILE_DEV_CODEGEN_UNITS=256 \
+      CARGO_TARGET_DIR=$target cargo build --quiet --workspace --bins >"$copy/build" 2>&1; then
       cat "$copy/build" >&2
       exit 2
     fi

@@ -5,7 +5,7 @@
 //! the SQL. `flows/` does the same for joins and patterns.
 //!
 //! - `FLINK_SEED`: runs this seed alone;
-//! - `FLINK_SEEDS`: how many seeds to run, by default 12;
+//! - `FLINK_SEEDS`: how many seeds to run, by default 3, and 12 in a full run;
 //! - `FLINK_FIRST`: the first of these seeds, by default 0.
 
 mod bursts;
@@ -168,27 +168,16 @@ fn beside_flink(
     let Some((broker, mut flink)) = start(name) else {
         return;
     };
-    let (first, seeds) = match setting("FLINK_SEED") {
-        Some(seed) => (seed, 1),
-        None => (
-            setting("FLINK_FIRST").unwrap_or(0),
-            setting("FLINK_SEEDS").unwrap_or(SEEDS),
-        ),
-    };
+    let seeds = test_scale::seeds("FLINK", 3, SEEDS);
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let mut failed = Vec::new();
-    let mut next = first;
-    while next < first + seeds {
-        let end = (next + SEEDS_AT_ONCE).min(first + seeds);
+    let mut next = seeds.start;
+    while next < seeds.end {
+        let end = (next + SEEDS_AT_ONCE).min(seeds.end);
         failed.extend(runtime.block_on(compare(next..end, &broker.bootstrap(), &mut flink)));
         next = end;
     }
     assert!(failed.is_empty(), "seeds with differences: {failed:?}");
-}
-
-fn setting(name: &str) -> Option<u64> {
-    let text = std::env::var(name).ok()?;
-    Some(text.parse().unwrap_or_else(|_| panic!("{name} is {text}")))
 }
 
 /// Runs the jobs of some seeds in both systems. Prints the differences, and returns the seeds that

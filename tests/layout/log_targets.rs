@@ -10,7 +10,8 @@ fn every_crate_of_the_broker_logs_under_the_name_of_the_library() {
     let mut wrong = Vec::new();
     for file in files(&broker, "rs") {
         let path = file.strip_prefix(&broker).unwrap().to_string_lossy();
-        let Some((name, _)) = path.split_once("/src/") else {
+        // The macro of `commit` runs in the compiler.
+        let Some((name, _)) = path.split_once("/src/").filter(|it| it.0 != "commit") else {
             continue;
         };
         let target = Target::of(&format!("streamgauge_{name}::module"));

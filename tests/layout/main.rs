@@ -1,6 +1,7 @@
 //! The layout of the repository: which way imports run, what must survive a move of files, and
 //! which script runs each test.
 
+mod builds;
 mod decompression;
 mod layers;
 mod links;

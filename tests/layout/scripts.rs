@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use serde_json::Value;
@@ -27,6 +28,8 @@ struct Target {
     is_default: bool,
     tests: Vec<Test>,
 }
+
+static TARGETS: LazyLock<Vec<Target>> = LazyLock::new(targets);
 
 fn targets() -> Vec<Target> {
     let mut cargo = Command::new(env!("CARGO"));
@@ -143,9 +146,9 @@ fn needs_a_release(test: &Test) -> bool {
 fn the_full_run_has_every_test() {
     let all = commands("tests/long.sh", &["--all"]);
     let (mut left_out, mut seen) = (Vec::new(), BTreeSet::new());
-    for target in targets() {
+    for target in &*TARGETS {
         for test in &target.tests {
-            if needs_a_release(test) || all.iter().any(|it| runs(it, &target, test)) {
+            if needs_a_release(test) || all.iter().any(|it| runs(it, target, test)) {
                 seen.insert((test.file.clone(), test.name.clone()));
             } else {
                 left_out.push(format!("{}: {}", target.name, test.name));
@@ -179,9 +182,9 @@ fn the_full_run_has_every_test() {
 #[test]
 fn the_gate_has_the_default_tests_the_releases_and_a_core_of_each_suite() {
     let gate = commands(".ci/run", &[]);
-    for target in targets() {
+    for target in &*TARGETS {
         let mut tests = target.tests.iter().filter(|test| !test.is_ignored);
-        let is_run = |test: &Test| gate.iter().any(|command| runs(command, &target, test));
+        let is_run = |test: &Test| gate.iter().any(|command| runs(command, target, test));
         let name = &target.name;
         if target.is_default || name == "releases" {
             assert!(tests.all(is_run), ".ci/run leaves out tests of {name}");
@@ -193,14 +196,13 @@ fn the_gate_has_the_default_tests_the_releases_and_a_core_of_each_suite() {
 
 #[test]
 fn every_filter_of_the_core_names_a_test() {
-    let targets = targets();
     let list = read(&root().join("tests/outside-core"));
     for line in list
         .lines()
         .filter(|it| !it.is_empty() && !it.starts_with('#'))
     {
         let (suite, filter) = line.split_once(' ').expect("a suite and a filter");
-        let suites = targets.iter().filter(|target| target.name == suite);
+        let suites = TARGETS.iter().filter(|target| target.name == suite);
         let mut tests = suites.flat_map(|target| &target.tests);
         assert!(
             tests.any(|test| test.name.contains(filter)),

@@ -111,3 +111,19 @@ fn steps_in_the_background_run_side_by_side() {
     let expected = ["reader passed", "total passed", "writer passed"];
     assert_eq!(table(&finished), expected);
 }
+
+#[test]
+fn a_run_with_budgets_ends_with_its_slowest_steps() {
+    let finished = run_steps(
+        "printf 'build 600\\n* 300\\n' > budgets
+         touch \"$STEPS_DIR\"/{build,suite}.log
+         record suite 400 passed
+         record build 500 passed
+         STEP_BUDGETS=budgets",
+    );
+    assert!(finished.status.success());
+    let (_, slowest) = finished.stdout.split_once("slowest").unwrap();
+    let words = Vec::from_iter(slowest.split_whitespace()).join(" ");
+    let expected = "seconds budget build 500 600 suite 400 300 OVER BUDGET total ";
+    assert!(words.starts_with(expected), "{slowest}");
+}

@@ -9,8 +9,6 @@ use std::path::Path;
 
 use streamgauge_tests::random::Random;
 
-const MUTATIONS: usize = 2_000;
-
 fn mutate(name: &str, target: fn(&[u8]), seeds: &[Vec<u8>]) {
     assert!(seeds.len() >= 5, "the inputs of {name} are missing");
     if let Some(corpus) = std::env::var_os("FUZZ_CORPUS") {
@@ -21,7 +19,7 @@ fn mutate(name: &str, target: fn(&[u8]), seeds: &[Vec<u8>]) {
         }
     }
     let mut random = Random::new(1);
-    let mutations = (0..MUTATIONS).map(|_| {
+    let mutations = (0..test_scale::count(200, 2_000)).map(|_| {
         let mut bytes = random.one_of(seeds).clone();
         for _ in 0..=random.below(2) {
             let at = random.below(bytes.len() as u64) as usize;

@@ -30,7 +30,7 @@ fn script(name: &str, broker: &Broker, argument: &str) {
 
 #[test]
 fn random_queries_equal_those_of_duckdb() {
-    let count = std::env::var("QUERY_COUNT").unwrap_or("100".to_owned());
+    let count = std::env::var("QUERY_COUNT").unwrap_or(test_scale::count(30, 100).to_string());
     script("beside_duckdb.py", &Broker::start("queries-duckdb"), &count);
 }
 

@@ -223,7 +223,7 @@ fn window_of(result: &Value) -> [i64; 2] {
 
 #[test]
 fn the_query_for_a_count_returns_as_many_rows() {
-    let jobs = [&IN_YAML[..], &IN_SQL].concat();
+    let jobs = test_scale::sample(6, [&IN_YAML[..], &IN_SQL].concat());
     let broker = with_calls("queries-source-records", &jobs);
     let topics = (0..jobs.len()).map(|at| format!("job-{at}"));
     let wrong = topics.flat_map(|topic| check(broker.http_address(), &topic, &["n", "bad"]));

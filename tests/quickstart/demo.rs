@@ -67,6 +67,10 @@ fn the_demo_begins_with_the_address_of_the_page_and_logs_no_colours_into_a_file(
     let said = std::fs::read_to_string(&path).expect("the output");
     assert!(status.is_some_and(|status| status.success()), "{said}");
     assert!(said.starts_with("watch the shop at http://"), "{said}");
+    let notes = said
+        .lines()
+        .filter(|it| it.contains("not optimised") && it.contains("--release"));
+    assert_eq!(notes.count(), usize::from(cfg!(debug_assertions)), "{said}");
     assert!(!said.contains('\u{1b}'), "{said}");
 }
 
@@ -82,7 +86,7 @@ fn the_demo_of_three_brokers_outlives_one_of_them() {
     let port = free_ports(103);
     let other_program = TcpListener::bind((Ipv4Addr::LOCALHOST, free_port())).expect("a port");
     let in_use = other_program.local_addr().expect("an address");
-    for round in ["first", "second"] {
+    for round in test_scale::sample(1, ["first", "second"]) {
         let mut demo = streamgauge();
         demo.args([
             "demo",

@@ -64,13 +64,13 @@ impl Scenario {
 
     /// Upgrades both directories side by side. `check` runs once the outputs are complete.
     pub fn upgrade(&self, check: impl Fn(&Broker) + Sync) {
-        self.upgrade_as("upgraded", check);
+        self.upgrade_as("upgraded", &ENDINGS, check);
     }
 
     /// The same, for one of several tests of a scenario. `label` tells their brokers apart.
-    pub fn upgrade_as(&self, label: &str, check: impl Fn(&Broker) + Sync) {
+    pub fn upgrade_as(&self, label: &str, endings: &[&str], check: impl Fn(&Broker) + Sync) {
         thread::scope(|scope| {
-            for ending in ENDINGS {
+            for ending in endings {
                 let check = &check;
                 let named = thread::Builder::new().name(format!("{}-{ending}", self.name));
                 let upgrade =

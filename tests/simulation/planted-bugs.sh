@@ -17,6 +17,7 @@ root=$(git -C "$(dirname "$0")" rev-parse --show-toplevel)
 patches=$root/tests/simulation/planted
 seeds=${SEEDS:-300}
 export CARGO_TARGET_DIR=${PLANTED_TARGET_DIR:-$root/target/planted}
+export CARGO_INCREMENTAL=1 CARGO_PROFILE_DEV_CODEGEN_UNITS=256
 
 bugs=("$@")
 if [ $# = 0 ]; then
@@ -57,7 +58,8 @@ for bug in "${bugs[@]}"; do
   unset SIMULATION_PAIRS
   [ "${bug#witness-}" = "$bug" ] || export SIMULATION_PAIRS=1
   code=0
-  RUST_BACKTRACE=0 SIMULATION_SEEDS=$seeds JOBS_SEEDS=$seeds timeout "${SECONDS_MAX:-240}" \
+  RUST_BACKTRACE=0 SIMULATION_SEEDS=$seeds JOBS_SEEDS=$seeds GROUPS_SEEDS=$seeds \
+    timeout "${SECONDS_MAX:-240}" \
     cargo test --quiet "${target[@]}" -- --nocapture "$filter" \
     >"$copy/run" 2>&1 || code=$?
   # The simulator of groups prints each seed before it runs it.

@@ -310,9 +310,8 @@ pub fn streamgauge() -> Command {
         if let Some(name) = profile.file_name().filter(|name| *name != "debug") {
             cargo.arg("--profile").arg(name);
         } else {
-            // With the examples, dependencies have the features that `cargo test --workspace` gives them,
-            // so nothing is built twice.
-            cargo.arg("--examples");
+            // Dependencies then have the features of `cargo test --workspace`, so none is rebuilt.
+            cargo.arg("--features=streamgauge/test-util");
         }
         // Cargo sets these for the test. Build scripts that watch them would run again.
         for (name, _) in std::env::vars_os() {

@@ -107,7 +107,7 @@ fn results(plan: &Arc<Plan>, records: &[Record], steps: &[(usize, usize)]) -> BT
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
+    #![proptest_config(test_scale::cases(64))]
 
     #[test]
     fn results_do_not_depend_on_batches_and_interleaving(

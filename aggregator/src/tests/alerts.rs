@@ -342,7 +342,7 @@ fn a_long_silence_is_judged_in_steps() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 96, ..ProptestConfig::default() })]
+    #![proptest_config(test_scale::cases(96))]
 
     #[test]
     fn alerts_are_those_of_a_naive_judge_through_any_crash(

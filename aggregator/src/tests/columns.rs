@@ -402,7 +402,7 @@ fn decoder_for(plans: &[Arc<Plan>]) -> ColumnDecoder {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(200))]
+    #![proptest_config(test_scale::cases(200))]
 
     #[test]
     fn shared_columns_give_the_partials_that_the_batches_give(

@@ -112,7 +112,7 @@ pub(super) fn plan_of(text: &str) -> Plan {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(400))]
+    #![proptest_config(test_scale::cases(400))]
 
     #[test]
     fn each_step_counts_in_the_windows_of_its_reading(

@@ -195,6 +195,8 @@ fn digests_ahead_of_ordered_records_are_taken() {
 }
 
 proptest! {
+    #![proptest_config(test_scale::cases(256))]
+
     #[test]
     fn digests_ahead_give_the_outputs_of_their_records(
         kind in 0..KINDS,

@@ -13,7 +13,7 @@ use crate::windowing::watermark::WATERMARK_MIN;
 use crate::windowing::window::{Length, Window, WindowAssigner};
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 128, ..ProptestConfig::default() })]
+    #![proptest_config(test_scale::cases(128))]
 
     #[test]
     fn every_record_is_in_one_result_or_late_once_through_any_crash(
@@ -63,7 +63,7 @@ proptest! {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 128, ..ProptestConfig::default() })]
+    #![proptest_config(test_scale::cases(128))]
 
     /// The batches of a burst arrive within 600 ms. Short bursts leave some sources idle.
     #[test]
@@ -362,7 +362,7 @@ fn cut_sessions(times: &[i64], gap_ms: i64, max_ms: i64) -> BTreeMap<Window, i64
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 128, ..ProptestConfig::default() })]
+    #![proptest_config(test_scale::cases(128))]
 
     #[test]
     fn sessions_longer_than_the_maximum_are_cut_wherever_the_flushes_fall(

@@ -171,7 +171,7 @@ fn queries() -> Vec<String> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
+    #![proptest_config(test_scale::cases(64))]
 
     #[test]
     fn each_observation_counts_in_the_windows_of_its_report(

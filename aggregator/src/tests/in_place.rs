@@ -151,7 +151,7 @@ fn with_ttl(query: &str, ttl_s: Option<i64>) -> String {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(48))]
+    #![proptest_config(test_scale::cases(48))]
 
     #[test]
     fn each_aggregate_of_a_total_has_the_records_since_it_was_added(

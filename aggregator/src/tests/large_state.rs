@@ -126,10 +126,14 @@ impl Log {
         self.flush(end_ms);
         let mut merger = self.merger();
         let mut twin = OnDisk::beside(&merger).expect("the job keeps its state in runs");
+        // The twin restarts after most batches, so a quick run gives it only the first ones.
+        let twin_batches = test_scale::count(12, self.batches.len() as u64);
         let (mut outputs, mut state_bytes) = (Outputs::default(), 0);
-        for records in &self.batches {
+        for (at, records) in (0..).zip(&self.batches) {
             let of_batch = apply(&mut merger, records, |_| {});
-            twin.check(records, &of_batch, &merger);
+            if at < twin_batches {
+                twin.check(records, &of_batch, &merger);
+            }
             state_bytes = state_bytes.max(merger.state_size().bytes);
             gather(&mut outputs, of_batch);
         }

@@ -174,7 +174,7 @@ fn sent(rows: &[Row]) -> Vec<Sent> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(120))]
+    #![proptest_config(test_scale::cases(120))]
 
     #[test]
     fn a_query_that_ends_agrees_with_the_model(rows in rows(), window in windows()) {
@@ -214,7 +214,7 @@ proptest! {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(16))]
+    #![proptest_config(test_scale::cases(16))]
 
     #[test]
     fn a_job_agrees_with_the_model_through_restarts(
@@ -294,7 +294,7 @@ fn no_aggregate_is_quadratic_in_its_frame() {
             false,
         ),
     ];
-    for call in CALLS.split("; ") {
+    for call in test_scale::sample(5, CALLS.split("; ")) {
         for (frame, is_job) in frames {
             let [few, many] = [32, 128].map(|count| steps(call, frame, count, is_job));
             assert!(

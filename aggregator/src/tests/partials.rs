@@ -82,7 +82,7 @@ fn tables(plan: Plan, records: &[(Sent, bool)]) -> Vec<String> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(100))]
+    #![proptest_config(test_scale::cases(100))]
 
     #[test]
     fn partials_give_the_outputs_that_rows_give(

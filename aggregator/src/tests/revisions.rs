@@ -63,7 +63,7 @@ fn row(id: usize, (k, v): (&str, &str)) -> String {
 fn a_job_ends_with_the_rows_of_its_query() {
     let value = || select(&["0", "1", "1", "2", "null"][..]);
     for query in QUERIES {
-        proptest!(ProptestConfig::with_cases(12), |(
+        proptest!(test_scale::cases(12), |(
             sides in [select(&["a", "u"][..]), select(&["a", "u"][..])],
             changes in prop::collection::vec(((value(), value()), 0..6usize, 0..4u8), 1..12),
             batch in 1..8usize,

@@ -138,7 +138,7 @@ const CONDITIONS: &[&str] = &[
 ];
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(200))]
+    #![proptest_config(test_scale::cases(200))]
 
     #[test]
     fn rewrites_keep_the_rows_of_a_query(

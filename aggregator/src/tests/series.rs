@@ -390,15 +390,11 @@ fn minutes() -> impl Strategy<Value = Minutes> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig {
-        cases: std::env::var("PROPTEST_CASES").map_or(2, |it| it.parse().unwrap()),
-        max_shrink_iters: 0,
-        ..ProptestConfig::default()
-    })]
+    #![proptest_config(ProptestConfig { max_shrink_iters: 0, ..test_scale::cases(2) })]
 
     #[test]
     fn rules_and_charts_are_those_of_the_wrapped_job(minutes in minutes(), is_late: bool) {
-        for (key, fields) in JOBS {
+        for (key, fields) in test_scale::sample(5, JOBS) {
             check(key, fields, &minutes, is_late);
         }
     }

@@ -292,7 +292,7 @@ fn a_straggler_is_in_one_session_or_late_when_combine_fails_in_the_middle_of_flu
 #[test]
 fn ordered_rows_wait_for_no_further_record_after_combine_has_failed() {
     let plan = plan(&ordered_queries()[0], "");
-    for seed in 0..16 {
+    for seed in 0..test_scale::count(2, 16) {
         let (mut job, mut random) = (Job::new(&plan, 3, seed), Random(seed));
         job.send_orders(0..6);
         job.flush();

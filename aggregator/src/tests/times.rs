@@ -93,7 +93,7 @@ fn rows(statement: &str, records: &[Sent]) -> (Vec<String>, bool) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(300))]
+    #![proptest_config(test_scale::cases(300))]
 
     #[test]
     fn the_origin_of_a_time_changes_no_result(

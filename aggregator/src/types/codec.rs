@@ -369,7 +369,7 @@ mod tests {
     use proptest::prelude::*;
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(64))]
+        #![proptest_config(test_scale::cases(64))]
 
         #[test]
         fn a_prefix_is_skipped_only_if_all_its_bytes_are_there(

@@ -716,6 +716,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(test_scale::cases(256))]
+
         #[test]
         fn quotients_in_128_bits_agree_with_big_integers(left in any_decimal(), right in any_decimal()) {
             let big = |value: Decimal| BigInt::from(value.mantissa);

@@ -143,21 +143,25 @@ impl Job {
 }
 
 fn holds_ten_times_its_memory(sql: &str) {
-    let (text, log) = log_of(KEYS, &format!("sql: {sql}"));
+    // A quick run has a fifth of the keys, and of the memory.
+    let fifths = test_scale::count(1, 5).min(5) as usize;
+    let (keys, memory_bytes) = (KEYS / 5 * fifths as i64, MEMORY_BYTES * fifths / 5);
+    let (text, log) = log_of(keys, &format!("sql: {sql}"));
     let mut expected = Job::in_memory(&text);
     expected.apply(&log).unwrap();
     let (job, peak_bytes) = peak_of(|| {
         let mut job = Job::on_disk(&text);
+        job.merger.set_memory_bytes_max(memory_bytes);
         job.apply(&log).unwrap();
         job
     });
-    assert!(job.merger.counters().results >= KEYS as u64);
+    assert!(job.merger.counters().results >= keys as u64);
     assert_eq!(job.digest.finish(), expected.digest.finish());
-    assert!(job.state_bytes_max >= 10 * MEMORY_BYTES);
+    assert!(job.state_bytes_max >= 10 * memory_bytes);
     assert_eq!(job.merger.state_size().groups, 0);
     assert!(peak_bytes <= PEAK_BYTES_MAX, "{peak_bytes}");
     let left = job.merger.state_bytes();
-    assert!(left.memory <= MEMORY_BYTES, "{left:?}");
+    assert!(left.memory <= memory_bytes, "{left:?}");
 }
 
 const TOTALS: &str = "SELECT k, CHAR_LENGTH(MAX(s)) AS m, SUM(n) AS n FROM s GROUP BY k";
@@ -239,7 +243,7 @@ fn a_join_with_one_hot_key_waits_within_its_memory() {
     let text = "topic: t\ntime: record\nforget_after: 1d\nsql: SELECT a.s, b.n \
                 FROM (SELECT * FROM s WHERE n >= 0) AS a \
                 JOIN (SELECT * FROM s WHERE n < 0) AS b ON a.k = b.k";
-    for (width, rows) in [(1, 300_000), (1_000, 30_000)] {
+    for (width, rows) in test_scale::sample(1, [(1_000, 30_000), (1, 300_000)]) {
         let plan = Arc::new(compile("t", text).unwrap());
         let (mut combiner, mut log) = (Combiner::new(plan, CombinerConfig::new(1, 1)), Vec::new());
         combiner.assign_source(0, 0, 0, START_MS);

@@ -1,4 +1,4 @@
-//! Random declarations on random records. `BUDGET_SEEDS=100..200` chooses other seeds.
+//! Random declarations on random records. `BUDGET_SEEDS=200` runs more seeds.
 
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -118,9 +118,7 @@ fn case() -> impl Strategy<Value = Case> {
 
 #[test]
 fn random_jobs_stay_within_their_budget() {
-    let seeds = std::env::var("BUDGET_SEEDS").unwrap_or_else(|_| "0..16".to_owned());
-    let (from, to) = seeds.split_once("..").expect("BUDGET_SEEDS is FROM..TO");
-    for seed in from.parse::<u64>().unwrap()..to.parse().unwrap() {
+    for seed in test_scale::seeds("BUDGET", 2, 16) {
         let bytes = [seed.to_le_bytes(); 4].concat();
         let random = TestRng::from_seed(RngAlgorithm::ChaCha, &bytes);
         let mut runner = TestRunner::new_with_rng(Config::default(), random);

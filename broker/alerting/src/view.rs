@@ -254,6 +254,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(test_scale::cases(256))]
+
         #[test]
         fn any_group_is_in_the_link_or_is_searched_for(shop in "(?s).{0,20}|.{300,1200}") {
             let mut change = change("", State::Firing);

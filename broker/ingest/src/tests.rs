@@ -473,6 +473,8 @@ const SAMPLES: [&str; 3] = [
 ];
 
 proptest! {
+    #![proptest_config(test_scale::cases(256))]
+
     #[test]
     fn lines_keep_their_order_across_batches(lengths in prop::collection::vec(0..1900_usize, 1..40)) {
         let lines = lengths.iter().enumerate();

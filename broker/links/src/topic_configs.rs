@@ -346,6 +346,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(test_scale::cases(256))]
+
         /// Each party sets and removes values of its own range, so a value shows who has set it.
         #[test]
         fn the_link_comes_before_the_operator_and_the_operator_before_the_source(

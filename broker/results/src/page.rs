@@ -147,6 +147,8 @@ mod tests {
     use super::*;
 
     proptest! {
+        #![proptest_config(test_scale::cases(256))]
+
         #[test]
         fn pages_have_the_latest_revisions_in_order(
             log in prop::collection::vec((1..8i64, 0..4u8, any::<bool>()), 0..60),

@@ -163,7 +163,7 @@ async fn a_new_topic_of_the_same_name_has_its_own_results() {
 
 #[tokio::test(start_paused = true)]
 async fn pages_have_every_result_once_and_in_order() {
-    for seed in 0..40 {
+    for seed in 0..test_scale::count(5, 40) {
         let mut random = Random(seed);
         let partitions = 1 + random.below(3) as usize;
         let world = World::new(partitions);

@@ -19,6 +19,8 @@ use super::throttle::Throttles;
 use super::*;
 
 proptest! {
+    #![proptest_config(test_scale::cases(256))]
+
     #[test]
     fn acls_are_judged_as_by_reading_all_of_them(changes in vec(change(), 0..80)) {
         judge_as_the_model(changes);

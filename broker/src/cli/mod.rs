@@ -54,11 +54,15 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::{Args, CommandFactory, Parser, Subcommand};
+use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use streamgauge_client::{Client, ClientError, ClientOptions, ClientSecurity};
 use tracing_subscriber::EnvFilter;
 
 use error::CommandError;
+
+/// `demo` and `serve` print this in a build with the profile `dev`.
+const UNOPTIMISED: &str =
+    "this build is not optimised; for real loads, use cargo build --release or cargo install";
 
 /// A Kafka-compatible broker with built-in windowed aggregation.
 #[derive(Debug, Parser)]
@@ -204,7 +208,18 @@ impl ConnectArgs {
 
 /// Runs the program with the process's arguments.
 pub fn main() -> ExitCode {
-    match run(Cli::parse().command) {
+    exit_code(run(Cli::parse().command))
+}
+
+/// Like [`main`], with the commit after the number in `--version`.
+pub fn main_with_commit(commit: &str) -> ExitCode {
+    let version: &str = format!("{} ({commit})", env!("CARGO_PKG_VERSION")).leak();
+    let cli = Cli::from_arg_matches(&command().version(version).get_matches());
+    exit_code(run(cli.unwrap_or_else(|error| error.exit()).command))
+}
+
+fn exit_code(outcome: Result<(), CommandError>) -> ExitCode {
+    match outcome {
         Ok(()) | Err(CommandError::OutputClosed) => ExitCode::SUCCESS,
         Err(CommandError::Told) => ExitCode::FAILURE,
         Err(error) => {

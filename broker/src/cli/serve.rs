@@ -71,6 +71,9 @@ enum LogFormatArg {
 
 pub(super) async fn run(config: BrokerConfig) -> Result<(), CommandError> {
     log_as_configured(&config)?;
+    if cfg!(debug_assertions) {
+        tracing::info!("{}", super::UNOPTIMISED);
+    }
     // Records and credentials are for the owner of the files alone.
     rustix::process::umask(Mode::RWXG | Mode::RWXO);
     server::serve(config).await.map_err(|error| match error {

@@ -78,6 +78,8 @@ mod tests {
     use super::*;
 
     proptest! {
+        #![proptest_config(test_scale::cases(256))]
+
         /// Each partition pauses for some milliseconds before each of its uploads.
         #[test]
         fn no_period_has_more_than_the_rate_and_one_object(

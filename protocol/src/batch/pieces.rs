@@ -424,7 +424,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(12))]
+        #![proptest_config(test_scale::cases(12))]
         #[test]
         fn pieces_have_the_records_and_the_errors_of_the_whole_batch(
             codec in prop::sample::select(Compression::ALL.to_vec()),

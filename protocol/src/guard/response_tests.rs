@@ -145,7 +145,7 @@ fn a_long_config_value_passes() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(4096))]
+    #![proptest_config(test_scale::cases(4096))]
     #[test]
     fn a_damaged_response_never_aborts_or_panics(
         (api, version, codec) in select(negotiable().collect::<Vec<_>>()),

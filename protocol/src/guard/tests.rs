@@ -121,7 +121,7 @@ fn too_many_elements_are_refused() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(512))]
+    #![proptest_config(test_scale::cases(512))]
     #[test]
     fn what_passes_after_damage_decodes_without_harm(
         api in 0..APIS.len(), version in 0i16..19, flips in proptest::collection::vec((any::<u16>(), any::<u8>()), 1..6), noise in any::<bool>(),

@@ -157,6 +157,8 @@ fn tags_from_the_future_are_passed_over() {
 }
 
 proptest! {
+    #![proptest_config(test_scale::cases(256))]
+
     #[test]
     fn any_bytes_are_read_or_refused(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
         let _ = Newer::<OffsetCommitRequest>::decode(&mut &bytes[..], 10);

@@ -59,6 +59,8 @@ fn a_file_of_superseded_states_is_written_anew() {
 }
 
 proptest! {
+    #![proptest_config(test_scale::cases(256))]
+
     #[test]
     fn what_was_synced_survives_a_crash(
         steps in prop::collection::vec((0i32..4, 1u64..100, any::<bool>()), 1..40),

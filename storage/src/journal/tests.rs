@@ -189,6 +189,8 @@ fn a_hole_before_a_later_copy_is_no_torn_tail() {
 }
 
 proptest! {
+    #![proptest_config(test_scale::cases(256))]
+
     #[test]
     fn a_loss_of_power_neither_loses_synced_entries_nor_brings_cut_ones_back(
         steps in prop::collection::vec((0..12, 0..2usize, 1..700usize), 1..80),

@@ -442,7 +442,7 @@ fn entries(log: &Log) -> Vec<Entry> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(256))]
+    #![proptest_config(test_scale::cases(256))]
 
     #[test]
     fn histories_with_faults_agree_with_a_model(steps in prop::collection::vec(step(), 1..60)) {

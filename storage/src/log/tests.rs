@@ -610,7 +610,7 @@ fn check_history(steps: Vec<Step>) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(256))]
+    #![proptest_config(test_scale::cases(256))]
 
     #[test]
     fn recovery_yields_a_prefix_that_holds_all_that_was_synced(

@@ -193,7 +193,7 @@ impl Host {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(96))]
+    #![proptest_config(test_scale::cases(96))]
 
     #[test]
     fn readers_are_told_of_what_was_aborted_whatever_happens_to_the_log(

@@ -235,6 +235,8 @@ fn the_compaction_lags_count_from_the_write() {
 }
 
 proptest! {
+    #![proptest_config(test_scale::cases(256))]
+
     /// The newest record of a key stays for `retention.ms`, and no record outlives that by more
     /// than the span of a segment.
     #[test]

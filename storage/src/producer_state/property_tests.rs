@@ -116,7 +116,7 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(128))]
+    #![proptest_config(test_scale::cases(128))]
 
     #[test]
     fn verdicts_are_those_of_a_search_through_the_whole_log(

@@ -31,7 +31,10 @@ fn random_queries_have_the_answers_of_prometheus() {
     let Some(package) = debian("prometheus").filter(|_| !only_streamgauge("PromQL")) else {
         return;
     };
-    let (seed, count) = (variable("PROMQL_SEED", 1), variable("PROMQL_QUERIES", 500));
+    let (seed, count) = (
+        variable("PROMQL_SEED", 1),
+        variable("PROMQL_QUERIES", test_scale::count(200, 500)),
+    );
     let mut random = Random::new(seed);
     let samples = Samples::new(&mut random);
     let broker = Broker::start("promql");

@@ -10,7 +10,7 @@ use streamgauge_tests::http::get_json;
 use streamgauge_tests::process::{poll, run_with_input};
 
 use super::{FIRST_LEVEL, INPUTS, JOBS, inputs, outputs, scenario, wait_until_read};
-use crate::scenario::Scenario;
+use crate::scenario::{ENDINGS, Scenario};
 use crate::{TIME_MAX, raise_level, say};
 
 /// The first level with the current planner.
@@ -64,7 +64,8 @@ fn every_operator_continues_while_the_level_is_raised() {
         },
         ..scenario(FIRST_LEVEL)
     };
-    scenario.upgrade_as("raised", |broker| {
+    let endings = test_scale::sample(1, ENDINGS.into_iter().rev());
+    scenario.upgrade_as("raised", &endings, |broker| {
         wait_until_read(broker);
         check_unchanged(broker, false);
         wait_until_on_disk(broker);

@@ -37,9 +37,6 @@ use streamgauge::replication::membership::Membership;
 use tally::{Ended, Tally};
 use world::{World, watch_panics};
 
-/// `tests/long.sh --all` runs the seeds that follow these.
-const SEEDS: u64 = 8;
-
 /// How long faults happen in a run, in simulated milliseconds.
 const TROUBLE_MS: u64 = 40_000;
 
@@ -53,43 +50,58 @@ struct Scenario {
     test: &'static str,
     /// The variable that names a single seed.
     variable: &'static str,
+    /// So many seeds meet every situation that the test requires.
     seeds: u64,
+    quick_seeds: u64,
+    full_seeds: u64,
 }
 
 const PROMISES: Scenario = Scenario {
     test: "whatever_fails_promises_are_kept",
     variable: "SIMULATION_SEED",
-    seeds: SEEDS,
+    seeds: 8,
+    quick_seeds: 2,
+    full_seeds: 60,
 };
 
 const ALERTS: Scenario = Scenario {
     test: "receivers_hear_of_alerts_or_of_blindness",
     variable: "ALERTS_SEED",
     seeds: alerts::SEEDS,
+    quick_seeds: 1,
+    full_seeds: 28,
 };
 
 const ROUTING: Scenario = Scenario {
     test: "alerts_follow_their_routes",
     variable: "ROUTING_SEED",
     seeds: alerts::routing::SEEDS,
+    quick_seeds: 1,
+    full_seeds: 28,
 };
 
 const LOST_DISKS: Scenario = Scenario {
     test: "a_lost_disk_breaks_no_promise",
     variable: "DISKS_SEED",
     seeds: 1,
+    quick_seeds: 1,
+    full_seeds: 16,
 };
 
 const TIERS: Scenario = Scenario {
     test: "tiered_records_stay_readable",
     variable: "TIERS_SEED",
     seeds: tiers::SEEDS,
+    quick_seeds: 1,
+    full_seeds: 30,
 };
 
 const SHARES: Scenario = Scenario {
     test: "shared_records_are_finished_once",
     variable: "SHARES_SEED",
     seeds: shares::SEEDS,
+    quick_seeds: 1,
+    full_seeds: 30,
 };
 
 /// One broker loses its disk twice, the second time while it may still be copying its replicas.
@@ -183,22 +195,21 @@ fn run(scenario: Scenario, seed: u64, trouble_ms: u64, log: &str) -> Ended {
 }
 
 /// Runs the seeds that the environment asks for. Returns their number and the sum of their tallies,
-/// if they are at least as many as by default.
+/// if they are at least [`Scenario::seeds`].
 fn run_all(scenario: Scenario, body: fn(u64) -> Ended) -> Option<(u64, Tally)> {
     if let Some(seed) = number_from_environment(scenario.variable) {
         run_here(scenario, seed, body);
         return None;
     }
-    let first = number_from_environment("SIMULATION_FIRST").unwrap_or(0);
-    let seeds = number_from_environment("SIMULATION_SEEDS").unwrap_or(scenario.seeds);
-    let next = AtomicU64::new(first);
+    let range = test_scale::seeds("SIMULATION", scenario.quick_seeds, scenario.full_seeds);
+    let (next, seeds) = (AtomicU64::new(range.start), range.end - range.start);
     let sum = Mutex::new(Tally::default());
     std::thread::scope(|scope| {
         for _ in 0..2 {
             scope.spawn(|| {
                 loop {
                     let seed = next.fetch_add(1, Ordering::Relaxed);
-                    if seed >= first + seeds {
+                    if seed >= range.end {
                         return;
                     }
                     let ended = run(scenario, seed, TROUBLE_MS, "off");
@@ -291,7 +302,7 @@ fn shared_records_are_finished_once() {
 /// Otherwise a seed that fails could not be looked into.
 #[test]
 fn a_seed_is_one_run() {
-    for seed in [3, 4] {
+    for seed in test_scale::sample(1, [4, 3]) {
         let once = run(PROMISES, seed, 8_000, "off");
         let again = run(PROMISES, seed, 8_000, "info");
         assert_eq!(once, again, "seed {seed}");

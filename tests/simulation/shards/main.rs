@@ -20,7 +20,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use world::World;
 
-/// `tests/long.sh --all` runs the seeds that follow these.
+/// So many seeds have every kind of history.
 const SEEDS: u64 = 16;
 const STEPS: u64 = 300;
 
@@ -142,10 +142,10 @@ fn whatever_fails_promises_are_kept() {
         println!("{:?}", run(seed));
         return;
     }
-    let first = number_from_environment("SIMULATION_FIRST").unwrap_or(0);
-    let seeds = number_from_environment("SIMULATION_SEEDS").unwrap_or(SEEDS);
+    let range = test_scale::seeds("SIMULATION", 2, 300);
+    let seeds = range.end - range.start;
     let sum = Mutex::new(Tally::default());
-    on_all_cores(first..first + seeds, |seed| {
+    on_all_cores(range, |seed| {
         named(&format!("SIMULATION_SEED={seed}"), || {
             let tally = run(seed);
             let mut sum = sum.lock().expect("adding does not fail");
@@ -168,13 +168,7 @@ fn whatever_fails_promises_are_kept() {
 /// These histories have their own seeds, so that the others meet disks that refuse writes.
 #[test]
 fn full_disks_end_up_freed() {
-    let only = number_from_environment("SIMULATION_SEED");
-    let first = only.or(number_from_environment("SIMULATION_FIRST"));
-    let seeds = only
-        .map(|_| 1)
-        .or(number_from_environment("SIMULATION_SEEDS"));
-    let (first, seeds) = (first.unwrap_or(0), seeds.unwrap_or(SEEDS / 2));
-    on_all_cores(first..first + seeds, |seed| {
+    on_all_cores(test_scale::seeds("SIMULATION", 1, 8), |seed| {
         named(&format!("SIMULATION_SEED={seed}"), || match seed % 8 {
             7 => space::run_random(seed),
             _ => space::run_until_freed(seed),
@@ -205,7 +199,7 @@ fn power_may_fail_at_every_operation_of_the_disk() {
     history(&mut world);
     let operations = world.nodes[0].disk.operations() - first;
     assert!(operations > 50, "a history of {operations} operations");
-    for after in 0..operations {
+    for after in test_scale::sample(20, 0..operations) {
         named(&format!("power fails after {after} operations"), || {
             let mut world = World::new(7, 1);
             world.start().expect("an empty disk takes a broker");

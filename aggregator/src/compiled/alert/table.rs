@@ -255,6 +255,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(test_scale::cases(256))]
+
         #[test]
         fn timers_give_the_same_changes_as_an_evaluation_in_every_tick(
             rows in prop::collection::btree_map(0..TICKS, prop::option::of(0..8i64), 0..20),

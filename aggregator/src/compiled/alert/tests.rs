@@ -684,6 +684,8 @@ enum Event {
 }
 
 proptest! {
+    #![proptest_config(test_scale::cases(256))]
+
     #[test]
     fn a_silence_at_once_is_the_same_as_window_by_window(
         (expr, recover) in (0..3usize, any::<bool>()),

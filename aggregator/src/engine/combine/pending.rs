@@ -449,7 +449,7 @@ mod tests {
     use crate::windowing::window::WindowAssigner;
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(2000))]
+        #![proptest_config(test_scale::cases(2000))]
 
         #[test]
         fn a_row_with_summaries_leaves_like_one_with_accumulators(

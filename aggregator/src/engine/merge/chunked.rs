@@ -122,6 +122,8 @@ mod tests {
     use super::*;
 
     proptest! {
+        #![proptest_config(test_scale::cases(256))]
+
         #[test]
         fn it_behaves_like_a_vector(steps in prop::collection::vec((0..3, 0..100usize), 0..200)) {
             let (mut chunked, mut model) = (Chunked::new(), Vec::new());

@@ -124,6 +124,8 @@ mod tests {
     use super::*;
 
     proptest! {
+        #![proptest_config(test_scale::cases(256))]
+
         #[test]
         fn an_index_has_what_was_inserted_and_not_removed(
             hashes in prop::collection::vec(0..60u64, 40),

@@ -146,6 +146,8 @@ mod tests {
     use super::*;
 
     proptest! {
+        #![proptest_config(test_scale::cases(256))]
+
         #[test]
         fn groups_come_once_each_by_key_and_then_by_name(
             keys in prop::collection::vec("(a{9}|b{8}|\\x00|é){0,7}", 0..200),

@@ -350,6 +350,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(test_scale::cases(256))]
+
         #[test]
         fn the_buffer_changes_neither_the_order_nor_the_size(
             steps in prop::collection::vec((0..40, -30..30i64, 0..3i64, 0..90usize), 0..400),

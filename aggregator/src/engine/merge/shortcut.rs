@@ -121,7 +121,7 @@ mod tests {
     use crate::windowing::window::WindowAssigner;
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(2000))]
+        #![proptest_config(test_scale::cases(2000))]
 
         #[test]
         fn the_shortcut_gives_the_state_that_unpacking_does(

@@ -118,6 +118,8 @@ mod tests {
     use super::*;
 
     proptest! {
+        #![proptest_config(test_scale::cases(256))]
+
         #[test]
         fn slots_keep_their_values_and_only_the_pages_that_have_any(
             removals in prop::collection::vec(prop::option::weighted(0.7, 0..14usize), 0..200),

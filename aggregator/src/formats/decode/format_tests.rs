@@ -721,7 +721,7 @@ fn mistakes_in_a_format_are_named() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
+    #![proptest_config(test_scale::cases(64))]
 
     #[test]
     fn damaged_values_are_refused_or_read_like_their_json(

@@ -312,6 +312,8 @@ fn the_children_of_a_faulty_list_are_found() {
 }
 
 proptest! {
+    #![proptest_config(test_scale::cases(256))]
+
     #[test]
     fn decoding_agrees_with_serde_json(
         members in prop::collection::vec((KEYS, any_json()), 0..4),
@@ -530,7 +532,7 @@ fn any_records() -> impl Strategy<Value = Vec<AnyRecord>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(1000))]
+    #![proptest_config(test_scale::cases(1000))]
 
     #[test]
     fn a_row_that_has_seen_other_records_decodes_like_a_new_one(

@@ -80,6 +80,8 @@ fn a_name_that_avro_lacks_is_refused() {
 }
 
 proptest! {
+    #![proptest_config(test_scale::cases(256))]
+
     #[test]
     fn values_survive(bits: u64, mantissa: i128, scale in 0u32..=38, text: String) {
         let decimal = Decimal::new(mantissa / 2, scale).unwrap();

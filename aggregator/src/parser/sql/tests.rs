@@ -73,6 +73,8 @@ fn other_fields_of_the_declaration_work_with_a_statement() {
 }
 
 proptest! {
+    #![proptest_config(test_scale::cases(256))]
+
     #[test]
     fn no_order_of_words_stops_the_reader(picks in vec(0..WORDS.len(), 0..60)) {
         let words: Vec<&str> = picks.iter().map(|pick| WORDS[*pick]).collect();

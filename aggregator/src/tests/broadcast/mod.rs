@@ -479,6 +479,8 @@ fn run(rigs: &mut [Rig; 2], versions: Versions, steps: Vec<Step>) {
 }
 
 proptest! {
+    #![proptest_config(test_scale::cases(256))]
+
     #[test]
     fn lookups_in_combine_give_the_outputs_of_those_in_merge(
         (query, parallelism) in (select(queries()), 1..4),

@@ -95,7 +95,7 @@ impl Rig {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(96))]
+    #![proptest_config(test_scale::cases(96))]
 
     #[test]
     fn joined_events_give_the_outputs_of_lookups_in_merge(

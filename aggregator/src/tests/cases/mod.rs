@@ -36,7 +36,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
-pub use queries::queries;
+pub use queries::{Query, declarations, queries};
 use session::Session;
 pub use session::evaluate;
 
@@ -72,7 +72,7 @@ fn every_file_in_testdata_passes() {
     assert!(report.is_empty(), "\n{report}");
 }
 
-fn files_below(folder: &Path) -> Vec<PathBuf> {
+pub fn files_below(folder: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();
     for entry in fs::read_dir(folder).unwrap() {
         match entry.unwrap().path() {

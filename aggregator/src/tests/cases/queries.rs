@@ -1,4 +1,4 @@
-//! Collects the jobs of the cases with their records, for the test of spellings.
+//! Collects the jobs of the cases with their records, for the tests of spellings and signatures.
 
 use std::fs;
 use std::path::Path;
@@ -19,6 +19,21 @@ pub struct Query {
 
 /// The jobs that get records, in the files whose path contains `filter`.
 pub fn queries(filter: &str) -> Vec<Query> {
+    let mut queries = all_queries(filter);
+    queries.retain(|query| !query.records.is_empty());
+    queries
+}
+
+/// The file and the declaration of every job, also of the invalid ones.
+pub fn declarations() -> Vec<(String, String)> {
+    let jobs = all_queries("").into_iter();
+    let jobs = jobs.filter_map(|it| Some((it.name.split_once(':')?.0.to_owned(), it.declaration)));
+    let mut jobs = Vec::from_iter(jobs);
+    jobs.dedup();
+    jobs
+}
+
+fn all_queries(filter: &str) -> Vec<Query> {
     let (root, mut queries) = (Path::new(env!("CARGO_MANIFEST_DIR")), Vec::new());
     for path in files_below(&root.join("testdata")) {
         let file = path.strip_prefix(root).unwrap().display().to_string();
@@ -54,7 +69,6 @@ pub fn queries(filter: &str) -> Vec<Query> {
             queries.push(query);
         }
     }
-    queries.retain(|query| !query.records.is_empty());
     queries
 }
 

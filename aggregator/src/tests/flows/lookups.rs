@@ -16,6 +16,8 @@ const SINKS: &[&str] = &[
 ];
 
 proptest! {
+    #![proptest_config(test_scale::cases(256))]
+
     #[test]
     fn both_planners_look_up_the_same_rows(
         [first, second] in prop::array::uniform2(select(&["inner", "left"][..])),

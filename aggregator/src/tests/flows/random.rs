@@ -77,6 +77,8 @@ fn declaration(joins: [Join; 2], disorder_ms: i64, aggregates: bool) -> String {
 }
 
 proptest! {
+    #![proptest_config(test_scale::cases(256))]
+
     #[test]
     fn joins_give_what_nested_loops_give(
         joins in prop::array::uniform2((0..4usize, 0..12i64, 0..12i64)),

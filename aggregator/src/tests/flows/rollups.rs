@@ -392,7 +392,7 @@ fn one_of(choices: &'static [&'static str]) -> impl Strategy<Value = &'static st
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(128))]
+    #![proptest_config(test_scale::cases(128))]
 
     /// The oracle is the same job without `Latest`, over the final results of its source.
     #[test]

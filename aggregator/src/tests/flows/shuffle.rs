@@ -135,7 +135,7 @@ fn feed(
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(48))]
+    #![proptest_config(test_scale::cases(48))]
 
     #[test]
     fn joins_by_different_keys_agree_in_any_number_of_partitions(
@@ -162,6 +162,8 @@ proptest! {
 }
 
 proptest! {
+    #![proptest_config(test_scale::cases(256))]
+
     #[test]
     fn each_derived_partition_gets_what_a_single_internal_partition_writes_to_it(
         [first, second] in prop::array::uniform2(select(KINDS)),
@@ -258,6 +260,8 @@ const NESTED: &[(&str, &str, bool)] = &[
 ];
 
 proptest! {
+    #![proptest_config(test_scale::cases(256))]
+
     #[test]
     fn a_nested_query_with_one_key_runs_in_every_partition(
         (query, key, is_copartitioned) in select(NESTED),

@@ -26,6 +26,8 @@ fn the_statements_on_the_pages_for_users_are_taken() {
 }
 
 proptest! {
+    #![proptest_config(test_scale::cases(256))]
+
     #[test]
     fn no_change_of_words_stops_the_reader(text: Index, changes: [(Index, Index); 2]) {
         let text = *text.get(&documented());

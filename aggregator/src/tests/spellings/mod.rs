@@ -22,7 +22,7 @@ use std::env;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use super::cases::queries;
+use super::cases::{self, Query};
 use super::trees::Sent;
 use crate::compiled::plan::Plan;
 use crate::engine::health::{Warning, WarningKind};
@@ -36,9 +36,9 @@ use texts::Statement;
 
 #[test]
 fn the_jobs_of_the_cases_agree_in_all_spellings() {
-    let filter = env::var("CASES").unwrap_or_default();
+    let (queries, are_all) = queries(12);
     let mut report = Report::default();
-    let queries = queries(&filter).into_iter();
+    let queries = queries.into_iter();
     for query in queries.filter(|it| !it.declaration.contains("# streamgauge:")) {
         let job = Declaration::parse_all(&query.declaration, "t.yaml").unwrap();
         report.check(&Case {
@@ -53,12 +53,12 @@ fn the_jobs_of_the_cases_agree_in_all_spellings() {
         });
     }
     let shares = [80, 90, 25, 75, 75, 30, 65];
-    report.conclude(filter.is_empty().then_some(shares));
+    report.conclude(are_all.then_some(shares));
 }
 
 #[test]
 fn random_jobs_agree_in_all_spellings() {
-    let (seeds, mut report) = (seeds(99), Report::default());
+    let (seeds, mut report) = (seeds(8, 99), Report::default());
     seeds.clone().for_each(|it| report.check(&random::case(it)));
     let shares = [65, 90, 25, 70, 70, 40, 65];
     report.conclude((seeds.count() >= 99).then_some(shares));
@@ -66,23 +66,41 @@ fn random_jobs_agree_in_all_spellings() {
 
 #[test]
 fn a_job_without_a_bound_agrees_with_its_query_on_stored_records_in_any_order() {
-    let (seeds, mut report) = (seeds(240), Report::default());
+    let (seeds, mut report) = (seeds(16, 240), Report::default());
     (seeds.clone()).for_each(|it| report.check_stored(&random::unordered_case(it)));
     report.conclude((seeds.count() >= 99).then_some([0, 90, 0, 0, 0, 0, 65]));
 }
 
-fn seeds(count: u64) -> Range<u64> {
-    let number = |name| env::var(name).ok().map(|it| it.parse::<u64>().unwrap());
-    match number("SPELLINGS_SEED") {
-        Some(seed) => seed..seed + 1,
-        None => 0..number("SPELLINGS_SEEDS").unwrap_or(count),
+/// A random job of either grammar. Most statements declare their tables.
+pub fn generated_declaration(seed: u64) -> String {
+    let case = match seed % 2 {
+        0 => random::case(seed / 2),
+        _ => sharded::case_with_stages(seed / 2).1,
+    };
+    let tables = case.tables.get(Random(!seed).below(2) as usize);
+    let tables = tables.map_or(String::new(), |it| it.replace('\n', " "));
+    (case.declaration).replace("sql: \"", &format!("sql: \"{tables}"))
+}
+
+fn seeds(quick: u64, full: u64) -> Range<u64> {
+    test_scale::seeds("SPELLINGS", quick, full)
+}
+
+/// The jobs of the files that `CASES` selects, or else a sample. The flag says that these are all.
+fn queries(quick: usize) -> (Vec<Query>, bool) {
+    match env::var("CASES") {
+        Ok(filter) => (cases::queries(&filter), false),
+        Err(_) => (
+            test_scale::sample(quick, cases::queries("")),
+            test_scale::is_full(),
+        ),
     }
 }
 
 /// True under `tests/long.sh --all`, and if the seeds are chosen.
 fn is_full_run() -> bool {
-    let names = ["SPELLINGS_FULL", "SPELLINGS_SEED", "SPELLINGS_SEEDS"];
-    names.iter().any(|name| env::var_os(name).is_some())
+    let names = ["SPELLINGS_SEED", "SPELLINGS_SEEDS"];
+    test_scale::is_full() || names.iter().any(|name| env::var_os(name).is_some())
 }
 
 /// The checks of a run whose operators another run has checked.

@@ -1,15 +1,13 @@
 //! A job with a layout gives the results, late records and dead letters of a single partition.
 
-use std::env;
 use std::ops::Range;
 
 use super::random::{self, Random};
 use super::runs::{self, Arrival, Checks, Outcome};
-use super::{Case, is_full_run, repeated, seeds, without, without_panic};
+use super::{Case, is_full_run, queries, repeated, seeds, without, without_panic};
 use crate::compiled::plan::Plan;
 use crate::compiled::tree::Kind;
 use crate::query::declaration::Declaration;
-use crate::tests::cases::queries;
 
 /// Queries over the topics of `random.rs`, each after the number of partitions of its stages with a
 /// parallelism of 3 and two derived partitions. `~` adds a field to the declaration.
@@ -100,9 +98,9 @@ const ARRIVALS: [Arrival; 3] = [Arrival::Live, Arrival::Backlog, Arrival::Quiet]
 
 #[test]
 fn the_jobs_of_the_cases_agree_in_any_number_of_partitions() {
-    let filter = env::var("CASES").unwrap_or_default();
+    let (queries, are_all) = queries(24);
     let (mut report, base) = (Report::of_many(), random::case(0));
-    for (seed, query) in (0..).zip(queries(&filter)) {
+    for (seed, query) in (0..).zip(queries) {
         let case = Case {
             name: query.name,
             declaration: query.declaration,
@@ -112,32 +110,25 @@ fn the_jobs_of_the_cases_agree_in_any_number_of_partitions() {
         };
         report.check(&case, seed);
     }
-    report.conclude(if filter.is_empty() { 50 } else { 0 });
+    report.conclude(if are_all { 50 } else { 0 });
 }
 
 #[test]
 fn random_jobs_agree_in_any_number_of_partitions() {
     let mut report = Report::default();
-    seeds(80).for_each(|seed| report.check(&random::case(seed), seed));
-    report.conclude(if seeds(80).count() > 1 { 60 } else { 0 });
+    seeds(8, 80).for_each(|seed| report.check(&random::case(seed), seed));
+    report.conclude(if seeds(8, 80).count() >= 80 { 60 } else { 0 });
 }
 
 #[test]
 fn operators_with_keys_are_sharded_and_agree_with_one_partition() {
-    let (mut report, forms) = (Report::default(), Vec::from_iter(FORMS.trim().lines()));
-    for seed in seeds_of_forms(forms.len()) {
-        let (stages, form) = forms[seed as usize % forms.len()].split_once(": ").unwrap();
-        let (form, fields) = form.split_once(" ~ ").unwrap_or((form, ""));
-        let tables = if form.contains("upserts") {
-            UPSERTS
-        } else {
-            ""
-        };
-        let case = random::case_of(&format!("{tables}{form}"), fields, seed);
+    let mut report = Report::default();
+    for seed in seeds_of_forms(FORMS.trim().lines().count()) {
+        let (stages, case) = case_with_stages(seed);
         let layout = plan(&case).map(|plan| plan.layout_for(3, false, 2).unwrap());
         let found = layout.map(|it| Vec::from_iter(it.stages.iter().map(i32::to_string)).join(" "));
         if found.as_deref() != Ok(stages) {
-            (report.failures).push(format!("{found:?} for {stages}: {form}\n"));
+            (report.failures).push(format!("{found:?} for {stages}: {}\n", case.declaration));
         }
         if found.is_ok() {
             report.check(&case, seed);
@@ -146,9 +137,25 @@ fn operators_with_keys_are_sharded_and_agree_with_one_partition() {
     report.conclude(0);
 }
 
-/// One seed for each of so many forms, or two in a full run.
+/// A case of one of the [`FORMS`], after the partitions of its stages.
+pub(super) fn case_with_stages(seed: u64) -> (&'static str, Case) {
+    let forms = Vec::from_iter(FORMS.trim().lines());
+    let (stages, form) = forms[seed as usize % forms.len()].split_once(": ").unwrap();
+    let (form, fields) = form.split_once(" ~ ").unwrap_or((form, ""));
+    let tables = if form.contains("upserts") {
+        UPSERTS
+    } else {
+        ""
+    };
+    (
+        stages,
+        random::case_of(&format!("{tables}{form}"), fields, seed),
+    )
+}
+
+/// A full run has two seeds for each of so many forms.
 pub(super) fn seeds_of_forms(count: usize) -> Range<u64> {
-    seeds(count as u64 * if is_full_run() { 2 } else { 1 })
+    seeds(count.div_ceil(12) as u64, 2 * count as u64)
 }
 
 pub(super) fn plan(case: &Case) -> Result<Plan, String> {

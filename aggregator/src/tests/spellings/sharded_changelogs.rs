@@ -54,7 +54,7 @@ fn rollups_agree_in_any_number_of_partitions() {
         UpsertKey::Key,
         UpsertKey::Session,
     ];
-    for seed in seeds((keys.len() * forms.len()) as u64) {
+    for seed in seeds(3, (keys.len() * forms.len()) as u64) {
         let (stages, fields) = forms[seed as usize % forms.len()].split_once(": ").unwrap();
         let mut case = random::case(seed);
         let from = match fields.contains("from:") {

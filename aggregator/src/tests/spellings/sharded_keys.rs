@@ -1,20 +1,18 @@
 //! An operator that has a key runs in several tasks, also if the derived topic has one partition.
 
 use std::collections::BTreeSet;
-use std::env;
 
-use super::{random, seeds, sharded_views};
+use super::{queries, random, seeds, sharded_views};
 use crate::compiled::plan::Plan;
 use crate::compiled::tree::{Kind, Local, Stages};
 use crate::query::declaration::Declaration;
-use crate::tests::cases::queries;
 
 #[test]
 fn an_operator_with_a_key_has_several_tasks() {
-    let cases = queries(&env::var("CASES").unwrap_or_default()).into_iter();
+    let cases = queries(100).0.into_iter();
     let cases = cases.map(|it| it.declaration);
-    let views = seeds(sharded_views::SHAPES).map(sharded_views::case);
-    let random = seeds(400).map(random::case).chain(views);
+    let views = seeds(8, sharded_views::SHAPES).map(sharded_views::case);
+    let random = seeds(40, 400).map(random::case).chain(views);
     let texts = BTreeSet::from_iter(cases.chain(random.map(|it| it.declaration)));
     let mut failures = Vec::new();
     for text in texts {

@@ -61,7 +61,7 @@ fn lookups_in_views_agree_in_any_number_of_partitions() {
 }
 
 fn check(forms: &str, query: impl Fn(&str) -> String, records: fn(&mut Random) -> Vec<Sent>) {
-    let (mut report, forms) = (Report::default(), Vec::from_iter(forms.trim().lines()));
+    let (mut report, forms) = (Report::of_many(), Vec::from_iter(forms.trim().lines()));
     let mut wrong_stages = Vec::new();
     for seed in seeds_of_forms(forms.len()) {
         let (stages, form) = forms[seed as usize % forms.len()].split_once(": ").unwrap();

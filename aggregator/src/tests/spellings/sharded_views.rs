@@ -10,7 +10,7 @@ use super::random::{self, Random};
 use super::runs::{self, Arrival, Checks};
 use super::sharded::{Report, plan};
 use super::sharded_changelogs::{START_MS, sent};
-use super::{Case, is_full_run, seeds};
+use super::{Case, seeds};
 use crate::tests::trees::Sent;
 use crate::types::timestamp::timestamp_text;
 
@@ -79,13 +79,8 @@ fn the_queues_in_a_view_leave_its_current_rows_as_they_are() {
     }
 }
 
-/// By default, each view has two of the inputs.
 fn shapes() -> Range<u64> {
-    seeds(if is_full_run() {
-        SHAPES
-    } else {
-        2 * VIEWS.len() as u64
-    })
+    seeds(1, SHAPES)
 }
 
 pub(super) fn case(seed: u64) -> Case {

@@ -207,7 +207,7 @@ fn in_tasks(plan: &Plan, records: Vec<(i32, BatchBuilder, bool)>, seed: u64) -> 
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(200))]
+    #![proptest_config(test_scale::cases(200))]
 
     #[test]
     fn the_order_of_reading_changes_no_row(

@@ -100,7 +100,7 @@ fn sum(rows: &[Row]) -> i64 {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(24))]
+    #![proptest_config(test_scale::cases(24))]
 
     #[test]
     fn a_table_has_the_aggregates_of_the_rows_that_are_left(changes in changes()) {

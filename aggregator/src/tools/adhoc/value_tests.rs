@@ -164,7 +164,7 @@ fn every_order_warns_of_texts_that_it_sorts_wrongly() {
             .zip(texts)
             .map(|(n, x)| json!({ "k": 1, "n": n, "x": x, "y": x }));
         let records = Vec::from_iter(records);
-        for order in ORDERS {
+        for order in test_scale::sample(5, ORDERS) {
             for (table, operand) in [("", "$"), (table, "$"), ("", "CAST($ AS STRING)")] {
                 let mut sql = order.replace("<literal>", &format!("'{}'", texts[1]));
                 for name in ["x", "y", "a.x", "a.y", "b.x", "b.y"] {

@@ -81,6 +81,8 @@ mod tests {
     use super::*;
 
     proptest! {
+        #![proptest_config(test_scale::cases(256))]
+
         #[test]
         fn a_number_is_read_as_a_time_field_reads_it(
             mantissa in (any::<i64>(), 0..40_u32).prop_map(|(bits, shift)| bits >> shift),

@@ -271,7 +271,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(2000))]
+        #![proptest_config(test_scale::cases(2000))]
 
         #[test]
         fn times_are_written_as_jiff_writes_them(time in prop_oneof![WRITTEN_MS, any::<i64>()]) {

@@ -643,6 +643,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(test_scale::cases(256))]
+
         #[test]
         fn numbers_are_written_as_decimals_show_themselves(
             mantissa in prop_oneof![any::<i64>(), -200..200i64, Just(0), Just(i64::MIN)],

@@ -317,7 +317,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(2000))]
+        #![proptest_config(test_scale::cases(2000))]
 
         #[test]
         fn merged_rows_give_what_accumulators_give(

@@ -190,6 +190,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(test_scale::cases(256))]
+
         #[test]
         fn counts_are_those_of_a_sorted_map(
             values in prop::collection::vec((any_value(), any::<bool>()), 0..200),

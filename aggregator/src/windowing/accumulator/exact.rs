@@ -494,7 +494,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(128))]
+        #![proptest_config(test_scale::cases(128))]
 
         #[test]
         fn any_split_and_order_gives_the_same_sum(

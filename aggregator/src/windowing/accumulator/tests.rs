@@ -226,7 +226,7 @@ fn sent(functions: &[AggregateFunction], accumulators: &[Accumulator]) -> Vec<Ac
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(128))]
+    #![proptest_config(test_scale::cases(128))]
 
     #[test]
     fn any_partition_and_order_of_the_records_gives_the_same_results(records in records(), split in 0usize..12) {
@@ -528,7 +528,7 @@ fn the_memory_of_distinct_values_is_counted() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
+    #![proptest_config(test_scale::cases(64))]
 
     #[test]
     fn distinct_counts_agree_with_a_set(values in prop::collection::vec(-5i64..5, 0..20)) {

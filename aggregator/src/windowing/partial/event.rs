@@ -205,6 +205,8 @@ mod tests {
     use crate::windowing::partial::{Partial, decode_partial};
 
     proptest! {
+        #![proptest_config(test_scale::cases(256))]
+
         #[test]
         fn events_keep_their_order_in_any_mix_of_encodings(
             all in prop::collection::vec(any::<(i64, i8, i64, bool, u16, bool)>(), 0..30),

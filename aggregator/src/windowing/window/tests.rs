@@ -167,6 +167,8 @@ pub(super) fn check_pane(
 }
 
 proptest! {
+    #![proptest_config(test_scale::cases(256))]
+
     #[test]
     fn a_pane_names_the_windows_of_its_records(
         (assigner, windows) in windows(),

@@ -197,7 +197,7 @@ fn standstills() -> impl Strategy<Value = Behaviour> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(32))]
+    #![proptest_config(test_scale::cases(32))]
 
     /// The phases of an outage have different symptoms, and each may begin under a new leader.
     #[test]
@@ -343,7 +343,7 @@ fn with_causes(mut jobs: Jobs, blind: &[&str], possible: &[&str]) -> Jobs {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(32))]
+    #![proptest_config(test_scale::cases(32))]
 
     #[test]
     fn a_cause_that_a_job_has_forgotten_holds_the_alert_until_it_is_ruled_out(

@@ -260,6 +260,8 @@ fn a_rule_with_the_name_of_a_built_in_alert_is_not_one() {
 }
 
 proptest! {
+    #![proptest_config(test_scale::cases(256))]
+
     /// Each stretch is a state of broker 2, its length in rounds, and whether a new leader sees it.
     #[test]
     fn an_alert_follows_lasting_states_and_no_change_of_leader(

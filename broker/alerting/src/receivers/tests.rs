@@ -181,7 +181,7 @@ fn a_mute_ends_by_the_clock_and_the_calendar_of_its_location() {
 const ZONES: [&str; 3] = ["Europe/Berlin", "America/Havana", "Australia/Lord_Howe"];
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(ProptestConfig::default().cases / 4))]
+    #![proptest_config(test_scale::cases(64))]
 
     /// The days are those around changes of the zones' offsets.
     #[test]

@@ -55,6 +55,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(test_scale::cases(256))]
+
         #[test]
         fn no_entry_is_lost(names in prop::collection::btree_set("[a1_.ü地]{0,3}", 0..20)) {
             let entries = names.iter().map(|name| (name.as_str(), name.as_str()));

@@ -395,7 +395,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(2_000))]
+        #![proptest_config(test_scale::cases(2_000))]
 
         /// Messages are lost, doubled and reordered, and brokers start again. Once questions get
         /// answers again, the copies are equal to the tables.

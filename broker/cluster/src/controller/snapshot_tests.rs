@@ -179,6 +179,8 @@ fn change() -> impl Strategy<Value = MetadataRecord> {
 }
 
 proptest! {
+    #![proptest_config(test_scale::cases(256))]
+
     #[test]
     fn an_image_comes_out_of_its_snapshot_as_it_was(changes in vec(change(), 0..60)) {
         let mut image = Image::default();

@@ -101,7 +101,7 @@ fn record() -> impl Strategy<Value = CoordinatorRecord> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
+    #![proptest_config(test_scale::cases(64))]
 
     #[test]
     fn what_is_written_is_read_back(record in record()) {

@@ -369,6 +369,8 @@ fn every_expansion_is_bounded() {
 }
 
 proptest! {
+    #![proptest_config(test_scale::cases(256))]
+
     #[test]
     fn labels_stay_text_and_only_their_set_decides_the_key(
         all in prop::collection::vec(

@@ -136,6 +136,8 @@ fn invalid_indented_json_is_an_error_and_none_of_its_lines_a_record() {
 }
 
 proptest! {
+    #![proptest_config(test_scale::cases(256))]
+
     #[test]
     fn text_is_neither_lost_nor_reordered(input in "x[a,;= \"\\\\\n]{0,60}x") {
         prop_assert_eq!(split(&input).join("\n"), input);

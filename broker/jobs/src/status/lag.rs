@@ -105,6 +105,8 @@ mod tests {
     use super::*;
 
     proptest! {
+        #![proptest_config(test_scale::cases(256))]
+
         /// Each step appends to two queues and reads from them.
         #[test]
         fn a_reader_is_never_called_more_complete_than_it_is(

@@ -165,8 +165,7 @@ fn a_partition_without_results_does_not_hold_back_those_ahead_of_the_clock() {
 
 #[test]
 fn alerts_are_said_once_through_crashes() {
-    let seeds = std::env::var("JOBS_SEEDS").ok();
-    for seed in 0..seeds.map_or(10, |seeds| seeds.parse().unwrap()) {
+    for seed in super::brokers::seeds_with_quick(2) {
         let mut random = Random(seed);
         let mut world = World::new();
         world.cluster.create("events", 2, None);

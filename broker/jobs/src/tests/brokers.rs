@@ -230,14 +230,13 @@ fn history(seed: u64) {
     world.check();
 }
 
-/// A quick run has time for 28 histories, and `tests/long.sh --all` for 60. JOBS_SEEDS=5000 runs
-/// more, and JOBS_SEED=17 a single one.
+/// JOBS_SEEDS=5000 runs more histories, and JOBS_SEED=17 a single one.
 pub(super) fn seeds() -> std::ops::Range<u64> {
-    let number = |name| std::env::var(name).ok().map(|text| text.parse().unwrap());
-    match number("JOBS_SEED") {
-        Some(seed) => seed..seed + 1,
-        None => 0..number("JOBS_SEEDS").unwrap_or(28),
-    }
+    seeds_with_quick(4)
+}
+
+pub(super) fn seeds_with_quick(quick: u64) -> std::ops::Range<u64> {
+    test_scale::seeds("JOBS", quick, 60)
 }
 
 #[test]
@@ -294,7 +293,7 @@ fn no_record_of_a_burst_after_silence_is_late_whoever_folds_it() {
 
 #[test]
 fn a_deleted_topic_takes_its_internal_topic_along_whoever_leads_what() {
-    for seed in 0..20 {
+    for seed in 0..test_scale::count(3, 20) {
         let mut world = World::new(seed, 2, 2);
         runtime().block_on(async {
             let brokers = MemoryBrokers::new(Arc::clone(&world.cluster), 2, seed);

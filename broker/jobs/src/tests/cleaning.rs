@@ -7,7 +7,7 @@ use streamgauge_aggregator::runs::{RunChunk, RunId};
 use streamgauge_config::AGGREGATION_DISK_BYTES_MAX;
 use tokio::time::{sleep, timeout};
 
-use super::brokers::{runtime, seeds};
+use super::brokers::{runtime, seeds_with_quick};
 use super::runs::{
     FIRSTS, Seed, TOTALS, check, finish, job, log_bytes, send, trickle, wait_for_reason,
     wait_until_read, world,
@@ -87,8 +87,7 @@ fn kill_after(world: &mut World, appends: u64) {
 #[test]
 fn the_log_stays_within_its_bound_although_no_task_lives_through_a_compaction_of_all_runs() {
     const KEYS: u64 = 3_000;
-    let count = std::env::var_os("JOBS_SEEDS").map_or(2, |_| usize::MAX);
-    for seed in seeds().take(count) {
+    for seed in seeds_with_quick(1) {
         let _seed = Seed(seed);
         let (topic, query) = [("firsts", FIRSTS), ("totals", TOTALS)][seed as usize % 2];
         let mut world = world_of(seed, topic, query);

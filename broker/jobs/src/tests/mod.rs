@@ -338,10 +338,8 @@ pub(super) async fn wait_until(mut so: impl FnMut() -> bool, statuses: &StatusRe
 
 #[test]
 fn results_are_exact_through_crashes_at_any_point() {
-    // A quick run has time for 60 histories; JOBS_SEEDS=5000 runs more.
-    let seeds = std::env::var("JOBS_SEEDS").ok();
     let mut refined = 0;
-    for seed in 0..seeds.map_or(60, |seeds| seeds.parse().unwrap()) {
+    for seed in brokers::seeds() {
         let mut world = World::new(seed, 1 + seed as usize % 3, 1 + seed as usize / 3 % 3);
         for _ in 0..12 {
             for _ in 0..world.random.below(6) {
@@ -371,8 +369,7 @@ fn results_are_exact_through_crashes_at_any_point() {
 /// Two brokers run a job if a deposed leader does not know it yet, or takes long to stop.
 #[test]
 fn results_are_exact_while_two_brokers_run_one_job() {
-    let seeds = std::env::var("JOBS_SEEDS").ok();
-    for seed in 0..seeds.map_or(60, |seeds| seeds.parse().unwrap()) {
+    for seed in brokers::seeds() {
         let mut world = World::new(seed, 1 + seed as usize % 3, 1 + seed as usize / 3 % 3);
         for _ in 0..8 {
             for _ in 0..world.random.below(6) {

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use streamgauge_config::AGGREGATION_DISK_BYTES_MAX;
 use streamgauge_protocol::batch::BatchBuilder;
 
-use super::brokers::{Lives, runtime, seeds};
+use super::brokers::{Lives, runtime, seeds_with_quick};
 use super::memory_brokers::MemoryBrokers;
 use super::{BASE_MS, World, internal_topic, wait_until};
 use crate::partitions::log::JobLog;
@@ -158,9 +158,7 @@ impl Drop for Seed {
 fn results_are_exact_through_kills_rivals_damage_and_full_disks() {
     let topics = ["firsts", "totals"];
     let mut met = BTreeMap::from([("cannot be read", 0), ("full", 0)]);
-    // A quick run has time for twelve histories.
-    let count = std::env::var_os("JOBS_SEEDS").map_or(12, |_| usize::MAX);
-    for seed in seeds().take(count) {
+    for seed in seeds_with_quick(1) {
         let totals = format!(
             "{TOTALS}\n{}",
             ["", "forget_after: 1d"][seed as usize / 4 % 2]
@@ -224,7 +222,7 @@ fn results_are_exact_through_kills_rivals_damage_and_full_disks() {
         finish(&world, &topics);
     }
     println!("{met:?}");
-    assert!(seeds().count() < 12 || met.values().all(|count| *count > 0));
+    assert!(seeds_with_quick(1).count() < 12 || met.values().all(|count| *count > 0));
 }
 
 /// Run ids and hashes are random, so a history meets a rival's cut only by chance.

@@ -181,7 +181,7 @@ fn a_job_waits_for_the_registry_and_says_why() {
 #[test]
 fn no_record_is_lost_or_counted_twice_through_crashes_and_outages_of_the_registry() {
     const NEVER: u8 = 99;
-    for seed in 0..40 {
+    for seed in 0..test_scale::count(2, 40) {
         let mut world = avro_world(seed);
         // For each offset: its schema, and the latest schema at the time.
         let mut written = Vec::new();

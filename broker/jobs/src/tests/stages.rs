@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use streamgauge_aggregator::parallelism::{lay_out, layout_of};
 use tokio::time::sleep;
 
-use super::brokers::seeds;
+use super::brokers::seeds_with_quick;
 use super::trees::{QUERIES, Query, Sent, history, reset_tables, send, sorted, sums_of};
 use super::{BASE_MS, DECLARATION, World, internal_topic, wait_until};
 use crate::partitions::log::JobLog;
@@ -100,10 +100,9 @@ fn window_rows(sent: &Sent) -> Vec<Value> {
     rows.collect()
 }
 
-/// A history of stages takes longer than others, so a quick run has one for each query.
+/// A history of stages takes longer than others.
 pub(super) fn few_seeds() -> impl Iterator<Item = u64> {
-    let is_quick = std::env::var_os("JOBS_SEEDS").is_none();
-    seeds().take(if is_quick { 10 } else { usize::MAX })
+    seeds_with_quick(1)
 }
 
 fn query(seed: u64) -> &'static Query {

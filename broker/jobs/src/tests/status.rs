@@ -55,7 +55,7 @@ fn a_job_waits_throughout_its_retries_while_another_broker_lacks_disk_space() {
         };
         status_when(&statuses, waits).await;
         // The state is looked at between any two steps of the job's tasks.
-        for _ in 0..3_000 {
+        for _ in 0..test_scale::count(1_000, 3_000) {
             for _ in 0..20 {
                 let job = statuses.job("sums").unwrap();
                 assert!(waits(&job), "{:?}: {:?}", job.state, job.reason);

@@ -163,7 +163,9 @@ fn a_window_of_the_clock_is_reported_when_it_ends_without_a_next_record() {
 
 #[test]
 fn no_record_is_late_through_crashes_and_clocks_that_are_set_back() {
-    for (seed, time) in (0..40).flat_map(|seed| [(seed, "append"), (seed, "processing")]) {
+    for (seed, time) in super::brokers::seeds_with_quick(2)
+        .flat_map(|seed| [(seed, "append"), (seed, "processing")])
+    {
         let mut random = Random(seed);
         let mut world = World::new();
         let partitions = 1 + random.below(3) as usize;
@@ -219,8 +221,8 @@ fn records_count_after_a_clock_was_far_ahead() {
             let results = results(cluster, "counts");
             results.iter().map(|(_, count)| count).sum()
         };
-        let hours_ms = 3 * 3_600_000;
-        world.ahead_ms.store(hours_ms, Ordering::SeqCst);
+        let lead_ms = test_scale::count(5, 180) as i64 * 60_000;
+        world.ahead_ms.store(lead_ms, Ordering::SeqCst);
         world.live(|cluster, statuses| async move {
             produce(&cluster, 0);
             wait_until(|| count(&cluster) == 1, &statuses).await;
@@ -228,7 +230,7 @@ fn records_count_after_a_clock_was_far_ahead() {
         world.ahead_ms.store(0, Ordering::SeqCst);
         world.live(|cluster, statuses| async move {
             produce(&cluster, 0);
-            tokio::time::sleep(Duration::from_millis(hours_ms as u64)).await;
+            tokio::time::sleep(Duration::from_millis(lead_ms as u64)).await;
             wait_until(|| count(&cluster) == 2, &statuses).await;
         });
     }

@@ -209,7 +209,8 @@ fn through_changes_each_record_is_in_one_window_or_late_once() {
         check_windows(&world, 1);
         check_no_duplicates(&world)
     });
-    assert!(versions.max().is_none_or(|most| most > 1));
+    let has_changed = versions.max().is_none_or(|most| most > 1);
+    assert!(has_changed || !test_scale::is_full());
 }
 
 #[test]

@@ -230,6 +230,8 @@ fn steps(kinds: Range<u8>, count_max: usize) -> impl Strategy<Value = Vec<(u8, u
 }
 
 proptest! {
+    #![proptest_config(test_scale::cases(256))]
+
     #[test]
     fn a_mirror_has_the_committed_records_at_their_offsets(
         steps in steps(0..7, 30),

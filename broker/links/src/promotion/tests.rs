@@ -204,6 +204,8 @@ fn only_a_shorter_retention_of_the_link_excuses_deleted_records() {
 }
 
 proptest! {
+    #![proptest_config(test_scale::cases(256))]
+
     #[test]
     fn a_promotion_that_goes_on_loses_nothing_and_a_silent_one_leaves_no_difference(
         starts in (0..2i64, 0..2i64),

@@ -222,6 +222,8 @@ pub(super) mod tests {
     }
 
     proptest! {
+        #![proptest_config(test_scale::cases(256))]
+
         #[test]
         fn hostile_bytes_are_read_or_refused(at in 0usize..200, byte: u8, end in 0usize..200) {
             let mut bytes = pushed(&["a.rate", "a.total", "b"]);

@@ -335,6 +335,8 @@ fn changes() -> impl Strategy<Value = String> {
 }
 
 proptest! {
+    #![proptest_config(test_scale::cases(256))]
+
     #[test]
     fn compaction_changes_no_answer(changes in prop::collection::vec(changes(), 0..40)) {
         let (mut whole, mut compacted) = (Fixture::default(), Fixture::default());

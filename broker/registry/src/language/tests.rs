@@ -324,6 +324,8 @@ fn avro_schemas() -> impl Strategy<Value = Value> {
 }
 
 proptest! {
+    #![proptest_config(test_scale::cases(256))]
+
     #[test]
     fn storing_keeps_the_types_of_an_avro_schema(schema in avro_schemas(), normalizes: bool) {
         let types = |text: &str| format!("{:?}", avro::Schema::parse(text, &[]));

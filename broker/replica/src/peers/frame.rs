@@ -381,6 +381,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(test_scale::cases(256))]
+
         #[test]
         fn no_head_is_a_reason_to_panic(
             kind in 0u8..7,

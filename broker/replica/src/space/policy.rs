@@ -158,6 +158,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(test_scale::cases(256))]
+
         #[test]
         fn writers_leave_room_for_those_that_matter_more(
             writes in prop::collection::vec((0..5_usize, 1..3_000_i64), 0..400),

@@ -215,10 +215,7 @@ impl Case {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig {
-        cases: ProptestConfig::default().cases / 4,
-        ..ProptestConfig::default()
-    })]
+    #![proptest_config(test_scale::cases(64))]
 
     #[test]
     fn each_step_of_a_line_has_all_its_results_now_and_earlier(case in cases()) {

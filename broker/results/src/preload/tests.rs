@@ -190,10 +190,7 @@ async fn compare(window: &str, block_rows: usize, steps: Vec<Step>) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig {
-        cases: ProptestConfig::default().cases / 4,
-        ..ProptestConfig::default()
-    })]
+    #![proptest_config(test_scale::cases(64))]
 
     #[test]
     fn a_preloaded_topic_answers_like_one_that_is_read_anew(

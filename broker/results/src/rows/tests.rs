@@ -138,7 +138,7 @@ fn lines(chart: &Chart) -> Vec<String> {
 #[tokio::test(start_paused = true)]
 async fn pages_have_the_last_value_of_each_key_whatever_fits_into_memory() {
     let mut scanned = 0;
-    for seed in 0..60 {
+    for seed in 0..test_scale::count(8, 60) {
         let mut random = Random(seed);
         let partitions = 1 + random.below(3) as usize;
         let world = World::new(partitions, [1 << 20, 9_000, 2_000][seed as usize % 3]);

@@ -239,6 +239,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(test_scale::cases(256))]
+
         #[test]
         fn integers_are_read_as_they_were_stored(values in integers()) {
             prop_assert_eq!(Integers::new(&values).to_vec(), values);

@@ -23,6 +23,8 @@ fn change() -> impl Strategy<Value = Change> {
 }
 
 proptest! {
+    #![proptest_config(test_scale::cases(256))]
+
     #[test]
     fn a_table_holds_the_latest_result_of_each_window(
         changes in prop::collection::vec(change(), 0..80),
@@ -67,6 +69,8 @@ proptest! {
 }
 
 proptest! {
+    #![proptest_config(test_scale::cases(256))]
+
     #[test]
     fn a_packed_table_has_the_columns_of_a_plain_one(
         changes in prop::collection::vec(change(), 0..200),
@@ -108,6 +112,8 @@ proptest! {
 }
 
 proptest! {
+    #![proptest_config(test_scale::cases(256))]
+
     #[test]
     fn a_cached_combination_is_that_of_the_current_results(
         steps in prop::collection::vec((change(), 0..30i64, 0..30i64, 2..4u8), 0..120),

@@ -309,7 +309,7 @@ impl World {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(128))]
+    #![proptest_config(test_scale::cases(128))]
 
     #[test]
     fn spans_behave_like_single_records_and_every_record_ends(

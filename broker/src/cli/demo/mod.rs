@@ -287,6 +287,9 @@ fn introduce(
             description.unwrap_or("Paid orders and revenue per shop and country, every minute.");
         text.push_str(&format!("  {:<18} {description}\n", declaration.topic));
     }
+    if cfg!(debug_assertions) {
+        text.extend([super::UNOPTIMISED, "\n"]);
+    }
     text.push_str(&format!(
         "try in another terminal: streamgauge consume orders -b {address}\nCtrl-C stops; started again it goes on\n\n"
     ));

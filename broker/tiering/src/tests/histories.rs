@@ -397,11 +397,7 @@ pub fn run(history: impl Future<Output = ()>) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig {
-        cases: ProptestConfig::default().cases / 8,
-        max_shrink_iters: 300,
-        ..ProptestConfig::default()
-    })]
+    #![proptest_config(ProptestConfig { max_shrink_iters: 300, ..test_scale::cases(32) })]
 
     #[test]
     fn every_record_within_retention_can_be_read_whatever_the_store_does(

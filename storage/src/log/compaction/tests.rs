@@ -804,7 +804,7 @@ impl World {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(200))]
+    #![proptest_config(test_scale::cases(200))]
 
     #[test]
     fn a_reader_from_the_start_always_finds_the_same_table(

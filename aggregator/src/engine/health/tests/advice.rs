@@ -169,6 +169,8 @@ fn bounded(body: &str, bound: &str) -> Plan {
 const COUNTS: &str = "from: { topic: s }\nwindow: { tumbling: 1m }\naggregate: { n: count(*) }";
 
 proptest! {
+    #![proptest_config(test_scale::cases(256))]
+
     #[test]
     fn the_advised_bound_suffices(
         body in prop::sample::select(vec![

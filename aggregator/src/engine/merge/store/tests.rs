@@ -277,6 +277,8 @@ fn act(rig: &mut Rig, model: &mut Model, number: usize, action: Action) {
 }
 
 proptest! {
+    #![proptest_config(test_scale::cases(256))]
+
     #[test]
     fn a_store_over_runs_behaves_like_a_map_with_timers(
         actions in prop::collection::vec(action(), 0..300),

@@ -125,6 +125,8 @@ mod tests {
     use super::*;
 
     proptest! {
+        #![proptest_config(test_scale::cases(256))]
+
         #[test]
         fn the_queue_behaves_like_a_sorted_set(
             steps in prop::collection::vec(prop::option::weighted(0.7, 0..40i64), 0..200),

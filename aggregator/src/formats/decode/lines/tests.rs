@@ -308,7 +308,7 @@ fn access_logs_are_common_or_combined() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
+    #![proptest_config(test_scale::cases(64))]
 
     #[test]
     fn no_text_in_a_string_becomes_a_point(

@@ -126,6 +126,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(test_scale::cases(256))]
+
         #[test]
         fn arrays_have_one_spelling_if_and_only_if_they_compare_equal(
             one in array(),

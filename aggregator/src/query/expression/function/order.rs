@@ -158,6 +158,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(test_scale::cases(256))]
+
         #[test]
         fn keys_are_ordered_as_the_elements_are(left in array(), right in array()) {
             let model = |array: &[Element]| {

@@ -82,7 +82,7 @@ fn no_arguments_cause_a_panic_or_an_unbounded_result() {
             }
             let most = (function.arity().end() - call.constants.len()).min(4);
             for count in call.arguments.len()..=most {
-                for combination in 0..values.len().pow(count as u32) {
+                for combination in test_scale::sample(1_000, 0..values.len().pow(count as u32)) {
                     let digit = |at| combination / values.len().pow(at as u32) % values.len();
                     let values: Vec<_> = (0..count).map(|at| values[digit(at)].clone()).collect();
                     let values = &values;
@@ -95,7 +95,7 @@ fn no_arguments_cause_a_panic_or_an_unbounded_result() {
 }
 
 proptest::proptest! {
-    #![proptest_config(proptest::prelude::ProptestConfig::with_cases(20))]
+    #![proptest_config(test_scale::cases(20))]
 
     /// Puts fields in the place of the times of each example.
     #[test]

@@ -255,6 +255,8 @@ fn a_query_that_is_written_for_whole_values_keeps_them() {
 }
 
 proptest! {
+    #![proptest_config(test_scale::cases(256))]
+
     #[test]
     fn a_detected_format_reads_the_table_that_was_written(
         names in prop::collection::btree_set("[a-z][a-zé_:#,'\\[ -]{0,6}[a-z]", 3),

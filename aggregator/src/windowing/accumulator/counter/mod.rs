@@ -344,6 +344,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(test_scale::cases(256))]
+
         #[test]
         fn merged_parts_agree_with_a_sorted_list(
             mut readings in prop::collection::vec((0i64..20, 0i64..9), 1..30),

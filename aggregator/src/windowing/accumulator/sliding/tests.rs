@@ -34,7 +34,7 @@ fn folded(function: AggregateFunction, rows: &[Row], frame: std::ops::Range<usiz
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(48))]
+    #![proptest_config(test_scale::cases(48))]
 
     #[test]
     fn every_frame_gives_what_a_fold_of_its_rows_does(

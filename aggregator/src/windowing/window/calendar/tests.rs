@@ -388,7 +388,7 @@ fn offset_ms(quarters: i64, every: Length) -> i64 {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 256, ..ProptestConfig::default() })]
+    #![proptest_config(test_scale::cases(256))]
 
     #[test]
     fn a_pane_in_a_time_zone_names_the_windows_of_its_records(

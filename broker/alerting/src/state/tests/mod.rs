@@ -809,6 +809,8 @@ fn policies() -> impl Strategy<Value = Policy> {
 }
 
 proptest! {
+    #![proptest_config(test_scale::cases(256))]
+
     /// Messages are lost, brokers change, and alerts flap. In the end the receiver knows which
     /// alerts fire, and the notifier keeps nothing that it does not need.
     #[test]

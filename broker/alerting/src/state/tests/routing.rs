@@ -396,7 +396,7 @@ fn model(file: usize, name: &str, firing: &BTreeSet<&str>) -> &'static [&'static
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(ProptestConfig::default().cases / 4))]
+    #![proptest_config(test_scale::cases(64))]
 
     /// No message has a firing alert that the model holds back. In the end each receiver has heard
     /// of what the model sends to it, and of the end of all that it has ever heard of.

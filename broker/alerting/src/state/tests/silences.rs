@@ -13,6 +13,8 @@ fn planned(condition: &str, starts_at: i64, ends_at: i64) -> Silence {
 }
 
 proptest! {
+    #![proptest_config(test_scale::cases(256))]
+
     /// The silence lies between two repetitions, so nothing else wakes the notifier.
     #[test]
     fn a_planned_silence_begins_and_ends_on_time_through_a_restart(

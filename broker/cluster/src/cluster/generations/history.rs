@@ -113,6 +113,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(test_scale::cases(256))]
+
         /// A restored copy is detected however long it runs.
         #[test]
         fn a_copy_includes_exactly_the_generations_from_before_it_was_taken(

@@ -279,7 +279,7 @@ fn a_member_that_offers_more_protocols_than_any_client_is_refused() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
+    #![proptest_config(test_scale::cases(64))]
 
     #[test]
     fn any_history_keeps_the_groups_promises(steps in prop::collection::vec((0u8..8, 0usize..5, 0i64..9_000), 1..80)) {

@@ -233,6 +233,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(test_scale::cases(256))]
+
         #[test]
         fn each_subscribed_partition_has_one_subscriber(
             counts in vec(1..20, 4), before in vec(0..16_u8, 0..8), masks in vec(0..16_u8, 1..8),

@@ -70,10 +70,10 @@ struct World {
 
 #[test]
 fn no_partition_has_two_owners_and_no_offset_is_lost() {
-    let seeds = std::env::var("SIMULATION_SEEDS").map_or(100, |it| it.parse().unwrap());
+    let seeds = test_scale::seeds("GROUPS", 10, 100);
     let mut conversions = 0;
     // In this seed, a failover interrupts the rebalance after a downgrade.
-    for seed in (0..seeds as u64).chain([266]) {
+    for seed in seeds.clone().chain([266]) {
         println!("GROUPS_SEED={seed}");
         let mut world = World {
             rig: Rig::new(4),
@@ -109,7 +109,7 @@ fn no_partition_has_two_owners_and_no_offset_is_lost() {
                 || has_consumer == world.rig.live.consumer_groups.contains_key(GROUP)
         );
     }
-    assert!(conversions > seeds / 2, "{conversions} upgrades");
+    assert!(conversions > seeds.count() / 2, "{conversions} upgrades");
 }
 
 impl World {

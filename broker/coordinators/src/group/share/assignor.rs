@@ -110,6 +110,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(test_scale::cases(256))]
+
         #[test]
         fn any_assignment_becomes_complete_and_balanced_and_then_stays(
             counts in vec(1..7_i32, 3),

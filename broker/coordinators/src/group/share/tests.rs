@@ -452,6 +452,8 @@ fn an_id_belongs_to_one_kind_of_group() {
 }
 
 proptest! {
+    #![proptest_config(test_scale::cases(256))]
+
     #[test]
     fn the_group_knows_all_its_state_and_assigns_only_what_has_state(
         steps in proptest::collection::vec((0..9_u8, 0..3_usize), 0..60),

@@ -145,7 +145,7 @@ fn message() -> impl Strategy<Value = Message> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(512))]
+    #![proptest_config(test_scale::cases(512))]
 
     #[test]
     fn a_message_reads_back(message in message()) {

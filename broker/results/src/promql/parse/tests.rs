@@ -132,6 +132,8 @@ fn a_metric_may_have_the_name_of_a_keyword() {
 }
 
 proptest! {
+    #![proptest_config(test_scale::cases(256))]
+
     #[test]
     fn no_text_makes_the_parser_panic(
         text in "[a-c0-9.{}()\\[\\]\"'`\\\\=!~<>+*/^%, é#@:\n-]{0,40}",

@@ -345,6 +345,8 @@ fn at_step(data: &Data, step: usize) -> Vec<(Labels, String)> {
 }
 
 proptest! {
+    #![proptest_config(test_scale::cases(256))]
+
     /// PromQL defines a range query in this way, while the evaluator computes all steps together.
     #[test]
     fn a_range_query_equals_an_instant_query_at_each_step(query in vectors()) {

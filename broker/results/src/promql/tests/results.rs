@@ -80,7 +80,7 @@ impl World {
 
 #[tokio::test(start_paused = true)]
 async fn a_sum_over_time_has_the_latest_revision_of_each_window_once() {
-    for seed in 0..20 {
+    for seed in 0..test_scale::count(3, 20) {
         let mut random = Random(seed);
         let world = World::new(TUMBLING);
         let mut model = BTreeMap::new();

@@ -127,6 +127,8 @@ fn troubled() -> impl Strategy<Value = (Vec<Broker>, Vec<Partition>)> {
 }
 
 proptest! {
+    #![proptest_config(test_scale::cases(256))]
+
     #[test]
     fn a_rebalance_is_safe_and_a_second_one_moves_nothing((brokers, partitions) in troubled()) {
         let moves = rebalance(&brokers, &partitions);
