@@ -22,6 +22,7 @@ mod partials;
 mod revisions;
 mod rewrites;
 mod series;
+mod signatures;
 mod spellings;
 mod stages;
 pub mod text_job;

@@ -180,3 +180,11 @@ impl Columns {
             })
     }
 }
+
+#[cfg(test)]
+mod signature {
+    use crate::types::canonical::canonical;
+
+    canonical! { struct super::Columns { columns, first_value } }
+    canonical! { struct super::Column { name, declared } }
+}

@@ -403,3 +403,10 @@ pub fn check_alone(declaration: &Declaration) -> Result<(), Vec<Diagnostic>> {
 mod series;
 #[cfg(test)]
 mod tests;
+
+#[cfg(test)]
+mod signature {
+    use crate::types::canonical::canonical;
+
+    canonical! { struct super::Rules { rules, columns, windows, forget_after_ms } }
+}

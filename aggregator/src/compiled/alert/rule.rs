@@ -587,3 +587,12 @@ pub(super) fn annotations(
     }
     annotations
 }
+
+#[cfg(test)]
+mod signature {
+    use crate::types::canonical::canonical;
+
+    canonical! { struct super::Rule { alert, position, labels, condition, value } }
+    canonical! { enum super::Condition { Threshold { holds, recovery }, Anomaly { season } } }
+    canonical! { debug super::Season }
+}

@@ -105,3 +105,10 @@ impl ShuffleKey {
         Some(text.as_bytes())
     }
 }
+
+#[cfg(test)]
+mod signature {
+    use crate::types::canonical::canonical;
+
+    canonical! { struct super::ShuffleKey { 0 } }
+}

@@ -10,6 +10,8 @@ mod keys;
 pub(crate) mod pattern;
 mod revise;
 mod selection;
+#[cfg(test)]
+mod signature;
 pub(crate) mod tuple;
 
 use super::plan::{Arguments, GroupColumn};

@@ -449,3 +449,10 @@ impl Action {
         }
     }
 }
+
+#[cfg(test)]
+mod signature {
+    use crate::types::canonical::canonical;
+
+    canonical! { struct super::Arguments { keeping_texts, orders_times } }
+}

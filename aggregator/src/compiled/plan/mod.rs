@@ -26,6 +26,8 @@ mod latest;
 mod reader;
 mod result;
 mod series;
+#[cfg(test)]
+mod signature;
 mod stages;
 mod tree;
 mod wording;

@@ -392,3 +392,10 @@ fn cycle(declared: &[NamedScalar], uses: &BTreeMap<usize, BTreeSet<usize>>) -> (
     }
     (0, String::new())
 }
+
+#[cfg(test)]
+mod signature {
+    use crate::types::canonical::canonical;
+
+    canonical! { struct super::ResultColumns { columns, having, shown } }
+}

@@ -29,6 +29,8 @@ mod results;
 mod row;
 mod scan;
 mod shuffle;
+#[cfg(test)]
+mod signature;
 mod span;
 mod stages;
 mod stateful;

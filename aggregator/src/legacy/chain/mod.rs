@@ -176,3 +176,12 @@ impl Flow {
         of_joins.or(of_sink.filter(|span| span.is_closed_at(delayed)))
     }
 }
+
+#[cfg(test)]
+mod signature {
+    use crate::types::canonical::canonical;
+
+    canonical! { struct super::Flow {
+        joins, filter, sink, join_windows, delay_ms, slots, window_slots, shuffle_key,
+    } }
+}

@@ -26,12 +26,16 @@ mod evaluate;
 mod function;
 mod naming;
 mod scalar;
+#[cfg(test)]
+mod signature;
 mod time_field;
 
 pub(crate) use columns::Column;
 pub(crate) use compile::conjuncts::Conjunct;
 pub(crate) use compile::matches::{MatchExpression, Register, RegisterKind};
 pub(crate) use compile::operands::time_literal;
+#[cfg(test)]
+pub(crate) use compile::parse::PARSED;
 pub(crate) use compile::parse::is_bare_name;
 pub(crate) use compile::typing::Typing;
 pub(crate) use compile::zone::{is_over_time_zone, is_without_zone, passes_wall_clock};

@@ -205,3 +205,26 @@ pub(super) fn whole_ms(number: i64, unit: Unit) -> i64 {
 pub(super) fn plausible(milliseconds: i64) -> Option<i64> {
     PLAUSIBLE_MS.contains(&milliseconds).then_some(milliseconds)
 }
+
+#[cfg(test)]
+mod signature {
+    use crate::types::canonical::{Canonical, record};
+
+    impl Canonical for super::TimeReading {
+        fn canonical(&self) -> String {
+            let format = self.format.as_ref().map(|(text, _)| text);
+            record(&[
+                ("unit", &self.unit),
+                ("format", &format),
+                ("zone", &self.zone),
+            ])
+        }
+    }
+
+    impl Canonical for super::TimeZone {
+        fn canonical(&self) -> String {
+            let offset = || self.to_offset(jiff::Timestamp::UNIX_EPOCH).to_string();
+            self.iana_name().map_or_else(offset, str::to_owned)
+        }
+    }
+}

@@ -199,6 +199,8 @@ fn a_zone_serves_texts_that_name_none() {
 }
 
 proptest! {
+    #![proptest_config(test_scale::cases(256))]
+
     #[test]
     fn no_text_or_pattern_panics(
         text in "(2026|01|Jan|Thu|[-/:., T+é−\\[\\]]|[0-9]{1,9}|UTC|PM|a/b){0,14}",

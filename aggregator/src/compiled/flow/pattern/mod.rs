@@ -278,3 +278,13 @@ fn why_not(
     }
     None
 }
+
+#[cfg(test)]
+mod signature {
+    use crate::types::canonical::canonical;
+
+    canonical! { struct super::Pattern {
+        by, steps, registers, within_ms, is_strict, after_match, value, key, nulls_bad_values,
+    } }
+    canonical! { struct super::Step { name, condition, is_about_event, quantifier } }
+}

@@ -21,6 +21,8 @@ mod ranks;
 mod replicas;
 mod results;
 mod route;
+#[cfg(test)]
+mod signature;
 mod views;
 
 use std::sync::Arc;

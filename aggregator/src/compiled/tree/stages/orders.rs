@@ -309,3 +309,10 @@ fn has_order_of_rows(aggregate: &Aggregate, is_such: impl Fn(&AggregateFunction)
     !(aggregate.takes_retractions && aggregate.windows.is_none())
         && aggregate.aggregation.functions.iter().any(is_such)
 }
+
+#[cfg(test)]
+mod signature {
+    use crate::types::canonical::canonical;
+
+    canonical! { struct super::Orders { reorders, keeps_results } }
+}

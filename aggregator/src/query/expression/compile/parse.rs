@@ -12,6 +12,8 @@ use crate::query::expression::{EXPRESSION_BYTES_MAX, EXPRESSION_DEPTH_MAX, EXPRE
 thread_local! {
     /// The texts that this thread has tokenized as expressions.
     pub(crate) static TOKENIZED: std::cell::RefCell<Vec<String>> = Default::default();
+    /// The number of expressions that this thread has parsed.
+    pub(crate) static PARSED: std::cell::Cell<usize> = Default::default();
 }
 
 /// The places in the tree and in errors are those in the text.
@@ -29,6 +31,8 @@ pub(crate) fn tokens(text: &str) -> Result<Vec<TokenWithSpan>, CompileError> {
 
 /// `text` is the spelling of the tokens.
 pub(crate) fn parse_tokens(text: &str, tokens: Vec<TokenWithSpan>) -> Result<Expr, CompileError> {
+    #[cfg(test)]
+    PARSED.set(PARSED.get() + 1);
     check_bytes(text)?;
     check_words(word_count(&tokens))?;
     let mut parser = Parser::new(&GenericDialect {})

@@ -209,7 +209,7 @@ fn choose(choices: &[&'static str], argument: &Expr) -> Result<&'static str, Str
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Regexp(Regex);
+pub(crate) struct Regexp(pub(super) Regex);
 
 impl PartialEq for Regexp {
     fn eq(&self, other: &Regexp) -> bool {

@@ -19,6 +19,8 @@ pub(super) mod nested;
 mod order;
 pub(super) mod pointers;
 mod printf;
+#[cfg(test)]
+mod signature;
 mod similar;
 mod syntax;
 mod table;

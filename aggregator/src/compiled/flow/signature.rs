@@ -1,0 +1,47 @@
+//! Inputs, selections and the legacy planner's chains in a plan's signature.
+
+use super::input::InputColumn;
+use super::{Conditions, Grouping, Input, JoinKey, JoinStage, Selection, Sink};
+use crate::formats::decode::{Decoder, PathStep};
+use crate::formats::format::Format;
+use crate::formats::source::{BadValues, Source};
+use crate::query::declaration::{AfterMatch, JoinKind, Quantifier, Unit, Within};
+use crate::query::event_time::EventTime;
+use crate::types::canonical::{Canonical, canonical};
+
+canonical! { struct Input {
+    source, decoder, is_table, event_time, has_own_time, lacks_time, columns, filter,
+} }
+canonical! { struct Source { topic, format, key_format, unnest, bad_values } }
+canonical! { enum InputColumn {
+    Field { path, is_written }, WholeValue, KeyField(path), Own(value), EventTime, RawKey,
+} }
+canonical! { enum EventTime {
+    Record, Append, Processing, Field { expression, reading, window_end },
+} }
+canonical! { struct Selection { value, key, record_keys } }
+canonical! { struct Conditions { 0 } }
+canonical! { struct JoinKey { 0 } }
+canonical! { struct JoinStage {
+    kind, within, left_key, right_key, is_by_record_key, residual, delay_ms,
+} }
+canonical! { enum Sink { Records(selection), Pattern(pattern), Windows(grouping) } }
+canonical! { struct Grouping { windows, group_by, functions, arguments } }
+canonical! { debug AfterMatch<usize>, BadValues, Format, JoinKind, Quantifier, Unit, Within }
+
+impl Canonical for Decoder {
+    /// The path of each slot.
+    fn canonical(&self) -> String {
+        let paths = (0..).map(|slot| self.projection().path(slot));
+        Vec::from_iter(paths.take_while(|path| !path.is_empty())).canonical()
+    }
+}
+
+impl Canonical for PathStep {
+    fn canonical(&self) -> String {
+        match self {
+            PathStep::Field(name) => name.canonical(),
+            PathStep::Element(position) => position.to_string(),
+        }
+    }
+}

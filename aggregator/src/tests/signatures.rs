@@ -1,0 +1,221 @@
+//! The [signatures](Plan::signature) of jobs are those in `aggregator/signatures`, under the mark
+//! of each released planner.
+//!
+//! ```text
+//! 0f3a61c2d4e5b697/2 testdata/queries/joins.txt      the declaration's hash, the mark and a name
+//!     input 0 …                                      the signature
+//! ```
+//!
+//! Generated jobs have the hash of their signature in place of a name. `UPDATE_SIGNATURES=1` pins
+//! new jobs and drops those that are gone. It never changes the signature of a pinned job.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::Arc;
+use std::{env, fs};
+
+use super::cases::{declarations, files_below};
+use super::spellings::generated_declaration;
+use crate::compiled::alert::change::digest;
+use crate::compiled::plan::Plan;
+use crate::query::declaration::bindings::Bindings;
+use crate::query::declaration::{Declaration, planner};
+use crate::validation::binding::{bind, with_retention};
+use crate::validation::changelog::upserts_of;
+use crate::validation::check::{SourceTopic, compile_over, parse};
+
+const ROOT: &str = env!("CARGO_MANIFEST_DIR");
+const MARKS: [u8; 2] = [1, 2];
+/// These seeds give more than 2,000 different jobs.
+const SEEDS: u64 = 4_000;
+/// Stands for the signature of an invalid declaration. A later planner may accept it.
+const REFUSED: &str = "refused";
+
+#[test]
+fn the_jobs_of_the_cases_keep_their_signatures() {
+    let mut pins = Pins::open("cases.txt");
+    for (name, text) in pins.sample(declarations(), 80) {
+        pins.check(Some(&name), &text, &BTreeMap::new());
+    }
+    pins.conclude();
+}
+
+#[test]
+fn the_examples_keep_their_signatures() {
+    let mut jobs = BTreeMap::new();
+    for path in files_below(&Path::new(ROOT).join("../examples")) {
+        let is_of_jobs = path.extension().is_some_and(|it| it == "yaml")
+            && !path.ends_with("settings/receivers.yaml");
+        if is_of_jobs {
+            let text = fs::read_to_string(&path).unwrap();
+            for job in Declaration::parse_all(&text, "example").unwrap() {
+                jobs.insert(job.topic, job.text);
+            }
+        }
+    }
+    let mut pins = Pins::open("examples.txt");
+    for (topic, text) in pins.sample(Vec::from_iter(&jobs), 12) {
+        pins.check(Some(topic), text, &jobs);
+    }
+    pins.conclude();
+}
+
+#[test]
+fn generated_jobs_keep_their_signatures() {
+    let mut pins = Pins::open("generated.txt");
+    for seed in pins.sample(Vec::from_iter(0..SEEDS), 80) {
+        pins.check(None, &generated_declaration(seed), &BTreeMap::new());
+    }
+    let is_planned = |(key, it): &(&String, &String)| key.ends_with("/2") && *it != REFUSED;
+    let planned = pins.conclude().iter().filter(is_planned).count();
+    assert!(planned >= 2_000, "only {planned} jobs are pinned");
+}
+
+#[test]
+fn a_signature_has_the_order_of_slots_and_not_the_spelling() {
+    let plan = |sql: &str| Plan::compile(&parse(&format!("topic: t\nsql: {sql}")).unwrap());
+    let mut join = plan("SELECT a.x + 1 AS s, a.y FROM a JOIN b ON a.k = b.k").unwrap();
+    let respelled = plan("select (a.`x`+1) s, a.y from a inner join b on (a.k = b.k)").unwrap();
+    assert_eq!(join.signature(), respelled.signature());
+    let tree = Arc::get_mut(join.tree.as_mut().unwrap()).unwrap();
+    tree.nodes[0].slots[0].swap(0, 1);
+    assert_ne!(join.signature(), respelled.signature());
+}
+
+#[test]
+fn an_update_adds_jobs_and_changes_no_signature() {
+    let failures = |pinned: Option<&str>, is_update| {
+        let text = "topic: t\nsql: SELECT x FROM a";
+        let entry = |mark| Some((key_of(text, mark), pinned?.to_owned()));
+        let mut pins = Pins {
+            pinned: MARKS.into_iter().filter_map(entry).collect(),
+            is_update,
+            ..Pins::default()
+        };
+        pins.check(None, text, &BTreeMap::new());
+        pins.failures.len()
+    };
+    for pinned in [None, Some(REFUSED)] {
+        assert_eq!([failures(pinned, false), failures(pinned, true)], [2, 0]);
+    }
+    assert_eq!(failures(Some("another"), true), 2);
+}
+
+/// Plans a job as a broker does that has stored it with this mark, beside the `others`.
+fn stored_plan(text: &str, mark: u8, others: &BTreeMap<String, String>) -> Option<Plan> {
+    let loaded = |text: &str| {
+        let mut bindings = Bindings::of(text);
+        // The releases of the legacy planner stored no mark.
+        bindings.planner = Some(mark).filter(|it| *it > 1);
+        planner::loaded(&bindings.apply_to(text))
+    };
+    let find = |topic: &str| SourceTopic::of(others.get(topic).map(|it| loaded(it)).as_deref());
+    let mut text = loaded(text);
+    if !others.is_empty() {
+        text = with_retention(bind(&text, others.keys().map(String::as_str), &find).ok()?);
+    }
+    let plan = compile_over(&parse(&text).ok()?.topic, &text, find).ok()?;
+    let upserts = upserts_of(&plan, &find).filter(|_| plan.rules.is_none());
+    Some(plan.with_upserts(upserts))
+}
+
+fn key_of(text: &str, mark: u8) -> String {
+    format!("{}/{mark}", digest(text))
+}
+
+#[derive(Default)]
+struct Pins {
+    file: String,
+    is_update: bool,
+    pinned: BTreeMap<String, String>,
+    checked: BTreeSet<String>,
+    /// The file's text after an update.
+    updated: String,
+    failures: Vec<String>,
+}
+
+impl Pins {
+    fn open(name: &str) -> Pins {
+        let file = format!("{ROOT}/signatures/{name}");
+        Pins {
+            pinned: entries(&fs::read_to_string(&file).unwrap()),
+            is_update: env::var_os("UPDATE_SIGNATURES").is_some(),
+            file,
+            ..Pins::default()
+        }
+    }
+
+    fn sample<T>(&self, jobs: Vec<T>, quick: usize) -> Vec<T> {
+        match self.is_update {
+            true => jobs,
+            false => test_scale::sample(quick, jobs),
+        }
+    }
+
+    /// Of a job without a name, only the hash of the signature is pinned.
+    fn check(&mut self, name: Option<&str>, text: &str, others: &BTreeMap<String, String>) {
+        let mut earlier = Vec::new();
+        for mark in MARKS {
+            let key = key_of(text, mark);
+            if !self.checked.insert(key.clone()) {
+                continue;
+            }
+            let lines = stored_plan(text, mark, others).map_or(Vec::new(), |it| it.signature());
+            let printed = abridged(&lines, &earlier);
+            let (label, found) = match name {
+                _ if lines.is_empty() => ("", REFUSED.to_owned()),
+                Some(name) => (name, printed.clone()),
+                None => ("", digest(&lines.join("\n"))),
+            };
+            self.updated += &format!("{key} {label}{found}\n");
+            match self.pinned.get(&key).map(String::as_str) {
+                Some(pinned) if pinned == found => {}
+                None | Some(REFUSED) if self.is_update => {}
+                None | Some(REFUSED) => self.failures.push(format!(
+                    "{key} is new; pin it with UPDATE_SIGNATURES=1\n{text}"
+                )),
+                Some(pinned) => self.failures.push(format!(
+                    "{key} would misread its stored state; plan it as before, and put the change \
+                     behind a new planner mark\n{text}\npinned: {pinned}\nnow: {printed}"
+                )),
+            }
+            earlier = lines;
+        }
+    }
+
+    /// Returns the pinned signatures.
+    fn conclude(self) -> BTreeMap<String, String> {
+        let count = self.failures.len();
+        let first = self.failures[..count.min(5)].join("\n\n");
+        assert!(count == 0, "{count} differences in {}:\n{first}", self.file);
+        if !self.is_update {
+            return self.pinned;
+        }
+        fs::write(&self.file, &self.updated).unwrap();
+        entries(&self.updated)
+    }
+}
+
+/// Indents the lines. One that the earlier mark has too is cut to its label and `=`.
+fn abridged(lines: &[String], earlier: &[String]) -> String {
+    let lines = lines.iter().map(|line| match line.split_once('{') {
+        Some((label, _)) if earlier.contains(line) => format!("\n    {label}="),
+        _ => format!("\n    {line}"),
+    });
+    lines.collect()
+}
+
+/// The indented lines after each key, or else the rest of its line.
+fn entries(file: &str) -> BTreeMap<String, String> {
+    let lines = Vec::from_iter(file.lines());
+    let entries = lines.chunk_by(|_, next| next.starts_with(' '));
+    let entries = entries.map(|lines| {
+        let (key, rest) = lines[0].split_once(' ').unwrap();
+        let signature = match &lines[1..] {
+            [] => rest.to_owned(),
+            indented => format!("\n{}", indented.join("\n")),
+        };
+        (key.to_owned(), signature)
+    });
+    entries.collect()
+}
