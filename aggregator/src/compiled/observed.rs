@@ -16,13 +16,12 @@ use streamgauge_protocol::batch::RecordRef;
 
 use super::failures::{ChangeFaults, Failures};
 use super::flow::split_source;
+use crate::formats::decode::Row;
 use crate::formats::decode::cell::Cell;
 use crate::formats::decode::columns::{Block, Outcome};
-use crate::formats::decode::{Field, Row};
 use crate::types::codec::{
     CodecError, Reader, put_bool, put_optional_bytes, put_signed, put_unsigned,
 };
-use crate::types::value::Value;
 use crate::windowing::disorder::Disorder;
 
 /// The most samples of one input.
@@ -129,7 +128,7 @@ impl Observed {
         self.bad_values += row.bad_values.take();
         let seen = self.count(input, 1, row.fields.len());
         for (seen, field) in seen.iter_mut().zip(&row.fields) {
-            *seen |= !matches!(field, Field::Value(Value::Null) | Field::NoContainer(_));
+            *seen |= field.has_value();
         }
     }
 

@@ -378,7 +378,10 @@ fn distance(wanted: &str, present: &str) -> Option<usize> {
 /// Names the top-level fields.
 pub(super) fn listing(fields: &[SampleField]) -> String {
     let top = fields.iter().filter(|field| field.names().len() == 1);
-    let names: Vec<String> = top.map(SampleField::spelling).collect();
+    let names: Vec<String> = top
+        .take(LISTED_MAX + 1)
+        .map(SampleField::spelling)
+        .collect();
     if names.is_empty() {
         return String::new();
     }

@@ -316,16 +316,16 @@ pub fn rule_error_summary(alert: &str) -> String {
 
 /// The sample records of one input, as JSON. Those that cannot be decoded are left out.
 fn samples_as_json(plan: &Plan, observed: &Observed, input: usize) -> Vec<serde_json::Value> {
-    let decoders = plan.decoders();
     let samples = observed.samples.iter();
     let samples = samples.filter(|sample| sample.input() == input);
-    let values = samples.filter_map(|sample| plan.value_of(sample));
-    let parsed = values.filter_map(|value| value_as_json(decoders.get(input)?, &value));
-    parsed.collect()
+    samples.filter_map(|it| sample_as_json(plan, it)).collect()
 }
 
-fn sample_as_json(decoder: &Decoder, sample: &Sample) -> Option<serde_json::Value> {
-    value_as_json(decoder, sample.value.as_deref()?)
+fn sample_as_json(plan: &Plan, sample: &Sample) -> Option<serde_json::Value> {
+    value_as_json(
+        plan.decoders().get(sample.input())?,
+        &plan.value_of(sample)?,
+    )
 }
 
 fn value_as_json(decoder: &Decoder, value: &[u8]) -> Option<serde_json::Value> {

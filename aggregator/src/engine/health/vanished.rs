@@ -5,12 +5,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::OnceLock;
 
 use super::fields::{listing, paths};
-use super::{Sight, Warning, WarningKind, fields_of, sample_as_json};
+use super::{SampleField, Sight, Warning, WarningKind, fields_of, sample_as_json};
+use crate::compiled::observed::Sample;
 use crate::compiled::plan::Plan;
 use crate::engine::combine::CombinerCounters;
-use crate::formats::decode::{PathStep, path_text};
+use crate::formats::decode::{Field, path_text};
+use crate::query::logical::names_in;
 
 /// The fewest samples that must have had a field, and the fewest that must lack it since.
 const SAMPLES_MIN: u64 = 10;
@@ -36,12 +39,14 @@ struct Input {
     fields: Vec<(String, bool)>,
     /// The oldest first: a hash of the record, and whether it has each field.
     samples: Vec<(u64, Vec<bool>)>,
-    /// Names the fields of the newest sample.
-    listing: String,
+    /// The fields of the newest sample, if it lacks a watched one.
+    newest: Vec<SampleField>,
+    /// Their names, once a warning has shown them.
+    listing: OnceLock<String>,
 }
 
 impl SampledFields {
-    /// This decodes the samples again, so call it about once a second at most.
+    /// This decodes the job's fields of the samples again, so call it about once a second at most.
     pub fn new(plan: &Plan, counters: &CombinerCounters) -> SampledFields {
         // In results, a NULL column is an ordinary value.
         if plan.rules.is_some() || plan.latest.is_some() {
@@ -55,39 +60,36 @@ impl SampledFields {
                 decoded: observed.decoded.get(at).copied().unwrap_or(0),
                 ..Input::default()
             };
-            let mut wanted: Vec<Vec<String>> = Vec::new();
+            let mut slots = Vec::new();
             // A table has no time, and its latest changes do not stand for its rows.
             let is_needed = |path| time.is_some() && !plan.is_optional_for_histograms(path);
-            for (_, path) in paths(decoder).filter(|(_, path)| is_needed(path)) {
-                let names = path.iter().filter_map(|step| match step {
-                    PathStep::Field(name) => Some(name.clone()),
-                    PathStep::Element(_) => None,
-                });
-                let names: Vec<String> = names.collect();
-                let name = names.last().map_or("", String::as_str);
+            for (slot, path) in paths(decoder).filter(|(_, path)| is_needed(path)) {
+                let name = &names_in(path).last().unwrap_or_default();
                 let uses: Vec<&str> = sql.lines().filter(|line| line.contains(name)).collect();
                 let text = uses.concat().to_uppercase();
                 if !NULL_TESTS.iter().any(|test| text.contains(*test)) {
                     let is_in_where = uses.iter().any(|line| line.starts_with("where"));
                     input.fields.push((path_text(path), is_in_where));
-                    wanted.push(names);
+                    slots.push(slot);
                 }
             }
-            let unnest = source.unnest.join(".");
+            let mut lacking = None;
             for sample in observed.samples.iter().filter(|it| it.input() == at) {
-                let Some(json) = sample_as_json(decoder, sample) else {
+                // A readable record has no row if it lacks the list to unnest.
+                let lacks_list =
+                    || !source.unnest.is_empty() && sample_as_json(plan, sample).is_some();
+                let has = presence(plan, sample, &slots);
+                let Some(has) = has.or_else(|| lacks_list().then(|| vec![false; slots.len()]))
+                else {
                     continue;
                 };
-                let fields = fields_of(&[json], &unnest);
-                let has = wanted.iter().map(|names| {
-                    let mut fields = fields.iter();
-                    fields.any(|field| field.has_value && field.names() == names.as_slice())
-                });
+                lacking = has.contains(&false).then_some(sample);
                 let mut hasher = DefaultHasher::new();
                 sample.value.hash(&mut hasher);
-                input.samples.push((hasher.finish(), has.collect()));
-                input.listing = listing(&fields);
+                input.samples.push((hasher.finish(), has));
             }
+            let json = lacking.and_then(|sample| sample_as_json(plan, sample));
+            input.newest = fields_of(json.as_slice(), &source.unnest.join("."));
             inputs.push(input);
         }
         SampledFields {
@@ -96,6 +98,18 @@ impl SampledFields {
             filtered: counters.filtered,
         }
     }
+}
+
+/// For each slot: whether a row of the sample has a value there. `None` if it has no row.
+fn presence(plan: &Plan, sample: &Sample, slots: &[usize]) -> Option<Vec<bool>> {
+    let mut found = None;
+    plan.visit_rows(sample, |_, row| {
+        let found = found.get_or_insert_with(|| vec![false; slots.len()]);
+        for (has, slot) in found.iter_mut().zip(slots) {
+            *has |= row.fields.get(*slot).is_some_and(Field::has_value);
+        }
+    });
+    found
 }
 
 /// The samples of one field.
@@ -188,7 +202,7 @@ impl VanishedFields {
         vanished.map(move |((at, field), history)| {
             let summary = format!("recent records lack `{field}`, which earlier ones had");
             let input = self.before.inputs.get(*at);
-            let advice = input.map_or("", |input| input.listing.as_str());
+            let advice = input.map_or("", |it| it.listing.get_or_init(|| listing(&it.newest)));
             let warning = Warning::new(WarningKind::MissingField, summary, advice);
             (warning, history.run)
         })
@@ -200,6 +214,7 @@ mod tests {
     use streamgauge_protocol::batch::BatchBuilder;
 
     use super::*;
+    use crate::query::expression::PARSED;
     use crate::tools::trial::Trial;
     use crate::validation::check::compile;
 
@@ -223,7 +238,13 @@ mod tests {
             let mut trial = Trial::new(plan.clone(), &[0], START_MS);
             trial.add(0, &batch.build().unwrap()).unwrap();
             counters.observed.add(trial.counters().observed.clone());
+            PARSED.take();
             vanished.note(SampledFields::new(&plan, &counters), second as i64 * 1_000);
+            assert_eq!(
+                PARSED.get(),
+                0,
+                "examining the samples has run the SQL parser"
+            );
         }
         vanished
     }

@@ -139,6 +139,12 @@ pub enum Field<'a> {
 const _: () = assert!(size_of::<Field<'_>>() == size_of::<Value<'_>>());
 
 impl<'a> Field<'a> {
+    /// False if the field is absent or NULL.
+    #[inline]
+    pub(crate) fn has_value(&self) -> bool {
+        !matches!(self, Field::Value(Value::Null) | Field::NoContainer(_))
+    }
+
     /// `None` if the text is no number.
     fn number(text: &'a str) -> Option<Field<'a>> {
         if let Ok(whole) = text.parse() {
