@@ -2,6 +2,7 @@
 
 mod command;
 mod detection;
+mod inspection;
 mod memory;
 mod routes;
 mod source_records;

@@ -16,13 +16,13 @@ fn post(address: SocketAddr, path: &str, body: &Value) -> (u16, Value) {
     (status, answer.body.parse().expect("JSON"))
 }
 
-fn ok(address: SocketAddr, path: &str, body: &Value) -> Value {
+pub fn ok(address: SocketAddr, path: &str, body: &Value) -> Value {
     let (status, answer) = post(address, path, body);
     assert_eq!(status, 200, "{path} {body}: {answer}");
     answer
 }
 
-fn query(address: SocketAddr, sql: &str) -> Value {
+pub fn query(address: SocketAddr, sql: &str) -> Value {
     ok(address, "/api/queries", &json!({ "sql": sql }))
 }
 
@@ -41,7 +41,7 @@ fn save(address: SocketAddr, sql: &str, topic: &str) {
     assert_eq!(applied["jobs"][0]["done"], "created");
 }
 
-fn comes_to(address: SocketAddr, sql: &str, rows: &Value) {
+pub fn comes_to(address: SocketAddr, sql: &str, rows: &Value) {
     let ask = || post(address, "/api/queries", &json!({ "sql": sql })).1;
     let equal = poll(TIME_MAX, || (ask()["rows"] == *rows).then_some(()));
     equal.unwrap_or_else(|| panic!("{sql}: {} instead of {rows}", ask()));

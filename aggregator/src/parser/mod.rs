@@ -8,8 +8,8 @@ pub mod yaml;
 use crate::query::declaration::{Dashboard, Declaration};
 use crate::types::diagnostic::Diagnostic;
 pub(crate) use read::AdHocJob;
-pub(crate) use sql::{AdHocStatement, OrderKey};
-pub use sql::{Environment, ScanBounds};
+pub(crate) use sql::{AdHocStatement, OrderKey, with_dashes};
+pub use sql::{Environment, Inspection, ScanBounds};
 
 /// Everything that a file declares.
 #[derive(Clone, Debug, Default)]

@@ -9,7 +9,7 @@ fn level(fields: &str) -> i16 {
 }
 
 #[test]
-fn every_new_spelling_requires_the_unreleased_level() {
+fn every_new_spelling_requires_level_32() {
     let values = [
         "date_trunc('hour', t)",
         "toHour(t)",

@@ -12,6 +12,7 @@ pub(crate) enum Required {
     Level30,
     Level31,
     Level32,
+    Level33,
 }
 
 impl Required {

@@ -77,7 +77,7 @@ impl Wording {
         tables.extend(declaration.sources().filter_map(|it| it.alias.clone()));
         let having = relations.iter().filter_map(|it| with_having(it));
         let lines = declaration.text.lines().map(str::trim_start);
-        let lines = lines.filter(|line| !line.starts_with('#') && !line.starts_with("--"));
+        let lines = lines.filter(|line| !["#", "--", "//"].iter().any(|it| line.starts_with(it)));
         let words = Vec::from_iter(lines.flat_map(str::split_whitespace));
         for source in declaration.sources().filter(|_| form != Form::Yaml) {
             tables.push(source.topic.clone());

@@ -13,7 +13,7 @@ impl Declaration {
         }
         let read = Declaration::parse_all(&planner::marked(&self.text), &self.file);
         let required = read.ok().and_then(|jobs| Some(jobs.first()?.required));
-        required.map_or(Required::Level32, |it| it.max(self.required)) as i16
+        required.unwrap_or(Required::Level32).max(self.required) as i16
     }
 
     /// True if the text has a field, format, function or spelling that brokers below

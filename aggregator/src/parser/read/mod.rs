@@ -195,6 +195,8 @@ struct Reader<'f> {
     mistakes: Vec<Diagnostic>,
     /// This field and those below are about the declaration that is being read.
     warnings: Vec<Diagnostic>,
+    /// The lines of a statement, and advice for any error in them.
+    advice_on_sql: Vec<(std::ops::RangeInclusive<usize>, String)>,
     required: Required,
     is_legacy: bool,
     /// See [`Declaration::has_legacy_planner`].
@@ -233,7 +235,12 @@ impl Reader<'_> {
     fn into_mistakes(mut self, lines: &[&str]) -> Vec<Diagnostic> {
         for mistake in &mut self.mistakes {
             let line = mistake.line.checked_sub(1).and_then(|at| lines.get(at));
-            if let Some(advice) = line.and_then(|it| typing::advice_on_characters(it, "the line")) {
+            let advice = line.and_then(|it| typing::advice_on_characters(it, "the line"));
+            let on_sql = self
+                .advice_on_sql
+                .iter()
+                .find(|it| it.0.contains(&mistake.line));
+            if let Some(advice) = advice.or_else(|| Some(on_sql?.1.clone())) {
                 mistake.suggestion = Some(match mistake.suggestion.take() {
                     Some(other) => format!("{other}; {advice}"),
                     None => advice,

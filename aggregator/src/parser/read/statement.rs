@@ -8,6 +8,7 @@ use crate::query::declaration::{Join, Pattern, Text, Time, Within};
 use crate::query::logical::flat::{Flat, Joined};
 use crate::query::logical::{NamedScalar, Scalar};
 use crate::types::diagnostic::Diagnostic;
+use crate::types::required::Required;
 
 /// The fields that a statement replaces.
 const REPLACED: [&str; 8] = [
@@ -35,6 +36,7 @@ impl Reader<'_> {
                 self.mistake(&node.place, field, reason, None);
             }
         }
+        self.check_comments(sql);
         let lowered = self.lowered.take();
         match lowered.unwrap_or_else(|| sql::read(sql, topic, self.has_legacy_planner)) {
             Ok(Read::Flat {
@@ -46,15 +48,21 @@ impl Reader<'_> {
             }
             Ok(Read::Nested(planned)) => self.planned(mapping, planned.0, planned.1),
             Err(refusal) => {
-                let place = Text {
-                    line: refusal.line,
-                    column: refusal.column,
-                    ..Text::default()
-                };
-                self.mistake(&place, "sql", refusal.reason, refusal.suggestion);
+                self.mistake(&refusal.place(), "sql", refusal.reason, refusal.suggestion);
                 Query::default()
             }
         }
+    }
+
+    fn check_comments(&mut self, sql: &Text) {
+        let has_slash_comments = sql::with_dashes(&sql.text) != sql.text;
+        (self.required).raise(Required::Level33.when(has_slash_comments));
+        for warning in sql::comment_warnings(sql) {
+            self.warn(&warning.place(), "sql", warning.reason, None);
+        }
+        let (last_line, _) = sql.place_at(sql.text.chars().count());
+        let advice = sql::advice_on_slashes(sql).map(|it| (sql.line..=last_line, it));
+        self.advice_on_sql.extend(advice);
     }
 
     /// Reads the fields beside a flat statement.

@@ -97,13 +97,8 @@ impl Reader<'_> {
     ) -> Query {
         (self.required).raise(Required::Level32.when(settings.needs_level_32));
         for warning in &settings.warnings {
-            let place = Text {
-                line: warning.line,
-                column: warning.column,
-                ..Text::default()
-            };
             self.warn(
-                &place,
+                &warning.place(),
                 "sql",
                 warning.reason.clone(),
                 warning.suggestion.clone(),

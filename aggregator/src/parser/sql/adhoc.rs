@@ -22,7 +22,7 @@ use super::select::{self, Item, path_name};
 use super::sets::OPERATORS;
 use super::subquery::has_select;
 use super::term::{self, Term, are_equal, laid_out, split};
-use super::{Environment, Read, Refusal, dialect, forms, lower, zone};
+use super::{Environment, Read, Refusal, advice_on_slashes, dialect, forms, lower, zone};
 use crate::query::declaration::{Text, is_column_name};
 use crate::types::declared::DeclaredType;
 use crate::types::diagnostic::Diagnostic;
@@ -83,7 +83,7 @@ impl AdHocStatement {
         let mut text = Text::at_top().with_text(sql.to_owned());
         text.find_parts(sql.chars());
         let read = AdHocStatement::resolved(&text, environment, &SampledFields::new());
-        read.map_err(|refusal| diagnostic(refusal, file))
+        read.map_err(|refusal| diagnostic(refusal, &text, file))
     }
 
     /// Reads the statement again, now that the fields of its topics are known.
@@ -93,7 +93,7 @@ impl AdHocStatement {
         file: &str,
     ) -> Result<AdHocStatement, Diagnostic> {
         let read = AdHocStatement::resolved(&self.written, &self.environment, fields);
-        read.map_err(|refusal| diagnostic(refusal, file))
+        read.map_err(|refusal| diagnostic(refusal, &self.written, file))
     }
 
     /// The declared types of the columns. Any other quotient counts as a double, as it is rounded.
@@ -494,14 +494,14 @@ impl<'t> Select<'t> {
     }
 }
 
-fn diagnostic(refusal: Refusal, file: &str) -> Diagnostic {
+fn diagnostic(refusal: Refusal, sql: &Text, file: &str) -> Diagnostic {
     Diagnostic {
         file: file.to_owned(),
         line: refusal.line,
         column: refusal.column,
         field: String::new(),
         reason: refusal.reason,
-        suggestion: refusal.suggestion,
+        suggestion: refusal.suggestion.or_else(|| advice_on_slashes(sql)),
     }
 }
 

@@ -22,6 +22,7 @@ mod catalog;
 mod clauses;
 mod column_type;
 mod column_words;
+mod comments;
 mod condition;
 mod connector;
 #[path = "../../legacy/correlation.rs"]
@@ -38,6 +39,7 @@ mod group_keys;
 mod grouping;
 mod grouping_sets;
 mod hint;
+mod inspection;
 mod interval;
 mod join_order;
 #[path = "../../legacy/lateral.rs"]
@@ -70,7 +72,10 @@ use crate::query::expression::SharedRegexBudget;
 use crate::query::logical::flat::Flat;
 use crate::query::logical::{LogicalPlan, PlanError, Scalar, ScanTime};
 pub(crate) use adhoc::{AdHocStatement, OrderKey};
+pub(crate) use comments::with_dashes;
+pub(super) use comments::{advice_on_slashes, warnings as comment_warnings};
 pub use environment::Environment;
+pub use inspection::Inspection;
 use plain::Plain;
 pub use pushdown::ScanBounds;
 use query::Lowering;
@@ -110,6 +115,14 @@ impl Refusal {
             column: place.column,
             reason: reason.into(),
             ..Refusal::default()
+        }
+    }
+
+    pub(super) fn place(&self) -> Text {
+        Text {
+            line: self.line,
+            column: self.column,
+            ..Text::default()
         }
     }
 

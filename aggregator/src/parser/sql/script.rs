@@ -9,7 +9,7 @@ use super::query::{Definition, Lowering, Named, Target, unite};
 use super::settings::Settings;
 use super::table::{self, TableDefinition};
 use super::term::{Term, paths, split_at};
-use super::{Refusal, gaps, sets, text_of_topic};
+use super::{Refusal, gaps, inspection, sets, text_of_topic};
 use crate::query::declaration::Text;
 use crate::query::logical::{Firing, LogicalPlan, Operator, Relation, WINDOW_COLUMNS};
 
@@ -112,6 +112,7 @@ impl<'t> Script<'t> {
             return self.add_query(cursor, None, Vec::new());
         }
         let first = cursor.next("a statement")?;
+        inspection::refuse(first)?;
         cursor.take("OR REPLACE");
         cursor.take("TEMPORARY");
         cursor.take("SYSTEM");

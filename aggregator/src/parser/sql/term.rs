@@ -6,6 +6,7 @@ use sqlparser::dialect::GenericDialect;
 use sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer, Whitespace};
 
 use super::Refusal;
+use super::comments::with_dashes;
 use super::hint::Hint;
 use crate::query::declaration::Text;
 use crate::query::declaration::text::Part;
@@ -242,7 +243,7 @@ pub(super) fn read(statement: &Text) -> Result<Vec<Term>, Refusal> {
         return Err(refuse(0, reason));
     }
     let mut walk = Walk::new(&statement.text);
-    let tokens = Tokenizer::new(&GenericDialect {}, &statement.text)
+    let tokens = Tokenizer::new(&GenericDialect {}, &with_dashes(&statement.text))
         .tokenize_with_location()
         .map_err(|error| {
             let (position, _) = walk.to(error.location.line, error.location.column);
@@ -294,7 +295,7 @@ pub(super) fn read(statement: &Text) -> Result<Vec<Term>, Refusal> {
 }
 
 /// Finds the positions of lines and columns, which are asked for in ascending order.
-struct Walk<'t> {
+pub(super) struct Walk<'t> {
     letters: std::iter::Peekable<std::str::CharIndices<'t>>,
     end: usize,
     position: usize,
@@ -303,7 +304,7 @@ struct Walk<'t> {
 }
 
 impl<'t> Walk<'t> {
-    fn new(text: &'t str) -> Walk<'t> {
+    pub(super) fn new(text: &'t str) -> Walk<'t> {
         Walk {
             letters: text.char_indices().peekable(),
             end: text.len(),
@@ -314,7 +315,7 @@ impl<'t> Walk<'t> {
     }
 
     /// The position in characters and in bytes.
-    fn to(&mut self, line: u64, column: u64) -> (usize, usize) {
+    pub(super) fn to(&mut self, line: u64, column: u64) -> (usize, usize) {
         while (self.line, self.column) < (line, column)
             && let Some((_, letter)) = self.letters.next()
         {

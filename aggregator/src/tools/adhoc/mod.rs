@@ -24,7 +24,7 @@ use crate::compiled::plan::Plan;
 use crate::engine::combine::CombinerCounters;
 use crate::engine::health::{missing_outer_name, misused_bound, unexpected_field};
 use crate::parser::{AdHocJob, AdHocStatement};
-pub use crate::parser::{Environment, ScanBounds};
+pub use crate::parser::{Environment, Inspection, ScanBounds};
 use crate::query::declaration::{Declaration, Redeclare};
 pub use crate::query::logical::ONE_ROW_TOPIC;
 use crate::tools::remedy::ORDER_BY_TIME;
@@ -153,6 +153,11 @@ impl AdHoc {
             [topic] if !is_changelog(topic) => self.0.bounds.clone(),
             _ => ScanBounds::default(),
         }
+    }
+
+    /// Describes the plan of the statement's [declaration](Self::declaration).
+    pub fn explain(&self, declaration: &Declaration, plan: &Plan) -> String {
+        super::explain::explain_query(&self.0, declaration, plan)
     }
 
     /// True if the statement comes with declarations of its own.

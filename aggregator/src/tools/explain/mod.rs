@@ -5,7 +5,9 @@ mod stages;
 
 use crate::compiled::job::Job;
 use crate::compiled::plan::Plan;
+use crate::compiled::tree::Stages;
 use crate::formats::decode::{Decoder, path_text};
+use crate::parser::AdHocStatement;
 use crate::query::declaration::legacy::NEVER_MS;
 use crate::query::declaration::window::duration_text as duration;
 use crate::query::declaration::{Declaration, Pattern};
@@ -14,6 +16,38 @@ use crate::query::logical::Operator;
 
 /// Describes the plan of a declaration without rules.
 pub fn explain(job: &Declaration, plan: &Plan) -> String {
+    // The numbers of partitions are not shown, so any two will do.
+    let parallelism = job.parallelism.map_or(2, |declared| declared.min(2));
+    let stages = plan.stages_for(parallelism, job.parallelism.is_some(), 2);
+    let stages = stages.filter(|_| plan.sends_events());
+    let merge = match stages.as_ref().map(|it| &it.layout.stages[..]) {
+        Some(all @ [_, _, ..]) => &format!("merge, in {} stages", all.len()),
+        Some([2]) => "merge, in each partition",
+        None if plan.is_partitioned() || plan.is_copartitioned() => "merge, in each partition",
+        _ => "merge, in one partition",
+    };
+    computation(job, plan, merge, stages.as_ref()) + &outputs(job, plan)
+}
+
+/// Describes the plan of an ad hoc query, which has no stages and writes no topic.
+pub(super) fn explain_query(query: &AdHocStatement, job: &Declaration, plan: &Plan) -> String {
+    let mut lines = Lines(computation(job, plan, "merge", None));
+    let order = query.order.iter().map(|key| match key.is_descending {
+        true => format!("{} DESC", key.column),
+        false => key.column.clone(),
+    });
+    lines.stage("return the rows");
+    lines.add("order by", &list(order));
+    lines.add(
+        "offset",
+        &list((query.offset > 0).then(|| query.offset.to_string())),
+    );
+    lines.add("limit", &list(query.limit.map(|it| it.to_string())));
+    lines.0
+}
+
+/// `merge` is the heading of the operators.
+fn computation(job: &Declaration, plan: &Plan, merge: &str, stages: Option<&Stages>) -> String {
     let mut lines = Lines(String::new());
     for (number, (source, time)) in plan.inputs().into_iter().enumerate() {
         let input = plan.event_inputs().and_then(|inputs| inputs.get(number));
@@ -25,18 +59,7 @@ pub fn explain(job: &Declaration, plan: &Plan) -> String {
         lines.add("looks up", &broadcast_tables(plan, number));
         lines.add("sends", sent(plan, number));
     }
-    // The numbers of partitions are not shown, so any two will do.
-    let parallelism = job.parallelism.map_or(2, |declared| declared.min(2));
-    let stages = plan.stages_for(parallelism, job.parallelism.is_some(), 2);
-    let stages = stages.filter(|_| plan.sends_events());
-    lines.stage(&match stages.as_ref().map(|it| &it.layout.stages[..]) {
-        Some(all @ [_, _, ..]) => format!("merge, in {} stages", all.len()),
-        Some([2]) => "merge, in each partition".to_owned(),
-        None if plan.is_partitioned() || plan.is_copartitioned() => {
-            "merge, in each partition".to_owned()
-        }
-        _ => "merge, in one partition".to_owned(),
-    });
+    lines.stage(merge);
     // The chains of the legacy planner run the plan as it is declared.
     let compiled = plan.tree.as_ref().and_then(|tree| tree.logical.clone());
     let logical = compiled.unwrap_or_else(|| job.logical_plan());
@@ -49,7 +72,7 @@ pub fn explain(job: &Declaration, plan: &Plan) -> String {
             lines.pattern(&found.pattern);
         }
     }
-    for (label, text) in stages.iter().flat_map(stages::lines) {
+    for (label, text) in stages.into_iter().flat_map(stages::lines) {
         lines.add(&label, &names::shown(&text, &names));
     }
     if plan.latest.is_some() {
@@ -62,6 +85,11 @@ pub fn explain(job: &Declaration, plan: &Plan) -> String {
     let growing = plan.aggregates.iter().filter(|it| it.function.grows());
     lines.add("state grows", &list(growing.map(|it| &it.name)));
     lines.add("forget after", &list(job.forget_after_ms.map(duration)));
+    lines.0
+}
+
+fn outputs(job: &Declaration, plan: &Plan) -> String {
+    let mut lines = Lines(String::new());
     lines.stage(&format!("write {}", job.topic));
     if plan.writes_upserts() {
         let upserts = "the last value of each key counts; a tombstone deletes its row";

@@ -13,6 +13,7 @@
 //! | 30 | 4.3-IV0 | metadata snapshots, compaction, client metrics, security, witnesses, journals |
 //! | 31 | 4.4-IV0 | revised results, more formats and functions, result limits; KIP-848; links |
 //! | 32 | 4.4-IV1 | one planner; gaps, mirror prefixes, the metrics topic, tiering, share groups |
+//! | 33 | | `//` comments in the SQL of jobs |
 
 use std::collections::BTreeMap;
 
@@ -29,7 +30,7 @@ pub const METADATA_VERSION: &str = "metadata.version";
 /// The levels that this program knows.
 pub const KNOWN: Levels = Levels {
     min: FIRST,
-    max: 32,
+    max: 33,
 };
 
 /// Why a cluster below the level of [`Format::ShareGroups`] refuses them and their settings.

@@ -3,6 +3,8 @@
 //!
 //! A query ends at the offsets that were stable when it began, and reads only committed records.
 
+pub mod inspect;
+
 pub mod preview;
 
 mod prepare;

@@ -243,7 +243,7 @@ fn warnings(
 }
 
 /// The error for a topic that does not exist, at its place after FROM or JOIN.
-async fn missing(session: &mut Session, sql: &str, topic: &str) -> OperationError {
+pub(super) async fn missing(session: &mut Session, sql: &str, topic: &str) -> OperationError {
     let topics = session.client().list_topics().await.unwrap_or_default();
     let before = sql
         .match_indices(topic)

@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use serde::Serialize;
-use streamgauge_aggregator::adhoc::{Fields, Row, Watermarks};
+use streamgauge_aggregator::adhoc::{Fields, Inspection, Row, Watermarks};
 use streamgauge_aggregator::declaration::{Format, Start};
 use streamgauge_aggregator::health::{Warning, WarningKind};
 use streamgauge_aggregator::plan::Plan;
@@ -206,6 +206,12 @@ pub async fn validate(
     sql: &str,
     format: Option<String>,
 ) -> Result<(Vec<String>, Vec<Warning>), OperationError> {
+    let text = sql.to_owned();
+    let sql = &match blocking(move || Ok(Inspection::parse(&text))).await? {
+        Some(Inspection::Explain(query)) => query,
+        Some(_) => return Ok(Default::default()),
+        None => sql.to_owned(),
+    };
     let mut query = Query::start(session, sql, sampling(format)).await?;
     query.collect().await?;
     let mut warnings = query.summary().warnings;

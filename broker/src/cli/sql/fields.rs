@@ -1,8 +1,7 @@
 //! `topic fields`.
 
 use clap::Args;
-use streamgauge_operations::query::Session;
-use streamgauge_operations::query::preview::{self, TopicFields};
+use streamgauge_operations::query::{inspect, preview};
 
 use super::super::error::CommandError;
 use super::super::terminal::{print, printable, table};
@@ -18,69 +17,21 @@ pub(in crate::cli) struct FieldsArgs {
 }
 
 pub(in crate::cli) async fn fields(args: &FieldsArgs) -> Result<(), CommandError> {
-    describe(&mut args.source.session().await?, &args.topic, &args.source).await
-}
-
-pub(super) async fn describe(
-    session: &mut Session,
-    topic: &str,
-    source: &SourceArgs,
-) -> Result<(), CommandError> {
-    let description = preview::describe(session, topic, source.format.clone()).await?;
-    let TopicFields {
-        records,
-        unreadable,
-        format,
-        fields,
-        warnings,
-        ..
-    } = description.sample;
+    let (mut session, format) = (args.source.session().await?, args.source.format.clone());
+    let description = preview::describe(&mut session, &args.topic, format).await?;
+    let (remarks, sample) = (
+        inspect::remarks(&args.topic, &description),
+        description.sample,
+    );
     let mut rows = vec![row(["FIELD", "TYPES", "PRESENT", "EXAMPLE"])];
-    rows.extend(fields.fields.into_iter().map(|field| {
-        // Only a field of all records has 100%, and none has 0%.
-        let percent = (field.count * 100 / records.max(1)).max(1);
-        vec![
-            field.path,
-            field.types.join(", "),
-            format!("{percent}%"),
-            field.example,
-        ]
-    }));
+    let fields = sample.fields.fields.into_iter();
+    rows.extend(fields.map(|field| inspect::field_cells(field, sample.records).into()));
     print(&table(&rows))?;
-    for warning in warnings {
+    for warning in sample.warnings {
         eprintln!("warning: {}", printable(&warning));
     }
-    if records == 0 && unreadable == 0 {
-        eprintln!("Topic '{topic}' has no records.");
-        return Ok(());
-    }
-    // The notes have the columns.
-    let name = if format.starts_with("{ csv:") {
-        "csv"
-    } else {
-        &format
-    };
-    eprintln!(
-        "From the newest {records} records, read as {}; {unreadable} unreadable.",
-        printable(name)
-    );
-    match fields.time {
-        Some(time) => {
-            let unit = time
-                .unit
-                .map(|unit| format!(", in {unit}"))
-                .unwrap_or_default();
-            eprintln!(
-                "The event time seems to be {}{unit}.",
-                printable(&time.field)
-            );
-        }
-        None => {
-            eprintln!("No field looks like an event time; use _timestamp, the record's timestamp.")
-        }
-    }
-    for note in description.notes {
-        eprintln!("{}", printable(&note));
+    for remark in remarks {
+        eprintln!("{}", printable(&remark));
     }
     Ok(())
 }

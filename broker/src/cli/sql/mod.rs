@@ -19,7 +19,8 @@ use streamgauge_aggregator::adhoc::Watermarks;
 use streamgauge_aggregator::declaration::DECLARATION_BYTES_MAX;
 use streamgauge_aggregator::plan::read_timestamp;
 use streamgauge_operations::OperationError;
-use streamgauge_operations::query::{Limit, Query, QueryOptions, Session, preview};
+use streamgauge_operations::query::inspect::{self, Listing};
+use streamgauge_operations::query::{Limit, Query, QueryOptions, Session, Summary, preview};
 use streamgauge_process::clock;
 
 use self::parquet::ParquetFile;
@@ -68,9 +69,11 @@ pub(super) struct SqlArgs {
 
 /// A statement may begin with a comment, which must not be mistaken for an option, nor the reverse.
 fn statement(text: &str) -> Result<String, &'static str> {
-    match text.starts_with('-') && !text.contains(char::is_whitespace) {
-        true => Err("there is no such option"),
-        false => Ok(text.to_owned()),
+    match text {
+        _ if text.contains(char::is_whitespace) => Ok(text.to_owned()),
+        _ if text.starts_with('-') => Err("there is no such option"),
+        _ if text.ends_with(".sql") => Err("pass a file on stdin, as in: streamgauge sql < FILE"),
+        _ => Ok(text.to_owned()),
     }
 }
 
@@ -102,6 +105,16 @@ impl SqlArgs {
         let mut session = self.source.session().await?;
         session.set_time_zone(&self.time_zone)?;
         Ok(session)
+    }
+
+    fn writer(&self, columns: Option<&[String]>) -> Writer {
+        let is_terminal = io::stdout().is_terminal();
+        let default = if is_terminal {
+            Output::Table
+        } else {
+            Output::Json
+        };
+        Writer::new(self.output.unwrap_or(default), columns, is_terminal)
     }
 
     /// A Parquet file is binary, and is complete only with its end.
@@ -194,12 +207,28 @@ async fn print_job(
     let proposal = preview::propose(session, sql, topic, options).await;
     let proposal = proposal.map_err(|error| reported(sql, error))?;
     print(&proposal.declaration)?;
-    for warning in &proposal.summary.warnings {
-        eprintln!("warning: {}", printable(&warning.text));
-    }
+    print_warnings(&proposal.summary);
     for note in proposal.notes.iter().chain([&proposal.summary.text]) {
         eprintln!("{}", printable(note));
     }
+    Ok(())
+}
+
+fn print_warnings(summary: &Summary) {
+    for warning in &summary.warnings {
+        eprintln!("warning: {}", printable(&warning.text));
+    }
+}
+
+fn print_listing(listing: Listing, args: &SqlArgs) -> Result<(), CommandError> {
+    if args.output == Some(Output::Parquet) {
+        let reason = "--output parquet needs a SELECT; use table, json or csv";
+        return Err(CommandError::Refused(reason.to_owned()));
+    }
+    let mut writer = args.writer(Some(&listing.columns));
+    print(&(writer.write(listing.rows, true) + &writer.finish()))?;
+    print_warnings(&listing.summary);
+    eprintln!("{}", printable(&listing.summary.text));
     Ok(())
 }
 
@@ -209,15 +238,13 @@ async fn print_rows(
     options: QueryOptions,
     args: &SqlArgs,
 ) -> Result<(), CommandError> {
+    let listing = inspect::answer(session, sql, &options).await;
+    if let Some(listing) = listing.map_err(|error| reported(sql, error))? {
+        return print_listing(listing, args);
+    }
     let query = Query::start(session, sql, options).await;
     let mut query = query.map_err(|error| reported(sql, error))?;
-    let is_terminal = io::stdout().is_terminal();
-    let default = if is_terminal {
-        Output::Table
-    } else {
-        Output::Json
-    };
-    let mut writer = Writer::new(args.output.unwrap_or(default), query.columns(), is_terminal);
+    let mut writer = args.writer(query.columns());
     let mut file = match args.output {
         Some(Output::Parquet) => Some(ParquetFile::new(
             query.columns(),
@@ -258,9 +285,7 @@ async fn print_rows(
         None => print(&writer.finish())?,
     }
     let summary = query.summary();
-    for warning in &summary.warnings {
-        eprintln!("warning: {}", printable(&warning.text));
-    }
+    print_warnings(&summary);
     let notes = query.notes();
     for note in &notes {
         eprintln!("{}", printable(note));

@@ -12,54 +12,51 @@ use rustyline::hint::Hinter;
 use rustyline::history::FileHistory;
 use rustyline::validate::{ValidationContext, ValidationResult, Validator};
 use rustyline::{CompletionType, Config, Context, Editor, Helper};
-use streamgauge_aggregator::adhoc::Environment;
-use streamgauge_operations::query::{Session, preview};
+use streamgauge_aggregator::adhoc::{Environment, Inspection};
+use streamgauge_operations::query::{inspect, preview};
 use tokio::runtime::Handle;
 
 use super::super::error::CommandError;
 use super::super::terminal::{print, printable, printable_lines};
 use super::source::SourceArgs;
-use super::{SqlArgs, fields, query};
+use super::{SqlArgs, query};
 
 const HELP: &str = "\
 SELECT ...;      run a query; it may span lines, and Ctrl-C stops it
-SHOW TOPICS      list the topics
+EXPLAIN SELECT ...;  show the plan of a query
+SHOW TABLES      list the topics
 DESCRIBE topic   show the fields of a topic
 SET TIME ZONE 'Europe/Berlin';  applies to the queries after it
 exit             leave, as does Ctrl-D
 Tab completes topics, fields and keywords. Ctrl-R searches the history.
 ";
 const KEYWORDS: &str = "SELECT DISTINCT FROM WHERE GROUP ORDER HAVING LIMIT JOIN BETWEEN INTERVAL \
-                        TUMBLE DESCRIBE _timestamp _partition _offset _key";
+                        TUMBLE DESCRIBE EXPLAIN _timestamp _partition _offset _key";
 const HISTORY_MAX: usize = 1_000;
 /// How long Tab waits for the brokers.
 const LOOKUP_TIME_MAX: Duration = Duration::from_secs(3);
 
 #[derive(Debug, PartialEq, Eq)]
-enum Input<'i> {
+enum Input {
     Empty,
     Exit,
     Help,
-    Topics,
-    Describe(&'i str),
     Query,
     Unfinished,
 }
 
-impl Input<'_> {
-    fn of(text: &str) -> Input<'_> {
-        let mut words = text.trim().trim_end_matches(';').split_whitespace();
-        let first = words.next().unwrap_or_default().to_lowercase();
-        let is_topics = |word: &str| ["topics", "tables"].contains(&&*word.to_lowercase());
-        match (first.as_str(), words.next(), words.next()) {
-            ("", ..) => Input::Empty,
-            ("exit" | "quit" | "\\q", None, _) => Input::Exit,
-            ("help" | "?" | "\\?", None, _) => Input::Help,
-            ("show", Some(word), None) if is_topics(word) => Input::Topics,
-            ("describe" | "desc", Some(topic), None) => {
-                Input::Describe(topic.trim_matches(['`', '"']))
-            }
-            _ if text.trim_end().ends_with(';') => Input::Query,
+impl Input {
+    fn of(text: &str) -> Input {
+        // These are short, so they need no semicolon.
+        let is_short = matches!(
+            Inspection::parse(text),
+            Some(Inspection::ShowTables | Inspection::Describe(_))
+        );
+        match &*text.trim().trim_end_matches(';').trim_end().to_lowercase() {
+            "" => Input::Empty,
+            "exit" | "quit" | "\\q" => Input::Exit,
+            "help" | "?" | "\\?" => Input::Help,
+            _ if is_short || text.trim_end().ends_with(';') => Input::Query,
             _ => Input::Unfinished,
         }
     }
@@ -101,12 +98,6 @@ pub(super) async fn run(args: &SqlArgs) -> Result<(), CommandError> {
             Input::Empty => Ok(()),
             Input::Exit => return Ok(()),
             Input::Help => print(HELP),
-            Input::Topics => topics(&mut session).await.and_then(|names| {
-                print(&String::from_iter(
-                    names.iter().map(|name| printable(name) + "\n"),
-                ))
-            }),
-            Input::Describe(topic) => fields::describe(&mut session, topic, &args.source).await,
             Input::Query | Input::Unfinished => match Environment::time_zone_set_by(&text) {
                 Some(zone) => session.set_time_zone(&zone).map_err(CommandError::from),
                 None => query(&mut session, &text, args).await,
@@ -135,14 +126,6 @@ fn history_file() -> Option<PathBuf> {
     Some(directory.join("sql_history"))
 }
 
-async fn topics(session: &mut Session) -> Result<Vec<String>, CommandError> {
-    let topics = session.client().list_topics().await?.into_iter();
-    Ok(topics
-        .filter(|it| !it.is_internal)
-        .map(|it| it.name)
-        .collect())
-}
-
 /// Looks up the names to complete.
 struct Names {
     source: SourceArgs,
@@ -155,7 +138,7 @@ impl Names {
     /// The topics, or else the fields of those that the line names.
     async fn look_up(&self, line: &str, wants_topic: bool) -> Result<Vec<String>, CommandError> {
         let mut session = self.source.session().await?;
-        let topics = topics(&mut session).await?;
+        let topics = inspect::topics(&mut session).await?;
         if wants_topic {
             return Ok(topics.iter().map(|topic| quoted(topic)).collect());
         }

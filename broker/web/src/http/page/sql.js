@@ -15,7 +15,8 @@
 
 const PART = String.raw`(?:[\p{L}_$][\p{L}\p{N}_$]*|"[^"\n]*"|\x60[^\x60\n]*\x60)`;
 const TOKEN = new RegExp(
-  String.raw`(?<comment>--.*|/\*[^]*?(?:\*/|$))|(?<string>'(?:[^']|'')*'?)` +
+  String.raw`(?<comment>--.*|//(?<=(?:^|[\n,;(])[ \t]*//).*|/\*[^]*?(?:\*/|$))` +
+    String.raw`|(?<string>'(?:[^']|'')*'?)` +
     String.raw`|(?<name>${PART}(?:\.${PART}?|\[(?:\d+|'[^']*')\])*|["\x60][\w.-]*)|\d[\w.]*|\S`,
   'gu',
 );

@@ -13,7 +13,7 @@ use streamgauge_aggregator::health::WarningKind;
 use streamgauge_aggregator::plan::Plan;
 use streamgauge_client::ClientError;
 use streamgauge_operations::OperationError;
-use streamgauge_operations::query::{Query, QueryOptions, Session, Summary, preview};
+use streamgauge_operations::query::{Query, QueryOptions, Session, Summary, inspect, preview};
 use streamgauge_protocol::memory::{attach, check_allocatable};
 
 use super::super::{Answer, JSON, Problem, json};
@@ -97,12 +97,21 @@ pub(super) async fn run(call: &Call) -> Result<Answer, Failure> {
     let statement: Statement = call.body()?;
     let _permit = call.permit(&call.broker.queries).await?;
     let mut session = session(call, statement.time_zone.as_deref()).await?;
-    let mut query = Query::start(&mut session, &statement.sql, options(call, &statement)).await?;
+    let options = options(call, &statement);
+    if let Some(it) = inspect::answer(&mut session, &statement.sql, &options).await? {
+        return Ok(json(&Outcome::of(
+            None,
+            Some(it.columns),
+            &it.rows,
+            &it.summary,
+        ))?);
+    }
+    let mut query = Query::start(&mut session, &statement.sql, options).await?;
     let (rows, summary) = (query.collect().await?, query.summary());
     let (plan, columns) = (Arc::clone(query.plan()), query.columns().map(<[_]>::to_vec));
     let mut memory = query.take_memory();
     let write = move || {
-        let outcome = Outcome::of(&plan, columns, &rows, &summary);
+        let outcome = Outcome::of(Some(&plan), columns, &rows, &summary);
         // A buffer that had to grow would take up to three times its size.
         let row_bytes: usize = rows.iter().map(|row| row.json.len()).sum();
         let nulls = rows.len() * (outcome.columns.len() * "null,".len() + ROW_EXTRA_BYTES);
@@ -128,7 +137,7 @@ pub(super) async fn run(call: &Call) -> Result<Answer, Failure> {
 
 impl<'o> Outcome<'o> {
     fn of(
-        plan: &'o Plan,
+        plan: Option<&'o Plan>,
         selected: Option<Vec<String>>,
         rows: &'o [Row],
         summary: &'o Summary,
@@ -156,11 +165,14 @@ impl<'o> Outcome<'o> {
                 columns: columns.clone(),
                 rows,
             },
-            windows: starts.filter(|it| !it.is_empty()).map(|starts| Windows {
-                step_ms: starts.first().and_then(|it| plan.window.step_ms(*it)),
-                starts,
-                groups: plan.group_by.iter().map(|column| &*column.name).collect(),
-            }),
+            windows: starts
+                .filter(|it| !it.is_empty())
+                .zip(plan)
+                .map(|(starts, plan)| Windows {
+                    step_ms: starts.first().and_then(|it| plan.window.step_ms(*it)),
+                    starts,
+                    groups: plan.group_by.iter().map(|column| &*column.name).collect(),
+                }),
             columns,
             summary,
             warnings,
