@@ -1,7 +1,7 @@
-//! Small programs as an outsider would write them against the release f1dc039e.
+//! Small programs as an outsider would write them against a release.
 //!
 //! They use only the four released crates. If one stops compiling, restore what it uses instead of
-//! editing it. The exception is a change that CHANGELOG.md names.
+//! editing it.
 
 mod broker;
 mod declaration;

@@ -1,4 +1,5 @@
-//! The public items of the released crates are those in `public.txt`, with the same shapes.
+//! The released crates have the public items of `public.txt`, with the same shapes. That list is
+//! the last release's, and never changes. `unreleased.txt` has what was added since.
 //!
 //! The sources are parsed, not compiled. So the list lacks auto traits such as `Send`, and does not
 //! distinguish two types of the workspace that have the same name.
@@ -13,7 +14,8 @@ use std::path::{Path, PathBuf};
 use std::{env, fs};
 
 use list::Shapes;
-use modules::Modules;
+use modules::{Modules, Target};
+use streamgauge_aggregator::alert::change::digest;
 
 const RELEASED: [&str; 4] = [
     "streamgauge",
@@ -22,17 +24,18 @@ const RELEASED: [&str; 4] = [
     "streamgauge_storage",
 ];
 
+/// The digest of `public.txt` as of 42e796b5. A release appends `unreleased.txt` to that list.
+const RELEASED_DIGEST: &str = "f58a98dd7849f3d8";
+
 const ON_BROKEN: &str = "\
 These public items were removed or changed, which breaks programs written against a release.
 Re-export a moved item at its old path. Instead of changing a type or a function, add a new one.
-If a released type must grow, name it in backticks under \"Unreleased\" in CHANGELOG.md, and run
-`UPDATE_API=1 cargo test --workspace --test api`. If the item is in no release yet, first delete
-its lines from tests/api/public.txt.";
+Give the inside a type of its own, and convert at the border.";
 
 const ON_ADDED: &str = "\
-These items became public, and the next release would have to keep them.
-Prefer `pub(crate)`, or a module that broker/src/lib.rs does not re-export. If other programs are
-meant to use them, give new types `#[non_exhaustive]` and a constructor, and run
+The additions since the last release differ from tests/api/unreleased.txt. The next release would
+have to keep them, so prefer `pub(crate)`, or an item that broker/src/lib.rs does not list. If other
+programs are meant to use them, give new types `#[non_exhaustive]` and a constructor, and run
 `UPDATE_API=1 cargo test --workspace --test api`.";
 
 #[test]
@@ -40,47 +43,76 @@ fn the_public_items_are_those_of_the_list() {
     // The variable is read at run time, so that the test can be pointed at another checkout.
     let package = env::var("CARGO_MANIFEST_DIR").unwrap_or(env!("CARGO_MANIFEST_DIR").into());
     let root = PathBuf::from(package).join("..");
-    let file = root.join("tests/api/public.txt");
-    let current = list::write(&libraries(&root), &RELEASED);
-    let changelog = read(&root.join("CHANGELOG.md"));
-    let is_update = env::var_os("UPDATE_API").is_some();
-    if let Err(complaint) = check(&read(&file), &current, is_update.then_some(&changelog)) {
-        panic!("\n{complaint}");
-    }
-    if is_update {
-        fs::write(file, current).unwrap();
+    let released = read(&root.join("tests/api/public.txt"));
+    assert_eq!(
+        digest(&released),
+        RELEASED_DIGEST,
+        "restore tests/api/public.txt"
+    );
+    let modules = libraries(&root);
+    assert_no_whole_module_is_exported(&modules);
+    let current = list::write(&modules, &RELEASED);
+    let file = root.join("tests/api/unreleased.txt");
+    let listed = env::var_os("UPDATE_API").is_none().then(|| read(&file));
+    match check(&released, listed.as_deref(), &current) {
+        Err(complaint) => panic!("\n{complaint}"),
+        Ok(additions) if listed.is_none() => fs::write(file, additions).unwrap(),
+        Ok(_) => {}
     }
 }
 
-/// Compares two lists. An update passes the changelog: it accepts additions, and changes to the
-/// items that the section "Unreleased" names.
-fn check(listed: &str, current: &str, changelog: Option<&str>) -> Result<(), String> {
-    let (listed, current) = (list::read(listed), list::read(current));
-    let (mut broken, mut added) = (missing(&listed, &current), missing(&current, &listed));
-    if let Some(changelog) = changelog {
-        let mut sections = changelog.split("\n## ");
-        let unreleased = sections.find(|section| section.starts_with("Unreleased"));
-        let quoted = unreleased.unwrap_or_default().split('`').skip(1).step_by(2);
-        let names = Vec::from_iter(quoted.flat_map(|path| path.split("::")));
-        broken.retain(|path, _| !names.contains(&name_of(path)));
+/// A re-exported module would make each new `pub` item in it public.
+fn assert_no_whole_module_is_exported(modules: &Modules) {
+    assert!(!include_str!("../../../broker/src/lib.rs").contains("*;"));
+    let library = modules.crates["streamgauge"];
+    let mut pending = vec![library];
+    while let Some(module) = pending.pop() {
+        for (name, target) in modules.exports(module) {
+            if let Target::Module(inner) = target {
+                assert_eq!(
+                    modules.root_of(inner),
+                    library,
+                    "list the items of `{name}`"
+                );
+                pending.push(inner);
+            }
+        }
+    }
+}
+
+/// Returns the list of the additions to a release. They must be `unreleased`, if that is given.
+fn check(released: &str, unreleased: Option<&str>, current: &str) -> Result<String, String> {
+    let (released, current) = (list::read(released), list::read(current));
+    let (broken, mut added) = (missing(&released, &current), missing(&current, &released));
+    if !broken.is_empty() {
         added.retain(|path, _| broken.contains_key(path));
+        return Err(complaint(ON_BROKEN, &broken, &added));
     }
-    let (mut changes, mut additions) = (String::new(), String::new());
-    for (path, lines) in &broken {
-        changes += &format!("\n{path}");
-        changes.extend(lines.iter().map(|line| format!("\n  - {line}")));
-        let new_lines = added.remove(path).unwrap_or_default();
-        changes.extend(new_lines.iter().map(|line| format!("\n  + {line}")));
+    match unreleased.map(list::read).filter(|listed| *listed != added) {
+        Some(it) => Err(complaint(
+            ON_ADDED,
+            &missing(&it, &added),
+            &missing(&added, &it),
+        )),
+        None => Ok(printed(&added, "    ")),
     }
-    for (path, lines) in &added {
-        additions += &format!("\n{path}");
-        additions.extend(lines.iter().map(|line| format!("\n  + {line}")));
+}
+
+fn complaint(advice: &str, removed: &Shapes, added: &Shapes) -> String {
+    format!(
+        "{advice}\n\n{}{}",
+        printed(removed, "  - "),
+        printed(added, "  + ")
+    )
+}
+
+fn printed(shapes: &Shapes, indent: &str) -> String {
+    let mut text = String::new();
+    for (path, lines) in shapes {
+        text += &format!("{path}\n");
+        text.extend(lines.iter().map(|line| format!("{indent}{line}\n")));
     }
-    let parts = [(ON_BROKEN, changes), (ON_ADDED, additions)].into_iter();
-    let parts = parts.filter(|(_, items)| !items.is_empty());
-    let complaint =
-        String::from_iter(parts.map(|(advice, items)| format!("{advice}\n{items}\n\n")));
-    complaint.is_empty().then_some(()).ok_or(complaint)
+    text
 }
 
 /// The lines of `wanted` that `found` lacks. A type without a public path may have gained one.

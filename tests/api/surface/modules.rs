@@ -125,6 +125,10 @@ impl Modules {
         });
     }
 
+    pub fn root_of(&self, module: usize) -> usize {
+        self.modules[module].root
+    }
+
     /// The public names of a module. A name can have two targets, such as a module and a function.
     pub fn exports(&self, module: usize) -> Vec<(String, Target)> {
         let bindings = &self.modules[module].bindings;

@@ -19,7 +19,7 @@ fn listed(source: &str) -> String {
 fn assert_advice(advice: Option<&str>, cases: &str) {
     for case in cases.trim().lines() {
         let (before, after) = case.split_once("=>").unwrap();
-        let complaint = check(&listed(before), &listed(after), None).err();
+        let complaint = check(&listed(before), Some(""), &listed(after)).err();
         let found = complaint.as_deref().and_then(|it| it.split("\n\n").next());
         assert_eq!(found, advice, "{case}\n{complaint:?}");
     }
@@ -130,13 +130,16 @@ fn moves_and_private_changes_are_not_reported() {
 }
 
 #[test]
-fn an_update_accepts_a_change_only_if_the_changelog_announces_it() {
-    let (before, after) = (listed("pub enum E { A }"), listed("pub enum E { A, B }"));
-    let update = |changelog| check(&before, &after, Some(changelog));
-    assert_eq!(update("\n## Unreleased\n`a::E` has a variant."), Ok(()));
-    let complaint = update("\n## Unreleased\nE\n## Earlier\n`E`").unwrap_err();
-    assert!(complaint.contains("a::E\n  - enum { A }\n  + enum { A, B }"));
-    assert_eq!(check("", &after, Some("")), Ok(()));
+fn an_update_accepts_additions_and_no_change_of_a_released_item() {
+    let released = listed("pub enum E { A }");
+    let complaint = check(&released, None, &listed("pub enum E { A, B }")).unwrap_err();
+    assert!(complaint.contains("a::E\n  - enum { A }\na::E\n  + enum { A, B }"));
+    let current = listed("pub enum E { A } impl E { pub fn f() {} }");
+    let additions = check(&released, None, &current).unwrap();
+    assert_eq!(additions, "a::E\n    fn f()\n");
+    assert!(check(&released, Some(&additions), &current).is_ok());
+    assert!(check(&released, Some(&additions), &released).is_err());
+    assert_eq!(check(&(released + &additions), None, &current).unwrap(), "");
 }
 
 #[test]
