@@ -1,10 +1,14 @@
-//! README's tour: its commands, as written, end with a result that the web UI shows.
+//! README's first job gives the results that it shows. The commands of its tour, as written, end
+//! with a result in the web UI.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use streamgauge_aggregator::check::compile;
+use streamgauge_aggregator::trial::Trial;
+use streamgauge_protocol::batch::BatchBuilder;
 use streamgauge_tests::broker::{free_port, only_streamgauge, streamgauge};
 use streamgauge_tests::process::{poll, run, spawn};
 
@@ -35,6 +39,49 @@ fn tour() -> Vec<&'static str> {
 }
 
 #[test]
+fn the_first_job_makes_its_results_of_its_records() {
+    let blocks = README.split("\n\n").filter(|it| it.starts_with("    "));
+    let blocks = Vec::from_iter(blocks.map(|it| it.replace("    ", "")));
+    let mut records = BatchBuilder::new();
+    for record in blocks[1].lines() {
+        records.push(0, None, Some(record.as_bytes()), &[]);
+    }
+    let mut trial = Trial::new(compile("revenue", &blocks[0]).unwrap(), &[0], 1 << 41);
+    trial.add(0, &records.build().unwrap()).unwrap();
+    trial.end(0).unwrap();
+    let results = trial.finish().unwrap().0.results.into_iter();
+    let mut results = Vec::from_iter(results.filter_map(|it| it.value));
+    results.sort();
+    let shown = blocks[2].replace('…', r#""window_end":"2026-01-01T12:01:00.000Z""#);
+    assert_eq!(results, Vec::from_iter(shown.lines()));
+}
+
+#[test]
+fn the_version_has_the_commit() {
+    let mut program = streamgauge();
+    program.arg("--version");
+    let version = run(program, TIME_MAX).expect_success("--version");
+    let commit = version.strip_prefix(concat!("streamgauge ", env!("CARGO_PKG_VERSION"), " ("));
+    let commit = commit
+        .and_then(|it| it.strip_suffix(")\n"))
+        .expect(&version);
+    if Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("../.git")
+        .exists()
+    {
+        let mut git = Command::new("git");
+        git.args(["rev-parse", "HEAD"]);
+        assert_eq!(
+            run(git, TIME_MAX)
+                .stdout
+                .get(..8)
+                .unwrap_or("unknown commit"),
+            commit
+        );
+    }
+}
+
+#[test]
 fn the_tour_shows_the_result_of_its_only_order() {
     if only_streamgauge("derived topics") {
         return;
@@ -43,7 +90,7 @@ fn the_tour_shows_the_result_of_its_only_order() {
     let [build, serve, commands @ ..] = &tour[..] else {
         panic!("{tour:?}");
     };
-    assert!(build.starts_with("cargo build"), "{build}");
+    assert!(build.starts_with("cargo install"), "{build}");
     let serve = serve.split(" &").next().unwrap_or_default();
     let directory = tempfile::tempdir().expect("a temporary directory");
     let port = free_port();
