@@ -52,7 +52,6 @@ struct Scenario {
     variable: &'static str,
     /// So many seeds meet every situation that the test requires.
     seeds: u64,
-    quick_seeds: u64,
     full_seeds: u64,
 }
 
@@ -60,7 +59,6 @@ const PROMISES: Scenario = Scenario {
     test: "whatever_fails_promises_are_kept",
     variable: "SIMULATION_SEED",
     seeds: 8,
-    quick_seeds: 2,
     full_seeds: 60,
 };
 
@@ -68,7 +66,6 @@ const ALERTS: Scenario = Scenario {
     test: "receivers_hear_of_alerts_or_of_blindness",
     variable: "ALERTS_SEED",
     seeds: alerts::SEEDS,
-    quick_seeds: 1,
     full_seeds: 28,
 };
 
@@ -76,7 +73,6 @@ const ROUTING: Scenario = Scenario {
     test: "alerts_follow_their_routes",
     variable: "ROUTING_SEED",
     seeds: alerts::routing::SEEDS,
-    quick_seeds: 1,
     full_seeds: 28,
 };
 
@@ -84,7 +80,6 @@ const LOST_DISKS: Scenario = Scenario {
     test: "a_lost_disk_breaks_no_promise",
     variable: "DISKS_SEED",
     seeds: 1,
-    quick_seeds: 1,
     full_seeds: 16,
 };
 
@@ -92,7 +87,6 @@ const TIERS: Scenario = Scenario {
     test: "tiered_records_stay_readable",
     variable: "TIERS_SEED",
     seeds: tiers::SEEDS,
-    quick_seeds: 1,
     full_seeds: 30,
 };
 
@@ -100,7 +94,6 @@ const SHARES: Scenario = Scenario {
     test: "shared_records_are_finished_once",
     variable: "SHARES_SEED",
     seeds: shares::SEEDS,
-    quick_seeds: 1,
     full_seeds: 30,
 };
 
@@ -201,7 +194,7 @@ fn run_all(scenario: Scenario, body: fn(u64) -> Ended) -> Option<(u64, Tally)> {
         run_here(scenario, seed, body);
         return None;
     }
-    let range = test_scale::seeds("SIMULATION", scenario.quick_seeds, scenario.full_seeds);
+    let range = test_scale::seeds("SIMULATION", 1, scenario.full_seeds);
     let (next, seeds) = (AtomicU64::new(range.start), range.end - range.start);
     let sum = Mutex::new(Tally::default());
     std::thread::scope(|scope| {
