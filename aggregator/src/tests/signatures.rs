@@ -152,7 +152,7 @@ impl Pins {
         }
     }
 
-    /// Of a job without a name, only the hash of the signature is pinned.
+    /// For an unnamed job, pins only the hash of the signature.
     fn check(&mut self, name: Option<&str>, text: &str, others: &BTreeMap<String, String>) {
         let mut earlier = Vec::new();
         for mark in MARKS {

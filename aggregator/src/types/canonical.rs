@@ -69,7 +69,7 @@ pub(crate) fn tuple(items: Fields<'_>) -> String {
     format!("({})", by_position(items.map(|(_, it)| it.canonical())))
 }
 
-/// One line for each item, with its position.
+/// Formats each item as a line with the label and its index.
 pub(crate) fn numbered(label: &str, items: &[impl Canonical]) -> Vec<String> {
     let items = items.iter().map(Canonical::canonical).enumerate();
     Vec::from_iter(items.map(|(at, text)| format!("{label} {at} {text}")))

@@ -351,6 +351,11 @@ impl Layouts {
         self.last = None;
     }
 
+    /// For a row that decodes too few records to repay the learning.
+    pub(super) fn disable_learning(&mut self) {
+        self.pause_left = u32::MAX;
+    }
+
     /// The same layouts for a row that was cleared.
     pub(super) fn after_clearing(self) -> Layouts {
         Layouts { last: None, ..self }
@@ -367,6 +372,11 @@ impl Layouts {
             fields[*slot] = field.clone();
             sink.note(*slot, field);
         }
+    }
+
+    #[cfg(test)]
+    pub(super) fn learned(&self) -> u32 {
+        self.learned
     }
 
     #[cfg(test)]

@@ -218,6 +218,23 @@ fn a_nested_field_wins_over_keys_with_dots_in_any_order() {
 }
 
 #[test]
+fn examining_a_sample_learns_no_layout() {
+    let mut projection = Projection::default();
+    projection.slot(&path("a"));
+    let source = crate::formats::source::Source::default();
+    let (rows, decoder) = rows::Rows::new(&source, projection, &Schemas::default());
+    let record = RecordInput {
+        value: Some(br#"{"a":1,"b":2}"#),
+        ..RecordInput::default()
+    };
+    let mut learned = None;
+    rows.visit(&decoder, record, |row| {
+        learned = Some(row.layouts.learned())
+    });
+    assert_eq!(learned, Some(0));
+}
+
+#[test]
 fn layouts_with_keys_with_dots_are_learned() {
     let mut projection = Projection::default();
     let level = projection.slot(&path("log.level"));

@@ -121,6 +121,7 @@ impl Rows {
             Split::Unread(_) => Vec::new(),
         };
         let mut row = Row::new();
+        row.layouts.disable_learning();
         row.bad_values_are_null = self.nulls_bad_values;
         row.key = self
             .key
