@@ -1,12 +1,16 @@
 //! Users' regular expressions: one memory budget for all patterns of a declaration or a request,
 //! and the syntax of Go, which Prometheus and Alertmanager use.
 
+use std::collections::VecDeque;
+use std::sync::{Mutex, PoisonError};
+
 use regex::{Regex, RegexBuilder};
 
 /// The most memory of one compiled pattern.
 const PATTERN_BYTES_MAX: usize = 1 << 20;
 /// The least that a pattern is charged.
 const PATTERN_BYTES_MIN: usize = 16 << 10;
+const DECLARATION_BYTES_MAX: usize = 32 << 20;
 
 /// The memory that further patterns may take.
 #[derive(Clone, Copy, Debug)]
@@ -18,7 +22,7 @@ pub struct RegexBudget {
 impl RegexBudget {
     pub const fn for_declaration() -> RegexBudget {
         RegexBudget {
-            bytes_max: 32 << 20,
+            bytes_max: DECLARATION_BYTES_MAX,
             used_bytes: 0,
         }
     }
@@ -36,24 +40,12 @@ impl RegexBudget {
 
     /// Compiles a pattern and charges it to the budget. The error is a reason for the user.
     pub fn compile(&mut self, pattern: &str) -> Result<Regex, String> {
-        // The library does not tell the size of a pattern, only whether it is within a limit.
-        let mut bytes = PATTERN_BYTES_MIN;
-        let regex = loop {
-            self.check(bytes)?;
-            let built = RegexBuilder::new(pattern)
-                .size_limit(bytes)
-                .dfa_size_limit(2 * bytes)
-                .build();
-            match built {
-                Err(regex::Error::CompiledTooBig(_)) if bytes < PATTERN_BYTES_MAX => bytes *= 2,
-                built => break built.map_err(|error| reason_of(&error))?,
-            }
-        };
-        // A search keeps the positions of all groups for each state of the automaton.
-        bytes *= 1 + regex.captures_len() / 16;
+        self.check(PATTERN_BYTES_MIN)?;
+        let Compiled { regex, bytes } = Compiled::cached(pattern);
+        // A pattern that is too large has taken as long to compile as one that just fits.
         self.check(bytes)?;
         self.used_bytes += bytes;
-        Ok(regex)
+        regex
     }
 
     fn check(&mut self, bytes: usize) -> Result<(), String> {
@@ -67,6 +59,53 @@ impl RegexBudget {
              repeat counts",
             self.bytes_max >> 20
         ))
+    }
+}
+
+#[derive(Clone)]
+struct Compiled {
+    regex: Result<Regex, String>,
+    /// The charge to a budget.
+    bytes: usize,
+}
+
+impl Compiled {
+    /// Validation and planning compile a declaration many times, so the cache has room for all
+    /// patterns of one. Clones of a regex share its automaton.
+    fn cached(pattern: &str) -> Compiled {
+        const CACHE_BYTES_MAX: usize = DECLARATION_BYTES_MAX + 2 * PATTERN_BYTES_MAX;
+        static CACHE: Mutex<VecDeque<(String, Compiled)>> = Mutex::new(VecDeque::new());
+        let cache = || CACHE.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, compiled)) = cache().iter().find(|(known, _)| known == pattern) {
+            return compiled.clone();
+        }
+        let compiled = Compiled::new(pattern);
+        let mut cache = cache();
+        cache.push_front((pattern.to_owned(), compiled.clone()));
+        let mut bytes = 0;
+        cache.retain(|(pattern, compiled)| {
+            bytes += pattern.len() + compiled.bytes.min(PATTERN_BYTES_MAX);
+            bytes <= CACHE_BYTES_MAX
+        });
+        compiled
+    }
+
+    fn new(pattern: &str) -> Compiled {
+        // The library does not tell the size of a pattern, only whether it is within a limit.
+        let mut bytes = PATTERN_BYTES_MIN;
+        let regex = loop {
+            let built = RegexBuilder::new(pattern)
+                .size_limit(bytes)
+                .dfa_size_limit(2 * bytes)
+                .build();
+            match built {
+                Err(regex::Error::CompiledTooBig(_)) if bytes < PATTERN_BYTES_MAX => bytes *= 2,
+                built => break built.map_err(|error| reason_of(&error)),
+            }
+        };
+        // A search keeps the positions of all groups for each state of the automaton.
+        bytes *= 1 + regex.as_ref().map_or(0, Regex::captures_len) / 16;
+        Compiled { regex, bytes }
     }
 }
 
@@ -208,5 +247,12 @@ mod tests {
         assert_eq!(count(r"\w+"), 128);
         assert_eq!(count("a{25000}"), 8);
         assert_eq!(count(&("(a)".repeat(200) + "a{20000}")), 0);
+    }
+
+    #[test]
+    fn patterns_that_are_too_large_exhaust_the_budget() {
+        let mut budget = RegexBudget::for_request();
+        let errors = (0..20).map(|_| budget.compile("a{99999}").unwrap_err());
+        assert_eq!(errors.take_while(|it| !it.contains("together")).count(), 8);
     }
 }
