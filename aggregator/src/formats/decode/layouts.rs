@@ -229,7 +229,8 @@ impl Default for Layouts {
             last: None,
             recognised: 0,
             pause: 0,
-            pause_left: 0,
+            // Many rows decode only one record, and learning is quadratic in its fields.
+            pause_left: 1,
         }
     }
 }

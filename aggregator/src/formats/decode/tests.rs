@@ -217,6 +217,24 @@ fn a_nested_field_wins_over_keys_with_dots_in_any_order() {
     }
 }
 
+/// A row that has decoded one record.
+fn used_row<'a>(projection: &Projection) -> Row<'a> {
+    let record = RecordInput {
+        value: Some(br#"{"a":1}"#),
+        ..RecordInput::default()
+    };
+    let mut row = Row::new();
+    projection.decode(record, &mut row).unwrap();
+    row
+}
+
+#[test]
+fn a_row_learns_no_layout_from_its_first_record() {
+    let mut projection = Projection::default();
+    projection.slot(&path("a"));
+    assert_eq!(used_row(&projection).layouts.learned(), 0);
+}
+
 #[test]
 fn examining_a_sample_learns_no_layout() {
     let mut projection = Projection::default();
@@ -239,7 +257,7 @@ fn layouts_with_keys_with_dots_are_learned() {
     let mut projection = Projection::default();
     let level = projection.slot(&path("log.level"));
     projection.slot(&path("log.logger"));
-    let mut row = Row::new();
+    let mut row = used_row(&projection);
     for text in [
         r#"{"log.level":"INFO","log":{"logger":"a"}}"#,
         r#"{"log.level":"WARN","log":{"logger":"b"}}"#,
@@ -576,7 +594,7 @@ proptest! {
         };
         let texts: Vec<Vec<u8>> = records.iter().map(text).collect();
         check_columns(&Format::Json, &projection, &Schemas::default(), &texts);
-        let mut used = Row::new();
+        let mut used = used_row(&projection);
         for (record, text) in records.iter().zip(&texts) {
             if record.is_next_batch {
                 used = used.reuse();
@@ -598,7 +616,7 @@ proptest! {
 fn a_record_without_a_value_changes_nothing_for_those_after_it() {
     let mut projection = Projection::default();
     let before = projection.slot(&path("before"));
-    let mut row = Row::new();
+    let mut row = used_row(&projection);
     let delete = r#"{"before":{"id":1},"after":null}"#;
     for value in [Some(delete), Some(delete), None, Some(delete)] {
         let input = RecordInput {
@@ -618,7 +636,7 @@ fn records_are_recognised_by_their_layout() {
     let mut projection = Projection::default();
     let shop = projection.slot(&path("shop"));
     let country = projection.slot(&path("customer.country"));
-    let mut row = Row::new();
+    let mut row = used_row(&projection);
     let records = [
         (r#"{"id":1,"shop":"a","customer":{"country":"DE"}}"#, 0),
         (
@@ -656,7 +674,7 @@ fn optional_members_that_nobody_reads_do_not_multiply_the_layouts() {
         format!(r#"{{"a":{bits},{members}"m":{{"z":{bits}}}}}"#)
     };
     // Any two of these four optional pairs follow each other in one of 16 records.
-    let (mut row, texts) = (Row::new(), Vec::from_iter((0..16).map(text)));
+    let (mut row, texts) = (used_row(&projection), Vec::from_iter((0..16).map(text)));
     for (bits, text) in (0..).zip(&texts) {
         let input = RecordInput {
             value: Some(text.as_bytes()),
