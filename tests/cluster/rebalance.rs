@@ -178,6 +178,63 @@ fn a_broker_is_added_and_the_controller_removed_while_clients_write() {
     workload.finish(&mut cluster);
 }
 
+#[test]
+fn a_removed_broker_joins_again_on_its_directory() {
+    if only_streamgauge("broker remove") {
+        return;
+    }
+    let mut cluster = Cluster::start_prepared("rebalance-return", &SETTINGS, |_, _| ());
+    join(&mut cluster, 4);
+    assert!(call(&cluster, "broker remove 2").contains("It can be switched off"));
+    cluster.stop(2);
+    let is_removed = || {
+        attempt(&cluster, "broker remove 2 --format json")
+            .stdout
+            .contains("\"removed\"")
+    };
+    assert!(poll(TIME_MAX, || is_removed().then_some(())).is_some());
+    cluster.launch(2);
+    cluster.wait_until_whole();
+    call(&cluster, "topic create later --replication-factor 4");
+}
+
+#[test]
+fn a_throttle_does_not_hold_back_an_old_replica() {
+    if only_streamgauge("broker remove") {
+        return;
+    }
+    let mut cluster = Cluster::start_prepared("rebalance-old-replica", &SETTINGS, |_, _| ());
+    cluster.create_topic("t", 1);
+    produce(&cluster, "t", &noise(8_000));
+    join(&mut cluster, 4);
+    let is_moving = |_: &str| moving(&cluster).contains_key("t-0");
+    let mut remove = start(
+        &cluster,
+        "remove.log",
+        "broker remove 3 --throttle 1KB",
+        is_moving,
+    );
+    remove
+        .kill()
+        .and_then(|()| remove.wait())
+        .expect("the command ends");
+    let await_in_sync = |cluster: &Cluster, wanted: bool| {
+        let has_it = || {
+            cluster
+                .partitions("t")
+                .iter()
+                .any(|it| it.isr_nodes.contains(&2.into()))
+        };
+        assert!(poll(TIME_MAX, || (has_it() == wanted).then_some(())).is_some());
+    };
+    cluster.stop(2);
+    produce(&cluster, "t", &noise(8_000));
+    await_in_sync(&cluster, false);
+    cluster.launch(2);
+    await_in_sync(&cluster, true);
+    assert!(moving(&cluster).contains_key("t-0"));
+}
+
 /// Lines of 1,000 bytes that compress badly.
 fn noise(count: usize) -> Vec<u8> {
     let mut state = 1_u64;

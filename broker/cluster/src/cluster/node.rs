@@ -39,6 +39,7 @@ const APPLY_PATIENCE: Duration = Duration::from_secs(5);
 
 /// Time between two attempts to register this broker.
 const REGISTER_RETRY: Duration = Duration::from_millis(100);
+const REGISTER_THROUGH_OTHERS: Duration = Duration::from_secs(3);
 
 /// Time between two attempts to register this broker as it is with a controller of another version.
 const REGISTER_ANEW: Duration = Duration::from_secs(5);
@@ -449,6 +450,27 @@ impl Node {
     /// a broker whose node id belongs to another data directory, and one of another version that
     /// cannot read what the others write.
     pub async fn register(self: &Arc<Self>, info: &BrokerInfo) -> Result<(), Refusal> {
+        let mut registering =
+            std::pin::pin!(super::quorum::with_warnings(self.register_directly(info)));
+        // A broker that was removed gets no metadata, and so never learns of the controller.
+        let through_others = async {
+            loop {
+                tokio::time::sleep(REGISTER_THROUGH_OTHERS).await;
+                let known = self.controller.read(|image| image.broker_ids());
+                if super::quorum::try_join(&self.cluster, &self.config, info, &known).await? {
+                    return Ok::<(), Refusal>(());
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            registered = &mut registering => return registered,
+            joined = through_others => joined?,
+        }
+        registering.await
+    }
+
+    async fn register_directly(self: &Arc<Self>, info: &BrokerInfo) -> Result<(), Refusal> {
         loop {
             let command = Command::RegisterBroker(info.clone());
             match self.command(command).await {

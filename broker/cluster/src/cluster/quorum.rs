@@ -23,6 +23,7 @@ use crate::controller::image::{BrokerInfo, Image};
 
 const ASK_PATIENCE: Duration = Duration::from_secs(2);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
+const WARNING_INTERVAL: Duration = Duration::from_secs(15);
 
 /// The target membership of the metadata log.
 pub fn target(image: &Image, founders: &[i32]) -> Target {
@@ -76,12 +77,15 @@ pub async fn follow(cluster: Arc<Cluster>, controller: Controller, config: Arc<B
 /// Asks for the id of the cluster that this broker, which is not a founder, is to join. Retries
 /// until the controller answers.
 pub async fn cluster_to_join(cluster: &Cluster, config: &BrokerConfig) -> String {
-    loop {
-        if let Some(cluster_id) = discover(cluster, config).await {
-            return cluster_id;
+    let asking = async {
+        loop {
+            if let Some(cluster_id) = discover(cluster, config, &[]).await {
+                return cluster_id;
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
         }
-        tokio::time::sleep(RETRY_DELAY).await;
-    }
+    };
+    with_warnings(asking).await
 }
 
 /// Registers a broker that is not a founder. Retries until the cluster accepts it, or refuses it
@@ -92,16 +96,43 @@ pub async fn join(
     info: &BrokerInfo,
 ) -> Result<(), Refusal> {
     loop {
-        discover(cluster, config).await;
-        let command = Command::RegisterBroker(info.clone());
-        let answer = ask_peers(cluster, config, command).await;
-        match answer.map(CommandAnswer::into_result) {
-            Some(Ok(_)) => return Ok(()),
-            Some(Err(refusal)) if refusal.is_of_registration() => return Err(refusal),
-            Some(Err(refusal)) => logging::debug!(%refusal, "not joined yet"),
-            None => {}
+        if try_join(cluster, config, info, &[]).await? {
+            return Ok(());
         }
         tokio::time::sleep(RETRY_DELAY).await;
+    }
+}
+
+/// One attempt of [`join`], which also asks the `known` brokers. Returns whether it has succeeded.
+pub(super) async fn try_join(
+    cluster: &Cluster,
+    config: &BrokerConfig,
+    info: &BrokerInfo,
+    known: &[i32],
+) -> Result<bool, Refusal> {
+    discover(cluster, config, known).await;
+    let command = Command::RegisterBroker(info.clone());
+    let answer = ask_peers(cluster, config, known, command).await;
+    match answer.map(CommandAnswer::into_result) {
+        Some(Ok(_)) => return Ok(true),
+        Some(Err(refusal)) if refusal.is_of_registration() => return Err(refusal),
+        Some(Err(refusal)) => logging::debug!(%refusal, "not joined yet"),
+        None => {}
+    }
+    Ok(false)
+}
+
+/// Awaits a step of joining, and warns while that takes long.
+pub(super) async fn with_warnings<T>(joining: impl Future<Output = T>) -> T {
+    let mut joining = std::pin::pin!(joining);
+    loop {
+        match tokio::time::timeout(WARNING_INTERVAL, &mut joining).await {
+            Ok(outcome) => return outcome,
+            Err(_) => logging::warn!(
+                "no controller has answered yet; start a majority of the voters, or, if the \
+                 brokers of --peers have been removed, name a current one with --join"
+            ),
+        }
     }
 }
 
@@ -132,9 +163,9 @@ pub fn tell_cluster(image: &Image) -> Option<Vec<u8>> {
 
 /// Returns the cluster's id, and connects to the brokers that are not founders. The controller may
 /// be one of them, and this broker must answer it to get the metadata.
-async fn discover(cluster: &Cluster, config: &BrokerConfig) -> Option<String> {
+async fn discover(cluster: &Cluster, config: &BrokerConfig, known: &[i32]) -> Option<String> {
     let Discovery::Cluster { cluster_id, peers } =
-        ask_peers(cluster, config, Command::TellCluster).await?;
+        ask_peers(cluster, config, known, Command::TellCluster).await?;
     for (id, address) in peers {
         if !config.controller_quorum_voters.contains_key(&id) {
             cluster.peers()?.set_peer(id, address);
@@ -143,14 +174,16 @@ async fn discover(cluster: &Cluster, config: &BrokerConfig) -> Option<String> {
     Some(cluster_id)
 }
 
-/// Asks each configured broker in turn. One that is not the controller forwards a registration.
+/// Asks each broker in turn. One that is not the controller forwards a registration.
 async fn ask_peers<T: DeserializeOwned>(
     cluster: &Cluster,
     config: &BrokerConfig,
+    known: &[i32],
     command: Command,
 ) -> Option<T> {
     let request = ClusterRequest::Command(command);
-    for peer in config.join_peers().into_keys().chain(config.voters()) {
+    let configured = config.join_peers().into_keys().chain(config.voters());
+    for peer in configured.chain(known.to_vec()) {
         let Ok(answer) = cluster.ask(peer, &request, ASK_PATIENCE).await else {
             continue;
         };

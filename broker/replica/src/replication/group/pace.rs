@@ -112,11 +112,24 @@ impl RaftGroup {
         let leader = throttle
             .leaders
             .contains(throttle.partition, broker_id(own));
-        let members = self.raw.raft.prs().iter().map(|(id, _)| *id);
-        let throttled = members.filter(|id| !is_witness(*id)).filter_map(|id| {
-            let follower = throttle
+        let members = || {
+            self.raw
+                .raft
+                .prs()
+                .iter()
+                .map(|(id, _)| *id)
+                .filter(|id| !is_witness(*id))
+        };
+        let is_listed = |id| {
+            throttle
                 .followers
-                .contains(throttle.partition, broker_id(id));
+                .contains(throttle.partition, broker_id(id))
+        };
+        // A reassignment lists its new replicas as followers. Old ones catch up at full speed.
+        let lists_followers = members().any(is_listed);
+        let throttled = members().filter_map(|id| {
+            let follower = is_listed(id);
+            let leader = leader && (follower || !lists_followers);
             let sides = Sides { leader, follower };
             (id != own && sides.any() && !self.keeps_up(id)).then_some((id, sides))
         });
