@@ -251,6 +251,11 @@ pub async fn follow(
         let loaded = loading.await.unwrap_or_else(|error| Err(error.to_string()));
         let mistakes = match loaded {
             Ok(new) if new.digest == receivers.borrow().digest => None,
+            // An editor or a full disk can leave the file empty.
+            Ok(new) if new.by_name.is_empty() && !receivers.borrow().by_name.is_empty() => Some(
+                "alert.receivers.file has no receivers; to remove them all, restart the broker"
+                    .to_owned(),
+            ),
             Ok(new) => {
                 let count = new.by_name.len();
                 logging::info!(receivers = count, "the receivers of alerts have changed");

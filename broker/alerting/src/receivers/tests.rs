@@ -254,3 +254,27 @@ fn commas_separate_the_names_of_labels_without_brackets_too() {
         assert_eq!(grouping.unwrap().group_by, ["shop", "team"]);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_emptied_file_leaves_the_receivers_as_they_were() {
+    use std::sync::Arc;
+
+    use tokio::sync::watch;
+
+    use super::follow;
+
+    let before = "receivers:\n  ops: { webhook: { url: 'http://127.0.0.1:20001' } }\n";
+    for text in ["", "# none\n", "receivers:\n", "receivers: {}\n"] {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, text).unwrap();
+        let (receivers, mut replaced) = watch::channel(Arc::new(Receivers::parse(before).unwrap()));
+        let (problem, mut reported) = watch::channel(None);
+        tokio::select! {
+            () = follow(file.path().to_owned(), String::new(), &receivers, &problem) => {}
+            _ = replaced.changed() => {}
+            _ = reported.changed() => {}
+        }
+        assert!(receivers.borrow().by_name.contains_key("ops"), "{text:?}");
+        assert!(problem.borrow().is_some());
+    }
+}
