@@ -5,7 +5,7 @@
 #   long.sh            runs the core of each, which is all but the tests in tests/outside-core
 #   long.sh --all      runs every test, with all its cases and a new seed for the properties
 #   long.sh --all PART...
-#                      runs only these parts: suites, packaging, workspace, ignored, upgrade, planted
+#                      runs only these: suites, packaging, workspace, ignored, upgrade, planted
 #   long.sh --check    only reports the programs that are missing
 #
 # They need Java 17 with Maven, Python 3, Node 20, Go, kcat, OpenSSL 3, curl and Chromium, and root

@@ -1,7 +1,7 @@
 //! The command line, and the broker as one library. ARCHITECTURE.md says what each part is for.
 //!
-//! This file lists each exported item of the crates below `broker/`. Their other items are internal,
-//! even if they are `pub`. An item that moves keeps its path here.
+//! This file lists each exported item of the crates below `broker/`. Their other items are
+//! internal, even if they are `pub`. An item that moves keeps its path here.
 
 pub mod cli;
 

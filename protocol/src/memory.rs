@@ -1,5 +1,5 @@
-//! The working memory budget: for decompressed batches, large responses of other brokers, and
-//! queries.
+//! The working memory budget: for decompressed batches, large responses of other brokers, HTTP
+//! requests, queries and cached results.
 //!
 //! A process has one budget. It has no limit until a broker sets one, so commands never wait.
 //!
@@ -7,6 +7,9 @@
 //!   small ones, and they are granted in order. Small ones overtake them.
 //! - Nobody waits while holding a reservation, so waiting cannot deadlock. A holder can only *try*
 //!   to grow. If that fails, it releases all that it has, and begins again.
+//! - Caches use what reservations leave, and evict when one is refused because of them.
+//! - Reservations are estimates, and other parts of the process take memory too. So while the
+//!   process is close to its real limit, they are granted one after the other.
 
 use std::collections::BTreeMap;
 use std::pin::{Pin, pin};
@@ -25,6 +28,8 @@ pub const UNRESERVED_BYTES_MAX: usize = 1 << 20;
 const LIMIT_BYTES_MIN: usize = 64 << 20;
 /// See [`check_allocatable`].
 const UNCHECKED_BYTES_MAX: usize = 24 << 20;
+/// The real memory that stays free for work without a reservation.
+const HEADROOM_BYTES_MIN: usize = 64 << 20;
 /// See [`Wait::Bounded`].
 const WAIT_TIME_MAX: Duration = Duration::from_secs(30);
 const WAITING_MAX: usize = 32;
@@ -41,6 +46,11 @@ struct Ledger {
     limit: usize,
     used: usize,
     used_by_large: usize,
+    /// Not included in `used`.
+    cached: usize,
+    /// A reservation would have fitted without the caches.
+    wants_eviction: bool,
+    headroom: fn() -> usize,
     next_ticket: u64,
     /// By ticket, so the oldest first: the bytes that each waits for.
     waiting: BTreeMap<u64, (usize, Waker)>,
@@ -90,6 +100,11 @@ impl Shortage {
     pub fn is_temporary(&self) -> bool {
         matches!(self, Shortage::Busy { .. })
     }
+
+    /// Recognizes a shortage in an error that has only a text.
+    pub fn is_in(error: &str) -> bool {
+        error.contains(SETTING)
+    }
 }
 
 /// A part of a budget. Dropping it frees that part.
@@ -100,12 +115,22 @@ pub struct Reservation {
     is_large: bool,
 }
 
+/// The part of a budget that a cache entry takes. Dropping it frees that part.
+#[derive(Debug)]
+pub struct CacheCharge {
+    budget: &'static Budget,
+    bytes: usize,
+}
+
 impl Budget {
     const fn new() -> Budget {
         Budget(Mutex::new(Ledger {
             limit: usize::MAX,
             used: 0,
             used_by_large: 0,
+            cached: 0,
+            wants_eviction: false,
+            headroom: || usize::MAX,
             next_ticket: 0,
             waiting: BTreeMap::new(),
         }))
@@ -114,6 +139,12 @@ impl Budget {
     /// A broker calls this when it starts.
     pub fn set_limit(&self, bytes: usize) {
         self.lock().limit = bytes.max(LIMIT_BYTES_MIN);
+    }
+
+    /// `headroom` measures how much more memory the process can take. It is called only while a
+    /// good part of the budget is in use.
+    pub fn set_headroom(&self, headroom: fn() -> usize) {
+        self.lock().headroom = headroom;
     }
 
     /// `usize::MAX` if there is none.
@@ -142,6 +173,29 @@ impl Budget {
             bytes: 0,
             is_large: false,
         }
+    }
+
+    /// An empty charge. Its owner must poll [`Budget::take_eviction_request`].
+    pub fn cache_charge(&'static self) -> CacheCharge {
+        CacheCharge {
+            budget: self,
+            bytes: 0,
+        }
+    }
+
+    pub fn cached_bytes(&self) -> usize {
+        self.lock().cached
+    }
+
+    /// Whether caches have kept memory from other work since the last call, or still do.
+    pub fn take_eviction_request(&self) -> bool {
+        let mut ledger = self.lock();
+        let is_wanted = std::mem::take(&mut ledger.wants_eviction);
+        if is_wanted {
+            // Those who still lack memory ask again.
+            ledger.wake();
+        }
+        is_wanted
     }
 
     pub fn try_reserve(&'static self, bytes: usize) -> Result<Reservation, Shortage> {
@@ -230,7 +284,11 @@ impl Ledger {
             let must_wait = is_large
                 && (large_others > self.large_bytes_max() - bytes
                     || earlier.any(|(_, (bytes, _))| *bytes > small_max));
-            if must_wait || others > limit - bytes {
+            if must_wait || others + self.cached > limit - bytes {
+                self.wants_eviction |= !must_wait && others <= limit - bytes;
+                return Err(Shortage::Busy { bytes, limit });
+            }
+            if self.lacks_headroom(bytes - own.bytes, others + self.cached) {
                 return Err(Shortage::Busy { bytes, limit });
             }
         } else {
@@ -240,6 +298,14 @@ impl Ledger {
         self.used_by_large = large_others + if is_large { bytes } else { 0 };
         (own.bytes, own.is_large) = (bytes, is_large);
         Ok(())
+    }
+
+    /// False unless `others` hold enough for their release to help, so nobody waits for ever.
+    fn lacks_headroom(&mut self, bytes: usize, others: usize) -> bool {
+        let needed = bytes.saturating_add(HEADROOM_BYTES_MIN);
+        let is_lacking = others > self.limit / 8 && (self.headroom)() < needed;
+        self.wants_eviction |= is_lacking;
+        is_lacking
     }
 
     fn wake(&self) {
@@ -277,6 +343,32 @@ impl Reservation {
 impl Drop for Reservation {
     fn drop(&mut self) {
         self.shrink_to(0);
+    }
+}
+
+impl CacheCharge {
+    /// Notes the size that the entry has now. After an error, it must not grow further.
+    pub fn set(&mut self, bytes: usize) -> Result<(), Shortage> {
+        let mut ledger = self.budget.lock();
+        let before = std::mem::replace(&mut self.bytes, bytes);
+        ledger.cached = ledger.cached - before + bytes;
+        if bytes < before {
+            ledger.wake();
+        }
+        let limit = ledger.limit;
+        ledger.wants_eviction |= ledger.cached > limit / 4 * 3;
+        let all = ledger.used + ledger.cached;
+        match bytes > before && (all > limit || ledger.lacks_headroom(0, all - bytes)) {
+            true => Err(Shortage::Busy { bytes, limit }),
+            false => Ok(()),
+        }
+    }
+}
+
+impl Drop for CacheCharge {
+    fn drop(&mut self) {
+        // Only growth can fail.
+        let _ = self.set(0);
     }
 }
 
@@ -423,5 +515,30 @@ mod tests {
             });
             prop_assert_eq!((budget.usage().used_bytes, budget.usage().waiting), (0, 0));
         }
+    }
+
+    #[test]
+    fn a_cache_is_asked_to_evict_only_if_that_helps() {
+        static OWN: Budget = Budget::new();
+        OWN.set_limit(80 << 20);
+        let (mut cache, held) = (OWN.cache_charge(), OWN.try_reserve(40 << 20).unwrap());
+        cache.set(30 << 20).unwrap();
+        assert!(OWN.try_reserve(60 << 20).is_err() && !OWN.take_eviction_request());
+        assert!(OWN.try_reserve(20 << 20).is_err() && OWN.take_eviction_request());
+        assert!(cache.set(41 << 20).is_err());
+        drop((cache, held));
+        assert!(OWN.try_reserve(70 << 20).is_ok());
+    }
+
+    #[test]
+    fn close_to_the_real_limit_reservations_take_turns() {
+        static OWN: Budget = Budget::new();
+        OWN.set_limit(80 << 20);
+        OWN.set_headroom(|| HEADROOM_BYTES_MIN + (1 << 20));
+        let first = OWN.try_reserve(20 << 20).unwrap();
+        assert!(OWN.try_reserve(1 << 20).is_ok());
+        assert!(OWN.try_reserve(20 << 20).unwrap_err().is_temporary());
+        drop(first);
+        assert!(OWN.try_reserve(20 << 20).is_ok());
     }
 }

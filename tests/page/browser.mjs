@@ -327,6 +327,7 @@ async function shopDashboard(page) {
   await looksWell(page, 'a new dashboard');
   await page.getByRole('button', { name: 'Change' }).click();
   await page.getByRole('button', { name: 'Delete' }).click();
+  await page.getByRole('button', { name: 'Delete the dashboard' }).click();
   await until(page, isChosen, 'All topics');
 }
 

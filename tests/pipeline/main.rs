@@ -2,11 +2,13 @@
 
 mod accounts;
 mod alerts;
+mod apply;
 mod cli;
 mod clocks;
 mod declarations_dir;
 mod example_commands;
 mod examples;
+mod export;
 mod flows;
 mod full_state;
 mod health;

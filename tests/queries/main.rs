@@ -4,6 +4,7 @@ mod command;
 mod detection;
 mod inspection;
 mod memory;
+mod route_memory;
 mod routes;
 mod source_records;
 

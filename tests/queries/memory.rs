@@ -18,7 +18,7 @@ use streamgauge_tests::wire::Wire;
 
 use crate::{TIME_MAX, on};
 
-fn start(name: &str, settings: &[&str]) -> Broker {
+pub fn start(name: &str, settings: &[&str]) -> Broker {
     let settings = [&["streamgauge.query.time.max.ms=600000"], settings].concat();
     let broker = capped::start(empty_directory("e2e", name), &settings);
     on(
@@ -29,7 +29,7 @@ fn start(name: &str, settings: &[&str]) -> Broker {
     broker
 }
 
-fn at_once<T: Send>(count: usize, work: impl Fn() -> T + Sync) -> Vec<T> {
+pub fn at_once<T: Send>(count: usize, work: impl Fn() -> T + Sync) -> Vec<T> {
     thread::scope(|scope| {
         let threads = Vec::from_iter((0..count).map(|_| scope.spawn(&work)));
         threads.into_iter().map(|it| it.join().unwrap()).collect()
@@ -40,7 +40,7 @@ fn at_once<T: Send>(count: usize, work: impl Fn() -> T + Sync) -> Vec<T> {
 fn request(broker: &Broker, method: &str, path: &str, body: &str) -> (u16, Value) {
     let answered = poll(TIME_MAX, || {
         let (status, answer) = send(broker.http_address(), method, path, &[], body.as_bytes());
-        let is_busy = status == 429 || status == 503 && answer.body.contains(SETTING);
+        let is_busy = status == 429 || status == 503 && answer.body.contains("retry later");
         (!is_busy).then(|| (status, answer.body.parse().expect("JSON")))
     });
     answered.expect("the broker has memory again")
@@ -75,7 +75,7 @@ fn store(broker: &Broker, batch: &Bytes) {
     );
 }
 
-fn assert_all_memory_is_freed(broker: &mut Broker) {
+pub fn assert_all_memory_is_freed(broker: &mut Broker) {
     broker.assert_alive();
     let metrics = || get(broker.http_address(), "/metrics", &[]).body;
     let is_free = || metrics().contains("\nstreamgauge_working_memory_bytes 0\n");
@@ -192,7 +192,7 @@ fn a_query_reads_small_fields_of_a_huge_record_and_is_refused_the_huge_one() {
     let huge = json!({ "sql": "SELECT pad FROM t" }).to_string();
     let (status, refused) = request(&broker, "POST", "/api/queries", &huge);
     assert!(
-        status == 400 && refused.to_string().contains(SETTING),
+        status == 503 && refused.to_string().contains(SETTING),
         "{refused}"
     );
     assert_all_memory_is_freed(&mut broker);

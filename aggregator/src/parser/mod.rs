@@ -5,7 +5,7 @@ mod regex_format;
 mod sql;
 pub mod yaml;
 
-use crate::query::declaration::{Dashboard, Declaration};
+use crate::query::declaration::{Dashboard, Declaration, PlainTopic};
 use crate::types::diagnostic::Diagnostic;
 pub(crate) use read::AdHocJob;
 pub(crate) use sql::{AdHocStatement, OrderKey, with_dashes};
@@ -21,7 +21,16 @@ pub struct Documents {
 impl Documents {
     /// Like [`Declaration::parse_all`], for files that may have dashboards too.
     pub fn parse(text: &str, file_name: &str) -> Result<Documents, Vec<Diagnostic>> {
-        read::parse(text, file_name)
+        read::parse(text, file_name, None)
+    }
+
+    /// Like [`Documents::parse`], for files that may have plain topics too.
+    pub fn parse_with_topics(
+        text: &str,
+        file_name: &str,
+    ) -> Result<(Documents, Vec<PlainTopic>), Vec<Diagnostic>> {
+        let mut topics = Vec::new();
+        Ok((read::parse(text, file_name, Some(&mut topics))?, topics))
     }
 
     /// Reads an SQL script. Each topic that it inserts into gets a declaration. If it ends with a

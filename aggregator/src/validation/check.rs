@@ -80,7 +80,8 @@ pub fn check_aggregation(
             None => Ok(()),
             Some(_) => Err(format!(
                 "the aggregation of '{topic}' cannot be taken away; `streamgauge job pause` stops \
-                 the job, and `streamgauge job delete` removes it with its results"
+                 the job, `streamgauge job detach` removes it and keeps the topic, and \
+                 `streamgauge job delete` removes it with its results"
             )),
         };
     };

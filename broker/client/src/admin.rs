@@ -123,12 +123,31 @@ impl Client {
 
     /// Raises a topic's number of partitions to `count`.
     pub async fn create_partitions(&mut self, topic: &str, count: i32) -> Result<(), ClientError> {
+        self.request_partitions(topic, count, false).await
+    }
+
+    /// Checks that [`Client::create_partitions`] would succeed.
+    pub async fn validate_partitions(
+        &mut self,
+        topic: &str,
+        count: i32,
+    ) -> Result<(), ClientError> {
+        self.request_partitions(topic, count, true).await
+    }
+
+    async fn request_partitions(
+        &mut self,
+        topic: &str,
+        count: i32,
+        validate_only: bool,
+    ) -> Result<(), ClientError> {
         let partitions = CreatePartitionsTopic::default()
             .with_name(name_of(topic))
             .with_count(count)
             .with_assignments(None);
         let request = CreatePartitionsRequest::default()
             .with_topics(vec![partitions])
+            .with_validate_only(validate_only)
             .with_timeout_ms(self.timeout_ms());
         let response = self.call_controller(&request, ANY_VERSION).await?;
         for result in response.results {

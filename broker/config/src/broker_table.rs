@@ -548,6 +548,9 @@ pub static BROKER_DEFINITIONS: &[Definition] = &[
     setting("streamgauge.remote.credentials", String, "keys", OneOf(&["keys", "instance"]),
         "How the broker logs in to the S3 store: with the configured keys, or with the role that \
          the metadata service of its EC2 instance provides."),
+    unset("streamgauge.remote.drill.dir", String, NotEmpty,
+        "Makes a new cluster a drill: it is restored from the remote store, but only reads that, \
+         and writes to this empty directory instead. A drill has no links and no alert receivers."),
     unset("streamgauge.remote.endpoint", String, NotEmpty,
         "The URL of an S3-compatible server. By default, that of Amazon S3 in the region."),
     setting("streamgauge.remote.payload.signing.enable", Boolean, "false", Any,
@@ -558,6 +561,9 @@ pub static BROKER_DEFINITIONS: &[Definition] = &[
     setting("streamgauge.remote.restore", Boolean, "false", Any,
         "Whether brokers that form a cluster on empty data directories restore it from the remote \
          store. It has no effect on a cluster that exists."),
+    setting("streamgauge.remote.restore.force", Boolean, "false", Any,
+        "Whether a restore takes over the remote store without checking that its cluster has \
+         stopped. That cluster then uploads nothing, and can lose its remote records."),
     unset("streamgauge.remote.secret.access.key", Password, Any,
         "The secret of streamgauge.remote.access.key.id."),
     unset("streamgauge.remote.ssl.truststore.location", String, NotEmpty,

@@ -11,6 +11,8 @@ use super::settings::{BrokerLayers, ConfigImage, StaticSettings};
 pub const SYSTEM_ENABLE: &str = "remote.log.storage.system.enable";
 pub const URL: &str = "streamgauge.remote.url";
 pub const RESTORE: &str = "streamgauge.remote.restore";
+pub const RESTORE_FORCE: &str = "streamgauge.remote.restore.force";
+pub const DRILL_DIR: &str = "streamgauge.remote.drill.dir";
 /// A setting of topics.
 pub const BACKUP: &str = "streamgauge.remote.backup";
 const ENDPOINT: &str = "streamgauge.remote.endpoint";
@@ -69,6 +71,16 @@ pub fn copy_rate(image: &dyn ConfigImage, node_id: i32, settings: &StaticSetting
     Some(rate.unsigned_abs())
 }
 
+/// Whether a restore may take over the store of a running cluster.
+pub fn is_restore_forced(settings: &StaticSettings) -> bool {
+    settings.value(RESTORE_FORCE).and_then(|it| it.as_bool()) == Some(true)
+}
+
+/// The directory that takes the writes of a drill in place of the store.
+pub fn drill_dir(settings: &StaticSettings) -> Option<PathBuf> {
+    settings.get(DRILL_DIR).map(|it| PathBuf::from(&it.text))
+}
+
 /// The setting at fault, and why.
 type Problem = (&'static str, String);
 
@@ -85,7 +97,7 @@ impl Reader<'_> {
             cache_bytes: usize::try_from(cache_bytes).unwrap_or(usize::MAX),
             task_interval: Duration::from_millis(interval_ms),
             upload_interval_ms,
-            restores: self.bool(RESTORE),
+            restores: self.bool(RESTORE) || self.text(DRILL_DIR).is_some(),
         }
     }
 
@@ -102,6 +114,9 @@ impl Reader<'_> {
         }
         if url.is_none() && self.bool(RESTORE) {
             return Err((RESTORE, format!("needs {URL}")));
+        }
+        if url.is_none() && self.text(DRILL_DIR).is_some() {
+            return Err((DRILL_DIR, format!("needs {URL}")));
         }
         if let Some(place) = url.as_ref().and_then(|url| url.strip_prefix("s3://")) {
             return self.s3(place).map(|s3| Some(StoreConfig::S3(s3)));

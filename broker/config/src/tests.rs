@@ -447,7 +447,7 @@ fn every_setting_is_read_or_marked_as_without_effect() {
 
     for TopicDefinition { definition, .. } in TOPIC_DEFINITIONS {
         let name = definition.name;
-        let is_read = JOB_SETTINGS.contains(&name) || is_read(&topic, name);
+        let is_read = is_job_setting(name) || is_read(&topic, name);
         assert!(
             is_read || !definition.has_effect || is_fixed(definition),
             "nothing reads the topic setting {name}: mark it `without_effect`"

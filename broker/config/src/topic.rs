@@ -212,9 +212,7 @@ impl TopicConfig {
     fn read(read: &Reader<'_>) -> Result<Self, InvalidValue> {
         let overrides = read.overrides;
         // Untrimmed: indentation means something in YAML.
-        let aggregation = overrides
-            .get(AGGREGATION)
-            .filter(|yaml| !yaml.trim().is_empty());
+        let aggregation = job_in(overrides);
         let tiering = read.tiering()?;
         let mut cleanup_policy = CleanupPolicy::parse(&read.text("cleanup.policy")?);
         // A topic cannot have both settings, but the broker's default policy may change later.
@@ -280,8 +278,19 @@ pub fn inherited_value(
 
 /// Whether share groups may write dead letters to a topic with these overrides.
 pub fn takes_dead_letters(overrides: &ConfigMap) -> bool {
-    let text = overrides.get("errors.deadletterqueue.group.enable");
+    is_true(overrides, "errors.deadletterqueue.group.enable")
+}
+
+/// Whether the overrides of a topic set a boolean to true.
+pub fn is_true(overrides: &ConfigMap, name: &str) -> bool {
+    let text = overrides.get(name);
     text.is_some_and(|text| text.trim().eq_ignore_ascii_case("true"))
+}
+
+/// The declaration of a topic's job.
+pub fn job_in(overrides: &ConfigMap) -> Option<&String> {
+    let text = overrides.get(AGGREGATION);
+    text.filter(|text| !text.trim().is_empty())
 }
 
 fn synonyms(topic: &TopicDefinition) -> impl Iterator<Item = &'static str> + Clone {

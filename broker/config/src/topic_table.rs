@@ -45,11 +45,19 @@ const fn topic(definition: Definition, synonyms: &'static [Synonym]) -> TopicDef
 
 /// The topic setting that carries a derived topic's declaration.
 pub const AGGREGATION: &str = "aggregation";
+pub const AGGREGATION_ADOPTED: &str = "aggregation.adopted";
+pub const AGGREGATION_DETACH: &str = "aggregation.detach";
 pub const AGGREGATION_PAUSED: &str = "aggregation.paused";
 pub const AGGREGATION_PAUSED_REASON: &str = "aggregation.paused.reason";
 pub const AGGREGATION_RESET: &str = "aggregation.reset";
+pub const AGGREGATION_RESUME_BLOCKED: &str = "aggregation.resume.blocked";
 
-/// The topic settings that belong to a job.
+/// Whether a topic setting belongs to the topic's job.
+pub fn is_job_setting(name: &str) -> bool {
+    name.split('.').next() == Some(AGGREGATION)
+}
+
+/// The job settings of metadata.version 32. Use [`is_job_setting`] to recognize all.
 pub const JOB_SETTINGS: [&str; 4] = [
     AGGREGATION,
     AGGREGATION_PAUSED,
@@ -71,6 +79,13 @@ pub static TOPIC_DEFINITIONS: &[TopicDefinition] = &[
     topic(Definition::new(AGGREGATION, String, Some(""), Any,
         "The YAML declaration of the job whose results this topic holds. Empty for an ordinary \
          topic."), &[]),
+    topic(Definition::new(AGGREGATION_ADOPTED, Boolean, Some("false"), Any,
+        "Whether the job shares this topic with other producers' records. A topic that has \
+         records gets a job only with this. It then keeps its cleanup policy, and is not deleted \
+         with the job."), &[]),
+    topic(Definition::new(AGGREGATION_DETACH, Boolean, Some("false"), Any,
+        "Setting this to true deletes the job and its state, and keeps the topic with its \
+         records. The value is not stored."), &[]),
     topic(Definition::new(AGGREGATION_PAUSED, Boolean, Some("false"), Any,
         "Whether the job that writes this topic is paused. A paused job keeps its state and its \
          source offsets."), &[]),
@@ -80,6 +95,9 @@ pub static TOPIC_DEFINITIONS: &[TopicDefinition] = &[
     topic(Definition::new(AGGREGATION_RESET, String, Some(""), Any,
         "Setting this makes the job recompute its results from earliest, latest, a time, an \
          offset, or per-partition offsets such as 0:1200,1:900. The value is not stored."), &[]),
+    topic(Definition::new(AGGREGATION_RESUME_BLOCKED, String, Some(""), Any,
+        "Why resuming a restored job would change or repeat its results. The job stays paused \
+         until it is reset, or this setting is deleted."), &[]),
     topic(Definition::new("cleanup.policy", List, Some("delete"), EachOneOf(&["compact", "delete"]),
         "The cleanup policy: \"delete\" removes whole segments by age or size, and \"compact\" \
          retains the latest record of each key. The two can be combined."),

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use streamgauge_protocol::batch::validate::{ValidationError, ValidationRules, validate};
-use streamgauge_protocol::batch::{BatchBuilder, Header, TimestampType};
-use streamgauge_protocol::compression::Compression;
+use streamgauge_protocol::batch::{BatchBuilder, BatchError, Header, TimestampType};
+use streamgauge_protocol::compression::{Compression, CompressionError};
+use streamgauge_protocol::memory::Shortage;
 use streamgauge_protocol::partitioner::partition_for_key;
 
 use crate::Error;
@@ -187,7 +188,10 @@ impl<'a> Batcher<'a> {
             && let Some(alone) = self.open.remove(&partition)
         {
             let added = self.closed.add(partition, alone, self.destination);
-            added.map_err(|_| too_large(rules.batch_bytes_max))?;
+            added.map_err(|error| match Shortage::is_in(&error.to_string()) {
+                true => error,
+                false => too_large(rules.batch_bytes_max),
+            })?;
         }
         self.bytes += size - before;
         if self.keeps_order {
@@ -224,8 +228,15 @@ impl<'a> Batcher<'a> {
 impl Batches {
     fn add(&mut self, partition: i32, batch: BatchBuilder, to: &Destination) -> Result<(), Error> {
         let records = batch.records_count() as i32;
-        let bytes = build(batch, to).map_err(|error| {
-            Error::Invalid(format!("ends a batch that the topic rejects: {error}"))
+        let exhausted = Shortage::Exhausted {
+            bytes: batch.size_in_bytes(),
+        };
+        let bytes = build(batch, to).map_err(|error| match error {
+            // A codec takes any bytes, and fails only for memory.
+            ValidationError::Corrupt(BatchError::Compression(CompressionError::Compress {
+                ..
+            })) => Error::Invalid(format!("cannot be compressed: {exhausted}")),
+            _ => Error::Invalid(format!("ends a batch that the topic rejects: {error}")),
         })?;
         self.bytes += bytes.len();
         let batches = self.by_partition.entry(partition).or_default();

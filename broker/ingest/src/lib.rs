@@ -30,6 +30,7 @@ use std::ops::RangeInclusive;
 use serde_json::value::RawValue;
 use streamgauge_protocol::batch::Header;
 use streamgauge_protocol::compression::{Compression, CompressionError, decompress};
+use streamgauge_protocol::memory::Shortage;
 
 use batches::{Batcher, Record};
 
@@ -188,6 +189,16 @@ fn decompressed(
         Some(codec) => match decompress(codec, body, bytes_max) {
             Ok(bytes) => Ok(Cow::Owned(bytes)),
             Err(CompressionError::TooLarge { .. }) => Err(Error::Decompressed { bytes_max }),
+            // The codecs report a failed allocation only in their texts.
+            Err(error)
+                if ["out of memory", "not enough memory"]
+                    .iter()
+                    .any(|it| error.to_string().contains(it)) =>
+            {
+                Err(Error::Invalid(
+                    Shortage::Exhausted { bytes: bytes_max }.to_string(),
+                ))
+            }
             Err(error) => Err(Error::Invalid(format!("the body's {error}"))),
         },
     }

@@ -64,7 +64,7 @@ use tokio::task::JoinHandle;
 use cluster::JobCluster;
 pub use config::{Clock, JobsConfig};
 pub use lifecycle::supervisor::supervise;
-pub use lifecycle::{declared, source_ends};
+pub use lifecycle::{declaration_files, declared, source_ends};
 pub use partitions::broker_cluster::BrokerCluster;
 pub use partitions::{cluster, log, partition_request, reader};
 pub use safeguards::{budget, crashes};

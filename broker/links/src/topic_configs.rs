@@ -8,8 +8,8 @@ use streamgauge_cluster::cluster::node::Node;
 use streamgauge_cluster::controller::levels::Format;
 use streamgauge_cluster::controller::mirrors::ManagedConfigs;
 use streamgauge_config::{
-    AGGREGATION, BrokerLayers, ConfigMap, ConfigValue, JOB_SETTINGS, RETENTION_CLOCK,
-    TOPIC_DEFINITIONS, inherited_value, topic_definition,
+    AGGREGATION, BrokerLayers, ConfigMap, ConfigValue, RETENTION_CLOCK, TOPIC_DEFINITIONS,
+    inherited_value, is_job_setting, topic_definition,
 };
 
 /// These decide which records a mirror has. They are set even if both clusters have the same
@@ -182,7 +182,7 @@ fn take(entries: &[ConfigEntry], defaults: &ConfigMap, phase: Phase) -> (ConfigM
         }
         let number = |value: Option<&ConfigValue>| value.and_then(ConfigValue::as_integer);
         match (name, value) {
-            _ if JOB_SETTINGS.contains(&name) => {
+            _ if is_job_setting(name) => {
                 left.push(format!(
                     "the source's {name} is not taken: jobs do not move"
                 ));

@@ -27,6 +27,23 @@ pub async fn call_with(
     Err(OperationError::Refused(reason))
 }
 
+/// All items of a list such as `/api/jobs`.
+pub async fn items(client: &mut Client, list: &str) -> Result<Vec<Value>, OperationError> {
+    let listed: Value = parse(&call_with(client, "GET", list, None).await?)?;
+    Ok(listed["items"].as_array().cloned().unwrap_or_default())
+}
+
+/// One member of each of the [`items`].
+pub async fn names(
+    client: &mut Client,
+    list: &str,
+    member: &str,
+) -> Result<Vec<String>, OperationError> {
+    let items = items(client, list).await?;
+    let names = items.iter().filter_map(|item| item[member].as_str());
+    Ok(names.map(str::to_owned).collect())
+}
+
 /// Encodes a name as a part of a path, or as a value in a query.
 pub fn encoded(name: &str) -> String {
     percent_encoding::utf8_percent_encode(name, percent_encoding::NON_ALPHANUMERIC).to_string()

@@ -1,47 +1,28 @@
 //! Creates, changes, pauses and deletes jobs. Each of these is a change of a topic or its configs.
 
-use std::collections::BTreeMap;
-
 use streamgauge_aggregator::check::{compile, parse, parts_for_new_version, reset_clears};
 use streamgauge_aggregator::declaration::{Clock, Declaration};
 use streamgauge_aggregator::in_place;
 use streamgauge_aggregator::version::{Position, is_cut_by_time};
-use streamgauge_client::admin::NewTopic;
 use streamgauge_client::{Client, ClientError};
 use streamgauge_cluster::cluster::job_versions::FORCE;
 use streamgauge_cluster::controller::levels::{Format, METADATA_VERSION};
+use streamgauge_config::topic::is_true;
 use streamgauge_config::{
-    AGGREGATION, AGGREGATION_PAUSED, AGGREGATION_PAUSED_REASON, AGGREGATION_RESET,
+    AGGREGATION, AGGREGATION_ADOPTED, AGGREGATION_DETACH, AGGREGATION_PAUSED,
+    AGGREGATION_PAUSED_REASON, AGGREGATION_RESET, AGGREGATION_RESUME_BLOCKED,
 };
-use streamgauge_jobs::declared::{changes_to, configs_of};
-use streamgauge_protocol::error::ErrorCode;
+use streamgauge_jobs::declared::{ADOPTION_REFUSED, configs_of};
 
+pub use crate::changes::Applied;
+use crate::changes::{Planned, refusal, submit};
 use crate::error::OperationError;
-
-/// The result of applying a declaration.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Applied {
-    Created,
-    Changed,
-    Unchanged,
-}
-
-impl Applied {
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Applied::Created => "created",
-            Applied::Changed => "changed",
-            Applied::Unchanged => "unchanged",
-        }
-    }
-}
+use crate::topics::{StoredTopic, retained_offsets};
 
 /// What it takes to make a derived topic match its declaration.
 #[derive(Debug, Default)]
 pub struct Change {
-    topic: String,
-    new_topic: Option<NewTopic>,
-    configs: Vec<(String, Option<String>)>,
+    planned: Planned,
     /// What happens to the running job.
     pub consequence: Option<String>,
     /// True if a new version takes over from the running one.
@@ -58,87 +39,83 @@ impl Change {
         from: Option<&Position>,
         force: bool,
     ) -> Result<Change, ClientError> {
-        let topic = &declaration.topic;
-        let mut change = Change {
-            topic: topic.clone(),
-            ..Change::default()
-        };
-        let from = from.filter(|_| declaration.rules.is_empty());
-        let reset = from.map(|from| (AGGREGATION_RESET.to_owned(), reset_value(from, force)));
-        let partitions = match client.describe_topic(topic).await {
-            Ok(topic) => i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
-            Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
-                change.new_topic = Some(NewTopic {
-                    name: topic.clone(),
-                    partitions: declaration.partitions,
-                    replication_factor: None,
-                    configs: configs_of(declaration).into_iter().chain(reset).collect(),
-                });
-                return Ok(change);
-            }
-            Err(error) => return Err(error),
-        };
-        let present = client.describe_topic_configs(topic).await?.into_iter();
-        let in_force: BTreeMap<String, String> = present
-            .filter_map(|config| Some((config.name, config.value?)))
-            .collect();
-        let configs = changes_to(declaration, &in_force).into_iter().chain(reset);
-        change.configs = configs.map(|(name, value)| (name, Some(value))).collect();
-        if change.configs.is_empty() {
-            return Ok(change);
+        let planned = plan(client, declaration, from, force).await?;
+        if !planned.change.is_new {
+            submit(client, &planned.change, true).await?;
         }
-        client
-            .alter_topic_configs(topic, &change.configs, true)
-            .await?;
-        if let Some(old) = in_force
-            .get(AGGREGATION)
-            .filter(|old| !old.trim().is_empty())
-        {
-            let parts = parts_for_new_version(topic, old, &declaration.text, partitions);
-            let may_hand_over = !parts.is_empty() && from.is_none();
-            let in_place = in_place::describe(topic, old, &declaration.text, partitions);
-            let mut in_place = in_place.filter(|_| may_hand_over);
-            // Below this level, the broker has accepted the change only if the job has not run yet.
-            if in_place.is_some()
-                && client.feature_level(METADATA_VERSION).await?
-                    < Some(Format::ChangesInPlace.level())
-            {
-                in_place = None;
-            }
-            change.hands_over = may_hand_over && in_place.is_none();
-            change.consequence =
-                in_place.or_else(|| Some(consequence(old, declaration, &parts, from)));
-        } else {
-            change.takes_plain_topic = true;
-            let is_policy = |(name, _): &&(String, _)| name == "cleanup.policy";
-            let policy = change
-                .configs
-                .iter()
-                .find(is_policy)
-                .and_then(|it| it.1.as_ref());
-            change.consequence = policy.map(|policy| {
-                format!("the topic exists without a job; cleanup.policy={policy} will apply to its records too")
-            });
-        }
-        Ok(change)
+        Ok(Change {
+            consequence: planned.consequence.clone(),
+            hands_over: planned.hands_over,
+            takes_plain_topic: planned.before.as_ref().is_some_and(|it| it.job().is_none()),
+            planned,
+        })
     }
 
     /// With `dry_run`, the broker only validates.
     pub async fn apply(&self, client: &mut Client, dry_run: bool) -> Result<Applied, ClientError> {
-        if let Some(topic) = &self.new_topic {
-            client.create_topic(topic, dry_run).await?;
-            return Ok(Applied::Created);
-        }
-        if self.configs.is_empty() {
-            return Ok(Applied::Unchanged);
-        }
-        if !dry_run {
-            client
-                .alter_topic_configs(&self.topic, &self.configs, false)
-                .await?;
-        }
-        Ok(Applied::Changed)
+        submit(client, &self.planned.change, dry_run).await?;
+        Ok(self.planned.outcome())
     }
+}
+
+/// With `from`, the results are also recomputed. `force` allows that despite downstream jobs, and
+/// allows a topic that has other producers' records.
+pub async fn plan(
+    client: &mut Client,
+    job: &Declaration,
+    from: Option<&Position>,
+    force: bool,
+) -> Result<Planned, ClientError> {
+    let (topic, from) = (&job.topic, from.filter(|_| job.rules.is_empty()));
+    let mut planned = Planned::of_configs(client, topic, configs_of(job)).await?;
+    // The flag that has adopted a topic must not let the same command delete its keys later.
+    let force = force && !planned.before.as_ref().is_some_and(StoredTopic::is_adopted);
+    let change = &mut planned.change;
+    change
+        .configs
+        .extend(from.map(|from| (AGGREGATION_RESET.to_owned(), reset_value(from, force))));
+    let Some(before) = &planned.before else {
+        change.partitions = job.partitions;
+        return Ok(planned);
+    };
+    if change.is_empty() {
+        return Ok(planned);
+    }
+    let Some(old) = before.job() else {
+        let is_allowed = before.is_adopted() || is_true(&change.configs, AGGREGATION_ADOPTED);
+        let has_records = retained_offsets(client, topic).await? > 0;
+        if has_records && !is_allowed {
+            if !force {
+                return Err(refusal(topic, ADOPTION_REFUSED));
+            }
+            change
+                .configs
+                .insert(AGGREGATION_ADOPTED.to_owned(), "true".to_owned());
+        }
+        planned.consequence = Some(match has_records || is_allowed {
+            true => format!(
+                "the results mix with the records of other producers, and expire by the topic's \
+                 configs; to undo this: streamgauge job detach {topic}"
+            ),
+            false => {
+                "the topic exists without a job and is empty, so the job takes it over".to_owned()
+            }
+        });
+        return Ok(planned);
+    };
+    let parts = parts_for_new_version(topic, old, &job.text, before.partitions);
+    let may_hand_over = !parts.is_empty() && from.is_none();
+    let in_place = in_place::describe(topic, old, &job.text, before.partitions);
+    let mut in_place = in_place.filter(|_| may_hand_over);
+    // Below this level, the broker accepts the change only if the job has not run yet.
+    if in_place.is_some()
+        && client.feature_level(METADATA_VERSION).await? < Some(Format::ChangesInPlace.level())
+    {
+        in_place = None;
+    }
+    planned.hands_over = may_hand_over && in_place.is_none();
+    planned.consequence = in_place.or_else(|| Some(consequence(old, job, &parts, from)));
+    Ok(planned)
 }
 
 /// Says what will happen to a running job.
@@ -231,10 +208,37 @@ pub async fn set_paused(
     Ok(())
 }
 
-/// Deletes a job with its derived topic.
+/// Lets a restored job resume although that changes its results.
+pub async fn unblock(client: &mut Client, topic: &str) -> Result<(), ClientError> {
+    let change = (AGGREGATION_RESUME_BLOCKED.to_owned(), None);
+    client.alter_topic_configs(topic, &[change], false).await
+}
+
+/// Deletes a job with its derived topic, unless the job has adopted that.
 pub async fn delete(client: &mut Client, topic: &str) -> Result<(), OperationError> {
     declaration_of(client, topic).await?;
+    if StoredTopic::find(client, topic)
+        .await?
+        .is_some_and(|it| it.is_adopted())
+    {
+        return Err(OperationError::Refused(format!(
+            "topic '{topic}' has records of other producers; `streamgauge job detach` deletes only \
+             the job, and `streamgauge topic delete` all records too"
+        )));
+    }
     Ok(client.delete_topic(topic).await?)
+}
+
+/// Deletes a job and its state, and keeps its topic.
+pub async fn detach(
+    client: &mut Client,
+    topic: &str,
+    validate_only: bool,
+) -> Result<(), ClientError> {
+    let change = (AGGREGATION_DETACH.to_owned(), Some("true".to_owned()));
+    client
+        .alter_topic_configs(topic, &[change], validate_only)
+        .await
 }
 
 /// Fails if no job makes the topic.

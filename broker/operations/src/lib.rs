@@ -2,14 +2,19 @@
 //! brokers authorize them like any other requests. They print nothing.
 
 pub mod dependents;
+pub mod export;
 
 pub mod backtest;
 pub mod jobs;
 pub mod offsets;
 pub mod query;
 
+pub mod changes;
+
 pub mod ask;
+pub mod diff;
 pub mod sources;
+pub mod topics;
 
 mod error;
 

@@ -34,6 +34,7 @@ pub fn save_address_space() {
         mimalloc::sys::mi_option_arena_max_object_size,
         OBJECT_KIB_MAX,
     );
+    crate::data_limit::reserve_arena();
 }
 
 /// The bytes of all objects, as far as each thread had counted them at its last [`trim`].

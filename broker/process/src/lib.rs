@@ -10,3 +10,5 @@ pub mod log_levels;
 pub mod meters;
 
 pub mod logging;
+
+mod data_limit;

@@ -11,6 +11,7 @@ use futures_util::future::join_all;
 use streamgauge_aggregator::plan::ResultReader;
 use streamgauge_jobs::log::LogError;
 use streamgauge_jobs::reader::PartitionReader;
+use streamgauge_protocol::memory::{BUDGET, Reservation};
 
 use super::batches::read_results;
 use super::filter::GroupFilter;
@@ -34,6 +35,9 @@ pub struct Follower {
     offsets: Vec<i64>,
     /// Results that were read and not passed on yet.
     found: VecDeque<FollowedResult>,
+    memory: Reservation,
+    /// The partition that is read next.
+    turn: usize,
 }
 
 /// A result that has come.
@@ -113,6 +117,8 @@ impl Results {
             filter,
             offsets,
             found: VecDeque::new(),
+            memory: BUDGET.nothing(),
+            turn: 0,
         })
     }
 }
@@ -124,9 +130,14 @@ impl Follower {
             if let Some(found) = self.found.pop_front() {
                 return Ok(found);
             }
+            (self.found, self.memory) = (VecDeque::new(), BUDGET.nothing());
             let mut has_more = false;
-            for partition in 0..self.logs.len() {
-                has_more |= self.read(partition).await?;
+            for _ in 0..self.logs.len() {
+                has_more |= self.read(self.turn).await?;
+                self.turn = (self.turn + 1) % self.logs.len();
+                if !self.found.is_empty() {
+                    break;
+                }
             }
             if !has_more {
                 tokio::time::sleep(LOOK_INTERVAL).await;
@@ -134,7 +145,7 @@ impl Follower {
         }
     }
 
-    /// Reads a piece of a partition. Returns false at its end.
+    /// Reads a piece of a partition. Returns false at its end, and while memory is short.
     async fn read(&mut self, partition: usize) -> Result<bool, ResultsError> {
         let (Some(log), Some(offset)) = (
             self.logs.get(partition),
@@ -144,6 +155,7 @@ impl Follower {
         };
         let number = i32::try_from(partition).unwrap_or(i32::MAX);
         let next_offset = match log.read(offset, READ_BYTES_MAX).await {
+            Ok(_) if self.memory.try_resize(FOUND_BYTES_MAX).is_err() => return Ok(false),
             Ok(chunk) => {
                 let Follower {
                     reader,
@@ -169,6 +181,7 @@ impl Follower {
                         });
                     }
                 });
+                self.memory.shrink_to(bytes);
                 read.map_err(|error| self.topic.unreadable(number, error))?;
                 match bytes > FOUND_BYTES_MAX {
                     true => offsets[partition],

@@ -47,6 +47,7 @@ use std::time::Duration;
 use streamgauge_aggregator::check::SourceTopic;
 use streamgauge_jobs::cluster::JobCluster;
 use streamgauge_jobs::log::LogError;
+use streamgauge_protocol::memory::BUDGET;
 use thiserror::Error;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -57,7 +58,8 @@ use compiled::Compiled;
 use topic::ResultTopic;
 use watched::{Budget, Contents, Packing, Refreshed, Wanted, Watched};
 
-/// The memory that all packed tables together may take.
+/// The memory that all packed tables together may take, if that is at most a quarter of the
+/// working memory.
 const PACKED_BYTES_MAX: usize = 256 << 20;
 /// A chart of more windows than this gets a packed table.
 const PLAIN_WINDOWS_MAX: i64 = 2_000;
@@ -74,7 +76,8 @@ const TABLES_MAX: usize = 1_000;
 const FORGET_AFTER: Duration = Duration::from_secs(60);
 /// The same for a topic whose whole log has to be replayed.
 const FORGET_REPLAYED_AFTER: Duration = Duration::from_secs(600);
-const SWEEP_INTERVAL: Duration = Duration::from_secs(20);
+/// Other work may wait this long for an eviction.
+const SWEEP_INTERVAL: Duration = Duration::from_millis(200);
 /// So many pages are read from logs at a time; others wait.
 const LISTINGS_MAX: usize = 4;
 /// So many PromQL queries run at a time; others wait.
@@ -125,7 +128,7 @@ pub struct Results {
     histories: history::Histories,
     listings: Semaphore,
     queries: Arc<Semaphore>,
-    /// [`BYTES_MAX`], except in tests.
+    /// [`BYTES_MAX`], unless a single table would then take much of the working memory.
     bytes_max: usize,
     /// [`PLAIN_WINDOWS_MAX`], except in tests.
     plain_windows_max: i64,
@@ -151,6 +154,8 @@ struct Tables {
     known: HashMap<Key, (Arc<Watched>, Instant)>,
     /// True while a task drops those that nobody asks for.
     is_swept: bool,
+    /// When tables last had to make room for other work.
+    evicted_at: Option<Instant>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -187,11 +192,11 @@ impl Results {
             histories: history::Histories::default(),
             listings: Semaphore::new(LISTINGS_MAX),
             queries: Arc::new(Semaphore::new(QUERIES_MAX)),
-            bytes_max: BYTES_MAX,
+            bytes_max: BYTES_MAX.min(BUDGET.limit().saturating_mul(2)),
             plain_windows_max: PLAIN_WINDOWS_MAX,
             packing: Packing {
                 block_rows: BLOCK_ROWS,
-                budget: Arc::new(Budget::new(PACKED_BYTES_MAX)),
+                budget: Arc::new(Budget::new(PACKED_BYTES_MAX.min(BUDGET.limit() / 4))),
             },
             preloads: Semaphore::new(1),
         }
@@ -374,6 +379,24 @@ impl Tables {
         self.known.keys().filter(|key| !key.is_packed).count()
     }
 
+    /// Frees half of the cached memory, from the least recently used table on.
+    fn evict(&mut self) {
+        let idle = self
+            .known
+            .iter()
+            .filter(|(_, (it, _))| Arc::strong_count(it) == 1);
+        let mut idle = Vec::from_iter(idle.map(|(key, (_, asked_at))| (*asked_at, *key)));
+        idle.sort_unstable_by_key(|(asked_at, _)| *asked_at);
+        let bytes_max = BUDGET.cached_bytes() / 2;
+        for (_, key) in idle
+            .iter()
+            .take_while(|_| BUDGET.cached_bytes() > bytes_max)
+        {
+            self.known.remove(key);
+        }
+        self.evicted_at = Some(Instant::now());
+    }
+
     fn note(&mut self, key: Key, watched: &Arc<Watched>) {
         if self.known.len() >= TABLES_MAX && !self.known.contains_key(&key) {
             let oldest = self.known.iter().min_by_key(|(_, (_, asked_at))| *asked_at);
@@ -386,11 +409,14 @@ impl Tables {
     }
 }
 
-/// Drops tables that nobody asks for, until there are none.
+/// Drops the tables that are unused, or whose memory is needed, until there are none.
 async fn sweep(tables: Arc<Mutex<Tables>>) {
     loop {
         tokio::time::sleep(SWEEP_INTERVAL).await;
         let mut tables = lock(&tables);
+        if BUDGET.take_eviction_request() {
+            tables.evict();
+        }
         tables.known.retain(|key, (watched, asked_at)| {
             // Loading a table may take longer than it is kept.
             if Arc::strong_count(watched) > 1 {

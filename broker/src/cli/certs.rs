@@ -21,7 +21,8 @@ pub(super) struct CertsArgs {
     /// Issue a client certificate for the principal User:CN=NAME. Can be repeated.
     #[arg(long, value_name = "NAME", value_parser = client)]
     client: Vec<String>,
-    /// The validity of the certificates in days. To renew them, run the command again.
+    /// The validity of the certificates in days. To renew them, run the command again, which
+    /// overwrites their files and keys, but never those of the authority.
     #[arg(long, default_value_t = 365)]
     days: u16,
 }

@@ -15,7 +15,7 @@ pub(super) enum DashboardCommand {
     List(ListArgs),
     /// Print the original YAML of a dashboard, for example for version control.
     Show(NameArgs),
-    /// Delete a dashboard.
+    /// Delete a dashboard. Its jobs and their results stay.
     Delete(NameArgs),
 }
 

@@ -194,19 +194,18 @@ pub(super) fn in_trial_order<'d>(
     ordered
 }
 
-/// Prints the warnings about the declarations that `apply` has `taken`, out of all `declared` ones.
+/// Prints the warnings about the declarations of an `apply`.
 pub(super) async fn after_apply(
     connect: &ConnectArgs,
     client: &mut Client,
     declared: &[Declaration],
-    taken: &[&Declaration],
     advice: &Advice,
     jobs: &Jobs,
 ) {
     let sources = Sources::look_up(client, declared).await;
     let mut trials = Trials::default();
     let end = Instant::now() + TRIALS_TIME_MAX;
-    for job in in_trial_order(taken.iter().copied()) {
+    for job in in_trial_order(declared) {
         warn(&job.topic, &sources.warnings(job));
         let now = Instant::now();
         if now >= end {

@@ -17,6 +17,9 @@ pub(super) enum CommandError {
     /// Every mistake has been reported already.
     #[error("failed")]
     Told,
+    /// An error of `diff`, whose exit code 1 means that there are differences.
+    #[error(transparent)]
+    Diff(Box<CommandError>),
     /// The reader of our output has gone, which is no failure.
     #[error("the output is closed")]
     OutputClosed,

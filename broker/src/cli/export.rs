@@ -2,41 +2,47 @@
 
 use std::path::{Path, PathBuf};
 
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 use streamgauge_aggregator::binding::has_tables;
 use streamgauge_aggregator::export::{ExportOptions, SchemaFile, to_flink};
 use streamgauge_operations::sources::Sources;
 
 use super::apply::read_documents;
 use super::error::CommandError;
+use super::export_declarations::DeclarationsArgs;
 use super::terminal::print;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum ExportCommand {
+    /// Write the topics, jobs and dashboards of a cluster to a directory, as `apply` reads them.
+    Declarations(DeclarationsArgs),
     /// Print equivalent Flink SQL, with tables that use Flink's Kafka connector.
-    Flink {
-        /// A declaration file, a directory of *.yaml files, or - for stdin. Can be repeated.
-        #[arg(short, long = "file", required = true, num_args = 1.., value_name = "FILE|DIR")]
-        files: Vec<PathBuf>,
-        /// The Flink type of a field, such as customer.id=BIGINT. Can be repeated.
-        #[arg(long = "type", value_name = "FIELD=TYPE", value_parser = field_type)]
-        types: Vec<(String, String)>,
-        /// The schema of a source in Avro or Protobuf, such as orders=order.avsc. For another
-        /// Protobuf message than the first, write orders=shop.proto#Order. Can be repeated.
-        #[arg(long = "schema", value_name = "TOPIC=FILE", value_parser = schema_file)]
-        schemas: Vec<(String, SchemaFile)>,
-        /// The schema registry from which Flink gets the schemas of Avro records.
-        #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:9644")]
-        schema_registry_url: String,
-        /// The bootstrap brokers that Flink connects to.
-        #[arg(
-            short,
-            long,
-            env = "STREAMGAUGE_BOOTSTRAP_SERVER",
-            default_value = "127.0.0.1:9092"
-        )]
-        bootstrap_server: String,
-    },
+    Flink(FlinkArgs),
+}
+
+#[derive(Debug, Args)]
+pub(super) struct FlinkArgs {
+    /// A declaration file, a directory of *.yaml files, or - for stdin. Can be repeated.
+    #[arg(short, long = "file", required = true, num_args = 1.., value_name = "FILE|DIR")]
+    files: Vec<PathBuf>,
+    /// The Flink type of a field, such as customer.id=BIGINT. Can be repeated.
+    #[arg(long = "type", value_name = "FIELD=TYPE", value_parser = field_type)]
+    types: Vec<(String, String)>,
+    /// The schema of a source in Avro or Protobuf, such as orders=order.avsc. For another
+    /// Protobuf message than the first, write orders=shop.proto#Order. Can be repeated.
+    #[arg(long = "schema", value_name = "TOPIC=FILE", value_parser = schema_file)]
+    schemas: Vec<(String, SchemaFile)>,
+    /// The schema registry from which Flink gets the schemas of Avro records.
+    #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:9644")]
+    schema_registry_url: String,
+    /// The bootstrap brokers that Flink connects to.
+    #[arg(
+        short,
+        long,
+        env = "STREAMGAUGE_BOOTSTRAP_SERVER",
+        default_value = "127.0.0.1:9092"
+    )]
+    bootstrap_server: String,
 }
 
 fn field_type(text: &str) -> Result<(String, String), &'static str> {
@@ -59,14 +65,14 @@ fn schema_file(text: &str) -> Result<(String, SchemaFile), String> {
     Ok((topic.to_owned(), file))
 }
 
-pub(super) fn run(command: ExportCommand) -> Result<(), CommandError> {
-    let ExportCommand::Flink {
+pub(super) fn flink(args: FlinkArgs) -> Result<(), CommandError> {
+    let FlinkArgs {
         files,
         types,
         schemas,
         schema_registry_url,
         bootstrap_server,
-    } = command;
+    } = args;
     let options = ExportOptions {
         bootstrap_servers: bootstrap_server,
         types: types.into_iter().collect(),

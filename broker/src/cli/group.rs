@@ -55,7 +55,10 @@ async fn delete(args: &GroupArgs) -> Result<(), CommandError> {
     );
     let refuse = |reason| Err(CommandError::Refused(format!("group {group} {reason}")));
     match client.delete_group(&args.group).await {
-        Ok(()) => print(&format!("deleted group {group}\n")),
+        Ok(()) => {
+            eprintln!("{group}: its offsets are deleted, so its next members start as a new group");
+            print(&format!("deleted group {group}\n"))
+        }
         Err(error) => match error.code() {
             Some(ErrorCode::NonEmptyGroup) => refuse("has members; stop its consumers first"),
             Some(ErrorCode::GroupIdNotFound) => refuse("does not exist"),

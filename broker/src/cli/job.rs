@@ -31,13 +31,16 @@ pub(super) enum JobCommand {
     /// Pause a job. It keeps its state and its source offsets.
     Pause(life::JobArgs),
     /// Resume a paused job.
-    Resume(life::JobArgs),
-    /// Recompute a job's results from an offset or a time, while live results continue.
+    Resume(life::ResumeArgs),
+    /// Recompute a job's results from an offset or a time. This replaces its state and its
+    /// results, and first deletes the rows of a table.
     #[command(visible_alias = "backfill")]
     Reset(life::ResetArgs),
     /// Accept that a job has missed source records, which ends the warning and its alert. The
     /// results stay as they are.
     AcceptGap(life::JobArgs),
+    /// Delete a job and its state, and keep its topic with all records.
+    Detach(life::JobArgs),
     /// Delete a job, including its state and its results.
     Delete(life::JobArgs),
 }
@@ -56,10 +59,11 @@ pub(super) async fn run(command: JobCommand) -> Result<(), CommandError> {
         JobCommand::Describe(args) => describe(&args).await,
         JobCommand::Test(args) => trial::test(&args).await,
         JobCommand::Explain(args) => trial::explain(&args).await,
-        JobCommand::Pause(args) => life::set_paused(&args, true).await,
-        JobCommand::Resume(args) => life::set_paused(&args, false).await,
+        JobCommand::Pause(args) => life::pause(&args).await,
+        JobCommand::Resume(args) => life::resume(&args).await,
         JobCommand::Reset(args) => life::reset(&args).await,
         JobCommand::AcceptGap(args) => life::accept_gap(&args).await,
+        JobCommand::Detach(args) => life::detach(&args).await,
         JobCommand::Delete(args) => life::delete(&args).await,
     }
 }

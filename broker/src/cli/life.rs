@@ -1,23 +1,25 @@
-//! `job pause`, `job resume`, `job reset`, `job accept-gap`, `job delete`, and `apply --prune`. All
-//! but `accept-gap` are changes of topics, which any Kafka admin client could make too.
+//! `job pause|resume|reset|accept-gap|detach|delete`. All but `accept-gap` are changes of topics,
+//! which any Kafka admin client could make too.
 
 use std::time::Duration;
 
 use clap::Args;
 use serde_json::Value;
 use streamgauge_aggregator::check::reset_clears;
-use streamgauge_aggregator::declaration::{Dashboard, Declaration};
 use streamgauge_aggregator::version::Position;
 use streamgauge_client::Client;
-use streamgauge_config::AGGREGATION_RESET;
+use streamgauge_config::{AGGREGATION_PAUSED_REASON, AGGREGATION_RESET, CleanupPolicy};
 use streamgauge_jobs::status::{JobState, JobStatus};
 use streamgauge_operations::dependents::Dependents;
 use streamgauge_operations::jobs::{self, declaration_of, reset_text, reset_value};
-use streamgauge_web::monitoring::Listed;
+use streamgauge_operations::topics::StoredTopic;
 
 use super::error::CommandError;
 use super::terminal::{print, printable};
+use super::topic::records_text;
 use super::{ConnectArgs, ask};
+
+pub(super) const DETACHED: &str = "this deletes the job and its state; the topic keeps its records";
 
 #[derive(Debug, Args)]
 pub(super) struct JobArgs {
@@ -25,6 +27,16 @@ pub(super) struct JobArgs {
     topic: String,
     #[command(flatten)]
     connect: ConnectArgs,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct ResumeArgs {
+    #[command(flatten)]
+    job: JobArgs,
+    /// Resume a restored job even if that replaces its results with ones from other input, or
+    /// writes records twice.
+    #[arg(long)]
+    force: bool,
 }
 
 #[derive(Debug, Args)]
@@ -36,7 +48,8 @@ pub(super) struct ResetArgs {
     #[arg(long, visible_alias = "to", value_name = "POSITION", value_parser = position)]
     from: Position,
     /// Recompute even if a downstream job that does not support revisions, such as a join, would
-    /// receive the results twice. Not needed for rollups, filters and alert rules.
+    /// receive the results twice; if a table's adopted topic loses the keys of other producers; or
+    /// if restored results would change.
     #[arg(long, requires = "from")]
     force: bool,
     /// Validate the reset on the broker without performing it.
@@ -122,18 +135,29 @@ pub(super) async fn reset(args: &ResetArgs) -> Result<(), CommandError> {
     ))
 }
 
-pub(super) async fn set_paused(args: &JobArgs, is_paused: bool) -> Result<(), CommandError> {
-    let mut client = args.connect.connect_briefly().await?;
-    jobs::set_paused(&mut client, &args.topic, is_paused).await?;
-    if is_paused {
-        let notes = dependent_notes(&mut client, &args.topic, Dependents::on_stop).await;
-        print_notes(&args.topic, &notes);
+pub(super) async fn pause(JobArgs { topic, connect }: &JobArgs) -> Result<(), CommandError> {
+    let mut client = connect.connect_briefly().await?;
+    jobs::set_paused(&mut client, topic, true).await?;
+    print_notes(
+        topic,
+        &dependent_notes(&mut client, topic, Dependents::on_stop).await,
+    );
+    print(&format!("{topic}: paused\n"))
+}
+
+pub(super) async fn resume(args: &ResumeArgs) -> Result<(), CommandError> {
+    let (topic, mut client) = (&args.job.topic, args.job.connect.connect_briefly().await?);
+    let stored = StoredTopic::find(&mut client, topic)
+        .await?
+        .unwrap_or_default();
+    if args.force {
+        jobs::unblock(&mut client, topic).await?;
     }
-    print(&format!(
-        "{}: {}\n",
-        args.topic,
-        if is_paused { "paused" } else { "resumed" }
-    ))
+    jobs::set_paused(&mut client, topic, false).await?;
+    if let Some(reason) = stored.overrides.get(AGGREGATION_PAUSED_REASON) {
+        print_notes(topic, &[format!("it was paused, because {reason}")]);
+    }
+    print(&format!("{topic}: resumed\n"))
 }
 
 pub(super) async fn accept_gap(args: &JobArgs) -> Result<(), CommandError> {
@@ -148,10 +172,38 @@ pub(super) async fn accept_gap(args: &JobArgs) -> Result<(), CommandError> {
 
 pub(super) async fn delete(args: &JobArgs) -> Result<(), CommandError> {
     let mut client = args.connect.connect_briefly().await?;
-    let notes = dependent_notes(&mut client, &args.topic, Dependents::on_stop).await;
+    let mut notes = vec![deletion_note(&mut client, &args.topic).await];
+    notes.extend(dependent_notes(&mut client, &args.topic, Dependents::on_stop).await);
     jobs::delete(&mut client, &args.topic).await?;
     print_notes(&args.topic, &notes);
     print(&format!("{}: deleted\n", args.topic))
+}
+
+pub(super) async fn deletion_note(client: &mut Client, topic: &str) -> String {
+    let records = records_text(client, topic).await;
+    format!("this deletes the job, its state, and its topic with {records}")
+}
+
+pub(super) async fn detach(JobArgs { topic, connect }: &JobArgs) -> Result<(), CommandError> {
+    let mut client = connect.connect_briefly().await?;
+    let mut notes = vec![DETACHED.to_owned()];
+    notes.extend(dependent_notes(&mut client, topic, Dependents::on_stop).await);
+    let stored = StoredTopic::find(&mut client, topic)
+        .await?
+        .unwrap_or_default();
+    let policy = stored
+        .overrides
+        .get("cleanup.policy")
+        .filter(|_| !stored.is_adopted());
+    if policy.is_some_and(|it| CleanupPolicy::parse(it).compact) {
+        notes.push(format!(
+            "it stays compacted, and refuses records without a key; to change that: streamgauge \
+             topic alter {topic} --delete-config cleanup.policy"
+        ));
+    }
+    jobs::detach(&mut client, topic, false).await?;
+    print_notes(topic, &notes);
+    print(&format!("{topic}: detached\n"))
 }
 
 /// Notes on what depends on a job. A command goes on even if that cannot be found out.
@@ -170,60 +222,4 @@ pub(super) fn print_notes(topic: &str, notes: &[String]) {
     for note in notes {
         eprintln!("{topic}: {}", printable(note));
     }
-}
-
-/// Deletes the derived topics and the dashboards that are not among those given.
-pub(super) async fn prune(
-    client: &mut Client,
-    jobs: &[Declaration],
-    skipped_scripts: &[(String, String)],
-    dashboards: &[Dashboard],
-    dry_run: bool,
-) -> Result<(), CommandError> {
-    let mut topics = names(client, "/api/jobs", "topic").await?;
-    topics.retain(|topic| jobs.iter().all(|job| job.topic != *topic));
-    let mut names = names(client, "/api/dashboards", "name").await?;
-    names.retain(|name| dashboards.iter().all(|dashboard| dashboard.name != *name));
-    if let Some((file, topic)) = skipped_scripts.iter().find(|it| topics.contains(&it.1)) {
-        let reason = format!("nothing is pruned: {file} declares '{topic}'; add it with -f");
-        return Err(CommandError::Refused(reason));
-    }
-    for job in jobs {
-        if let Some(source) = job.sources().find(|source| topics.contains(&source.topic)) {
-            let reason = format!(
-                "nothing is pruned: '{}' reads '{}', which the files do not declare",
-                job.topic, source.topic
-            );
-            return Err(CommandError::Refused(reason));
-        }
-    }
-    let dry = if dry_run { " (dry run)" } else { "" };
-    for topic in topics {
-        if !dry_run {
-            client.delete_topic(&topic).await?;
-        }
-        print(&format!("{topic}: deleted{dry}\n"))?;
-    }
-    for name in names {
-        if !dry_run {
-            ask::call_with(
-                client,
-                "DELETE",
-                &format!("/api/dashboards/{}", ask::encoded(&name)),
-                None,
-            )
-            .await?;
-        }
-        print(&format!("dashboard {name}: deleted{dry}\n"))?;
-    }
-    Ok(())
-}
-
-async fn names(client: &mut Client, list: &str, member: &str) -> Result<Vec<String>, CommandError> {
-    let listed: Listed<Value> = ask::parse(&ask::call_with(client, "GET", list, None).await?)?;
-    Ok(listed
-        .items
-        .iter()
-        .filter_map(|item| Some(item[member].as_str()?.to_owned()))
-        .collect())
 }

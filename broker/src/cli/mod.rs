@@ -20,6 +20,7 @@ mod demo;
 mod diagnosis;
 mod error;
 mod export;
+mod export_declarations;
 mod formats;
 mod group;
 mod job;
@@ -59,6 +60,7 @@ use streamgauge_client::{Client, ClientError, ClientOptions, ClientSecurity};
 use tracing_subscriber::EnvFilter;
 
 use error::CommandError;
+use export::ExportCommand;
 
 /// `demo` and `serve` print this in a build with the profile `dev`.
 const UNOPTIMISED: &str =
@@ -80,11 +82,13 @@ enum Command {
     Demo(demo::DemoArgs),
     /// Validate declarations and report all errors.
     Validate(validate::ValidateArgs),
-    /// Create or update derived topics and dashboards from declarations.
+    /// Create or update topics, jobs and dashboards from declarations.
     Apply(apply::ApplyArgs),
-    /// Convert declarations for use in another system.
+    /// Show what `apply` would change. Exits with 0 for no changes, 1 for changes, 2 for an error.
+    Diff(apply::DiffArgs),
+    /// Write the declarations of a cluster to files, or convert declarations for another system.
     #[command(subcommand)]
-    Export(export::ExportCommand),
+    Export(ExportCommand),
     /// Print the JSON Schema of declarations, for editors.
     Schema(schema::SchemaArgs),
     /// List, create, describe, alter and delete topics.
@@ -137,7 +141,7 @@ enum Command {
         /// The shell that will load the script.
         shell: clap_complete::Shell,
     },
-    /// Write a man page for each command.
+    /// Write a man page for each command, over any file of that name.
     Manpages {
         /// The directory for the pages, which is created if necessary.
         #[arg(value_name = "DIR")]
@@ -222,6 +226,10 @@ fn exit_code(outcome: Result<(), CommandError>) -> ExitCode {
     match outcome {
         Ok(()) | Err(CommandError::OutputClosed) => ExitCode::SUCCESS,
         Err(CommandError::Told) => ExitCode::FAILURE,
+        Err(CommandError::Diff(error)) => {
+            let _ = exit_code(Err(*error));
+            ExitCode::from(2)
+        }
         Err(error) => {
             eprintln!(
                 "streamgauge: {}",
@@ -246,7 +254,15 @@ fn run(command: Command) -> Result<(), CommandError> {
         Command::Demo(args) => on_threads(None, demo::run(&args)),
         Command::Validate(args) => validate::run(&args),
         Command::Apply(args) => on_threads(None, apply::run(&args)),
-        Command::Export(command) => export::run(command),
+        Command::Diff(args) => match on_threads(None, apply::diff(&args)) {
+            Ok(false) => Ok(()),
+            Ok(true) => Err(CommandError::Told),
+            Err(error) => Err(CommandError::Diff(Box::new(error))),
+        },
+        Command::Export(ExportCommand::Declarations(args)) => {
+            on_threads(None, export_declarations::run(&args))
+        }
+        Command::Export(ExportCommand::Flink(args)) => export::flink(args),
         Command::Schema(args) => schema::run(&args),
         Command::Topic(command) => on_threads(None, topic::run(command)),
         Command::Produce(args) => on_threads(None, produce::run(&args)),
@@ -271,10 +287,10 @@ fn run(command: Command) -> Result<(), CommandError> {
 }
 
 /// Runs a command on so many threads, by default one for each core.
-fn on_threads(
+fn on_threads<T>(
     threads: Option<usize>,
-    command: impl Future<Output = Result<(), CommandError>>,
-) -> Result<(), CommandError> {
+    command: impl Future<Output = Result<T, CommandError>>,
+) -> Result<T, CommandError> {
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     if let Some(threads) = threads {
         builder.worker_threads(threads);

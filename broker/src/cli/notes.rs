@@ -51,7 +51,7 @@ pub(super) async fn tell_of(
 }
 
 /// Names the jobs that get another plan than `job test` shows, because the cluster's level is low.
-pub(super) async fn tell_of_planner(client: &mut Client, jobs: &[&Declaration]) {
+pub(super) async fn tell_of_planner(client: &mut Client, jobs: &[Declaration]) {
     let needed = Format::Planner.level();
     let level = client.feature_level(METADATA_VERSION).await;
     if !level.is_ok_and(|level| level < Some(needed)) {

@@ -4,10 +4,13 @@ use std::fmt::Write;
 
 use clap::{Args, Subcommand};
 use streamgauge_client::admin::NewTopic;
+use streamgauge_client::{Client, TopicMetadata};
+use streamgauge_operations::dependents::Dependents;
+use streamgauge_operations::topics::{StoredTopic, losses, retained_offsets};
 
 use super::error::CommandError;
 use super::terminal::{print, table};
-use super::{ConnectArgs, notes, rows, sql, window};
+use super::{ConnectArgs, life, notes, rows, sql, window};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum TopicCommand {
@@ -17,9 +20,10 @@ pub(super) enum TopicCommand {
     Create(CreateArgs),
     /// Show the partitions and settings of a topic.
     Describe(DescribeArgs),
-    /// Change the settings of a topic or increase its partition count.
+    /// Change the settings of a topic or increase its partition count. A shorter retention and
+    /// compaction delete records.
     Alter(AlterArgs),
-    /// Delete a topic and all its records.
+    /// Delete a topic with all its records, also in the remote store, and with its job.
     Delete(DeleteArgs),
     /// Show the fields of a topic's newest records, and propose the one with their event time.
     Fields(sql::FieldsArgs),
@@ -205,9 +209,20 @@ async fn alter(args: AlterArgs) -> Result<(), CommandError> {
     let unset = args.delete_config.into_iter().map(|key| (key, None));
     let changes: Vec<_> = set.chain(unset).collect();
     if !changes.is_empty() {
+        let before = StoredTopic::find(&mut client, &args.topic).await;
         client
             .alter_topic_configs(&args.topic, &changes, false)
             .await?;
+        let after = StoredTopic::find(&mut client, &args.topic).await;
+        if let (Ok(Some(before)), Ok(Some(mut after))) = (before, after) {
+            // The broker that has answered may not know the new values yet.
+            after.in_force.extend(
+                changes
+                    .into_iter()
+                    .filter_map(|(name, value)| Some((name, value?))),
+            );
+            life::print_notes(&args.topic, &losses(&before.in_force, &after.in_force));
+        }
     }
     if let Some(partitions) = args.partitions {
         client.create_partitions(&args.topic, partitions).await?;
@@ -220,10 +235,37 @@ async fn alter(args: AlterArgs) -> Result<(), CommandError> {
 async fn delete(args: &DeleteArgs) -> Result<(), CommandError> {
     let mut client = args.connect.connect_briefly().await?;
     for topic in &args.topics {
+        let records = records_text(&mut client, topic).await;
+        let stored = StoredTopic::find(&mut client, topic).await.ok().flatten();
+        let job = match stored.is_some_and(|it| it.job().is_some()) {
+            true => ", its job and that job's state",
+            false => "",
+        };
+        // Apache Kafka has no jobs to ask for.
+        let dependents = Dependents::of(&mut client, topic).await;
         client.delete_topic(topic).await?;
-        eprintln!("deleted topic {topic}");
+        eprintln!("deleted topic {topic} with {records}{job}");
+        life::print_notes(
+            topic,
+            &dependents.map(|it| it.on_stop()).unwrap_or_default(),
+        );
     }
     Ok(())
+}
+
+/// How many records a topic has, as far as that is known.
+pub(super) async fn records_text(client: &mut Client, topic: &str) -> String {
+    let has_leaders = |it: TopicMetadata| it.partitions.values().all(|it| it.leader >= 0);
+    // The count would wait for an election.
+    let count = match client.describe_topic(topic).await.is_ok_and(has_leaders) {
+        true => retained_offsets(client, topic).await.ok(),
+        false => None,
+    };
+    match count {
+        Some(0) => "no records".to_owned(),
+        Some(count) => format!("its records ({count} at most)"),
+        None => "its records".to_owned(),
+    }
 }
 
 pub(super) fn row<const N: usize>(cells: [&str; N]) -> Vec<String> {

@@ -4,9 +4,11 @@ use std::path::PathBuf;
 
 use clap::Args;
 use streamgauge_aggregator::check::{SourceTopic, state_warnings};
+use streamgauge_jobs::declaration_files::{is_script, skipped_files};
+use streamgauge_jobs::declared::Resources;
 use streamgauge_results::panel::{ChartedTopic, Review};
 
-use super::apply::read_documents;
+use super::apply::{DepthArgs, Wanted, name_skipped};
 use super::error::CommandError;
 use super::terminal::print;
 
@@ -15,11 +17,21 @@ pub(super) struct ValidateArgs {
     /// A declaration file, a directory of *.yaml files, or - for stdin. Can be repeated.
     #[arg(short, long = "file", required = true, num_args = 1.., value_name = "FILE|DIR")]
     files: Vec<PathBuf>,
+    #[command(flatten)]
+    depth: DepthArgs,
 }
 
 pub(super) fn run(args: &ValidateArgs) -> Result<(), CommandError> {
-    let documents = read_documents(&args.files)?;
-    let mut text = String::new();
+    let depth = args.depth.depth();
+    let mut resources = Resources::read(&args.files, depth);
+    resources.check_configs();
+    let Wanted {
+        documents, topics, ..
+    } = Wanted::of(resources)?;
+    let mut skipped = skipped_files(&args.files, depth).unwrap_or_default();
+    skipped.retain(|file| !is_script(file));
+    name_skipped(&skipped, depth);
+    let mut text = String::from_iter(topics.iter().map(|it| format!("{}: valid\n", it.topic)));
     for declaration in &documents.declarations {
         let (topic, source) = (&declaration.topic, &declaration.from.topic);
         let mut others = documents.declarations.iter();

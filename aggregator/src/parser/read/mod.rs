@@ -8,6 +8,7 @@ mod join;
 mod level;
 mod limits;
 mod pattern;
+mod plain_topic;
 mod query;
 mod rules;
 mod script;
@@ -31,8 +32,8 @@ use crate::compiled::plan::alerts::check_rules_among;
 use crate::query::declaration::bindings::Bindings;
 use crate::query::declaration::planner;
 use crate::query::declaration::{
-    COLUMNS_MAX, Column, DECLARATION_BYTES_MAX, Dashboard, Declaration, PARALLELISM_MAX, SideTopic,
-    Text, WindowKind, has_legacy_planner, is_column_name, legacy, path,
+    COLUMNS_MAX, Column, DECLARATION_BYTES_MAX, Dashboard, Declaration, PARALLELISM_MAX,
+    PlainTopic, SideTopic, Text, WindowKind, has_legacy_planner, is_column_name, legacy, path,
 };
 use crate::query::expression::SharedRegexBudget;
 use crate::query::logical::Additions;
@@ -80,7 +81,12 @@ pub(super) const FIELDS: &[&str] = &[
 const REFINED_MAX: i64 = 1_000;
 const RESULT_COLUMNS: [&str; 3] = ["window_start", "window_end", "revision"];
 
-pub(super) fn parse(written: &str, file: &str) -> Result<Documents, Vec<Diagnostic>> {
+/// Plain topics are accepted only with `topics`, which receives them.
+pub(super) fn parse(
+    written: &str,
+    file: &str,
+    mut topics: Option<&mut Vec<PlainTopic>>,
+) -> Result<Documents, Vec<Diagnostic>> {
     let mut reader = Reader::new(file);
     let text = written.strip_prefix('\u{feff}').unwrap_or(written);
     if planner::unmarked(text).len() > DECLARATION_BYTES_MAX {
@@ -131,6 +137,12 @@ pub(super) fn parse(written: &str, file: &str) -> Result<Documents, Vec<Diagnost
             }
             continue;
         }
+        if let Some(topics) = &mut topics
+            && plain_topic::is_plain_topic(&document.root)
+        {
+            topics.extend(reader.plain_topic(&document.root));
+            continue;
+        }
         // After a last `---`, the comment with the bindings is outside of the document.
         let own_text = match Bindings::of(text) {
             bindings if bindings == Bindings::default() => own_text,
@@ -166,7 +178,9 @@ pub(super) fn parse(written: &str, file: &str) -> Result<Documents, Vec<Diagnost
             reader.mistakes.extend(mistakes);
         }
     }
-    if declarations.is_empty() && dashboards.is_empty() && reader.mistakes.is_empty() {
+    let has_topics = topics.is_some_and(|topics| !topics.is_empty());
+    if declarations.is_empty() && dashboards.is_empty() && !has_topics && reader.mistakes.is_empty()
+    {
         reader.mistake(
             &Text {
                 line: 1,
@@ -293,18 +307,7 @@ impl Reader<'_> {
         let description = self
             .text(&mapping, "description", false)
             .map(|text| text.text);
-        let partitions = self.text(&mapping, "partitions", false).and_then(|text| {
-            let parsed = text.text.parse::<i32>().ok().filter(|count| *count >= 1);
-            if parsed.is_none() {
-                self.mistake(
-                    &text,
-                    "partitions",
-                    format!("'{}' is not a whole number of at least 1", text.text),
-                    None,
-                );
-            }
-            parsed
-        });
+        let partitions = self.positive_number(&mapping, "partitions");
         if self.find(&mapping, "rules").is_some() {
             let head = rules::Head {
                 topic,
@@ -572,6 +575,9 @@ impl Reader<'_> {
                     "would reset the job at every apply; use apply --from",
                     None,
                 );
+            } else if key.text == "aggregation.detach" {
+                let reason = "would delete the job at every apply; use job detach";
+                self.mistake(key, &path, reason, None);
             } else if !matches!(value.kind, Kind::Scalar) {
                 self.mistake(&value.place, &path, "must be a single value", None);
             } else if configs

@@ -31,7 +31,11 @@ pub(in crate::parser) fn parse_script(
     let (mut documents, mut mistakes) = (Documents::default(), Vec::new());
     for topic in topics {
         let topic = serde_json::Value::from(topic);
-        match parse(&format!("topic: {topic}\nsql: |{INDENT}\n{indented}"), file) {
+        match parse(
+            &format!("topic: {topic}\nsql: |{INDENT}\n{indented}"),
+            file,
+            None,
+        ) {
             Ok(parsed) => documents.declarations.extend(parsed.declarations),
             Err(found) => {
                 let new = Vec::from_iter(

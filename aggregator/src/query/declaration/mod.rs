@@ -23,6 +23,7 @@ mod join;
 pub mod legacy;
 pub(crate) mod path;
 mod pattern;
+mod plain_topic;
 pub mod planner;
 pub(crate) mod rule;
 pub(crate) mod text;
@@ -48,6 +49,7 @@ pub use dashboard::{
 pub use join::{JOINS_MAX, Join, JoinKind, JoinTime, Within};
 pub use path::UNNEST_STEPS_MAX;
 pub use pattern::{AfterMatch, PARTIAL_MATCHES_MAX, Pattern, Quantifier, STEPS_MAX, Step};
+pub use plain_topic::PlainTopic;
 pub(crate) use planner::is_legacy as has_legacy_planner;
 pub use rule::{Anomaly, Direction, NoData, RULES_MAX, Rule};
 
@@ -464,6 +466,11 @@ pub fn json_schema() -> serde_json::Value {
 /// The JSON Schema of a dashboard, for editors.
 pub fn dashboard_json_schema() -> serde_json::Value {
     schemars::schema_for!(Dashboard).to_value()
+}
+
+/// The JSON Schema of a plain topic, for editors.
+pub fn plain_topic_json_schema() -> serde_json::Value {
+    schemars::schema_for!(PlainTopic).to_value()
 }
 
 mod schema {

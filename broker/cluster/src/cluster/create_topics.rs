@@ -89,7 +89,7 @@ async fn await_leaders(node: &Node, topic: &Topic) {
     }
 }
 
-fn decide(
+pub(super) fn decide(
     image: &Image,
     node: &Node,
     placement: &Placement,

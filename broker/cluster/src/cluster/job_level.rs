@@ -3,12 +3,13 @@
 use streamgauge_aggregator::check::compile_over;
 use streamgauge_aggregator::declaration::Declaration;
 use streamgauge_config::{
-    AGGREGATION, AGGREGATION_PAUSED, AGGREGATION_PAUSED_REASON, ConfigMap, RETENTION_CLOCK,
+    AGGREGATION, AGGREGATION_ADOPTED, AGGREGATION_DETACH, AGGREGATION_PAUSED,
+    AGGREGATION_PAUSED_REASON, AGGREGATION_RESUME_BLOCKED, ConfigMap, RETENTION_CLOCK,
 };
 
 use super::create_topics::declaration_of;
 use crate::controller::image::Image;
-use crate::controller::levels::{FIRST, Format, KNOWN, METADATA_VERSION};
+use crate::controller::levels::{FIRST, Format, JOB_GUARDS, KNOWN, METADATA_VERSION};
 
 /// Checks the configs that a topic is to have.
 pub fn check_job_level(image: &Image, configs: &ConfigMap) -> Result<(), String> {
@@ -32,11 +33,14 @@ pub fn check_job_level(image: &Image, configs: &ConfigMap) -> Result<(), String>
         job.required_level().max(of_plan)
     });
     let of_configs = [
-        (AGGREGATION_PAUSED, Format::NewerJobs),
-        (AGGREGATION_PAUSED_REASON, Format::JobLimits),
+        (AGGREGATION_PAUSED, Format::NewerJobs.level()),
+        (AGGREGATION_PAUSED_REASON, Format::JobLimits.level()),
+        (AGGREGATION_ADOPTED, JOB_GUARDS),
+        (AGGREGATION_DETACH, JOB_GUARDS),
+        (AGGREGATION_RESUME_BLOCKED, JOB_GUARDS),
     ];
     let of_configs = of_configs.iter().filter(|it| configs.contains_key(it.0));
-    match of_jobs.chain(of_configs.map(|it| it.1.level())).max() {
+    match of_jobs.chain(of_configs.map(|it| it.1)).max() {
         Some(required) if required > image.level() => Err(format!(
             "{METADATA_VERSION} is too low for this job; raise it to {required} with kafka-features"
         )),

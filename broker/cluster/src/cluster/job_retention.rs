@@ -12,7 +12,7 @@ const HISTORY_MS: i64 = 35 * 24 * 3_600_000;
 
 /// Lets a new topic of windowed results or alerts keep [`HISTORY_MS`], unless its configs or the
 /// broker's settings have a retention time.
-pub(super) fn default_retention(
+pub fn default_retention(
     configs: &mut ConfigMap,
     layers: &BrokerLayers<'_>,
     find: &impl Fn(&str) -> SourceTopic,

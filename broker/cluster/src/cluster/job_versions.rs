@@ -12,10 +12,13 @@ use streamgauge_aggregator::declaration::{Clock, Declaration, legacy, planner};
 use streamgauge_aggregator::in_place;
 use streamgauge_aggregator::parallelism::with_layout_of;
 use streamgauge_aggregator::version::{Begin, Position, Revisions, Version, Versions};
-use streamgauge_config::{AGGREGATION, AGGREGATION_RESET};
+use streamgauge_config::topic::{is_true, job_in};
+use streamgauge_config::{AGGREGATION, AGGREGATION_ADOPTED, AGGREGATION_DETACH, AGGREGATION_RESET};
 use streamgauge_process::clock;
 
 use super::create_topics::{check_job_cycles, declaration_of};
+use super::job_detach::detach;
+use super::restored_jobs::{check_resume, unblock_for_reset};
 use crate::controller::decide::{Placement, create_partitions};
 use crate::controller::image::{Image, Topic};
 use crate::controller::job_gaps::JobGaps;
@@ -58,6 +61,10 @@ pub fn with_versions(
         }
         _ => return Ok(vec![record]),
     };
+    if is_true(configs, AGGREGATION_DETACH) {
+        return detach(image, name, configs.clone());
+    }
+    configs.remove(AGGREGATION_DETACH);
     let partitions = i32::try_from(partitions).unwrap_or(i32::MAX);
     let reset = configs
         .remove(AGGREGATION_RESET)
@@ -66,6 +73,16 @@ pub fn with_versions(
     let reset = reset
         .map(|text| text.trim_start_matches(FORCE).parse::<Position>())
         .transpose()?;
+    if let Some(topic) = image
+        .topic_by_id(topic_id)
+        .filter(|it| job_in(&it.configs).is_some())
+    {
+        check_resume(topic, configs)?;
+        // Only `false` or a detachment ends an adoption, since the topic is then compacted.
+        if let Some((name, value)) = topic.configs.get_key_value(AGGREGATION_ADOPTED) {
+            configs.entry(name.clone()).or_insert_with(|| value.clone());
+        }
+    }
     let Some(new) = configs
         .get_mut(AGGREGATION)
         .filter(|text| !text.trim().is_empty())
@@ -150,6 +167,12 @@ pub fn with_versions(
     }
     let earlier = versions.all().iter().map(|old| old.declaration.as_str());
     let clears_topic = reset.is_some() && has_run && reset_clears(name, earlier, new);
+    if clears_topic && !is_forced && is_true(configs, AGGREGATION_ADOPTED) {
+        return Err(format!(
+            "a reset deletes every key of '{name}', also those of other producers; if that does \
+             no harm, use job reset --force, or else give the job another topic"
+        ));
+    }
     // Another planner changes no keys.
     let changed = match planner::is_legacy(new) {
         true => parts_for_new_version(name, old, new, partitions),
@@ -160,6 +183,8 @@ pub fn with_versions(
         .any(|part| matches!(&**part, "group_by" | "window" | "key"));
     if let Some(position) = &reset {
         check_position(image, &declared, position)?;
+        let keeps_results = !clears_topic && *position != Position::Earliest;
+        unblock_for_reset(configs, is_forced || keeps_results)?;
         if !is_forced && topic.is_some() && *position != Position::Latest {
             let has_other_keys = !clears_topic && (changes_keys || versions.has_changed_keys);
             check_readers(image, name, has_other_keys)?;
@@ -335,7 +360,11 @@ pub(super) fn revisions_of(image: &Image, topic: &str, declaration: &str) -> Opt
 /// Fails if a job would count the results of a reset beside those that they replace. Alert rules
 /// do not. Nor do jobs that take revisions, unless the new results have other keys; but these jobs
 /// then write their own results again.
-fn check_readers(image: &Image, topic: &str, has_other_keys: bool) -> Result<(), String> {
+pub(super) fn check_readers(
+    image: &Image,
+    topic: &str,
+    has_other_keys: bool,
+) -> Result<(), String> {
     let mut rewritten = vec![topic.to_owned()];
     let mut next = 0;
     while let Some(source) = rewritten.get(next).cloned() {

@@ -10,8 +10,9 @@ pub mod damage;
 pub mod dead_letters;
 mod evacuation;
 pub mod generations;
+mod job_detach;
 pub mod job_level;
-mod job_retention;
+pub mod job_retention;
 pub mod job_start;
 pub mod job_versions;
 pub mod leaders;
@@ -27,9 +28,11 @@ mod relay;
 pub mod replica_count;
 mod request;
 #[doc(hidden)]
+pub mod restored_jobs;
 pub mod restored_metadata;
 pub mod throttle;
 pub mod tiered_topics;
+pub mod topic_changes;
 pub mod witnesses;
 
 use std::sync::atomic::AtomicBool;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use streamgauge_aggregator::version::Versions;
+use streamgauge_config::topic::job_in;
 use streamgauge_config::{ConfigImage, ConfigMap};
 use streamgauge_process::ids::base64;
 use streamgauge_security::policy::Change;
@@ -372,18 +373,22 @@ impl Image {
             }
             MetadataRecord::TopicRemoved { topic_id } => {
                 self.gaps.retain(|(id, _), _| *id != topic_id);
-                self.owners.remove(&topic_id);
                 self.rejoins.remove_topic(topic_id);
                 self.mirrors.remove(&topic_id);
-                self.job_versions.remove(&topic_id);
-                self.job_gaps.remove(&topic_id);
+                self.forget_job(topic_id);
                 if let Some(name) = self.names.remove(&topic_id) {
                     self.topics.remove(&name);
                 }
             }
             MetadataRecord::TopicConfigs { topic_id, configs } => {
-                if let Some(topic) = self.topic_mut(topic_id) {
-                    topic.configs = configs;
+                let Some(topic) = self.topic_mut(topic_id) else {
+                    return;
+                };
+                let is_detached = job_in(&topic.configs).is_some() && job_in(&configs).is_none();
+                topic.configs = configs;
+                if is_detached {
+                    topic.aggregation_producer_id = None;
+                    self.forget_job(topic_id);
                 }
             }
             MetadataRecord::BrokerConfigs { broker_id, configs } => {
@@ -424,6 +429,12 @@ impl Image {
                 None => drop(self.dashboards.remove(&name)),
             },
         }
+    }
+
+    fn forget_job(&mut self, topic_id: Uuid) {
+        self.owners.remove(&topic_id);
+        self.job_versions.remove(&topic_id);
+        self.job_gaps.remove(&topic_id);
     }
 
     /// All pieces of the image. [`Self::add`] puts them together again.

@@ -2,7 +2,8 @@
 
 use streamgauge_aggregator::check::parse;
 use streamgauge_aggregator::plan::Plan;
-use streamgauge_config::{AGGREGATION, ConfigMap, RETENTION_CLOCK};
+use streamgauge_config::topic::is_true;
+use streamgauge_config::{AGGREGATION, AGGREGATION_ADOPTED, ConfigMap, RETENTION_CLOCK};
 
 const CLEANUP_POLICY: &str = "cleanup.policy";
 const COMPACT_AND_DELETE: &str = "compact,delete";
@@ -18,7 +19,7 @@ const SEGMENT_MS_MAX: i64 = 7 * 24 * 3_600_000;
 pub fn default_cleanup_policy(before: Option<&ConfigMap>, configs: &mut ConfigMap) {
     let job = configs.get(AGGREGATION).and_then(|text| parse(text).ok());
     let is_declared = |name: &str| job.as_ref().is_some_and(|it| it.configs.contains_key(name));
-    if let Some(before) = before {
+    if let Some(before) = before.filter(|_| !is_true(configs, AGGREGATION_ADOPTED)) {
         for (name, value) in implied(before) {
             let has_it = |configs: &ConfigMap| configs.get(name) == Some(&value);
             if has_it(before) && has_it(configs) && !is_declared(name) {
@@ -34,6 +35,10 @@ pub fn default_cleanup_policy(before: Option<&ConfigMap>, configs: &mut ConfigMa
 /// A topic of upserts is compacted. Retention would delete the rows of a table that have not
 /// changed for a while. It may delete those of past windows, and those that a TTL has ended.
 fn implied(configs: &ConfigMap) -> Vec<(&'static str, String)> {
+    // Compaction and a shorter retention would delete the records of other producers.
+    if is_true(configs, AGGREGATION_ADOPTED) {
+        return Vec::new();
+    }
     let job = configs.get(AGGREGATION).and_then(|text| parse(text).ok());
     let job = job.filter(|job| !job.configs.contains_key(CLEANUP_POLICY));
     let plan = job.as_ref().and_then(|job| Plan::compile(job).ok());

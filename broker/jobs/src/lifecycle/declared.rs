@@ -1,19 +1,147 @@
 //! Declarations in files, and what has to change so that a topic is as declared. Both `apply -f`
 //! and a broker's `streamgauge.declarations.dir` go by this.
 
-use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::{self, Read};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
 use std::path::{Path, PathBuf};
 
-use streamgauge_aggregator::check::check_rules_among;
+use streamgauge_aggregator::check::{check_rules_among, parse};
 use streamgauge_aggregator::cycle::check_cycles;
-use streamgauge_aggregator::declaration::{
-    DECLARATION_BYTES_MAX, Dashboard, Declaration, Documents,
-};
-use streamgauge_config::AGGREGATION;
+use streamgauge_aggregator::declaration::{Dashboard, Declaration, Documents, PlainTopic};
+use streamgauge_aggregator::diagnostic::did_you_mean;
+use streamgauge_config::{AGGREGATION, ConfigMap, TOPIC_DEFINITIONS, topic_definition};
 
-/// The content of some files.
+use super::declaration_files::{Depth, files_of, identity, is_script, read_text};
+
+/// Why a job does not get an existing topic.
+pub const ADOPTION_REFUSED: &str = "it exists without a job, and has records of other producers. \
+    Give the job another name; or, to mix its results with those records, use apply --force or \
+    the config aggregation.adopted=true";
+/// Why a derived topic cannot be declared as a plain one.
+pub const HAS_JOB: &str = "it has a job, and the file declares none; to delete the job and keep \
+    the topic, use job detach";
+
+/// The jobs, dashboards and plain topics of some files.
+#[derive(Debug, Default)]
+pub struct Resources {
+    pub declared: Declared,
+    /// Each with its file. None has the name of a job.
+    pub topics: Vec<(String, PlainTopic)>,
+}
+
+impl Resources {
+    /// See [`Declared::read`].
+    pub fn read(paths: &[PathBuf], depth: Depth) -> Resources {
+        let (mut all, mut seen) = (Resources::default(), BTreeSet::new());
+        for path in paths {
+            let error = match files_of(path, depth) {
+                Ok(files) if !files.is_empty() => {
+                    // A script's name is that of its topic, so each link to one is another job.
+                    let files = files
+                        .iter()
+                        .filter(|it| is_script(it) || seen.insert(identity(it)));
+                    files.for_each(|file| all.add_file(file));
+                    continue;
+                }
+                Ok(_) if files_of(path, Depth::Recursive).is_ok_and(|it| !it.is_empty()) => {
+                    "has no *.yaml or *.yml files but in subdirectories, which apply -R reads"
+                        .into()
+                }
+                Ok(_) => "has no *.yaml or *.yml files".to_owned(),
+                Err(error) => error.to_string(),
+            };
+            all.declared
+                .mistakes
+                .push(format!("{}: {error}", path.display()));
+        }
+        all.declared.check_rules();
+        all.check_topic_names();
+        all
+    }
+
+    /// Checks the names and values of all configs, as far as that needs no broker.
+    pub fn check_configs(&mut self) {
+        let of_jobs = self
+            .declared
+            .declarations
+            .iter()
+            .map(|(file, it)| (file, &it.configs));
+        let of_topics = self.topics.iter().map(|(file, it)| (file, &it.configs));
+        for (file, configs) in of_jobs.chain(of_topics) {
+            for (name, value) in configs {
+                let error = config_error(name, value);
+                let error = error.map(|error| format!("{file}: configs.{name}: {error}"));
+                self.declared.mistakes.extend(error);
+            }
+        }
+    }
+
+    fn add_file(&mut self, file: &Path) {
+        let (name, declared) = (file.display().to_string(), &mut self.declared);
+        let text = match read_text(file) {
+            Ok(text) => text,
+            Err(error) => return declared.mistakes.push(format!("{name}: {error}")),
+        };
+        let parsed = match is_script(file) {
+            true => {
+                let topic = file.file_stem().unwrap_or_default().to_string_lossy();
+                Documents::parse_script(&text, &name, &topic).map(|it| (it, Vec::new()))
+            }
+            false => Documents::parse_with_topics(&text, &name),
+        };
+        let (documents, mut topics) = match parsed {
+            Ok(parsed) => parsed,
+            Err(errors) => {
+                return declared
+                    .mistakes
+                    .extend(errors.iter().map(ToString::to_string));
+            }
+        };
+        for mut job in documents.declarations {
+            // In this way, an export has the configs in force without changing the job's text.
+            let overrides = topics.iter().position(|it| {
+                it.topic == job.topic && it.partitions.is_none() && it.replication_factor.is_none()
+            });
+            if let Some(at) = overrides {
+                job.configs.extend(topics.remove(at).configs);
+            }
+            declared.add(&name, job);
+        }
+        for dashboard in documents.dashboards {
+            declared.add_dashboard(&name, dashboard);
+        }
+        self.topics
+            .extend(topics.into_iter().map(|topic| (name.clone(), topic)));
+    }
+
+    fn check_topic_names(&mut self) {
+        let jobs = self.declared.declarations.iter();
+        let mut files =
+            BTreeMap::from_iter(jobs.map(|(file, it)| (it.topic.clone(), file.clone())));
+        self.topics.retain(|(file, PlainTopic { topic, .. })| {
+            let Some(other) = files.insert(topic.clone(), file.clone()) else {
+                return true;
+            };
+            let error = format!("{file}: topic: '{topic}' is declared in {other} too");
+            self.declared.mistakes.push(error);
+            self.declared
+                .declarations
+                .retain(|(_, job)| job.topic != *topic);
+            false
+        });
+    }
+}
+
+fn config_error(name: &str, value: &str) -> Option<String> {
+    if let Some(known) = topic_definition(name) {
+        return known.definition.parse(value).err().map(|it| it.to_string());
+    }
+    let similar = did_you_mean(name, TOPIC_DEFINITIONS.iter().map(|it| it.definition.name));
+    let advice = similar.unwrap_or_else(|| "see docs/reference/settings.md".to_owned());
+    Some(format!("unknown topic config ({advice})"))
+}
+
+/// The jobs and dashboards of some files.
 #[derive(Debug, Default)]
 pub struct Declared {
     /// Each with its file, and no topic twice.
@@ -28,24 +156,7 @@ impl Declared {
     /// Reads files, directories of `*.yaml` and `*.yml`, and `-` for stdin. A file with mistakes
     /// declares nothing.
     pub fn read(paths: &[PathBuf]) -> Declared {
-        let mut declared = Declared::default();
-        for path in paths {
-            match files_of(path) {
-                Ok(files) if files.is_empty() => declared
-                    .mistakes
-                    .push(format!("{}: has no *.yaml or *.yml files", path.display())),
-                Ok(files) => {
-                    for file in files {
-                        declared.add_file(&file);
-                    }
-                }
-                Err(error) => declared
-                    .mistakes
-                    .push(format!("{}: {error}", path.display())),
-            }
-        }
-        declared.check_rules();
-        declared
+        Resources::read(paths, Depth::Top).declared
     }
 
     /// The declaration of a topic, if it is here.
@@ -73,35 +184,6 @@ impl Declared {
         self.declarations
             .retain(|_| are_good.next().unwrap_or(true));
         self.mistakes.append(&mut found);
-    }
-
-    fn add_file(&mut self, file: &Path) {
-        let name = file.display().to_string();
-        let text = match read_text(file) {
-            Ok(text) => text,
-            Err(error) => return self.mistakes.push(format!("{name}: {error}")),
-        };
-        let parsed = match is_script(file) {
-            true => {
-                let topic = file.file_stem().unwrap_or_default().to_string_lossy();
-                Documents::parse_script(&text, &name, &topic)
-            }
-            false => Documents::parse(&text, &name),
-        };
-        match parsed {
-            Ok(parsed) => {
-                for declaration in parsed.declarations {
-                    self.add(&name, declaration);
-                }
-                for dashboard in parsed.dashboards {
-                    self.add_dashboard(&name, dashboard);
-                }
-            }
-            Err(mistakes) => {
-                let mistakes = mistakes.iter().map(ToString::to_string);
-                self.mistakes.extend(mistakes);
-            }
-        }
     }
 
     fn add(&mut self, file: &str, declaration: Declaration) {
@@ -152,9 +234,27 @@ pub fn changes_to(
     declaration: &Declaration,
     in_force: &BTreeMap<String, String>,
 ) -> BTreeMap<String, String> {
-    let mut configs = configs_of(declaration);
-    configs.retain(|name, value| in_force.get(name) != Some(value));
-    configs
+    differing(configs_of(declaration), in_force)
+}
+
+/// Those of the `wanted` configs that are not in force, however their values are written.
+pub fn differing(mut wanted: ConfigMap, in_force: &ConfigMap) -> ConfigMap {
+    wanted.retain(|name, new| {
+        let value = |text: &str| match name.as_str() {
+            AGGREGATION => Some(parse(text).ok()?.text.trim_end().to_owned()),
+            _ => Some(
+                topic_definition(name)?
+                    .definition
+                    .parse(text)
+                    .ok()?
+                    .to_string(),
+            ),
+        };
+        let is_same =
+            |old: &String| old == new || value(old).is_some_and(|it| Some(it) == value(new));
+        !in_force.get(name).is_some_and(is_same)
+    });
+    wanted
 }
 
 /// The topics of the SQL scripts that lie in the directories among `paths`, each with its file.
@@ -169,66 +269,9 @@ pub fn scripts_in_directories(paths: &[PathBuf]) -> Vec<(String, String)> {
     declared.map(|(file, job)| (file, job.topic)).collect()
 }
 
-fn is_script(file: &Path) -> bool {
-    file.extension()
-        .is_some_and(|it| it.eq_ignore_ascii_case("sql"))
-}
-
-fn files_of(path: &Path) -> io::Result<Vec<PathBuf>> {
-    if !path.is_dir() {
-        return Ok(vec![path.to_owned()]);
-    }
-    let mut files = Vec::new();
-    for entry in fs::read_dir(path)? {
-        let file = entry?.path();
-        let extension = file.extension().and_then(|extension| extension.to_str());
-        if matches!(extension, Some("yaml" | "yml")) && file.is_file() {
-            files.push(file);
-        }
-    }
-    files.sort();
-    Ok(files)
-}
-
-fn read_text(path: &Path) -> io::Result<String> {
-    let input: Box<dyn Read> = if path == Path::new("-") {
-        Box::new(io::stdin())
-    } else {
-        Box::new(File::open(path)?)
-    };
-    // Read more than allowed, so that a longer file is reported as too long, also in UTF-16.
-    let mut bytes = Vec::new();
-    let bytes_max = 2 * (DECLARATION_BYTES_MAX + 2);
-    input.take(bytes_max as u64).read_to_end(&mut bytes)?;
-    if bytes.len() == bytes_max {
-        let reason = format!("is longer than {DECLARATION_BYTES_MAX} bytes");
-        return Err(io::Error::other(reason));
-    }
-    text_of(&bytes).map_err(io::Error::other)
-}
-
-/// The text of a file in UTF-8 or UTF-16, without its byte order mark.
-fn text_of(bytes: &[u8]) -> Result<String, String> {
-    let utf16 = |unit_of: fn([u8; 2]) -> u16| {
-        let (pairs, rest) = bytes.as_chunks();
-        let units: Vec<u16> = pairs.iter().copied().map(unit_of).collect();
-        let text = String::from_utf16(&units).ok().filter(|_| rest.is_empty());
-        text.ok_or_else(|| "begins as UTF-16, but is damaged; save the file as UTF-8".to_owned())
-    };
-    let text = match bytes {
-        [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => utf16(u16::from_le_bytes)?,
-        [0xfe, 0xff, ..] | [0, 1..=0x7f, ..] => utf16(u16::from_be_bytes)?,
-        _ => String::from_utf8(bytes.to_vec()).map_err(|error| {
-            let before = bytes.iter().take(error.utf8_error().valid_up_to());
-            let line = before.filter(|byte| **byte == b'\n').count() + 1;
-            format!("line {line} is not UTF-8; save the file as UTF-8")
-        })?,
-    };
-    Ok(text.trim_start_matches('\u{feff}').to_owned())
-}
-
 #[cfg(test)]
 mod tests {
+    use super::super::declaration_files::text_of;
     use super::*;
 
     const TEXT: &str = "topic: a\nfrom: { topic: s }\ntime: record\nwindow: { tumbling: 1m }\naggregate: { n: count(*) }\nconfigs: { retention.ms: 5 }\n";

@@ -8,7 +8,7 @@ use std::path::Path;
 use streamgauge_aggregator::declaration::yaml::{self, Kind, Node};
 use streamgauge_client::ClientSecurity;
 use streamgauge_cluster::controller::decide::check_topic_name;
-use streamgauge_config::{JOB_SETTINGS, properties, topic_definition};
+use streamgauge_config::{is_job_setting, properties, topic_definition};
 use streamgauge_replica::topics::is_internal;
 
 use super::{LinkConfig, LinkConfigs, MirrorRule, addresses, patterns, split};
@@ -172,8 +172,7 @@ impl Parser<'_> {
                 }
                 "configs" => {
                     parser.fields(node, |_, name, node| {
-                        let known =
-                            topic_definition(name).filter(|_| !JOB_SETTINGS.contains(&name));
+                        let known = topic_definition(name).filter(|_| !is_job_setting(name));
                         let known = known.ok_or("a mirror has no such topic config")?;
                         let value = list(node)?.join(",");
                         known

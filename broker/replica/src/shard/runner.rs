@@ -17,6 +17,9 @@ use super::handle::ShardHandle;
 use crate::replication::hibernation::Mark;
 use crate::space::Space;
 
+/// The threads for disk I/O are many and do not recurse, and `ulimit -d` counts their whole stacks.
+const HELPER_STACK_BYTES: usize = 512 << 10;
+
 /// How often a shard looks at the clock.
 const TICK: Duration = Duration::from_millis(100);
 
@@ -237,6 +240,7 @@ fn start_pool(name: &str, threads: usize, failures: &Failures) -> std::io::Resul
         let (queue, failures) = (queue.clone(), failures.clone());
         let name = format!("{name}-{number}");
         std::thread::Builder::new()
+            .stack_size(HELPER_STACK_BYTES)
             .name(name.clone())
             .spawn(move || failures.guard(&name, || queue.iter().for_each(run_job)))?;
     }

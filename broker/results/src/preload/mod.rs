@@ -5,7 +5,7 @@ mod tests;
 
 use crate::chart::ChartQuestion;
 use crate::filter::GroupFilter;
-use crate::{Key, NoSeries, Reader, Results, lock};
+use crate::{FORGET_AFTER, Key, NoSeries, Reader, Results, lock};
 
 /// The longest time range that the web UI offers.
 const RANGE_MS: i64 = 30 * 86_400_000;
@@ -40,6 +40,11 @@ impl Results {
         let shift_ms = shift_ms.saturating_add(topic.step_ms(longest.from).unwrap_or(0));
         let after_ms = longest.after_ms(&topic).saturating_sub(shift_ms);
         let known = lock(&self.tables).current(Key::live(&topic, true), &topic);
+        let evicted_at = lock(&self.tables).evicted_at;
+        if known.is_none() && evicted_at.is_some_and(|at| at.elapsed() < FORGET_AFTER) {
+            // The work that has needed the memory may need it again.
+            return Ok(());
+        }
         let _permit = match known.is_some_and(|known| known.is_loaded()) {
             true => None,
             false => self.preloads.acquire().await.ok(),

@@ -100,6 +100,7 @@ pub(super) fn select(
             samples.push((time_ms, 1.0));
         }
         if !samples.is_empty() {
+            budget.hold(labels)?;
             let series = RangeSeries::new(labels.clone(), samples.into_iter());
             selected.range.push(series);
         }

@@ -2,10 +2,12 @@
 //!
 //! Only operations that add data are charged. All others return at most as much as they consume.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 use super::PromqlError;
+use super::memory::{Memory, TEXT_OVERHEAD_BYTES, bytes_of};
 use super::value::Labels;
 
 /// The most samples that the selectors of a query may return.
@@ -14,6 +16,10 @@ const SELECTED_MAX: usize = 2_000_000;
 pub(super) const COMPUTED_MAX: usize = 2_000_000;
 /// The most text that they may add to labels.
 const LABEL_BYTES_MAX: usize = 32 << 20;
+/// A sample takes 16 bytes, and an operator can hold half as much again.
+const SAMPLE_BYTES: usize = 24;
+/// The entries of a series in vectors and in the tables of operators.
+const SERIES_BYTES: usize = 256;
 
 #[derive(Debug, Default)]
 pub(super) struct Budget {
@@ -21,15 +27,30 @@ pub(super) struct Budget {
     computed: AtomicUsize,
     label_bytes: AtomicUsize,
     is_cancelled: AtomicBool,
+    memory: Arc<Memory>,
 }
 
 impl Budget {
+    pub fn new(memory: Arc<Memory>) -> Budget {
+        Budget {
+            memory,
+            ..Budget::default()
+        }
+    }
+
+    /// Charges a series without its samples. Operators copy its labels, as their keys.
+    pub fn hold(&self, labels: &Labels) -> Result<(), PromqlError> {
+        self.memory.charge(SERIES_BYTES + 2 * bytes_of(labels))
+    }
+
     pub fn select(&self, samples: usize) -> Result<(), PromqlError> {
-        charge(&self.selected, samples, SELECTED_MAX, "selects")
+        charge(&self.selected, samples, SELECTED_MAX, "selects")?;
+        self.memory.charge(samples * SAMPLE_BYTES)
     }
 
     pub fn compute(&self, samples: usize) -> Result<(), PromqlError> {
-        charge(&self.computed, samples, COMPUTED_MAX, "computes")
+        charge(&self.computed, samples, COMPUTED_MAX, "computes")?;
+        self.memory.charge(samples * SAMPLE_BYTES)
     }
 
     /// Fails unless labels may grow by so much. It is called before they do.
@@ -47,11 +68,13 @@ impl Budget {
         let bytes = name.len() + value.len();
         self.check_label_bytes(bytes)?;
         self.label_bytes.fetch_add(bytes, Relaxed);
-        Ok(())
+        self.memory
+            .charge(2 * (bytes + size_of::<[String; 4]>() + 2 * TEXT_OVERHEAD_BYTES))
     }
 
     pub fn add_series(&self, labels: &Labels, steps: usize) -> Result<(), PromqlError> {
         self.compute(steps)?;
+        self.hold(labels)?;
         let mut labels = labels.iter();
         labels.try_for_each(|(name, value)| self.add_label(name, value))
     }

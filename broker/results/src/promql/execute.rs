@@ -3,19 +3,18 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use tokio::sync::OwnedSemaphorePermit;
-
 use super::alerts::{self, AlertSpan};
 use super::budget::Budget;
 use super::evaluate::evaluate;
+use super::memory::{Memory, QueryPermit};
 use super::metrics::{Metric, Times, metrics};
 use super::plan::{Bounds, Read, plan};
 use super::select::Selected;
 use super::tree::{Tree, Type};
-use super::{Data, Labels, PromqlError, Query, Selector, Value};
+use super::{Data, PromqlError, Query, Value};
+use crate::Results;
 use crate::blocking::blocking;
 use crate::watched::Contents;
-use crate::{Results, ResultsError};
 
 /// What a query is evaluated for.
 #[derive(Debug, Clone)]
@@ -53,13 +52,6 @@ pub struct Evaluation {
     pub warnings: Vec<String>,
 }
 
-/// A place among the queries that may run at a time. It is free once all its clones are dropped.
-#[derive(Debug, Clone)]
-#[non_exhaustive]
-pub struct QueryPermit {
-    _permit: Arc<Option<OwnedSemaphorePermit>>,
-}
-
 /// Stops the blocking work of a query whose future is dropped.
 struct CancelOnDrop(Arc<Budget>);
 
@@ -70,15 +62,6 @@ impl Drop for CancelOnDrop {
 }
 
 impl Results {
-    /// Waits until another query may run. With the permit, a caller can also bound its own work
-    /// for that query, such as parsing. It must not wait for a second one meanwhile.
-    pub async fn query_permit(&self) -> QueryPermit {
-        let permit = Arc::clone(&self.queries).acquire_owned().await;
-        QueryPermit {
-            _permit: Arc::new(permit.ok()),
-        }
-    }
-
     /// Computes a scalar or an instant vector at the given times. `ALERTS` has no series here.
     pub async fn evaluate(
         &self,
@@ -105,7 +88,7 @@ impl Results {
     /// Like [`Results::execute`], for a caller that has a permit.
     pub async fn execute_with(
         &self,
-        _: &QueryPermit,
+        permit: &QueryPermit,
         query: &Query,
         request: Request,
     ) -> Result<Evaluation, PromqlError> {
@@ -129,7 +112,7 @@ impl Results {
             true => Vec::new(),
             false => metrics(&self.topics()),
         };
-        let budget = Arc::new(Budget::default());
+        let budget = Arc::new(Budget::new(Memory::of(permit)));
         let _cancel = CancelOnDrop(Arc::clone(&budget));
         let mut selected = Vec::from_iter(reads.iter().map(|_| Selected::default()));
         let mut of_alerts = Vec::new();
@@ -180,53 +163,6 @@ impl Results {
             selected = blocking(move || refreshed.take(take)).await?;
         }
         Ok(selected)
-    }
-
-    /// The labels of all series that one of the selectors takes and that have a value in this time.
-    /// Topics that cannot be read are left out, and the reasons returned.
-    pub async fn series(
-        &self,
-        selectors: &[Selector],
-        from_ms: i64,
-        to_ms: i64,
-        now_ms: i64,
-    ) -> (BTreeSet<Labels>, Vec<ResultsError>) {
-        let permit = self.query_permit().await;
-        (self.series_with(&permit, selectors, from_ms, to_ms, now_ms)).await
-    }
-
-    /// Like [`Results::series`], for a caller that has a permit.
-    pub async fn series_with(
-        &self,
-        _: &QueryPermit,
-        selectors: &[Selector],
-        from_ms: i64,
-        to_ms: i64,
-        now_ms: i64,
-    ) -> (BTreeSet<Labels>, Vec<ResultsError>) {
-        let selectors: Arc<[Selector]> = selectors.into();
-        let mut found = BTreeSet::new();
-        let mut failures = Vec::new();
-        for metric in metrics(&self.topics()) {
-            if !selectors.iter().any(|selector| metric.may_match(selector)) {
-                continue;
-            }
-            let after_ms = from_ms.saturating_sub(metric.holds_ms(from_ms));
-            let (topic, selectors) = (Arc::clone(&metric.topic), Arc::clone(&selectors));
-            let take = move |contents: &Contents| {
-                let groups = contents.table.groups().map(|(_, group)| group);
-                let groups = groups.filter(|group| metric.has_values(group, from_ms, to_ms));
-                let series = groups.map(|group| metric.labels_of(group));
-                let is_wanted = |labels: &Labels| selectors.iter().any(|it| it.takes(labels));
-                BTreeSet::from_iter(series.filter(is_wanted))
-            };
-            match self.refresh(&topic, after_ms, to_ms, now_ms).await {
-                Ok(refreshed) => found.append(&mut blocking(move || refreshed.take(take)).await),
-                Err(failure) if !failures.contains(&failure) => failures.push(failure),
-                Err(_) => {}
-            }
-        }
-        (found, failures)
     }
 }
 

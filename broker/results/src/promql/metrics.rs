@@ -152,6 +152,20 @@ impl Metric {
         labels
     }
 
+    /// One of [`Metric::labels_of`], or the empty text.
+    pub(super) fn label_of<'a>(&'a self, group: &'a Group, name: &str) -> &'a str {
+        let mut values = self.labels.iter().zip(&group.labels);
+        match values.find(|(label, value)| *label == name && !value.is_empty()) {
+            Some((_, value)) => value,
+            None => self.common.get(name).map_or("", String::as_str),
+        }
+    }
+
+    pub(super) fn matches(&self, selector: &Selector, group: &Group) -> bool {
+        let mut matchers = selector.matchers.iter();
+        matchers.all(|matcher| matcher.takes(self.label_of(group, &matcher.label)))
+    }
+
     /// How long a value holds from the end of its window on. The row of a table holds until it
     /// changes, and is read whatever its age.
     pub(super) fn holds_ms(&self, near_ms: i64) -> i64 {

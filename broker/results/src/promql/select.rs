@@ -63,6 +63,7 @@ impl Selected {
             let series = RangeSeries::new(labels, samples);
             budget.select(series.values.len())?;
             if !series.values.is_empty() {
+                budget.hold(&series.labels)?;
                 self.range.push(series);
             }
             return Ok(());
@@ -85,6 +86,7 @@ impl Selected {
         }));
         if values.iter().any(Option::is_some) {
             budget.select(values.len())?;
+            budget.hold(&labels)?;
             self.instant.push(Series { labels, values });
         }
         Ok(())
@@ -144,8 +146,7 @@ impl Metric {
         let closed = closed_until(&self.topic, contents.progress, last_end, now_ms);
         for (_, group) in contents.table.groups() {
             budget.check_cancelled()?;
-            let labels = self.labels_of(group);
-            if !selector.takes(&labels) {
+            if !self.matches(selector, group) {
                 continue;
             }
             let rows = group.rows(after_ms, closed.saturating_add(1));
@@ -153,7 +154,7 @@ impl Metric {
                 let value = columns.get(self.column).copied();
                 (window.end, value.filter(|value| !value.is_nan()))
             });
-            selected.add(labels, samples, validity, read, budget)?;
+            selected.add(self.labels_of(group), samples, validity, read, budget)?;
         }
         Ok(())
     }

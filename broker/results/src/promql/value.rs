@@ -80,7 +80,9 @@ impl Scalar {
 
 impl RangeSeries {
     pub(super) fn new(labels: Labels, samples: impl Iterator<Item = (i64, f64)>) -> RangeSeries {
-        let (times_ms, values) = samples.unzip();
+        let (mut times_ms, mut values): (Vec<_>, Vec<_>) = samples.unzip();
+        times_ms.shrink_to_fit();
+        values.shrink_to_fit();
         RangeSeries {
             labels,
             times_ms,

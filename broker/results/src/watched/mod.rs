@@ -36,6 +36,7 @@ const PACKED_RECORDS_MAX: i64 = 10_000_000;
 /// and the next one continues.
 pub(super) const REPLAYED_MAX: usize = 5_000_000;
 const READ_BYTES_MAX: usize = 256 * 1024;
+const READS_IN_FLIGHT_MAX: usize = 16;
 /// The minimum interval between checks for new records.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(250);
 /// The timeout for the job to report its progress.
@@ -165,6 +166,7 @@ impl Watched {
             if watched.until.is_none() {
                 state.forget_unwanted(wanted.after_ms, wanted.now_ms);
             }
+            state.release_memory();
         });
         finishing.await;
         let complete_after = self.lock().contents.complete_after;
@@ -223,6 +225,7 @@ impl Watched {
         let mut state = self.lock();
         let before = state.contents.table.bytes();
         state.fit(bytes_max);
+        state.release_memory();
         let after = state.contents.table.bytes();
         state.lost_bytes = (state.lost_bytes).saturating_add(before.saturating_sub(after));
         state.shrunk_at = Some(Instant::now());
@@ -290,8 +293,9 @@ impl Watched {
         self.lock().begin_request(wanted.now_ms);
         let mut unread = Vec::from_iter(0..self.logs.len());
         while !unread.is_empty() {
-            let chunks = join_all(unread.iter().map(|at| self.read_chunk(*at))).await;
-            for (at, chunk) in std::mem::take(&mut unread).into_iter().zip(chunks) {
+            let next = Vec::from_iter(unread.drain(..unread.len().min(READS_IN_FLIGHT_MAX)));
+            let chunks = join_all(next.iter().map(|at| self.read_chunk(*at))).await;
+            for (at, chunk) in next.into_iter().zip(chunks) {
                 let unreadable = |error| self.topic.unreadable(at as i32, error);
                 let Some(chunk) = chunk.map_err(unreadable)? else {
                     continue;

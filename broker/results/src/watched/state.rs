@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use streamgauge_aggregator::plan::ResultReader;
 use streamgauge_jobs::log::{Chunk, LogError};
+use streamgauge_protocol::memory::{BUDGET, CacheCharge, Shortage};
 use tokio::time::Instant;
 
 use super::{Contents, Watched};
@@ -17,6 +18,7 @@ const WISH_MEMORY: Duration = Duration::from_secs(60);
 pub(super) struct State {
     reader: ResultReader,
     pub contents: Contents,
+    memory: CacheCharge,
     /// By partition. Empty before the first question.
     pub places: Vec<Place>,
     pub refreshed_at: Option<Instant>,
@@ -76,6 +78,7 @@ impl State {
         State {
             reader: ResultReader::new(&topic.plan),
             contents: Contents::new(topic, i64::MAX, None),
+            memory: BUDGET.cache_charge(),
             places: Vec::new(),
             refreshed_at: None,
             now_ms: 0,
@@ -116,7 +119,19 @@ impl State {
         if let Some(place) = self.places.get_mut(at) {
             place.next_offset = chunk.next_offset;
         }
-        Ok(())
+        self.charge()
+            .map_err(|shortage| LogError::Failed(shortage.to_string()))
+    }
+
+    /// The size of a table leaves out the spare capacity of its vectors, and its cached totals.
+    fn charge(&mut self) -> Result<(), Shortage> {
+        self.memory.set(self.contents.table.bytes() / 2 * 3)
+    }
+
+    /// Call this after the table may have shrunk.
+    pub fn release_memory(&mut self) {
+        // Only growth can fail.
+        let _ = self.charge();
     }
 
     pub fn fit(&mut self, bytes_max: usize) {

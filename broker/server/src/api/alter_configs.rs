@@ -14,8 +14,8 @@ use streamgauge_config::client_metrics::{
 use streamgauge_config::group::{self, DEAD_LETTER_TOPIC, GROUPS_MAX, group_definition};
 use streamgauge_config::{
     AGGREGATION, BrokerConfig, BrokerLayers, CONNECTION_OVERRIDES, ConfigImage, ConfigMap,
-    ConfigType, ConfigValue, Definition, JOB_SETTINGS, TopicConfig, broker_definition, is_dynamic,
-    topic_definition,
+    ConfigType, ConfigValue, Definition, TopicConfig, broker_definition, is_dynamic,
+    is_job_setting, topic_definition,
 };
 use streamgauge_protocol::codec::StrBytes;
 use streamgauge_protocol::error::ErrorCode;
@@ -352,10 +352,7 @@ impl Resource<'_> {
         if !old.contains_key(AGGREGATION) || new.contains_key(AGGREGATION) || is_deliberate {
             return;
         }
-        for (name, value) in JOB_SETTINGS
-            .iter()
-            .filter_map(|name| old.get_key_value(*name))
-        {
+        for (name, value) in old.iter().filter(|(name, _)| is_job_setting(name)) {
             new.entry(name.clone()).or_insert_with(|| value.clone());
         }
     }

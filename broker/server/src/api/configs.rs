@@ -5,15 +5,13 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use streamgauge_cluster::cluster::append_times::check_source_times;
-use streamgauge_cluster::cluster::create_topics::{check_job_cycles, declaration_of};
-use streamgauge_cluster::cluster::job_level::check_job_level;
+use streamgauge_cluster::cluster::create_topics::check_job_cycles;
 use streamgauge_cluster::cluster::job_start::{latest_sources, with_latest};
 use streamgauge_cluster::cluster::job_versions::{
     FORCE, added_partitions, text_as_bound, with_versions,
 };
 use streamgauge_cluster::cluster::node::Node;
-use streamgauge_cluster::cluster::tiered_topics::check_tiering;
+use streamgauge_cluster::cluster::topic_changes::check_config_change;
 use streamgauge_cluster::controller::decide::Refusal;
 use streamgauge_cluster::controller::image::Image;
 use streamgauge_cluster::controller::record::MetadataRecord;
@@ -31,7 +29,7 @@ use super::kafka::{
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
     incremental_alter_configs_response,
 };
-use super::{Context, broker_loggers, describe_configs};
+use super::{Context, adoption, broker_loggers, describe_configs};
 
 /// The answer for a resource that is refused. The APIs have the same fields in different types.
 macro_rules! refused {
@@ -115,6 +113,12 @@ async fn alter_resources(
                 .with_resource_name(resource.resource_name),
             Err(refusal) => refused!(Altered, resource, refusal),
         });
+    }
+    for resource in std::mem::take(&mut request.resources) {
+        match adoption::check(&context.broker.node, &resource).await {
+            Ok(()) => request.resources.push(resource),
+            Err(refusal) => responses.push(refused!(Altered, resource, refusal)),
+        }
     }
     if request.resources.is_empty() {
         return IncrementalAlterConfigsResponse::default().with_responses(responses);
@@ -231,7 +235,7 @@ async fn write<R: Send + 'static>(
         let (config, placement) = (&node.config, node.placement(image));
         let changed = RefCell::new(BTreeMap::new());
         let decided = decide(image, config, &|topic, old, new| {
-            check(image, config, topic, old, new)?;
+            check_config_change(image, config, topic, old, new)?;
             if let Some(text) = new
                 .get(AGGREGATION)
                 .filter(|text| old.get(AGGREGATION) != Some(text))
@@ -265,39 +269,6 @@ async fn write<R: Send + 'static>(
         .inspect_err(|refusal| logging::warn!(%refusal, "configs were not altered"))?;
     advise(&context.broker.node, &decided.changes);
     Ok(decided.response)
-}
-
-/// Checks that a running aggregation accepts the change.
-fn check(
-    image: &Image,
-    config: &BrokerConfig,
-    topic: &str,
-    old: &ConfigMap,
-    new: &ConfigMap,
-) -> Result<(), String> {
-    let partitions = image.topic(topic).map_or(0, |topic| {
-        i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX)
-    });
-    check_job_level(image, new)?;
-    check_tiering(image, config, topic, Some(old), new)?;
-    let declaration = |configs: &ConfigMap| configs.get(AGGREGATION).cloned();
-    let (old, new) = (declaration(old), declaration(new));
-    if new.as_ref().is_some_and(|text| !text.trim().is_empty()) {
-        image.check_not_mirror(topic)?;
-    }
-    streamgauge_aggregator::check::check_aggregation(
-        topic,
-        old.as_deref(),
-        new.as_deref(),
-        partitions,
-        |source| declaration_of(image, source),
-    )?;
-    match new {
-        Some(text) if old.as_ref() != Some(&text) => {
-            check_source_times(image, config, topic, &text)
-        }
-        _ => Ok(()),
-    }
 }
 
 /// Warns in the log of changed settings that do not do what they seem to.

@@ -12,8 +12,8 @@ use streamgauge_config::client_metrics::CLIENT_METRICS_DEFINITIONS;
 use streamgauge_config::group::{self, GROUP_DEFINITIONS};
 use streamgauge_config::{
     AGGREGATION, BROKER_DEFINITIONS, BrokerConfig, BrokerLayers, ConfigImage, ConfigMap,
-    ConfigSource, Definition, JOB_SETTINGS, TOPIC_DEFINITIONS, TopicDefinition, has_effect,
-    inherited_value, is_dynamic,
+    ConfigSource, Definition, TOPIC_DEFINITIONS, TopicDefinition, has_effect, inherited_value,
+    is_dynamic, is_job_setting,
 };
 use streamgauge_process::log_levels;
 use streamgauge_protocol::codec::StrBytes;
@@ -220,7 +220,7 @@ impl Describer<'_> {
         };
         // MirrorMaker does not copy read-only settings. With the job's, the copy would run it too.
         self.setting(definition, Some(value), source, synonyms)
-            .with_read_only(JOB_SETTINGS.contains(&definition.name))
+            .with_read_only(is_job_setting(definition.name))
     }
 
     fn subscription_setting(

@@ -6,6 +6,7 @@ pub mod acls;
 pub mod add_offsets_to_txn;
 pub mod add_partitions_to_txn;
 pub mod add_raft_voter;
+mod adoption;
 pub mod alter_configs;
 pub mod alter_partition_reassignments;
 pub mod api_versions;

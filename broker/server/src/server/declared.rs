@@ -11,7 +11,9 @@ use streamgauge_aggregator::declaration::{Dashboard, Declaration};
 use streamgauge_cluster::cluster::node::Node;
 use streamgauge_cluster::controller::command::Command;
 use streamgauge_cluster::controller::decide::{NewTopic, Refusal};
-use streamgauge_jobs::declared::{Declared, changes_to, configs_of};
+use streamgauge_config::topic::job_in;
+use streamgauge_jobs::declaration_files::{Depth, skipped_files};
+use streamgauge_jobs::declared::{HAS_JOB, Resources, configs_of, differing};
 use streamgauge_node::services::Broker;
 use streamgauge_process::logging;
 use streamgauge_protocol::codec::StrBytes;
@@ -40,7 +42,7 @@ const SET: i8 = 0;
 /// A declaration that the cluster has not taken yet.
 struct Waiting {
     file: String,
-    declaration: Declaration,
+    wanted: NewTopic,
     /// Why, as it was last logged.
     reason: String,
 }
@@ -51,8 +53,16 @@ pub async fn apply_directory(broker: Arc<Broker>) {
     let Some(directory) = broker.node.config.declarations_dir.clone() else {
         return;
     };
-    let reading = tokio::task::spawn_blocking(move || Declared::read(&[directory]));
-    let Ok(declared) = reading.await else { return };
+    let reading = tokio::task::spawn_blocking(move || {
+        let paths = [directory];
+        for file in skipped_files(&paths, Depth::Top).unwrap_or_default() {
+            logging::warn!(file = %file.display(), "not applied: only the YAML files in the directory itself are read");
+        }
+        Resources::read(&paths, Depth::Top)
+    });
+    let Ok(Resources { declared, topics }) = reading.await else {
+        return;
+    };
     for mistake in &declared.mistakes {
         logging::error!(mistake, "a declaration is not applied");
     }
@@ -60,21 +70,42 @@ pub async fn apply_directory(broker: Arc<Broker>) {
     for (file, dashboard) in &declared.dashboards {
         apply_dashboard(&broker, file, dashboard, &jobs).await;
     }
-    let declarations = declared.declarations.into_iter();
-    let mut waiting: Vec<Waiting> = declarations
-        .map(|(file, declaration)| Waiting {
+    let topics = topics.into_iter().map(|(file, it)| {
+        let configs = BTreeMap::from_iter(it.configs);
+        (
             file,
-            declaration,
-            reason: String::new(),
-        })
-        .collect();
+            configs,
+            it.topic,
+            it.partitions,
+            it.replication_factor,
+        )
+    });
+    let jobs = declared.declarations.into_iter();
+    let jobs = jobs.map(|(file, it)| (file, configs_of(&it), it.topic, it.partitions, None));
+    let mut waiting = Vec::new();
+    for (file, configs, name, partitions, replication_factor) in topics.chain(jobs) {
+        let wanted = NewTopic {
+            name,
+            partitions: partitions.unwrap_or(-1),
+            replication_factor: replication_factor.unwrap_or(-1),
+            assignments: Vec::new(),
+            configs,
+            internal: false,
+        };
+        let reason = String::new();
+        waiting.push(Waiting {
+            file,
+            wanted,
+            reason,
+        });
+    }
     loop {
         let mut again = Vec::new();
         for mut next in waiting {
-            let Err(refusal) = apply(&broker, &next.file, &next.declaration).await else {
+            let Err(refusal) = apply(&broker, &next.file, &next.wanted).await else {
                 continue;
             };
-            let (file, topic) = (&next.file, &next.declaration.topic);
+            let (file, topic) = (&next.file, &next.wanted.name);
             if !may_pass(refusal.code) {
                 logging::error!(
                     file,
@@ -179,24 +210,35 @@ fn may_pass(code: ErrorCode) -> bool {
     )
 }
 
-/// Creates or changes one derived topic.
-async fn apply(broker: &Arc<Broker>, file: &str, declared: &Declaration) -> Result<(), Refusal> {
-    let topic = &declared.topic;
+/// Creates or changes one topic.
+async fn apply(broker: &Arc<Broker>, file: &str, wanted: &NewTopic) -> Result<(), Refusal> {
+    let topic = &wanted.name;
     broker.node.catch_up().await?;
     let Some(in_force) = configs_in_force(&broker.node, topic) else {
-        let new = NewTopic {
-            name: topic.clone(),
-            partitions: declared.partitions.unwrap_or(-1),
-            replication_factor: -1,
-            assignments: Vec::new(),
-            configs: configs_of(declared),
-            internal: false,
-        };
-        broker.node.command(Command::CreateTopic(new)).await?;
+        broker
+            .node
+            .command(Command::CreateTopic(wanted.clone()))
+            .await?;
         logging::info!(file, topic, "created the topic of a declaration");
         return Ok(());
     };
-    let changes = changes_to(declared, &in_force);
+    if job_in(&wanted.configs).is_none() {
+        if job_in(&in_force).is_some() {
+            return Err(Refusal::new(ErrorCode::InvalidConfig, HAS_JOB));
+        }
+        let partitions = broker
+            .node
+            .controller
+            .read(|it| Some(it.topic(topic)?.partitions.len()));
+        if usize::try_from(wanted.partitions).is_ok_and(|it| Some(it) != partitions) {
+            logging::warn!(
+                file,
+                topic,
+                "the topic keeps its partitions; apply can add some"
+            );
+        }
+    }
+    let changes = differing(wanted.configs.clone(), &in_force);
     if !changes.is_empty() {
         alter(broker, topic, changes).await?;
         logging::info!(file, topic, "changed the topic of a declaration");

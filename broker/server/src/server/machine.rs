@@ -3,6 +3,7 @@
 
 use std::fs;
 use std::path::Path;
+use std::sync::LazyLock;
 
 use rustix::process::{Resource, getrlimit};
 use streamgauge_config::BrokerConfig;
@@ -20,6 +21,24 @@ pub(super) fn limit_working_memory(config: &BrokerConfig) {
             .and_then(|it| it.try_into().ok())
             .unwrap_or(usize::MAX),
     );
+    BUDGET.set_headroom(|| headroom_bytes().unwrap_or(usize::MAX));
+}
+
+/// How much more memory the process can take. `None` outside of Linux.
+fn headroom_bytes() -> Option<usize> {
+    static AVAILABLE_BYTES: LazyLock<Option<u64>> = LazyLock::new(available_bytes);
+    let status = fs::read_to_string("/proc/self/status").ok()?;
+    let left = |limit: Option<u64>, field: &str| {
+        let line = status.lines().find_map(|line| line.strip_prefix(field))?;
+        let kib: u64 = line.split_whitespace().next()?.parse().ok()?;
+        Some(limit?.saturating_sub(kib << 10))
+    };
+    let of_data = left(getrlimit(Resource::Data).current, "VmData:");
+    let least = of_data
+        .into_iter()
+        .chain(left(*AVAILABLE_BYTES, "RssAnon:"))
+        .min();
+    least?.try_into().ok()
 }
 
 /// `None` if nothing tells.

@@ -23,16 +23,15 @@ use streamgauge_client::{
     Producer, ProducerOptions, ProducerRecord, StartOffset,
 };
 use streamgauge_config::{BrokerConfig, ConfigLoader};
-use streamgauge_operations::jobs::Applied;
+use streamgauge_operations::jobs::{Applied, Change};
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_server::server;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tracing_subscriber::EnvFilter;
 
-use super::apply::{apply, apply_dashboard};
+use super::apply::post_dashboard;
 use super::error::CommandError;
 use super::produce::now_ms;
-use super::recompute::Advice;
 use super::serve::{environment, finish, listener};
 use super::terminal::{log_through, print, stop_signal};
 use brokers::Brokers;
@@ -224,10 +223,8 @@ async fn show_all(
             create_if_missing(&mut client, &side.topic, 1).await?;
             shown.push(side.topic.clone());
         }
-        let advice = Advice::default();
-        if apply(&mut client, declaration, &[], None, false, false, &advice).await?
-            == Applied::Created
-        {
+        let change = Change::plan(&mut client, declaration, None, false).await?;
+        if change.apply(&mut client, false).await? == Applied::Created {
             new += 1;
         }
         shown.push(declaration.topic.clone());
@@ -235,7 +232,7 @@ async fn show_all(
     if new > 0 {
         // Not later, because it may have been changed on the page.
         for dashboard in &dashboards() {
-            apply_dashboard(&mut client, dashboard, &[], false).await?;
+            post_dashboard(&mut client, dashboard, &[], false).await?;
         }
     }
     shown.sort();

@@ -23,10 +23,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::StreamExt;
 use futures_util::future::join_all;
 use http_body_util::combinators::UnsyncBoxBody;
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::body::Incoming;
+use http_body_util::{BodyExt, Full, Limited, StreamBody};
+use hyper::body::{Body as _, Frame, Incoming};
 use hyper::header::{self, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode};
 use streamgauge_cluster::cluster::readiness::Readiness;
@@ -44,7 +45,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::monitoring::{self, Answer, Problem, Question};
+use crate::monitoring::memory::{Admitted, admit_text};
+use crate::monitoring::{self, Answer, Problem, Question, Reply};
 use connection::Connection;
 use guard::Guard;
 use ingest::Ingest;
@@ -252,7 +254,11 @@ async fn route(
     match path {
         "/metrics" if is_read => metrics::respond(&shared.broker, &caller, request.headers()).await,
         "/api/stream" if is_read => stream::respond(shared, visitor, caller, request.uri().query()),
-        _ if path.starts_with("/api/") => from_answer(ask(shared, &caller, request).await),
+        _ if path.starts_with("/api/") => from_reply(
+            ask(shared, &caller, request)
+                .await
+                .unwrap_or_else(Reply::from),
+        ),
         _ if is_registry_path(path) => {
             from_answer(registry::answer(&shared.broker, &caller, request).await)
         }
@@ -272,15 +278,38 @@ async fn ready(shared: &Shared) -> Response<Body> {
     }
 }
 
-async fn ask(shared: &Shared, caller: &Arc<Caller>, request: Request<Incoming>) -> Answer {
-    match read_question(request).await {
-        Ok(question) => monitoring::answer(&shared.broker, caller, &question).await,
-        Err(problem) => problem.into(),
-    }
+async fn ask(
+    shared: &Shared,
+    caller: &Arc<Caller>,
+    request: Request<Incoming>,
+) -> Result<Reply, Problem> {
+    let (question, _memory) = read_question(request).await?;
+    monitoring::reply(&shared.broker, caller, &question).await
 }
 
-async fn read_question(request: Request<Incoming>) -> Result<Question, Problem> {
+async fn read_question(request: Request<Incoming>) -> Result<(Question, Admitted), Problem> {
     let (head, body) = request.into_parts();
+    let mut target = head
+        .uri
+        .path_and_query()
+        .map_or("/", |it| it.as_str())
+        .to_owned();
+    let content_type = head.headers.get(header::CONTENT_TYPE);
+    // Grafana sends the parameters of long queries in this way.
+    let is_form = content_type.is_some_and(|value| value.as_bytes().starts_with(FORM.as_bytes()));
+    let length = body
+        .size_hint()
+        .upper()
+        .unwrap_or(u64::MAX)
+        .min(BODY_BYTES_MAX as u64) as usize;
+    let parameters = target.matches(['&', '/']).count() + if is_form { length / 2 } else { 0 };
+    let memory = match admit_text(target.len() + length, parameters).await {
+        Ok(memory) => memory,
+        Err(problem) => {
+            ingest::discard(&head.headers, body).await;
+            return Err(problem);
+        }
+    };
     let reading = Limited::new(body, BODY_BYTES_MAX).collect();
     let body = match tokio::time::timeout(REQUEST_TIME_MAX, reading).await {
         Ok(Ok(body)) => body.to_bytes(),
@@ -294,18 +323,28 @@ async fn read_question(request: Request<Incoming>) -> Result<Question, Problem> 
         Method::HEAD => Method::GET,
         method => method,
     };
-    let target = head
-        .uri
-        .path_and_query()
-        .map_or("/", |target| target.as_str());
-    let mut target = target.to_owned();
-    let content_type = head.headers.get(header::CONTENT_TYPE);
-    // Grafana sends the parameters of long queries in this way.
-    if content_type.is_some_and(|value| value.as_bytes().starts_with(FORM.as_bytes())) {
+    if is_form {
         target.push(if target.contains('?') { '&' } else { '?' });
         target.push_str(&String::from_utf8_lossy(&body));
     }
-    Question::new(method.as_str(), &target, body)
+    Ok((Question::new(method.as_str(), &target, body)?, memory))
+}
+
+fn from_reply(reply: Reply) -> Response<Body> {
+    let chunks = match reply {
+        Reply::Whole(answer) => return from_answer(answer),
+        Reply::Streamed(chunks) => futures_util::stream::iter(chunks),
+    };
+    // A fast reader must not keep the worker to itself.
+    let frames = chunks.then(|chunk| async {
+        tokio::task::yield_now().await;
+        Ok(Frame::data(chunk))
+    });
+    respond_with(
+        StatusCode::OK,
+        monitoring::JSON,
+        StreamBody::new(frames).boxed_unsync(),
+    )
 }
 
 fn from_answer(answer: Answer) -> Response<Body> {

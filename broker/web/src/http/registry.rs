@@ -9,6 +9,7 @@ use streamgauge_registry::{self as registry, Code, Error};
 use streamgauge_security::Caller;
 
 use super::read_question;
+use crate::monitoring::memory::admit;
 use crate::monitoring::{Answer, JSON, Problem, Question, check_may_change, is_viewer};
 
 const V1: &str = "application/vnd.schemaregistry.v1+json";
@@ -22,11 +23,16 @@ pub(super) async fn answer(
 ) -> Answer {
     // The body is JSON even if curl calls it a form.
     let headers = std::mem::take(request.headers_mut());
-    let question = match read_question(request).await {
-        Ok(question) => question,
-        Err(problem) => return refusal(problem),
+    let answering = async {
+        let (question, _memory) = read_question(request).await?;
+        let (admitted, is_change) = (admit(&question).await?, is_change(&question));
+        admitted.hold(ask(broker, caller, &headers, question).await, is_change)
     };
-    let content_type = content_type(&headers);
+    answering.await.unwrap_or_else(refusal)
+}
+
+async fn ask(broker: &Broker, caller: &Caller, headers: &HeaderMap, question: Question) -> Answer {
+    let content_type = content_type(headers);
     if is_change(&question)
         && let Err(problem) = check_may_change(broker, caller)
     {

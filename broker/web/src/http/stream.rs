@@ -24,17 +24,21 @@ use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use hyper::{Method, Response, StatusCode};
 use streamgauge_process::clock;
+use streamgauge_protocol::memory::{BUDGET, Reservation};
 use streamgauge_security::Caller;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
 
 use super::visitor::Visitor;
 use super::{Body, Shared, from_answer, respond_with};
+use crate::monitoring::memory::text_bytes;
 use crate::monitoring::{self, Answer, Problem, Question};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// After so long without news, the time alone shows the page that the broker is still there.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 const WATCHES_MAX: usize = 64;
+/// The watches of the page need no reservation.
+const WATCH_FREE_BYTES: usize = 2 << 10;
 
 pub(super) fn respond(
     shared: &Arc<Shared>,
@@ -58,10 +62,15 @@ pub(super) fn respond(
     };
     let events = stream::unfold(streaming, |mut streaming| async move {
         let event = streaming.next_event().await?;
-        Some((Ok::<_, Infallible>(Frame::data(event)), streaming))
+        Some((stream::iter(event), streaming))
     });
     let events = events.take_until(visitor.revoked(Arc::clone(shared), None));
-    let body = StreamBody::new(events).boxed_unsync();
+    let body = StreamBody::new(
+        events
+            .flatten()
+            .map(|part| Ok::<_, Infallible>(Frame::data(part))),
+    )
+    .boxed_unsync();
     respond_with(StatusCode::OK, "text/event-stream", body)
 }
 
@@ -71,7 +80,10 @@ fn watches(query: &str) -> Result<Vec<Watch>, Problem> {
     let watches: Result<Vec<Watch>, Problem> = targets
         .map(|(_, target)| {
             let question = Question::new(Method::GET.as_str(), &target, Bytes::new())?;
+            let bytes = text_bytes(0, question.parameters.len() + question.path.len());
+            let memory = BUDGET.try_reserve(bytes.saturating_sub(WATCH_FREE_BYTES));
             Ok(Watch {
+                _memory: memory.map_err(|it| Problem::unavailable(it.to_string()))?,
                 question,
                 sent: None,
             })
@@ -87,6 +99,7 @@ fn watches(query: &str) -> Result<Vec<Watch>, Problem> {
 }
 
 struct Watch {
+    _memory: Reservation,
     question: Question,
     /// The hash of the last answer.
     sent: Option<u64>,
@@ -104,7 +117,7 @@ struct Streaming {
 
 impl Streaming {
     /// `None` ends the stream, because the broker stops.
-    async fn next_event(&mut self) -> Option<Bytes> {
+    async fn next_event(&mut self) -> Option<Vec<Bytes>> {
         let mut stopping = self.shared.stopping.clone();
         loop {
             if self.next >= self.watches.len() {
@@ -115,7 +128,7 @@ impl Streaming {
                 if self.sent_at.elapsed() >= SILENCE_MAX {
                     self.sent_at = Instant::now();
                     let event = format!("data: {{\"time_ms\":{}}}\n\n", clock::now_ms());
-                    return Some(Bytes::from(event));
+                    return Some(vec![Bytes::from(event)]);
                 }
             }
             let number = self.next;
@@ -140,10 +153,10 @@ fn hash_of(answer: &Answer) -> u64 {
     hasher.finish()
 }
 
-/// The bodies are JSON in one line.
-fn event(number: usize, answer: &Answer) -> Bytes {
+/// The bodies are JSON in one line. They are not copied, since they hold their working memory.
+fn event(number: usize, answer: &Answer) -> Vec<Bytes> {
     let (time_ms, status) = (clock::now_ms(), answer.status.as_u16());
     let head =
         format!("data: {{\"time_ms\":{time_ms},\"watch\":{number},\"status\":{status},\"body\":");
-    Bytes::from([head.as_bytes(), &answer.body, b"}\n\n"].concat())
+    vec![head.into(), answer.body.clone(), "}\n\n".into()]
 }

@@ -188,7 +188,8 @@ families! {
         BUILD_INFO: Gauge "streamgauge_build_info" ["version"] "Always 1. The label is the version of the broker.";
         REQUEST_SECONDS: Histogram "streamgauge_request_seconds" ["request"] "Request latency, excluding the time that a fetch waits for records.";
         REQUEST_BYTES: Gauge "streamgauge_request_memory_bytes" [] "The memory used by large requests that are being received or processed. Limited by queued.max.request.bytes.";
-        WORKING_BYTES: Gauge "streamgauge_working_memory_bytes" [] "The memory reserved for decompressing batches, for large responses to links, and for queries.";
+        WORKING_BYTES: Gauge "streamgauge_working_memory_bytes" [] "The memory reserved for decompressing batches, for large responses to links, for HTTP requests and for queries.";
+        WORKING_CACHED_BYTES: Gauge "streamgauge_working_memory_cached_bytes" [] "The further working memory that cached results take. They are evicted when other work needs it.";
         WORKING_BYTES_MAX: Gauge "streamgauge_working_memory_max_bytes" [] "The limit on that memory: streamgauge.working.memory.max.bytes.";
         WORKING_WAITING: Gauge "streamgauge_working_memory_waiting" [] "The number of producers, jobs and other readers that wait for that memory.";
         INGEST_REQUESTS: Counter "streamgauge_ingest_requests" ["api", "status"] "HTTP requests that write records, by status code. The API is `lines`, `rest_proxy`, `otlp_logs`, `otlp_traces`, `otlp_metrics`, one of these three with `_grpc`, or `prometheus`. A gRPC call counts with the status that it would have over HTTP.";

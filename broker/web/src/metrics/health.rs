@@ -190,9 +190,11 @@ fn write_process(text: &mut Text<'_>, broker: &Broker) {
         text.family(&f::HEAP);
         text.value(&[], used_bytes);
     }
-    let working = streamgauge_protocol::memory::BUDGET.usage();
+    let budget = &streamgauge_protocol::memory::BUDGET;
+    let working = budget.usage();
     for (family, value) in [
         (&f::WORKING_BYTES, working.used_bytes),
+        (&f::WORKING_CACHED_BYTES, budget.cached_bytes()),
         (&f::WORKING_BYTES_MAX, working.limit_bytes),
         (&f::WORKING_WAITING, working.waiting),
     ] {

@@ -85,6 +85,21 @@ pub(super) fn is_change(question: &Question) -> bool {
     }
 }
 
+/// Fails if a change asks for a dry run that its route would ignore.
+pub(super) fn is_dry_run(question: &Question) -> Result<bool, Problem> {
+    match question
+        .parameter("dry_run")
+        .filter(|_| is_change(question))
+    {
+        None | Some("false") => Ok(false),
+        Some("true") if question.path == ["api", "dashboards"] => Ok(true),
+        Some(_) => Err(Problem::bad_request(
+            "nothing was changed: only POST /api/dashboards takes the parameter dry_run=true; \
+             other routes, such as POST /api/mirrors/promote, take it in the body",
+        )),
+    }
+}
+
 pub fn authorize(
     broker: &Broker,
     caller: &Arc<Caller>,

@@ -12,6 +12,7 @@ use streamgauge_process::clock;
 
 use super::alert_json::{described, span};
 use super::alerts::elsewhere;
+use super::reply::WithArray;
 use super::{Answer, PATIENCE, Problem, Question, json};
 
 const HOUR_MS: i64 = 3_600_000;
@@ -58,25 +59,30 @@ pub(super) async fn find(broker: &Arc<Broker>, question: &Question) -> Result<An
         lanes.retain(|(topic, _), _| topic == wanted);
     }
     let (changes, more) = changes(lanes.values().flatten(), (from, to), limit);
-    let lanes = lanes.iter().map(|((topic, alert), spans)| match gap_ms {
-        Some(gap_ms) => {
-            let firing = spans.iter().filter(|it| it.phase == Phase::Firing);
-            let times = firing.map(|it| (it.from, it.to.unwrap_or(to.min(now_ms))));
-            json!({ "alert": alert, "topic": topic, "periods": periods(times, gap_ms) })
-        }
-        None => {
-            let spans = Vec::from_iter(spans.iter().map(|found| span(found, to)));
-            json!({ "alert": alert, "topic": topic, "spans": spans })
-        }
+    let name = "lanes";
+    let others = json!({ "from": from, "to": to, "complete_from": complete_from, "changes": changes, "more": more });
+    let Some(gap_ms) = gap_ms else {
+        let items = lanes.iter().map(|((topic, alert), spans)| WithArray {
+            name: "spans",
+            items: spans.iter().map(|found| span(found, to)),
+            others: json!({ "alert": alert, "topic": topic }),
+        });
+        return json(&WithArray {
+            name,
+            items,
+            others,
+        });
+    };
+    let items = lanes.iter().map(|((topic, alert), spans)| {
+        let firing = spans.iter().filter(|it| it.phase == Phase::Firing);
+        let times = firing.map(|it| (it.from, it.to.unwrap_or(to.min(now_ms))));
+        json!({ "alert": alert, "topic": topic, "periods": periods(times, gap_ms) })
     });
-    json(&json!({
-        "from": from,
-        "to": to,
-        "complete_from": complete_from,
-        "lanes": Vec::from_iter(lanes),
-        "changes": changes,
-        "more": more,
-    }))
+    json(&WithArray {
+        name,
+        items,
+        others,
+    })
 }
 
 /// The newest starts and ends of firing alerts in a range, and the number of earlier ones.

@@ -15,6 +15,8 @@ use streamgauge_alerting::silence::Silence;
 use streamgauge_alerting::topics::AlertTopic;
 use streamgauge_alerting::view;
 
+use super::reply::WithArray;
+
 /// The answer to `GET /api/alerts`.
 pub(super) struct Now {
     pub overview: Overview,
@@ -32,13 +34,12 @@ pub(super) struct Now {
 }
 
 impl Now {
-    pub fn to_json(&self) -> Value {
+    pub fn to_json(&self) -> impl serde::Serialize {
         let overview = &self.overview;
         let rules: usize = self.topics.iter().map(|topic| topic.rules.len()).sum();
         let silences = overview.silences.iter();
         let alerts = overview.alerts.iter().map(|shown| self.alert(shown));
-        json!({
-            "now": alerts.collect::<Vec<_>>(),
+        let others = json!({
             "firing": overview.firing,
             "pending": overview.pending,
             "left_out": overview.left_out,
@@ -48,7 +49,12 @@ impl Now {
             "silences": silences.map(|(id, silenced)| silence(*id, silenced, self.now_ms)).collect::<Vec<_>>(),
             "receivers": self.receivers(),
             "problem": self.problem,
-        })
+        });
+        WithArray {
+            name: "now",
+            items: alerts,
+            others,
+        }
     }
 
     fn alert(&self, shown: &Shown) -> Value {

@@ -83,11 +83,6 @@ pub(super) async fn promote(
 ) -> Result<Answer, Problem> {
     let force = question.parameter("force").unwrap_or("false").parse();
     let force = force.map_err(|_| Problem::bad_request("force must be true or false"))?;
-    if question.parameter("dry_run").is_some() {
-        return Err(Problem::bad_request(
-            "for a dry run, use POST /api/mirrors/promote",
-        ));
-    }
     let node = &broker.node;
     if node.controller.is_active() {
         let promotion = streamgauge_links::promote(node, &broker.links, topic, force).await;

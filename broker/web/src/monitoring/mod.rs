@@ -20,10 +20,12 @@ mod jobs;
 pub mod links;
 mod listing;
 mod marks;
+pub(crate) mod memory;
 mod panel;
 mod preload;
 mod prometheus;
 mod question;
+mod reply;
 pub mod results;
 mod schemas;
 mod silences;
@@ -47,7 +49,8 @@ use hyper::StatusCode;
 pub use listing::Listed;
 pub(crate) use preload::preload_dashboards;
 pub use question::{Question, Scope};
-use serde::Serialize;
+pub(crate) use reply::Reply;
+pub use reply::json;
 use streamgauge_cluster::cluster::ClusterRequest;
 use streamgauge_node::services::Broker;
 use streamgauge_security::audit::Event;
@@ -112,34 +115,33 @@ impl From<Problem> for Answer {
     }
 }
 
-/// Answers with a value as JSON.
-pub fn json(value: &impl Serialize) -> Result<Answer, Problem> {
-    match serde_json::to_vec(value) {
-        Ok(body) => Ok(Answer {
-            status: StatusCode::OK,
-            content_type: JSON,
-            body: Bytes::from(body),
-        }),
-        Err(error) => Err(Problem {
-            status: StatusCode::INTERNAL_SERVER_ERROR,
-            reason: format!("the answer cannot be written: {error}"),
-        }),
-    }
-}
-
 /// Answers any question that the caller may ask.
 pub async fn answer(broker: &Arc<Broker>, caller: &Arc<Caller>, question: &Question) -> Answer {
-    if let Err(problem) = authorize(broker, caller, question) {
-        return problem.into();
-    }
+    let reply = reply(broker, caller, question).await;
+    reply.unwrap_or_else(Reply::from).into_answer().await
+}
+
+/// Like [`answer`], for a transport that can stream.
+pub(crate) async fn reply(
+    broker: &Arc<Broker>,
+    caller: &Arc<Caller>,
+    question: &Question,
+) -> Result<Reply, Problem> {
+    authorize(broker, caller, question)?;
+    let (is_change, is_dry_run) = (access::is_change(question), access::is_dry_run(question)?);
+    let admitted = memory::admit(question).await?;
     if let Some(route) = workbench::Route::of(question) {
-        return workbench::answer(broker, caller, route, question).await;
+        let answering = workbench::answer(broker, caller, route, question, admitted);
+        return Ok(Reply::Whole(answering.await));
     }
-    if access::is_change(question) && question.scope == Scope::Cluster {
+    if is_change && question.scope == Scope::Cluster && !is_dry_run {
         // Noted beforehand, since a caller that leaves does not stop the change.
         audit(broker, caller, question, &question.body);
     }
-    route(broker, &access::rights_to_see(broker, caller), question).await
+    match route(broker, &access::rights_to_see(broker, caller), question).await {
+        Reply::Whole(answer) => admitted.hold(answer, is_change).map(Reply::Whole),
+        streamed => Ok(streamed),
+    }
 }
 
 fn audit(broker: &Broker, caller: &Caller, question: &Question, body: &[u8]) {
@@ -152,8 +154,9 @@ fn audit(broker: &Broker, caller: &Caller, question: &Question, body: &[u8]) {
     broker.node.audit.note(caller, Event::Changed { change });
 }
 
-/// Each question but those of the `workbench` has one line here, and its rights in `access`.
-async fn route(broker: &Arc<Broker>, rights: &Rights, question: &Question) -> Answer {
+/// Each question but those of the `workbench` has one line here, its rights in `access`, and a
+/// case in `tests/queries/route_memory`.
+async fn route(broker: &Arc<Broker>, rights: &Rights, question: &Question) -> Reply {
     let path: Vec<&str> = question.path.iter().map(String::as_str).collect();
     let answered = match (question.method.as_str(), path.as_slice()) {
         ("GET", ["api", "alerts"]) => alerts::list(broker, question).await,
@@ -223,7 +226,7 @@ async fn route(broker: &Arc<Broker>, rights: &Rights, question: &Question) -> An
             path.join("/")
         ))),
     };
-    answered.unwrap_or_else(Answer::from)
+    answered.map_or_else(Reply::from, Reply::Whole)
 }
 
 /// Answers another broker for this broker alone.

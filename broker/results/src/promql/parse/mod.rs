@@ -45,15 +45,24 @@ impl Query {
     }
 }
 
+/// The selectors of one request, which share the budget for regular expressions.
+pub fn parse_selectors(texts: &[String]) -> Result<Vec<Selector>, PromqlError> {
+    let mut regexes = RegexBudget::for_declaration();
+    let read = |text: &String| Selector::read(text, &mut regexes).map_err(|it| it.in_text(text));
+    texts.iter().map(read).collect()
+}
+
 impl Selector {
     /// Reads a selector alone, as in the parameter `match[]`.
     pub fn parse(text: &str) -> Result<Selector, PromqlError> {
-        Selector::read(text).map_err(|error| error.in_text(text))
+        Selector::read(text, &mut RegexBudget::for_request()).map_err(|error| error.in_text(text))
     }
 
-    fn read(text: &str) -> Result<Selector, SyntaxError> {
+    fn read(text: &str, regexes: &mut RegexBudget) -> Result<Selector, SyntaxError> {
         let mut parser = Parser::new(text)?;
+        parser.regexes = *regexes;
         let parsed = parser.atom()?;
+        *regexes = parser.regexes;
         parser.expect_end()?;
         match (parsed, parser.selections.pop()) {
             (Node::Selector(_), Some(Selection { selector, at: None })) => Ok(selector),

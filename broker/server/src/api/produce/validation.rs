@@ -93,9 +93,9 @@ fn wait_for(batch: &Bytes) -> Wait {
 }
 
 fn lacking(shortage: Shortage) -> Failure {
-    let code = match shortage.is_temporary() {
-        true => ErrorCode::RequestTimedOut,
-        false => ErrorCode::MessageTooLarge,
+    let code = match shortage {
+        Shortage::TooLarge { .. } => ErrorCode::MessageTooLarge,
+        _ => ErrorCode::RequestTimedOut,
     };
     Failure::saying(
         code,

@@ -6,7 +6,8 @@
 //!   ones need no pool, as the number of connections bounds them.
 //! - **Conversions** reserve for the decompressed body and its batches. The first attempt reserves
 //!   an estimate, and a second one the maximum. What the batches take is held until their commit.
-//!   They reserve the same of the broker's working memory, for which they wait last.
+//!   They reserve the same of the broker's working memory, and their body and thread too. They wait
+//!   for that last.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,7 +35,9 @@ const UNIT_BYTES: usize = 1024;
 /// The time for a whole body. No pause in it may be longer than [`REQUEST_TIME_MAX`].
 const UPLOAD_TIME_MAX: Duration = Duration::from_secs(120);
 const DISCARD_TIME_MAX: Duration = Duration::from_secs(5);
-/// The smallest estimate. It also bounds the number of threads that convert.
+/// The stack of a thread that converts, and the state of its codecs.
+const THREAD_BYTES: usize = 4 << 20;
+/// The smallest estimate.
 const ESTIMATE_BYTES_MIN: usize = 1 << 20;
 const SMALL_BODY_BYTES: usize = 16 << 10;
 const MEDIUM_BODY_BYTES: usize = 1 << 20;
@@ -53,6 +56,8 @@ pub(super) struct Memory {
     medium_bodies: Arc<Semaphore>,
     large_bodies: Arc<Semaphore>,
     conversions: Arc<Semaphore>,
+    /// Conversions only compute, so more threads than cores would gain nothing.
+    threads: Arc<Semaphore>,
 }
 
 /// A body that the client has yet to send.
@@ -131,11 +136,14 @@ impl Upload {
 impl Memory {
     pub fn new(config: &IngestConfig) -> Memory {
         let pool = |bytes| Arc::new(Semaphore::new(units(bytes) as usize));
+        let (largest, share) = (config.body_bytes_max, BUDGET.limit() / 16);
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
         Memory {
             body_bytes_max: config.body_bytes_max,
             decompressed_bytes_max: config.decompressed_bytes_max,
-            medium_bodies: pool(config.body_bytes_max),
-            large_bodies: pool(2 * config.body_bytes_max),
+            medium_bodies: pool(largest.min(share)),
+            large_bodies: pool((2 * share).clamp(largest, 2 * largest)),
+            threads: Arc::new(Semaphore::new((cores + 1).min(share / THREAD_BYTES + 1))),
             // Batches that wait for a commit leave room for the largest conversion.
             conversions: pool((EXPANSION_MAX + 2) * config.decompressed_bytes_max),
         }
@@ -173,7 +181,8 @@ impl Memory {
                 if let Some(pool) = pool {
                     reserved = Some(reserve(pool, capacity).await?);
                 }
-                bytes.reserve_exact(capacity - bytes.len());
+                let allocated = bytes.try_reserve_exact(capacity - bytes.len());
+                allocated.map_err(|_| lacking(Shortage::Exhausted { bytes: capacity }))?;
             }
             bytes.extend_from_slice(&data);
         }
@@ -210,19 +219,27 @@ impl Memory {
         let is_compressed = is_compressed || detect_codec(&body.bytes).is_some();
         let ratio = if is_compressed { 32 } else { 4 };
         let estimate = (ratio * body.bytes.len()).max(ESTIMATE_BYTES_MIN);
-        let affordable = BUDGET.reservation_bytes_max() / (EXPANSION_MAX + 1);
+        let fixed_bytes = body.bytes.len() + THREAD_BYTES;
+        let affordable =
+            BUDGET.reservation_bytes_max().saturating_sub(fixed_bytes) / (EXPANSION_MAX + 1);
         let limit_max = self.decompressed_bytes_max.min(affordable);
         let mut limit = estimate.min(limit_max);
         loop {
             let bytes = (EXPANSION_MAX + 1) * limit;
             let reserved = reserve(&self.conversions, bytes).await?;
-            let working = timeout(REQUEST_TIME_MAX, BUDGET.reserve(bytes)).await;
+            // The budget bounds the number of large ones, which may wait long for it.
+            let is_small = bytes + fixed_bytes <= BUDGET.limit() / 8;
+            let thread = reserve(&self.threads, usize::from(is_small)).await?;
+            let working = timeout(REQUEST_TIME_MAX, BUDGET.reserve(bytes + fixed_bytes)).await;
             let working = working.unwrap_or_else(|_| Err(BUDGET.busy(bytes)));
             let working = working.and_then(|it| check_allocatable(limit).map(|()| it));
             let reserved = (reserved, working.map_err(lacking)?);
             // The thread owns the memory, because it runs on if the client disconnects.
             let (body, convert) = (Arc::clone(body), Arc::clone(&convert));
-            let converting = spawn_blocking(move || (convert(&body.bytes, limit), reserved));
+            let converting = spawn_blocking(move || {
+                let _thread = thread;
+                (convert(&body.bytes, limit), reserved)
+            });
             let failed = |_| Rejection::new(StatusCode::INTERNAL_SERVER_ERROR, "internal error");
             let (converted, (mut reserved, mut working)) = converting.await.map_err(failed)?;
             match converted {
@@ -241,6 +258,11 @@ impl Memory {
                     }
                     limit = limit_max;
                 }
+                Err(Error::Invalid(reason)) if Shortage::is_in(&reason) => {
+                    return Err(Rejection::unavailable(format!(
+                        "nothing was written: {reason}"
+                    )));
+                }
                 Err(error) => return Err(error.into()),
             }
         }
@@ -257,12 +279,9 @@ async fn reserve(pool: &Arc<Semaphore>, bytes: usize) -> Result<OwnedSemaphorePe
     }
 }
 
+/// Senders drop their records after 400 or 413, and retry after 503.
 fn lacking(shortage: Shortage) -> Rejection {
-    let reason = format!("nothing was written: {shortage}");
-    match shortage.is_temporary() {
-        true => Rejection::unavailable(reason),
-        false => Rejection::new(StatusCode::PAYLOAD_TOO_LARGE, reason),
-    }
+    Rejection::unavailable(format!("nothing was written: {shortage}"))
 }
 
 fn units(bytes: usize) -> u32 {

@@ -140,3 +140,8 @@ async fn throttle(account: &Account) -> Result<(), Rejection> {
     }
     Ok(())
 }
+
+/// See [`Upload::discard`].
+pub(super) async fn discard(headers: &hyper::HeaderMap, body: Incoming) {
+    Upload::new(headers, body).discard().await;
+}

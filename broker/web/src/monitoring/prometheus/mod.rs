@@ -20,18 +20,25 @@ use streamgauge_aggregator::plan::read_timestamp;
 use streamgauge_alerting::topics::alert_topics;
 use streamgauge_node::services::Broker;
 use streamgauge_process::clock;
+use streamgauge_protocol::memory::Shortage;
+use streamgauge_results::promql::lookup::{Found, Lookup};
+use streamgauge_results::promql::memory::Memory;
 use streamgauge_results::promql::metrics::{Metric, metrics};
 use streamgauge_results::promql::{
-    ALERTS, Labels, METRIC_NAME, PromqlError, QueryPermit, Selector, duration_ms,
+    ALERTS, Labels, METRIC_NAME, PromqlError, QueryPermit, Selector, duration_ms, parse_selectors,
 };
 
 use self::admission::{Admitted, admit};
 use self::query::Kind;
+use super::memory::retry_in_turn;
+use super::reply::{self, Fragments, Reply};
 use super::{Answer, JSON, PATIENCE, Problem, Question, alerts};
 
 /// Without a `start`, series are looked for in this time.
 const LOOK_BACK_MS: i64 = 3_600_000;
 const TIME_MAX: Duration = Duration::from_secs(60);
+/// For so long, a query that lacks memory begins again.
+const RETRY_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// Clients go by this to know what the API can do. Since this version, `labels` takes `match[]`.
 const LIKE_VERSION: &str = "2.24.0";
@@ -41,14 +48,29 @@ struct Failure {
     /// Prometheus' name for the kind of error.
     kind: &'static str,
     reason: String,
+    /// True if other work has held the working memory.
+    lacks_memory: bool,
 }
 
 impl Failure {
+    fn of_query(error: PromqlError, permit: &QueryPermit) -> Failure {
+        let lacks_memory = match (Memory::of(permit).shortage(), &error) {
+            (Some(shortage), _) => shortage.is_temporary(),
+            (None, PromqlError::Results(error)) => Shortage::is_in(&error.to_string()),
+            (None, _) => return error.into(),
+        };
+        Failure {
+            lacks_memory,
+            ..Problem::unavailable(error.to_string()).into()
+        }
+    }
+
     fn bad(reason: impl Into<String>) -> Failure {
         Failure {
             status: StatusCode::BAD_REQUEST,
             kind: "bad_data",
             reason: reason.into(),
+            lacks_memory: false,
         }
     }
 }
@@ -64,6 +86,7 @@ impl From<Problem> for Failure {
             status: problem.status,
             kind,
             reason: problem.reason,
+            lacks_memory: false,
         }
     }
 }
@@ -79,57 +102,60 @@ impl From<PromqlError> for Failure {
             status,
             kind,
             reason: error.to_string(),
+            lacks_memory: false,
         }
     }
 }
 
-/// What an answer says, and what it lacks.
-#[derive(Serialize)]
-struct Success<T> {
-    status: &'static str,
-    data: T,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    warnings: Vec<String>,
-}
-
-type Answered = Result<Answer, Failure>;
+type Answered = Result<Reply, Failure>;
 
 fn success(data: impl Serialize, warnings: Vec<String>) -> Answered {
-    let success = Success {
-        status: "success",
+    #[derive(Serialize)]
+    struct Success<T> {
+        status: &'static str,
+        data: T,
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        warnings: Vec<String>,
+    }
+    let status = "success";
+    Ok(Reply::Whole(reply::json(&Success {
+        status,
         data,
         warnings,
-    };
-    let body = serde_json::to_vec(&success);
-    // Strings and numbers cannot fail to serialise.
-    Ok(ok(Bytes::from(body.unwrap_or_default())))
+    })?))
 }
 
-fn ok(body: Bytes) -> Answer {
-    Answer {
-        status: StatusCode::OK,
-        content_type: JSON,
-        body,
-    }
+fn streamed(data: Fragments, warnings: &[String], permit: &QueryPermit) -> Reply {
+    let tail = match warnings {
+        [] => "}".to_owned(),
+        _ => format!(",\"warnings\":{}}}", json!(warnings)),
+    };
+    let text = reply::enclosed("{\"status\":\"success\",\"data\":", data, tail);
+    Reply::of(text, Memory::of(permit))
+}
+
+fn as_json(value: &impl Serialize) -> Fragments {
+    // Strings and numbers cannot fail to serialise.
+    reply::text(serde_json::to_string(value).unwrap_or_default())
 }
 
 /// Answers `/api/v1/…`.
-pub(super) async fn answer(broker: &Arc<Broker>, path: &[&str], question: &Question) -> Answer {
+pub(super) async fn answer(broker: &Arc<Broker>, path: &[&str], question: &Question) -> Reply {
     if let ["rules" | "alerts"] = path {
         match alerts::elsewhere(broker, question, PATIENCE * 2).await {
             Ok(None) => {}
-            Ok(Some(answer)) => return answer,
+            Ok(Some(answer)) => return Reply::Whole(answer),
             Err(problem) => return answer_with(Err(problem.into())),
         }
     }
     let answered = match path {
         ["rules"] => rules::rules(broker, question).await,
         ["alerts"] => rules::alerts(broker).await,
-        ["query"] => within(question, query::answer(broker, question, Kind::Instant)).await,
-        ["query_range"] => within(question, query::answer(broker, question, Kind::Range)).await,
-        ["series"] => within(question, series(broker, question)).await,
-        ["labels"] => within(question, labels(broker, question)).await,
-        ["label", label, "values"] => within(question, values(broker, question, label)).await,
+        ["query"] => within(question, || query::answer(broker, question, Kind::Instant)).await,
+        ["query_range"] => within(question, || query::answer(broker, question, Kind::Range)).await,
+        ["series"] => within(question, || series(broker, question)).await,
+        ["labels"] => within(question, || labels(broker, question)).await,
+        ["label", label, "values"] => within(question, || values(broker, question, label)).await,
         ["metadata"] => metadata(broker, question),
         ["status", "buildinfo"] => build_info(),
         // Results have no exemplars.
@@ -137,6 +163,7 @@ pub(super) async fn answer(broker: &Arc<Broker>, path: &[&str], question: &Quest
         _ => Err(Failure {
             status: StatusCode::NOT_FOUND,
             kind: "not_found",
+            lacks_memory: false,
             reason: format!(
                 "there is no /api/v1/{} here; this is the part of Prometheus' API that Grafana \
                  needs to show results and alerts",
@@ -147,19 +174,23 @@ pub(super) async fn answer(broker: &Arc<Broker>, path: &[&str], question: &Quest
     answer_with(answered)
 }
 
-fn answer_with(answered: Answered) -> Answer {
+fn answer_with(answered: Answered) -> Reply {
     answered.unwrap_or_else(|failure| {
         let body = json!({ "status": "error", "errorType": failure.kind, "error": failure.reason });
-        Answer {
+        Reply::Whole(Answer {
             status: failure.status,
             content_type: JSON,
             body: Bytes::from(body.to_string()),
-        }
+        })
     })
 }
 
 /// Gives up after a while, or after the client's `timeout`.
-async fn within(question: &Question, answering: impl Future<Output = Answered>) -> Answered {
+async fn within<F: Future<Output = Answered>>(
+    question: &Question,
+    attempt: impl Fn() -> F,
+) -> Answered {
+    let answering = retry_in_turn(RETRY_TIME_MAX, attempt, |it| it.lacks_memory);
     let wanted = question.parameter("timeout").and_then(milliseconds);
     let wanted = wanted.and_then(|wanted| u64::try_from(wanted).ok());
     let time_max = wanted.map_or(TIME_MAX, |wanted| {
@@ -170,6 +201,7 @@ async fn within(question: &Question, answering: impl Future<Output = Answered>) 
         Err(_) => Err(Failure {
             status: StatusCode::SERVICE_UNAVAILABLE,
             kind: "timeout",
+            lacks_memory: false,
             reason: format!("no answer within {} s", time_max.as_secs_f64()),
         }),
     }
@@ -178,39 +210,62 @@ async fn within(question: &Question, answering: impl Future<Output = Answered>) 
 async fn series(broker: &Arc<Broker>, question: &Question) -> Answered {
     let (permit, selectors) = match selectors(broker, question, Selector::names_alerts).await? {
         Admitted::Here(permit, selectors) => (permit, selectors),
-        Admitted::Elsewhere(answer) => return Ok(answer),
+        Admitted::Elsewhere(answer) => return Ok(Reply::Whole(answer)),
     };
     if selectors.is_empty() {
         return Err(Failure::bad("the parameter match[] is missing"));
     }
-    let mut warnings = Vec::new();
-    let found = find_series(broker, &permit, question, &selectors, &mut warnings).await?;
-    success(limited(found, question, &mut warnings)?, warnings)
+    let lookup = lookup(question, selectors)?;
+    let found = lookup.series(&broker.results, &permit).await;
+    with_alerts(broker, question, &permit, &lookup, found, Some).await
 }
 
-async fn find_series(
-    broker: &Arc<Broker>,
-    permit: &QueryPermit,
-    question: &Question,
-    selectors: &[Selector],
-    warnings: &mut Vec<String>,
-) -> Result<BTreeSet<Labels>, Failure> {
+fn lookup(question: &Question, selectors: Vec<Selector>) -> Result<Lookup, Failure> {
     let now_ms = clock::now_ms();
-    let end_ms = time(question, "end")?.unwrap_or(now_ms);
-    let start_ms = time(question, "start")?.unwrap_or(end_ms - LOOK_BACK_MS);
-    let finding = (broker.results).series_with(permit, selectors, start_ms, end_ms, now_ms);
-    let (mut found, failures) = finding.await;
-    warnings.extend(failures.iter().map(ToString::to_string));
-    let time_ms = start_ms..=end_ms;
-    found.extend(alert_series::labels(broker, permit, selectors, time_ms, warnings).await?);
-    Ok(found)
+    let to_ms = time(question, "end")?.unwrap_or(now_ms);
+    Ok(Lookup {
+        selectors: selectors.into(),
+        from_ms: time(question, "start")?.unwrap_or(to_ms - LOOK_BACK_MS),
+        to_ms,
+        now_ms,
+        // One more shows that the limit has cut the list.
+        items_max: limit(question)?.saturating_add(1),
+    })
+}
+
+/// Answers with what a lookup has found among the results, and the same of the alerts.
+async fn with_alerts<T: Ord + Serialize + Send + 'static>(
+    broker: &Arc<Broker>,
+    question: &Question,
+    permit: &QueryPermit,
+    lookup: &Lookup,
+    found: Found<T>,
+    item_of: impl Fn(Labels) -> Option<T>,
+) -> Answered {
+    let (mut items, failures) = found.map_err(|error| Failure::of_query(error, permit))?;
+    let mut warnings = Vec::new();
+    for failure in failures {
+        match Failure::of_query(failure.into(), permit) {
+            failure if failure.lacks_memory => return Err(failure),
+            failure => warnings.push(failure.reason),
+        }
+    }
+    let time_ms = lookup.from_ms..=lookup.to_ms;
+    let alerts = alert_series::labels(broker, permit, &lookup.selectors, time_ms, &mut warnings);
+    items.extend(alerts.await?.into_iter().filter_map(item_of));
+    let items = limited(items, question, &mut warnings)?.into_iter();
+    Ok(streamed(
+        reply::array(items.map(|it| as_json(&it))),
+        &warnings,
+        permit,
+    ))
 }
 
 /// The labels of results follow from the declarations, so no topic is read.
 async fn labels(broker: &Arc<Broker>, question: &Question) -> Answered {
     let (permit, selectors) = match selectors(broker, question, Selector::names_alerts).await? {
         Admitted::Here(permit, selectors) => (permit, selectors),
-        Admitted::Elsewhere(answer) => return Ok(answer),
+        Admitted::Elsewhere(answer) => return Ok(Reply::Whole(answer)),
     };
     let mut warnings = Vec::new();
     let start_ms = time(question, "start").ok().flatten();
@@ -229,7 +284,7 @@ async fn values(broker: &Arc<Broker>, question: &Question, label: &str) -> Answe
     let needs_alerts = |selector: &Selector| label != METRIC_NAME && selector.names_alerts();
     let (permit, mut selectors) = match selectors(broker, question, needs_alerts).await? {
         Admitted::Here(permit, selectors) => (permit, selectors),
-        Admitted::Elsewhere(answer) => return Ok(answer),
+        Admitted::Elsewhere(answer) => return Ok(Reply::Whole(answer)),
     };
     if label == METRIC_NAME {
         let names = metric_names(broker, &selectors);
@@ -238,12 +293,12 @@ async fn values(broker: &Arc<Broker>, question: &Question, label: &str) -> Answe
     if selectors.is_empty() {
         selectors.push(Selector::with_label(label));
     }
-    let found = find_series(broker, &permit, question, &selectors, &mut warnings).await?;
-    let values = found
-        .into_iter()
-        .filter_map(|mut labels| labels.remove(label));
-    let values: BTreeSet<String> = values.collect();
-    success(limited(values, question, &mut warnings)?, warnings)
+    let lookup = lookup(question, selectors)?;
+    let found = lookup.values(&broker.results, &permit, label).await;
+    with_alerts(broker, question, &permit, &lookup, found, |mut it| {
+        it.remove(label)
+    })
+    .await
 }
 
 fn metric_names(broker: &Broker, selectors: &[Selector]) -> BTreeSet<String> {
@@ -311,8 +366,11 @@ fn selector_texts(question: &Question) -> Vec<String> {
     selectors.map(|(_, text)| text.clone()).collect()
 }
 
-fn parse_selectors(texts: &[String]) -> Result<Vec<Selector>, PromqlError> {
-    texts.iter().map(|text| Selector::parse(text)).collect()
+fn limit(question: &Question) -> Result<usize, Failure> {
+    let limit = question.number("limit")?.filter(|limit| *limit > 0);
+    Ok(limit
+        .and_then(|it| it.try_into().ok())
+        .unwrap_or(usize::MAX))
 }
 
 /// Keeps as many as the parameter `limit` allows, and says if there are more.
@@ -321,16 +379,8 @@ fn limited<T>(
     question: &Question,
     warnings: &mut Vec<String>,
 ) -> Result<Vec<T>, Failure> {
-    let limit = question
-        .number("limit")
-        .map_err(|problem| Failure::bad(problem.reason))?;
-    let limit = usize::try_from(limit.unwrap_or(0))
-        .ok()
-        .filter(|limit| *limit > 0);
-    let mut found: Vec<T> = found.into_iter().collect();
-    if let Some(limit) = limit
-        && found.len() > limit
-    {
+    let (limit, mut found) = (limit(question)?, Vec::from_iter(found));
+    if found.len() > limit {
         found.truncate(limit);
         warnings.push("results truncated due to limit".to_owned());
     }

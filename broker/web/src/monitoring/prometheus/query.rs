@@ -3,19 +3,20 @@
 use std::fmt::Write as _;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use serde_json::json;
 use streamgauge_node::services::Broker;
 use streamgauge_process::clock;
 use streamgauge_results::promql::metrics::Times;
 use streamgauge_results::promql::{Data, Labels, Query, Request, Series, Value};
 
-use super::admission::{Admitted, admit, blocking};
-use super::{Answered, Failure, alert_series, milliseconds, time};
+use super::admission::{Admitted, admit};
+use super::{Answered, Failure, alert_series, milliseconds, streamed, time};
 use crate::monitoring::Question;
+use crate::monitoring::reply::{Fragments, Reply, array, enclosed, text};
 
 /// The most points of a range query. Prometheus allows 11,000 steps between them.
 const TIMES_MAX: i64 = 11_001;
+const SAMPLES_PER_FRAGMENT: usize = 512;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
@@ -29,7 +30,7 @@ pub(super) async fn answer(broker: &Arc<Broker>, question: &Question, kind: Kind
     let parse = move || Query::parse(&text);
     let (permit, query) = match admit(broker, question, parse, Query::names_alerts).await? {
         Admitted::Here(permit, query) => (permit, query),
-        Admitted::Elsewhere(answer) => return Ok(answer),
+        Admitted::Elsewhere(answer) => return Ok(Reply::Whole(answer)),
     };
     let mut request = match kind {
         Kind::Instant => instant_request(question, now_ms)?,
@@ -41,10 +42,15 @@ pub(super) async fn answer(broker: &Arc<Broker>, question: &Question, kind: Kind
         (request.alerts, request.alerts_from_ms) = (known.spans, known.complete_from_ms);
     }
     let executing = broker.results.execute_with(&permit, &query, request);
-    let mut evaluation = executing.await?;
+    let mut evaluation = executing
+        .await
+        .map_err(|it| Failure::of_query(it, &permit))?;
     warnings.append(&mut evaluation.warnings);
-    let writing = move || body(evaluation.data, kind, times, &warnings);
-    Ok(super::ok(blocking(&permit, writing).await??))
+    Ok(streamed(
+        data(evaluation.data, kind, times)?,
+        &warnings,
+        &permit,
+    ))
 }
 
 fn instant_request(question: &Question, now_ms: i64) -> Result<Request, Failure> {
@@ -90,99 +96,76 @@ fn range_request(question: &Question, now_ms: i64) -> Result<Request, Failure> {
     Ok(request)
 }
 
-fn body(data: Data, kind: Kind, times: Times, warnings: &[String]) -> Result<Bytes, Failure> {
-    let mut result = String::new();
-    let result_type = match (data, kind) {
-        (Data::Instant(Value::Scalar(number)), Kind::Instant) => {
-            write_value(times.start_ms, number, &mut result);
-            "scalar"
-        }
+fn data(data: Data, kind: Kind, times: Times) -> Result<Fragments, Failure> {
+    let sample = move |value: f64| {
+        let mut sample = String::new();
+        write_value(times.start_ms, value, &mut sample);
+        text(sample)
+    };
+    let (result_type, result) = match (data, kind) {
+        (Data::Instant(Value::Scalar(number)), Kind::Instant) => ("scalar", sample(number)),
         (Data::Instant(Value::Vector(vector)), Kind::Instant) => {
-            write_vector(&vector, times.start_ms, &mut result);
-            "vector"
+            let vector = vector
+                .into_iter()
+                .filter_map(move |Series { labels, values }| {
+                    Some(series(&labels, "value", sample((*values.first()?)?)))
+                });
+            ("vector", array(vector))
         }
         (Data::Instant(Value::Scalar(number)), Kind::Range) => {
-            let samples = times.iter().map(|time_ms| (time_ms, number));
-            write_matrix([(&Labels::new(), samples)].into_iter(), &mut result);
-            "matrix"
+            let samples = times.iter().map(move |time_ms| (time_ms, number));
+            ("matrix", enclosed("[", range(&Labels::new(), samples), "]"))
         }
         (Data::Instant(Value::Vector(vector)), Kind::Range) => {
-            let matrix = vector.iter().map(|Series { labels, values }| {
+            let matrix = vector.into_iter().map(move |Series { labels, values }| {
                 let steps = times.iter().zip(values);
-                let samples = steps.filter_map(|(time_ms, value)| Some((time_ms, (*value)?)));
-                (labels, samples)
+                range(
+                    &labels,
+                    steps.filter_map(|(time_ms, value)| Some((time_ms, value?))),
+                )
             });
-            write_matrix(matrix, &mut result);
-            "matrix"
+            ("matrix", array(matrix))
         }
         (Data::Range(matrix), Kind::Instant) => {
-            let matrix = matrix.iter().map(|series| {
-                let times = series.times_ms.iter().copied();
-                (&series.labels, times.zip(series.values.iter().copied()))
-            });
-            write_matrix(matrix, &mut result);
-            "matrix"
+            let matrix = matrix
+                .into_iter()
+                .map(|it| range(&it.labels, it.times_ms.into_iter().zip(it.values)));
+            ("matrix", array(matrix))
         }
-        (Data::String(text), Kind::Instant) => {
+        (Data::String(string), Kind::Instant) => {
             let seconds = times.start_ms as f64 / 1000.0;
-            _ = write!(result, "[{seconds},{}]", json!(text));
-            "string"
+            ("string", text(format!("[{seconds},{}]", json!(string))))
         }
         _ => {
             let reason = "a range query needs a scalar or an instant vector";
             return Err(Failure::bad(reason));
         }
     };
-    let warnings = match warnings {
-        [] => String::new(),
-        _ => format!(",\"warnings\":{}", json!(warnings)),
-    };
-    Ok(Bytes::from(format!(
-        "{{\"status\":\"success\",\"data\":{{\"resultType\":\"{result_type}\",\
-         \"result\":{result}}}{warnings}}}"
-    )))
+    Ok(enclosed(
+        format!("{{\"resultType\":\"{result_type}\",\"result\":"),
+        result,
+        "}",
+    ))
 }
 
-fn write_vector(vector: &[Series], time_ms: i64, out: &mut String) {
-    out.push('[');
-    for Series { labels, values } in vector {
-        if let Some(Some(value)) = values.first() {
-            begin_series(labels, out);
-            out.push_str("\"value\":");
-            write_value(time_ms, *value, out);
-            out.push('}');
-        }
-    }
-    out.push(']');
-}
-
-fn write_matrix<'l>(
-    matrix: impl Iterator<Item = (&'l Labels, impl Iterator<Item = (i64, f64)>)>,
-    out: &mut String,
-) {
-    out.push('[');
-    for (labels, samples) in matrix {
-        begin_series(labels, out);
-        out.push_str("\"values\":[");
-        for (time_ms, value) in samples {
-            if out.ends_with(']') {
-                out.push(',');
-            }
-            write_value(time_ms, value, out);
-        }
-        out.push_str("]}");
-    }
-    out.push(']');
-}
-
-/// Begins the object of a series, after the one before.
-fn begin_series(labels: &Labels, out: &mut String) {
-    if out.ends_with('}') {
-        out.push(',');
-    }
+fn series(labels: &Labels, member: &str, samples: Fragments) -> Fragments {
     let labels = serde_json::to_string(labels).unwrap_or_default();
-    // Writing to a String cannot fail.
-    _ = write!(out, "{{\"metric\":{labels},");
+    enclosed(format!("{{\"metric\":{labels},\"{member}\":"), samples, "}")
+}
+
+fn range(
+    labels: &Labels,
+    mut samples: impl Iterator<Item = (i64, f64)> + Send + 'static,
+) -> Fragments {
+    let parts = std::iter::from_fn(move || {
+        let mut part = String::new();
+        for (time_ms, value) in samples.by_ref().take(SAMPLES_PER_FRAGMENT) {
+            write_value(time_ms, value, &mut part);
+            part.push(',');
+        }
+        part.pop().map(|_| text(part))
+    });
+    series(labels, "values", array(parts))
 }
 
 fn write_value(time_ms: i64, value: f64, out: &mut String) {
@@ -190,6 +173,13 @@ fn write_value(time_ms: i64, value: f64, out: &mut String) {
     _ = match value {
         f64::INFINITY => write!(out, "[{seconds},\"+Inf\"]"),
         f64::NEG_INFINITY => write!(out, "[{seconds},\"-Inf\"]"),
+        _ if value.abs() >= 1e21 || (value != 0.0 && value.abs() < 1e-6) => {
+            // Go gives an exponent a sign and at least two digits.
+            let short = format!("{value:e}");
+            let (digits, exponent) = short.split_once('e').unwrap_or_default();
+            let exponent: i32 = exponent.parse().unwrap_or_default();
+            write!(out, "[{seconds},\"{digits}e{exponent:+03}\"]")
+        }
         _ => write!(out, "[{seconds},\"{value}\"]"),
     };
 }
@@ -201,11 +191,19 @@ mod tests {
     #[test]
     fn values_are_written_as_prometheus_writes_them() {
         let mut out = String::new();
-        for value in [1.0, 0.1, 1e21, f64::INFINITY, f64::NEG_INFINITY, f64::NAN] {
+        for value in [
+            1.0,
+            1e-6,
+            -1.5e-7,
+            1e21,
+            f64::INFINITY,
+            f64::NEG_INFINITY,
+            f64::NAN,
+        ] {
             write_value(1_763_805_600_123, value, &mut out);
         }
         let time = "1763805600.123";
-        let texts = ["1", "0.1", "1000000000000000000000", "+Inf", "-Inf", "NaN"];
+        let texts = ["1", "0.000001", "-1.5e-07", "1e+21", "+Inf", "-Inf", "NaN"];
         assert_eq!(
             out,
             texts.map(|text| format!("[{time},\"{text}\"]")).concat()

@@ -28,6 +28,7 @@ use streamgauge_results::promql::metrics::metrics;
 use super::admission::blocking;
 use super::{Answered, Failure, parse_selectors, selector_texts, success};
 use crate::monitoring::alert_json::Condition;
+use crate::monitoring::reply::WithArray;
 use crate::monitoring::{Problem, Question, alerts};
 
 /// As Go writes a time that is not known.
@@ -121,8 +122,15 @@ fn number_text(number: f64) -> String {
 /// `/api/v1/alerts`
 pub(super) async fn alerts(broker: &Arc<Broker>) -> Answered {
     let (going_on, warnings) = going_on(broker).await?;
-    let alerts: Vec<Alert> = going_on.iter().map(Alert::new).collect();
-    success(json!({ "alerts": alerts }), warnings)
+    let (items, others) = (going_on.iter().map(Alert::new), json!({}));
+    success(
+        WithArray {
+            name: "alerts",
+            items,
+            others,
+        },
+        warnings,
+    )
 }
 
 /// The alerts that are pending or firing.
@@ -180,10 +188,11 @@ pub(super) async fn rules(broker: &Arc<Broker>, question: &Question) -> Answered
     topics.sort_by(|one, other| one.name.cmp(&other.name));
     let groups = topics.iter().map(|topic| known.group(broker, topic));
     let (groups, next) = wanted.choose(groups)?;
-    let mut data = json!({ "groups": groups });
-    if let Some(next) = next {
-        data["groupNextToken"] = json!(next);
-    }
+    let data = WithArray {
+        name: "groups",
+        items: groups.iter(),
+        others: next.map_or_else(|| json!({}), |next| json!({ "groupNextToken": next })),
+    };
     success(data, warnings)
 }
 

@@ -14,6 +14,7 @@ use streamgauge_node::services::Broker;
 use streamgauge_operations::OperationError;
 use streamgauge_process::clock;
 use streamgauge_protocol::error::ErrorCode;
+use streamgauge_protocol::memory::Shortage;
 use streamgauge_security::Caller;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
@@ -46,7 +47,9 @@ impl Call {
 
     /// A field such as `dry_run` must not be ignored.
     pub fn check_no_body(&self) -> Result<(), Problem> {
-        match self.question.body.trim_ascii().is_empty() || self.body::<Value>()? == json!({}) {
+        let mut text = self.question.body.to_vec();
+        text.retain(|byte| !byte.is_ascii_whitespace());
+        match text.is_empty() || text == b"{}" {
             true => Ok(()),
             false => Err(Problem::bad_request(
                 "this route takes no body, and has no dry run",
@@ -126,6 +129,9 @@ impl From<Failure> for Answer {
             problem, errors, ..
         }: Failure,
     ) -> Answer {
+        if problem.status == StatusCode::BAD_REQUEST && Shortage::is_in(&problem.reason) {
+            return Problem::unavailable(problem.reason).into();
+        }
         if errors.is_empty() {
             return problem.into();
         }

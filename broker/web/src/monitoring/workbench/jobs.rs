@@ -6,13 +6,14 @@ use serde_json::json;
 use streamgauge_aggregator::check::state_warnings;
 use streamgauge_aggregator::declaration::{Declaration, Documents};
 use streamgauge_config::AGGREGATION_PAUSED;
+use streamgauge_operations::changes::{in_apply_order, submit};
 use streamgauge_operations::dependents::Dependents;
-use streamgauge_operations::jobs::{self, Applied, Change};
-use streamgauge_operations::{OperationError, backtest};
+use streamgauge_operations::{OperationError, backtest, jobs};
 use streamgauge_results::topic::drawn_columns;
 
 use super::super::{Answer, Problem, json};
 use super::call::{Call, Failure, absolute};
+use super::changes::errors_of;
 
 /// The default period of a test.
 const WEEK_MS: i64 = 7 * 86_400_000;
@@ -81,40 +82,47 @@ pub(super) async fn apply(call: &Call) -> Result<Answer, Failure> {
         declaration,
         dry_run,
     } = call.body()?;
-    let (mut client, mut jobs) = (call.client().await?, Vec::new());
-    let mut changed = Vec::new();
+    let (mut client, mut jobs, mut changes) = (call.client().await?, Vec::new(), Vec::new());
     let declarations = parse(declaration).await?;
+    for declaration in in_apply_order(&declarations) {
+        let topic = &declaration.topic;
+        // This route refuses every plain topic, and has its own error for that.
+        let mut planned = jobs::plan(&mut client, declaration, None, true).await?;
+        if planned.before.as_ref().is_some_and(|it| it.job().is_none()) {
+            let reason =
+                format!("topic '{topic}' exists, and no job makes it; choose another name");
+            let status = StatusCode::CONFLICT;
+            return Err(Problem { status, reason }.into());
+        }
+        if let Some(consequence) = &mut planned.consequence {
+            if let Ok(dependents) = Dependents::of(&mut client, topic).await {
+                let notes = dependents.on_change(declaration, &declarations, planned.hands_over);
+                planned.effects.extend(notes);
+            }
+            consequence.extend(planned.effects.iter().map(|note| format!("; {note}")));
+        }
+        let warnings = state_warnings(declaration);
+        jobs.push(json!({
+            "topic": topic,
+            "done": planned.outcome().as_str(),
+            "consequence": planned.consequence,
+            "warnings": Vec::from_iter(warnings.iter().map(ToString::to_string)),
+        }));
+        changes.push(planned.change);
+    }
+    if let Some(error) = errors_of(call, changes.clone())
+        .await?
+        .into_iter()
+        .flatten()
+        .next()
+    {
+        return Err(error.into());
+    }
+    let mut changed = Vec::new();
     let applying = async {
-        for declaration in &declarations {
-            let mut change = Change::plan(&mut client, declaration, None, false).await?;
-            if change.takes_plain_topic {
-                let topic = &declaration.topic;
-                let reason =
-                    format!("topic '{topic}' exists, and no job makes it; choose another name");
-                return Err(Problem {
-                    status: StatusCode::CONFLICT,
-                    reason,
-                }
-                .into());
-            }
-            if let Some(consequence) = &mut change.consequence
-                && let Ok(dependents) = Dependents::of(&mut client, &declaration.topic).await
-            {
-                for note in dependents.on_change(declaration, &declarations, change.hands_over) {
-                    consequence.push_str(&format!("; {note}"));
-                }
-            }
-            let applied = change.apply(&mut client, dry_run).await?;
-            let (topic, done) = (declaration.topic.as_str(), applied.as_str());
-            changed.extend((!dry_run && applied != Applied::Unchanged).then_some(topic));
-            let warnings = state_warnings(declaration);
-            let warnings = Vec::from_iter(warnings.iter().map(ToString::to_string));
-            jobs.push(json!({
-                "topic": topic,
-                "done": done,
-                "consequence": change.consequence,
-                "warnings": warnings,
-            }));
+        for change in changes.iter().filter(|it| !dry_run && !it.is_empty()) {
+            submit(&mut client, change, false).await?;
+            changed.push(change.topic.as_str());
         }
         Ok::<(), Failure>(())
     };

@@ -7,22 +7,20 @@ mod jobs;
 mod queries;
 mod topics;
 
+mod changes;
+
 mod call;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use streamgauge_node::services::Broker;
 use streamgauge_security::Caller;
-use tokio::sync::Mutex;
-use tokio::time::{Instant, sleep, timeout_at};
 
+use super::memory::{Admitted, retry_in_turn};
 use super::{Answer, Problem, Question, access};
 pub(super) use call::errors_as_json;
 use call::{Call, Failure};
-
-const MEMORY_RETRY_BACKOFF: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Route {
@@ -34,6 +32,7 @@ pub(super) enum Route {
     Configs,
     Records,
     Declaration,
+    ValidateChanges,
     Apply,
     Pause,
     Resume,
@@ -56,6 +55,7 @@ impl Route {
                 ("GET", ["topics", _, "configs"]) => Route::Configs,
                 ("GET", ["topics", _, "records"]) => Route::Records,
                 ("GET", ["jobs", _, "declaration"]) => Route::Declaration,
+                ("POST", ["changes", "validate"]) => Route::ValidateChanges,
                 ("POST", ["jobs"]) => Route::Apply,
                 ("POST", ["jobs", _, "pause"]) => Route::Pause,
                 ("POST", ["jobs", _, "resume"]) => Route::Resume,
@@ -82,25 +82,12 @@ impl Route {
         )
     }
 
-    /// A request that holds working memory must not wait for more. So one that lacks it frees what
-    /// it has, and begins again. Those take turns, or they could fail each other for ever.
     async fn run_when_memory_is_free(self, call: &Call) -> Result<Answer, Failure> {
-        static TURN: Mutex<()> = Mutex::const_new(());
-        let deadline = Instant::now() + call.broker.node.config.query.time_max;
-        let mut turn = None;
-        loop {
-            let failure = match self.run(call).await {
-                Err(failure) if failure.lacks_memory && !self.is_change() => failure,
-                outcome => return outcome,
-            };
-            if turn.is_none() {
-                turn = timeout_at(deadline, TURN.lock()).await.ok();
-            }
-            sleep(MEMORY_RETRY_BACKOFF).await;
-            if Instant::now() >= deadline || call.cancel.load(Ordering::Relaxed) {
-                return Err(failure);
-            }
-        }
+        let is_retriable = |failure: &Failure| {
+            failure.lacks_memory && !self.is_change() && !call.cancel.load(Ordering::Relaxed)
+        };
+        let time_max = call.broker.node.config.query.time_max;
+        retry_in_turn(time_max, || self.run(call), is_retriable).await
     }
 
     async fn run(self, call: &Call) -> Result<Answer, Failure> {
@@ -113,6 +100,7 @@ impl Route {
             Route::Configs => topics::configs(call).await,
             Route::Records => topics::records(call).await,
             Route::Declaration => jobs::declaration(call).await,
+            Route::ValidateChanges => changes::validate(call).await,
             Route::Apply => jobs::apply(call).await,
             Route::Pause => jobs::set_paused(call, true).await,
             Route::Resume => jobs::set_paused(call, false).await,
@@ -138,6 +126,7 @@ pub(super) async fn answer(
     caller: &Arc<Caller>,
     route: Route,
     question: &Question,
+    admitted: Admitted,
 ) -> Answer {
     let cancel = Cancel(Arc::default());
     let call = Call {
@@ -152,9 +141,16 @@ pub(super) async fn answer(
     // If the caller leaves, a change still ends with its audit event, and a query keeps its permit
     // until it has stopped.
     let task = tokio::spawn(async move {
-        tokio::select! {
+        let answer = tokio::select! {
             answer = route.run_when_memory_is_free(&call) => answer.unwrap_or_else(Answer::from),
             () = call.broker.node.stopping() => Problem::unavailable("the broker is stopping").into(),
+        };
+        match route {
+            // Its response has the memory of the query.
+            Route::Query => answer,
+            _ => admitted
+                .hold(answer, route.is_change())
+                .unwrap_or_else(Answer::from),
         }
     });
     task.await

@@ -11,6 +11,7 @@ use streamgauge_client::{
     ClientError, Consumer, ConsumerOptions, Fetched, Producer, ProducerOptions, ProducerRecord,
     StartOffset, TopicPartition,
 };
+use streamgauge_cluster::controller::decide::check_topic_name;
 use streamgauge_node::services::records::ShownRecord;
 use streamgauge_operations::offsets::{self, Reset};
 use streamgauge_process::clock;
@@ -157,6 +158,8 @@ pub(super) async fn create(call: &Call) -> Result<Answer, Failure> {
         partitions,
         replication_factor,
     } = call.body()?;
+    // A very long name does not fit into Kafka's request.
+    check_topic_name(&name).map_err(|refusal| Problem::bad_request(refusal.message))?;
     let topic = NewTopic {
         name,
         partitions,

@@ -235,14 +235,20 @@ export function openBoardEditor(opened) {
     return true;
   }
 
-  async function deleteBoard() {
-    try {
-      await send('DELETE', api(['dashboards', opened.name]));
-      dialog.close();
-      showBoard(null);
-    } catch (error) {
-      form.refuse(reasonOf(error));
-    }
+  function deleteBoard() {
+    const loss = 'This deletes the dashboard for everybody, and cannot be undone. Its jobs and their results stay.';
+    openForm({
+      title: `Delete the dashboard ${opened.name}?`,
+      content: [h('p', {}, loss)],
+      action: 'Delete the dashboard',
+      destroys: true,
+      async submit() {
+        await send('DELETE', api(['dashboards', opened.name]));
+        dialog.close();
+        showBoard(null);
+        return true;
+      },
+    });
   }
 
   function copyText() {

@@ -1,0 +1,89 @@
+//! Reads the declaration of a topic without a job.
+
+use std::str::FromStr;
+
+use super::{Mapping, Reader};
+use crate::parser::yaml::{Kind, Node};
+use crate::query::declaration::PlainTopic;
+
+const FIELDS: &[&str] = &[
+    "topic",
+    "description",
+    "partitions",
+    "replication_factor",
+    "configs",
+];
+
+/// True if the document sets something of a topic, and nothing of a job. A name alone is more
+/// likely an unfinished job.
+pub(super) fn is_plain_topic(root: &Node) -> bool {
+    let Kind::Map(entries) = &root.kind else {
+        return false;
+    };
+    let mut keys = entries.iter().map(|(key, _)| key.text.as_str());
+    let is_setting = |key| matches!(key, "partitions" | "replication_factor" | "configs");
+    let is_of_job = |key| super::FIELDS.contains(&key) && !FIELDS.contains(&key);
+    keys.clone().any(is_setting) && !keys.any(is_of_job)
+}
+
+impl Reader<'_> {
+    pub(super) fn plain_topic(&mut self, root: &Node) -> Option<PlainTopic> {
+        let mapping = self.mapping(root, "", FIELDS)?;
+        Some(PlainTopic {
+            description: self.text(&mapping, "description", false).map(|it| it.text),
+            partitions: self.positive_number(&mapping, "partitions"),
+            replication_factor: self.positive_number(&mapping, "replication_factor"),
+            configs: self.configs(&mapping),
+            topic: self.topic(&mapping, "topic", true)?,
+        })
+    }
+
+    pub(super) fn positive_number<T>(&mut self, mapping: &Mapping<'_>, field: &str) -> Option<T>
+    where
+        T: FromStr + PartialOrd + Default,
+    {
+        let text = self.text(mapping, field, false)?;
+        let number = text.text.parse().ok().filter(|it| *it > T::default());
+        if number.is_none() {
+            let reason = format!("'{}' is not a whole number of at least 1", text.text);
+            self.mistake(&text, field, reason, None);
+        }
+        number
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::parser::Documents;
+
+    #[test]
+    fn a_document_with_settings_and_no_query_is_a_plain_topic() {
+        let text = "topic: s\npartitions: 3\nconfigs: { retention.ms: 5 }\n---\n\
+                    topic: t\npartitions: 2\nsql: SELECT count(*) AS n FROM s\n";
+        let (documents, topics) = Documents::parse_with_topics(text, "f").unwrap();
+        assert_eq!(documents.declarations[0].topic, "t");
+        let [topic] = &topics[..] else {
+            panic!("{topics:?}")
+        };
+        assert_eq!((&*topic.topic, topic.partitions), ("s", Some(3)));
+        assert_eq!(topic.configs["retention.ms"], "5");
+        assert!(Documents::parse(text, "f").is_err());
+    }
+
+    #[test]
+    fn errors_name_their_field() {
+        for (text, field) in [
+            ("topic: s", "from"),
+            ("partitions: 1", "topic"),
+            ("topic: s\npartitions: 0", "partitions"),
+            ("topic: s\npartitions: 1\nreplicas: 3", "replicas"),
+            (
+                "topic: s\nconfigs: { aggregation: x }",
+                "configs.aggregation",
+            ),
+        ] {
+            let errors = Documents::parse_with_topics(text, "f").unwrap_err();
+            assert!(errors.iter().any(|it| it.field == field), "{errors:?}");
+        }
+    }
+}

@@ -1,0 +1,37 @@
+//! Decides the records that delete a job and keep its topic.
+
+use streamgauge_config::topic::job_in;
+use streamgauge_config::{ConfigMap, RETENTION_CLOCK, is_job_setting};
+use streamgauge_replica::topics::job_of;
+
+use crate::controller::image::Image;
+use crate::controller::record::MetadataRecord;
+
+/// The topic keeps its cleanup policy and its retention, so that no record expires sooner.
+pub(super) fn detach(
+    image: &Image,
+    name: &str,
+    mut configs: ConfigMap,
+) -> Result<Vec<MetadataRecord>, String> {
+    let topic = image.topic(name).filter(|it| job_in(&it.configs).is_some());
+    let topic_id = topic
+        .ok_or_else(|| format!("no job makes topic '{name}'"))?
+        .topic_id;
+    // Without a job, `auto` would age results by their event time.
+    let is_auto = configs
+        .get(RETENTION_CLOCK)
+        .is_none_or(|it| it.trim() == "auto");
+    if is_auto {
+        configs.insert(RETENTION_CLOCK.to_owned(), "write".to_owned());
+    }
+    configs.retain(|name, _| !is_job_setting(name));
+    let mut records = vec![MetadataRecord::TopicConfigs { topic_id, configs }];
+    // The next job of the topic must not find this state.
+    for internal in image.topics() {
+        if job_of(&internal.name).is_some_and(|(job, _)| job == name) {
+            let topic_id = internal.topic_id;
+            records.push(MetadataRecord::TopicRemoved { topic_id });
+        }
+    }
+    Ok(records)
+}

@@ -1,0 +1,127 @@
+//! Finds the files of declarations in directories, and reads them as editors save them.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+use streamgauge_aggregator::declaration::DECLARATION_BYTES_MAX;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Depth {
+    /// Only the files in a directory itself.
+    Top,
+    /// Also those of its subdirectories, except hidden ones such as `.git`.
+    Recursive,
+}
+
+/// The path itself, or the YAML files of a directory.
+pub(super) fn files_of(path: &Path, depth: Depth) -> io::Result<Vec<PathBuf>> {
+    if !path.is_dir() {
+        return Ok(vec![path.to_owned()]);
+    }
+    let mut files = files_below(path, depth)?;
+    files.retain(|file| {
+        file.extension()
+            .is_some_and(|it| it == "yaml" || it == "yml")
+    });
+    Ok(files)
+}
+
+/// The YAML and SQL files below these paths that are not read at this depth.
+pub fn skipped_files(paths: &[PathBuf], depth: Depth) -> io::Result<Vec<PathBuf>> {
+    let (mut seen, mut skipped) = (BTreeSet::new(), Vec::new());
+    for path in paths {
+        seen.extend(files_of(path, depth)?.iter().map(|file| identity(file)));
+        if path.is_dir() {
+            skipped.extend(files_below(path, Depth::Recursive)?);
+        }
+    }
+    let may_declare = |file: &Path| {
+        ["yaml", "yml", "sql"]
+            .iter()
+            .any(|it| has_extension(file, it))
+    };
+    skipped.retain(|file| may_declare(file) && seen.insert(identity(file)));
+    Ok(skipped)
+}
+
+fn files_below(root: &Path, depth: Depth) -> io::Result<Vec<PathBuf>> {
+    let (mut files, mut directories) = (Vec::new(), vec![root.to_owned()]);
+    // Symbolic links can form cycles.
+    let mut seen = BTreeSet::from([identity(root)]);
+    while let Some(directory) = directories.pop() {
+        let entries = fs::read_dir(&directory).map_err(|error| match directory == root {
+            true => error,
+            false => io::Error::other(format!("{}: {error}", directory.display())),
+        });
+        for entry in entries? {
+            let entry = entry?;
+            let is_hidden = entry.file_name().as_encoded_bytes().starts_with(b".");
+            let path = entry.path();
+            if path.is_file() {
+                files.push(path);
+            } else if depth == Depth::Recursive
+                && !is_hidden
+                && path.is_dir()
+                && seen.insert(identity(&path))
+            {
+                directories.push(path);
+            }
+        }
+    }
+    files.sort();
+    Ok(files)
+}
+
+/// Equal for all paths of one file.
+pub(super) fn identity(path: &Path) -> PathBuf {
+    fs::canonicalize(path).unwrap_or_else(|_| path.to_owned())
+}
+
+pub fn is_script(file: &Path) -> bool {
+    has_extension(file, "sql")
+}
+
+fn has_extension(file: &Path, wanted: &str) -> bool {
+    file.extension()
+        .is_some_and(|it| it.eq_ignore_ascii_case(wanted))
+}
+
+/// `-` is stdin.
+pub fn read_text(path: &Path) -> io::Result<String> {
+    let input: Box<dyn Read> = if path == Path::new("-") {
+        Box::new(io::stdin())
+    } else {
+        Box::new(File::open(path)?)
+    };
+    // Read more than allowed, so that a longer file is reported as too long, also in UTF-16.
+    let mut bytes = Vec::new();
+    let bytes_max = 2 * (DECLARATION_BYTES_MAX + 2);
+    input.take(bytes_max as u64).read_to_end(&mut bytes)?;
+    if bytes.len() == bytes_max {
+        let reason = format!("is longer than {DECLARATION_BYTES_MAX} bytes");
+        return Err(io::Error::other(reason));
+    }
+    text_of(&bytes).map_err(io::Error::other)
+}
+
+/// The text of a file in UTF-8 or UTF-16, without its byte order mark.
+pub(super) fn text_of(bytes: &[u8]) -> Result<String, String> {
+    let utf16 = |unit_of: fn([u8; 2]) -> u16| {
+        let (pairs, rest) = bytes.as_chunks();
+        let units: Vec<u16> = pairs.iter().copied().map(unit_of).collect();
+        let text = String::from_utf16(&units).ok().filter(|_| rest.is_empty());
+        text.ok_or_else(|| "begins as UTF-16, but is damaged; save the file as UTF-8".to_owned())
+    };
+    let text = match bytes {
+        [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => utf16(u16::from_le_bytes)?,
+        [0xfe, 0xff, ..] | [0, 1..=0x7f, ..] => utf16(u16::from_be_bytes)?,
+        _ => String::from_utf8(bytes.to_vec()).map_err(|error| {
+            let before = bytes.iter().take(error.utf8_error().valid_up_to());
+            let line = before.filter(|byte| **byte == b'\n').count() + 1;
+            format!("line {line} is not UTF-8; save the file as UTF-8")
+        })?,
+    };
+    Ok(text.trim_start_matches('\u{feff}').to_owned())
+}

@@ -1,0 +1,149 @@
+//! Finds series, or the values of a label, without their samples.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::memory::{Memory, QueryPermit, TEXT_OVERHEAD_BYTES, bytes_of};
+use super::metrics::{Metric, metrics};
+use super::{Labels, PromqlError, Selector};
+use crate::blocking::blocking;
+use crate::table::Group;
+use crate::watched::Contents;
+use crate::{Results, ResultsError};
+
+/// The series that one of the selectors takes, and that have a value between two times.
+#[derive(Clone)]
+pub struct Lookup {
+    pub selectors: Arc<[Selector]>,
+    pub from_ms: i64,
+    pub to_ms: i64,
+    pub now_ms: i64,
+    /// Only so many items are kept, the first in their order.
+    pub items_max: usize,
+}
+
+/// The items, and the errors of the topics that were left out.
+pub type Found<T> = Result<(BTreeSet<T>, Vec<ResultsError>), PromqlError>;
+
+impl Lookup {
+    pub async fn series(&self, results: &Results, permit: &QueryPermit) -> Found<Labels> {
+        self.find(
+            results,
+            permit,
+            |metric, group| Some(metric.labels_of(group)),
+            bytes_of,
+        )
+        .await
+    }
+
+    pub async fn values(
+        &self,
+        results: &Results,
+        permit: &QueryPermit,
+        label: &str,
+    ) -> Found<String> {
+        let label = label.to_owned();
+        let value_of = move |metric: &Metric, group: &Group| {
+            Some(metric.label_of(group, &label).to_owned()).filter(|it| !it.is_empty())
+        };
+        self.find(results, permit, value_of, |it| {
+            it.len() + TEXT_OVERHEAD_BYTES
+        })
+        .await
+    }
+
+    async fn find<T: Ord + Send + 'static>(
+        &self,
+        results: &Results,
+        permit: &QueryPermit,
+        item_of: impl Fn(&Metric, &Group) -> Option<T> + Clone + Send + 'static,
+        bytes_of: fn(&T) -> usize,
+    ) -> Found<T> {
+        let (mut found, mut failures) = (BTreeSet::new(), Vec::new());
+        for metric in metrics(&results.topics()) {
+            if !self.selectors.iter().any(|it| metric.may_match(it)) {
+                continue;
+            }
+            let after_ms = self.from_ms.saturating_sub(metric.holds_ms(self.from_ms));
+            let refreshed = match results
+                .refresh(&metric.topic, after_ms, self.to_ms, self.now_ms)
+                .await
+            {
+                Ok(refreshed) => refreshed,
+                Err(failure) => {
+                    if !failures.contains(&failure) {
+                        failures.push(failure);
+                    }
+                    continue;
+                }
+            };
+            let (lookup, permit, item_of) = (self.clone(), permit.clone(), item_of.clone());
+            let take = move |contents: &Contents| {
+                let groups = contents.table.groups().map(|(_, group)| group);
+                let wanted = groups.filter(|group| {
+                    lookup.selectors.iter().any(|it| metric.matches(it, group))
+                        && metric.has_values(group, lookup.from_ms, lookup.to_ms)
+                });
+                for item in wanted.filter_map(|group| item_of(&metric, group)) {
+                    // The nodes of the set are at least half full.
+                    let mut bytes = 2 * size_of::<T>() + bytes_of(&item);
+                    if !found.insert(item) {
+                        continue;
+                    }
+                    if found.len() > lookup.items_max
+                        && let Some(last) = found.pop_last()
+                    {
+                        bytes = bytes.saturating_sub(2 * size_of::<T>() + bytes_of(&last));
+                    }
+                    Memory::of(&permit).charge(bytes)?;
+                }
+                Ok::<_, PromqlError>(found)
+            };
+            found = blocking(move || refreshed.take(take)).await?;
+        }
+        Ok((found, failures))
+    }
+}
+
+impl Results {
+    /// The labels of all series that one of the selectors takes and that have a value in this time.
+    /// Topics that cannot be read are left out, and the reasons returned.
+    pub async fn series(
+        &self,
+        selectors: &[Selector],
+        from_ms: i64,
+        to_ms: i64,
+        now_ms: i64,
+    ) -> (BTreeSet<Labels>, Vec<ResultsError>) {
+        let permit = self.query_permit().await;
+        (self.series_with(&permit, selectors, from_ms, to_ms, now_ms)).await
+    }
+
+    /// Like [`Results::series`], for a caller that has a permit.
+    pub async fn series_with(
+        &self,
+        permit: &QueryPermit,
+        selectors: &[Selector],
+        from_ms: i64,
+        to_ms: i64,
+        now_ms: i64,
+    ) -> (BTreeSet<Labels>, Vec<ResultsError>) {
+        let (selectors, items_max) = (selectors.into(), usize::MAX);
+        let lookup = Lookup {
+            selectors,
+            from_ms,
+            to_ms,
+            now_ms,
+            items_max,
+        };
+        lookup.series(self, permit).await.unwrap_or_else(|_| {
+            let mut all = metrics(&self.topics());
+            all.retain(|metric| lookup.selectors.iter().any(|it| metric.may_match(it)));
+            let topics = BTreeSet::from_iter(all.iter().map(|it| it.topic.name().to_owned()));
+            (
+                BTreeSet::new(),
+                topics.into_iter().map(ResultsError::TooLarge).collect(),
+            )
+        })
+    }
+}

@@ -1,0 +1,238 @@
+//! `apply` and `diff`: make topics, jobs and dashboards match their declarations, or show what that
+//! would change. Everything is validated before the first change.
+//!
+//! A declaration is stored word for word in its derived topic's config `aggregation`, so any Kafka
+//! admin client could do the same. It also brings the topics for late records and dead letters, and
+//! the derived topic's other settings.
+
+mod execute;
+mod plan;
+mod prune;
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use clap::Args;
+use streamgauge_aggregator::declaration::{Declaration, Documents, PlainTopic};
+use streamgauge_aggregator::version::Position;
+use streamgauge_client::Client;
+use streamgauge_jobs::declaration_files::Depth;
+use streamgauge_jobs::declared::Resources;
+
+use super::error::CommandError;
+use super::receivers::Receivers;
+use super::recompute::Advice;
+use super::statement::StatementArgs;
+use super::terminal::{print, printable};
+use super::{ConnectArgs, diagnosis, late, life, notes};
+pub(super) use plan::post_dashboard;
+use plan::{Action, Step};
+pub(super) use prune::name_skipped;
+
+#[derive(Debug, Args)]
+pub(super) struct ApplyArgs {
+    #[command(flatten)]
+    wanted: DiffArgs,
+    /// Validate the changes on the broker and show them, without applying them.
+    #[arg(long)]
+    dry_run: bool,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct DiffArgs {
+    /// A YAML or SQL file, a directory of *.yaml files, or - for stdin. Can be repeated.
+    #[arg(
+        short,
+        long = "file",
+        required_unless_present = "statement",
+        conflicts_with = "statement",
+        num_args = 1..,
+        value_name = "FILE|DIR"
+    )]
+    files: Vec<PathBuf>,
+    #[command(flatten)]
+    statement: StatementArgs,
+    #[command(flatten)]
+    depth: DepthArgs,
+    /// Also recompute the results from this position: earliest, latest, a time, a duration such as
+    /// 2h, an offset, or per-partition offsets such as 0:120,1:90. Alerts are not recomputed.
+    /// With several declarations, a job that can keep its state is not recomputed if its source has
+    /// lost its beginning.
+    #[arg(long, value_name = "POSITION", value_parser = life::position)]
+    from: Option<Position>,
+    /// Let a job write to a topic that has other producers' records. With --from, also recompute a
+    /// job whose source has lost its beginning, or whose results a downstream join would receive
+    /// twice.
+    #[arg(long)]
+    force: bool,
+    /// Also delete the jobs and dashboards that the files do not declare. The state and the results
+    /// of those jobs are lost. Plain and adopted topics are never deleted.
+    #[arg(long, conflicts_with = "statement")]
+    prune: bool,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct DepthArgs {
+    /// Also read the subdirectories of a directory, except hidden ones.
+    #[arg(short = 'R', long)]
+    recursive: bool,
+}
+
+impl DepthArgs {
+    pub fn depth(&self) -> Depth {
+        match self.recursive {
+            true => Depth::Recursive,
+            false => Depth::Top,
+        }
+    }
+}
+
+/// What the files or the statement declare.
+#[derive(Default)]
+pub(super) struct Wanted {
+    pub documents: Documents,
+    pub topics: Vec<PlainTopic>,
+    advice: Advice,
+}
+
+impl Wanted {
+    /// Every validation error of every file goes to stderr.
+    pub fn of(Resources { declared, topics }: Resources) -> Result<Wanted, CommandError> {
+        for mistake in &declared.mistakes {
+            eprintln!("{mistake}");
+        }
+        match declared.mistakes.len() {
+            0 => {
+                return Ok(Wanted {
+                    advice: Advice::new(&declared.declarations),
+                    documents: Documents {
+                        declarations: declared.declarations.into_iter().map(|it| it.1).collect(),
+                        dashboards: declared.dashboards.into_iter().map(|it| it.1).collect(),
+                    },
+                    topics: topics.into_iter().map(|it| it.1).collect(),
+                });
+            }
+            1 => eprintln!("1 mistake"),
+            mistakes => eprintln!("{mistakes} mistakes"),
+        }
+        Err(CommandError::Told)
+    }
+}
+
+/// The jobs and dashboards that the files at `paths` declare.
+pub(super) fn read_documents(paths: &[PathBuf]) -> Result<Documents, CommandError> {
+    Ok(Wanted::of(Resources::read(paths, Depth::Top))?.documents)
+}
+
+impl DiffArgs {
+    fn read(&self) -> Result<Wanted, CommandError> {
+        let Some(declaration) = self.statement.declaration()? else {
+            return Wanted::of(Resources::read(&self.files, self.depth.depth()));
+        };
+        let mut wanted = Wanted::default();
+        wanted.documents.declarations.push(declaration);
+        Ok(wanted)
+    }
+}
+
+pub(super) async fn run(
+    ApplyArgs {
+        wanted: args,
+        dry_run,
+    }: &ApplyArgs,
+) -> Result<(), CommandError> {
+    let (wanted, connect) = (args.read()?, &args.connect);
+    let declarations = &wanted.documents.declarations;
+    let mut client = connect.connect_briefly().await?;
+    // Asked first, since the first alert topic starts the notifier, which then does not answer yet.
+    let receivers = Receivers::look_up(connect, declarations).await;
+    let steps = plan::steps(&mut client, args, &wanted).await?;
+    let mut jobs = late::Jobs::new(*dry_run);
+    for step in &steps {
+        if let Action::Job {
+            job, is_recomputed, ..
+        } = step.action
+        {
+            jobs.look_up(&mut client, job, is_recomputed).await;
+        }
+    }
+    match dry_run {
+        true => steps.iter().try_for_each(print_dry_run)?,
+        false => execute::run(&mut client, &steps).await?,
+    }
+    // Last, since one declaration's topic may be another's source.
+    for job in declarations {
+        if let Some(receivers) = &receivers {
+            receivers.warn_of_unknown(job);
+        }
+        match dry_run {
+            true => note_missing_sources(&mut client, job, &wanted).await?,
+            false => notes::tell(&mut client, &job.topic).await,
+        }
+    }
+    for topic in wanted.topics.iter().filter(|_| !dry_run) {
+        notes::tell(&mut client, &topic.topic).await;
+    }
+    notes::tell_of_planner(&mut client, declarations).await;
+    diagnosis::after_apply(connect, &mut client, declarations, &wanted.advice, &jobs).await;
+    Ok(())
+}
+
+/// As without a dry run, stdout has one line for each step.
+fn print_dry_run(step: &Step<'_>) -> Result<(), CommandError> {
+    print(&format!("{}: {} (dry run)\n", step.subject, step.outcome))?;
+    for line in &step.differences {
+        eprintln!("{}", printable(line));
+    }
+    life::print_notes(&step.subject, &step.effects);
+    life::print_notes(&step.subject, &step.drift);
+    Ok(())
+}
+
+async fn note_missing_sources(
+    client: &mut Client,
+    job: &Declaration,
+    wanted: &Wanted,
+) -> Result<(), CommandError> {
+    let jobs = wanted.documents.declarations.iter().map(|it| &it.topic);
+    let declared = BTreeSet::from_iter(jobs.chain(wanted.topics.iter().map(|it| &it.topic)));
+    for source in job.sources().filter(|it| !declared.contains(&it.topic)) {
+        notes::tell_of_source(client, &job.topic, job, &source.topic).await?;
+    }
+    Ok(())
+}
+
+/// Returns whether `apply` would change anything.
+pub(super) async fn diff(args: &DiffArgs) -> Result<bool, CommandError> {
+    let wanted = args.read()?;
+    let mut client = args.connect.connect_briefly().await?;
+    let steps = plan::steps(&mut client, args, &wanted).await?;
+    for step in &steps {
+        if step.is_change() {
+            let mut lines = vec![format!("{}: would be {}", step.subject, step.outcome)];
+            lines.extend(step.differences.iter().cloned());
+            lines.extend(
+                step.effects
+                    .iter()
+                    .chain(&step.drift)
+                    .map(|it| format!("! {it}")),
+            );
+            print_if_open(&String::from_iter(
+                lines.iter().map(|it| printable(it) + "\n"),
+            ))?;
+        } else {
+            life::print_notes(&step.subject, &step.drift);
+        }
+    }
+    Ok(steps.iter().any(Step::is_change))
+}
+
+/// A reader that closes stdout, as `head` does, changes neither what is applied nor the exit code.
+fn print_if_open(text: &str) -> Result<(), CommandError> {
+    match print(text) {
+        Err(CommandError::OutputClosed) => Ok(()),
+        printed => printed,
+    }
+}

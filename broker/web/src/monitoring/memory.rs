@@ -1,0 +1,160 @@
+//! Charges every request of the API to the working memory: its text, the work on it, and its
+//! response. Queries and cached results add what they need as they grow.
+//!
+//! A request may wait for more memory while it holds these estimates. So they come from pools,
+//! which cannot fill the budget, and every such wait is bounded.
+
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use streamgauge_protocol::memory::{BUDGET, Reservation, attach};
+use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use super::{Answer, Problem, Question};
+
+/// Less needs no reservation, since the number of connections bounds it.
+const FREE_BYTES: usize = 64 << 10;
+const WAIT_MAX: Duration = Duration::from_secs(15);
+const RETRY_BACKOFF: Duration = Duration::from_millis(200);
+/// The pools count in these units.
+const UNIT_BYTES: usize = 1 << 10;
+/// How much larger than its text a tree of JSON, YAML or SQL can be.
+const PARSED_PER_BYTE: usize = 200;
+const PARAMETER_BYTES: usize = 128;
+/// A counted repetition such as `a{9999}` can compile to this much.
+const REPETITION_BYTES: usize = 1 << 20;
+const REQUEST_BYTES_MAX: usize = 128 << 20;
+
+static TEXTS: LazyLock<Pool> = LazyLock::new(|| Pool::new(BUDGET.limit() / 16));
+static READS: LazyLock<Pool> = LazyLock::new(|| Pool::new(BUDGET.limit() / 8));
+/// A pool grants in order, so a large document must not wait in front of the charts.
+static DOCUMENTS: LazyLock<Pool> = LazyLock::new(|| Pool::new(BUDGET.limit() / 4));
+
+struct Pool {
+    units_max: u32,
+    units: Semaphore,
+}
+
+pub(crate) struct Admitted {
+    _units: Option<SemaphorePermit<'static>>,
+    memory: Reservation,
+}
+
+impl Pool {
+    fn new(bytes: usize) -> Pool {
+        let units_max = u32::try_from(bytes / UNIT_BYTES)
+            .unwrap_or(u32::MAX)
+            .min(1 << 28);
+        Pool {
+            units_max,
+            units: Semaphore::new(units_max as usize),
+        }
+    }
+
+    /// A request that is larger than the pool runs alone, with up to twice its size.
+    async fn admit(&'static self, bytes: usize) -> Result<Admitted, Problem> {
+        if bytes <= FREE_BYTES {
+            return Ok(Admitted {
+                _units: None,
+                memory: BUDGET.nothing(),
+            });
+        }
+        let bytes = bytes
+            .min(REQUEST_BYTES_MAX)
+            .min(2 * UNIT_BYTES * self.units_max as usize);
+        let units = ((bytes / UNIT_BYTES) as u32).min(self.units_max);
+        let admitting = async {
+            let _units = self.units.acquire_many(units).await.ok();
+            let memory = BUDGET.reserve(bytes).await?;
+            Ok(Admitted { _units, memory })
+        };
+        let admitted = timeout(WAIT_MAX, admitting).await;
+        let admitted = admitted.unwrap_or_else(|_| Err(BUDGET.busy(bytes)));
+        admitted.map_err(|shortage| Problem::unavailable(shortage.to_string()))
+    }
+}
+
+/// Waits for the memory of a request's body and parameters, before they are read.
+pub(crate) async fn admit_text(bytes: usize, parameters: usize) -> Result<Admitted, Problem> {
+    TEXTS.admit(text_bytes(bytes, parameters)).await
+}
+
+pub(crate) fn text_bytes(bytes: usize, parameters: usize) -> usize {
+    2 * bytes + PARAMETER_BYTES * parameters
+}
+
+/// Waits for the memory to parse and to answer a request.
+pub(crate) async fn admit(question: &Question) -> Result<Admitted, Problem> {
+    let values = question
+        .parameters
+        .iter()
+        .map(|(_, value)| value.as_bytes());
+    let parsed = values.chain([&question.body[..]]).map(|text| {
+        let repetitions = text
+            .windows(2)
+            .filter(|it| matches!(it, [b'{', b'0'..=b'9']));
+        text.len() * PARSED_PER_BYTE + repetitions.count() * REPETITION_BYTES
+    });
+    let path = Vec::from_iter(question.path.iter().map(String::as_str));
+    let of_route = match path.as_slice() {
+        // A page has up to 8 MiB, and is copied into the response.
+        ["api", "topics", _, "results"] | ["schemas"] | ["api", "v1", "rules"] => 12 << 20,
+        ["api", "topics", _, "fields" | "configs" | "schema"] => 0,
+        // These read logs or sort groups, on threads of their own.
+        ["api", "topics", _, _, ..]
+        | ["api", "dashboards" | "jobs", _, "variables" | "usual"]
+        | ["api", "alerts" | "silences"]
+        | ["api", "v1", "alerts"]
+        | ["api", "alerts", "history"] => 4 << 20,
+        _ => 0,
+    };
+    let parsed: usize = parsed.sum();
+    let pool = if parsed > REPETITION_BYTES {
+        &DOCUMENTS
+    } else {
+        &READS
+    };
+    pool.admit(parsed + of_route).await
+}
+
+impl Admitted {
+    /// Keeps the memory of a response until the client has read it. A change that was made is
+    /// reported in any case.
+    pub fn hold(mut self, mut answer: Answer, is_change: bool) -> Result<Answer, Problem> {
+        if answer.body.len() > FREE_BYTES {
+            // A buffer that has grown can be half empty.
+            if let (Err(shortage), false) =
+                (self.memory.try_resize(2 * answer.body.len()), is_change)
+            {
+                return Err(Problem::unavailable(shortage.to_string()));
+            }
+            answer.body = attach(answer.body, self.memory);
+        }
+        Ok(answer)
+    }
+}
+
+/// A query that holds working memory must not wait for more. So one that lacks it frees what it
+/// has, and begins again. Those take turns, or they could fail each other for ever.
+pub(super) async fn retry_in_turn<T, E, F: Future<Output = Result<T, E>>>(
+    time_max: Duration,
+    attempt: impl Fn() -> F,
+    is_retriable: impl Fn(&E) -> bool,
+) -> Result<T, E> {
+    static TURN: Mutex<()> = Mutex::const_new(());
+    let (deadline, mut turn) = (Instant::now() + time_max, None);
+    loop {
+        let failure = match attempt().await {
+            Err(failure) if is_retriable(&failure) => failure,
+            outcome => return outcome,
+        };
+        if turn.is_none() {
+            turn = timeout_at(deadline, TURN.lock()).await.ok();
+        }
+        sleep(RETRY_BACKOFF).await;
+        if Instant::now() >= deadline || !is_retriable(&failure) {
+            return Err(failure);
+        }
+    }
+}
