@@ -11,6 +11,8 @@ mod supervisor;
 mod deleted_topics;
 pub mod restore;
 
+mod heartbeat;
+
 mod archiver;
 mod images;
 

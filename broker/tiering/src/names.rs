@@ -8,6 +8,7 @@
 //! TOPIC-ID/deleted/EPOCH                                      the topic has been deleted
 //! metadata/EPOCH/image-NUMBER-ID-BYTES
 //! metadata/EPOCH/plan-ID-BYTES, ready-DIRECTORY-ID            during a restore
+//! heartbeats/EPOCH/DIRECTORY-ID/SESSION-SEQUENCE-ID-BYTES
 //! epochs/EPOCH.claimed, .active, .held
 //! ```
 //!

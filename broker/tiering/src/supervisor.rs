@@ -15,6 +15,7 @@ use streamgauge_replica::topics::TopicHandle;
 use streamgauge_storage::log::LogReader;
 use streamgauge_storage::log::remote::{Phase, RemoteLog};
 use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
@@ -23,9 +24,10 @@ use crate::cache::Access;
 use crate::internal_topics::is_always_backed_up;
 use crate::object::Sizes;
 use crate::replica::Replica;
-use crate::store::{ConfiguredStore, Store};
+use crate::store::gated::{Gate, Gated};
+use crate::store::{self, Store};
 use crate::throttle::Throttle;
-use crate::{deleted_topics, images, restore};
+use crate::{deleted_topics, heartbeat, images, restore};
 
 const THREADS: usize = 2;
 /// Every request to a folder that hangs takes one of these.
@@ -47,11 +49,24 @@ pub fn start(
     let runtime = threads.as_ref().and_then(|it| it.0.as_ref());
     let runtime = runtime.map_or_else(Handle::current, |it| it.handle().clone());
     let cluster_id = node.controller.read(|image| image.cluster_id().to_owned());
-    let store = Arc::new(ConfiguredStore::new(config.store, cluster_id));
+    let (store, has_store) = (
+        store::open(&node.config, &cluster_id),
+        config.store.is_some(),
+    );
+    let gate = watch::Sender::new(if has_store { Gate::Pending } else { Gate::Open });
+    let gated = Arc::new(Gated {
+        store: Arc::clone(&store),
+        gate: gate.subscribe(),
+    });
     let warning = restore::warn_of_other_clusters(Arc::clone(&node));
-    let running = start_with(node, shards, store, Sizes::default(), runtime);
+    let running = start_with(Arc::clone(&node), shards, gated, Sizes::default(), runtime);
     Ok(async move {
-        futures_util::future::join(running, warning).await;
+        let heartbeats = async {
+            if has_store {
+                heartbeat::run(&node, &*store, &gate).await;
+            }
+        };
+        futures_util::future::join3(running, warning, heartbeats).await;
         drop(threads);
     })
 }

@@ -4,6 +4,7 @@ mod beside_kafka;
 mod cluster;
 mod readers;
 mod restore;
+mod restore_guards;
 mod s3;
 mod transactions;
 

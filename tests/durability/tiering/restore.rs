@@ -24,9 +24,9 @@ use super::{
     Client, EARLIEST, EARLIEST_LOCAL, LATEST, SETTINGS, SUM, Store, TIERED, TIME_MAX, until,
 };
 
-const RESTORE: &str = "streamgauge.remote.restore=true";
-const UPLOADS_SOON: &str = "streamgauge.remote.upload.interval.ms=100";
-const BACKED_UP: &str = "-c streamgauge.remote.backup=true -c retention.ms=-1";
+pub const RESTORE: &str = "streamgauge.remote.restore=true";
+pub const UPLOADS_SOON: &str = "streamgauge.remote.upload.interval.ms=100";
+pub const BACKED_UP: &str = "-c streamgauge.remote.backup=true -c retention.ms=-1";
 
 /// The files and folders below a folder, without unfinished uploads. MinIO keeps a folder for each
 /// object.
@@ -43,14 +43,14 @@ fn name(path: &Path) -> &str {
 }
 
 /// Those whose path has all of these parts.
-fn find(folder: &Path, parts: &[&str]) -> Vec<PathBuf> {
+pub fn find(folder: &Path, parts: &[&str]) -> Vec<PathBuf> {
     let mut found = paths(folder);
     found.retain(|path| parts.iter().all(|it| path.to_str().unwrap().contains(it)));
     found
 }
 
 /// Waits until a restore would have the metadata, and the records of these topics, as they are now.
-fn await_saved(store: &Path, data: &Path, client: Client, topics: &[&str]) {
+pub fn await_saved(store: &Path, data: &Path, client: Client, topics: &[&str]) {
     for topic in topics {
         let end = poll(TIME_MAX, || client.offset(topic, LATEST)).unwrap();
         let metadata = fs::read_to_string(data.join(format!("{topic}-0/partition.metadata")));
@@ -72,7 +72,7 @@ fn await_saved(store: &Path, data: &Path, client: Client, topics: &[&str]) {
 }
 
 /// Waits for a line that has all of these parts.
-fn await_logged(directory: &Path, parts: &[&str]) {
+pub fn await_logged(directory: &Path, parts: &[&str]) {
     until(&format!("a line of the log with {parts:?}"), || {
         let log = latest_output(&directory.join("broker.log"));
         (log.lines()).any(|line| parts.iter().all(|part| line.contains(part)))
@@ -86,7 +86,7 @@ fn lose_disk_and_restart(broker: &mut Broker) {
 }
 
 /// Why a broker does not begin to restore from this store.
-fn refusal(store: &Store, more: &[&str]) -> String {
+pub fn refusal(store: &Store, more: &[&str]) -> String {
     let (directory, url) = (tempfile::tempdir().unwrap(), store.setting());
     let (mut serve, listen) = (streamgauge(), format!("127.0.0.1:{}", free_port()));
     serve.args(["serve", "--listen", &listen, "--data-dir"]);
@@ -319,7 +319,8 @@ fn an_old_cluster_that_runs_on_and_deletes_does_no_harm() {
         there.write(topic, 0..300);
     }
     await_saved(&store.path(), &old.data_dir(), there, &topics);
-    let (mut new, here) = store.broker("restore-new", &[UPLOADS_SOON, RESTORE]);
+    let force = "streamgauge.remote.restore.force=true";
+    let (mut new, here) = store.broker("restore-new", &[UPLOADS_SOON, RESTORE, force]);
     here.await_offset("events", LATEST, 300);
 
     there.write("events", 300..400);

@@ -12,6 +12,7 @@ use streamgauge_cluster::cluster::{Cluster, Transport};
 use streamgauge_cluster::controller;
 use streamgauge_cluster::controller::decide::Refusal;
 use streamgauge_cluster::controller::image::Endpoint;
+use streamgauge_config::remote::{DRILL_DIR, drill_dir};
 use streamgauge_config::security::ListenerSecurity;
 use streamgauge_config::{BrokerConfig, Listener, advice, local_hostname};
 use streamgauge_jobs::crashes::CrashDetector;
@@ -169,9 +170,16 @@ pub async fn start(config: BrokerConfig) -> Result<RunningBroker, ServeError> {
 
 /// Like [`start`]; `failures` hears of essential parts that fail meanwhile, too.
 async fn start_guarded(
-    config: BrokerConfig,
+    mut config: BrokerConfig,
     failures: &Failures,
 ) -> Result<RunningBroker, ServeError> {
+    let is_drill = drill_dir(&config.settings).is_some();
+    if is_drill {
+        logging::warn!(
+            "this is a drill: it only reads the remote store, and has no links or alert receivers"
+        );
+        config.alert_receivers_file = None;
+    }
     let config = Arc::new(config);
     for advice in advice::on_broker(&config) {
         logging::warn!("{advice}");
@@ -227,7 +235,10 @@ async fn start_guarded(
         None => Receivers::none(page_url.clone()),
     };
 
-    let link_configs = links::config::load(&config).map_err(ServeError::Links)?;
+    let link_configs = match is_drill {
+        true => Default::default(),
+        false => links::config::load(&config).map_err(ServeError::Links)?,
+    };
     let peer_socket = match config.peer_bind_address() {
         Some(address) => {
             let failed = |source| ServeError::Listen {
@@ -296,6 +307,11 @@ async fn start_guarded(
         stop,
         mut tasks,
     } = core::start(ground, connect).await?;
+    let checked = streamgauge_tiering::restore::check_is_drill(&broker.node).await;
+    checked.map_err(|reason| ServeError::Security {
+        part: DRILL_DIR.to_owned(),
+        reason,
+    })?;
     let tiering = streamgauge_tiering::start(Arc::clone(&broker.node), &broker.shards);
     tasks.push(failures.spawn("tiered storage", tiering.map_err(ServeError::Threads)?));
     let activity_file = directory.join("job-activity.json");

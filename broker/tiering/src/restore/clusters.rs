@@ -3,20 +3,25 @@
 use std::sync::Arc;
 
 use streamgauge_cluster::cluster::node::Node;
+use streamgauge_cluster::controller::store_claim::Epoch;
 use streamgauge_config::BrokerConfig;
-use streamgauge_config::remote::{RESTORE, URL};
+use streamgauge_config::remote::{
+    DRILL_DIR, RESTORE, RESTORE_FORCE, URL, drill_dir, is_restore_forced,
+};
 use streamgauge_process::logging;
 use tokio::time::sleep;
 
+use super::drill;
 use crate::epochs::Markers;
-use crate::images;
 use crate::store::{ConfiguredStore, Store};
+use crate::{heartbeat, images};
 
 /// The root of a file system has this folder, which only its administrator may list.
 const LOST_AND_FOUND: &str = "lost+found";
 const NAMED_CLUSTERS_MAX: usize = 10;
 
 /// Returns the id of the cluster that `cluster.id` names, or else of the only one in the store.
+/// Fails if a restore would take the store away from a running cluster.
 pub async fn find_cluster(config: &BrokerConfig) -> Result<String, String> {
     let store_of = |id: &str| ConfiguredStore::new(config.remote().store, id.to_owned());
     let folders = match &config.cluster_id {
@@ -32,11 +37,18 @@ pub async fn find_cluster(config: &BrokerConfig) -> Result<String, String> {
         if let Some(epoch) = Markers::list(&store).await?.last_active() {
             // An image that cannot be read is noticed before any cluster is fenced.
             let topics = images::load(&store, epoch).await?.topics().count();
-            found.push((id, topics));
+            found.push((id, topics, epoch));
         }
     }
     match (found.as_slice(), &config.cluster_id) {
-        ([(id, _)], _) => Ok(id.clone()),
+        ([(id, _, epoch)], _) => {
+            match drill_dir(&config.settings) {
+                Some(directory) => drill::prepare(config, directory).await?,
+                None if is_restore_forced(&config.settings) => {}
+                None => check_has_stopped(&store_of(id), *epoch).await?,
+            }
+            Ok(id.clone())
+        }
         ([], Some(id)) => Err(format!(
             "the store has no cluster with the id {id}; check cluster.id and {URL}"
         )),
@@ -44,12 +56,31 @@ pub async fn find_cluster(config: &BrokerConfig) -> Result<String, String> {
             "the store has no cluster; check {URL}, or start a new cluster without {RESTORE}"
         )),
         (several, _) => {
-            let described = several.iter().map(|(id, n)| format!("{id} ({n} topics)"));
+            let described = several
+                .iter()
+                .map(|(id, n, _)| format!("{id} ({n} topics)"));
             Err(format!(
                 "the store has several clusters; set cluster.id to one of {}",
                 Vec::from_iter(described).join(", ")
             ))
         }
+    }
+}
+
+async fn check_has_stopped(store: &dyn Store, epoch: Epoch) -> Result<(), String> {
+    let folder = heartbeat::folder_of(epoch);
+    let known = heartbeat::read(store, &folder).await?;
+    if known.is_empty() {
+        logging::warn!(
+            "the store has no heartbeats, so it is unknown whether its cluster still runs"
+        );
+    }
+    match heartbeat::is_alive(store, &folder, &known).await? {
+        false => Ok(()),
+        true => Err(format!(
+            "the cluster of this store is running. Stop it; or rehearse the restore beside it, \
+             with {DRILL_DIR}; or take its store away, with {RESTORE_FORCE}=true"
+        )),
     }
 }
 

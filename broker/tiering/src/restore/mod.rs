@@ -12,14 +12,18 @@ mod steps;
 mod log_writer;
 mod plan;
 
-mod choice;
 mod clusters;
+mod drill;
+mod saved_retention;
+
+mod choice;
 mod download;
 
 pub use choice::{Choice, Chosen, choose, choose_partition};
 pub use clusters::find_cluster;
 pub(crate) use clusters::warn_of_other_clusters;
 pub use download::Download;
+pub use drill::check_is_drill;
 #[cfg(test)]
 pub(crate) use log_writer::Seed;
 pub use steps::run;

@@ -11,18 +11,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::{Buf, BufMut};
 use serde::{Deserialize, Serialize};
 use streamgauge_aggregator::plan::timestamp_text;
+use streamgauge_cluster::cluster::restored_jobs::{self, RestoredTopic, RestoredTopics};
 use streamgauge_cluster::cluster::restored_metadata::{self, RestoredMetadata};
 use streamgauge_cluster::controller::decide::Placement;
 use streamgauge_cluster::controller::image::{Image, Topic};
 use streamgauge_cluster::controller::mirrors::MirrorState;
 use streamgauge_cluster::controller::record::MetadataRecord;
+use streamgauge_config::StaticSettings;
 use streamgauge_process::ids::to_base64;
 use streamgauge_process::logging;
 use streamgauge_replica::shard::view::PartitionKey;
-use streamgauge_storage::log::remote::Phase;
+use streamgauge_storage::log::remote::{Phase, RemoteLog};
 use uuid::Uuid;
 
-use super::choice::Choice;
+use super::choice::{Choice, Chosen};
+use super::saved_retention::SavedRetention;
+use crate::heartbeat::Heartbeat;
 use crate::internal_topics::{Restored, is_always_backed_up};
 use crate::manifest::Manifest;
 use crate::names::partition_path;
@@ -44,6 +48,8 @@ impl Plan {
     /// `cluster` is the image of the new cluster.
     pub fn new(
         choice: Choice,
+        heartbeats: &[Heartbeat],
+        settings: &StaticSettings,
         cluster: Image,
         placement: &Placement,
         now_ms: i64,
@@ -68,6 +74,9 @@ impl Plan {
             lacks_objects: false,
             manifests: BTreeMap::new(),
         };
+        let retention = SavedRetention::new(&image, heartbeats, settings);
+        let restored = restored_topics(&image, &partitions, heartbeats, &retention);
+        plan.protect_records(&image, &restored, &retention);
         for key in unknown {
             let topic = image.topic_by_id(key.topic_id);
             let topic = topic.map_or_else(|| to_base64(key.topic_id), |it| it.name.clone());
@@ -102,6 +111,30 @@ impl Plan {
             }
         }
         Ok(plan)
+    }
+
+    /// Keeps retention and resumed jobs from destroying what is restored.
+    fn protect_records(
+        &mut self,
+        lost: &Image,
+        restored: &RestoredTopics,
+        retention: &SavedRetention,
+    ) {
+        for record in &mut self.records {
+            let MetadataRecord::Topic { name, configs, .. } = record else {
+                continue;
+            };
+            let Some(topic) = lost.topic(name).filter(|_| !is_always_backed_up(name)) else {
+                continue;
+            };
+            let mut warnings = Vec::from_iter(retention.keep(configs));
+            if restored.contains_key(name) {
+                warnings.extend(retention.suspend_unknown(name, configs));
+            }
+            warnings.extend(restored_jobs::guard(lost, topic, restored, configs));
+            self.warnings
+                .extend(warnings.into_iter().map(|it| (name.clone(), it)));
+        }
     }
 
     pub fn encode(&self) -> Result<Vec<u8>, String> {
@@ -188,6 +221,44 @@ impl Plan {
             );
         }
     }
+}
+
+fn restored_topics(
+    lost: &Image,
+    partitions: &BTreeMap<PartitionKey, Chosen>,
+    heartbeats: &[Heartbeat],
+    retention: &SavedRetention,
+) -> RestoredTopics {
+    let (mut restored, unsaved) = (RestoredTopics::new(), RemoteLog::default());
+    for topic in lost.topics() {
+        let (topic_id, mut had_records) = (topic.topic_id, false);
+        let mut found = RestoredTopic {
+            lacks_records: false,
+            is_compacted: retention.was_compacted(topic),
+            saved_ms: 0,
+            complete_to_ms: i64::MAX,
+        };
+        for index in (0..).take(topic.partitions.len()) {
+            let key = PartitionKey { topic_id, index };
+            let (chosen, folder) = (partitions.get(&key), partition_path(key));
+            let remote = chosen.map_or(&unsaved, |it| &it.manifest.remote);
+            let lacks_objects = chosen.is_some_and(|it| !it.missing.is_empty());
+            had_records |= remote.end_offset > 0 || lacks_objects;
+            found.lacks_records |= remote.start_offset > 0 || lacks_objects;
+            found.saved_ms = found
+                .saved_ms
+                .max(remote.extents.last().map_or(0, |it| it.uploaded_ms));
+            if heartbeats
+                .iter()
+                .any(|it| it.unsaved_ends.get(&folder) > Some(&remote.end_offset))
+            {
+                let synced_ms = remote.extents.last().map_or(0, |_| remote.synced_ms);
+                found.complete_to_ms = found.complete_to_ms.min(synced_ms);
+            }
+        }
+        restored.extend(had_records.then(|| (topic.name.clone(), found)));
+    }
+    restored
 }
 
 /// An export of a promoted mirror begins at these offsets, and would skip new records below them.

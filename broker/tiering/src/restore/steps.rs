@@ -11,6 +11,7 @@ use streamgauge_cluster::controller::decide::Placement;
 use streamgauge_cluster::controller::image::{Image, Topic};
 use streamgauge_cluster::controller::record::MetadataRecord;
 use streamgauge_cluster::controller::store_claim::{Epoch, Restore, StoreClaim};
+use streamgauge_config::remote::drill_dir;
 use streamgauge_config::{BrokerLayers, TopicConfig};
 use streamgauge_process::ids::to_base64;
 use streamgauge_process::{clock, logging};
@@ -21,12 +22,13 @@ use streamgauge_storage::log::{Log, LogConfig};
 use tokio::time::sleep;
 
 use super::choice::{PARTITIONS_AT_ONCE, choose};
+use super::drill;
 use super::log_writer::{Seed, blocking};
 use super::plan::Plan;
 use crate::epochs::{Fence, Marker, Markers};
 use crate::internal_topics::{Restored, rewrite_of};
-use crate::store::ConfiguredStore;
-use crate::{document, images};
+use crate::store::{self, Store};
+use crate::{document, heartbeat, images};
 
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
@@ -43,7 +45,7 @@ pub async fn run(node: &Node, disk: &Arc<dyn Disk>) {
     }
     let cluster_id = node.controller.read(|image| image.cluster_id().to_owned());
     logging::info!(%cluster_id, "restoring the cluster from the remote store");
-    let store = &ConfiguredStore::new(node.config.remote().store, cluster_id);
+    let store = &*store::open(&node.config, &cluster_id);
     let restorer = Restorer { node, disk, store };
     let (mut progress, mut changes) = (Progress::default(), node.controller.changes());
     let (mut pause, mut logged) = (PAUSE_MIN, None);
@@ -84,7 +86,7 @@ struct Progress {
 struct Restorer<'a> {
     node: &'a Node,
     disk: &'a Arc<dyn Disk>,
-    store: &'a ConfiguredStore,
+    store: &'a dyn Store,
 }
 
 impl Restorer<'_> {
@@ -130,11 +132,23 @@ impl Restorer<'_> {
         };
         let fence = Fence { store, epoch };
         fence.mark(Marker::Claimed).await?;
-        fence.check().await?;
-        let choice = choose(store).await?;
-        let choice = choice.ok_or("the store has no metadata of this cluster")?;
+        let lost = fence.check().await?.last_active();
+        let chosen = lost.zip(choose(store).await?);
+        let (lost, mut choice) = chosen.ok_or("the store has no metadata of this cluster")?;
+        if drill_dir(&node.config.settings).is_some() {
+            drill::copy_tails(store, &mut choice).await?;
+        }
+        let heartbeats = heartbeat::read(store, &heartbeat::folder_of(lost)).await?;
         let cluster = node.controller.read(Image::clone);
-        let body = Plan::new(choice, cluster, &placement, clock::now_ms())?.encode()?;
+        let body = Plan::new(
+            choice,
+            &heartbeats,
+            &node.config.settings,
+            cluster,
+            &placement,
+            clock::now_ms(),
+        )?
+        .encode()?;
         let prefix = format!("{}/plan", images::folder_of(epoch));
         let name = document::put(store, &prefix, body).await?;
         // Brokers may have begun with the plan of an earlier controller.

@@ -1,5 +1,7 @@
 //! The object store: S3, a compatible server, or a folder. Errors are texts for the operator.
 
+pub mod gated;
+pub mod overlay;
 mod s3;
 
 use std::ops::Range;
@@ -13,7 +15,8 @@ use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
 use object_store::{Error, ObjectStore, ObjectStoreExt};
-use streamgauge_config::remote::{StoreConfig, URL};
+use streamgauge_config::BrokerConfig;
+use streamgauge_config::remote::{StoreConfig, URL, drill_dir};
 use tokio::sync::OnceCell;
 
 /// For a download, and for each further part of a listing or a deletion.
@@ -48,6 +51,24 @@ pub trait Store: Send + Sync {
 
     /// An object that does not exist is no error.
     fn delete(&self, names: Vec<String>) -> Reply<'_, ()>;
+}
+
+/// The folder of a cluster as this broker may use it.
+pub fn open(config: &BrokerConfig, cluster_id: &str) -> Arc<dyn Store> {
+    let store = ConfiguredStore::new(config.remote().store, cluster_id.to_owned());
+    match drill_store(config, cluster_id) {
+        Some(upper) => Arc::new(overlay::Overlay {
+            lower: store,
+            upper,
+        }),
+        None => Arc::new(store),
+    }
+}
+
+/// What a drill has written.
+pub fn drill_store(config: &BrokerConfig, cluster_id: &str) -> Option<ConfiguredStore> {
+    let folder = StoreConfig::Folder(drill_dir(&config.settings)?);
+    Some(ConfiguredStore::new(Some(folder), cluster_id.to_owned()))
 }
 
 /// This cluster's part of the store in the broker's settings. It is opened by the first request, so
