@@ -55,9 +55,6 @@ impl Reader<'_> {
     }
 
     fn check_comments(&mut self, sql: &Text) {
-        if !sql.text.contains("//") {
-            return;
-        }
         let has_slash_comments = sql::with_dashes(&sql.text) != sql.text;
         (self.required).raise(Required::Level33.when(has_slash_comments));
         for warning in sql::comment_warnings(sql) {
