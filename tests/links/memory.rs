@@ -42,7 +42,7 @@ fn a_mirror_resumes_behind_a_record_of_250_mb() {
     let path = "/api/topics/t/records?offset=0";
     let (status, answer) = http::send(local.broker.http_address(), "GET", path, &[], b"");
     assert!(
-        status == 400 && answer.body.contains(SETTING),
+        status == 503 && answer.body.contains(SETTING),
         "{}",
         answer.body
     );

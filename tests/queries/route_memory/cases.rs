@@ -58,7 +58,7 @@ pub const CASES: &[(&str, Body, u16)] = &[
     ("GET /api/topics/wide/chart?top=50&points=2000&RANGE", Empty, 200),
     ("GET /api/topics/wide/panel?type=table&top=50&RANGE", Empty, 200),
     ("GET /api/topics/wide/window?start=FIRST&group=%7B%22g%22:0,%22ns%22:0%7D", Empty, 200),
-    ("GET /api/topics/wide/window/queries?column=c0&start=FIRST&end=FIRST0", Empty, 200),
+    ("GET /api/topics/wide/window/queries?column=c0&start=FIRST&end=FIRST0&group=%7B%22g%22:0,%22ns%22:0%7D", Empty, 200),
     ("GET /api/stream?watch=/api/topics/wide/results%3Flimit=10000", Empty, 200),
 
     ("POST /api/dashboards", Dashboard, 200),
@@ -120,6 +120,7 @@ pub const CASES: &[(&str, Body, u16)] = &[
     ("DELETE /config", Tree, 200),
     ("DELETE /config/s", Tree, 404),
     ("PUT /config", Tree, 422),
+    ("PUT /config", LargeTree, 503),
     ("PUT /config/s", Tree, 422),
     ("GET /mode", Empty, 200),
     ("GET /mode/s", Empty, 404),
@@ -153,8 +154,9 @@ pub enum Body {
     /// The most parameters.
     Form,
     Selectors,
-    /// The most JSON values.
+    /// The most JSON values that the budget allows, and the most that a body can have.
     Tree,
+    LargeTree,
     /// A member with one text, or with a list of them.
     Text(&'static str),
     Names(&'static str),
@@ -191,7 +193,8 @@ impl Body {
             Empty => String::new(),
             Form => fill("a&", BODY_BYTES),
             Selectors => numbered("match[]={a=~'#b{20000}'}&", BODY_BYTES),
-            Tree => format!("{{\"a\":[{}0]}}", fill("[0],", BODY_BYTES)),
+            Tree => format!("{{\"a\":[{}0]}}", fill("[0],", 300_000)),
+            LargeTree => format!("{{\"a\":[{}0]}}", fill("[0],", BODY_BYTES)),
             Text(member) => json!({ member: fill("x", BODY_BYTES) }).to_string(),
             Names(members) => format!("{{{members}:[{}\"a\"]}}", fill("\"a\",", BODY_BYTES)),
             Dashboard => declaration(format!(
@@ -260,7 +263,9 @@ fn numbered(part: &str, bytes: usize) -> String {
 }
 
 fn regexes() -> String {
-    let columns = numbered("  c#: regexp_extract(a, '#b{20000}')\n", 9_000);
+    let calls = ["b", "c", "d"].map(|it| format!("regexp_extract(a, '#{it}{{20000}}')"));
+    let column = format!("  c#: concat({})\n", calls.join(", "));
+    let columns = String::from_iter((0..100).map(|it| column.replace('#', &it.to_string())));
     format!("topic: r\nfrom: {{ topic: t }}\nselect:\n{columns}")
 }
 

@@ -7,7 +7,7 @@
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use streamgauge_protocol::memory::{BUDGET, Reservation, attach};
+use streamgauge_protocol::memory::{BUDGET, Reservation, Shortage, attach};
 use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -21,6 +21,9 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 const UNIT_BYTES: usize = 1 << 10;
 /// How much larger than its text a tree of JSON, YAML or SQL can be.
 const PARSED_PER_BYTE: usize = 200;
+/// What an array or an object takes in a tree, and what each of its values does.
+const CONTAINER_BYTES: usize = 640;
+const VALUE_BYTES: usize = 80;
 const PARAMETER_BYTES: usize = 128;
 /// A counted repetition such as `a{9999}` can compile to this much.
 const REPETITION_BYTES: usize = 1 << 20;
@@ -29,7 +32,8 @@ const REQUEST_BYTES_MAX: usize = 128 << 20;
 static TEXTS: LazyLock<Pool> = LazyLock::new(|| Pool::new(BUDGET.limit() / 16));
 static READS: LazyLock<Pool> = LazyLock::new(|| Pool::new(BUDGET.limit() / 8));
 /// A pool grants in order, so a large document must not wait in front of the charts.
-static DOCUMENTS: LazyLock<Pool> = LazyLock::new(|| Pool::new(BUDGET.limit() / 4));
+static DOCUMENTS: LazyLock<Pool> = LazyLock::new(|| Pool::new(BUDGET.limit() / DOCUMENTS_DIVISOR));
+const DOCUMENTS_DIVISOR: usize = 4;
 
 struct Pool {
     units_max: u32,
@@ -84,8 +88,23 @@ pub(crate) fn text_bytes(bytes: usize, parameters: usize) -> usize {
     2 * bytes + PARAMETER_BYTES * parameters
 }
 
+/// Refuses a body whose tree is larger than its pool. It would not fit even if it ran alone.
+fn check_tree_size(body: &[u8]) -> Result<(), Shortage> {
+    let sizes = body.iter().map(|byte| match byte {
+        b'[' | b'{' => CONTAINER_BYTES,
+        b',' | b':' => VALUE_BYTES,
+        _ => 0,
+    });
+    let (bytes, limit) = (sizes.sum::<usize>() * DOCUMENTS_DIVISOR, BUDGET.limit());
+    match bytes > limit {
+        true => Err(Shortage::TooLarge { bytes, limit }),
+        false => Ok(()),
+    }
+}
+
 /// Waits for the memory to parse and to answer a request.
 pub(crate) async fn admit(question: &Question) -> Result<Admitted, Problem> {
+    check_tree_size(&question.body).map_err(|it| Problem::unavailable(it.to_string()))?;
     let values = question
         .parameters
         .iter()
