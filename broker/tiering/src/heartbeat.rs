@@ -385,7 +385,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_broker_is_alive_while_it_starts_after_a_damaged_heartbeat() {
         let (store, folder) = (MemoryStore::claimed(), folder_of(FIRST_EPOCH));
-        store.insert(&format!("{folder}/a-b/a-7-0-5"), "trash".into());
+        store.insert(&format!("{folder}/a-b/a-7-0-8"), "not JSON".into());
         let (mut sender, gate) = (sender(&store, "b"), watch::Sender::new(Gate::Pending));
         let known = [Heartbeat::default()];
         let both = tokio::join!(sender.step(&gate), is_alive(&store, &folder, &known));

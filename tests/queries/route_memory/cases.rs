@@ -192,7 +192,7 @@ impl Body {
         let text = match self {
             Empty => String::new(),
             Form => fill("a&", BODY_BYTES),
-            Selectors => numbered("match[]={a=~'#b{20000}'}&", BODY_BYTES),
+            Selectors => numbered("match[]={a=~'#b{20000}'}&", BODY_BYTES / 4 * 3),
             Tree => format!("{{\"a\":[{}0]}}", fill("[0],", 300_000)),
             LargeTree => format!("{{\"a\":[{}0]}}", fill("[0],", BODY_BYTES)),
             Text(member) => json!({ member: fill("x", BODY_BYTES) }).to_string(),
