@@ -48,6 +48,9 @@ const RELOAD_BACKOFF: Duration = Duration::from_millis(10);
 const RELOAD_BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// A machine may panic on the same state again.
 const PANIC_BACKOFF: Duration = Duration::from_secs(1);
+/// Retry interval for loading a corrupt log. A replica is replaced only if a read finds the damage
+/// while the other replicas can go on without it.
+const CORRUPT_RELOAD_MS: i64 = 10_000;
 const TIMER_SLEEP_MS_MAX: i64 = 60_000;
 
 /// Settings that all coordinators of one kind share.
@@ -93,7 +96,11 @@ enum Phase<M> {
     /// An append failed. The outcome of all other appends in flight must be known before the log is
     /// read again.
     Draining,
-    /// The log belongs to another leader, or cannot be read.
+    /// The log is corrupt. Requests are refused until the next attempt to load it.
+    Corrupt {
+        reload_at_ms: i64,
+    },
+    /// The log belongs to another leader, or makes the machine panic.
     Deposed,
 }
 
@@ -183,7 +190,9 @@ impl<M: Machine> PartitionTask<M> {
         }
         let (phase, error_of_others) = match self.phase {
             // The log would cause the same panic again.
-            Phase::Loading(_) | Phase::Deposed => (Phase::Deposed, ErrorCode::NotCoordinator),
+            Phase::Loading(_) | Phase::Corrupt { .. } | Phase::Deposed => {
+                (Phase::Deposed, ErrorCode::NotCoordinator)
+            }
             Phase::Active(_) | Phase::Draining => {
                 (Phase::Draining, ErrorCode::CoordinatorLoadInProgress)
             }
@@ -196,6 +205,7 @@ impl<M: Machine> PartitionTask<M> {
     fn sleep(&self, room: bool) -> Option<Duration> {
         let timer = match &self.phase {
             Phase::Active(machine) if room => Some(machine.next_deadline()),
+            Phase::Corrupt { reload_at_ms } => Some(*reload_at_ms),
             _ => None,
         };
         let held = self.held.front().map(|held| held.deadline_ms);
@@ -223,7 +233,11 @@ impl<M: Machine> PartitionTask<M> {
             }
             Err(error) => {
                 logging::warn!(?error, "a {} could not load its partition", M::NAME);
-                self.phase = Phase::Deposed;
+                let reload_at_ms = self.clock.now_ms().saturating_add(CORRUPT_RELOAD_MS);
+                self.phase = match error {
+                    ErrorCode::CorruptMessage => Phase::Corrupt { reload_at_ms },
+                    _ => Phase::Deposed,
+                };
             }
         }
         let deferred = std::mem::take(&mut self.deferred);
@@ -247,7 +261,7 @@ impl<M: Machine> PartitionTask<M> {
                         .send(Err(ErrorCode::CoordinatorLoadInProgress));
                     continue;
                 }
-                Phase::Deposed => {
+                Phase::Corrupt { .. } | Phase::Deposed => {
                     let _ = envelope.answer.send(Err(ErrorCode::NotCoordinator));
                     continue;
                 }
@@ -271,6 +285,9 @@ impl<M: Machine> PartitionTask<M> {
     fn on_time(&mut self, room: bool) {
         let now_ms = self.clock.now_ms();
         self.expire_held(now_ms);
+        if matches!(self.phase, Phase::Corrupt { reload_at_ms } if reload_at_ms <= now_ms) {
+            return self.reload();
+        }
         if !room {
             return;
         }
@@ -407,9 +424,13 @@ impl<M: Machine> PartitionTask<M> {
 
     fn load_if_drained(&mut self) {
         if matches!(self.phase, Phase::Draining) && self.in_flight.is_empty() {
-            let load = load(self.log.clone(), self.machine.clone(), self.clock.clone());
-            self.phase = Phase::Loading(Box::pin(load));
+            self.reload();
         }
+    }
+
+    fn reload(&mut self) {
+        let load = load(self.log.clone(), self.machine.clone(), self.clock.clone());
+        self.phase = Phase::Loading(Box::pin(load));
     }
 
     fn release(&mut self, held: Held<M>) {

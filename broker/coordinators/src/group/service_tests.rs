@@ -826,6 +826,23 @@ async fn a_corrupt_log_is_not_served_and_does_not_hang() {
     assert_eq!(answer.error_code, ErrorCode::NotCoordinator.code());
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_corrupt_log_is_read_again_without_a_request() {
+    let log = MemoryLog::open();
+    log.batches().push(bytes::Bytes::from_static(&[0xff; 80]));
+    let config = GroupConfig {
+        offsets_topic_partitions: 1,
+        ..GroupConfig::default()
+    };
+    let clock = WallClock::start().of_coordinators();
+    let coordinator = GroupCoordinator::new(config, Arc::new(OneTopic), clock);
+    coordinator.become_leader(0, log.clone());
+    tokio::time::sleep(std::time::Duration::from_secs(25)).await;
+    log.batches().clear();
+    tokio::time::sleep(std::time::Duration::from_secs(10)).await;
+    assert_eq!(commit(&coordinator, 5).await, 0);
+}
+
 #[tokio::test]
 async fn a_large_commit_is_appended_in_bounded_batches_and_answered_once() {
     let log = MemoryLog::open();
