@@ -145,6 +145,50 @@ fn the_topic_of_an_application_is_taken_only_by_force_and_never_deleted() {
 }
 
 #[test]
+fn pruning_deletes_a_topic_only_if_its_job_wrote_all_records() {
+    let Some(mut desk) = Desk::open("apply-foreign", &[]) else {
+        return;
+    };
+    desk.produce("pay", r#"{"shop":"elm"}"#);
+    let await_row = |desk: &Desk, topic: &str, n: i32| {
+        let query = format!("SELECT * FROM {topic}");
+        let has_row = || {
+            desk.run_with(&["sql", &query], "")
+                .stdout
+                .contains(&n.to_string())
+        };
+        assert!(poll(TIME_MAX, || has_row().then_some(())).is_some());
+    };
+    let compute = |desk: &Desk, topic: &str, n: i32, flags: &str| {
+        desk.write(
+            &format!("{topic}.sql"),
+            &SHOPS.replace("count(*)", &format!("max({n})")),
+        );
+        desk.expect(&format!("apply -f {topic}.sql{flags}"), 0, &[]);
+        await_row(desk, topic, n);
+    };
+    desk.expect("topic create pure --partitions 3", 0, &[]);
+    desk.write("mixed.yaml", &minutes("mixed"));
+    desk.expect("apply -f mixed.yaml", 0, &[]);
+    compute(&desk, "pure", 701, "");
+    compute(&desk, "pure", 702, " --from earliest");
+    // The restart puts a block of clients' producer ids between those of the versions.
+    desk.0.kill_and_restart();
+    desk.produce("mixed", "of the application");
+    desk.expect("job reset mixed --from earliest", 0, &[]);
+    compute(&desk, "pure", 703, " --from earliest");
+
+    desk.write("m.yaml", &minutes("m"));
+    desk.expect(
+        "apply -f m.yaml --prune",
+        0,
+        &["mixed: detached", "pure: deleted"],
+    );
+    desk.expect("consume mixed --from-beginning -n 1", 0, &[]);
+    assert_eq!(desk.topics(), "m mixed pay");
+}
+
+#[test]
 fn a_detached_job_leaves_its_results_and_no_state() {
     let Some(mut desk) = Desk::open("apply-detach", &[]) else {
         return;

@@ -7,9 +7,7 @@ use streamgauge_protocol::error::ErrorCode;
 use super::node::Node;
 use crate::controller::command::Command;
 use crate::controller::decide::Refusal;
-
-/// Ids taken from the controller at once (`ProducerIdsBlock.PRODUCER_ID_BLOCK_SIZE`).
-const BLOCK_SIZE: i64 = 1000;
+use crate::controller::job_producers::BLOCK_SIZE;
 
 /// Gives out producer ids from blocks.
 #[derive(Default)]

@@ -17,6 +17,7 @@ use uuid::Uuid;
 use super::assignment::Moved;
 use super::gaps::Gap;
 use super::job_gaps::JobGaps;
+use super::job_producers;
 use super::legacy_jobs;
 use super::levels::{self, Format, Levels};
 use super::mirrors::Mirror;
@@ -349,9 +350,14 @@ impl Image {
             }
             MetadataRecord::Owner { topic_id, owner } => self.add(Piece::Owner { topic_id, owner }),
             MetadataRecord::JobVersions { topic_id, versions } => {
+                if let Some(ids) = job_producers::to_remember(self, topic_id) {
+                    Arc::make_mut(self.job_gaps.entry(topic_id).or_default()).producer_ids = ids;
+                }
                 self.add(Piece::JobVersions { topic_id, versions })
             }
-            MetadataRecord::JobGaps { topic_id, gaps } => {
+            MetadataRecord::JobGaps { topic_id, mut gaps } => {
+                gaps.producer_ids
+                    .clone_from(&self.job_gaps(topic_id).producer_ids);
                 self.add(Piece::JobGaps { topic_id, gaps })
             }
             MetadataRecord::Mirror { topic_id, mirror } => {

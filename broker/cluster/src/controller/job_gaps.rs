@@ -4,6 +4,8 @@
 //! kept here so that the warning outlives the version, and shows while the job does not run. It
 //! ends when somebody accepts the gap or resets the job.
 
+use std::ops::Range;
+
 use serde::{Deserialize, Serialize};
 use streamgauge_aggregator::combine::tally::Missed;
 use streamgauge_aggregator::version::VERSIONS_MAX;
@@ -23,6 +25,10 @@ pub struct JobGaps {
     first_version: u32,
     /// In the order of topic ids and partitions.
     sources: Vec<SourceGap>,
+    /// The [producer ids](super::job_producers) of past versions. Snapshots keep them here, because
+    /// the released type `Piece` cannot get a variant. Gap records do not change them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) producer_ids: Vec<Range<i64>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -75,7 +81,7 @@ impl JobGaps {
     pub fn after_reset(version: u32) -> JobGaps {
         JobGaps {
             first_version: version,
-            sources: Vec::new(),
+            ..JobGaps::default()
         }
     }
 

@@ -13,7 +13,7 @@
 //! | 30 | 4.3-IV0 | metadata snapshots, compaction, client metrics, security, witnesses, journals |
 //! | 31 | 4.4-IV0 | revised results, more formats and functions, result limits; KIP-848; links |
 //! | 32 | 4.4-IV1 | one planner; gaps, mirror prefixes, the metrics topic, tiering, share groups |
-//! | 33 | | `//` comments in the SQL of jobs; adopted topics, detached jobs, blocked resumes |
+//! | 33 | | `//` comments in the SQL of jobs; adopted topics, detached jobs, blocked resumes; the producer ids of past job versions |
 
 use std::collections::BTreeMap;
 

@@ -18,6 +18,7 @@ pub mod gaps;
 pub mod image;
 pub(crate) mod job_cleanup;
 pub mod job_gaps;
+pub mod job_producers;
 pub mod job_steps;
 mod legacy_jobs;
 pub mod levels;

@@ -6,6 +6,7 @@
 //! the derived topic's other settings.
 
 mod execute;
+mod foreign;
 mod plan;
 mod prune;
 

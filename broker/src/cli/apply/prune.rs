@@ -11,12 +11,12 @@ use streamgauge_jobs::declared::{Resources, scripts_in_directories};
 use streamgauge_operations::ask::names;
 use streamgauge_operations::dependents::Dependents;
 use streamgauge_operations::jobs;
-use streamgauge_operations::topics::StoredTopic;
+use streamgauge_operations::topics::{StoredTopic, retained_offsets};
 use streamgauge_protocol::messages::MetadataRequest;
 use streamgauge_security::Operation;
 
 use super::plan::{Action, Step};
-use super::{DiffArgs, Wanted};
+use super::{DiffArgs, Wanted, foreign};
 use crate::cli::error::CommandError;
 use crate::cli::life;
 use crate::cli::terminal::printable;
@@ -61,7 +61,7 @@ pub(super) async fn steps<'w>(
     }
     let mut steps = Vec::new();
     for topic in topics {
-        steps.push(job_step(client, topic).await?);
+        steps.push(job_step(client, args, topic).await?);
     }
     for name in boards {
         let subject = format!("dashboard {name}");
@@ -142,12 +142,24 @@ fn spare(
     Ok(spared)
 }
 
-async fn job_step<'w>(client: &mut Client, topic: String) -> Result<Step<'w>, CommandError> {
-    let is_adopted = StoredTopic::find(client, &topic)
-        .await?
-        .is_some_and(|it| it.is_adopted());
-    let (outcome, action, effect) = if is_adopted {
-        jobs::detach(client, &topic, true).await?;
+async fn job_step<'w>(
+    client: &mut Client,
+    args: &DiffArgs,
+    topic: String,
+) -> Result<Step<'w>, CommandError> {
+    let refusal = |reason: String| {
+        CommandError::Refused(format!(
+            "'{topic}' is not pruned, because it may have records of other producers, and \
+             {reason}; to delete the job with all records: streamgauge topic delete {topic}"
+        ))
+    };
+    let is_shared = is_shared(client, args, &topic)
+        .await
+        .map_err(|error| refusal(format!("the check has failed: {error}")))?;
+    let (outcome, action, effect) = if is_shared {
+        jobs::detach(client, &topic, true)
+            .await
+            .map_err(|error| refusal(format!("its job cannot be detached: {error}")))?;
         ("detached", Action::DetachJob, life::DETACHED.to_owned())
     } else {
         (
@@ -162,6 +174,22 @@ async fn job_step<'w>(client: &mut Client, topic: String) -> Result<Step<'w>, Co
         effects,
         ..Step::new(topic, outcome, action)
     })
+}
+
+/// Whether the topic is adopted, or has a record that is not known to be its job's.
+async fn is_shared(
+    client: &mut Client,
+    args: &DiffArgs,
+    topic: &str,
+) -> Result<bool, CommandError> {
+    let stored = StoredTopic::find(client, topic).await?;
+    if stored.is_some_and(|it| it.is_adopted()) {
+        return Ok(true);
+    }
+    if retained_offsets(client, topic).await? == 0 {
+        return Ok(false);
+    }
+    foreign::has_records(args.connect.connect_briefly().await?, topic).await
 }
 
 /// A deletion has no dry run, so this asks for the authorized operations (KIP-430).

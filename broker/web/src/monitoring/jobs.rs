@@ -1,6 +1,7 @@
 //! The aggregations of the cluster: what they do, and what holds them up.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use serde::Serialize;
@@ -11,6 +12,7 @@ use streamgauge_aggregator::health::Warning;
 use streamgauge_aggregator::plan::{EventTime, Plan};
 use streamgauge_cluster::controller::command::Command;
 use streamgauge_cluster::controller::job_gaps::JobGapChange;
+use streamgauge_cluster::controller::job_producers;
 use streamgauge_jobs::overview;
 use streamgauge_jobs::status::{JobState, JobStatus, JobSummary};
 use streamgauge_node::services::Broker;
@@ -103,6 +105,8 @@ struct DescribedJob {
     status: JobStatus,
     /// The user with whose rights the job runs.
     owner: Option<String>,
+    /// The producer ids of its past and current versions.
+    producer_ids: Vec<Range<i64>>,
     description: Option<String>,
     /// What the job computes from each record, by the names that the reasons of unreadable records
     /// have for it.
@@ -150,7 +154,12 @@ pub(super) async fn describe(broker: &Arc<Broker>, topic: &str) -> Result<Answer
         .node
         .controller
         .read(|image| Some(image.owner_of(image.topic(topic)?.topic_id)));
+    let producer_ids = broker
+        .node
+        .controller
+        .read(|image| Some(job_producers::of(image, image.topic(topic)?)));
     json(&DescribedJob {
+        producer_ids: producer_ids.unwrap_or_default(),
         owner: owner.map(|owner| owner.principal.to_string()),
         late_record: late_record(broker, &status).await,
         status,
