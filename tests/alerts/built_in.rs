@@ -4,11 +4,14 @@ use std::fs;
 use std::time::Duration;
 
 use serde_json::Value;
-use streamgauge_tests::broker::{Broker, Peer, free_port, only_streamgauge, streamgauge};
+use streamgauge_tests::broker::{
+    Broker, NO_DISK_ALERT, Peer, free_port, only_streamgauge, streamgauge,
+};
 use streamgauge_tests::http::{get, get_json};
 use streamgauge_tests::process::{poll, run};
 use streamgauge_tests::small_disk::{ballast, mount, unmount, where_disks_can_be_mounted};
 
+use super::hook::Hook;
 use super::pager::{Pager, TIME_MAX, wait_for_alerts, wait_until_told};
 use super::shop::run_on;
 
@@ -74,6 +77,79 @@ fn a_job_pages_near_its_limit_and_at_it_unless_it_is_silenced_or_paused() {
         error.as_str().map(str::to_owned)
     });
     assert!(failing.is_some_and(|error| error.contains("503")));
+}
+
+#[test]
+fn a_failing_receiver_is_reported_to_the_others_until_it_works_or_is_removed() {
+    if only_streamgauge("alerts") {
+        return;
+    }
+    let (ops, spare) = (Hook::start(), Hook::start());
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let write = |name: &str, text: &str| {
+        let file = directory.path().join(name);
+        fs::write(&file, text).expect("the file can be written");
+        file.display().to_string()
+    };
+    let receiver = |name: &str, hook: &Hook| {
+        let timing = "group_wait: 1ms, group_interval: 1ms, repeat_interval";
+        let (address, repeat) = (hook.address, if name == "ops" { "1s" } else { "1h" });
+        format!("  {name}: {{ webhook: 'http://{address}/secret', {timing}: {repeat} }}\n")
+    };
+    let only_spare = format!("receivers:\n{}", receiver("spare", &spare));
+    let both = format!(
+        "route: {{ receiver: ops }}\n{only_spare}{}",
+        receiver("ops", &ops)
+    );
+    let links = format!(
+        "links: {{ lost: {{ bootstrap.servers: '127.0.0.1:{}', mirror: [a], alert_after: 1s }} }}",
+        free_port()
+    );
+    let links = format!("streamgauge.links.file={}", write("links.yaml", &links));
+    let file = format!("alert.receivers.file={}", write("receivers.yaml", &both));
+    ops.set_down(true);
+    let settings = [
+        &file,
+        &links,
+        "streamgauge.alert.delay.ms=1000",
+        NO_DISK_ALERT,
+    ];
+    let _broker = Broker::start_with("built-in-receiver", &settings);
+    let expect = |status: &str| {
+        let message = spare.next();
+        assert_eq!(message["status"], status, "{message}");
+        let labels = &message["alerts"][0]["labels"];
+        assert_eq!(labels["alertname"], "ReceiverFailing");
+        assert_eq!(labels["receiver"], "ops");
+        assert!(!message.to_string().contains("secret"), "{message}");
+    };
+    expect("firing");
+    ops.set_down(false);
+    expect("resolved");
+    ops.set_down(true);
+    expect("firing");
+    write("receivers.yaml", &only_spare);
+    expect("resolved");
+}
+
+#[test]
+fn apply_warns_of_a_rule_that_would_notify_nobody() {
+    if only_streamgauge("alerts") {
+        return;
+    }
+    let pager = Pager::new(60_000);
+    let broker = Broker::start_with("notify-nobody", &pager.settings(&[]));
+    let rules = "---\ntopic: alerts\nfrom: { topic: counts }\nrules:\n\
+        - { alert: Few, expr: n < 1, labels: { team: 'a, b' } }\n\
+        - { alert: Many, expr: n > 9, notify: [ops] }\n";
+    let said = run_on(
+        &broker.bootstrap(),
+        &["apply", "-f", "-"],
+        &(job("counts") + rules),
+    )
+    .stderr;
+    assert!(said.contains("rule Few would notify nobody"), "{said}");
+    assert!(!said.contains("rule Many would"), "{said}");
 }
 
 #[test]

@@ -6,6 +6,7 @@ use serde::Serialize;
 use streamgauge_cluster::built_in_alert;
 
 use super::alert::{ALERT, ALERT_NAME, AlertId, Change};
+use super::built_in::failing_receiver;
 use super::due::NEVER;
 use super::matcher::{begins_with_label, is_name, refuse_several, with_double_quotes};
 use super::policy::{GroupBy, Manner, Policy};
@@ -172,6 +173,7 @@ impl State {
         });
         let receivers = Vec::from_iter(receivers);
         let no_receiver = match self.routing.has_route() {
+            _ if failing_receiver(change).is_some() => "there is no other receiver; add one",
             true => {
                 "the rule has no notify, and a route with only a receiver serves only built-in \
                  alerts; add `routes: []` to it"

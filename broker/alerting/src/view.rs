@@ -12,7 +12,7 @@ use streamgauge_cluster::built_in_alert::LINK_DOWN;
 use super::alert::bounds::LABEL_BYTES_MAX;
 use super::alert::{Change, NULL, digest};
 use super::blind::is_blind_alert;
-use super::built_in::is_brokers_own;
+use super::built_in::{failing_receiver, is_brokers_own};
 use super::template::IN_URL;
 
 pub(crate) const ALERTS: &str = "#/alerts";
@@ -40,6 +40,7 @@ pub fn fragment(change: &Change, now_ms: i64) -> String {
         return match (change.labels.get("job"), change.labels.get("link")) {
             (Some(job), _) => section("jobs", job),
             (_, Some(link)) if change.alert == LINK_DOWN => section("links", link),
+            _ if failing_receiver(change).is_some() => ALERTS.to_owned(),
             _ => "#/brokers".to_owned(),
         };
     }

@@ -1,12 +1,14 @@
-//! Warns of the receivers that declarations name and the broker's receivers file lacks.
+//! Warns of the receivers that declarations name and the broker's receivers file lacks, and of
+//! rules that would notify nobody.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde_json::Value;
-use streamgauge_aggregator::declaration::Declaration;
+use streamgauge_aggregator::declaration::{Declaration, Rule};
 use streamgauge_aggregator::diagnostic::did_you_mean;
 
+use super::alert_route::Recipients;
 use super::terminal::printable;
 use super::{ConnectArgs, ask};
 
@@ -53,6 +55,48 @@ impl Receivers {
             eprintln!("{}: warning: {}", declaration.topic, printable(&text));
         }
     }
+}
+
+/// The warnings of rules that would notify nobody. Rules about which the broker does not answer in
+/// time have none.
+pub(super) async fn unheard_rules(connect: &ConnectArgs, jobs: &[Declaration]) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if jobs.iter().all(|job| job.rules.is_empty()) {
+        return warnings;
+    }
+    let asking = async {
+        let mut client = connect.connect_briefly().await.ok()?;
+        for job in jobs {
+            for rule in &job.rules {
+                let answer =
+                    ask::call_with(&mut client, "GET", &route_target(job, rule), None).await;
+                let recipients = answer.ok().and_then(|it| ask::parse(&it).ok());
+                if let Some(reason) = recipients.and_then(Recipients::why_nobody) {
+                    let (topic, name) = (&job.topic, &rule.alert.text);
+                    warnings.push(format!(
+                        "{topic}: warning: rule {name} would notify nobody: {reason}"
+                    ));
+                }
+            }
+        }
+        Some(())
+    };
+    let _ = tokio::time::timeout(ASK_TIME_MAX, asking).await;
+    warnings
+}
+
+/// The request that previews the routing of a rule's alerts.
+fn route_target(job: &Declaration, rule: &Rule) -> String {
+    let labels = rule
+        .labels
+        .iter()
+        .map(|(name, value)| (name.as_str(), value));
+    let labels = labels.chain([("alertname", &rule.alert)]);
+    let labels = labels.map(|(name, value)| ("label", format!("{name}=\"{}\"", value.text)));
+    let notify = rule.notify.as_ref().unwrap_or(&job.notify);
+    let query = labels.chain(notify.iter().map(|name| ("notify", name.clone())));
+    let query = query.map(|(name, value)| format!("{name}={}", ask::encoded(&value)));
+    format!("/api/alerts/route?{}", Vec::from_iter(query).join("&"))
 }
 
 fn named_in(declaration: &Declaration) -> BTreeSet<&str> {

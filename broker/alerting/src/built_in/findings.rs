@@ -28,6 +28,16 @@ pub struct Observation {
     /// `None` if the observer reaches no majority: it may be the one that is cut off.
     pub workload: Option<Workload>,
     pub is_notifier_down: bool,
+    /// The receivers whose latest delivery has failed; `None` unless the observer is the notifier.
+    pub failing_receivers: Option<Vec<FailingReceiver>>,
+}
+
+#[derive(Debug)]
+pub struct FailingReceiver {
+    pub name: String,
+    pub error: String,
+    /// False if nothing is left to send, so that no attempt shows whether the failure lasts.
+    pub is_retried: bool,
 }
 
 #[derive(Debug)]
@@ -107,6 +117,10 @@ impl Findings {
                 findings.undecided.extend(kinds.map(|kind| (kind, None)));
             }
         }
+        match &seen.failing_receivers {
+            Some(failing) => failing.iter().for_each(|it| findings.check_receiver(it)),
+            None => findings.undecided.extend([(Kind::ReceiverFailing, None)]),
+        }
         if seen.is_notifier_down {
             let summary = format!(
                 "The alerts of rules and links are neither sent nor listed: {ALERT_STATE_TOPIC} \
@@ -163,6 +177,25 @@ impl Findings {
             let key = Key::new(Kind::RemoteStoreFailing, id);
             self.add(key, self.delay_ms, &summary);
         }
+    }
+
+    /// The summary has only the HTTP status of the error, whose text may quote a URL or a secret.
+    fn check_receiver(&mut self, receiver: &FailingReceiver) {
+        let name = &receiver.name;
+        if !receiver.is_retried {
+            return self.leave_undecided(Kind::ReceiverFailing, name);
+        }
+        let answer = receiver.error.strip_prefix("answered ");
+        let status = answer.and_then(|it| it.get(..3)?.parse::<u16>().ok());
+        let status = status.map_or_else(String::new, |it| format!(" with status {it}"));
+        let summary = format!(
+            "Notifications to receiver {name} keep failing{status}. See: streamgauge alert list"
+        );
+        self.add(
+            Key::new(Kind::ReceiverFailing, name),
+            self.delay_ms,
+            &summary,
+        );
     }
 
     /// A broker reports only what is lost or has lasted, so the alert does not wait.

@@ -41,11 +41,12 @@ pub(crate) enum Kind {
     NotifierDown,
     RemoteStoreFailing,
     DeadLettersFailing,
+    ReceiverFailing,
 }
 
 /// Each kind with its name, its severity, and the label that names its subject.
 #[rustfmt::skip]
-const KINDS: [(Kind, &str, &str, &str); 10] = [
+const KINDS: [(Kind, &str, &str, &str); 11] = [
     (Kind::BrokerDown, "BrokerDown", "critical", "broker"),
     (Kind::PartitionsOffline, "PartitionsOffline", "critical", "broker"),
     (Kind::PartitionsUnderReplicated, "PartitionsUnderReplicated", "warning", "broker"),
@@ -56,6 +57,7 @@ const KINDS: [(Kind, &str, &str, &str); 10] = [
     (Kind::NotifierDown, "NotifierDown", "critical", "topic"),
     (Kind::RemoteStoreFailing, "RemoteStoreFailing", "critical", "broker"),
     (Kind::DeadLettersFailing, "DeadLettersFailing", "critical", "broker"),
+    (Kind::ReceiverFailing, "ReceiverFailing", "critical", "receiver"),
 ];
 
 impl Kind {
@@ -106,4 +108,13 @@ impl Key {
 /// True for a built-in alert and `LinkDown`, but not for the alert of a rule with such a name.
 pub(crate) fn is_brokers_own(change: &Change) -> bool {
     change.source.is_empty() && (change.alert == LINK_DOWN || Kind::named(&change.alert).is_some())
+}
+
+/// The receiver that a `ReceiverFailing` alert is about; `None` for any other alert.
+pub(crate) fn failing_receiver(change: &Change) -> Option<&String> {
+    let kind = Kind::ReceiverFailing;
+    if change.alert != kind.name() || !is_brokers_own(change) {
+        return None;
+    }
+    change.labels.get(kind.subject_label())
 }

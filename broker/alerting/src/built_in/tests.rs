@@ -4,7 +4,7 @@ use proptest::prelude::*;
 use streamgauge_jobs::limits::LimitUse;
 use streamgauge_jobs::status::{JobState, JobStatus};
 
-use super::findings::{Broker, Findings, Observation, Workload};
+use super::findings::{Broker, FailingReceiver, Findings, Observation, Workload};
 use super::timers::Timers;
 use super::*;
 
@@ -68,6 +68,7 @@ fn healthy() -> Observation {
         brokers: brokers.collect(),
         workload: Some(Workload::default()),
         is_notifier_down: false,
+        failing_receivers: Some(Vec::new()),
     }
 }
 
@@ -232,6 +233,25 @@ fn a_dropped_dead_letter_fires_at_once_for_its_group() {
     assert!(run.firing[0].summary().contains(failure));
     assert_eq!(run.see(&with_broker(3, Broker::Up(None)), 60), NOTHING);
     assert_eq!(run.see(&healthy(), 60), ["-DeadLettersFailing 3"]);
+}
+
+#[test]
+fn a_receiver_fires_while_its_retries_fail_and_its_error_is_not_quoted() {
+    let failing = |is_retried| Observation {
+        failing_receivers: Some(vec![FailingReceiver {
+            name: "ops".to_owned(),
+            error: "answered 404 Not Found: no /secret".to_owned(),
+            is_retried,
+        }]),
+        ..healthy()
+    };
+    let mut run = Run::default();
+    assert_eq!(run.see(&failing(false), 120), NOTHING);
+    assert_eq!(run.see(&failing(true), 70), ["+ReceiverFailing ops"]);
+    let summary = run.firing[0].summary();
+    assert!(summary.contains("404") && !summary.contains("secret"));
+    assert_eq!(run.see(&failing(false), 120), NOTHING);
+    assert_eq!(run.see(&healthy(), 60), ["-ReceiverFailing ops"]);
 }
 
 #[test]

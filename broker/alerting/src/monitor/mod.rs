@@ -33,7 +33,7 @@ use streamgauge_transport::tls::Acceptor;
 use tokio::time::{sleep, timeout};
 
 use crate::alert::Change;
-use crate::built_in::findings::{Broker, Findings, Observation};
+use crate::built_in::findings::{Broker, FailingReceiver, Findings, Observation};
 use crate::built_in::timers::Timers;
 use crate::built_in::{self, Kind, Machine};
 use crate::machine::{Reply, Request};
@@ -206,7 +206,8 @@ impl Monitor<'_> {
         if has_standby && !self.hand_back(self.node.id()).await {
             return None;
         }
-        let findings = self.findings(brokers, false).await;
+        let failing = self.failing_receivers().await?;
+        let findings = self.findings(brokers, Some(failing), false).await;
         let records = built_in_records(self.notifier.commit(Request::BuiltIn).await?);
         let firing = firing(&records);
         let timers = self.as_leader.as_mut()?;
@@ -243,7 +244,7 @@ impl Monitor<'_> {
             self.notifier.shared().standby_broker = (!is_idle).then_some(chosen);
             return;
         }
-        let findings = self.findings(brokers, self.was_down).await;
+        let findings = self.findings(brokers, None, self.was_down).await;
         let records = match &standby {
             Some(standby) => built_in_records(standby.ask(Request::BuiltIn)),
             None => Vec::new(),
@@ -293,7 +294,28 @@ impl Monitor<'_> {
         true
     }
 
-    async fn findings(&self, brokers: &BTreeMap<i32, Peer>, is_notifier_down: bool) -> Findings {
+    /// `None` if the notifier does not answer.
+    async fn failing_receivers(&self) -> Option<Vec<FailingReceiver>> {
+        let Reply::Receivers(receivers) = self.notifier.commit(Request::Receivers).await? else {
+            return None;
+        };
+        let file = self.notifier.receivers();
+        let failing = receivers.into_iter().filter_map(|(name, health)| {
+            Some(FailingReceiver {
+                error: health.error.filter(|_| health.is_configured)?,
+                is_retried: health.waiting > 0 || file.heartbeats.contains_key(&name),
+                name,
+            })
+        });
+        Some(failing.collect())
+    }
+
+    async fn findings(
+        &self,
+        brokers: &BTreeMap<i32, Peer>,
+        failing_receivers: Option<Vec<FailingReceiver>>,
+        is_notifier_down: bool,
+    ) -> Findings {
         let brokers = brokers.iter().map(|(id, peer)| match peer {
             Peer::Down => (*id, Broker::Down),
             Peer::Older => (*id, Broker::Up(None)),
@@ -304,6 +326,7 @@ impl Monitor<'_> {
             brokers: brokers.collect(),
             workload: observe::workload(self.node, self.jobs).await,
             is_notifier_down,
+            failing_receivers,
         };
         Findings::of(&seen, self.delay_ms, clock::now_ms())
     }

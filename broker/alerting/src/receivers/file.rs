@@ -167,6 +167,12 @@ fn routing(file: &Entries, receivers: &Receivers, known: &Intervals) -> Result<R
         }
     }
     routing.inhibit_rules = inhibit_rules;
+    for (name, receiver) in &receivers.by_name {
+        // A receiver of heartbeats would take the alert for one.
+        if receiver.policy.manner != Manner::Discarded && !receivers.heartbeats.contains_key(name) {
+            routing.fallbacks.push(name.clone());
+        }
+    }
     Ok(routing)
 }
 

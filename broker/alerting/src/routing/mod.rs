@@ -23,6 +23,9 @@ pub struct Routing {
     serves_rules: bool,
     by_id: BTreeMap<String, Arc<Route>>,
     pub inhibit_rules: Vec<InhibitRule>,
+    /// The receivers that get `ReceiverFailing` whatever the routes say, since those may lead only
+    /// to receivers that fail.
+    pub fallbacks: Vec<String>,
 }
 
 /// A node of the routing tree, with what it inherits.
@@ -57,7 +60,7 @@ pub struct Timing {
 #[derive(Debug, Clone, Copy)]
 pub struct Destination<'r> {
     pub receiver: &'r str,
-    /// `None` if the alert's rule names the receiver.
+    /// `None` if the alert's rule names the receiver, and for a fallback.
     pub route: Option<&'r Route>,
 }
 
@@ -74,6 +77,7 @@ impl Routing {
             serves_rules,
             by_id,
             inhibit_rules: Vec::new(),
+            fallbacks: Vec::new(),
         }
     }
 
@@ -103,8 +107,17 @@ impl Routing {
         routes.retain(|route| !change.notify.contains(&route.receiver));
         let named = change.notify.iter().map(|receiver| (receiver, None));
         let routed = routes.into_iter().map(|it| (&it.receiver, Some(it)));
-        let all = named.chain(routed);
-        all.map(|(receiver, route)| Destination { receiver, route })
+        let mut all = Vec::from_iter(named.chain(routed));
+        if let Some(failing) = built_in::failing_receiver(change) {
+            for fallback in &self.fallbacks {
+                if all.iter().all(|(receiver, _)| *receiver != fallback) {
+                    all.push((fallback, None));
+                }
+            }
+            all.retain(|(receiver, _)| *receiver != failing);
+        }
+        all.into_iter()
+            .map(|(receiver, route)| Destination { receiver, route })
             .collect()
     }
 }

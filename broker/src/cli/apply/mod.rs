@@ -21,7 +21,7 @@ use streamgauge_jobs::declaration_files::Depth;
 use streamgauge_jobs::declared::Resources;
 
 use super::error::CommandError;
-use super::receivers::Receivers;
+use super::receivers::{Receivers, unheard_rules};
 use super::recompute::Advice;
 use super::statement::StatementArgs;
 use super::terminal::{print, printable};
@@ -149,6 +149,7 @@ pub(super) async fn run(
     let mut client = connect.connect_briefly().await?;
     // Asked first, since the first alert topic starts the notifier, which then does not answer yet.
     let receivers = Receivers::look_up(connect, declarations).await;
+    let unheard = unheard_rules(connect, declarations).await;
     let steps = plan::steps(&mut client, args, &wanted).await?;
     let mut jobs = late::Jobs::new(*dry_run);
     for step in &steps {
@@ -162,6 +163,9 @@ pub(super) async fn run(
     match dry_run {
         true => steps.iter().try_for_each(print_dry_run)?,
         false => execute::run(&mut client, &steps).await?,
+    }
+    for warning in unheard {
+        eprintln!("{}", printable(&warning));
     }
     // Last, since one declaration's topic may be another's source.
     for job in declarations {
