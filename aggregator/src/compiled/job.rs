@@ -70,6 +70,22 @@ pub trait Job {
     /// whole life of a job, because merge must judge a replay as it did the first time.
     fn allowed_lateness_ms(&self) -> i64;
 
+    /// True if closed windows are kept down to a floor, which combine sets. The floor then takes
+    /// the place of [`Job::late_at`]. The same for the whole life of a job.
+    fn has_floor(&self) -> bool {
+        false
+    }
+
+    /// False if the floor follows the watermark, so that all state counts towards the limits.
+    fn keeps_closed_windows(&self) -> bool {
+        self.has_floor()
+    }
+
+    /// True if no record moves the watermark past the broker's clock.
+    fn caps_watermark_at_clock(&self) -> bool {
+        false
+    }
+
     /// When results of open windows are reported.
     fn emission(&self) -> Emission {
         Emission::OnClose

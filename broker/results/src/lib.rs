@@ -28,6 +28,8 @@ pub mod list;
 
 pub mod watched;
 
+mod revisions;
+
 mod compiled;
 
 mod batches;
@@ -126,6 +128,7 @@ pub struct Results {
     topics: Mutex<HashMap<String, Arc<Compiled>>>,
     tables: Arc<Mutex<Tables>>,
     histories: history::Histories,
+    revisions: Arc<revisions::RevisionIndex>,
     listings: Semaphore,
     queries: Arc<Semaphore>,
     /// [`BYTES_MAX`], unless a single table would then take much of the working memory.
@@ -186,6 +189,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 impl Results {
     pub fn new(cluster: Arc<dyn JobCluster>) -> Results {
         Results {
+            revisions: Arc::default(),
             cluster,
             topics: Mutex::default(),
             tables: Arc::default(),
@@ -346,7 +350,13 @@ impl Results {
         let watched = tables.current(key, topic).unwrap_or_else(|| {
             let until = key.past.map(|(_, until)| until);
             let packing = is_packed.then(|| self.packing.clone());
-            Watched::new(Arc::clone(topic), &*self.cluster, until, packing)
+            Watched::new(
+                Arc::clone(topic),
+                &*self.cluster,
+                Arc::clone(&self.revisions),
+                until,
+                packing,
+            )
         });
         tables.note(key, &watched);
         if !std::mem::replace(&mut tables.is_swept, true) {

@@ -12,6 +12,7 @@ use super::batches::read_results;
 use super::filter::GroupFilter;
 use super::page::Page;
 pub use super::page::{Order, Place};
+use super::revisions::RevisionIndex;
 use super::topic::ResultTopic;
 use super::{Results, ResultsError};
 use streamgauge_jobs::log::LogError;
@@ -23,7 +24,7 @@ pub(super) const PAGE_BYTES_MAX: usize = 8 << 20;
 const RECORDS_MAX: i64 = 500_000;
 /// Backwards, the log is read in pieces of about this many results at most.
 const PIECE_RECORDS_MAX: i64 = 20_000;
-const READ_BYTES_MAX: usize = 256 * 1024;
+
 /// The size of the pages that find an extent. Their first results may have been deleted.
 const EXTENT_RESULTS: usize = 20;
 /// The first piece of a topic with sessions.
@@ -119,6 +120,7 @@ impl Results {
         let listing = Listing {
             page: Page::new(question.order, place, question.results_max, PAGE_BYTES_MAX),
             logs: topic.logs(&*self.cluster),
+            revisions: &self.revisions,
             reader: ResultReader::new(&topic.plan),
             topic,
             question,
@@ -134,6 +136,7 @@ struct Listing<'t> {
     topic: &'t ResultTopic,
     question: ListQuestion,
     logs: Vec<PartitionReader>,
+    revisions: &'t RevisionIndex,
     reader: ResultReader,
     page: Page,
 }
@@ -145,6 +148,11 @@ impl Listing<'_> {
         let (after_ms, until_ms) = (self.question.after_ms, self.question.until_ms);
         let first = self.offsets_at(after_ms).await?;
         let mut ends = self.ends(until_ms).await?;
+        // Most chunks after the first results are skipped, so they do not count as read.
+        let mut counted_to = match self.topic.has_distant_revisions() {
+            true => self.offsets_at(until_ms).await?,
+            false => ends.clone(),
+        };
         let mut from_ms = match until_ms {
             i64::MAX => self.last_time(&ends).await?,
             until_ms => until_ms,
@@ -157,7 +165,7 @@ impl Listing<'_> {
             let begins = self.offsets_at(begin_ms).await?;
             let records: i64 = begins
                 .iter()
-                .zip(&ends)
+                .zip(&counted_to)
                 .map(|(from, to)| (to - from).max(0))
                 .sum();
             if records > PIECE_RECORDS_MAX && length_ms > 1 {
@@ -178,7 +186,7 @@ impl Listing<'_> {
                 self.page.cut(Place::new(Order::NewestFirst, begin_ms, ""));
                 return Ok(self.page);
             }
-            (from_ms, ends) = (begin_ms, begins);
+            (from_ms, counted_to, ends) = (begin_ms, begins.clone(), begins);
             let growth = if records == 0 { 16 } else { 4 };
             if records < PIECE_RECORDS_MAX / growth {
                 length_ms = length_ms.saturating_mul(growth);
@@ -234,14 +242,17 @@ impl Listing<'_> {
             if read > RECORDS_MAX && reading.time_ms > after_ms && !reading.knows_end {
                 self.page
                     .cut(Place::new(Order::OldestFirst, reading.time_ms, ""));
-                return Ok(self.page);
+                // The page still needs its revisions.
+                continue;
             }
             let (next_offset, time_ms) = self.read_piece(partition, reading.next_offset).await?;
             if next_offset <= reading.next_offset {
                 reading.end_offset = next_offset;
                 continue;
             }
-            read += next_offset - reading.next_offset;
+            if time_ms > i64::MIN {
+                read += next_offset - reading.next_offset;
+            }
             reading.next_offset = next_offset;
             reading.time_ms = reading.time_ms.max(time_ms);
         }
@@ -302,7 +313,15 @@ impl Listing<'_> {
         let Some(log) = self.logs.get(partition) else {
             return Ok((offset, i64::MIN));
         };
-        let chunk = log.read(offset, READ_BYTES_MAX).await;
+        let of_page = self
+            .page
+            .end_time()
+            .filter(|_| self.question.order == Order::OldestFirst);
+        let until_ms = of_page.unwrap_or(self.question.until_ms);
+        let chunk = self
+            .revisions
+            .read(self.topic, (partition, log), offset, until_ms)
+            .await;
         let chunk = chunk.map_err(|error| self.unreadable(partition, error))?;
         let Listing {
             question,

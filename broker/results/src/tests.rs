@@ -302,3 +302,38 @@ async fn expressions_read_the_topics_that_they_name() {
     };
     assert_eq!(series[0].values, [Some(2.0)]);
 }
+
+#[tokio::test]
+async fn a_revision_is_found_after_any_number_of_later_windows() {
+    let world = World::new(1);
+    world
+        .cluster
+        .alter("sums", &DECLARATION.replace("3m", "auto"));
+    for from in (0..6_000).step_by(500) {
+        world.write(
+            0,
+            &Vec::from_iter((from..from + 500).map(|minute| ("a", minute, Some(1)))),
+        );
+    }
+    world.write(
+        0,
+        &[("a", 6_000, Some(1)), ("a", 2, Some(7)), ("a", 3, None)],
+    );
+    assert_eq!(world.table(1, 3, 6_001).await[&("a".to_owned(), 2)], 7.0);
+    let topic = world.results.topic("sums").unwrap();
+    for order in [Order::NewestFirst, Order::OldestFirst] {
+        let question = ListQuestion {
+            after_ms: T0 + MINUTE,
+            until_ms: T0 + 3 * MINUTE,
+            order,
+            results_max: 5,
+            place: None,
+            filter: GroupFilter::default(),
+        };
+        let results = world.results.list(&topic, question).await.unwrap().results;
+        assert!(
+            matches!(&results[..], [only] if only.ends_with(b":7}")),
+            "{results:?}"
+        );
+    }
+}

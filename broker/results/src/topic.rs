@@ -180,6 +180,12 @@ impl ResultTopic {
             .collect()
     }
 
+    /// True if the result of a window may be replaced after any number of later ones.
+    pub(super) fn has_distant_revisions(&self) -> bool {
+        let is_recomputed = self.derived.versions.has_recomputed && !self.plan.is_series_view();
+        !self.is_table() && (self.plan.revises_closed_windows() || is_recomputed)
+    }
+
     /// The offset at which the results end whose windows end at or before `until`, with their
     /// revisions. These may follow the results of later windows.
     pub(super) async fn end_with_revisions(
@@ -187,6 +193,9 @@ impl ResultTopic {
         log: &PartitionReader,
         until: i64,
     ) -> Result<i64, LogError> {
+        if self.has_distant_revisions() {
+            return log.offset_at(i64::MAX).await;
+        }
         let first_later = log.offset_at(until).await?;
         // A task may be any length of time behind the others that write to its partition.
         let versions = &self.derived.versions;

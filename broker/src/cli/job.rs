@@ -221,6 +221,15 @@ fn description(job: &JobStatus) -> String {
             line("tasks", &tasks);
         }
         line("open windows", &windows.to_string());
+        let closed = merges().filter_map(|merge| merge.progress.closed_bytes);
+        if let Some(bytes) = closed.reduce(usize::saturating_add) {
+            line("closed windows", &format!("{bytes} bytes"));
+            let floor = merges().filter_map(|merge| merge.progress.floor_ms).max();
+            line(
+                "floor",
+                &floor.map_or("none; records of any age count".to_owned(), time_text),
+            );
+        }
         line("groups", &groups.to_string());
         line("state", &format!("{bytes} bytes"));
         let on_disk: usize = merges().map(|merge| merge.disk_bytes()).sum();

@@ -13,6 +13,8 @@ use crate::windowing::window::Window;
 
 /// How many stretches of time are kept of a group. They take 32 KB.
 const RUNS_MAX: usize = 1_000;
+/// The same if no time bounds the revisions, so that each group may reach the limit.
+const UNTIMED_RUNS_MAX: usize = 64;
 
 /// What each rule says of a window, in two bits a rule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,6 +37,12 @@ impl Verdicts {
             Verdict::Unknown => 3,
         };
         self.0 = self.0 & !(3 << (2 * rule)) | bits << (2 * rule);
+    }
+
+    /// The same, with [`Verdict::Over`] in place of each [`Verdict::Holds`].
+    pub fn without_holds(self) -> Verdicts {
+        const HIGH_BITS: u128 = u128::MAX / 3 * 2;
+        Verdicts(self.0 & !(HIGH_BITS & !(self.0 << 1)))
     }
 
     /// Encoding: wide.
@@ -159,8 +167,22 @@ impl History {
     }
 
     /// True if there are more stretches than are kept.
-    pub fn is_too_long(&self) -> bool {
-        self.runs.len() > RUNS_MAX
+    pub fn is_too_long(&self, has_group_time: bool) -> bool {
+        self.runs.len()
+            > if has_group_time {
+                UNTIMED_RUNS_MAX
+            } else {
+                RUNS_MAX
+            }
+    }
+
+    /// Drops the windows that end after this time.
+    pub fn truncate(&mut self, to_ms: i64) {
+        let at = self.runs.partition_point(|run| run.to_ms < to_ms);
+        self.runs.truncate(at + usize::from(to_ms > self.from_ms));
+        if let Some(last) = self.runs.back_mut() {
+            last.to_ms = last.to_ms.min(to_ms);
+        }
     }
 
     fn position(&self, window: Window) -> usize {

@@ -121,9 +121,68 @@ impl Judge {
             }
             self.has_failed = sight.has_failure;
         });
-        while self.history.is_too_long() {
+        while self.history.is_too_long(rules.has_group_time()) {
             self.settle_next(rules, i64::MAX);
             self.fixed_to = Some(self.history.begin_ms());
+        }
+    }
+
+    pub(crate) fn has_judged(&self, window: Window) -> bool {
+        self.judged_to >= Some(window.end())
+    }
+
+    /// True if a condition has held in a window that can be revised.
+    pub(crate) fn has_held(&self) -> bool {
+        self.fixed_to.is_some() || self.history.runs().any(|(_, it)| it != it.without_holds())
+    }
+
+    /// The verdicts on a window that has been evaluated.
+    pub(super) fn verdicts(&self, window: Window) -> Verdicts {
+        self.history.verdicts(window)
+    }
+
+    /// The verdicts that [`Judge::judge`] would reach.
+    pub(super) fn preview(
+        &self,
+        rules: &Rules,
+        group: &[u8],
+        window: Window,
+        result: Option<&str>,
+    ) -> Verdicts {
+        look(
+            rules,
+            group,
+            window,
+            result,
+            &self.usuals(rules, window),
+            |_, verdicts| verdicts,
+        )
+    }
+
+    /// True if these verdicts on the next window would change the phase of an alert.
+    pub(super) fn would_change(&self, rules: &Rules, window: Window, verdicts: Verdicts) -> bool {
+        let mut alerts = rules.iter().zip(&self.alerts).enumerate();
+        alerts.any(|(at, (rule, alert))| {
+            alert
+                .now
+                .after(rule.patience, window, verdicts.get(at))
+                .phase
+                != alert.told.phase
+        })
+    }
+
+    /// Takes back the verdicts on a window after the last result, and on all later windows. The
+    /// next evaluation reports the difference.
+    pub(super) fn withdraw_silence(&mut self, rules: &Rules, from: Window) {
+        if !self.has_judged(from) {
+            return;
+        }
+        // Settled verdicts cannot be taken back, but the group must be evaluated from here on.
+        self.fixed_to = self.fixed_to.map(|it| it.min(from.start()));
+        self.history.truncate(from.start());
+        (self.judged_to, self.asleep) = (Some(from.start()), None);
+        for (at, (rule, alert)) in rules.iter().zip(&mut self.alerts).enumerate() {
+            alert.now = Course::of(&self.history, &rules.windows, rule, at, alert.settled).last;
         }
     }
 
@@ -354,6 +413,11 @@ impl Judge {
             && window.end() <= known_ms
         {
             let of_silence = look(rules, group, window, None, &[], |_, verdicts| verdicts);
+            // The results in between may be on their way, or older than the rules.
+            let of_silence = match rules.has_group_time() {
+                true => of_silence.without_holds(),
+                false => of_silence,
+            };
             let span = match reads_window {
                 true if runs.len() > EARLIER_MAX => return false,
                 true => window,

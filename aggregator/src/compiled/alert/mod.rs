@@ -32,6 +32,7 @@ mod simultaneous;
 mod state;
 mod table;
 mod template;
+mod timing;
 
 use std::collections::BTreeMap;
 
@@ -56,6 +57,9 @@ pub use judge::{Judge, Said};
 pub use rule::{Limit, Rule, rule_title};
 pub use state::{AlertState, Patience, Phase, Verdict};
 pub(crate) use table::RowAlerts;
+#[doc(hidden)]
+pub use timing::BatchTimes;
+pub(crate) use timing::{Target, Timing};
 
 /// For how many windows a silent group is judged, unless the declaration says for how long.
 const FORGET_WINDOWS: i64 = 10;
@@ -196,6 +200,16 @@ impl Rules {
 
     pub fn iter(&self) -> impl Iterator<Item = &Rule> {
         self.rules.iter()
+    }
+
+    /// True if each group is evaluated in its own time, and no result is late. The source has
+    /// `allowed_lateness: auto` then.
+    pub fn has_group_time(&self) -> bool {
+        let source = &self.source;
+        source.revises_closed_windows()
+            && !source.writes_table()
+            && !source.has_irregular_rows()
+            && !matches!(source.window, WindowAssigner::Session(_))
     }
 
     /// True if the rules are evaluated on the current rows of a table, not on windows.

@@ -76,6 +76,7 @@ impl Plan {
             latest: None,
             has_periodic_watermarks: false,
             declares_disorder: false,
+            auto_lateness: None,
             tree: None,
             stages: None,
             series: None,

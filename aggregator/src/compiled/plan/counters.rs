@@ -5,10 +5,7 @@ use crate::compiled::tree::{Aggregate, Kind, Tree};
 use crate::formats::decode::PathStep;
 use crate::query::expression::{COMMON_POINT_FIELDS, Node, POINT_FIELDS, Parameter};
 use crate::query::logical::{Firing, WINDOW_COLUMNS};
-use crate::windowing::accumulator::counter::{HORIZON_MS_MIN, horizon_ms};
-
-/// A little more than the distance of hourly readings.
-const LOOK_BACK_MS_MIN: i64 = 65 * 60_000;
+use crate::windowing::accumulator::counter::{horizon_ms, look_back_ms};
 
 impl Plan {
     /// How long before its first window a new version of the job begins to read, to find the last
@@ -103,9 +100,7 @@ impl Tree {
         let windows = self.counters().filter_map(|it| it.windows.as_ref());
         let reach_ms = windows.map(|windows| windows.reach_ms()).max();
         let reach_ms = reach_ms.filter(|_| !self.has_legacy_planner);
-        reach_ms.map_or(0, |reach_ms| {
-            (reach_ms.saturating_mul(2)).clamp(LOOK_BACK_MS_MIN, HORIZON_MS_MIN)
-        })
+        reach_ms.map_or(0, look_back_ms)
     }
 
     pub(super) fn has_counters(&self) -> bool {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use streamgauge_protocol::batch::RecordRef;
 
+use super::AutoLateness;
 use super::{Arguments, Latest, Plan};
 use crate::compiled::alert::Rules;
 use crate::compiled::flow::{self, Flow, Sink, split_source};
@@ -103,6 +104,25 @@ impl Job for Plan {
 
     fn allowed_lateness_ms(&self) -> i64 {
         self.allowed_lateness_ms
+    }
+
+    fn has_floor(&self) -> bool {
+        self.auto_lateness.is_some()
+    }
+
+    fn keeps_closed_windows(&self) -> bool {
+        match self.auto_lateness {
+            Some(AutoLateness::Declared) => true,
+            // A rollup cannot count its open state apart from the closed.
+            Some(AutoLateness::Default) => {
+                self.latest.is_none() || self.limits == Default::default()
+            }
+            Some(AutoLateness::Withdrawn) | None => false,
+        }
+    }
+
+    fn caps_watermark_at_clock(&self) -> bool {
+        self.auto_lateness == Some(AutoLateness::Declared)
     }
 
     fn max_ahead_ms(&self) -> i64 {

@@ -12,6 +12,7 @@
 mod aggregation;
 pub(crate) mod alerts;
 mod arguments;
+mod auto_lateness;
 #[path = "../../legacy/chain/plan.rs"]
 mod chain;
 mod columns;
@@ -53,6 +54,7 @@ use crate::windowing::window::WindowAssigner;
 
 pub(crate) use aggregation::Aggregation;
 pub(crate) use arguments::Arguments;
+pub(crate) use auto_lateness::AutoLateness;
 pub(crate) use folding::{Folding, Readings};
 pub(crate) use history::PlainTime;
 pub(crate) use series::{FindJob, SeriesView};
@@ -90,6 +92,8 @@ pub struct Plan {
     pub idle_timeout_ms: i64,
     pub max_ahead_ms: i64,
     pub allowed_lateness_ms: i64,
+    /// With `auto`, `allowed_lateness_ms` is 0, because nothing waits for late records.
+    pub(crate) auto_lateness: Option<AutoLateness>,
     pub emission: Emission,
     /// See [`super::job::Job::forget_after_ms`].
     pub forget_after_ms: Option<i64>,
@@ -198,6 +202,7 @@ impl Plan {
             idle_timeout_ms: declaration.time.idle_timeout_ms,
             max_ahead_ms: declaration.time.max_ahead_ms,
             allowed_lateness_ms: declaration.allowed_lateness_ms,
+            auto_lateness: None,
             emission: declaration.emit,
             forget_after_ms: declaration
                 .reports_empty

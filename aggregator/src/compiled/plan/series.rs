@@ -29,6 +29,8 @@ pub(crate) type FindJob<'f> = &'f dyn Fn(&str) -> Option<Declaration>;
 pub(crate) struct SeriesView {
     series: Series,
     finality: Finality,
+    /// True if an earlier job has `allowed_lateness: auto`.
+    pub(super) has_auto_upstream: bool,
     /// The declarations of the earlier jobs from which the series were derived, by topic.
     pub upstream: BTreeMap<String, String>,
 }
@@ -68,6 +70,7 @@ struct Chain<'f> {
     early: Cell<Option<Emission>>,
     /// True if an earlier job waits until windows are final.
     waits_until_final: Cell<bool>,
+    has_auto_lateness: Cell<bool>,
     /// How far the earlier jobs hold the watermark behind their records.
     delay_ms: Cell<i64>,
 }
@@ -85,6 +88,7 @@ impl Plan {
             declarations: RefCell::default(),
             early: Cell::new(None),
             waits_until_final: Cell::new(false),
+            has_auto_lateness: Cell::new(false),
             delay_ms: Cell::new(0),
         };
         let view = chain.series(&self, job).and_then(|it| self.view(it, chain));
@@ -140,6 +144,7 @@ impl Plan {
             series: Some(Arc::new(SeriesView {
                 series,
                 finality,
+                has_auto_upstream: chain.has_auto_lateness.get(),
                 upstream: chain.declarations.into_inner(),
             })),
             ..self
@@ -299,6 +304,8 @@ impl Chain<'_> {
         }
         self.waits_until_final
             .set(self.waits_until_final.get() || plan.waits_until_final());
+        self.has_auto_lateness
+            .update(|has| has || plan.auto_lateness.is_some());
         let delays_ms = [plan.max_out_of_orderness_ms, plan.allowed_lateness_ms];
         self.delay_ms.set(
             delays_ms

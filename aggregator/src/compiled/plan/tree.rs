@@ -114,8 +114,14 @@ impl Plan {
             lines.push("changed in place".to_owned());
         }
         lines.extend(tree.rewrite_ms.map(|_| "forget_after rewrites".to_owned()));
-        plan.state_text = lines.join("\n");
         plan.tree = Some(Arc::new(tree));
+        plan.choose_lateness(declaration)
+            .map_err(|reason| formats::mistake(declaration, "allowed_lateness", &reason))?;
+        lines.extend(
+            plan.auto_lateness
+                .map(|_| "allowed_lateness auto".to_owned()),
+        );
+        plan.state_text = lines.join("\n");
         Ok(plan)
     }
 
@@ -148,7 +154,8 @@ impl Plan {
             ..declaration.clone()
         };
         let text = state_text(&declaration, &logical, tree);
-        Some(format!("{text}\n{:?}", self.omitted_bounds))
+        let is_auto = self.auto_lateness.is_some();
+        Some(format!("{text}\n{:?} {is_auto}", self.omitted_bounds))
     }
 
     /// True if a result can depend on a record of any age. No other version can then take over

@@ -107,7 +107,15 @@ impl<J: Job> Combiner<J> {
                 ..Tally::default()
             };
             if source.tally != uncounted {
-                let tally = std::mem::take(&mut source.tally);
+                let mut tally = std::mem::take(&mut source.tally);
+                // A digest tells only its watermark, and its record that is furthest ahead.
+                let by_watermark = source
+                    .own_watermark()
+                    .saturating_add(self.job.max_out_of_orderness_ms() + 1);
+                let ahead_ms = tally.disorder.ahead.map(|it| it.event_time_ms);
+                tally.newest_ms = Some(by_watermark.max(source.newest_ms))
+                    .max(ahead_ms)
+                    .filter(|it| *it > i64::MIN / 2);
                 let place = Place::Input(split_source(*partition).0);
                 let passage = self.counters.observed.passages.entry(place).or_default();
                 passage.kept += tally.sent;

@@ -50,6 +50,8 @@ pub struct DigestStart {
     counts: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     lookups: Option<LookupStart>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    floor: Option<i64>,
 }
 
 impl DigestStart {
@@ -133,6 +135,7 @@ impl<J: Job> Digester<J> {
         };
         let mut combiner = Combiner::new(job, config);
         combiner.set_scope(start.scope);
+        combiner.floor = start.floor;
         for (partition, from) in start.sources {
             combiner.assign_source(partition, 0, from.offset, 0);
             if let Some(source) = combiner.sources.get_mut(&partition) {
@@ -264,6 +267,7 @@ impl<J: Job> Combiner<J> {
             observes: true,
             counts: true,
             lookups: self.lookup_start(partitions),
+            floor: self.floor,
         }
     }
 
@@ -288,6 +292,7 @@ impl<J: Job> Combiner<J> {
         now_ms: i64,
     ) -> Result<bool, CombineError> {
         let fits = digest.shares.len() == self.internals.len()
+            && start.floor == self.floor
             && digest
                 .runs
                 .iter()

@@ -2,6 +2,7 @@
 //! passed on, but results do.
 
 use super::Combiner;
+use super::flush::crosses_pane_end;
 use super::pending::PendingRows;
 use crate::compiled::job::Job;
 use crate::windowing::emission::Emission;
@@ -42,7 +43,11 @@ impl<J: Job> Combiner<J> {
             };
             let awaited = internal.awaited.filter(|time| *time > reached);
             let end = awaited.map(|time| time - time.rem_euclid(AWAITED_STEP_MS) + AWAITED_STEP_MS);
-            end.or_else(|| panes.next_end(&self.assigner, reached))
+            let of_panes = || panes.next_end(&self.assigner, reached);
+            match self.has_group_time {
+                true => end.into_iter().chain(of_panes()).min(),
+                false => end.or_else(of_panes),
+            }
         });
         let pending = self.all_pending().filter_map(PendingRows::first_end);
         sent.chain(pending).min()
@@ -56,10 +61,19 @@ impl<J: Job> Combiner<J> {
         let changes_results = |rows: &PendingRows| {
             !rows.is_empty() && (rows.keeps_latest() || self.job.emission() == Emission::OnChange)
         };
-        match self.first_end() {
+        let (told, mut first_end) = (self.internal_watermark_max, self.first_end());
+        // A sender that is behind revises windows all the time, so these wait for the next flush.
+        if self.floor.is_some()
+            && !self.job.sends_events()
+            && first_end.take_if(|end| is_over(*end, told)).is_some()
+            && crosses_pane_end(&self.assigner, told, reached)
+        {
+            return Due::Result;
+        }
+        match first_end {
             // Any event may give a result.
             _ if self.job.sends_events() && self.encoded_bytes > 0 => Due::Refinement,
-            Some(end) if is_over(end, self.internal_watermark_max) => Due::Refinement,
+            Some(end) if is_over(end, told) => Due::Refinement,
             Some(end) if is_over(end, reached) => Due::Result,
             _ if self.all_pending().any(changes_results) => Due::Refinement,
             // The rows of a digest are encoded already.

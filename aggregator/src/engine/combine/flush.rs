@@ -7,6 +7,7 @@ use crate::compiled::alert::hash::{HASH_START, hash_text};
 use crate::compiled::job::Job;
 use crate::windowing::emission::Emission;
 use crate::windowing::partial::{Cover, Flush, Marks, PartialBatch, PartialHeader};
+use crate::windowing::partial::{FloorMark, RuleMark};
 use crate::windowing::watermark::{SourceWatermark, WATERMARK_MIN, job_watermark};
 use crate::windowing::window::WindowAssigner;
 
@@ -100,6 +101,11 @@ impl<J: Job> Combiner<J> {
                     .early_at_ms
                     .is_none_or(|early| now_ms.saturating_sub(early) >= interval_ms),
             };
+        let rules = self.has_group_time.then(|| RuleMark {
+            reported_to: internal.watermark.max(internal.told_to_report),
+            clock_ms: now_ms,
+        });
+        let raises_floor = self.floor > internal.sent_floor.max(Some(WATERMARK_MIN));
         let ends_backlog = internal.is_holding_back && !is_backlog;
         let mut covers = Vec::new();
         let mut has_news = false;
@@ -119,7 +125,7 @@ impl<J: Job> Combiner<J> {
             let is_needed = match is_behind {
                 // Merge has more than was read here. It must still wait for what comes after that.
                 true => sent.state.idle && !state.idle,
-                false => news || report_to.is_some() || is_early_due,
+                false => news || report_to.is_some() || is_early_due || raises_floor,
             };
             has_news |= is_needed;
             // Unchanged covers are repeated, because an earlier batch may be lost or refused.
@@ -174,7 +180,7 @@ impl<J: Job> Combiner<J> {
             internal.unreported.remove(&cover.source_partition);
             internal.sent.insert(cover.source_partition, sent);
         }
-        internal.sent_at_ms = Some(now_ms);
+        (internal.sent_at_ms, internal.sent_floor) = (Some(now_ms), self.floor);
         (internal.has_data, internal.is_holding_back) = (false, is_backlog);
         internal.flushed_tallies = std::mem::take(&mut internal.tallies);
         let watermark_limit = match sole {
@@ -214,7 +220,16 @@ impl<J: Job> Combiner<J> {
             let states = Vec::from_iter(states.map(|it| (it.watermark, it.idle)));
             format!("{} {now_ms} {is_backlog} {states:?}", self.flushes)
         });
-        builder.marks = Marks { is_backlog, flush };
+        let floor = self.floor.map(|floor| FloorMark {
+            floor,
+            clock_ms: now_ms,
+        });
+        builder.marks = Marks {
+            is_backlog,
+            flush,
+            floor,
+            rules,
+        };
         for cover in covers.iter().filter(|cover| cover.idle) {
             if let Some(source) = self.sources.get_mut(&cover.source_partition) {
                 source.unconfirmed = true;
@@ -255,7 +270,7 @@ impl Internal {
 
 /// True if a window ends between the two watermarks. This combiner may have put nothing into it,
 /// but another one may have.
-fn crosses_pane_end(assigner: &WindowAssigner, told: i64, now: i64) -> bool {
+pub(super) fn crosses_pane_end(assigner: &WindowAssigner, told: i64, now: i64) -> bool {
     if now <= told {
         return false;
     }

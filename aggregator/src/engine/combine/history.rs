@@ -29,6 +29,8 @@ const ROW_BYTES: usize = 256;
 const LIMIT_PARTS: usize = 4;
 /// When the windows of a nested query close together, the operators above get all their rows.
 const NESTED_PARTS: usize = 8;
+/// A job with a floor keeps so many windows open for large history, and revises earlier ones.
+const HELD_WINDOWS_MAX: i64 = 4;
 
 #[derive(Debug, Default)]
 pub(super) struct History {
@@ -153,21 +155,40 @@ impl Combiner<Plan> {
     /// `is_resumed` says that an earlier combiner has sent a part of the history.
     pub fn needs_survey(&self, limits: Limits, is_resumed: bool) -> bool {
         let plan = &self.job;
-        if !plan.frees_state_by_watermark() {
-            return false;
+        plan.frees_state_by_watermark()
+            && (is_resumed || !plan.keeps_only_partials() || self.may_not_fit(limits))
+    }
+
+    /// Stops holding back the watermark for history that is far out of order and may not fit, if
+    /// the job can revise its windows instead. Call this after the surveys, before a flush.
+    pub fn release_history(&mut self, limits: Limits) {
+        let Some(windows) = self.job.tree().and_then(|tree| tree.outermost_windows()) else {
+            return;
+        };
+        if !self.job.keeps_closed_windows() || !self.may_not_fit(limits) {
+            return;
         }
+        let held_ms_max = windows.reach_ms().saturating_mul(HELD_WINDOWS_MAX);
+        let is_far = |it: &Source| it.own_watermark().saturating_sub(it.ceiling()) > held_ms_max;
+        let far = self.sources.iter().filter(|(_, source)| is_far(source));
+        for partition in Vec::from_iter(far.map(|(partition, _)| *partition)) {
+            self.end_history(partition);
+        }
+    }
+
+    /// True if the state could be near a limit, had no window closed so far.
+    fn may_not_fit(&self, limits: Limits) -> bool {
         let pending: usize = self.all_pending().map(PendingRows::len).sum();
         let rows = pending.saturating_add(self.counters.rows_out as usize);
         let bytes = (self.history.flushed_bytes).saturating_add(self.pending_bytes());
         let bytes = (bytes.saturating_mul(2)).saturating_add(rows.saturating_mul(ROW_BYTES));
         let part = |limit: Option<usize>| limit.map_or(usize::MAX, |limit| limit / LIMIT_PARTS);
-        let parts = match (plan.keeps_only_partials(), plan.sends_events()) {
-            (false, _) => return true,
-            (true, false) => 1,
-            (true, true) => NESTED_PARTS,
+        let parts = if self.job.sends_events() {
+            NESTED_PARTS
+        } else {
+            1
         };
-        is_resumed
-            || bytes > part(limits.state_bytes).min(HELD_BYTES_MAX) / parts
+        bytes > part(limits.state_bytes).min(HELD_BYTES_MAX) / parts
             || rows > part(limits.groups) / parts
     }
 
@@ -194,7 +215,11 @@ impl Combiner<Plan> {
     pub fn recall(&mut self, source_partition: i32, survey: &Survey) {
         if let Some(source) = self.sources.get_mut(&source_partition) {
             let mut state = SourceWatermark::NEW;
-            state.observe(survey.latest_usable_ms, source.disorder_ms);
+            let latest_ms = match self.job.caps_watermark_at_clock() {
+                true => survey.latest_usable_ms.min(source.active_at_ms),
+                false => survey.latest_usable_ms,
+            };
+            state.observe(latest_ms, source.disorder_ms);
             source.raise(state.watermark);
             self.grace.raise(state.watermark);
         }

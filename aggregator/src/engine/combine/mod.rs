@@ -69,6 +69,7 @@ mod counters;
 mod counting;
 pub mod digest;
 pub mod due;
+mod floor;
 mod flush;
 mod fold;
 mod history;
@@ -224,6 +225,12 @@ pub struct Combiner<J: Job> {
     /// The watermark of the sources: the highest it has been since the last one was assigned.
     watermark: i64,
     grace: Grace,
+    /// Set if the job [has one](Job::has_floor).
+    floor: Option<i64>,
+    /// See [`Combiner::raise_floor`].
+    wanted_floor: i64,
+    /// See [`crate::compiled::alert::Rules::has_group_time`].
+    has_group_time: bool,
     /// The greatest [`Internal::watermark`].
     internal_watermark_max: i64,
     /// See [`Combiner::want_report`].
@@ -295,6 +302,8 @@ struct Internal {
     is_holding_back: bool,
     open_panes: OpenPanes,
     sent_at_ms: Option<i64>,
+    /// The floor of the last batch.
+    sent_floor: Option<i64>,
     /// When merge was last told to report open windows.
     early_at_ms: Option<i64>,
     /// The latest watermark that rows and candidates name at which they arrived.
@@ -332,6 +341,9 @@ impl<J: Job> Combiner<J> {
             pending: PendingRows::new(job.functions(), &job.places()),
             internals: internals.collect(),
             grace: Grace::new(job.idle_timeout_ms()),
+            floor: job.has_floor().then_some(WATERMARK_MIN),
+            wanted_floor: WATERMARK_MIN,
+            has_group_time: job.rules().is_some_and(|rules| rules.has_group_time()),
             job,
             known_rows: KnownRows::default(),
             bypass_left: 0,
@@ -692,7 +704,9 @@ impl<J: Job> Combiner<J> {
         }
         let is_backlog = self.is_in_backlog(now_ms);
         self.has_straggling_upserts = false;
-        self.flush_internals(is_backlog, now_ms)
+        let batches = self.flush_internals(is_backlog, now_ms);
+        self.advance_floor();
+        batches
     }
 
     /// Makes the next flush send covers without rows, too. Call this before a stop: a partition

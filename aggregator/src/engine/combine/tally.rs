@@ -9,7 +9,8 @@
 //!             | missed, by cause: 4 times unsigned | missed to signed | current at signed
 //!           | counted records: count, each: source signed32 | offset signed
 //!           | for each tally: its disorder
-//!           | if any has the summary of a table, for each tally: has one u8, the summary
+//!           | for each tally: has the summary of a table u8, the summary
+//!           | for each tally: has a newest time u8, that time signed
 //! ```
 
 use std::collections::BTreeMap;
@@ -47,6 +48,9 @@ pub struct Tally {
     /// The latest time at which the partition had no record past these offsets; 0 if unknown.
     pub current_at_ms: i64,
     pub disorder: Disorder,
+    /// The latest event time so far. A watermark may be behind it, or have passed it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub newest_ms: Option<i64>,
     /// In the first partition of a table that combine looks up: the latest summary of all of it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub table: Option<TableSummary>,
@@ -147,6 +151,7 @@ impl Tally {
         self.missed_to = self.missed_to.max(other.missed_to);
         self.current_at_ms = self.current_at_ms.max(other.current_at_ms);
         self.disorder.add(&other.disorder);
+        self.newest_ms = self.newest_ms.max(other.newest_ms);
         self.table = other.table.or(self.table);
     }
 }
@@ -181,11 +186,16 @@ impl Tallies {
         for tally in self.by_source.values() {
             tally.disorder.encode(&mut out);
         }
-        if self.by_source.values().any(|tally| tally.table.is_some()) {
-            for tally in self.by_source.values() {
-                put_bool(&mut out, tally.table.is_some());
-                tally.table.iter().for_each(|table| table.encode(&mut out));
-            }
+        for tally in self.by_source.values() {
+            put_bool(&mut out, tally.table.is_some());
+            tally.table.iter().for_each(|table| table.encode(&mut out));
+        }
+        for tally in self.by_source.values() {
+            put_bool(&mut out, tally.newest_ms.is_some());
+            tally
+                .newest_ms
+                .iter()
+                .for_each(|it| put_signed(&mut out, *it));
         }
         out
     }
@@ -219,6 +229,11 @@ impl Tallies {
         for tally in tallies.by_source.values_mut() {
             if !reader.is_empty() && reader.bool()? {
                 tally.table = Some(TableSummary::decode(&mut reader)?);
+            }
+        }
+        for tally in tallies.by_source.values_mut() {
+            if !reader.is_empty() && reader.bool()? {
+                tally.newest_ms = Some(reader.signed()?);
             }
         }
         Ok(tallies)

@@ -3,6 +3,7 @@
 
 use super::count_text;
 use crate::compiled::flow::split_source;
+use crate::compiled::job::Job;
 use crate::compiled::plan::{EventTime, Form, Plan, timestamp_text};
 use crate::query::declaration::window::duration_text;
 use crate::query::expression::is_bare_name;
@@ -22,6 +23,10 @@ const UNMEASURED: &str = "The job has not measured how late they were. If it has
                           recomputation takes all stored records in any order. Otherwise that \
                           finds the bound that they need";
 
+/// Stands for them with `allowed_lateness: auto`.
+const BELOW_FLOOR: &str = "Their windows were final: closed over a week ago, dropped for lack of \
+                           space, or from before a change. Only a recomputation brings them back";
+
 /// Advice in sentences for a job that has lost `late` records, or whose watermark is in the future
 /// by `ahead_ms`. It ends with the command, if there is one.
 pub fn on_late_records(
@@ -30,7 +35,8 @@ pub fn on_late_records(
     disorder: &Disorder,
     ahead_ms: i64,
 ) -> Option<String> {
-    let is_ahead = ahead_ms >= AHEAD_MS_MIN && plan.can_be_late();
+    let is_ahead =
+        ahead_ms >= AHEAD_MS_MIN && plan.can_be_late() && !plan.caps_watermark_at_clock();
     // Rules can neither have a bound nor be reset.
     if plan.rules.is_some() || late == 0 && !is_ahead {
         return None;
@@ -44,7 +50,10 @@ pub fn on_late_records(
         let by_ms = it.by_ms.saturating_sub(plan.max_out_of_orderness_ms);
         is_ahead || by_ms >= AHEAD_MS_MIN.max(disorder.late_by_ms / 2)
     };
-    let record = disorder.ahead.filter(explains);
+    let record = disorder
+        .ahead
+        .filter(explains)
+        .filter(|_| !plan.caps_watermark_at_clock());
     sentences.extend(record.map(|record| on_record(plan, &record)));
     let reset = format!("streamgauge job reset {} --from", plan.topic);
     if is_ahead {
@@ -66,6 +75,9 @@ pub fn on_late_records(
 
 /// The sentences on the bound, up to the command.
 fn on_bound(plan: &Plan, disorder: &Disorder) -> String {
+    if plan.keeps_closed_windows() {
+        return BELOW_FLOOR.to_owned();
+    }
     let bound_ms = plan.max_out_of_orderness_ms;
     // Brokers of earlier releases do not measure the disorder.
     let needed_ms = match (disorder.behind_ms, disorder.late_by_ms) {

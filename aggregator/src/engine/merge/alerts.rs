@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use super::group::{GroupReporter, GroupWindows, Shared};
 use super::state::{StateReader, StateWriter};
+use crate::compiled::alert::{BatchTimes, Target, Timing};
 use crate::compiled::alert::{Judge, Rules, Usual};
 use crate::types::codec::CodecError;
 use crate::types::value::Value;
@@ -21,16 +22,37 @@ pub(super) struct AlertsOfGroup {
     /// The results to be judged. Each is the only accumulator of a row.
     results: BTreeMap<Window, Aggregates>,
     judge: Judge,
+    /// Set if the group is evaluated in its own time.
+    timing: Option<Box<Timing>>,
+    /// The group's next window is evaluated when this one is over.
     next: Option<Window>,
     /// Of the results.
     bytes: usize,
 }
 
 impl AlertsOfGroup {
-    fn find_next(&mut self, rules: &Rules) {
+    fn target(&self, rules: &Rules) -> Option<Target> {
         let result = self.results.first_key_value().map(|(window, _)| *window);
-        let silent = self.judge.next_silent(rules);
-        self.next = result.into_iter().chain(silent).min();
+        let window = result
+            .into_iter()
+            .chain(self.judge.next_silent(rules))
+            .min()?;
+        let has_result = result == Some(window);
+        Some(Target {
+            window,
+            has_result,
+            is_last: self.results.len() == usize::from(has_result),
+        })
+    }
+
+    fn find_next(&mut self, rules: &Rules, times: Option<BatchTimes>) {
+        self.next = self.target(rules).map(|target| match &self.timing {
+            Some(timing) => timing.due(&self.judge, target),
+            None => target.window,
+        });
+        if let Some((timing, times)) = self.timing.as_mut().zip(times) {
+            timing.expect(self.next, times);
+        }
     }
 }
 
@@ -44,6 +66,7 @@ impl GroupWindows for AlertsOfGroup {
         AlertsOfGroup {
             results: BTreeMap::new(),
             judge: Judge::default(),
+            timing: None,
             next: None,
             bytes: 0,
         }
@@ -55,19 +78,26 @@ impl GroupWindows for AlertsOfGroup {
 
     fn late_window(
         &self,
-        _rules: &Arc<Rules>,
+        rules: &Arc<Rules>,
         pane: Window,
         late_at: i64,
     ) -> Result<Option<Window>, CodecError> {
-        Ok(pane.is_closed_at(late_at).then_some(pane))
+        Ok((pane.is_closed_at(late_at) && !rules.has_group_time()).then_some(pane))
     }
 
     fn add(&mut self, shared: &Shared<Arc<Rules>>, pane: Window, row: Aggregates, _late_at: i64) {
+        if let Some(times) = shared.times {
+            let timing = self.timing.get_or_insert_default();
+            timing.detect_outage(&shared.assigner, times);
+            if self.results.keys().next_back() <= Some(&pane) {
+                timing.note_newest(&shared.assigner, &mut self.judge, pane, times);
+            }
+        }
         let result = self.results.entry(pane).or_default();
         let before = result.heap_bytes();
         result.merge(&shared.layout, row);
         self.bytes = (self.bytes + result.heap_bytes()).saturating_sub(before);
-        self.find_next(&shared.assigner);
+        self.find_next(&shared.assigner, shared.times);
     }
 
     fn next(&self) -> Option<Window> {
@@ -90,12 +120,11 @@ impl GroupWindows for AlertsOfGroup {
         reporter: &mut GroupReporter<'_>,
     ) {
         let rules = &shared.assigner;
-        let Some(window) = self.next else {
+        let Some(target @ Target { window, .. }) = self.target(rules) else {
             return;
         };
         let mut lacks_rows = false;
-        let latest = self.results.remove(&window).and_then(|mut result| {
-            self.bytes = self.bytes.saturating_sub(result.heap_bytes());
+        let latest = self.results.get_mut(&window).and_then(|result| {
             result.lend(reporter.layout, reporter.accumulators, |accumulators| {
                 lacks_rows = accumulators.iter().any(Accumulator::is_cut_list);
                 match accumulators.first().map(Accumulator::value) {
@@ -111,9 +140,25 @@ impl GroupWindows for AlertsOfGroup {
             Some(rows) if lacks_rows => format!(r#"{rows},"?"]"#),
             _ => json,
         });
+        if let Some((timing, times)) = self.timing.as_mut().zip(shared.times) {
+            timing.detect_outage(rules, times);
+            let candidate = (target, latest.as_deref());
+            if !timing.admit(
+                (rules, &self.judge),
+                reporter.group,
+                candidate,
+                reporter.over_at,
+            ) {
+                return self.find_next(rules, shared.times);
+            }
+        }
+        if let Some(result) = self.results.remove(&window) {
+            self.bytes = self.bytes.saturating_sub(result.heap_bytes());
+        }
+        let lag_ms = self.timing.as_ref().map_or(0, |timing| timing.lag_ms());
         let next = self.results.first_key_value().map(|(next, _)| next.start());
         let over_ms = reporter.over_at.saturating_add(1);
-        let silent_to_ms = next.map_or(over_ms, |next| next.min(over_ms));
+        let silent_to_ms = next.map_or(over_ms.saturating_sub(lag_ms), |next| next.min(over_ms));
         let mut said = Vec::new();
         let group = reporter.group;
         let latest = latest.as_deref();
@@ -127,18 +172,26 @@ impl GroupWindows for AlertsOfGroup {
         for said in said {
             reporter.write(said.key, said.window, said.value);
         }
-        self.find_next(rules);
+        self.find_next(rules, shared.times);
     }
 
     fn forget(&mut self, rules: &Arc<Rules>, late_at: i64) {
+        if rules.has_group_time() {
+            return;
+        }
         // Windows with a revised result that waits here are still to be judged again.
         let waiting = self.results.first_key_value();
         let before = waiting.map_or(i64::MAX, |(window, _)| window.start() - 1);
         self.judge.settle(rules, late_at.min(before));
     }
 
-    fn last_close(&self, _rules: &Arc<Rules>) -> Option<i64> {
-        self.judge.seen_to().map(|end| end - 1)
+    fn last_close(&self, rules: &Arc<Rules>) -> Option<i64> {
+        // Without its verdicts, a revision would report the group's past alerts again.
+        let is_kept = rules.has_group_time() && self.judge.has_held();
+        let kept_ms = if is_kept { rules.forget_after_ms } else { 0 };
+        self.judge
+            .seen_to()
+            .map(|end| (end - 1).saturating_add(kept_ms))
     }
 
     fn open_panes(&self, rules: &Arc<Rules>, panes: &mut BTreeSet<Window>) {
@@ -176,18 +229,22 @@ impl GroupWindows for AlertsOfGroup {
         for said in said {
             reporter.write(said.key, said.window, said.value);
         }
-        self.find_next(later);
+        self.timing.take_if(|_| !later.has_group_time());
+        self.find_next(later, None);
     }
 
     fn bytes(&self) -> usize {
         // The memory of a window in a B-tree that is two thirds full.
         const WINDOW_BYTES: usize = size_of::<(Window, Aggregates)>() * 3 / 2;
-        self.bytes + self.results.len() * WINDOW_BYTES + self.judge.heap_bytes()
+        self.bytes
+            + self.results.len() * WINDOW_BYTES
+            + self.judge.heap_bytes()
+            + self.timing.as_deref().map_or(0, size_of_val)
     }
 
     /// ```text
     /// results: count, each: start signed, length unsigned, accumulators bytes
-    /// | the judge
+    /// | the judge | the timing, if the group has one
     /// ```
     fn save(&self, writer: &mut StateWriter<'_>) {
         writer.count(self.results.len());
@@ -196,6 +253,7 @@ impl GroupWindows for AlertsOfGroup {
             writer.aggregates(result);
         }
         self.judge.save(writer.out());
+        self.timing.iter().for_each(|it| it.save(writer.out()));
     }
 
     fn restore(
@@ -210,7 +268,10 @@ impl GroupWindows for AlertsOfGroup {
             self.results.insert(window, result);
         }
         self.judge = Judge::restore(reader.reader())?;
-        self.find_next(rules);
+        if !reader.reader().is_empty() {
+            self.timing = Some(Box::new(Timing::restore(reader.reader())?));
+        }
+        self.find_next(rules, None);
         Ok(())
     }
 }

@@ -263,7 +263,8 @@ impl<J: Job> Merger<J> {
 
     pub(super) fn frees_state(&self, watermark_after: i64) -> bool {
         let late_at = self.job.late_at(watermark_after);
-        self.operator.has_due(late_at, late_at)
+        self.operator
+            .has_due(late_at, self.floor().unwrap_or(late_at))
     }
 
     /// True if so much ends that the state may be too large for a moment.

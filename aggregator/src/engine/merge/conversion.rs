@@ -102,6 +102,7 @@ impl<J: Job> Merger<J> {
             if let Some(item) = conversion.converter.last_item() {
                 self.operator.restore(&item)?;
             }
+            self.operator.set_watermark(self.watermark);
             self.operator.finish_restore();
         }
         Ok(items.is_empty())

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use super::operator::{Report, Reported, Reporter};
 use super::state::{StateReader, StateWriter};
+use crate::compiled::alert::BatchTimes;
 use crate::compiled::alert::{Rules, Usual};
 use crate::types::codec::CodecError;
 use crate::windowing::accumulator::Accumulator;
@@ -63,6 +64,16 @@ pub(super) trait GroupWindows: Debug + Send {
         reporter: &mut GroupReporter<'_>,
     );
 
+    /// Copies the state that [`GroupWindows::forget`] is about to drop.
+    fn archive(
+        &self,
+        _assigner: &Self::Assigner,
+        _late_at: i64,
+        _name: &[u8],
+        _to: &mut impl Archive,
+    ) {
+    }
+
     /// Drops what only windows closed at `late_at` need.
     fn forget(&mut self, assigner: &Self::Assigner, late_at: i64);
 
@@ -112,11 +123,32 @@ pub(super) trait GroupWindows: Debug + Send {
     ) -> Result<(), CodecError>;
 }
 
+/// Takes the panes and the result counts that groups drop, by the time at which they end.
+pub(super) trait Archive: Debug + Send {
+    const KEEPS: bool;
+
+    fn append(
+        &mut self,
+        end: i64,
+        group: &[u8],
+        aggregates: Option<&Aggregates>,
+        reported: Option<Reported>,
+    );
+}
+
+impl Archive for () {
+    const KEEPS: bool = false;
+
+    fn append(&mut self, _: i64, _: &[u8], _: Option<&Aggregates>, _: Option<Reported>) {}
+}
+
 /// What all groups of a job have in common.
 #[derive(Debug)]
 pub(super) struct Shared<A> {
     pub assigner: A,
     pub layout: RowLayout,
+    /// See [`super::operator::Operator::set_times`].
+    pub times: Option<BatchTimes>,
 }
 
 /// Takes the reports of one group.

@@ -38,13 +38,16 @@
 //! sources of other combiners. A candidate that is not late is added as a row.
 //!
 //! A window gets records until the watermark is past its end by the job's allowed lateness. If some
-//! come after its report, their groups are reported again at once.
+//! come after its report, their groups are reported again at once. With `auto`, a floor takes the
+//! place of that time (`floor.rs`).
 
 mod alerts;
 mod budget;
 mod chunked;
+mod closed;
 mod conversion;
 mod exchange;
+mod floor;
 mod fold;
 mod forward;
 mod group;
@@ -88,6 +91,7 @@ use thiserror::Error;
 use super::combine::SourceCover;
 use super::snapshot::SnapshotWriter;
 use super::version::Scope;
+use crate::compiled::alert::BatchTimes;
 use crate::compiled::alert::{Rules, Usual};
 pub use crate::compiled::failures::{ChangeFaults, Failures};
 use crate::compiled::job::Job;
@@ -107,6 +111,9 @@ use alerts::AlertsOfGroup;
 use budget::{Amount, Budget};
 use exchange::Exchange;
 pub use exchange::{ExchangeBatch, is_exchange_record};
+#[doc(hidden)]
+pub use floor::ClosedState;
+pub(crate) use floor::Floor;
 use groups::FETCHED_MAX;
 pub use lookahead::Lookahead;
 use operator::{Due, Operator, StateSize};
@@ -302,6 +309,7 @@ pub struct Merger<J> {
     pub(crate) source_partition_count: i32,
     pub(crate) sources: BTreeMap<i32, SourceCover>,
     pub(crate) watermark: i64,
+    pub(crate) floor: Option<Floor>,
     /// See [`Merger::reported_to`]. Not in snapshots: after a restart, combine tells it again.
     reported_to: i64,
     pub(crate) operator: Box<dyn Operator>,
@@ -341,12 +349,7 @@ impl<J: Job> Merger<J> {
             (None, Some(rules)) => {
                 Box::new(Windows::<AlertsOfGroup>::new(Arc::clone(rules), layout))
             }
-            (None, None) => windows_operator(
-                job.windows(),
-                job.forget_after_ms(),
-                job.functions(),
-                layout,
-            ),
+            (None, None) => windows_operator(&*job, true, job.windows(), job.functions(), layout),
         };
         let operator: Box<dyn Operator> = match (job.latest(), job.flow()) {
             (Some(latest), _) => Box::new(LatestOperator::new(
@@ -360,6 +363,7 @@ impl<J: Job> Merger<J> {
         Merger {
             sequences: vec![0; config.targets.max(1)],
             exchange: Exchange::new(&*job, internal_partition),
+            floor: job.has_floor().then(Floor::new),
             job,
             config,
             budget: Budget::default(),
@@ -437,7 +441,9 @@ impl<J: Job> Merger<J> {
             return self.apply_legacy(base_offset, end_offset, values);
         }
         let (header, marks, partials) = decode_batch(values).map_err(corrupt)?;
-        if let Some(refusal) = self.refusal(&header) {
+        if let Some(refusal) =
+            (self.refusal(&header)).or_else(|| self.floor_refusal(header.combiner_id, marks.floor))
+        {
             self.next_offset = end_offset;
             self.counters.batches_refused += 1;
             return Ok(Outputs {
@@ -451,6 +457,12 @@ impl<J: Job> Merger<J> {
         let size_before = self.operator.size();
         self.take_covers(&header);
         self.operator.set_backlog(marks.is_backlog);
+        self.operator.set_times(marks.rules.map(|mark| BatchTimes {
+            watermark: self.watermark,
+            over_before: mark.reported_to,
+            over_after: mark.reported_to.max(watermark_after).max(header.report_to),
+            clock_ms: mark.clock_ms,
+        }));
         let mut outputs = Outputs::default();
         let others = self.least_of_other_combiners(header.combiner_id);
         let mut timed = Vec::new();
@@ -514,6 +526,10 @@ impl<J: Job> Merger<J> {
             self.steps.extend([Step::Advance(time), step]);
         }
         self.steps.push_back(Step::Advance(watermark_after));
+        if let Some(mark) = marks.floor {
+            self.sample_watermark(mark.clock_ms);
+            self.steps.push_back(Step::Floor(mark.floor));
+        }
         let due = Due {
             over_at: header.report_to,
             and_open: header.reports_open,
@@ -574,7 +590,10 @@ impl<J: Job> Merger<J> {
 
     /// The watermark at which a tree next emits final results or drops state.
     pub fn next_final(&self) -> Option<i64> {
-        let late_at = self.operator.next_final()?;
+        let late_at = self
+            .operator
+            .next_final()
+            .filter(|_| self.floor.is_none())?;
         Some(late_at.saturating_add(self.job.allowed_lateness_ms()))
     }
 
@@ -662,6 +681,7 @@ impl<J: Job> Merger<J> {
         let Some(pane) = rules.and_then(|rules| rules.first_expected_window(after_ms)) else {
             return Ok(());
         };
+        self.operator.set_times(None);
         // A row without a value stands for a missing result, and any result replaces it.
         let mut accumulators = Vec::new();
         encode_all(&empty_row(self.job.functions()), &mut accumulators);
@@ -769,20 +789,30 @@ impl<J: Job> Merger<J> {
     }
 }
 
-/// For `empty_for_ms`, see [`Job::forget_after_ms`].
+/// `empty` and `key` of the job apply only to the windows at its root.
 fn windows_operator(
+    job: &impl Job,
+    is_root: bool,
     windows: WindowAssigner,
-    empty_for_ms: Option<i64>,
     functions: &[AggregateFunction],
     layout: RowLayout,
 ) -> Box<dyn Operator> {
+    let empty_for_ms = job.forget_after_ms().filter(|_| is_root);
+    let keeps_latest_only = job.keeps_latest_only() && is_root;
     match windows {
         WindowAssigner::Session(sessions) => {
             Box::new(Windows::<SessionsOfGroup>::new(sessions, layout))
         }
         windows => {
             let rules = PaneRules::new(windows, empty_for_ms, functions);
-            Box::new(Windows::<PanesOfGroup>::new(rules, layout))
+            match job.has_floor() {
+                true => Box::new(panes::RevisingWindows::new(
+                    rules,
+                    layout,
+                    keeps_latest_only,
+                )),
+                false => Box::new(Windows::<PanesOfGroup>::new(rules, layout)),
+            }
         }
     }
 }

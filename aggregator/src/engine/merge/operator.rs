@@ -9,6 +9,7 @@ use std::sync::Arc;
 use super::MergeObserved;
 use super::exchange::{Item, Outbox};
 use super::store::{Backing, Cache, Cached};
+use crate::compiled::alert::BatchTimes;
 use crate::compiled::alert::{Rules, Usual};
 use crate::compiled::flow::Written;
 use crate::compiled::observed::Observed;
@@ -59,6 +60,21 @@ pub trait Operator: Debug + Send {
     /// Returns false if the reporter was full before the end. The next call must then be the same.
     fn report(&mut self, due: Due, late_at: i64, reporter: &mut dyn Reporter) -> bool;
 
+    /// Gives the watermark of the next report, or that of the state which is being restored. With a
+    /// floor, `late_at` does not tell it.
+    #[doc(hidden)]
+    fn set_watermark(&mut self, _watermark: i64) {}
+
+    /// Gives the times of the next rows and reports, if rules evaluate each group in its own time.
+    #[doc(hidden)]
+    fn set_times(&mut self, _times: Option<BatchTimes>) {}
+
+    /// The state that only the floor frees.
+    #[doc(hidden)]
+    fn closed_state(&self) -> super::ClosedState {
+        Default::default()
+    }
+
     /// Says whether the batch that is applied next is part of a backlog. Rows that the next batch
     /// may replace need not be reported then.
     fn set_backlog(&mut self, _is_backlog: bool) {}
@@ -67,7 +83,7 @@ pub trait Operator: Debug + Send {
     /// end of the input, if a join would otherwise pair all its rows again at each revision.
     fn defer_to_end(&mut self) {}
 
-    /// True if changed rows wait for the end of a backlog.
+    /// True if changed rows wait for the end of a backlog, or for the rest of a report.
     fn holds_back_rows(&self) -> bool {
         false
     }

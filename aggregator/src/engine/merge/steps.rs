@@ -30,6 +30,8 @@ pub(crate) enum Step {
     Round,
     /// Raises the watermark for the report of a round.
     Reach(i64),
+    /// Raises the floor for the next report.
+    Floor(i64),
     /// Tells the later stages that a report is complete.
     Barrier(Barrier),
     /// Writes a result that the stage before has made.
@@ -155,7 +157,12 @@ impl<J: Job> Merger<J> {
                     self.watermark = self.watermark.max(watermark);
                     Ok(())
                 }
+                Step::Floor(time) => {
+                    self.raise_floor(time);
+                    Ok(())
+                }
                 Step::Barrier(barrier) => {
+                    self.send_floor();
                     if let Some(exchange) = &mut self.exchange {
                         exchange.send_barrier(barrier, self.watermark);
                     }
@@ -323,6 +330,7 @@ impl<J: Job> Merger<J> {
     /// Reports the groups that have changed in the windows that are over: at the watermark, or at
     /// the given time if that is later. Returns false if there is more.
     fn report(&mut self, due: Due, outputs: &mut Outputs) -> bool {
+        self.operator.set_watermark(self.watermark);
         let late_at = self.late_at();
         let due = Due {
             over_at: self.watermark.max(due.over_at),
@@ -338,11 +346,6 @@ impl<J: Job> Merger<J> {
             }
         }
         is_done
-    }
-
-    /// Windows that are closed at this time get no more records.
-    fn late_at(&self) -> i64 {
-        self.job.late_at(self.watermark)
     }
 }
 

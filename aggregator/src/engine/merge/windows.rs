@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
+use super::group::Archive;
 use super::group::{GroupReporter, GroupWindows, Shared};
 use super::groups::{FETCHED_MAX, Fetched, GroupId, Groups};
 use super::index::Hash;
@@ -16,6 +17,7 @@ use super::order::KeyedGroups;
 use super::shortcut::Shortcut;
 use super::state::{StateReader, StateWriter};
 use super::unsaved::{Next, Unsaved};
+use crate::compiled::alert::BatchTimes;
 use crate::compiled::alert::{Rules, Usual};
 use crate::types::codec::{CodecError, Reader, put_bytes};
 use crate::windowing::accumulator::Accumulator;
@@ -35,8 +37,9 @@ type Reporting = (Window, KeyedGroups, usize);
 
 /// See the top of this file.
 #[derive(Debug)]
-pub(super) struct Windows<G: GroupWindows> {
-    shared: Shared<G::Assigner>,
+pub(super) struct Windows<G: GroupWindows, A: Archive = ()> {
+    pub archive: A,
+    pub shared: Shared<G::Assigner>,
     groups: Groups<G>,
     /// Groups by the window that they must report next. An entry is out of date if the group itself
     /// says otherwise.
@@ -70,9 +73,20 @@ enum Task {
 
 impl<G: GroupWindows> Windows<G> {
     pub fn new(assigner: G::Assigner, layout: RowLayout) -> Windows<G> {
+        Windows::with_archive(assigner, layout, ())
+    }
+}
+
+impl<G: GroupWindows, A: Archive> Windows<G, A> {
+    pub fn with_archive(assigner: G::Assigner, layout: RowLayout, archive: A) -> Windows<G, A> {
         Windows {
+            archive,
             groups: Groups::new(G::PACKS && !layout.grows()),
-            shared: Shared { assigner, layout },
+            shared: Shared {
+                assigner,
+                layout,
+                times: None,
+            },
             due: BTreeMap::new(),
             idle: BTreeMap::new(),
             reporting: None,
@@ -83,6 +97,59 @@ impl<G: GroupWindows> Windows<G> {
             shortcut: Shortcut::default(),
             item: Vec::new(),
             accumulators: Vec::new(),
+        }
+    }
+
+    /// A group, if it has open state, beside what is needed to read it.
+    pub fn look_at(&mut self, name: &[u8]) -> (Option<&G>, &Shared<G::Assigner>, &A) {
+        let loaded = self
+            .groups
+            .find(name)
+            .and_then(|id| self.groups.load(id, &self.shared));
+        (
+            loaded.map(|(_, group)| &*group),
+            &self.shared,
+            &self.archive,
+        )
+    }
+
+    /// Moves the closed panes of a group into the archive. An idle group keeps them for longer.
+    pub fn archive_group(&mut self, name: &[u8], late_at: i64) {
+        if self.groups.find(name).is_some() {
+            self.change_group(name, late_at, |_, _| {});
+        }
+    }
+
+    /// Changes a group, which may be new, other than by a row.
+    pub fn change_group(
+        &mut self,
+        name: &[u8],
+        late_at: i64,
+        change: impl FnOnce(&mut G, &G::Assigner),
+    ) {
+        let known = self.groups.find(name);
+        let id = known.unwrap_or_else(|| {
+            self.groups.load_new();
+            self.groups.insert(name, &self.shared)
+        });
+        match known {
+            Some(id) => self.note_change(id),
+            None => _ = self.unsaved.note_change(id),
+        }
+        let Some((_, group)) = self.groups.load(id, &self.shared) else {
+            return;
+        };
+        let (assigner, before) = (&self.shared.assigner, group.next());
+        group.archive(assigner, late_at, name, &mut self.archive);
+        group.forget(assigner, late_at);
+        change(group, assigner);
+        let (is_listed, task) = (
+            before.is_some() && group.next() == before,
+            Task::of(group, assigner, late_at),
+        );
+        self.groups.store(id, &self.shared);
+        if !is_listed {
+            self.schedule(id, task);
         }
     }
 
@@ -133,11 +200,12 @@ impl<G: GroupWindows> Windows<G> {
             return Ok(Added::Counted);
         };
         self.note_change(id);
-        let Some((_, group)) = self.groups.load(id, &self.shared) else {
+        let Some((name, group)) = self.groups.load(id, &self.shared) else {
             return Ok(Added::Counted);
         };
         let assigner = &self.shared.assigner;
         // The row must not meet what was closed before it came.
+        group.archive(assigner, late_at, name, &mut self.archive);
         group.forget(assigner, late_at);
         if let Some(window) = group.late_window(assigner, row.pane, late_at)? {
             self.groups.store(id, &self.shared);
@@ -306,7 +374,9 @@ impl<G: GroupWindows> Windows<G> {
             accumulators: &mut self.accumulators,
             over_at,
         };
-        reporter.report(window, aggregates, Reported::default());
+        let reported = reporter.report(window, aggregates, Reported::default());
+        self.archive
+            .append(window.end(), name, Some(aggregates), Some(reported));
         self.ended.push(id);
         Some(())
     }
@@ -332,6 +402,7 @@ impl<G: GroupWindows> Windows<G> {
             over_at,
         };
         group.report(&self.shared, late_at, &mut reporter);
+        group.archive(&self.shared.assigner, late_at, name, &mut self.archive);
         group.forget(&self.shared.assigner, late_at);
         let task = Task::of(group, &self.shared.assigner, late_at);
         if !matches!(task, Task::Drop) {
@@ -372,7 +443,7 @@ impl<G: GroupWindows> Windows<G> {
         {
             let has_counters = self.shared.layout.own.iter().any(|it| it.is_counter());
             for id in entry.remove() {
-                if has_counters {
+                if has_counters || A::KEEPS {
                     self.forget_closed(id, late_at);
                 }
                 let group = self.groups.load(id, &self.shared);
@@ -393,7 +464,8 @@ impl<G: GroupWindows> Windows<G> {
             return;
         }
         self.note_change(id);
-        if let Some((_, group)) = self.groups.load(id, &self.shared) {
+        if let Some((name, group)) = self.groups.load(id, &self.shared) {
+            group.archive(&self.shared.assigner, late_at, name, &mut self.archive);
             group.forget(&self.shared.assigner, late_at);
             self.groups.store(id, &self.shared);
         }
@@ -410,7 +482,7 @@ impl Task {
     }
 }
 
-impl<G: GroupWindows> Operator for Windows<G> {
+impl<G: GroupWindows, A: Archive> Operator for Windows<G, A> {
     fn add(&mut self, row: &RowBytes<'_>, late_at: i64) -> Result<Added, CodecError> {
         self.add_hashed(row, self.groups.hash(row.group), late_at)
     }
@@ -424,6 +496,10 @@ impl<G: GroupWindows> Operator for Windows<G> {
             late += u64::from(self.add_hashed(row, hash, late_at)? != Added::Counted);
         }
         Ok(late)
+    }
+
+    fn set_times(&mut self, times: Option<BatchTimes>) {
+        self.shared.times = times;
     }
 
     fn expect_items(&self, items: &[&[u8]]) {

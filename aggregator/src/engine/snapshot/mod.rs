@@ -11,6 +11,7 @@
 //!          | sources: count, each: a cover (see partial/mod.rs) from = to, combiner signed32
 //!          | if the merger has several targets: the number of results of each, unsigned
 //!          | if the job has several stages: the numbers and waiting items (see merge/exchange)
+//!          | if the job has a floor: see merge/floor
 //! ```
 //!
 //! A snapshot has the whole state, or the groups that have changed since the snapshot before.
@@ -31,6 +32,7 @@ use super::merge::operator::Extent;
 use super::merge::{Merger, MergerConfig, MergerCounters};
 use super::runs::RunSource;
 use crate::compiled::job::Job;
+use crate::engine::merge::Floor;
 use crate::types::codec::{CodecError, Reader, put_bytes, put_signed, put_unsigned};
 use crate::types::levels::{self, Format, LevelError, Levels};
 use crate::windowing::partial::{Cover, put_cover, read_cover};
@@ -218,6 +220,7 @@ impl<J: Job> Merger<J> {
         if let Some(manifest) = manifest {
             open_runs(self, &manifest)?;
         }
+        self.operator.set_watermark(self.watermark);
         self.operator.finish_restore();
         Ok(())
     }
@@ -264,7 +267,11 @@ impl<J: Job> Merger<J> {
                 }
             }
         }
-        Ok(self.restore_exchange(reader)?)
+        self.restore_exchange(reader)?;
+        if let Some(floor) = &mut self.floor {
+            *floor = Floor::decode(reader)?;
+        }
+        Ok(())
     }
 
     fn encode_head(&self) -> Vec<u8> {
@@ -313,6 +320,7 @@ impl<J: Job> Merger<J> {
             }
         }
         self.encode_exchange(&mut out);
+        self.floor.iter().for_each(|floor| floor.encode(&mut out));
         out
     }
 }

@@ -3,7 +3,9 @@
 use jiff::Span;
 
 use super::{Mapping, Reader};
+use crate::query::declaration::DeclaredLateness;
 use crate::query::declaration::Text;
+use crate::types::required::Required;
 
 /// The longest duration: a thousand years.
 pub(super) const DURATION_MS_MAX: i64 = 366_000 * 86_400_000;
@@ -16,8 +18,24 @@ impl Reader<'_> {
         required: bool,
     ) -> Option<i64> {
         let text = self.text(mapping, field, required)?;
-        let path = mapping.path(field);
-        let usual = self.usual_duration(&text, &path);
+        self.duration_in(&text, &mapping.path(field), "")
+    }
+
+    pub(super) fn allowed_lateness(&mut self, mapping: &Mapping<'_>) -> (DeclaredLateness, i64) {
+        let Some(text) = self.text(mapping, "allowed_lateness", false) else {
+            return (DeclaredLateness::Omitted, 0);
+        };
+        if text.text.trim().eq_ignore_ascii_case("auto") {
+            self.required.raise(Required::Level33);
+            return (DeclaredLateness::Auto, 0);
+        }
+        let duration_ms = self.duration_in(&text, &mapping.path("allowed_lateness"), "auto, or ");
+        (DeclaredLateness::Duration, duration_ms.unwrap_or(0))
+    }
+
+    /// `other` names what the field may have instead.
+    fn duration_in(&mut self, text: &Text, path: &str, other: &str) -> Option<i64> {
+        let usual = self.usual_duration(text, path);
         // humantime has another abbreviation for months.
         let spelled = replace_units(&usual, |unit| if unit == "mo" { "M" } else { unit }.into());
         self.note_newer(spelled != text.text);
@@ -31,10 +49,12 @@ impl Reader<'_> {
             },
             Err(_) => (
                 "is no duration",
-                Some("write a number with its unit, e.g. 500ms, 5s, 1m or 1h 30m".to_string()),
+                Some(format!(
+                    "write {other}a number with its unit, e.g. 500ms, 5s, 1m or 1h 30m"
+                )),
             ),
         };
-        self.mistake(&text, &path, format!("'{}' {reason}", text.text), advice);
+        self.mistake(text, path, format!("'{}' {reason}", text.text), advice);
         None
     }
 

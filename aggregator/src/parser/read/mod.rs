@@ -348,9 +348,7 @@ impl Reader<'_> {
         }
         let window = query.window.as_ref();
         let first_mistake = self.mistakes.len();
-        let allowed_lateness_ms = self
-            .duration(&mapping, "allowed_lateness", false)
-            .unwrap_or(0);
+        let (lateness, allowed_lateness_ms) = self.allowed_lateness(&mapping);
         let emit = self.emit(&mapping).unwrap_or_default();
         let empty = self.choice(&mapping, "empty", &[("zero", true)]);
         let reports_empty = empty.unwrap_or(query.settings.reports_empty);
@@ -421,6 +419,7 @@ impl Reader<'_> {
             required: Required::default(),
             schema: Default::default(),
             has_periodic_watermarks: false,
+            lateness,
             declares_disorder: self.find(&mapping, "time").is_some_and(time::has_bound),
             omitted_bounds: take(&mut query.settings.omitted_bounds),
             tree: None,

@@ -146,6 +146,7 @@ impl Reader<'_> {
             schema: Default::default(),
             has_periodic_watermarks: false,
             declares_disorder: false,
+            lateness: Default::default(),
             omitted_bounds: Vec::new(),
             tree: None,
             ad_hoc: None,

@@ -41,6 +41,9 @@ pub(crate) struct Bindings {
     /// Retention may delete the rows that the TTL has ended, so the job writes valid ones again.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub retention: bool,
+    /// The version has `allowed_lateness: auto` by default.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub auto_lateness: bool,
     /// See [`super::planner`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub planner: Option<u8>,

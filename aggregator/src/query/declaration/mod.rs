@@ -58,6 +58,7 @@ pub use crate::formats::format::{Csv, CsvType, Format, LineFormat, Plain, Result
 pub use crate::formats::source::{BadValues, Source, Start};
 pub use crate::types::timestamp::Unit;
 pub use text::Text;
+pub(crate) use window::DeclaredLateness;
 pub use window::{Window, WindowKind};
 
 /// The longest declaration file, in bytes.
@@ -141,8 +142,10 @@ pub struct Declaration {
     /// An SQL condition on result columns. Results for which it is not true are not emitted.
     #[schemars(with = "Option<String>")]
     pub having: Option<Text>,
-    /// How long after its end, in event time, a window still accepts late records, such as 2m. They
-    /// produce a revised result with the same key and a `revision` field. Default: 0s.
+    /// How long a closed window accepts late records: `auto`, for a week without delaying anything,
+    /// or a duration of event time, such as 2m. They produce a revised result with the same key and
+    /// a `revision` field. Default: 0s. A job over results with `auto` inherits it, unless it
+    /// declares a bound on out-of-orderness or a `late` topic.
     #[schemars(rename = "allowed_lateness", with = "Option<String>")]
     pub allowed_lateness_ms: i64,
     /// When results are emitted: `on_close` (default), when the window closes; `on_change`, also
@@ -210,6 +213,8 @@ pub struct Declaration {
     /// True if `time.max_out_of_orderness` or a WATERMARK is written.
     #[schemars(skip)]
     pub(crate) declares_disorder: bool,
+    #[schemars(skip)]
+    pub(crate) lateness: DeclaredLateness,
     /// The bounds of their windows that results have only in their keys.
     #[schemars(skip)]
     pub(crate) omitted_bounds: Vec<&'static str>,

@@ -155,3 +155,12 @@ pub(super) fn schema(_: &mut SchemaGenerator) -> Schema {
         },
     ] })
 }
+
+/// The form of a declaration's `allowed_lateness`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum DeclaredLateness {
+    #[default]
+    Omitted,
+    Auto,
+    Duration,
+}

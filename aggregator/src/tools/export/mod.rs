@@ -29,6 +29,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::formats::format::ResultFormat;
+use crate::query::declaration::DeclaredLateness;
 use crate::query::declaration::{Declaration, Window, Within};
 use crate::query::logical::{LogicalPlan, Operator};
 use crate::windowing::emission::Emission;
@@ -115,6 +116,9 @@ fn differences(translator: &Translator, query: &Query) -> Vec<String> {
             "{field}: Flink drops these records; topic '{topic}' gets none."
         ))
     }));
+    if job.lateness == DeclaredLateness::Auto {
+        notes.push("allowed_lateness: Flink drops late records, and revises no result.".to_owned());
+    }
     if translator.inputs.iter().any(|input| input.is_table) {
         notes.push("join: versions go by their timestamps, and Flink dates a deletion back to the last one.".to_owned());
     }

@@ -6,6 +6,7 @@ mod patterns;
 use super::changelog::{Changelog, is_table};
 use super::check::{CompileFailure, SourceTopic, compile, in_lines, parse, parts_for_new_version};
 use crate::compiled::plan::Plan;
+use crate::query::declaration::DeclaredLateness;
 use crate::query::declaration::bindings::Bindings;
 use crate::query::declaration::{Declaration, INPUTS_MAX, planner};
 use patterns::matching;
@@ -42,7 +43,10 @@ pub fn bind<'t>(
     topics: impl Iterator<Item = &'t str> + Clone,
     find: &impl Fn(&str) -> SourceTopic,
 ) -> Result<String, String> {
-    bind_by(&parse, text, topics, find)
+    Ok(with_inherited_lateness(
+        bind_by(&parse, text, topics, find)?,
+        find,
+    ))
 }
 
 fn bind_by<'t>(
@@ -100,9 +104,36 @@ pub fn with_retention(text: String) -> String {
     }
 }
 
+/// The text of a version that inherits `allowed_lateness: auto` from a job whose results it reads,
+/// unless it declares something about lateness itself.
+fn with_inherited_lateness(text: String, find: &impl Fn(&str) -> SourceTopic) -> String {
+    let revises = |topic: &str| {
+        let changelog = crate::changelog::Changelog::of(topic, find);
+        let origin = changelog.as_ref().and_then(|it| it.chain.first());
+        match find(origin.map_or(topic, String::as_str)) {
+            SourceTopic::Derived(text) => parse(&text).is_ok_and(|job| {
+                job.lateness == DeclaredLateness::Auto || Bindings::of(&text).auto_lateness
+            }),
+            _ => false,
+        }
+    };
+    let inherits = parse(&text).is_ok_and(|job| {
+        job.sources().any(|source| revises(&source.topic))
+            && Plan::compile(&job).is_ok_and(|plan| plan.defaults_to_auto_lateness(&job))
+    });
+    let mut bindings = Bindings::of(&text);
+    match std::mem::replace(&mut bindings.auto_lateness, inherits) == inherits {
+        true => text,
+        false => bindings.apply_to(&text),
+    }
+}
+
 /// Decides anew which sources have upserts. Patterns keep their topics.
 pub fn rebind(text: &str, find: &impl Fn(&str) -> SourceTopic) -> Result<String, String> {
-    rebind_by(&parse, text, find)
+    Ok(with_inherited_lateness(
+        rebind_by(&parse, text, find)?,
+        find,
+    ))
 }
 
 fn rebind_by(

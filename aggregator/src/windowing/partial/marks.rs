@@ -2,6 +2,8 @@
 //!
 //! ```text
 //! flush   id, 8 bytes | watermarks: count, each signed
+//! floor   time signed | the broker's clock signed
+//! rules   reported to signed | the broker's clock signed
 //! ```
 
 use crate::types::codec::{CodecError, Reader, put_signed, put_unsigned};
@@ -13,6 +15,53 @@ pub(crate) struct Marks {
     pub is_backlog: bool,
     /// Set if a stage of the job aligns the barriers of its senders.
     pub flush: Option<Flush>,
+    /// Set if the job has a floor.
+    pub floor: Option<FloorMark>,
+    /// Set if the job's rules evaluate each group in its own time.
+    pub rules: Option<RuleMark>,
+}
+
+/// The times at which the results of a batch have arrived.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RuleMark {
+    /// The windows that end by this time were evaluated before the batch.
+    pub reported_to: i64,
+    pub clock_ms: i64,
+}
+
+impl RuleMark {
+    pub(super) fn encode(self, out: &mut Vec<u8>) {
+        put_signed(out, self.reported_to);
+        put_signed(out, self.clock_ms);
+    }
+
+    pub(super) fn decode(reader: &mut Reader<'_>) -> Result<RuleMark, CodecError> {
+        Ok(RuleMark {
+            reported_to: reader.signed()?,
+            clock_ms: reader.signed()?,
+        })
+    }
+}
+
+/// The floor by which combine has classified the records of a batch.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FloorMark {
+    pub floor: i64,
+    pub clock_ms: i64,
+}
+
+impl FloorMark {
+    pub(super) fn encode(self, out: &mut Vec<u8>) {
+        put_signed(out, self.floor);
+        put_signed(out, self.clock_ms);
+    }
+
+    pub(super) fn decode(reader: &mut Reader<'_>) -> Result<FloorMark, CodecError> {
+        Ok(FloorMark {
+            floor: reader.signed()?,
+            clock_ms: reader.signed()?,
+        })
+    }
 }
 
 /// The marks that all batches of one flush share.

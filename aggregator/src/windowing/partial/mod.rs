@@ -7,12 +7,13 @@
 //! ```text
 //! record 0   header:  level u8 | combiner signed32 | source partition count signed32
 //!                     | watermark limit signed | report to signed
-//!                     | flags u8 (1 reports open, 2 backlog, 4 names its flush)
+//!                     | flags u8 (1 reports open, 2 backlog, 4 names its flush, 8 has a floor,
+//!                       16 has the times for rules)
 //!                     | records that follow unsigned
 //!                     | covers: count, then each
 //!                       source signed32 | leader epoch signed32 | from signed
 //!                       | to - from unsigned | watermark signed | flags u8 (1 idle, 2 initial)
-//!                     | if it names its flush: as in `marks.rs`
+//!                     | the marks that the flags name: as in `marks.rs`
 //! record 1…  u8 = 1   rows until the record's end, each
 //!                       pane start signed | pane length unsigned | group bytes
 //!                       | accumulators bytes (see accumulator)
@@ -56,7 +57,7 @@ use crate::types::codec::{
 use crate::types::levels::{self, Format, Levels};
 
 pub use event::{Event, Events, Straggler};
-pub(crate) use marks::{Flush, Marks, put_flush_id, read_flush_id};
+pub(crate) use marks::{FloorMark, Flush, Marks, RuleMark, put_flush_id, read_flush_id};
 pub(crate) use upsert::Upsert;
 
 const KIND_ROWS: u8 = 1;
@@ -296,7 +297,9 @@ fn encode_header(header: &PartialHeader, marks: &Marks, records: usize) -> Vec<u
     out.push(
         u8::from(header.reports_open)
             | u8::from(marks.is_backlog) << 1
-            | u8::from(marks.flush.is_some()) << 2,
+            | u8::from(marks.flush.is_some()) << 2
+            | u8::from(marks.floor.is_some()) << 3
+            | u8::from(marks.rules.is_some()) << 4,
     );
     put_unsigned(&mut out, records as u64);
     put_unsigned(&mut out, header.covers.len() as u64);
@@ -304,6 +307,8 @@ fn encode_header(header: &PartialHeader, marks: &Marks, records: usize) -> Vec<u
         put_cover(&mut out, cover);
     }
     marks.flush.iter().for_each(|flush| flush.encode(&mut out));
+    marks.floor.iter().for_each(|floor| floor.encode(&mut out));
+    marks.rules.iter().for_each(|rules| rules.encode(&mut out));
     out
 }
 
@@ -466,13 +471,19 @@ pub(crate) fn decode_marked_header(bytes: &[u8]) -> Result<(PartialHeader, Marks
     let source_partition_count = reader.signed32()?;
     let watermark_limit = reader.signed()?;
     let report_to = reader.signed()?;
-    let [reports_open, is_backlog, has_flush] = read_flags(&mut reader)?;
+    let [reports_open, is_backlog, has_flush, has_floor, has_rules] = read_flags(&mut reader)?;
     let records = reader.unsigned32()?;
     let mut covers = Vec::new();
     for _ in 0..reader.count()? {
         covers.push(read_cover(&mut reader)?);
     }
     let flush = has_flush.then(|| Flush::decode(&mut reader)).transpose()?;
+    let floor = has_floor
+        .then(|| FloorMark::decode(&mut reader))
+        .transpose()?;
+    let rules = has_rules
+        .then(|| RuleMark::decode(&mut reader))
+        .transpose()?;
     reader.finish()?;
     let header = PartialHeader {
         combiner_id,
@@ -483,7 +494,15 @@ pub(crate) fn decode_marked_header(bytes: &[u8]) -> Result<(PartialHeader, Marks
         records,
         covers,
     };
-    Ok((header, Marks { is_backlog, flush }))
+    Ok((
+        header,
+        Marks {
+            is_backlog,
+            flush,
+            floor,
+            rules,
+        },
+    ))
 }
 
 /// Reads a record after the first.

@@ -36,6 +36,11 @@ impl Ledger {
         times.filter(|(_, at_ms)| *at_ms > 0).collect()
     }
 
+    /// The greatest [`Tally::newest_ms`].
+    pub fn newest_ms(&self) -> Option<i64> {
+        self.0.values().filter_map(|it| it.tally.newest_ms).max()
+    }
+
     /// See [`Tally::table`].
     pub fn tables(&self) -> Vec<(i32, TableSummary)> {
         let summary = |(source, it): (&i32, &Entry)| Some((*source, it.tally.table?));

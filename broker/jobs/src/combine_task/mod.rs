@@ -3,6 +3,7 @@
 
 mod ahead;
 mod backpressure;
+mod floor;
 mod history;
 mod lookups;
 mod progress;
@@ -280,6 +281,7 @@ impl<'a> Running<'a> {
         let mut covers = states.iter().flat_map(|state| &state.covers);
         let is_resumed = covers.any(|(at, cover)| cover.to_offset > task.start.start_offset(*at));
         for (index, state) in (0..).zip(states) {
+            combiner.restore_floor(state.floor.unwrap_or(i64::MIN));
             combiner
                 .set_internal_state(index, state.covers, state.watermark, state.open_panes)
                 .map_err(combine_error)?;

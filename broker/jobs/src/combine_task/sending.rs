@@ -74,6 +74,7 @@ impl Running<'_> {
     /// The metadata is checked after the records were read. So it has every partition that their
     /// producers knew of.
     async fn take_batches(&mut self, now_ms: i64) -> Vec<PartialBatch> {
+        self.follow_floor();
         let batches = self.combiner.flush(now_ms);
         if !batches.is_empty() && !self.is_outgrown {
             let cluster = &self.task.job.cluster;

@@ -278,7 +278,8 @@ impl Steward {
             WindowAssigner::Session(_) => pane.end().saturating_sub(plan.window.reach_ms()),
             _ => pane.start(),
         });
-        of_watermarks.chain(of_panes).max()
+        let ahead_ms = state.newest_ms.filter(|_| plan.caps_watermark_at_clock());
+        of_watermarks.chain(of_panes).chain(ahead_ms).max()
     }
 
     /// Lets combine follow the earlier versions, until it has reached them or the sources' ends.

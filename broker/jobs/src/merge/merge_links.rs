@@ -93,6 +93,12 @@ pub struct MergeState {
     /// See `Merger::source_position`.
     #[serde(default)]
     pub source_position: u64,
+    /// See `Merger::floor`.
+    #[serde(default)]
+    pub floor: Option<i64>,
+    /// The latest event time of all sources; see `Tally::newest_ms`.
+    #[serde(default)]
+    pub newest_ms: Option<i64>,
 }
 
 /// The access of a job's other tasks to a merge task.

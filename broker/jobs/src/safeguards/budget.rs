@@ -14,7 +14,8 @@
 //! task here, such as a paused one, counts by the size that its logs have.
 //!
 //! Caches take the memory that is left. They can always shrink, so they make no job wait. Each task
-//! with a cache may use an equal part, and what the others do not use of theirs.
+//! with a cache may use an equal part, and what the others do not use of theirs. The closed
+//! windows of `allowed_lateness: auto` share a quarter of the disk's budget in the same way.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -41,6 +42,9 @@ struct Usages {
     cache_bytes: usize,
     /// The number of tasks whose cache is not empty, or that have runs.
     caches: usize,
+    /// The size that the logs of closed windows may reach, and the number of tasks that have any.
+    closed_bytes: usize,
+    closed_tasks: usize,
     #[cfg(test)]
     cache_bytes_max: Option<usize>,
 }
@@ -66,6 +70,7 @@ pub(crate) struct Share {
     bytes: usize,
     cache_bytes: usize,
     disk_bytes: usize,
+    closed_bytes: usize,
 }
 
 impl StateBudget {
@@ -84,6 +89,7 @@ impl StateBudget {
             bytes: 0,
             cache_bytes: 0,
             disk_bytes: 0,
+            closed_bytes: 0,
         }
     }
 
@@ -160,6 +166,24 @@ impl Share {
         usages.caches += usize::from(self.has_cache());
     }
 
+    /// Records the size that the logs of the task's closed windows may reach.
+    pub fn set_closed(&mut self, bytes: usize) {
+        if bytes != self.closed_bytes {
+            let mut usages = self.budget.lock();
+            usages.closed_bytes = usages.closed_bytes - self.closed_bytes + bytes;
+            usages.closed_tasks =
+                usages.closed_tasks - usize::from(self.closed_bytes > 0) + usize::from(bytes > 0);
+            self.closed_bytes = bytes;
+        }
+    }
+
+    /// The bound on that size, if the disk's budget is `budget_bytes`.
+    pub fn closed_bytes_max(&self, budget_bytes: usize) -> usize {
+        let (usages, available) = (self.budget.lock(), budget_bytes / 4);
+        let unused = available.saturating_sub(usages.closed_bytes - self.closed_bytes);
+        unused.max(available / usages.closed_tasks.max(1))
+    }
+
     fn has_cache(&self) -> bool {
         self.cache_bytes > 0 || self.disk_bytes > 0
     }
@@ -204,6 +228,7 @@ impl Drop for Share {
     fn drop(&mut self) {
         self.set(0);
         self.set_stored(0, 0);
+        self.set_closed(0);
         let mut usages = self.budget.lock();
         usages.memory.leave(&self.job);
         usages.disk.leave(&self.job);

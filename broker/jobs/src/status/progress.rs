@@ -96,6 +96,15 @@ pub struct MergeProgress {
     /// counts. Only later batches can bring the watermark that it waits for.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub examined_to: Option<i64>,
+    /// With `allowed_lateness: auto`: the size of the closed windows that late records can revise.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub closed_bytes: Option<usize>,
+    /// Only the windows that end by this time are final. `None` while none is.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub floor_ms: Option<i64>,
+    /// Set while the task waits for combine to raise the floor.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) wanted_floor_ms: Option<i64>,
 }
 
 impl MergeProgress {
@@ -114,6 +123,9 @@ impl MergeProgress {
             exchange_bytes: merger.exchange_bytes(),
             replicated_table_bytes: merger.replicated_table_bytes(),
             examined_to: None,
+            closed_bytes: merger.floor().map(|_| merger.closed_bytes()),
+            floor_ms: merger.floor().filter(|floor| *floor > i64::MIN),
+            wanted_floor_ms: None,
         }
     }
 }

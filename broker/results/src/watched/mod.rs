@@ -24,6 +24,7 @@ use tokio::time::Instant;
 
 use super::ResultsError;
 use super::blocking::blocking;
+use super::revisions::RevisionIndex;
 use super::topic::ResultTopic;
 pub(super) use budget::Budget;
 pub use contents::{Contents, Progress};
@@ -35,7 +36,7 @@ const PACKED_RECORDS_MAX: i64 = 10_000_000;
 /// A topic without windows is read from its start. A request gives up after so many of its records,
 /// and the next one continues.
 pub(super) const REPLAYED_MAX: usize = 5_000_000;
-const READ_BYTES_MAX: usize = 256 * 1024;
+
 const READS_IN_FLIGHT_MAX: usize = 16;
 /// The minimum interval between checks for new records.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(250);
@@ -72,6 +73,7 @@ type Turn = Arc<Option<OwnedSemaphorePermit>>;
 pub(super) struct Watched {
     topic: Arc<ResultTopic>,
     logs: Vec<PartitionReader>,
+    revisions: Arc<RevisionIndex>,
     /// Results end at or before this time; `None` follows the end of the topic.
     until: Option<i64>,
     packing: Option<Packing>,
@@ -94,11 +96,13 @@ impl Watched {
     pub(super) fn new(
         topic: Arc<ResultTopic>,
         cluster: &dyn JobCluster,
+        revisions: Arc<RevisionIndex>,
         until: Option<i64>,
         packing: Option<Packing>,
     ) -> Arc<Watched> {
         let watched = Arc::new(Watched {
             logs: topic.logs(cluster),
+            revisions,
             until,
             packing,
             turn: Arc::new(Semaphore::new(1)),
@@ -249,7 +253,7 @@ impl Watched {
                 place.next_offset = place.end_offset - kept;
                 place.is_cut = true;
             }
-            if place.end_offset >= *log_end {
+            if place.end_offset >= *log_end || self.topic.has_distant_revisions() {
                 // What comes later is wanted as well, be it new results or revisions.
                 place.end_offset = i64::MAX;
             }
@@ -276,6 +280,8 @@ impl Watched {
         let next_offset = log.offset_at(from_ms).await?;
         let log_end = log.offset_at(i64::MAX).await?;
         let end_offset = match self.until {
+            // Only the first results count towards the limit. The revisions are read as well.
+            Some(until) if self.topic.has_distant_revisions() => log.offset_at(until).await?,
             Some(until) if !self.is_table() => self.topic.end_with_revisions(log, until).await?,
             _ => log_end,
         };
@@ -321,7 +327,11 @@ impl Watched {
         let (Some(log), Some(place)) = (self.logs.get(at), place) else {
             return Ok(None);
         };
-        let chunk = match log.read(place.next_offset, READ_BYTES_MAX).await {
+        let until_ms = self.until.unwrap_or(i64::MAX);
+        let reading = self
+            .revisions
+            .read(&self.topic, (at, log), place.next_offset, until_ms);
+        let chunk = match reading.await {
             // The oldest results were removed meanwhile.
             Err(LogError::OutOfRange { start_offset, .. }) => {
                 self.lock().trimmed_at = Instant::now();

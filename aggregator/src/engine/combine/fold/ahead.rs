@@ -144,7 +144,7 @@ impl Combiner<Plan> {
         if let Some(time) = extent.earliest_ms {
             let watermark = self.watermark.max(self.internal_watermark_max);
             let watermark = watermark.max(fold.state.watermark);
-            let late_at = self.job.late_at(watermark);
+            let late_at = self.late_at(watermark);
             let has_panes = self.job.folding(split_source(partition).0).is_some();
             let pane = has_panes.then(|| fold.pane_at(time));
             let (may_be_late, is_disorder) = match pane {

@@ -211,7 +211,7 @@ impl Combiner<Plan> {
             let watermark = self.watermark.max(fold.state.watermark.min(fold.others));
             if pane
                 .first
-                .is_closed_at(fold.job.late_at(watermark.max(self.internal_watermark_max)))
+                .is_closed_at(self.late_at(watermark.max(self.internal_watermark_max)))
             {
                 break;
             }
@@ -317,9 +317,7 @@ impl Combiner<Plan> {
             let time = fold.usual_time(readings, at)?;
             if readings.block.outcomes[at] == Outcome::Counts {
                 let pane = fold.assigner.pane_at(time)?;
-                let late_at = fold
-                    .job
-                    .late_at(self.watermark.max(self.internal_watermark_max));
+                let late_at = self.late_at(self.watermark.max(self.internal_watermark_max));
                 let is_late = may_meet_closed_session(&pane, late_at);
                 readings.encode_group(at, &mut run.group);
                 let row = match self

@@ -45,6 +45,8 @@ struct Fold<J> {
     bound_ms: i64,
     /// The latest event time that is taken.
     latest_ms: i64,
+    /// Later event times move the watermark only as this one does.
+    observed_ms_max: i64,
     always_whole: bool,
     /// See [`Job::latest`].
     takes_upserts: bool,
@@ -154,6 +156,10 @@ impl<J: Job> Combiner<J> {
             source_partition,
             bound_ms: self.job.max_out_of_orderness_ms().max(source.disorder_ms),
             latest_ms: now_ms.saturating_add(self.job.max_ahead_ms()),
+            observed_ms_max: match self.job.caps_watermark_at_clock() {
+                true => now_ms,
+                false => i64::MAX,
+            },
             always_whole: source.unconfirmed && !sole,
             takes_upserts: self.job.latest().is_some(),
             may_split: self.job.may_split(source_partition),
@@ -398,7 +404,7 @@ impl<J: Job> Combiner<J> {
         if fold.sessions.is_some() || pane.span.end() <= fold.meter.newest_ms {
             fold.meter.count(event_time);
         }
-        let late_at = fold.job.late_at(watermark.max(self.internal_watermark_max));
+        let late_at = self.late_at(watermark.max(self.internal_watermark_max));
         let is_late = match fold.sessions {
             None => {
                 // Each record before the version's times needs the check above.
@@ -487,7 +493,8 @@ impl<J: Job> Combiner<J> {
     /// Moves the watermarks by a record's event time.
     #[inline]
     fn observe(&mut self, fold: &mut Fold<J>, event_time: i64) {
-        fold.state.observe(event_time, fold.bound_ms);
+        fold.state
+            .observe(event_time.min(fold.observed_ms_max), fold.bound_ms);
         fold.is_active = true;
         self.watermark = self.watermark.max(fold.state.watermark.min(fold.others));
     }
@@ -538,7 +545,7 @@ impl<J: Job> Combiner<J> {
         let partition = self.partition_of_group(fold, group);
         let internal = self.internals.get(partition as usize);
         let judged_at = internal.map_or(watermark, |internal| watermark.max(internal.watermark));
-        let late_at = fold.job.late_at(judged_at);
+        let late_at = self.late_at(judged_at);
         if fold.always_whole || pane.last.is_closed_at(late_at) {
             return Judgement::Candidate { judged_at };
         }
@@ -555,7 +562,7 @@ impl<J: Job> Combiner<J> {
         // The watermark at which the last of these windows closed stands for all up to now. So
         // records that missed the same windows share a row.
         Judgement::Row(closed.map_or(RowTime::First, |window| {
-            let lateness = judged_at.saturating_sub(late_at);
+            let lateness = fold.job.allowed_lateness_ms();
             RowTime::At(window.max_timestamp().saturating_add(lateness))
         }))
     }

@@ -61,7 +61,9 @@ impl<J: Job> Combiner<J> {
         let event_time = row.as_ref().map_or(record.timestamp, |(time, _)| *time);
         let may_be_late = row.is_some() && !job.is_filter() && !may_be_recomputed;
         let pane = fold.assigner.pane_at(event_time).filter(|_| may_be_late);
-        let is_behind = |at| pane.is_some_and(|pane| pane.last.is_closed_at(job.late_at(at)));
+        let floor = self.floor.unwrap_or(i64::MAX);
+        let is_behind =
+            |at| pane.is_some_and(|it| it.last.is_closed_at(job.late_at(at).min(floor)));
         if has_sessions {
             let times = (watermark, event_time);
             return self.send_to_sessions(fold, record, partition, times, upsert, is_behind);

@@ -8,7 +8,7 @@
 //!          u8 = 2   a partial: node unsigned | pane | group bytes | accumulators until the end
 //!          u8 = 3   a partial from combine, with its tag: as 2, without the node
 //!          u8 = 4   an event from combine: position | follows a gap u8 | payload until the end
-//!          u8 = 5   a straggler or a late candidate, as in `windowing/partial`
+//!          u8 = 5   a straggler or a late candidate, as in `windowing/partial`; or a floor
 //!          u8 = 6   a barrier: position unsigned | watermark signed | over at signed
 //!                   | first time signed
 //!                   | flags u8 (1 reports open, 2 backlog, 4 idle, 8 ends a batch,

@@ -23,6 +23,7 @@ use bytes::Bytes;
 use streamgauge_protocol::batch::BatchRecords;
 
 use super::budget::Amount;
+use super::floor::FLOOR_RECORD;
 use super::operator::Due;
 use super::steps::{self, Step};
 use super::{MergeError, Merger, Outputs};
@@ -150,6 +151,12 @@ impl Exchange {
     #[inline]
     fn receiver_of(&self, source: i32) -> Option<i32> {
         *(self.forwards.get(split_source(source).0)).filter(|_| source >= 0)?
+    }
+
+    /// The tasks of earlier stages that send to this one.
+    pub fn senders(&self) -> impl Iterator<Item = i32> {
+        let all = self.inbox.counts().map(|(sender, _)| sender);
+        all.filter(|sender| !self.inbox.is_peer(*sender))
     }
 
     /// See [`Stages::aligns`].
@@ -370,6 +377,7 @@ impl<J: Job> Merger<J> {
             true => steps.push(Step::Report(Barrier::START.due)),
             false => steps.extend([
                 Step::Reach(barrier.watermark),
+                Step::Floor(self.floor_of_senders()),
                 Step::Report(barrier.due),
                 Step::Barrier(barrier),
             ]),
@@ -401,6 +409,7 @@ impl<J: Job> Merger<J> {
                 let mut reader = Reader::new("exchanged item", record);
                 (self.undecided).insert(position, read_source_record(&mut reader)?);
             }
+            Item::Whole([FLOOR_RECORD, rest @ ..]) => self.receive_floor(rest)?,
             Item::Whole(record) => steps.push(match decode_partial(record)? {
                 Partial::Straggler(straggler) => Step::Straggler(straggler),
                 Partial::LateCandidate(candidate) => Step::candidate(candidate),

@@ -87,6 +87,13 @@ impl Outbox {
         self.bytes += channel.push(self.sender, item);
     }
 
+    /// Sends a record to all tasks of the later stages.
+    pub(in crate::engine::merge) fn broadcast(&mut self, record: &[u8]) {
+        for channel in self.channels.iter_mut().flatten().filter(|it| !it.is_peer) {
+            self.bytes += channel.push(self.sender, &Item::Whole(record));
+        }
+    }
+
     /// See [`Item::Source`].
     pub(in crate::engine::merge) fn send_source(
         &mut self,

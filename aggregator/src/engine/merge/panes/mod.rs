@@ -1,10 +1,14 @@
 //! Windows made of panes: tumbling, hopping, cumulative.
 
+mod revising;
 mod totals;
+
+pub(super) use revising::RevisingWindows;
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use super::group::Archive;
 use super::group::{GroupReporter, GroupWindows, Shared};
 use super::groups::PACKED_BYTES_MAX;
 use super::operator::Reported;
@@ -29,6 +33,8 @@ pub(super) struct PaneRules {
     forget_after_ms: Option<i64>,
     /// The aggregates of a window without records.
     empty: Vec<Accumulator>,
+    /// True if closed windows go to an archive, which needs their result counts.
+    has_floor: bool,
 }
 
 impl PaneRules {
@@ -42,6 +48,7 @@ impl PaneRules {
             latest: Cell::new(None),
             forget_after_ms,
             empty: empty_row(functions),
+            has_floor: false,
         }
     }
 
@@ -96,6 +103,13 @@ struct PaneRow {
 }
 
 impl PaneRow {
+    /// True if all windows of the pane are closed and reported. `next` is that of its group.
+    fn is_needless(&self, rules: &PaneRules, next: Option<Window>, late_at: i64) -> bool {
+        // Closed windows may still be due in the same report. None begins before the next one.
+        next.is_none_or(|next| self.span.end() <= next.start())
+            && (rules.pane_at(self.span.start())).is_none_or(|pane| pane.last.is_closed_at(late_at))
+    }
+
     fn bytes(&self) -> usize {
         size_of::<PaneRow>() + self.aggregates.heap_bytes()
     }
@@ -330,25 +344,43 @@ impl GroupWindows for PanesOfGroup {
             reported = self.report_total(rules, window, reported, reporter);
         }
         self.changed.remove(&window);
-        if !window.is_closed_at(late_at) {
+        if !window.is_closed_at(late_at) || rules.assigner.has_floor {
             self.reported.insert(window, reported);
         }
         self.reported_to = self.reported_to.max(window.end());
         self.next = self.find_next(&rules.assigner);
     }
 
+    fn archive(&self, rules: &PaneRules, late_at: i64, name: &[u8], to: &mut impl Archive) {
+        if !rules.has_floor {
+            return;
+        }
+        let is_done = |(window, _): &(&Window, _)| is_final(**window, self.next, late_at);
+        let mut reported = self.reported.iter().take_while(is_done).peekable();
+        for row in self
+            .panes
+            .iter()
+            .take_while(|row| row.is_needless(rules, self.next, late_at))
+        {
+            let same = reported.next_if(|(window, _)| window.end() == row.span.end());
+            to.append(
+                row.span.end(),
+                name,
+                Some(&row.aggregates),
+                same.map(|it| *it.1),
+            );
+        }
+        for (window, reported) in reported {
+            to.append(window.end(), name, None, Some(*reported));
+        }
+    }
+
     fn forget(&mut self, rules: &PaneRules, late_at: i64) {
         let next = self.next;
-        let is_closed = |row: &mut PaneRow| {
-            let is_over = || {
-                let pane = rules.pane_at(row.span.start());
-                pane.is_none_or(|pane| pane.last.is_closed_at(late_at))
-            };
-            // Closed windows may still be due in the same report. None of them begins before the
-            // next one.
-            next.is_none_or(|next| row.span.end() <= next.start()) && is_over()
-        };
-        while let Some(row) = self.panes.pop_front_if(is_closed) {
+        while let Some(row) = self
+            .panes
+            .pop_front_if(|row| row.is_needless(rules, next, late_at))
+        {
             self.bytes = self.bytes.saturating_sub(row.bytes());
             (self.last_readings).keep(row.aggregates.own(), &rules.windows);
         }
@@ -358,8 +390,7 @@ impl GroupWindows for PanesOfGroup {
             left.is_some_and(|window| window.start() < known.until)
         });
         while let Some(entry) = self.reported.first_entry()
-            && entry.key().is_closed_at(late_at)
-            && next.is_none_or(|next| *entry.key() < next)
+            && is_final(*entry.key(), next, late_at)
         {
             entry.remove();
         }
@@ -480,6 +511,11 @@ impl GroupWindows for PanesOfGroup {
         self.next = reader.next(|| self.find_next(rules));
         Ok(())
     }
+}
+
+/// True if a window is closed, and before the next one that its group reports.
+fn is_final(window: Window, next: Option<Window>, late_at: i64) -> bool {
+    window.is_closed_at(late_at) && next.is_none_or(|next| window < next)
 }
 
 /// The pane in which a row's records are now. It may end at another time than when the row was

@@ -53,6 +53,16 @@ pub struct Cached {
     pub changed_bytes: usize,
 }
 
+impl Cached {
+    /// The same for cells that are no part of their operator's size.
+    pub(crate) fn uncounted(self) -> Cached {
+        Cached {
+            logical_bytes: 0,
+            ..self
+        }
+    }
+}
+
 impl Add for Cached {
     type Output = Cached;
 

@@ -17,6 +17,7 @@ use std::fmt::Debug;
 
 use smallvec::SmallVec;
 
+use super::ClosedState;
 use crate::engine::merge::budget::reserve_for;
 use crate::engine::merge::groups::{FETCHED_MAX, GroupId};
 use crate::engine::merge::index::Hash;
@@ -122,6 +123,15 @@ pub(super) trait AnyStore<Context> {
     }
 
     fn caches(&mut self, _visit: &mut dyn FnMut(&mut dyn Cache)) {}
+
+    /// The whole store, as state that is kept down to the floor.
+    fn as_closed(&self) -> ClosedState {
+        ClosedState {
+            bytes: self.size().bytes,
+            expiry: self.expiry(),
+            bytes_max: None,
+        }
+    }
 }
 
 impl<C: Cell> Store<C> {
@@ -130,6 +140,15 @@ impl<C: Cell> Store<C> {
 
     pub fn get(&self, key: &[u8]) -> Option<&C> {
         self.get_hashed(self.hot.hash(key), key)
+    }
+
+    /// Like [`Store::get`], but a cell from the runs is not cached.
+    pub fn peek<T>(&self, key: &[u8], look: impl FnOnce(&C) -> T) -> Option<T> {
+        if let Some(id) = self.hot.find(self.hot.hash(key), key) {
+            return self.hot.slot(id).live().map(look);
+        }
+        let disk = self.disk.as_ref().filter(|disk| !disk.cold.is_empty())?;
+        Some(look(&disk.decoded(key, &disk.cold.get(key)?)?.slot.cell))
     }
 
     /// Like [`Store::get`] for each key, but with their cache misses and disk reads overlapping.

@@ -97,6 +97,8 @@ pub(super) struct TreeOperator {
     done: usize,
     /// True if the job's `emit` says when continuous aggregates emit.
     is_paced: bool,
+    /// See [`Job::keeps_closed_windows`].
+    keeps_closed: bool,
     /// See [`Operator::set_backlog`]. Each batch sets it, so it is in no snapshot.
     is_backlog: bool,
     /// See [`Operator::defer_to_end`].
@@ -167,6 +169,11 @@ trait Stage: Debug + Send {
     /// Gives an aggregation without groups its row, unless it has one. SQL has that row even if the
     /// aggregation has no input.
     fn open_total(&mut self, _time: i64, _closed_at: i64) {}
+
+    /// See [`super::ClosedState::bytes_max`].
+    fn closed_bytes_max(&self) -> Option<usize> {
+        None
+    }
 
     /// See [`TreeOperator::expired_to`].
     fn set_expired_to(&mut self, _time: i64) {}
@@ -276,10 +283,7 @@ impl TreeOperator {
                 }
                 Kind::Aggregate(it) => {
                     match it.windows.as_ref().filter(|_| !it.takes_retractions) {
-                        Some(windows) => {
-                            let empty_for_ms = job.forget_after_ms().filter(|_| it.is_root);
-                            Box::new(windows::WindowStage::new(it, windows, empty_for_ms))
-                        }
+                        Some(windows) => Box::new(windows::WindowStage::new(it, windows, job)),
                         None => Box::new(aggregate::AggregateStage::new(it)),
                     }
                 }
@@ -328,6 +332,7 @@ impl TreeOperator {
             inboxes: (0..=tree.nodes.len()).map(|_| Changes::default()).collect(),
             done: 0,
             is_paced,
+            keeps_closed: job.keeps_closed_windows(),
             is_backlog: false,
             defers_to_end: false,
             late_at: WATERMARK_MIN,

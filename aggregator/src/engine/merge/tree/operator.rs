@@ -5,15 +5,19 @@
 //! project differently. The tables of changes follow the nodes, and the queues that reorder rows
 //! come last.
 
+use super::Functions;
+use super::Stage;
 use super::change_table::{Output, Target, defer};
 use super::changes::{Changes, Head};
 use super::{Clock, Context, STEP_ROWS, State, StateMut, TreeOperator, has_ended};
 use crate::compiled::flow::{Written, split_source};
 use crate::compiled::observed::{Observed, Place};
 use crate::compiled::tree::{Action, BROADCAST_COUNTS, Kind, Node, Upsert};
+use crate::engine::merge::ClosedState;
 use crate::engine::merge::exchange::Item;
 use crate::engine::merge::groups::Fetched;
 use crate::engine::merge::operator::{Added, Due, Extent, Operator, Reporter, StateSize};
+use crate::engine::merge::store::AnyStore;
 use crate::engine::merge::store::{Backing, Cache, Cached, put_item, put_items};
 use crate::formats::decode::reading::Reading;
 use crate::formats::decode::rows::Unread;
@@ -52,6 +56,38 @@ impl TreeOperator {
             .filter_map(|(node, queue)| Some((node, StateMut::Store(queue.as_mut()?.store_mut()))));
         let all = all.filter(|(_, state)| !matches!(state, StateMut::None));
         all.chain(tables).chain(queues)
+    }
+
+    /// The stores whose cells stay down to the floor, each with its node.
+    fn closed_stores(&self) -> impl Iterator<Item = (&Node, &dyn Stage, &dyn AnyStore<Functions>)> {
+        let all = self
+            .tree
+            .nodes
+            .iter()
+            .zip(&self.stages)
+            .take_while(|_| self.keeps_closed);
+        all.filter_map(|(node, stage)| {
+            let State::Store(store) = stage.state() else {
+                return None;
+            };
+            let ends_with_window = match &node.kind {
+                Kind::Latest { ends_with_window } => *ends_with_window,
+                Kind::Aggregate(_) | Kind::Rank(_) => stage.firing() == Firing::PerWindow,
+                Kind::Sink { .. } => !self.tree.has_unbounded_state(),
+                Kind::Join(join) => join.lookup.is_some(),
+                _ => false,
+            };
+            ends_with_window.then_some((node, &**stage, store))
+        })
+    }
+
+    /// The part of those stores that counts towards no limit. A lookup's table counts with all its
+    /// versions, since its current rows stay whatever the floor is.
+    fn uncounted(&self) -> Cached {
+        let of_windows = self
+            .closed_stores()
+            .filter(|it| !matches!(it.0.kind, Kind::Join(_)));
+        of_windows.map(|(.., store)| store.cached()).sum()
     }
 
     /// Adds the event of a scan that has a view.
@@ -238,6 +274,32 @@ impl Operator for TreeOperator {
             _ => {}
         }
         Ok(())
+    }
+
+    fn set_watermark(&mut self, watermark: i64) {
+        for stage in &mut self.stages {
+            if let StateMut::Operator(operator) = stage.state_mut() {
+                operator.set_watermark(watermark);
+            }
+        }
+    }
+
+    fn closed_state(&self) -> ClosedState {
+        let of_panes = self.states().filter_map(|state| match state {
+            State::Operator(operator) => Some(operator.closed_state()),
+            _ => None,
+        });
+        // A table without replaced versions has nothing that the floor could free.
+        let stores = self
+            .closed_stores()
+            .filter(|(.., store)| store.expiry().is_some());
+        let of_stores = stores.map(|(_, stage, store)| ClosedState {
+            bytes_max: stage.closed_bytes_max(),
+            ..store.as_closed()
+        });
+        of_panes
+            .chain(of_stores)
+            .fold(ClosedState::default(), ClosedState::plus)
     }
 
     fn set_backlog(&mut self, is_backlog: bool) {
@@ -449,6 +511,9 @@ impl Operator for TreeOperator {
         for table in self.tables.iter().flatten() {
             size.groups -= table.uncounted();
         }
+        let uncounted = self.uncounted();
+        size.groups = size.groups.saturating_sub(uncounted.cells);
+        size.bytes = size.bytes.saturating_sub(uncounted.logical_bytes);
         size
     }
 
@@ -595,7 +660,9 @@ impl Operator for TreeOperator {
             State::Store(store) => store.cached(),
             State::Operator(operator) => operator.cached(),
         });
-        parts.sum()
+        let mut all: Cached = parts.sum();
+        all.logical_bytes -= self.uncounted().logical_bytes;
+        all
     }
 
     fn caches(&mut self, visit: &mut dyn FnMut(&mut dyn Cache)) {

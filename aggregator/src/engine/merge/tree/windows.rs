@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::changes::Head;
 use super::{Context, Stage, State, StateMut};
 use crate::compiled::flow::Grouping;
+use crate::compiled::job::Job;
 use crate::compiled::tree::{Aggregate, Loaded};
 use crate::engine::merge::fold::Fold;
 use crate::engine::merge::operator::{Added, Operator};
@@ -25,17 +26,12 @@ pub(super) struct WindowStage {
 }
 
 impl WindowStage {
-    /// For `empty_for_ms`, see [`crate::compiled::job::Job::forget_after_ms`].
-    pub fn new(
-        aggregate: &Arc<Aggregate>,
-        windows: &WindowAssigner,
-        empty_for_ms: Option<i64>,
-    ) -> Self {
+    pub fn new(aggregate: &Arc<Aggregate>, windows: &WindowAssigner, job: &impl Job) -> Self {
         let aggregation = &aggregate.aggregation;
         let functions = &aggregation.functions;
         let layout = RowLayout::new(functions, aggregation.arguments.places());
         WindowStage {
-            windows: windows_operator(windows.clone(), empty_for_ms, functions, layout),
+            windows: windows_operator(job, aggregate.is_root, windows.clone(), functions, layout),
             grouping: Grouping {
                 windows: windows.clone(),
                 group_by: aggregation.group_by.clone(),
@@ -93,7 +89,10 @@ impl Stage for WindowStage {
         let clock = context.clock;
         self.fold.flush(&mut *self.windows, clock.closed_at);
         let due = clock.due(self.firing);
-        !self.windows.report(due, clock.late_at, context.results())
+        let is_done = self.windows.report(due, clock.late_at, context.results());
+        // Revisions load closed panes, which only a flush can free.
+        context.is_paused = self.windows.holds_back_rows() && !context.is_full();
+        !is_done
     }
 
     fn firing(&self) -> Firing {

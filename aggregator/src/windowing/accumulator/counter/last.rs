@@ -23,7 +23,7 @@ use crate::windowing::window::WindowAssigner;
 
 const HOUR_MS: i64 = 3_600_000;
 /// Long enough for daily readings.
-pub(crate) const HORIZON_MS_MIN: i64 = 48 * HOUR_MS;
+const HORIZON_MS_MIN: i64 = 48 * HOUR_MS;
 
 /// The memory of a series in a B-tree that is two thirds full, beside its name.
 const SERIES_BYTES: usize = size_of::<(Box<[u8]>, (Reading, Steps))>() * 3 / 2 + 16;
@@ -35,6 +35,14 @@ pub(crate) fn horizon_ms(windows: &WindowAssigner) -> Option<i64> {
         (windows.next_ending_after(0)).is_some_and(|it| windows.pane_at(it.start() - 1).is_none());
     let has_steps = !has_gaps && !matches!(windows, WindowAssigner::Steps(_));
     has_steps.then(|| windows.reach_ms().saturating_mul(2).max(HORIZON_MS_MIN))
+}
+
+/// How long before a window of this length the last readings are expected. The least is a little
+/// more than the distance of hourly readings.
+pub(crate) fn look_back_ms(reach_ms: i64) -> i64 {
+    reach_ms
+        .saturating_mul(2)
+        .clamp(65 * 60_000, HORIZON_MS_MIN)
 }
 
 /// For each counter among a group's aggregates: the last reading of each series. It stays empty for
@@ -167,6 +175,16 @@ pub(crate) fn successors<T, P: AsRef<[Accumulator]>>(
     row: &[Accumulator],
     later: impl Iterator<Item = (T, P)>,
 ) -> Vec<T> {
+    successors_of(row, later, true)
+}
+
+/// Like [`successors`]. Without `may_be_first`, the group is known to have records just before the
+/// row, so the row changes nothing for series that start later.
+pub(crate) fn successors_of<T, P: AsRef<[Accumulator]>>(
+    row: &[Accumulator],
+    later: impl Iterator<Item = (T, P)>,
+    may_be_first: bool,
+) -> Vec<T> {
     let open = counters(row).filter_map(|it| Some((it, it.times?, Vec::from_iter(&it.series))));
     let (mut open, mut found) = (Vec::from_iter(open), Vec::new());
     if open.is_empty() {
@@ -182,7 +200,8 @@ pub(crate) fn successors<T, P: AsRef<[Accumulator]>>(
             });
             // The row may also show that the group was known when a series started.
             follows |= series.len() < count || later.latest_start >= times.first;
-            is_over &= series.is_empty() && own.latest_start.max(later.latest_start) == NO_START;
+            let has_starts = own.latest_start.max(later.latest_start) != NO_START;
+            is_over &= series.is_empty() && !(may_be_first && has_starts);
         }
         found.extend(follows.then_some(place));
         if is_over {

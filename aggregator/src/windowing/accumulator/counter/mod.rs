@@ -31,7 +31,7 @@ use crate::types::codec::{CodecError, Reader, put_bytes, put_signed, put_unsigne
 use crate::types::decimal::Decimal;
 use crate::types::value::Value;
 use bounds::LastBound;
-pub(crate) use last::{HORIZON_MS_MIN, LastReadings, horizon_ms, successors};
+pub(crate) use last::{LastReadings, horizon_ms, look_back_ms, successors, successors_of};
 use series::{NO_START, Reading, Series};
 pub(super) use sliding::SlidingCounter;
 

@@ -4,6 +4,12 @@ use super::Running;
 use super::cleaning::LOG_PER_STATE;
 use crate::state::disk::measure_logs;
 use crate::status::limits::{BrokerLimits, DiskUse, LimitStatus, StateStorage, full_state};
+use streamgauge_aggregator::job::Job;
+
+/// The bound on the closed windows of a job with `allowed_lateness: auto`, in each stage.
+const CLOSED_BYTES_MAX: usize = 1 << 30;
+/// Closed windows are seldom read, so a task with nothing else on disk needs no larger cache.
+const CLOSED_CACHE_BYTES_MAX: usize = 16 << 20;
 
 impl Running {
     /// Gives the merger the limits that the broker has now.
@@ -32,19 +38,47 @@ impl Running {
         };
         self.cache_bytes_max = (self.share.cache_bytes_max(of_all_jobs))
             .min(limits.of_partition.saturating_sub(bytes.pinned));
+        self.share
+            .set_closed(self.merger.closed_bytes().saturating_mul(logs_per_state));
+        let is_only_closed = self.merger.has_only_closed_state_on_disk();
+        if is_only_closed && !self.task.plan.sends_events() {
+            self.cache_bytes_max = self.cache_bytes_max.min(CLOSED_CACHE_BYTES_MAX);
+        }
         self.disk = disk;
         self.merger.set_state_bytes_max(limits.of_partition);
         self.merger.set_memory_bytes_max(limits.share);
         self.merger.set_cache_bytes_max(self.cache_bytes_max);
         // The disk's limit acts as a declared one, which also counts the state that is not cached.
         let mut declared = self.task.limits;
-        if disk.is_full() {
+        if disk.is_full() && !is_only_closed {
             let fitting = bytes.logical as u128 * disk.share as u128 / disk.bytes as u128;
             let state_bytes = declared.state_bytes.unwrap_or(usize::MAX);
             declared.state_bytes = Some(state_bytes.min(fitting as usize));
         }
         self.merger.set_limits(declared);
         limits
+    }
+
+    /// See `Merger::wanted_floor`.
+    pub(super) fn wanted_floor(&self) -> Option<i64> {
+        self.merger.floor()?;
+        let (task, disk) = (&self.task, self.disk);
+        let of_stage = task
+            .plan
+            .layout()
+            .map(|it| it.range(it.stage_of(task.internal_partition)));
+        let tasks = of_stage.unwrap_or(0..task.internal_partitions).len().max(1);
+        let of_budget = self.share.closed_bytes_max(disk.of_all_jobs)
+            / (LOG_PER_STATE as usize * self.replicas);
+        // The replaced versions of a lookup's table count towards a declared limit.
+        let is_near = |limit: usize| self.merger.state_size().bytes > limit / 4 * 3;
+        let must_shrink = !self.merger.has_only_closed_state_on_disk()
+            && task.limits.state_bytes.is_some_and(is_near);
+        let bytes_max = (CLOSED_BYTES_MAX / tasks)
+            .min(of_budget)
+            .min(disk.share / 2);
+        self.merger
+            .wanted_floor(if must_shrink { 0 } else { bytes_max })
     }
 
     /// Follows the other tasks' use of memory, while this one has nothing to apply.

@@ -40,6 +40,8 @@ impl Running {
                 current_at_ms: self.bookkeeper.ledger().current_at_ms(),
                 tables: self.bookkeeper.ledger().tables(),
                 source_position: self.merger.source_position(),
+                floor: self.merger.floor(),
+                newest_ms: self.bookkeeper.ledger().newest_ms(),
             };
             drop(reply.send(state));
         }
@@ -56,7 +58,8 @@ impl Running {
             links,
             ..
         } = &self.task;
-        if plan.sends_events() || self.task.is_later_stage {
+        let has_group_time = plan.rules.as_ref().is_some_and(|it| it.has_group_time());
+        if plan.sends_events() || self.task.is_later_stage || has_group_time {
             let expiry = self.pause.as_ref().and_then(|pause| pause.expiry.as_ref());
             let next_final = expiry.map(Lookahead::expires_at);
             let next_final = next_final.or_else(|| self.merger.next_final());
@@ -110,6 +113,7 @@ impl Running {
             observed: self.merger.observed(),
             progress: MergeProgress {
                 examined_to: self.pause.as_ref().and_then(|pause| pause.examined_to),
+                wanted_floor_ms: self.wanted_floor(),
                 ..MergeProgress::new(&self.merger, self.outputs.batches())
             },
         };
@@ -119,6 +123,7 @@ impl Running {
             if !self.merger.is_done() {
                 // The merger's times are ahead of its results.
                 let shown = job.merges.get(&self.task.internal_partition);
+                status.progress.wanted_floor_ms = shown.and_then(|it| it.progress.wanted_floor_ms);
                 status.watermark_ms = shown.map_or(i64::MIN, |it| it.watermark_ms);
                 status.reported_to_ms = shown.map_or(i64::MIN, |it| it.reported_to_ms);
             }

@@ -90,7 +90,8 @@ pub(super) async fn answer(host: &Host, mut request: FoldRequest) -> Result<Vec<
             .to_watermark
             .is_some_and(|end| digester.watermark() >= end);
         let Some((source, offset, log)) = unread else {
-            let revises = plan.allowed_lateness_ms > 0 && digester.has_leftovers();
+            let revises = (plan.allowed_lateness_ms > 0 || plan.revises_closed_windows())
+                && digester.has_leftovers();
             let more = shared_reads::more_records(&committed, read_at_ms, (host.config.clock)());
             let waiting = tokio::time::timeout_at(began + hold.time, more);
             if ends_window || revises || began.elapsed() >= hold.time || waiting.await.is_err() {

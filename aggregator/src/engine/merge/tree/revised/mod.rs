@@ -107,6 +107,10 @@ impl Stage for RevisedStage {
         context.is_paused
     }
 
+    fn closed_bytes_max(&self) -> Option<usize> {
+        self.windows.closed_bytes_max()
+    }
+
     fn firing(&self) -> Firing {
         self.aggregate.firing
     }

@@ -20,6 +20,7 @@ use super::windows::RetractingWindows;
 use crate::compiled::flow::Written;
 use crate::compiled::job::Job;
 use crate::compiled::upserts::Upserts;
+use crate::engine::merge::ClosedState;
 use crate::engine::merge::exchange::Item;
 use crate::engine::merge::operator::{Added, Due, Extent, Operator, Reporter, StateSize};
 use crate::engine::merge::store::{AnyStore, Backing, Cache, Cached, put_item, put_items};
@@ -43,6 +44,8 @@ const FILTER_MEMORY_MS: i64 = 3_600_000;
 pub(in crate::engine::merge) struct LatestOperator {
     upserts: Upserts,
     share: Share,
+    /// See [`Job::keeps_closed_windows`].
+    keeps_closed: bool,
     keys: LatestKeys,
     /// `None` for a filter.
     windows: Option<RetractingWindows>,
@@ -59,6 +62,7 @@ impl LatestOperator {
         LatestOperator {
             upserts,
             share: Share::new(job, partition),
+            keeps_closed: job.keeps_closed_windows(),
             keys: LatestKeys::new(upserts.key),
             windows: (!job.is_filter()).then(|| {
                 RetractingWindows::new(Rules {
@@ -66,6 +70,7 @@ impl LatestOperator {
                     functions: job.functions().to_vec(),
                     forget_after_ms: job.forget_after_ms(),
                 })
+                .with_slices(job)
             }),
             forgotten_to: WATERMARK_MIN,
             newest: WATERMARK_MIN,
@@ -224,14 +229,33 @@ impl Operator for LatestOperator {
     }
 
     fn size(&self) -> StateSize {
+        let counted = |store: &dyn AnyStore<Functions>| {
+            let (size, cached) = (store.size(), store.cached());
+            match self.keeps_closed {
+                true => (
+                    size.groups - cached.cells,
+                    size.bytes - cached.logical_bytes,
+                ),
+                false => (size.groups, size.bytes),
+            }
+        };
         StateSize {
             windows: usize::from(self.next_due().is_some()),
             // The source's keys are no groups of this job, so a declared limit does not count them.
-            groups: self
-                .windows
-                .as_ref()
-                .map_or(0, |windows| windows.groups.size().groups),
-            bytes: self.stores().map(|store| store.size().bytes).sum(),
+            groups: self.windows.as_ref().map_or(0, |it| counted(&it.groups).0),
+            bytes: self.stores().map(|store| counted(store).1).sum(),
+        }
+    }
+
+    fn closed_state(&self) -> ClosedState {
+        let Some(windows) = self.windows.as_ref().filter(|_| self.keeps_closed) else {
+            return ClosedState::default();
+        };
+        let keys = self.keys.store.as_closed();
+        let bytes_max = windows.closed_bytes_max().map(|bytes| bytes + keys.bytes);
+        ClosedState {
+            bytes_max,
+            ..keys.plus(windows.groups.as_closed())
         }
     }
 
@@ -293,7 +317,12 @@ impl Operator for LatestOperator {
     }
 
     fn cached(&self) -> Cached {
-        self.stores().map(|store| store.cached()).sum()
+        let all: Cached = self.stores().map(|store| store.cached()).sum();
+        if self.keeps_closed {
+            all.uncounted()
+        } else {
+            all
+        }
     }
 
     fn caches(&mut self, visit: &mut dyn FnMut(&mut dyn Cache)) {

@@ -1,13 +1,21 @@
 //! Windows over rows that can be retracted. No accumulator can subtract, so a group keeps its rows
 //! until their windows close, and a changed window is computed again. That serves all aggregates.
+//!
+//! With a floor, a group has a cell for each *slice* of time, so that closed windows are not
+//! written again. A slice has the windows that end in it. Its number follows the group in the key.
 
 use super::rows::{GroupRows, Output, RowId, Rules};
 use super::sessions;
 use super::spans::Spans;
+use crate::compiled::job::Job;
 use crate::engine::merge::operator::{Due, Reporter};
 use crate::engine::merge::store::{AnyStore, Store};
 use crate::windowing::accumulator::empty_row;
 use crate::windowing::window::{Pane, Window, WindowAssigner};
+
+/// The bound on the state of a job with a floor whose groups cannot be sliced. Each checkpoint
+/// writes all of it.
+const UNSLICED_BYTES_MAX: usize = 16 << 20;
 
 /// See the top of this file.
 #[derive(Debug)]
@@ -17,6 +25,8 @@ pub(super) struct RetractingWindows {
     /// The groups that the current round of reports has left, with their keys; the next one last.
     pending: Vec<(String, Box<[u8]>)>,
     round: Option<Round>,
+    /// The length of a slice, if groups have any.
+    slice_ms: Option<i64>,
     /// True while the expiry after a report is paused. Nothing is reported meanwhile.
     pub is_expiring: bool,
 }
@@ -37,7 +47,51 @@ impl RetractingWindows {
             groups: Store::default(),
             pending: Vec::new(),
             round: None,
+            slice_ms: None,
             is_expiring: false,
+        }
+    }
+
+    /// Slices the groups, unless a window depends on other windows of its group.
+    pub fn with_slices(mut self, job: &impl Job) -> RetractingWindows {
+        let is_linked = self.rules.has_counters()
+            || self.rules.forget_after_ms.is_some()
+            || job.keeps_latest_only();
+        self.slice_ms =
+            (job.has_floor() && !is_linked).then(|| self.rules.windows.reach_ms().max(1));
+        self
+    }
+
+    /// See [`crate::engine::merge::ClosedState::bytes_max`].
+    pub fn closed_bytes_max(&self) -> Option<usize> {
+        self.slice_ms.is_none().then_some(UNSLICED_BYTES_MAX)
+    }
+
+    /// Changes each cell that has a window with this time. `change` also gets the last instants of
+    /// the cell's open windows.
+    fn update(
+        &mut self,
+        group: &[u8],
+        time: i64,
+        late_at: i64,
+        change: impl Fn(&Rules, &mut GroupRows, (i64, i64)),
+    ) {
+        let open_from = late_at.saturating_add(1);
+        let sliced = self
+            .slice_ms
+            .and_then(|ms| Some((ms, self.rules.windows.pane_at(time)?)));
+        let Some((slice_ms, pane)) = sliced else {
+            return self.groups.update(group, |rows| {
+                change(&self.rules, rows, (open_from, i64::MAX))
+            });
+        };
+        let [first, last] =
+            [pane.first, pane.last].map(|it| it.max_timestamp().div_euclid(slice_ms));
+        for slice in first..=last {
+            let key = [group, &slice.abs_diff(i64::MIN).to_be_bytes()].concat();
+            let open = (open_from.max(slice * slice_ms), (slice + 1) * slice_ms - 1);
+            self.groups
+                .update(&key, |rows| change(&self.rules, rows, open));
         }
     }
 
@@ -63,26 +117,34 @@ impl RetractingWindows {
     }
 
     pub fn insert(&mut self, group: &[u8], id: RowId, accumulators: &[u8], late_at: i64) {
-        self.groups.update(group, |rows| {
-            rows.insert(id, accumulators);
-            for time in rows.successors(&self.rules, id) {
-                self.rules.note_change(rows, time, false, late_at);
-            }
-            self.rules
-                .note_change(rows, id.position.event_time, true, late_at);
-        });
+        self.update(
+            group,
+            id.position.event_time,
+            late_at,
+            |rules, rows, open| {
+                rows.insert(id, accumulators);
+                for time in rows.successors(rules, id) {
+                    rules.note_change(rows, time, false, open);
+                }
+                rules.note_change(rows, id.position.event_time, true, open);
+            },
+        );
     }
 
     pub fn retract(&mut self, group: &[u8], id: RowId, late_at: i64) {
-        self.groups.update(group, |rows| {
-            for time in rows.successors(&self.rules, id) {
-                self.rules.note_change(rows, time, false, late_at);
-            }
-            if rows.remove(id) {
-                self.rules
-                    .note_change(rows, id.position.event_time, false, late_at);
-            }
-        });
+        self.update(
+            group,
+            id.position.event_time,
+            late_at,
+            |rules, rows, open| {
+                for time in rows.successors(rules, id) {
+                    rules.note_change(rows, time, false, open);
+                }
+                if rows.remove(id) {
+                    rules.note_change(rows, id.position.event_time, false, open);
+                }
+            },
+        );
     }
 
     /// See [`crate::engine::merge::operator::Operator::report`]. [`Self::forget`] comes next.
@@ -94,7 +156,7 @@ impl RetractingWindows {
             {
                 let mut output = Output {
                     reporter: &mut *reporter,
-                    group: &group,
+                    group: group_of(&group, self.slice_ms),
                     group_key: &group_key,
                 };
                 self.groups
@@ -142,7 +204,7 @@ impl RetractingWindows {
             groups.filter(|(_, rows)| round == Round::Over(time) || !rows.changed.is_empty());
         self.pending.extend(groups.map(|(group, _)| {
             let mut key = String::new();
-            reporter.write_group_key(group, &mut key);
+            reporter.write_group_key(group_of(group, self.slice_ms), &mut key);
             (key, group.into())
         }));
         self.pending.sort_unstable_by(|one, other| other.cmp(one));
@@ -150,16 +212,22 @@ impl RetractingWindows {
     }
 }
 
+fn group_of(key: &[u8], slice_ms: Option<i64>) -> &[u8] {
+    let sliced = slice_ms.and(key.split_last_chunk::<8>());
+    sliced.map_or(key, |(group, _)| group)
+}
+
 impl Rules {
-    fn note_change(&self, rows: &mut GroupRows, time: i64, is_insert: bool, late_at: i64) {
+    fn note_change(&self, rows: &mut GroupRows, time: i64, is_insert: bool, open: (i64, i64)) {
         let Some(pane) = self.windows.pane_at(time) else {
             return;
         };
         if let WindowAssigner::Session(windows) = &self.windows {
             return sessions::note_change(windows, rows, pane, is_insert);
         }
-        let first = pane.first.max_timestamp().max(late_at.saturating_add(1));
-        rows.changed.add(first, pane.last.max_timestamp());
+        let first = pane.first.max_timestamp().max(open.0);
+        rows.changed
+            .add(first, pane.last.max_timestamp().min(open.1));
         if let Some(last) = self.last_expected(pane).filter(|_| is_insert) {
             rows.expected.add(first, last);
         }

@@ -1,0 +1,30 @@
+//! Raises the floor of a job with `allowed_lateness: auto`.
+
+use streamgauge_aggregator::job::Job;
+use streamgauge_aggregator::version::{Begin, Position};
+
+use super::Running;
+
+impl Running<'_> {
+    /// Call this before a flush.
+    pub(super) fn follow_floor(&mut self) {
+        if !self.task.plan.has_floor() {
+            return;
+        }
+        self.combiner.release_history(self.limits());
+        let wanted_ms = self.task.status.update(|status| {
+            let merges = status.merges.values();
+            merges.filter_map(|it| it.progress.wanted_floor_ms).max()
+        });
+        self.combiner.raise_floor(wanted_ms.unwrap_or(i64::MIN));
+        // The version lacks the earlier records, so one late record would replace a whole result.
+        let skips_records = match &self.task.spec.version.begin {
+            Begin::Reset(position) => *position == Position::Latest,
+            Begin::Cut(cut) => cut.close_ms.is_some(),
+            Begin::Declared | Begin::Pending => false,
+        };
+        if skips_records && self.combiner.floor() == Some(i64::MIN) {
+            self.combiner.raise_floor(self.combiner.watermark());
+        }
+    }
+}

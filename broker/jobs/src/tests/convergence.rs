@@ -1,0 +1,232 @@
+//! Tests that with `allowed_lateness: auto` the results equal their query, in whatever order the
+//! records arrive. The oracle is the same job without `auto`, over a sorted copy of the records.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use streamgauge_aggregator::changelog::Changelog;
+use streamgauge_aggregator::check::{SourceTopic, compile};
+use streamgauge_aggregator::version::{Begin, Position};
+use streamgauge_protocol::batch::BatchBuilder;
+use tokio::time::sleep;
+
+use super::brokers::{Lives, runtime};
+use super::memory_brokers::{BROKERS, MemoryBrokers};
+use super::runs::Seed;
+use super::{BASE_MS, MemoryCluster, Random, World};
+use crate::partitions::cluster::JobCluster;
+
+pub(super) const AUTO: &str = "allowed_lateness: auto\n";
+pub(super) const SUMS: &str =
+    "group_by: [k]\nwindow: { tumbling: 1s }\naggregate: { n: count(*), s: sum(v), hi: max(v) }";
+const QUERIES: [&str; 9] = [
+    SUMS,
+    "group_by: [k]\nwindow: { hopping: 3s, every: 1s }\naggregate: { n: count(*), mean: avg(v) }",
+    "group_by: [k]\nwindow: { tumbling: 1s }\naggregate: { n: count(*), up: increase(c) }",
+    "group_by: [k]\nwindow: { cumulative: 4s, every: 1s }\naggregate: { n: count(distinct v) }",
+    "group_by: [k]\nwindow: { tumbling: 2s }\naggregate: { n: count(*) }\nhaving: n % 2 = 1",
+    "group_by: [k]\nwindow: { tumbling: 1s }\naggregate: { n: count(*) }\nempty: zero\n\
+     forget_after: 3s",
+    "group_by: [k]\nwindow: { hopping: 2s, every: 1s }\naggregate: { n: count(*), up: rate(c) }",
+    "sql: SELECT window_start, window_end, max(m) AS n FROM (SELECT window_start, window_end, k, \
+     sum(v) AS m FROM TABLE(TUMBLE(TABLE events, DESCRIPTOR(t), INTERVAL '2' SECOND)) \
+     GROUP BY window_start, window_end, k) GROUP BY window_start, window_end",
+    "sql: SELECT window_start, window_end, k, n FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY \
+     window_start, window_end ORDER BY n DESC, k) AS place FROM (SELECT window_start, window_end, \
+     k, sum(v) AS n FROM TABLE(TUMBLE(TABLE events, DESCRIPTOR(t), INTERVAL '2' SECOND)) \
+     GROUP BY window_start, window_end, k)) WHERE place <= 2",
+];
+/// All events lie in the 20 s after this time.
+pub(super) const FIRST_MS: i64 = BASE_MS - 100_000;
+
+pub(super) fn declaration(query: &str, lateness: &str) -> String {
+    let from = if query.starts_with("sql:") {
+        ""
+    } else {
+        "from: { topic: events }\n"
+    };
+    format!(
+        "topic: sums\n{from}{query}\n{lateness}\
+             time: {{ field: t, unit: ms, max_out_of_orderness: 0s, idle_timeout: 400ms }}\n"
+    )
+}
+
+/// A cluster with the job `sums`. If that is an aggregation in YAML, `totals` is its rollup.
+pub(super) fn world(seed: u64, partitions: (usize, usize), query: &str, lateness: &str) -> World {
+    let mut world = World::new(seed, 1, 1);
+    world.cluster = MemoryCluster::new();
+    let (cluster, text) = (&world.cluster, declaration(query, lateness));
+    compile("sums", &text).unwrap();
+    cluster.allow_runs([Some(0), None, Some(2_000), Some(0), None][seed as usize % 5]);
+    cluster.create("events", partitions.0, None);
+    cluster.create("sums", partitions.1, Some(&text));
+    if !query.starts_with("sql:") {
+        let rollup = format!(
+            "topic: totals\nfrom: {{ topic: sums }}\ntime: {{ idle_timeout: 400ms }}\n\
+             window: {{ hopping: 8s, every: 4s }}\naggregate: {{ n: sum(n) }}\n{lateness}"
+        );
+        let find = |name: &str| SourceTopic::of((name == "sums").then_some(&*text));
+        let upserts = Changelog::of("sums", &find)
+            .unwrap()
+            .upserts_for(&compile("totals", &rollup).unwrap());
+        cluster.create("totals", 1, Some(&rollup));
+        cluster.take_upserts("totals", upserts.unwrap());
+    }
+    world
+}
+
+/// Events in the order of their times. `c` is a counter that is reset now and then.
+pub(super) fn events(random: &mut Random) -> Vec<Value> {
+    let mut counters = [0; 5];
+    let event = |at: i64| {
+        let k = random.below(5).min(random.below(6)) as usize;
+        counters[k] = counters[k] * random.below(10).min(1) + random.below(9);
+        json!({ "t": FIRST_MS + at * 200, "k": k, "v": random.below(20), "c": counters[k] })
+    };
+    (0..100).map(event).collect()
+}
+
+pub(super) fn send(cluster: &MemoryCluster, partition: usize, events: &[Value]) {
+    let mut batch = BatchBuilder::new();
+    for event in events {
+        batch.push(BASE_MS, None, Some(event.to_string().as_bytes()), &[]);
+    }
+    let logs = cluster.partitions("events");
+    logs[partition % logs.len()].append_committed(batch.build().unwrap());
+}
+
+/// The last value of each key in each partition, without its revision, in a fixed order.
+pub(super) fn current(cluster: &MemoryCluster, topic: &str) -> Vec<Value> {
+    let mut last = BTreeMap::new();
+    for (partition, log) in cluster.partitions(topic).iter().enumerate() {
+        last.extend(
+            log.records()
+                .into_iter()
+                .map(|it| ((it.key, partition), it.value)),
+        );
+    }
+    let values = last.into_values().flatten().map(|bytes| {
+        let mut value: Value = serde_json::from_slice(&bytes).unwrap();
+        value.as_object_mut().unwrap().remove("revision");
+        value
+    });
+    values.collect()
+}
+
+pub(super) fn oracle(query: &str, sorted: &[Value]) -> Arc<MemoryCluster> {
+    let world = world(1, (1, 1), query, "");
+    send(&world.cluster, 0, sorted);
+    world.live(|_, _, _| sleep(Duration::from_secs(5)));
+    assert!(!current(&world.cluster, "sums").is_empty());
+    world.cluster
+}
+
+/// Waits until a topic has these results, and its job has one version.
+pub(super) async fn converges(cluster: &MemoryCluster, topic: &str, expected: &[Value]) {
+    for _ in 0..120 {
+        let is_settled = cluster
+            .derived_topic(topic)
+            .is_none_or(|it| it.versions.all().len() == 1);
+        if is_settled && current(cluster, topic) == expected {
+            break;
+        }
+        sleep(Duration::from_secs(1)).await;
+    }
+    sleep(Duration::from_secs(2)).await;
+    let found = current(cluster, topic);
+    let only = |one: &[Value], other: &[Value]| {
+        Value::from_iter(one.iter().filter(|it| !other.contains(it)).take(5).cloned())
+    };
+    assert!(
+        found == expected,
+        "{topic} has {} instead of {}",
+        only(&found, expected),
+        only(expected, &found)
+    );
+}
+
+/// Reorders as senders with slow clocks, a queue after an outage, or shuffled files do.
+fn disorder(random: &mut Random, events: &mut [Value]) {
+    let delays = [(); 5].map(|()| random.below(8_000) as i64);
+    let kind = random.below(4);
+    events.sort_by_cached_key(|event| {
+        let (time, k) = (event["t"].as_i64().unwrap(), event["k"].as_u64().unwrap());
+        match kind {
+            0 => time + delays[k as usize],
+            1 if k == 0 => time.max(FIRST_MS + 15_000),
+            1 => time,
+            2 => -time,
+            _ => random.below(1_000) as i64,
+        }
+    });
+}
+
+#[test]
+fn results_and_rollups_converge_in_any_order_through_kills_and_resets() {
+    for seed in super::brokers::seeds_with_quick(3) {
+        let _seed = Seed(seed);
+        let query = QUERIES[seed as usize % QUERIES.len()];
+        let mut world = world(
+            seed,
+            (1 + seed as usize % 2, 1 + seed as usize / 2 % 2),
+            query,
+            AUTO,
+        );
+        let mut events = events(&mut world.random);
+        let (cluster, oracle) = (Arc::clone(&world.cluster), oracle(query, &events));
+        disorder(&mut world.random, &mut events);
+        runtime().block_on(async {
+            let brokers = MemoryBrokers::new(Arc::clone(&cluster), BROKERS, seed);
+            let mut lives = Lives::start_all(&brokers, &world);
+            for (at, chunk) in events.chunks(7).enumerate() {
+                send(&cluster, at, chunk);
+                if world.random.below(2) == 0 {
+                    lives.have_trouble(&mut world.random).await;
+                    (1..=BROKERS).for_each(|id| lives.start(id));
+                }
+                if at == 8 && seed % 7 == 6 {
+                    cluster.add_version(
+                        "sums",
+                        &declaration(query, AUTO),
+                        0,
+                        Begin::Reset(Position::Earliest),
+                    );
+                }
+                sleep(Duration::from_millis(world.random.below(1_500))).await;
+            }
+            brokers.heal();
+            for topic in ["sums", "totals"] {
+                converges(&cluster, topic, &current(&oracle, topic)).await;
+            }
+        });
+    }
+}
+
+#[test]
+fn without_space_the_floor_rises_and_each_record_is_counted_or_late() {
+    let mut world = world(
+        0,
+        (1, 1),
+        SUMS,
+        &format!("{AUTO}late: {{ topic: sums-late }}\n"),
+    );
+    world.cluster.delete("totals");
+    world.cluster.set_disk(20_000, usize::MAX);
+    let (events, cluster) = (events(&mut world.random), &world.cluster);
+    world.live(|_, _, _| async {
+        for _ in 0..2 {
+            send(cluster, 0, &events);
+            sleep(Duration::from_secs(20)).await;
+        }
+    });
+    let late = world.places("sums-late").len();
+    assert!((1..95).contains(&late), "{late}");
+    let mut counted = [&events[..], &events[late..]].concat();
+    counted.sort_by_key(|event| event["t"].as_i64());
+    assert_eq!(
+        current(cluster, "sums"),
+        current(&oracle(SUMS, &counted), "sums")
+    );
+}

@@ -1,0 +1,141 @@
+//! Tests that rules over a job with `allowed_lateness: auto` evaluate each group in its own time.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use super::convergence::{AUTO, SUMS, send};
+use super::{BASE_MS, World};
+
+const RULES: &str = "\
+topic: alerts
+from: { topic: sums }
+rules:
+- { alert: High, expr: hi > 90, for: 2s }
+- { alert: Few, expr: n < 4 }
+- { alert: Stopped, expr: n = 0 }
+";
+/// Each sender has five records in a window.
+const INTERVAL_MS: i64 = 200;
+
+fn world() -> World {
+    let world = super::convergence::world(1, (1, 1), SUMS, AUTO);
+    world.cluster.delete("totals");
+    world.cluster.create("alerts", 1, Some(RULES));
+    world
+}
+
+fn event(group: &str, time_ms: i64, v: i64) -> Value {
+    json!({ "t": BASE_MS + time_ms, "k": group, "v": v })
+}
+
+/// Runs the broker up to a time, sends the events of each instant, and kills the broker.
+fn run(world: &mut World, until_ms: i64, events: impl Fn(i64) -> Vec<Value>) {
+    world.live(|_, _, _| async {
+        for now_ms in (world.time_ms - BASE_MS..until_ms).step_by(INTERVAL_MS as usize) {
+            send(&world.cluster, 0, &events(now_ms));
+            sleep(Duration::from_millis(INTERVAL_MS as u64)).await;
+        }
+    });
+    world.cluster.crash(|| 1);
+    world.time_ms = BASE_MS + until_ms;
+}
+
+/// The transitions of a group's alerts, each with the second at which its window ends.
+fn alerts(world: &World, group: &str) -> Vec<String> {
+    let records = world.cluster.partition("alerts", 0).records().into_iter();
+    let texts = records.filter_map(|record| {
+        let it: Value = serde_json::from_slice(&record.value?).unwrap();
+        let second = (record.timestamp + 1 - BASE_MS) / 1_000;
+        let (alert, state) = (it["alert"].as_str()?, it["state"].as_str()?);
+        (it["labels"]["k"] == group).then(|| format!("{second} {alert} {state}"))
+    });
+    texts.collect()
+}
+
+#[test]
+fn a_sender_that_is_steadily_behind_or_ahead_gets_the_alerts_of_a_timely_one() {
+    let delays_ms = [0, 600, 1_400, 2_000, 4_600, -3_000];
+    let mut world = world();
+    for until_ms in [13_400, 32_000] {
+        run(&mut world, until_ms, |now_ms| {
+            let events = delays_ms.iter().filter_map(|delay_ms| {
+                let time_ms = now_ms - delay_ms;
+                let v = if (10_000..15_000).contains(&time_ms) {
+                    99
+                } else {
+                    1
+                };
+                (4_000..20_000)
+                    .contains(&time_ms)
+                    .then(|| event(&delay_ms.to_string(), time_ms, v))
+            });
+            events.chain([event("steady", now_ms, 1)]).collect()
+        });
+    }
+    let expected = [
+        "11 High pending",
+        "12 High firing",
+        "16 High resolved",
+        "21 Few firing",
+        "21 Stopped firing",
+    ];
+    for delay_ms in delays_ms {
+        // Nothing tells that a group's first window is cut short.
+        let first: &[&str] = if delay_ms == 600 {
+            &["5 Few firing", "5 Few resolved"]
+        } else {
+            &[]
+        };
+        assert_eq!(
+            alerts(&world, &delay_ms.to_string()),
+            [first, &expected].concat(),
+            "{delay_ms}"
+        );
+    }
+}
+
+#[test]
+fn after_an_outage_only_the_sender_that_replays_no_queue_is_reported() {
+    let mut world = world();
+    run(&mut world, 4_400, |now_ms| {
+        Vec::from(["first", "second", "dead"].map(|it| event(it, now_ms, 1)))
+    });
+    world.time_ms = BASE_MS + 20_000;
+    run(&mut world, 44_000, |now_ms| {
+        let of_sender = |(group, back_ms): (&'static str, i64)| {
+            let from_ms = if now_ms == back_ms {
+                4_400
+            } else {
+                now_ms.max(back_ms)
+            };
+            (from_ms..=now_ms)
+                .step_by(INTERVAL_MS as usize)
+                .map(move |it| event(group, it, 1))
+        };
+        [("first", 20_000), ("second", 27_000)]
+            .into_iter()
+            .flat_map(of_sender)
+            .collect()
+    });
+    assert_eq!(
+        [alerts(&world, "first"), alerts(&world, "second")].concat(),
+        [""; 0]
+    );
+    assert_eq!(alerts(&world, "dead"), ["5 Few firing", "6 Stopped firing"]);
+}
+
+#[test]
+fn a_sender_that_is_behind_when_the_rules_begin_is_not_silent() {
+    for begin_ms in [0, 4_000] {
+        let mut world = world();
+        let events = |now_ms| vec![event("timely", now_ms, 1), event("slow", now_ms - 3_400, 1)];
+        for (is_paused, until_ms) in [(true, begin_ms), (false, 10_000)] {
+            world.cluster.set_paused("alerts", is_paused);
+            run(&mut world, until_ms, events);
+        }
+        let slow = alerts(&world, "slow").concat();
+        assert!(slow.contains("Few") && !slow.contains("Stopped"), "{slow}");
+    }
+}
