@@ -33,7 +33,7 @@ pub async fn items(client: &mut Client, list: &str) -> Result<Vec<Value>, Operat
     Ok(listed["items"].as_array().cloned().unwrap_or_default())
 }
 
-/// One member of each of the [`items`].
+/// The named member of each of the [`items`].
 pub async fn names(
     client: &mut Client,
     list: &str,

@@ -37,11 +37,11 @@ impl Applied {
 pub struct Planned {
     pub change: TopicChange,
     pub before: Option<StoredTopic>,
-    /// What happens to the running job.
+    /// The effect on the running job.
     pub consequence: Option<String>,
     /// True if a new version takes over from the running one.
     pub hands_over: bool,
-    /// What happens to records and alerts.
+    /// The effect on records and alerts.
     pub effects: Vec<String>,
     /// How the topic will still differ from its declaration.
     pub drift: Vec<String>,

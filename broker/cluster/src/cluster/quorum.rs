@@ -103,7 +103,7 @@ pub async fn join(
     }
 }
 
-/// One attempt of [`join`], which also asks the `known` brokers. Returns whether it has succeeded.
+/// Tries [`join`] once, and also asks the `known` brokers. Returns whether it has succeeded.
 pub(super) async fn try_join(
     cluster: &Cluster,
     config: &BrokerConfig,

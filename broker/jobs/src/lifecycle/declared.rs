@@ -237,7 +237,7 @@ pub fn changes_to(
     differing(configs_of(declaration), in_force)
 }
 
-/// Those of the `wanted` configs that are not in force, however their values are written.
+/// The `wanted` configs that are not in force, however their values are written.
 pub fn differing(mut wanted: ConfigMap, in_force: &ConfigMap) -> ConfigMap {
     wanted.retain(|name, new| {
         let value = |text: &str| match name.as_str() {

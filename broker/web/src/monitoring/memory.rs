@@ -21,7 +21,7 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 const UNIT_BYTES: usize = 1 << 10;
 /// How much larger than its text a tree of JSON, YAML or SQL can be.
 const PARSED_PER_BYTE: usize = 200;
-/// What an array or an object takes in a tree, and what each of its values does.
+/// The memory of an array or an object in a tree, and that of each of its values.
 const CONTAINER_BYTES: usize = 640;
 const VALUE_BYTES: usize = 80;
 const PARAMETER_BYTES: usize = 128;
