@@ -319,7 +319,7 @@ fn a_new_version_takes_over_with_the_next_window_and_a_reset_replaces_history() 
             .stderr
             .contains("no partition 1")
     );
-    on(&broker, "job reset counts --to 0:4", "").expect_success("reset");
+    on(&broker, "job reset counts --to 0:4 --force", "").expect_success("reset");
     assert_eq!(totals(&broker, 9)[8..], ["2=500"]);
     runs_alone(&broker, 5);
 

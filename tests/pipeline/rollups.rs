@@ -195,24 +195,38 @@ fn a_reset_under_a_join_still_needs_force() {
 }
 
 #[test]
-fn a_reset_that_leaves_results_with_other_keys_needs_force() {
+fn a_reset_with_other_groups_or_windows_counts_each_sale_once() {
     let Some(broker) = start("rollup-keys", &[MINUTES, HOURS]) else {
         return;
     };
     sell(&broker, "02T10:00:00", 10);
     expect_totals(&broker, "hours", &[10]);
-    let longer = MINUTES.replace("1m", "5m");
-    let said = on(&broker, "apply -f - --from earliest", &longer).stderr;
-    assert!(
-        said.contains("those of earlier groups or windows stay"),
-        "{said}"
-    );
-    on(&broker, "apply -f -", &longer).expect_success("a cut");
-    let said = on(&broker, "job reset minutes --from earliest", "").stderr;
-    assert!(
-        said.contains("those of earlier groups or windows stay"),
-        "{said}"
-    );
+    sell(&broker, "02T10:04:00", 20);
+    expect_totals(&broker, "hours", &[30]);
+    let finer = MINUTES
+        .replace("[shop]", "[shop, x]")
+        .replace("sum(x)", "sum(2 * x)");
+    for (declaration, totals) in [(finer, &[20, 40][..]), (MINUTES.replace("1m", "5m"), &[30])] {
+        on(&broker, "apply -f - --from earliest", &declaration).expect_success("reset");
+        expect_totals(&broker, "minutes", totals);
+        expect_totals(&broker, "hours", &[totals.iter().sum()]);
+    }
+}
+
+#[test]
+fn with_auto_lateness_an_earlier_day_reaches_the_rollups() {
+    let minutes = format!("{MINUTES}allowed_lateness: auto");
+    let Some(mut broker) = start("rollup-auto", &[HOURS, &minutes, DAYS]) else {
+        return;
+    };
+    sell(&broker, "02T10:00:00", 10);
+    sell(&broker, "05T10:00:00", 1);
+    expect_totals(&broker, "days", &[10, 1]);
+    broker.kill();
+    broker.restart();
+    sell(&broker, "02T10:00:30", 20);
+    sell(&broker, "01T10:00:00", 5);
+    expect_totals(&broker, "days", &[5, 30, 1]);
 }
 
 #[test]

@@ -177,9 +177,11 @@ pub fn reset_text(from: &Position, clears_topic: bool) -> String {
         );
     }
     format!(
-        "a new version computes from {from} and writes all results again, with the same keys; live \
-         results go on until it has caught up. Records before that place, or deleted ones, are in \
-         none of its results, so windows and sessions that had some get partial results"
+        "a new version computes from {from} and writes all results again; live results go on until \
+         it has caught up. From metadata.version 33, window results that it does not replace then \
+         get tombstones, which consumers must expect. Windows that lack deleted or skipped records \
+         keep their results, unless --force is given; sessions get partial ones. With key: group, \
+         charts, queries and rollups still see the earlier results of past windows"
     )
 }
 

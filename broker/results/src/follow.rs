@@ -111,7 +111,7 @@ impl Results {
             places.for_each(|(first, known)| *first = known.max(*first));
         }
         Ok(Follower {
-            reader: ResultReader::new(&topic.plan),
+            reader: topic.reader(),
             topic: Arc::clone(topic),
             logs,
             filter,

@@ -8,7 +8,6 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use streamgauge_aggregator::plan::ResultReader;
 use streamgauge_jobs::log::LogError;
 use streamgauge_jobs::reader::PartitionReader;
 use tokio::time::Instant;
@@ -196,7 +195,7 @@ impl Results {
 
 /// The start offset of a partition, and the window end of its first result or else `i64::MAX`.
 async fn first_result(topic: &ResultTopic, log: &PartitionReader) -> Result<(i64, i64), LogError> {
-    let mut reader = ResultReader::new(&topic.plan);
+    let mut reader = topic.reader();
     // The log starts at 0 unless records were deleted, and then the error has its start.
     let (mut start, mut offset, mut first_end) = (0, 0, None);
     for _ in 0..READS_MAX {

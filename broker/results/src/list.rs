@@ -121,7 +121,7 @@ impl Results {
             page: Page::new(question.order, place, question.results_max, PAGE_BYTES_MAX),
             logs: topic.logs(&*self.cluster),
             revisions: &self.revisions,
-            reader: ResultReader::new(&topic.plan),
+            reader: topic.reader(),
             topic,
             question,
         };

@@ -5,6 +5,7 @@ use streamgauge_aggregator::accumulator::AggregateFunction;
 use streamgauge_aggregator::check::{CompileFailure, SourceTopic, compile_over};
 use streamgauge_aggregator::expression::{StaticType, result_type};
 use streamgauge_aggregator::job::Emission;
+use streamgauge_aggregator::plan::ResultReader;
 use streamgauge_aggregator::plan::{Plan, ResultSource};
 use streamgauge_aggregator::window::WindowAssigner;
 use streamgauge_jobs::cluster::{DerivedTopic, JobCluster};
@@ -170,6 +171,14 @@ impl ResultTopic {
     /// True if windows have results before they are over.
     pub fn has_early_results(&self) -> bool {
         self.plan.emission != Emission::OnClose
+    }
+
+    pub(super) fn reader(&self) -> ResultReader {
+        let (reader, versions) = (ResultReader::new(&self.plan), &self.derived.versions);
+        match versions.has_recomputed && versions.has_changed_keys {
+            true => reader.without_finer_groups(&self.plan),
+            false => reader,
+        }
     }
 
     pub(super) fn logs(&self, cluster: &dyn JobCluster) -> Vec<PartitionReader> {

@@ -49,7 +49,7 @@ pub(super) struct ResetArgs {
     from: Position,
     /// Recompute even if a downstream job that does not support revisions, such as a join, would
     /// receive the results twice; if a table's adopted topic loses the keys of other producers; or
-    /// if restored results would change.
+    /// if restored results would change. Windows that have lost records then get partial results.
     #[arg(long, requires = "from")]
     force: bool,
     /// Validate the reset on the broker without performing it.

@@ -302,6 +302,7 @@ impl Plan {
         let row = &mut scratch.rows[number];
         let value = match self.rules {
             None => record.value,
+            Some(_) if self.is_of_other_version(record) => return Ok(Reading::Skipped),
             // A result that was taken back has no value, but its key names the group as well.
             Some(_) => record.value.or(record.key),
         };

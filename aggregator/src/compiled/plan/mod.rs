@@ -30,6 +30,7 @@ mod series;
 #[cfg(test)]
 mod signature;
 mod stages;
+mod stored_key;
 mod tree;
 mod wording;
 mod write;
@@ -58,6 +59,7 @@ pub(crate) use auto_lateness::AutoLateness;
 pub(crate) use folding::{Folding, Readings};
 pub(crate) use history::PlainTime;
 pub(crate) use series::{FindJob, SeriesView};
+pub use stored_key::{RECOMPUTED_HEADER, StoredKey};
 pub(crate) use wording::{Form, Wording};
 
 pub use crate::query::event_time::EventTime;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use streamgauge_protocol::batch::{BatchRecords, RecordError, RecordRef};
 
-use super::Plan;
+use super::{Plan, StoredKey};
 use crate::formats::decode::{Field, PathStep, Projection, RecordInput, Row};
 use crate::formats::encode::AvroResults;
 use crate::types::timestamp::read_timestamp;
@@ -20,6 +20,8 @@ pub struct ResultReader {
     layout: Layout,
     /// Set if the keys of tombstones need [`Plan::read_tombstone`].
     view: Option<Box<Plan>>,
+    /// See [`ResultReader::without_finer_groups`].
+    grouped_by: Option<Box<Plan>>,
     window_start: usize,
     window_end: usize,
     /// Set if results omit a bound, which then follows from their timestamps.
@@ -76,6 +78,7 @@ impl ResultReader {
         let columns = columns.map(|column| slot(&column.name)).collect();
         ResultReader {
             projection,
+            grouped_by: None,
             avro: plan.avro.clone(),
             layout: if plan.writes_table() {
                 Layout::Group
@@ -92,6 +95,15 @@ impl ResultReader {
             columns,
             row: Row::new(),
         }
+    }
+
+    /// Leaves out the results of versions with further group columns. Each would replace the
+    /// plan's own result by a part of it, and its tombstone would delete that result.
+    #[must_use]
+    pub fn without_finer_groups(mut self, plan: &Plan) -> ResultReader {
+        let has_groups = self.layout == Layout::GroupAndWindow && self.view.is_none();
+        self.grouped_by = has_groups.then(|| Box::new(plan.clone()));
+        self
     }
 
     /// Passes on the results of a batch in their order. Records that are no results are left out:
@@ -125,6 +137,13 @@ impl ResultReader {
                 record.value = Some(json.as_bytes());
             }
             let key = record.key;
+            if let Some(plan) = &self.grouped_by
+                && key
+                    .and_then(StoredKey::parse)
+                    .is_some_and(|it| it.is_finer_than(plan))
+            {
+                continue;
+            }
             if let Some(Some((columns, timestamp))) = deleted.get(at) {
                 record.key = Some(columns.as_bytes());
                 record.timestamp = timestamp.unwrap_or(record.timestamp);

@@ -49,6 +49,8 @@ pub struct Stretch {
     latest_usable_ms: i64,
     disorder_ms: i64,
     missing_schema: Option<i32>,
+    /// After [`Stretch::decoding_all`]: the least time of any record, also of a filtered one.
+    least_of_all_ms: Option<i64>,
 }
 
 impl Survey {
@@ -76,6 +78,7 @@ impl Survey {
             latest_usable_ms: i64::MIN,
             disorder_ms: 0,
             missing_schema: None,
+            least_of_all_ms: None,
         }
     }
 
@@ -113,7 +116,7 @@ impl Stretch {
         let header = records.header();
         let is_within =
             header.base_offset < self.offsets.end && header.next_offset() > self.offsets.start;
-        if !is_within || self.add_if_ordered(plan, records) {
+        if !is_within || self.least_of_all_ms.is_none() && self.add_if_ordered(plan, records) {
             return;
         }
         let (mut scratch, mut group) = (Default::default(), Vec::new());
@@ -145,6 +148,23 @@ impl Stretch {
                 }
             }
         }
+    }
+
+    /// Does without the fast path, as [`Stretch::least_time`] needs.
+    #[must_use]
+    pub fn decoding_all(self) -> Stretch {
+        Stretch {
+            least_of_all_ms: Some(i64::MAX),
+            ..self
+        }
+    }
+
+    /// The least event time, and how far a record lies behind an earlier one at most.
+    pub fn least_time(&self) -> Option<(i64, i64)> {
+        Some((
+            self.least_of_all_ms.filter(|it| *it < i64::MAX)?,
+            self.disorder_ms,
+        ))
     }
 
     /// The offset after the stretch.
@@ -208,6 +228,12 @@ impl Stretch {
             }
             Reading::Skipped | Reading::Bad { .. } => return,
         };
+        if let Some(least_ms) = &mut self.least_of_all_ms {
+            *least_ms = time_ms.min(*least_ms);
+            self.disorder_ms = self
+                .disorder_ms
+                .max(self.latest_usable_ms.saturating_sub(time_ms));
+        }
         // A time that is too far ahead now may be usable by the time that the job reads it.
         self.latest_ms = self.latest_ms.max(time_ms);
         if time_ms <= self.usable_to_ms {

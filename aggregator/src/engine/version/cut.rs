@@ -166,7 +166,7 @@ pub fn flow_reach_ms(plan: &Plan) -> i64 {
 
 /// The first time from `earliest` on at which windows of both kinds begin. If there is none soon,
 /// it is a start of the new ones; the last old window then overlaps the first new one.
-fn common_start(old: &WindowAssigner, new: &WindowAssigner, earliest: i64) -> i64 {
+pub(super) fn common_start(old: &WindowAssigner, new: &WindowAssigner, earliest: i64) -> i64 {
     let step = |time: &i64| Some(next_start(new, next_start(old, *time)));
     let mut starts = std::iter::successors(step(&earliest), step).take(STARTS_TRIED_MAX);
     starts

@@ -12,7 +12,7 @@
 //!
 //! **A reset.** The new version reads from an earlier [`Position`], while the old one goes on. It
 //! stays behind the old one, so its result is the last for each key. Once it has caught up, the old
-//! one ends.
+//! one ends, and its stale results are deleted (`recomputation.rs`).
 //!
 //! **A reset of a table.** Both versions would write the same keys, and neither could have the last
 //! word. So the old one ends first. The new one deletes its rows, and only then begins to read.
@@ -24,6 +24,7 @@
 mod cut;
 mod migration;
 mod position;
+mod recomputation;
 mod scope;
 #[cfg(test)]
 mod tests;
@@ -58,8 +59,8 @@ pub struct Versions {
     last_number: u32,
     /// True if results may have been replaced long after their time.
     pub has_recomputed: bool,
-    /// True if versions have had different groups or windows. A reset then leaves the results of
-    /// the earlier ones beside its own.
+    /// True if versions have had different groups or windows. Below level 33, a reset then leaves
+    /// the results of the earlier ones beside its own.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_changed_keys: bool,
     /// The numbers of past resets, each with the time from which it has recomputed. Both ascend.
@@ -94,6 +95,8 @@ pub struct Version {
     /// True for a reset that waits for the end of the earlier versions, and deletes their rows.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub clears_topic: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    recomputation: Option<recomputation::Recomputation>,
     /// The version has no windows that begin before this time.
     from_ms: Option<i64>,
     stage: Stage,
@@ -230,6 +233,7 @@ impl Version {
             end: None,
             revisions: None,
             clears_topic: false,
+            recomputation: None,
             from_ms: None,
             stage: Stage::Running,
             earlier: Vec::new(),
@@ -382,7 +386,7 @@ impl Versions {
     /// The earliest time from which the versions after this one have recomputed results, as far as
     /// they have taken over.
     pub fn recomputed_since(&self, number: u32) -> Option<i64> {
-        let done = number + 1..=self.front().number;
+        let done = number + 1..=self.settled_number();
         let mut resets = self.resets.iter();
         resets
             .find(|(reset, _)| done.contains(reset))
@@ -394,6 +398,7 @@ impl Versions {
         self.list.drain(..self.list.len() - 1);
         (self.has_recomputed, self.has_changed_keys) = (false, false);
         self.resets.clear();
+        self.list[0].recomputation = None;
         self.had_several_writers = false;
         if self.list[0].begin == Begin::Pending {
             self.list[0].begin = Begin::Declared;
@@ -419,6 +424,7 @@ impl Versions {
             (Duty::Pass, ..) => format!("writes what begins before {until}"),
             (Duty::Close, ..) => format!("takes the last records for what begins before {until}"),
             (duty, ..) if duty == Duty::End || version.end.is_some() => "ends".to_owned(),
+            (_, _, Gate::Open) if version.is_replacing_results() => "deletes the results of earlier versions that it has not replaced".to_owned(),
             (_, _, Gate::Open) => return None,
             (_, Begin::Reset(from), _) if version.clears_topic => format!("deletes all rows once the version before has ended, and computes them anew from {from}"),
             (_, Begin::Reset(from), _) => format!("computes anew from {from}, and takes over once it has caught up"),
@@ -484,6 +490,9 @@ impl Versions {
             .list
             .get(at + 1)
             .filter(|next| next.begin == Begin::Pending);
+        if let (0, Stage::Running, Some(it)) = (at, &version.stage, version.recomputation) {
+            return it.duty();
+        }
         match &version.stage {
             Stage::Running if version.begin == Begin::Pending => Duty::Wait,
             Stage::Running if version.end.is_some() => Duty::Pass,
@@ -536,6 +545,13 @@ impl Versions {
         };
         let before = self.clone();
         match (self.duty(number), step) {
+            (Duty::CatchUp | Duty::Wait, step @ (Step::Done | Step::Offsets(_)))
+                if at == 0 && self.list[at].is_replacing_results() =>
+            {
+                let left = &mut self.list[at].recomputation;
+                left.take_if(|_| step == Step::Done);
+                left.iter_mut().for_each(|it| it.is_sweeping = true);
+            }
             (Duty::NameCut(_), Step::Cut(cut)) => self.cut(at, cut),
             (Duty::Pass, Step::Done) => self.list[at].enter(Stage::Passed),
             (Duty::Close, Step::Done) => self.list[at].enter(Stage::Closed),

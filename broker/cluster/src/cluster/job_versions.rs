@@ -10,7 +10,9 @@ use streamgauge_aggregator::check::{
 };
 use streamgauge_aggregator::declaration::{Clock, Declaration, legacy, planner};
 use streamgauge_aggregator::in_place;
+use streamgauge_aggregator::job::Job;
 use streamgauge_aggregator::parallelism::with_layout_of;
+use streamgauge_aggregator::plan::Plan;
 use streamgauge_aggregator::version::{Begin, Position, Revisions, Version, Versions};
 use streamgauge_config::topic::{is_true, job_in};
 use streamgauge_config::{AGGREGATION, AGGREGATION_ADOPTED, AGGREGATION_DETACH, AGGREGATION_RESET};
@@ -24,6 +26,7 @@ use crate::controller::image::{Image, Topic};
 use crate::controller::job_gaps::JobGaps;
 pub use crate::controller::job_steps::{OUTPUT_KINDS, producer_ids};
 use crate::controller::job_steps::{default_cleanup_policy, producer_ids_of, with_new_layout};
+use crate::controller::levels::RECOMPUTATIONS;
 use crate::controller::levels::{Format, METADATA_VERSION};
 use crate::controller::record::MetadataRecord;
 
@@ -181,12 +184,31 @@ pub fn with_versions(
     let changes_keys = changed
         .iter()
         .any(|part| matches!(&**part, "group_by" | "window" | "key"));
+    let plan = compile(name, new).ok();
+    // In an adopted topic, other producers' records may look like stale results.
+    let may_delete = is_forced
+        || !is_true(configs, AGGREGATION_ADOPTED)
+            && !plan
+                .as_ref()
+                .is_some_and(|it| may_have_lost_any_record(image, it));
+    let replacing = plan
+        .as_ref()
+        .filter(|it| may_delete && image.level() >= RECOMPUTATIONS && !it.writes_records());
     if let Some(position) = &reset {
         check_position(image, &declared, position)?;
         let keeps_results = !clears_topic && *position != Position::Earliest;
         unblock_for_reset(configs, is_forced || keeps_results)?;
         if !is_forced && topic.is_some() && *position != Position::Latest {
-            let has_other_keys = !clears_topic && (changes_keys || versions.has_changed_keys);
+            // A narrower reset would end the one that has yet to delete the stale results.
+            let interrupts = *position != Position::Earliest
+                && versions.all().iter().any(Version::is_replacing_results);
+            // The tombstone of a key without a window deletes only its last window for a rollup.
+            let is_by_group = [old, new]
+                .iter()
+                .any(|it| compile(name, it).is_ok_and(|it| it.keeps_latest_only()));
+            let has_other_keys = !clears_topic
+                && (replacing.is_none() || interrupts || is_by_group)
+                && (changes_keys || versions.has_changed_keys);
             check_readers(image, name, has_other_keys)?;
         }
     }
@@ -210,7 +232,10 @@ pub fn with_versions(
         reset.map_or(Begin::Pending, Begin::Reset),
     );
     (version.revisions, version.clears_topic) = (revisions, clears_topic);
-    versions.add(version, compile(name, new).ok().as_ref())?;
+    if let Some(plan) = replacing {
+        version.replace_results(plan, is_forced);
+    }
+    versions.add(version, plan.as_ref())?;
     if image.may_write(Format::Upserts) {
         versions.note_reset();
         versions.has_changed_keys = !clears_topic && (versions.has_changed_keys || changes_keys);
@@ -309,6 +334,19 @@ pub fn text_as_bound(image: &Image, name: &str, new: &str, is_reset: bool) -> St
     text_for(image, name, new, partitions, is_reset).unwrap_or_else(|_| new.to_owned())
 }
 
+/// True if compaction may have removed records of any window of the plan.
+fn may_have_lost_any_record(image: &Image, plan: &Plan) -> bool {
+    let mut streams = plan.inputs().into_iter().filter(|(_, time)| time.is_some());
+    streams.any(|(source, _)| {
+        let policy = image
+            .topic(&source.topic)
+            .and_then(|it| it.configs.get("cleanup.policy"));
+        policy.is_some_and(|it| it.contains("compact"))
+            && Changelog::of(&source.topic, &|it| declaration_of(image, it))
+                .is_none_or(|it| it.is_keyed_by_group)
+    })
+}
+
 fn check_position(
     image: &Image,
     declared: &Declaration,
@@ -353,7 +391,7 @@ pub(super) fn revisions_of(image: &Image, topic: &str, declaration: &str) -> Opt
     let versions = image.versions_of(origin.topic_id);
     Some(Revisions {
         upserts: changelog.upserts_for(&plan)?,
-        origin_version: versions.map_or(1, |versions| versions.front().number),
+        origin_version: versions.map_or(1, |versions| versions.settled_number()),
     })
 }
 

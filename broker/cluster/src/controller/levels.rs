@@ -13,7 +13,7 @@
 //! | 30 | 4.3-IV0 | metadata snapshots, compaction, client metrics, security, witnesses, journals |
 //! | 31 | 4.4-IV0 | revised results, more formats and functions, result limits; KIP-848; links |
 //! | 32 | 4.4-IV1 | one planner; gaps, mirror prefixes, the metrics topic, tiering, share groups |
-//! | 33 | | `//` comments in the SQL of jobs; adopted topics, detached jobs, blocked resumes; the producer ids of past job versions |
+//! | 33 | | `//` in SQL, job guards, past producer ids, `auto` lateness, recomputations |
 
 use std::collections::BTreeMap;
 
@@ -39,6 +39,9 @@ pub const SHARE_GROUPS_NEED_LEVEL: &str = "share groups need metadata.version 32
 
 /// The first level with the topic configs that adopt a topic, detach a job and block its resume.
 pub const JOB_GUARDS: i16 = 33;
+
+/// The first level at which a reset begins at a whole window, and deletes stale results.
+pub(crate) const RECOMPUTATIONS: i16 = 33;
 
 /// The level of clusters that have never set one.
 pub const FIRST: i16 = 29;

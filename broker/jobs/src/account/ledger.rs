@@ -41,6 +41,11 @@ impl Ledger {
         self.0.values().filter_map(|it| it.tally.newest_ms).max()
     }
 
+    /// The offset up to which a source partition was read, and the tally of those records.
+    pub fn read_of(&self, source: i32) -> Option<(i64, Tally)> {
+        self.0.get(&source).map(|it| (it.to_offset, it.tally))
+    }
+
     /// See [`Tally::table`].
     pub fn tables(&self) -> Vec<(i32, TableSummary)> {
         let summary = |(source, it): (&i32, &Entry)| Some((*source, it.tally.table?));

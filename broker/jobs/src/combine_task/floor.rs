@@ -1,7 +1,7 @@
 //! Raises the floor of a job with `allowed_lateness: auto`.
 
 use streamgauge_aggregator::job::Job;
-use streamgauge_aggregator::version::{Begin, Position};
+use streamgauge_aggregator::version::{Begin, Position, Version};
 
 use super::Running;
 
@@ -17,6 +17,18 @@ impl Running<'_> {
             merges.filter_map(|it| it.progress.wanted_floor_ms).max()
         });
         self.combiner.raise_floor(wanted_ms.unwrap_or(i64::MIN));
+        // A recomputing source has two results for some windows. The rollup is reset afterwards.
+        let (plan, cluster) = (&self.task.plan, &self.task.job.cluster);
+        if plan.latest.is_some()
+            && let Some(source) = cluster.derived_topic(&plan.source.topic)
+            && source
+                .versions
+                .all()
+                .iter()
+                .any(Version::is_replacing_results)
+        {
+            self.combiner.raise_floor(self.combiner.watermark());
+        }
         // The version lacks the earlier records, so one late record would replace a whole result.
         let skips_records = match &self.task.spec.version.begin {
             Begin::Reset(position) => *position == Position::Latest,

@@ -5,18 +5,14 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::stream::{FuturesOrdered, StreamExt};
-use streamgauge_aggregator::combine::survey::{Stretch, Survey};
+use streamgauge_aggregator::combine::survey::Survey;
 use streamgauge_aggregator::declaration::Limits;
-use streamgauge_aggregator::plan::Plan;
-use streamgauge_protocol::batch::BatchIter;
-use streamgauge_protocol::batch::pieces::Pieces;
-use streamgauge_protocol::memory::{BUDGET, Shortage};
 
 use super::{QUIET_TICK_MS, Running};
 use crate::error::JobError;
 use crate::partitions::log::{JobLog, LogError};
+use crate::source::stretches::read_stretch;
 use crate::source::{remote_store, schemas};
 
 /// The size of a stretch. A survey keeps up to 16 bytes for each.
@@ -117,7 +113,12 @@ impl Running<'_> {
                 };
                 let plan = Arc::clone(&self.task.plan);
                 let stretch = survey.stretch(&plan, source, offsets.start..end, now_ms);
-                stretches.push_back(tokio::spawn(read(plan, source, stretch, chunk.slices)));
+                stretches.push_back(tokio::spawn(read_stretch(
+                    plan,
+                    source,
+                    stretch,
+                    chunk.slices,
+                )));
                 offsets.start = end;
                 continue;
             }
@@ -179,57 +180,6 @@ impl Running<'_> {
             task.pauses.set_cause_of_state(None);
         }
     }
-}
-
-async fn read(
-    plan: Arc<Plan>,
-    source: i32,
-    mut stretch: Stretch,
-    slices: Vec<Bytes>,
-) -> Result<Stretch, JobError> {
-    let unreadable = |error: &dyn std::fmt::Display| {
-        JobError::Retry(format!("source partition {source}: {error}"))
-    };
-    for batch in slices.into_iter().flat_map(BatchIter::new) {
-        let (header, batch) = batch.map_err(|error| unreadable(&error))?;
-        if header.is_internal() || header.is_control() {
-            continue;
-        }
-        let before = stretch.clone();
-        while let Some(bytes) = add(&plan, source, &mut stretch, &batch)
-            .await
-            .map_err(|error| unreadable(&error))?
-        {
-            // The task holds no memory now, so it may wait.
-            let reserved = BUDGET.reserve(bytes).await;
-            drop(reserved.map_err(|error| unreadable(&error))?);
-            stretch = before.clone();
-        }
-    }
-    Ok(stretch)
-}
-
-/// Adds a batch to a stretch. Returns the working memory that it needs, if that is not free now.
-async fn add(
-    plan: &Plan,
-    source: i32,
-    stretch: &mut Stretch,
-    batch: &Bytes,
-) -> Result<Option<usize>, String> {
-    let pieces = Pieces::open_waiting(batch).await;
-    let pieces = pieces.map_err(|error| error.to_string())?;
-    let held_bytes = pieces.reserved_bytes();
-    for piece in pieces {
-        let piece = piece.map_err(|error| error.to_string())?;
-        match plan.reserve_for_copies(source, &piece, held_bytes) {
-            Ok(_copies) => stretch.add(plan, &piece),
-            Err(Shortage::Busy { bytes, .. }) => return Ok(Some(held_bytes + bytes)),
-            // Its records are unreadable.
-            Err(Shortage::TooLarge { .. }) => {}
-            Err(error) => return Err(error.to_string()),
-        }
-    }
-    Ok(None)
 }
 
 fn unordered_history(disorder_ms: i64) -> String {

@@ -6,23 +6,24 @@
 //! successor has written, and never deletes a row of the new version.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use streamgauge_protocol::batch::{BatchBuilder, BatchIter, Pieces};
+use streamgauge_protocol::batch::{BatchBuilder, BatchIter, Pieces, RecordRef};
 
 use crate::error::JobError;
-use crate::merge::output::producer_id;
+use crate::merge::output::{producer_id, without_generation};
 use crate::partitions::log::JobLog;
 
 /// The memory for the keys of one pass over a partition. More keys take more passes.
 const KEYS_BYTES_MAX: usize = if cfg!(test) { 200 } else { 32 << 20 };
 const KEY_OVERHEAD_BYTES: usize = 80;
-const BATCH_BYTES_MAX: usize = 256 << 10;
-const READ_BYTES_MAX: usize = 1 << 20;
+pub(super) const BATCH_BYTES_MAX: usize = 256 << 10;
+const READ_BYTES_MAX: usize = 256 << 10;
 
 /// The kind of output whose producer id writes the tombstones. Late records go to another topic.
-const LATE: usize = 1;
+pub(super) const LATE: usize = 1;
 
 /// Clears one partition of a derived topic for the version with this first producer id.
 pub async fn clear(log: &Arc<dyn JobLog>, first_producer_id: i64) -> Result<(), JobError> {
@@ -58,7 +59,7 @@ pub async fn clear(log: &Arc<dyn JobLog>, first_producer_id: i64) -> Result<(), 
     }
 }
 
-fn next_sequence(sequence: i32) -> i32 {
+pub(super) fn next_sequence(sequence: i32) -> i32 {
     sequence.wrapping_add(1) & i32::MAX
 }
 
@@ -79,32 +80,18 @@ impl Rows {
         from: Bytes,
     ) -> Result<Rows, JobError> {
         let mut rows = Rows::default();
-        let (mut offset, end) = (log.start_offset(), log.stable_offset());
-        while offset < end {
-            let chunk = log.read(offset, READ_BYTES_MAX).await?;
-            for batch in chunk.slices.iter().cloned().flat_map(BatchIter::new) {
-                let (header, batch) = batch.map_err(unreadable)?;
-                if header.is_internal() || header.is_control() {
-                    continue;
+        visit_records(
+            &**log,
+            log.start_offset()..log.stable_offset(),
+            |producer_id, record| {
+                if let Some(key) = record.key.filter(|key| **key >= *from) {
+                    // The cluster gives out producer ids in ascending order.
+                    let is_row = producer_id < first_producer_id && record.value.is_some();
+                    rows.set(key, is_row.then_some(record.timestamp));
                 }
-                // The cluster gives out producer ids in ascending order.
-                let is_earlier = header.producer_id < first_producer_id;
-                for piece in Pieces::open_waiting(&batch).await.map_err(unreadable)? {
-                    for record in piece.map_err(unreadable)?.iter() {
-                        let record = record.map_err(unreadable)?;
-                        if let Some(key) = record.key.filter(|key| **key >= *from) {
-                            let is_row = is_earlier && record.value.is_some();
-                            rows.set(key, is_row.then_some(record.timestamp));
-                        }
-                    }
-                }
-            }
-            offset = match chunk.read_to(offset) {
-                next if next > offset => next,
-                _ => return Err(unreadable("the partition's leader has changed")),
-            };
-            tokio::task::yield_now().await;
-        }
+            },
+        )
+        .await?;
         Ok(rows)
     }
 
@@ -126,6 +113,38 @@ impl Rows {
             self.until = Some(last);
         }
     }
+}
+
+/// Passes on the records at these offsets, each with the first generation of its producer id.
+pub(super) async fn visit_records(
+    log: &dyn JobLog,
+    offsets: Range<i64>,
+    mut visit: impl FnMut(i64, &RecordRef<'_>),
+) -> Result<(), JobError> {
+    let mut offset = offsets.start.max(log.start_offset());
+    while offset < offsets.end {
+        let chunk = log.read(offset, READ_BYTES_MAX).await?;
+        for batch in chunk.slices.iter().cloned().flat_map(BatchIter::new) {
+            let (header, batch) = batch.map_err(unreadable)?;
+            if header.is_internal() || header.is_control() {
+                continue;
+            }
+            for piece in Pieces::open_waiting(&batch).await.map_err(unreadable)? {
+                for record in piece.map_err(unreadable)?.iter() {
+                    let record = record.map_err(unreadable)?;
+                    if offsets.contains(&record.offset) {
+                        visit(without_generation(header.producer_id), &record);
+                    }
+                }
+            }
+        }
+        offset = match chunk.read_to(offset) {
+            next if next > offset => next,
+            _ => return Err(unreadable("the partition's leader has changed")),
+        };
+        tokio::task::yield_now().await;
+    }
+    Ok(())
 }
 
 fn unreadable(error: impl std::fmt::Display) -> JobError {

@@ -150,7 +150,7 @@ fn outcome(
 }
 
 async fn start(
-    spec: Arc<JobSpec>,
+    mut spec: Arc<JobSpec>,
     job: &JobContext,
     status: &Arc<StatusCell>,
     stop: watch::Receiver<bool>,
@@ -186,7 +186,13 @@ async fn start(
             clear(&log, spec.first_producer_id).await?;
         }
     }
-    let mark = start_mark(&spec, plan, first_internal, &found, &sources, &config.clock).await?;
+    let mark = start_mark(&spec, job, first_internal, &found, &sources).await?;
+    if let Some(time_ms) = mark.replaced.and_then(|it| it.whole_from_ms) {
+        Arc::make_mut(&mut spec)
+            .version
+            .skip_windows_before(time_ms);
+        status.set_first_whole_window(time_ms);
+    }
     let ids = spec.inputs.iter().map(|input| input.topic.topic_id);
     let inputs = ids.zip(plan.source_topics().into_iter().map(str::to_owned));
     let start_offsets = sources.keys().map(|it| (*it, mark.start_offset(*it)));

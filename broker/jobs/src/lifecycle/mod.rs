@@ -13,3 +13,5 @@ pub mod source_ends;
 pub mod start_mark;
 pub mod steward;
 pub mod supervisor;
+mod sweep;
+mod whole_windows;

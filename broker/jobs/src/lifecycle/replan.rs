@@ -49,7 +49,7 @@ pub async fn replan(
     if !cluster.may_write_upserts() || is_resetting {
         return Ok(None);
     }
-    let front = origin.versions.front();
+
     let recomputed = version.revisions.filter(|_| !is_held_up);
     let recomputed =
         recomputed.and_then(|known| origin.versions.recomputed_since(known.origin_version));
@@ -77,7 +77,7 @@ pub async fn replan(
     };
     let origin_version = match (version.revisions, wanted) {
         (Some(known), None) => known.origin_version,
-        _ => front.number,
+        _ => origin.versions.settled_number(),
     };
     let revisions = Revisions {
         upserts,

@@ -14,9 +14,10 @@ use streamgauge_aggregator::levels::Levels;
 use streamgauge_aggregator::plan::{EventTime, Plan};
 use streamgauge_aggregator::version::{Begin, Offsets, Position, flow_reach_ms};
 
-use crate::config::Clock;
+use super::whole_windows::replaced;
 use crate::error::JobError;
 use crate::partitions::log::JobLog;
+use crate::spec::JobContext;
 use crate::spec::{JobSpec, begin_anew};
 use crate::state::internal::{JoinedStart, StartMark};
 use crate::state::scan::{Found, scan};
@@ -28,12 +29,12 @@ const ENDS_IN_FLIGHT_MAX: usize = 32;
 /// the job begins now.
 pub async fn start_mark(
     spec: &JobSpec,
-    plan: &Plan,
+    job: &JobContext,
     log: &Arc<dyn JobLog>,
     found: &Found,
     sources: &BTreeMap<i32, Arc<dyn JobLog>>,
-    clock: &Clock,
 ) -> Result<StartMark, JobError> {
+    let (plan, clock) = (&*job.plan, &job.config.clock);
     if let Some(unreadable) = &found.unreadable {
         return Err(
             match unreadable.derived_topic_id == spec.derived.topic_id.to_string() {
@@ -79,7 +80,8 @@ pub async fn start_mark(
         }
     }
     let from = joined.remove(0);
-    let mark = StartMark {
+    let mut mark = StartMark {
+        replaced: None,
         derived_topic_id: spec.derived.topic_id.to_string(),
         source_topic_id: from.topic_id,
         declaration: spec.version.declaration.clone(),
@@ -96,6 +98,9 @@ pub async fn start_mark(
         },
         levels: Levels::KNOWN,
     };
+    if spec.version.is_replacing_results() {
+        mark.replaced = Some(replaced(spec, job, &mark, sources).await?);
+    }
     log.append(mark.to_batch((clock)())?).await?;
     // Read the mark back, because another broker may have begun the job at the same time.
     log.catch_up().await?;

@@ -18,17 +18,22 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::gaps;
+use super::sweep::Sweep;
 use crate::error::JobError;
 use crate::merge::merge_links::{MergeHandle, MergeLinks, MergeState, written_states};
 use crate::merge::opening::later_stages;
 use crate::spec::{JobContext, JobSpec, TimeSpec};
 use crate::state::internal::StartMark;
-use crate::status::JobState;
+use crate::status::{JobState, JobStatus};
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 const STEP_RETRY: Duration = Duration::from_millis(500);
 /// A reset replaces earlier versions at once if they do not say for this long how far they are.
 const EARLIER_PATIENCE: Duration = Duration::from_secs(10);
+
+/// A reset waits at most this long, and for its idle timeout, to replace the newest results.
+const REPLACING_PATIENCE: Duration = Duration::from_secs(5);
+const IDLE_TIMEOUT_MAX: Duration = Duration::from_secs(60);
 
 /// See the top of this file.
 pub struct Steward {
@@ -81,6 +86,15 @@ impl Steward {
         let end = self.spec.version.end.as_ref();
         let last_result_ms = self.scope.last_end_ms.saturating_sub(1);
         match &self.spec.duty {
+            Duty::CatchUp if self.spec.gate == Gate::Open => {
+                if self.has_stale_results().await? {
+                    return Ok(Step::Offsets(Offsets::default()));
+                }
+            }
+            Duty::Wait if self.spec.version.is_sweeping() => {
+                self.states(|_| true).await?;
+                self.sweep().await?.delete().await?;
+            }
             Duty::Run | Duty::Wait => std::future::pending().await,
             Duty::NameCut(next) => {
                 return Ok(Step::Cut(self.cut(next, &self.states(|_| true).await?)));
@@ -117,6 +131,50 @@ impl Steward {
             Duty::CatchUp => self.catch_up().await,
         }
         Ok(Step::Done)
+    }
+
+    async fn sweep(&self) -> Result<Sweep, JobError> {
+        Sweep::open(&self.job, &self.spec, self.start.replaced).await
+    }
+
+    /// Waits for the version to replace the results of the earlier ones, and looks for the rest.
+    async fn has_stale_results(&self) -> Result<bool, JobError> {
+        let mut ends = Vec::new();
+        for source in self.sources() {
+            let (input, partition) = split_source(source);
+            let log = self
+                .job
+                .cluster
+                .reader(self.spec.inputs[input].topic.topic_id, partition);
+            // A partition without a leader must not hold up the job.
+            ends.push((source, log.offset_at(i64::MAX).await.unwrap_or(0)));
+        }
+        let has_read = |status: JobStatus| {
+            ends.iter().all(|(source, end)| {
+                status
+                    .sources
+                    .get(source)
+                    .is_some_and(|it| it.next_offset >= *end || it.awaits_transaction)
+            })
+        };
+        while !has_read(self.links.status.read()) {
+            tokio::time::sleep(LOOK_INTERVAL).await;
+        }
+        self.states(|_| true).await?;
+        let Some(newest_ms) = self.sweep().await?.newest_stale_ms().await? else {
+            return Ok(false);
+        };
+        // The earlier version may have emitted its last windows by the clock.
+        let idle = Duration::from_millis(self.job.plan.idle_timeout_ms.unsigned_abs());
+        let patience = REPLACING_PATIENCE
+            + if idle <= IDLE_TIMEOUT_MAX {
+                idle
+            } else {
+                Duration::ZERO
+            };
+        let reaching = tokio::time::timeout(patience, self.reach(newest_ms, |_| true));
+        reaching.await.unwrap_or(Ok(()))?;
+        Ok(self.sweep().await?.newest_stale_ms().await?.is_some())
     }
 
     /// Waits until every merge task is in this epoch, has written its outputs, and is as wanted.
@@ -296,10 +354,13 @@ impl Steward {
             }
             _ => i64::MIN,
         };
+        let whole_from_ms = self.start.replaced.and_then(|it| it.whole_from_ms);
+        let wanted_ms = theirs_to_ms.max(whole_from_ms.map_or(i64::MIN, |it| it - 1));
+        let (mut reported_ms, mut advanced_at) = (i64::MIN, Instant::now());
         let mut heard_at = Instant::now();
         while heard_at.elapsed() < EARLIER_PATIENCE {
             let status = self.links.status.read();
-            if let Some(earlier) = self.earlier(theirs_to_ms).await {
+            if let Some(earlier) = self.earlier(wanted_ms).await {
                 heard_at = Instant::now();
                 self.watermark_max
                     .send_modify(|max| *max = earlier.complete_ms.max(*max));
@@ -311,7 +372,13 @@ impl Steward {
                     && (is_at_end || status.combine.watermark_ms > earlier.complete_ms);
                 let has_merged = status.state == JobState::Running
                     && status.merges.values().all(|merge| merge.lag == 0);
-                if has_read && has_merged && earlier.reported_ms >= theirs_to_ms {
+                if earlier.reported_ms > reported_ms || (self.job.config.clock)() < wanted_ms {
+                    (reported_ms, advanced_at) = (earlier.reported_ms, Instant::now());
+                }
+                // A version that is stuck will never write the windows before the first whole one.
+                let is_stuck = advanced_at.elapsed() > IDLE_TIMEOUT_MAX + EARLIER_PATIENCE;
+                let needed_ms = if is_stuck { theirs_to_ms } else { wanted_ms };
+                if has_read && has_merged && earlier.reported_ms >= needed_ms {
                     return;
                 }
             }

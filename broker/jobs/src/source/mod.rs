@@ -9,4 +9,5 @@ pub(crate) mod rewind;
 pub mod schemas;
 pub mod shared_reads;
 pub mod source_time;
+pub mod stretches;
 pub(crate) mod tables;

@@ -113,9 +113,23 @@ pub struct StartMark {
     /// order.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stored_to: Option<Offsets>,
+    /// Set for a reset that replaces the results of earlier versions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaced: Option<Replaced>,
     /// The levels with which the job writes.
     #[serde(default)]
     pub levels: Levels,
+}
+
+/// The event times that bound the results which a reset replaces.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Replaced {
+    /// The time of the sources' first records. Results from before it have no records left.
+    pub first_ms: i64,
+    /// The start of the first whole window, if earlier records are deleted or skipped.
+    pub whole_from_ms: Option<i64>,
+    /// No deleted or skipped record is later. No result that may have one is deleted.
+    pub missing_to_ms: Option<i64>,
 }
 
 /// Says where the job began to read a joined topic.

@@ -327,6 +327,7 @@ mod tests {
             source_declaration: None,
             upstream_declarations: Default::default(),
             allowed_lateness_ms: None,
+            replaced: None,
             expects_result_after_ms: None,
             start_offsets: vec![0],
             joined: Vec::new(),

@@ -92,6 +92,14 @@ pub(super) fn on_parallelism(plan: &Plan, tasks: i32) -> String {
     )
 }
 
+pub(super) fn on_skipped_windows(first_whole_ms: i64) -> String {
+    format!(
+        "The reset has not recomputed the windows before {}, because they may have had deleted or \
+         skipped records. To compute them from the remaining ones, reset with --force.",
+        streamgauge_aggregator::plan::timestamp_text(first_whole_ms)
+    )
+}
+
 /// The remedy for the job of this topic if it cannot go on from its state.
 pub(crate) fn reset_advice(name: &str, plan: &Plan) -> String {
     let from = match (&plan.rules, &plan.event_time) {

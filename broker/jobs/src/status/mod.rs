@@ -471,6 +471,8 @@ struct Kept {
     fallbacks: Vec<(usize, Fallback)>,
     /// A parallelism that only the next version will have.
     pending_parallelism: Option<i32>,
+    /// The start of the first window that a reset could recompute whole.
+    first_whole_ms: Option<i64>,
 }
 
 impl Kept {
@@ -510,6 +512,9 @@ impl StatusCell {
                 (status.advice).extend(fallbacks.map(|it| on_fallback(plan, it.0, it.1)));
                 let replicated = on_replicated_tables(&status, plan);
                 status.advice.extend(replicated);
+                status
+                    .advice
+                    .extend(kept.first_whole_ms.map(advice::on_skipped_windows));
                 let pending = kept.pending_parallelism;
                 status
                     .advice
@@ -535,6 +540,10 @@ impl StatusCell {
         if has_missed {
             self.missed_more.notify_one();
         }
+    }
+
+    pub(super) fn set_first_whole_window(&self, start_ms: i64) {
+        self.change(|kept| kept.first_whole_ms = Some(start_ms));
     }
 
     pub(super) fn set_pending_parallelism(&self, count: Option<i32>) {

@@ -17,6 +17,7 @@ use super::memory_brokers::{BROKERS, MemoryBrokers};
 use super::runs::Seed;
 use super::{BASE_MS, MemoryCluster, Random, World};
 use crate::partitions::cluster::JobCluster;
+use crate::partitions::log::JobLog;
 
 pub(super) const AUTO: &str = "allowed_lateness: auto\n";
 pub(super) const SUMS: &str =
@@ -128,7 +129,7 @@ pub(super) async fn converges(cluster: &MemoryCluster, topic: &str, expected: &[
     for _ in 0..120 {
         let is_settled = cluster
             .derived_topic(topic)
-            .is_none_or(|it| it.versions.all().len() == 1);
+            .is_none_or(|it| matches!(it.versions.all(), [only] if !only.is_replacing_results()));
         if is_settled && current(cluster, topic) == expected {
             break;
         }
@@ -229,4 +230,99 @@ fn without_space_the_floor_rises_and_each_record_is_counted_or_late() {
         current(cluster, "sums"),
         current(&oracle(SUMS, &counted), "sums")
     );
+}
+
+#[test]
+fn a_recomputation_leaves_only_its_own_results_and_replaces_no_window_by_a_part() {
+    let changes = [
+        ("[k]", "[k, v]"),
+        ("1s }", "2s }"),
+        ("group_by", "where: k <> 0\ngroup_by"),
+        ("group_by: [k]", ""),
+        ("sum(v)", "sum(c)"),
+    ];
+    for seed in super::brokers::seeds_with_quick(3) {
+        let _seed = Seed(seed);
+        let (old, new) = changes[seed as usize % changes.len()];
+        let (changed, has_expired) = (SUMS.replace(old, new), seed % 2 == 1);
+        let lateness = if seed % 3 == 1 { "" } else { AUTO };
+        let mut world = world(seed, (1, 1 + seed as usize / 2 % 2), SUMS, lateness);
+        let (mut events, cluster) = (events(&mut world.random), Arc::clone(&world.cluster));
+        cluster.delete("totals");
+        // Retention deletes the records of the first 5.4 s, so the windows from 6 s on are whole.
+        let (kept, recomputed) = events.split_at(if has_expired { 30 } else { 0 });
+        let both = oracle(&changed, recomputed);
+        if has_expired {
+            for it in oracle(SUMS, kept).partition("sums", 0).records() {
+                let record = BatchBuilder::new().record(
+                    it.timestamp,
+                    it.key.as_deref(),
+                    it.value.as_deref(),
+                );
+                both.partition("sums", 0)
+                    .append_committed(record.build().unwrap());
+            }
+        } else if lateness == AUTO {
+            disorder(&mut world.random, &mut events);
+        }
+        runtime().block_on(async {
+            let brokers = MemoryBrokers::new(Arc::clone(&cluster), BROKERS, seed);
+            let mut lives = Lives::start_all(&brokers, &world);
+            events[..54].chunks(27).for_each(|it| send(&cluster, 0, it));
+            lives
+                .wait_until("the first results", |it| {
+                    it.running().is_some_and(|job| {
+                        super::has_read_everything(&cluster, &job)
+                            && !current(&cluster, "sums").is_empty()
+                    })
+                })
+                .await;
+            if has_expired {
+                cluster
+                    .partition("events", 0)
+                    .delete_records(27)
+                    .await
+                    .unwrap();
+            }
+            cluster.recompute("sums", &declaration(&changed, lateness));
+            for chunk in events[54..].chunks(4) {
+                send(&cluster, 0, chunk);
+                lives.have_trouble(&mut world.random).await;
+                (1..=BROKERS).for_each(|id| lives.start(id));
+            }
+            brokers.heal();
+            converges(&cluster, "sums", &current(&both, "sums")).await;
+        });
+    }
+}
+
+#[test]
+fn a_recomputation_deletes_no_result_whose_records_have_expired() {
+    for window in [
+        "{ tumbling: 1s }",
+        "{ session: 300ms }",
+        "{ hopping: 4s, every: 1s }\nkey: group",
+    ] {
+        let query = format!(
+            "where: v >= 0\n{}",
+            SUMS.replace("{ tumbling: 1s }", window)
+        );
+        let mut world = world(1, (1, 1), &query, "");
+        let (mut events, cluster) = (events(&mut world.random), &world.cluster);
+        cluster.delete("totals");
+        events[49]["k"] = json!("quiet afterwards");
+        events[52] = json!({ "t": FIRST_MS - 86_400_000, "v": -1 });
+        events.chunks(50).for_each(|it| send(cluster, 0, it));
+        world.live(|_, _, _| async {
+            sleep(Duration::from_secs(5)).await;
+            let before = current(cluster, "sums");
+            cluster
+                .partition("events", 0)
+                .delete_records(50)
+                .await
+                .unwrap();
+            cluster.recompute("sums", &declaration(&query, ""));
+            converges(cluster, "sums", &before).await;
+        });
+    }
 }

@@ -76,7 +76,7 @@ impl Wishes {
 impl State {
     pub fn new(topic: &ResultTopic) -> State {
         State {
-            reader: ResultReader::new(&topic.plan),
+            reader: topic.reader(),
             contents: Contents::new(topic, i64::MAX, None),
             memory: BUDGET.cache_charge(),
             places: Vec::new(),

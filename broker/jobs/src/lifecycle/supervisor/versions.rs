@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use streamgauge_aggregator::parallelism::lay_out_over;
+use streamgauge_aggregator::version::Begin;
 use streamgauge_aggregator::version::{Duty, Migration, Step, Version};
 use streamgauge_process::logging;
 use streamgauge_replica::topics::aggregation_topic;
@@ -214,7 +215,8 @@ impl Supervisor {
             Err(_) => true,
         };
         // Without its cut, the next version would write everything again. Only a reset may do that.
-        let owes_cut = matches!(topic.versions.duty(version.number), Duty::NameCut(_))
+        let is_awaited = matches!(topic.versions.all(), [.., own, next] if own == version && next.begin == Begin::Pending);
+        let owes_cut = is_awaited
             && self
                 .cluster
                 .topic(&aggregation_topic(&topic.name, version.number))

@@ -191,6 +191,23 @@ impl MemoryCluster {
         topic.versions = Some(versions);
     }
 
+    /// Adds a reset that replaces the earlier results, as from level 33.
+    #[cfg(test)]
+    pub(crate) fn recompute(&self, name: &str, declaration: &str) {
+        assert!(self.add_version(
+            name,
+            declaration,
+            0,
+            Begin::Reset(streamgauge_aggregator::version::Position::Earliest)
+        ));
+        let mut topics = self.lock();
+        let versions = topics.get_mut(name).unwrap().versions.as_mut().unwrap();
+        versions
+            .newest_mut()
+            .unwrap()
+            .replace_results(&compile(name, declaration).unwrap(), false);
+    }
+
     /// Adds a version, unless there are too many.
     pub fn add_version(
         &self,

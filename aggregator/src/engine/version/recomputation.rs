@@ -1,0 +1,88 @@
+//! The part of a reset that leaves only the new version's results among the recomputed windows.
+//!
+//! Once the earlier versions have ended, the new one has [`Duty::CatchUp`] again: it reads to the
+//! end of its sources, and looks for their stale results. If it finds any, it reports its offsets
+//! and gets [`Duty::Wait`], so that it writes nothing while it deletes them.
+
+use serde::{Deserialize, Serialize};
+
+use super::cut::{common_start, resets_at_windows, windows_of};
+use super::{Begin, Duty, Position, Version, Versions};
+use crate::compiled::plan::Plan;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Recomputation {
+    /// True if a window is recomputed although a part of its records is missing.
+    is_forced: bool,
+    pub is_sweeping: bool,
+}
+
+impl Recomputation {
+    pub fn duty(self) -> Duty {
+        if self.is_sweeping {
+            Duty::Wait
+        } else {
+            Duty::CatchUp
+        }
+    }
+}
+
+impl Version {
+    /// Has a reset of windows begin at a whole window, and delete the results that it does not
+    /// replace. Other versions stay as they are. This needs `metadata.version` 33.
+    pub fn replace_results(&mut self, plan: &Plan, is_forced: bool) {
+        let recomputes = matches!(&self.begin, Begin::Reset(from) if *from != Position::Latest);
+        self.recomputation = (recomputes && !self.clears_topic && !plan.writes_records())
+            .then_some(Recomputation {
+                is_forced,
+                is_sweeping: false,
+            });
+    }
+
+    /// True from [`Version::replace_results`] until the stale results are deleted.
+    pub fn is_replacing_results(&self) -> bool {
+        self.recomputation.is_some()
+    }
+
+    /// True if it also replaces the results of windows that have lost records.
+    pub fn replaces_by_parts(&self) -> bool {
+        self.recomputation.is_some_and(|it| it.is_forced)
+    }
+
+    /// True while the version stands still to delete them.
+    pub fn is_sweeping(&self) -> bool {
+        self.recomputation.is_some_and(|it| it.is_sweeping)
+    }
+
+    /// The start of the first window that has no records up to `missing_to_ms`. If possible, a
+    /// window of the earlier plan begins then too. `None` for sessions.
+    pub fn first_whole_window(earlier: &Plan, plan: &Plan, missing_to_ms: i64) -> Option<i64> {
+        let earlier = if resets_at_windows(earlier) {
+            earlier
+        } else {
+            plan
+        };
+        resets_at_windows(plan).then(|| {
+            common_start(
+                windows_of(earlier),
+                windows_of(plan),
+                missing_to_ms.saturating_add(1),
+            )
+        })
+    }
+
+    /// Leaves the windows that begin before this time to the earlier versions.
+    pub fn skip_windows_before(&mut self, time_ms: i64) {
+        self.from_ms = self.from_ms.max(Some(time_ms));
+    }
+}
+
+impl Versions {
+    /// The resets up to this version number are complete.
+    pub fn settled_number(&self) -> u32 {
+        let front = self.front();
+        front
+            .number
+            .saturating_sub(front.is_replacing_results().into())
+    }
+}

@@ -1,0 +1,179 @@
+//! Finds the first window that a reset can recompute whole.
+//!
+//! The deleted or skipped records of a partition are no later than its first remaining record, plus
+//! the disorder that the job has measured. The earlier windows keep their results.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use streamgauge_aggregator::check::compile;
+use streamgauge_aggregator::combine::survey::{Stretch, Survey};
+use streamgauge_aggregator::flow::split_source;
+use streamgauge_aggregator::version::{Begin, Position, Version};
+use streamgauge_replica::topics::aggregation_topic;
+
+use crate::error::JobError;
+use crate::partitions::log::JobLog;
+use crate::source::schemas;
+use crate::source::stretches::read_stretch;
+use crate::spec::{JobContext, JobSpec};
+use crate::state::internal::{Replaced, StartMark};
+use crate::state::scan::{Found, scan};
+
+const READ_BYTES_MAX: usize = 256 << 10;
+/// So many chunks are searched for a record with an event time.
+const CHUNKS_MAX: usize = 64;
+
+/// `mark` has the offsets at which the version begins.
+pub async fn replaced(
+    spec: &JobSpec,
+    job: &JobContext,
+    mark: &StartMark,
+    sources: &BTreeMap<i32, Arc<dyn JobLog>>,
+) -> Result<Replaced, JobError> {
+    let plan = &*job.plan;
+    let (mut first_ms, mut truncated) = (i64::MAX, Vec::new());
+    let is_from_time = matches!(spec.version.begin, Begin::Reset(Position::Time(_)));
+    for (source, log) in sources {
+        if plan.inputs()[split_source(*source).0].1.is_none() {
+            continue;
+        }
+        let offset = mark.start_offset(*source);
+        let times = first_times(job, *source, &**log, offset).await?;
+        first_ms = first_ms.min(times.map_or(i64::MAX, |(least_ms, _)| least_ms));
+        if offset > 0 && (!is_from_time || offset <= log.start_offset()) {
+            truncated.push((*source, offset, times));
+        }
+    }
+    let versions = job.cluster.derived_topic(&spec.name).map(|it| it.versions);
+    let earlier = versions.as_ref().map_or(&spec.version, |it| it.front());
+    if truncated.is_empty()
+        || spec.version.replaces_by_parts()
+        || !has_results_near(spec, job, first_ms).await?
+    {
+        return Ok(Replaced {
+            first_ms,
+            whole_from_ms: None,
+            missing_to_ms: None,
+        });
+    }
+    let found = state_of(spec, job, earlier).await;
+    let missing_to = truncated.into_iter().filter_map(|(source, offset, times)| {
+        let input = split_source(source).0;
+        let topic_id = spec.inputs.get(input)?.topic.topic_id;
+        let begun = found
+            .as_ref()
+            .and_then(Found::start_mark)
+            .filter(|it| it.is_of_source(input, topic_id));
+        if earlier.begin == Begin::Declared
+            && begun.is_some_and(|it| it.start_offset(source) >= offset)
+        {
+            // No result has ever had the missing records.
+            return None;
+        }
+        // The revisions that a rollup has read replace earlier rows, so they are no disorder.
+        let chain = begun
+            .and(found.as_ref())
+            .and_then(|it| it.chain.as_ref())
+            .filter(|_| plan.latest.is_none());
+        let read = chain.and_then(|it| it.latest().meta.ledger.read_of(source));
+        let measured_ms = read.map_or(0, |(_, tally)| tally.disorder.behind_ms);
+        let by_disorder = times.map(|(least_ms, disorder_ms)| {
+            let now_ms = (job.config.clock)().max(least_ms);
+            least_ms
+                .saturating_add(disorder_ms.max(measured_ms))
+                .min(now_ms)
+        });
+        let covering = read.filter(|(to_offset, _)| *to_offset >= offset || times.is_none());
+        let newest_ms = covering.and_then(|(_, tally)| tally.newest_ms);
+        // An earlier reset has measured only the remaining records, and knows of the others.
+        let reset = begun
+            .filter(|it| it.start_offset(source) <= offset)
+            .and_then(|it| it.replaced);
+        by_disorder
+            .into_iter()
+            .chain(newest_ms)
+            .min()
+            .max(reset.and_then(|it| it.missing_to_ms))
+    });
+    let old = compile(&spec.name, &earlier.declaration);
+    let missing_to_ms = missing_to.max();
+    let whole_from_ms = missing_to_ms.and_then(|time_ms| {
+        Version::first_whole_window(old.as_ref().unwrap_or(plan), plan, time_ms)
+    });
+    Ok(Replaced {
+        first_ms,
+        whole_from_ms,
+        missing_to_ms,
+    })
+}
+
+/// See [`Stretch::least_time`], for the first records from an offset on.
+async fn first_times(
+    job: &JobContext,
+    source: i32,
+    log: &dyn JobLog,
+    mut offset: i64,
+) -> Result<Option<(i64, i64)>, JobError> {
+    let (plan, now_ms) = (&job.plan, (job.config.clock)());
+    for _ in 0..CHUNKS_MAX {
+        if offset >= log.stable_offset() {
+            break;
+        }
+        let chunk = log.read(offset, READ_BYTES_MAX).await?;
+        let stretch = Survey::new(plan, i64::MIN).stretch(
+            plan,
+            source,
+            offset..chunk.read_to(offset),
+            now_ms,
+        );
+        let stretch: Stretch = read_stretch(
+            Arc::clone(plan),
+            source,
+            stretch.decoding_all(),
+            chunk.slices,
+        )
+        .await?;
+        if let Some(times) = stretch.least_time() {
+            return Ok(Some(times));
+        }
+        if let Some(id) = stretch.missing_schema() {
+            schemas::fetch(&*job.config.registry, id, &plan.schemas)
+                .await
+                .map_err(JobError::Retry)?;
+        }
+        offset = stretch.end_offset();
+    }
+    Ok(None)
+}
+
+/// False if the job's results end well before the first record, so that none can be replaced.
+async fn has_results_near(
+    spec: &JobSpec,
+    job: &JobContext,
+    first_ms: i64,
+) -> Result<bool, JobError> {
+    let from_ms = match first_ms {
+        i64::MAX => 0,
+        _ => first_ms
+            .saturating_sub(job.plan.window.reach_ms().saturating_mul(2))
+            .max(0),
+    };
+    for partition in 0..spec.derived.partitions {
+        let log = job.cluster.reader(spec.derived.topic_id, partition);
+        if log.offset_at(from_ms).await? < log.offset_at(i64::MAX).await? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// A reset is also the remedy for damaged state, so it does without a log that cannot be read.
+async fn state_of(spec: &JobSpec, job: &JobContext, version: &Version) -> Option<Found> {
+    let internal = job
+        .cluster
+        .topic(&aggregation_topic(&spec.name, version.number))?;
+    let log = job.cluster.log(internal.topic_id, 0)?;
+    log.catch_up().await.ok()?;
+    scan(&log).await.ok()
+}

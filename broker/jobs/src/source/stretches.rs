@@ -1,0 +1,63 @@
+//! Reads the event times of a stretch of a source partition.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use streamgauge_aggregator::combine::survey::Stretch;
+use streamgauge_aggregator::plan::Plan;
+use streamgauge_protocol::batch::BatchIter;
+use streamgauge_protocol::batch::pieces::Pieces;
+use streamgauge_protocol::memory::{BUDGET, Shortage};
+
+use crate::error::JobError;
+
+pub async fn read_stretch(
+    plan: Arc<Plan>,
+    source: i32,
+    mut stretch: Stretch,
+    slices: Vec<Bytes>,
+) -> Result<Stretch, JobError> {
+    let unreadable = |error: &dyn std::fmt::Display| {
+        JobError::Retry(format!("source partition {source}: {error}"))
+    };
+    for batch in slices.into_iter().flat_map(BatchIter::new) {
+        let (header, batch) = batch.map_err(|error| unreadable(&error))?;
+        if header.is_internal() || header.is_control() {
+            continue;
+        }
+        let before = stretch.clone();
+        while let Some(bytes) = add(&plan, source, &mut stretch, &batch)
+            .await
+            .map_err(|error| unreadable(&error))?
+        {
+            // The task holds no memory now, so it may wait.
+            let reserved = BUDGET.reserve(bytes).await;
+            drop(reserved.map_err(|error| unreadable(&error))?);
+            stretch = before.clone();
+        }
+    }
+    Ok(stretch)
+}
+
+/// Adds a batch to a stretch. Returns the working memory that it needs, if that is not free now.
+async fn add(
+    plan: &Plan,
+    source: i32,
+    stretch: &mut Stretch,
+    batch: &Bytes,
+) -> Result<Option<usize>, String> {
+    let pieces = Pieces::open_waiting(batch).await;
+    let pieces = pieces.map_err(|error| error.to_string())?;
+    let held_bytes = pieces.reserved_bytes();
+    for piece in pieces {
+        let piece = piece.map_err(|error| error.to_string())?;
+        match plan.reserve_for_copies(source, &piece, held_bytes) {
+            Ok(_copies) => stretch.add(plan, &piece),
+            Err(Shortage::Busy { bytes, .. }) => return Ok(Some(held_bytes + bytes)),
+            // Its records are unreadable.
+            Err(Shortage::TooLarge { .. }) => {}
+            Err(error) => return Err(error.to_string()),
+        }
+    }
+    Ok(None)
+}
