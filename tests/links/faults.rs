@@ -58,7 +58,8 @@ pub fn mirrors_and_exports_survive_kills(kafka: &Kafka) {
 
     let here = kafka.driver.client(&cluster.bootstrap());
     until_equal(|| (here.read(TOPIC), source.read(TOPIC)));
-    until_equal(|| (exported_totals(source), expected_totals(source)));
+    // The job comes before the export, so that a failure tells which of them has lost a result.
+    until_equal(|| (totals(&here), expected_totals(source)));
     for topic in EXPORTS {
         until_equal(|| {
             (
@@ -166,10 +167,10 @@ fn expected_totals(source: &Client) -> Vec<String> {
     totals.into_iter().map(line).collect()
 }
 
-fn exported_totals(source: &Client) -> Vec<String> {
+fn totals(client: &Client) -> Vec<String> {
     let line =
         |result: &Value| format!("{} {} {}", result["paid"], result["shop"], result["total"]);
-    let mut totals: Vec<String> = source.read_json(EXPORTS[0]).iter().map(line).collect();
+    let mut totals: Vec<String> = client.read_json(EXPORTS[0]).iter().map(line).collect();
     totals.sort();
     totals
 }
