@@ -37,10 +37,11 @@ pub(super) const WINDOWS: [(&str, Option<i64>); 4] = [
     ),
 ];
 /// No record is late with any of these.
-pub(super) const SETTINGS: [&str; 3] = [
+pub(super) const SETTINGS: [&str; 4] = [
     "time: { max_out_of_orderness: 4s }",
     "time: { max_out_of_orderness: 0s }\nallowed_lateness: 4s",
     "time: { max_out_of_orderness: 2s }\nallowed_lateness: 2s\nemit: on_change",
+    "time: { max_out_of_orderness: 0s }\nallowed_lateness: auto",
 ];
 
 #[derive(Debug, Clone, Copy)]
@@ -123,6 +124,8 @@ proptest! {
         batch in 1usize..6,
         partitions in 1i32..4,
     ) {
+        let is_refused = windows.contains("SESSION") && settings.contains("auto");
+        let settings = if is_refused { SETTINGS[1] } else { settings };
         let key = if is_changelog { ", PRIMARY KEY (id) NOT ENFORCED" } else { "" };
         let plan = plan_of(&format!(
             "topic: t\n{settings}\n\

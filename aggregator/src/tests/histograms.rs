@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use serde_json::{Value, json};
 
 use super::counters::{SETTINGS, WINDOWS, plan_of};
-use super::trees::{Sent, run};
+use super::trees::{Sent, run, values};
 use crate::compiled::plan::read_timestamp;
 use crate::types::timestamp::timestamp_text;
 
@@ -188,6 +188,7 @@ proptest! {
         let settings = match &query {
             total if !total.contains("TABLE") => "",
             nested if nested.contains("merge") => SETTINGS[0],
+            session if session.contains("SESSION") && settings.contains("auto") => SETTINGS[1],
             _ => settings,
         };
         let plan = plan_of(&format!("topic: t\n{settings}\nsql: SELECT {query}"));
@@ -217,6 +218,22 @@ proptest! {
             }
         }
         prop_assert!(!is_counted.contains(&false));
+    }
+
+    /// A sender's queue after an outage: its scrapes come after their windows have closed.
+    #[test]
+    fn the_order_of_scrapes_changes_no_result_with_auto(
+        reports in reports(),
+        delays_ms in prop::collection::vec(prop_oneof![Just(0), 0i64..9_000], 7),
+        windows in 0usize..3,
+        batch in 1usize..20,
+    ) {
+        let query = &queries()[windows];
+        let plan = plan_of(&format!("topic: t\n{}\nsql: SELECT {query}", SETTINGS[3]));
+        let (mut sent, _) = play(&reports, [Form::Le; 3], false);
+        let expected = values(&run(&plan, &sent, usize::MAX, 1));
+        sent.sort_by_key(|it| it.time_ms + delays_ms[(it.time_ms / 400 % 7) as usize]);
+        prop_assert_eq!(values(&run(&plan, &sent, batch, 1)), expected);
     }
 
     /// Each histogram on its own says which share of its observations is below a limit.

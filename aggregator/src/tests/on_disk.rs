@@ -83,7 +83,13 @@ impl OnDisk {
         let seen = |it: &Merger<Plan>| {
             let due = (!has_sessions).then(|| (it.next_due(), it.next_final()));
             let (size, times) = (it.state_size(), (due, it.holds_back_rows()));
-            (size.groups, size.bytes, it.change_faults(), times)
+            // The size of a job with `auto` leaves out what is on disk.
+            let size = it
+                .job
+                .auto_lateness
+                .is_none()
+                .then_some((size.groups, size.bytes));
+            (size, it.change_faults(), times)
         };
         assert_eq!(seen(&self.merger), seen(other), "with state on disk");
     }

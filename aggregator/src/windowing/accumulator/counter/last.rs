@@ -63,7 +63,7 @@ impl LastReadings {
         self.0.is_empty()
     }
 
-    /// Takes a piece that the group drops. Pieces must come in the order of time.
+    /// Takes a piece that the group drops, or a late row of such a piece.
     #[inline]
     pub fn keep(&mut self, piece: &[Accumulator], windows: &WindowAssigner) {
         let Some(horizon_ms) = horizon_for(piece, windows) else {
@@ -228,13 +228,17 @@ fn horizon_for(accumulators: &[Accumulator], windows: &WindowAssigner) -> Option
 impl Last {
     fn keep(&mut self, piece: &Counter, horizon_ms: i64) {
         let Some(times) = piece.times.filter(|_| !piece.has_overflowed) else {
-            *self = Last::default();
+            self.forget_until(piece.times.map_or(i64::MAX, |it| it.last));
             return;
         };
         let known = self.times.unwrap_or(times);
+        let gap_ms = times
+            .first
+            .max(known.first)
+            .saturating_sub(times.last.min(known.last));
         self.times = Some(Times {
-            first: match times.first.saturating_sub(known.last) > horizon_ms {
-                true => times.first,
+            first: match gap_ms > horizon_ms {
+                true => known.first.max(times.first),
                 false => known.first.min(times.first),
             },
             last: known.last.max(times.last),
@@ -246,7 +250,12 @@ impl Last {
             };
             if piece.deltas.is_some() && is_infinite(name) {
                 let known = self.series.get(name).map(|it| &it.0);
-                let earlier = series.readings.iter().rev().skip(1).chain(known);
+                let newer = series
+                    .readings
+                    .iter()
+                    .rev()
+                    .take_while(|it| Some(*it) > known);
+                let earlier = newer.chain(known).skip(1);
                 resets.extend(before_reset(last, earlier).map(|time| (name, time)));
             }
             match self.series.get_mut(name) {
@@ -265,16 +274,29 @@ impl Last {
         }
         // A pass over all series for each piece would cost too much if the panes are short.
         if times.last.div_euclid(HOUR_MS) > known.last.div_euclid(HOUR_MS) {
-            self.series.retain(|name, (reading, _)| {
-                let is_kept = times.last.saturating_sub(reading.position.event_time) <= horizon_ms;
-                self.bytes -= if is_kept {
-                    0
-                } else {
-                    name.len() + SERIES_BYTES + reading.value.payload_bytes()
-                };
-                is_kept
-            });
+            self.forget_series_before(times.last.saturating_sub(horizon_ms));
         }
+    }
+
+    /// Forgets all that is known of the records up to `time`.
+    fn forget_until(&mut self, time: i64) {
+        match self.times.as_mut().filter(|known| known.last > time) {
+            Some(known) => {
+                known.first = known.first.max(time + 1);
+                self.forget_series_before(time + 1);
+            }
+            None => *self = Last::default(),
+        }
+    }
+
+    fn forget_series_before(&mut self, time: i64) {
+        self.series.retain(|name, (reading, _)| {
+            let is_kept = reading.position.event_time >= time;
+            if !is_kept {
+                self.bytes -= name.len() + SERIES_BYTES + reading.value.payload_bytes();
+            }
+            is_kept
+        });
     }
 
     /// A restarted sender may have other bounds. So this forgets the `le` series beside the `+Inf`
