@@ -7,6 +7,7 @@ mod engines;
 mod events;
 mod jobs;
 mod keys;
+mod lateness;
 mod live;
 mod loads;
 mod scaling;
@@ -21,7 +22,7 @@ use streamgauge_benches::table::{cell, spread};
 const PARTS: &str = "tumbling,iso,groups,twelve,live,latency,brokers,\
                      sums,logs,filter,lookup,interval,top,deduplication,running,pattern,\
                      rekeyed,lookup-brokers,deduplication-brokers,running-brokers,rekeyed-brokers,\
-                     interval-brokers,pattern-brokers,state,costs,history,\
+                     interval-brokers,pattern-brokers,state,costs,history,lateness,\
                      cores,keys,resume,pauses,cold,rocksdb";
 
 /// A column of the results.
@@ -88,6 +89,7 @@ impl Bench {
             "latency" => live::latency(self).await,
             "costs" => costs::against_a_window(self).await,
             "history" => costs::of_history(self).await,
+            "lateness" => lateness::of_auto(self).await,
             "state" => scaling::state(self).await,
             "cores" => backlog::cores(self).await,
             "keys" => keys::beyond_memory(self).await,
