@@ -23,7 +23,7 @@ topic: hosts
 description: 1 if node exporter has answered in the last two minutes.
 from: { topic: samples }
 time: { field: time, max_out_of_orderness: 30s }  # a scrape's timeout, and Prometheus' batching
-allowed_lateness: 10m                             # after an outage, its shards catch up unevenly
+allowed_lateness: auto                            # after an outage, its shards catch up unevenly
 # `up` is sent for a dead exporter too, so it is no sign of life. It makes a host known that has
 # never answered; add the name of your scrape job if it is another.
 where: >
@@ -50,7 +50,7 @@ topic: host-usage
 description: The shares of CPU time and of memory that are in use.
 from: { topic: samples }
 time: { field: time, max_out_of_orderness: 30s }
-allowed_lateness: 10m
+allowed_lateness: auto
 where: >
   value is not null and name in
   ('node_cpu_seconds_total', 'node_memory_MemAvailable_bytes', 'node_memory_MemTotal_bytes')
@@ -86,7 +86,7 @@ topic: host-filesystems
 description: The space and the inodes of each file system.
 from: { topic: samples }
 time: { field: time, max_out_of_orderness: 30s }
-allowed_lateness: 10m
+allowed_lateness: auto
 where: >
   value is not null and name like 'node_filesystem_%'
   and attributes.fstype not in ('tmpfs', 'ramfs', 'squashfs', 'erofs', 'iso9660')
@@ -148,7 +148,7 @@ topic: host-disks
 description: The throughput of each disk, and the share of time in which it is busy.
 from: { topic: samples }
 time: { field: time, max_out_of_orderness: 30s }
-allowed_lateness: 10m
+allowed_lateness: auto
 where: >
   value is not null and name in
   ('node_disk_read_bytes_total', 'node_disk_written_bytes_total', 'node_disk_io_time_seconds_total')
@@ -163,7 +163,7 @@ topic: host-network
 description: The traffic and the errors of each network interface.
 from: { topic: samples }
 time: { field: time, max_out_of_orderness: 30s }
-allowed_lateness: 10m
+allowed_lateness: auto
 where: >
   value is not null and name like 'node_network_%_total'
   and attributes.device <> 'lo' and attributes.device not like 'veth%'

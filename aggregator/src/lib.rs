@@ -32,7 +32,7 @@ pub use query::expression;
 pub use tools::{adhoc, explain, export, remedy, source_query, trial};
 pub use types::{codec, decimal, diagnostic, levels, regexp, value};
 pub use validation::{binding, change, changelog, check, cycle, in_place, parallelism};
-pub use windowing::{accumulator, partial, watermark, window};
+pub use windowing::{accumulator, incomplete, partial, watermark, window};
 
 /// The YAML that declares a derived topic, and its parser.
 pub mod declaration {

@@ -660,8 +660,8 @@ pub mod jobs {
     }
     pub mod status {
         pub use streamgauge_jobs::status::{
-            Account, Blindness, CombineStatus, Failure, JobState, JobStatus, JobSummary,
-            LateExample, LimitUse, MergeStatus, RecordExample, SourceStatus, StatusCell,
+            Account, BlindRule, Blindness, CombineStatus, Failure, JobState, JobStatus, JobSummary,
+            LateExample, LateShare, LimitUse, MergeStatus, RecordExample, SourceStatus, StatusCell,
             StatusRegistry, UnreadableRecords,
         };
         pub mod limits {

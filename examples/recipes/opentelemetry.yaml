@@ -16,6 +16,7 @@ time:
   field: coalesce(nullif(timeUnixNano, '0'), observedTimeUnixNano)  # the first is optional
   unit: ns
   max_out_of_orderness: 30s
+allowed_lateness: auto
 group_by:
   service: resource.attributes['service.name']
 window: { tumbling: 1m }

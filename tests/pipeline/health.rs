@@ -189,7 +189,7 @@ fn a_job_is_marked_while_most_of_its_recent_records_are_unreadable_or_late() {
         return;
     };
     user.create("hits-in", &"no JSON\n".repeat(900));
-    let declaration = job("hits", "aggregate: { n: count(*) }");
+    let declaration = job("hits", "aggregate: { n: count(*) }\nallowed_lateness: 0s");
     let said = user.run(&APPLY, &declaration).stderr;
     assert!(
         said.contains("records are unreadable: the value is not JSON"),

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use streamgauge_tests::broker::{Broker, only_streamgauge, streamgauge};
+use streamgauge_tests::http::get_json;
 use streamgauge_tests::process::{Finished, poll, run_with_input};
 
 const TIME_MAX: Duration = Duration::from_secs(60);
@@ -214,9 +215,8 @@ fn a_reset_with_other_groups_or_windows_counts_each_sale_once() {
 }
 
 #[test]
-fn with_auto_lateness_an_earlier_day_reaches_the_rollups() {
-    let minutes = format!("{MINUTES}allowed_lateness: auto");
-    let Some(mut broker) = start("rollup-auto", &[HOURS, &minutes, DAYS]) else {
+fn by_default_an_earlier_day_reaches_the_rollups() {
+    let Some(mut broker) = start("rollup-auto", &[HOURS, MINUTES, DAYS]) else {
         return;
     };
     sell(&broker, "02T10:00:00", 10);
@@ -227,6 +227,107 @@ fn with_auto_lateness_an_earlier_day_reaches_the_rollups() {
     sell(&broker, "02T10:00:30", 20);
     sell(&broker, "01T10:00:00", 5);
     expect_totals(&broker, "days", &[5, 30, 1]);
+}
+
+#[test]
+fn a_dropped_record_marks_charts_and_queries_until_a_reset_and_notifies_the_rules() {
+    let minutes = format!("{MINUTES}allowed_lateness: 0s");
+    let Some(broker) = start("rollup-incomplete", &[&minutes, HOURS, ALERTS]) else {
+        return;
+    };
+    let get = |path: &str| get_json(broker.http_address(), path);
+    sell(&broker, "02T10:00:00", 10);
+    expect_totals(&broker, "minutes", &[10]);
+    sell(&broker, "02T12:00:00", 1);
+    sell(&broker, "02T10:00:30", 20);
+    let (from, to) = (1_772_445_600_000_i64, 1_772_449_200_000_i64);
+    let chart = format!("/api/topics/hours/chart?from={}&to={}", from - 1, to + 1);
+    let marked = poll(TIME_MAX, || get(&chart).get("incomplete").cloned());
+    assert_eq!(
+        marked,
+        Some(json!([{ "cause": "late", "from": from, "to": to }]))
+    );
+    let warning = "2026-03-02T10:00:00.000Z to 2026-03-02T11:00:00.000Z lack late records";
+    let promql = |at_ms: i64| {
+        get(&format!(
+            "/api/v1/query?query=hours_total&time={}",
+            at_ms / 1_000
+        ))
+        .to_string()
+    };
+    assert!(promql(to).contains(warning) && !promql(from).contains("lack"));
+    let said = on(&broker, "sql SELECT\ttotal\tFROM\thours", "").stderr;
+    assert!(said.contains(warning), "{said}");
+    let await_alert = |state: &str| {
+        let is_it = |it: &Value| it["alert"] == "ResultsIncomplete" && it["state"] == state;
+        poll(TIME_MAX, || {
+            records(&broker, "alerts").pop()?.1.filter(is_it)
+        })
+        .expect(state);
+    };
+    await_alert("firing");
+
+    on(&broker, "job reset minutes --from earliest", "").expect_success("reset");
+    expect_totals(&broker, "hours", &[30, 1]);
+    let cleared = poll(TIME_MAX, || {
+        get(&chart).get("incomplete").is_none().then_some(())
+    });
+    assert!(cleared.is_some(), "{}", get(&chart));
+    await_alert("resolved");
+}
+
+#[test]
+fn a_row_that_moves_out_of_a_closed_window_revises_it_or_marks_it() {
+    let job = |topic: &str| {
+        format!(
+            "topic: {topic}\ntime: {{ field: t, idle_timeout: 100ms }}\n\
+             sql: SELECT sum(x) AS total FROM (SELECT * FROM sales QUALIFY row_number() OVER \
+             (PARTITION BY x ORDER BY t DESC) = 1) GROUP BY TUMBLE(t, INTERVAL '1' MINUTE)\n"
+        )
+    };
+    let strict = job("strict") + "allowed_lateness: 0s";
+    let Some(broker) = start("moved-row", &[&job("revised"), &strict]) else {
+        return;
+    };
+    sell(&broker, "02T10:00:10", 1);
+    sell(&broker, "02T10:01:10", 2);
+    expect_totals(&broker, "revised", &[1, 2]);
+    expect_totals(&broker, "strict", &[1, 2]);
+    sell(&broker, "02T10:02:10", 1);
+    expect_totals(&broker, "revised", &[2, 1]);
+    let marks = || get_json(broker.http_address(), "/api/topics/strict/incomplete");
+    assert_eq!(
+        poll(TIME_MAX, || marks()[0]["from"].as_i64()),
+        Some(1_772_445_600_000)
+    );
+    let described = on(&broker, "job describe strict", "").stdout;
+    assert!(described.contains("have missed 1 change"), "{described}");
+}
+
+#[test]
+fn a_lookup_in_a_view_without_versions_gets_a_warning() {
+    let Some(broker) = start("lookup-view", &[]) else {
+        return;
+    };
+    sell(&broker, "02T10:00:00", 10);
+    let ranked = "* FROM sales QUALIFY row_number() OVER (PARTITION BY shop ORDER BY t DESC) <=";
+    let grouped = "shop, max_by(x, t) AS x FROM sales GROUP BY shop".to_owned();
+    for (view, warns) in [
+        (format!("{ranked} 1"), false),
+        (format!("{ranked} 2"), true),
+        (grouped, true),
+    ] {
+        let sql = format!(
+            "WITH l AS (SELECT {view}) \
+             SELECT l.x FROM sales s JOIN l FOR SYSTEM_TIME AS OF s.t ON s.shop = l.shop"
+        );
+        let said = on(&broker, &format!("sql {}", sql.replace(' ', "\t")), "").stderr;
+        assert_eq!(
+            said.contains("rows from the future"),
+            warns,
+            "{view}: {said}"
+        );
+    }
 }
 
 #[test]

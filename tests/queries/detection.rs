@@ -150,6 +150,7 @@ fn a_job_of_a_query_over_unordered_history_declares_no_bound() {
         let sql = format!("SELECT sum(n) FROM {topic} GROUP BY TUMBLE(at, INTERVAL '1' MINUTE)");
         let declaration = on(&bootstrap, &["sql", &sql, "--job", "kept"], "");
         assert_eq!(declaration.contains("max_out_of_orderness"), has_bound);
+        assert!(declaration.contains("allowed_lateness: auto"));
         let tested = on(&bootstrap, &["job", "test", "-f", "-"], &declaration);
         assert_eq!(tested.lines().count(), 3, "{declaration}");
     }

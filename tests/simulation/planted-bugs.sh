@@ -42,6 +42,7 @@ for bug in "${bugs[@]}"; do
     jobs/ahead-*) target=(-p streamgauge-jobs --lib) filter=tests::backlogs ;;
     jobs/lookup-*) target=(-p streamgauge-jobs --lib) filter=tests::lookups ;;
     jobs/in-place-*) target=(-p streamgauge-jobs --lib) filter=tests::in_place ;;
+    jobs/convergence-*) target=(-p streamgauge-jobs --lib) filter=tests::convergence ;;
     jobs/*) target=(-p streamgauge-jobs --lib) filter=tests::trees ;;
     groups/*) target=(-p streamgauge-coordinators --lib) filter=consumer::simulation ;;
     alerts/*) target=(--workspace --test simulation-brokers) filter=receivers_hear ;;

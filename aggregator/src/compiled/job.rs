@@ -200,6 +200,19 @@ pub trait Job {
         group: &mut Vec<u8>,
     ) -> Reading;
 
+    /// The event time and the group of the record that was last read, as far as it tells them
+    /// although it is unreadable.
+    #[doc(hidden)]
+    fn trace(&self, _scratch: &Self::Scratch<'_>) -> (Option<i64>, Option<Vec<u8>>) {
+        (None, None)
+    }
+
+    /// The columns of a group that [`Job::read`] has given, as a JSON object.
+    #[doc(hidden)]
+    fn group_columns(&self, _source_partition: i32, _group: &[u8]) -> Option<String> {
+        None
+    }
+
     /// Notes which fields the record had that was last read into `scratch`.
     fn observe(&self, _scratch: &Self::Scratch<'_>, _observed: &mut Observed) {}
 

@@ -138,7 +138,7 @@ pub fn source_warnings(
         return Vec::new();
     };
     let streams = plan.inputs().into_iter().filter(|(_, time)| time.is_some());
-    let mut warnings = Vec::new();
+    let mut warnings = Vec::from_iter(plan.lookup_warning());
     for (source, _) in streams {
         let topic = &source.topic;
         let warning = match Changelog::of(topic, &find) {

@@ -3,6 +3,7 @@
 pub mod accumulator;
 pub mod disorder;
 pub mod emission;
+pub mod incomplete;
 pub mod partial;
 pub mod watermark;
 pub mod window;

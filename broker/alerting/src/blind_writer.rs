@@ -19,8 +19,7 @@ use streamgauge_aggregator::declaration::Declaration;
 use streamgauge_cluster::cluster::node::Node;
 use streamgauge_jobs::cluster::JobCluster;
 use streamgauge_jobs::{BrokerCluster, StatusRegistry, overview};
-use streamgauge_process::clock;
-use streamgauge_process::logging;
+use streamgauge_process::{clock, logging};
 use streamgauge_protocol::batch::BatchBuilder;
 use tokio::time::timeout;
 
@@ -105,12 +104,18 @@ impl Writer {
         let jobs: Jobs = jobs.map(|job| (job.topic.clone(), job)).collect();
         let now_ms = clock::steady_ms();
         self.monitor.observe(&jobs, now_ms);
+        self.monitor.is_downgradable = !self.cluster.may_mark_losses();
         let chains = (topics.iter()).flat_map(|(topic, _)| blind::chain(&topic.name, &jobs));
         let declarations = chains.filter_map(|job| {
             let config = self.node.topics.by_name(&job.topic)?.config();
             Some((job.topic.clone(), config.aggregation.as_deref()?.to_owned()))
         });
         self.monitor.misfits = self.plans.misfits(declarations.collect());
+        let needed = topics.iter().flat_map(|(topic, rules)| {
+            self.plans
+                .needed_fields(rules, &blind::chain(&topic.name, &jobs))
+        });
+        self.monitor.needed_fields = needed.collect();
         self.written
             .retain(|_, at_ms| now_ms - *at_ms < REWRITE_AFTER_MS);
         // The positions come first: the alerts are then at least as new.
@@ -215,7 +220,9 @@ impl Writer {
 
 impl Wanted {
     fn new(topic: &AlertTopic, change: Change, firing: &[Arc<Change>]) -> Wanted {
-        let was_firing = firing.iter().any(|before| before.labels == change.labels);
+        let was_firing = firing
+            .iter()
+            .any(|it| it.alert == change.alert && it.labels == change.labels);
         let record = blind::record(&change, was_firing);
         let cause = (
             change.source.clone(),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::alert::{Change, State as AlertState};
-use super::blind::is_blind_alert;
+use super::blind::is_about_rule;
 use super::recipients::Recipients;
 use super::silence::Silence;
 use super::state::State;
@@ -118,7 +118,7 @@ impl State {
     pub fn blind_alerts(&self) -> BTreeMap<Uuid, Vec<Arc<Change>>> {
         let mut by_topic: BTreeMap<Uuid, Vec<Arc<Change>>> = BTreeMap::new();
         for alert in self.alerts.values() {
-            if alert.change.state.is_firing() && is_blind_alert(&alert.change) {
+            if alert.change.state.is_firing() && is_about_rule(&alert.change) {
                 let of_topic = by_topic.entry(alert.topic_id).or_default();
                 of_topic.push(Arc::clone(&alert.change));
             }

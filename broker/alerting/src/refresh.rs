@@ -9,7 +9,7 @@ use arc_swap::ArcSwap;
 use futures_util::future::BoxFuture;
 
 use super::alert::{AlertId, Change};
-use super::blind::{Fault, is_blind_alert};
+use super::blind::{Fault, is_about_rule};
 use super::topics::AlertTopic;
 
 /// The most alerts of a message or a list that get their newest values.
@@ -57,7 +57,7 @@ impl Refresher {
     pub async fn refresh(&self, alerts: Vec<(AlertId, &mut Arc<Change>)>, time_max: Duration) {
         let mut of_rules = BTreeMap::new();
         for (id, change) in alerts {
-            if is_blind_alert(change) {
+            if is_about_rule(change) {
                 self.refresh_blind(change);
             } else if of_rules.len() < ALERTS_MAX {
                 of_rules.insert(id, change);
@@ -78,7 +78,9 @@ impl Refresher {
         let known = self.faults.load();
         let faults = change.label("topic").and_then(|topic| known.get(topic));
         let mut alerts = faults.into_iter().flatten().flat_map(|fault| &fault.alert);
-        if let Some(now) = alerts.find(|now| now.labels == change.labels) {
+        if let Some(now) =
+            alerts.find(|now| now.alert == change.alert && now.labels == change.labels)
+        {
             *change = Arc::new(Change {
                 since: change.since,
                 fired_at: change.fired_at,

@@ -11,7 +11,7 @@ use streamgauge_cluster::built_in_alert::LINK_DOWN;
 
 use super::alert::bounds::LABEL_BYTES_MAX;
 use super::alert::{Change, NULL, digest};
-use super::blind::is_blind_alert;
+use super::blind::is_about_rule;
 use super::built_in::{failing_receiver, is_brokers_own};
 use super::template::IN_URL;
 
@@ -49,7 +49,7 @@ pub fn fragment(change: &Change, now_ms: i64) -> String {
         return ALERTS.to_owned();
     }
     let job = section("jobs", &change.source);
-    match is_blind_alert(change) {
+    match is_about_rule(change) {
         true => job,
         false => format!("{job}?{}", chart_parameters(change, now_ms).join("&")),
     }

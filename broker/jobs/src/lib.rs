@@ -65,6 +65,7 @@ use cluster::JobCluster;
 pub use config::{Clock, JobsConfig};
 pub use lifecycle::supervisor::supervise;
 pub use lifecycle::{declaration_files, declared, source_ends};
+pub use merge::output::without_generation;
 pub use partitions::broker_cluster::BrokerCluster;
 pub use partitions::{cluster, log, partition_request, reader};
 pub use safeguards::{budget, crashes};

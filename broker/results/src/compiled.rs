@@ -3,9 +3,10 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
-use streamgauge_aggregator::check::{SourceTopic, parse, series_plan};
+use streamgauge_aggregator::check::{SourceTopic, compile, parse, series_plan};
+use streamgauge_aggregator::plan::Plan;
 use streamgauge_jobs::cluster::{DerivedTopic, JobCluster};
 
 use super::topic::ResultTopic;
@@ -14,7 +15,9 @@ use super::{NoSeries, ResultsError};
 pub(super) struct Compiled {
     pub topic: Result<Arc<ResultTopic>, ResultsError>,
     pub series: Result<Arc<ResultTopic>, NoSeries>,
-    derived: DerivedTopic,
+    pub derived: DerivedTopic,
+    /// The plan of a job whose results cannot be listed.
+    plan: OnceLock<Option<Plan>>,
     /// The topics on whose declarations the key and the time of the rows depend.
     sources: BTreeMap<String, SourceTopic>,
 }
@@ -43,7 +46,23 @@ impl Compiled {
             topic: topic.or_else(|error| series.clone().or(Err(error))),
             series,
             derived,
+            plan: OnceLock::new(),
             sources: sources.into_inner(),
+        }
+    }
+
+    /// `None` for rules.
+    pub fn plan(&self) -> Option<&Plan> {
+        let compiled = || {
+            compile(
+                &self.derived.name,
+                &self.derived.versions.front().declaration,
+            )
+            .ok()
+        };
+        match &self.topic {
+            Ok(topic) => Some(&topic.plan),
+            Err(_) => self.plan.get_or_init(compiled).as_ref(),
         }
     }
 

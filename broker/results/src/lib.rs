@@ -21,6 +21,7 @@ pub mod promql;
 pub mod chart;
 
 mod history;
+mod incomplete;
 pub mod rows;
 
 pub mod follow;

@@ -260,7 +260,10 @@ fn description(job: &JobStatus) -> String {
                 "records left out by where",
                 job.combine.filtered.saturating_sub(job.combine.skipped),
             ),
-            ("headers, blank lines and empty lists", job.combine.skipped),
+            (
+                "filtered without a time, headers, blank lines and empty lists",
+                job.combine.skipped,
+            ),
             (
                 match job.has_outer_where {
                     true => "results left out by where",

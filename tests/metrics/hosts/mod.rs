@@ -1,7 +1,4 @@
 //! `examples/hosts.yaml` beside a Prometheus with the same samples, and over a real node exporter.
-//!
-//! Most samples lie in the next hour. Windows then close by the samples alone, and not by the clock
-//! while a slow test leaves the topic idle.
 
 mod samples;
 
@@ -112,12 +109,27 @@ const FIGURES: [(&str, &str, &str); 13] = [
     ),
 ];
 
-fn start(name: &str) -> Broker {
+/// Without `is_clocked`, windows close by the samples alone, however long the topic is idle.
+fn start(name: &str, is_clocked: bool) -> Broker {
+    let example = match is_clocked {
+        true => EXAMPLE.to_owned(),
+        false => EXAMPLE.replace("field: time,", "field: time, idle_timeout: 1h,"),
+    };
     let topic = "streamgauge.ingest.prometheus.topic=samples";
     let broker = Broker::start_with(name, &[topic, "num.partitions=1"]);
+    // Without their topic, the rules would go blind on a slow machine.
+    write(
+        &broker,
+        &[Sample::new(
+            "other",
+            "none",
+            this_minute_ms() - 3 * MINUTES * MINUTE_MS,
+            0.0,
+        )],
+    );
     let mut apply = streamgauge();
     apply.args(["apply", "-f", "-", "-b", &broker.bootstrap()]);
-    run_with_input(apply, EXAMPLE.as_bytes(), TIME_MAX).expect_success("apply");
+    run_with_input(apply, example.as_bytes(), TIME_MAX).expect_success("apply");
     broker
 }
 
@@ -189,7 +201,10 @@ fn the_example_for_hosts_has_the_figures_of_prometheus_and_alerts() {
     let Some(package) = debian("prometheus").filter(|_| !only_streamgauge("remote write")) else {
         return;
     };
-    let (mut broker, begin_ms) = (start("hosts"), this_minute_ms() + 5 * MINUTE_MS);
+    let (mut broker, begin_ms) = (
+        start("hosts", false),
+        this_minute_ms() - 2 * MINUTES * MINUTE_MS,
+    );
     for minute in 0..MINUTES {
         let samples = samples_of(begin_ms, minute..minute + 1);
         write(&broker, &samples);
@@ -253,7 +268,10 @@ fn all_hosts_are_silent_if_prometheus_stops() {
     if only_streamgauge("remote write") {
         return;
     }
-    let (broker, begin_ms) = (start("hosts-silent"), this_minute_ms() - 10 * MINUTE_MS);
+    let (broker, begin_ms) = (
+        start("hosts-silent", true),
+        this_minute_ms() - 10 * MINUTE_MS,
+    );
     let mut samples = samples_of(begin_ms, 0..3);
     samples.push(Sample::new("up", "stillborn", begin_ms, 0.0));
     let mut no_host = Sample::new("up", "api", begin_ms, 1.0);
@@ -296,7 +314,7 @@ fn the_example_for_hosts_reads_a_real_node_exporter() {
     let Some(package) = package.filter(|_| !only_streamgauge("remote write")) else {
         return;
     };
-    let broker = start("hosts-exporter");
+    let broker = start("hosts-exporter", false);
     let address = SocketAddr::from(([127, 0, 0, 1], free_port()));
     let mut exporter = Command::new(package.join("usr/bin/prometheus-node-exporter"));
     // Debian's default collectors would call the machine's systemd.
@@ -325,7 +343,7 @@ fn the_example_for_hosts_reads_a_real_node_exporter() {
             .filter(|it| it.labels["__name__"] == "node_cpu_seconds_total");
         of_cpu.map(|sample| sample.value).sum()
     };
-    let end_ms = this_minute_ms() + 10 * MINUTE_MS;
+    let end_ms = this_minute_ms() - 10 * MINUTE_MS;
     let first = scrape(end_ms - 40_000);
     let has_grown = |later: &Vec<Sample>| cpu_seconds(later) > cpu_seconds(&first);
     let second = poll(TIME_MAX, || Some(scrape(end_ms - 20_000)).filter(has_grown));

@@ -55,6 +55,7 @@ pub const CASES: &[(&str, Body, u16)] = &[
     ("GET /api/topics/wide/results?limit=10000&RANGE", Empty, 200),
     ("GET /api/topics/wide/results/stream?from=1", Empty, 200),
     ("GET /api/topics/wide/extent", Empty, 200),
+    ("GET /api/topics/wide/incomplete", Empty, 200),
     ("GET /api/topics/wide/chart?top=50&points=2000&RANGE", Empty, 200),
     ("GET /api/topics/wide/panel?type=table&top=50&RANGE", Empty, 200),
     ("GET /api/topics/wide/window?start=FIRST&group=%7B%22g%22:0,%22ns%22:0%7D", Empty, 200),

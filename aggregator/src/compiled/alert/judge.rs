@@ -9,16 +9,16 @@
 //! In a long silence, the rules mostly say the same of each window. Then the judge goes at once to
 //! the next window of which there is something to say.
 
-use super::Rules;
 use super::baseline::{Baseline, Usual};
 use super::change::State;
 use super::columns::Columns;
 use super::history::{History, Verdicts};
 use super::record::{Sight, Transition, duration_text};
 use super::rule::Rule;
-use super::simultaneous;
 use super::state::{AlertState, Phase, Verdict};
+use super::{Rules, Visibility, simultaneous};
 use crate::types::codec::{CodecError, Reader, put_bool, put_signed, put_unsigned};
+use crate::windowing::partial::LossMark;
 use crate::windowing::window::{Window, WindowAssigner};
 
 /// While an alert is up, it is said again after this time, so that nobody misses it who begins to
@@ -55,6 +55,8 @@ pub struct Judge {
     alerts: Vec<Alert>,
     /// See [`Judge::take_failure`]. This is not saved.
     has_failed: bool,
+    /// [`Judge::save`] leaves this out, since earlier releases cannot read it.
+    pub(crate) visibility: Visibility,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -84,7 +86,10 @@ impl Judge {
     }
 
     fn known_to(&self, rules: &Rules) -> i64 {
-        self.seen_to.saturating_add(rules.forget_after_ms)
+        let heard_to = self
+            .seen_to
+            .max(self.visibility.lost_to().unwrap_or(i64::MIN));
+        heard_to.saturating_add(rules.forget_after_ms)
     }
 
     /// Judges a window that is over. `result` is the group's latest result in it, as JSON. The
@@ -101,6 +106,20 @@ impl Judge {
         silent_to_ms: i64,
         said: &mut Vec<Said>,
     ) {
+        self.judge_with((rules, None), group, window, result, silent_to_ms, said);
+    }
+
+    /// Like [`Judge::judge`], and keeps the alerts of a group that the rules cannot see.
+    pub(crate) fn judge_with(
+        &mut self,
+        (rules, losses): (&Rules, Option<&LossMark>),
+        group: &[u8],
+        window: Window,
+        result: Option<&str>,
+        mut silent_to_ms: i64,
+        said: &mut Vec<Said>,
+    ) {
+        let is_new = self.seen_to() < Some(window.end());
         let is_fixed = |fixed_to| window.end() <= fixed_to;
         if self.fixed_to.is_some_and(is_fixed) {
             return;
@@ -112,15 +131,31 @@ impl Judge {
             Some(_) => {}
         }
         let usuals = self.usuals(rules, window);
-        look(rules, group, window, result, &usuals, |sight, verdicts| {
-            match self.judged_to {
-                Some(judged_to) if window.end() <= judged_to => {
-                    self.judge_again(sight, verdicts, said);
+        look(
+            rules,
+            group,
+            window,
+            result,
+            &usuals,
+            |sight, mut verdicts| {
+                // Sessions and single rows come at any time, so none of them is missing.
+                if let Some(losses) = losses
+                    .filter(|_| window.end() >= self.seen_to && !rules.source.window.is_session())
+                {
+                    self.visibility.see(sight, losses, is_new, &mut verdicts);
+                    if self.visibility.lost_to().is_some() {
+                        silent_to_ms = silent_to_ms.min(losses.lost_to(group).max(window.end()));
+                    }
                 }
-                _ => self.judge_next(sight, verdicts, silent_to_ms, said),
-            }
-            self.has_failed = sight.has_failure;
-        });
+                match self.judged_to {
+                    Some(judged_to) if window.end() <= judged_to => {
+                        self.judge_again(sight, verdicts, said);
+                    }
+                    _ => self.judge_next(sight, verdicts, silent_to_ms, said),
+                }
+                self.has_failed = sight.has_failure;
+            },
+        );
         while self.history.is_too_long(rules.has_group_time()) {
             self.settle_next(rules, i64::MAX);
             self.fixed_to = Some(self.history.begin_ms());
@@ -186,6 +221,18 @@ impl Judge {
         }
     }
 
+    /// Leaves the alerts as they are through the empty windows before the next result.
+    pub(super) fn skip_silence(&mut self) {
+        self.asleep = Some(Verdicts::UNKNOWN);
+    }
+
+    /// True if the alert of a rule is pending or up.
+    pub(super) fn is_active(&self, rule: usize) -> bool {
+        self.alerts
+            .get(rule)
+            .is_some_and(|it| it.now.phase != Phase::Inactive)
+    }
+
     /// True if a rule could not be evaluated on the result that was judged last, once.
     pub fn take_failure(&mut self) -> bool {
         std::mem::take(&mut self.has_failed)
@@ -216,7 +263,7 @@ impl Judge {
         }
         if self.next_silent(rules).is_none() {
             self.forget(sight, said);
-        } else if self.can_sleep(rules, verdicts) {
+        } else if self.visibility.lost_to().is_none() && self.can_sleep(rules, verdicts) {
             self.asleep = Some(verdicts);
         } else if rules.iter().all(|rule| !rule.reads_window) {
             self.pass_silence(rules, verdicts, silent_to_ms);
@@ -292,6 +339,7 @@ impl Judge {
             return;
         };
         let last = rules.windows.pane_at(judged_to - 1).map(|pane| pane.span);
+        self.visibility.change_rules(rules, later);
         let mut before = std::mem::take(&mut self.alerts);
         before.resize(rules.rules.len(), Alert::default());
         self.alerts = later
@@ -397,7 +445,7 @@ impl Judge {
             .iter()
             .any(|alert| alert.now.phase != Phase::Inactive)
         {
-            self.asleep = None;
+            self.asleep.take_if(|it| *it != Verdicts::UNKNOWN);
         }
     }
 
@@ -466,7 +514,10 @@ impl Judge {
             .iter()
             .filter_map(|alert| alert.baseline.as_ref());
         let baselines: usize = baselines.map(|baseline| baseline.bytes()).sum();
-        self.alerts.len() * size_of::<Alert>() + self.history.heap_bytes() + baselines
+        self.alerts.len() * size_of::<Alert>()
+            + self.history.heap_bytes()
+            + baselines
+            + self.visibility.heap_bytes()
     }
 
     /// ```text
@@ -523,6 +574,7 @@ impl Judge {
             fixed_to,
             alerts,
             has_failed: false,
+            visibility: Visibility::default(),
         })
     }
 }

@@ -33,14 +33,14 @@ mod state;
 mod table;
 mod template;
 mod timing;
+mod visibility;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::job::Job;
 use super::plan::Plan;
 use crate::query::declaration::{Declaration, FORGET_AFTER_MS, Text};
-use crate::query::expression::SharedRegexBudget;
-use crate::query::expression::{Expression, check_condition};
+use crate::query::expression::{Expression, SharedRegexBudget, check_condition};
 use crate::types::diagnostic::Diagnostic;
 use crate::types::required::Required;
 use crate::types::value::Value;
@@ -60,6 +60,8 @@ pub(crate) use table::RowAlerts;
 #[doc(hidden)]
 pub use timing::BatchTimes;
 pub(crate) use timing::{Target, Timing};
+pub use visibility::Coverage;
+pub(crate) use visibility::Visibility;
 
 /// For how many windows a silent group is judged, unless the declaration says for how long.
 const FORGET_WINDOWS: i64 = 10;
@@ -85,6 +87,7 @@ pub struct Rules {
     /// How far a first result can lie behind an earlier one of its partition. The watermark keeps
     /// this distance from the records, or the result's window would count as empty until it comes.
     pub(crate) source_disorder_ms: i64,
+    has_blind_alert: bool,
 }
 
 impl Rules {
@@ -134,6 +137,8 @@ impl Rules {
         let mut rules: Vec<Rule> = rules.collect();
         for (position, rule) in rules.iter_mut().enumerate() {
             rule.position = position;
+            rule.expected_slots
+                .retain(|slot| source.is_unconditional(*slot));
         }
         let forget_after_ms = match source.writes_table() {
             true => {
@@ -158,6 +163,7 @@ impl Rules {
             source,
             skipped: BTreeMap::new(),
             source_disorder_ms: 0,
+            has_blind_alert: declaration.blind_alert,
         })
     }
 
@@ -200,6 +206,22 @@ impl Rules {
 
     pub fn iter(&self) -> impl Iterator<Item = &Rule> {
         self.rules.iter()
+    }
+
+    /// The [title](rule_title) of each rule, with the result columns that it reads.
+    pub fn columns_by_rule(&self) -> impl Iterator<Item = (&str, BTreeSet<String>)> {
+        self.iter()
+            .map(|rule| (rule.title.as_str(), self.columns_of(rule)))
+    }
+
+    fn columns_of(&self, rule: &Rule) -> BTreeSet<String> {
+        let slots = rule.expressions().flat_map(Expression::slots);
+        let name = |slot: usize| {
+            self.columns
+                .value_names()
+                .nth(slot.checked_sub(self.columns.first_value())?)
+        };
+        slots.filter_map(name).map(str::to_owned).collect()
     }
 
     /// True if each group is evaluated in its own time, and no result is late. The source has

@@ -10,8 +10,7 @@ use super::template::{Names, Template};
 use crate::formats::decode::Row;
 use crate::query::declaration::{Declaration, Direction, NoData, Rule as DeclaredRule, Text};
 use crate::query::expression::{CompileError, Expression};
-use crate::types::diagnostic::Diagnostic;
-use crate::types::diagnostic::shortened;
+use crate::types::diagnostic::{Diagnostic, shortened};
 use crate::types::required::Required;
 use crate::types::value::Value;
 
@@ -38,6 +37,8 @@ pub struct Rule {
     pub(super) annotations: Vec<(String, Template)>,
     /// True if the rule may say different things of two windows that both have no records.
     pub(super) reads_window: bool,
+    /// The columns that it reads, and that a window with records should have a value in.
+    pub(super) expected_slots: Vec<usize>,
 }
 
 /// What an alert is about.
@@ -345,7 +346,14 @@ impl Rule {
         };
         let annotations = annotations(declared, names, mistakes);
         let about = about?;
+        let expected_slots = match (&about.condition, declared.no_data) {
+            // These settings say what a missing value means.
+            (_, Some(NoData::Ok | NoData::Firing)) => Vec::new(),
+            (Condition::Threshold { holds, .. }, _) => holds.slots(),
+            (Condition::Anomaly { .. }, _) => about.value.slots(),
+        };
         Some(Rule {
+            expected_slots,
             alert: declared.alert.text.clone(),
             title: rule_title(mistakes.declaration, declared),
             position: 0,
@@ -461,6 +469,14 @@ impl Rule {
             Some(true) => Verdict::Holds,
             Some(false) => self.unless_recovered(row),
             None => self.without_data(Some(row)),
+        }
+    }
+
+    /// True if the condition is neither true nor false.
+    pub(super) fn is_undecided(&self, row: &Row<'_>) -> bool {
+        match &self.condition {
+            Condition::Threshold { holds, .. } => truth(holds, row).is_none(),
+            Condition::Anomaly { .. } => self.number(Some(row)).is_none(),
         }
     }
 

@@ -7,14 +7,21 @@
 //!   Without one, the windows are evaluated as much later as the group was behind, plus a margin.
 //! - **Less than a window of lag.** If a revision has changed the verdicts on the newest window,
 //!   the next one waits for one more window. That goes on as long as it changes the verdicts.
+//! - **Batches.** A sender that was behind a moment ago keeps its lag, though a result is on time.
+//! - **A clock that stands or steps back.** While records revise the group's earlier windows, its
+//!   empty ones wait. If the group then skips them, they change no alert.
 //! - **Outage.** If an evaluation is overdue by the broker's clock, senders may have queues to
 //!   replay. Windows from before the recovery then change no alert for a while.
+//!
+//! The rules' time stops at the broker's clock. A source with `auto` by default may close windows
+//! beyond it, and their first results are evaluated at once.
 //!
 //! All times come from the internal log, so a replay decides the same.
 
 use super::history::Verdicts;
 use super::{Judge, Rules};
 use crate::types::codec::{CodecError, Reader, put_bool, put_signed};
+use crate::windowing::emission::Emission;
 use crate::windowing::window::Window;
 
 /// The lag is measured in whole windows, and the newest window needs one more to fill.
@@ -29,6 +36,13 @@ const RECOVERY_MS_MAX: i64 = 120_000;
 /// Timers go by event time, so a held window is looked at again at this interval.
 const RECHECK_MS: i64 = 5_000;
 
+/// A sender that is further behind replays a queue, and does not send batches.
+const BATCH_MS_MAX: i64 = 900_000;
+/// A revision holds empty windows for the length of a window, within these bounds.
+const REVISED_MS: (i64, i64) = (1_500, 300_000);
+/// Makes any window due, and keeps their order.
+const AT_ONCE_MS: i64 = -(1 << 48);
+
 /// The times of the batch that merge applies.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
@@ -39,6 +53,8 @@ pub struct BatchTimes {
     pub(crate) over_before: i64,
     pub(crate) over_after: i64,
     pub(crate) clock_ms: i64,
+    /// The watermark of the source's job before the batch.
+    pub(crate) source_ms: i64,
 }
 
 /// The window of a group that is evaluated next.
@@ -66,6 +82,14 @@ pub(crate) struct Timing {
     recovery: Option<Recovery>,
     /// No new window is evaluated before this event time.
     held_to: Option<i64>,
+    /// The end of the last window that the source has closed ahead of the clock.
+    closed_ahead_to: Option<i64>,
+    /// The lag does not shrink for the windows that begin before this time.
+    lag_kept_to: Option<i64>,
+    /// The broker's time at the last revision of a window that was over.
+    revised_at_ms: Option<i64>,
+    /// For how long revisions have held the group's empty windows.
+    stalled_ms: i64,
 }
 
 /// The time after an outage, by the broker's clock.
@@ -84,9 +108,14 @@ impl Timing {
         self.lag_ms
     }
 
+    pub fn stalled_ms(&self) -> i64 {
+        self.stalled_ms
+    }
+
     /// The target is evaluated when the returned window is over.
     pub fn due(&self, judge: &Judge, target: Target) -> Window {
         let delay_ms = match (target.is_last, target.has_result) {
+            _ if Some(target.window.end()) <= self.closed_ahead_to => AT_ONCE_MS,
             _ if judge.has_judged(target.window) => return target.window,
             (true, true) => self.wait_ms,
             (true, false) => self.lag_ms,
@@ -134,14 +163,28 @@ impl Timing {
         times: BatchTimes,
     ) {
         if judge.seen_to() >= Some(window.end()) {
+            self.revised_at_ms = Some(times.clock_ms);
             return;
         }
-        self.held_to = None;
+        (self.held_to, self.revised_at_ms) = (None, None);
         let step_ms = length_ms(window).max(1);
+        if std::mem::take(&mut self.stalled_ms) >= step_ms {
+            judge.skip_silence();
+        }
+        let kept_ms = if Some(window.start()) < self.lag_kept_to {
+            self.lag_ms
+        } else {
+            0
+        };
         let with_margin = |ms: i64| (ms / step_ms + MARGIN_WINDOWS).saturating_mul(step_ms);
         let behind_ms = times.over_before.saturating_sub(window.max_timestamp());
         if behind_ms < 0 {
             self.wait_ms = 0;
+            if window.max_timestamp() > times.clock_ms.max(times.source_ms)
+                && rules.source.emission == Emission::OnClose
+            {
+                self.closed_ahead_to = Some(window.end());
+            }
             // In a backlog, all results arrive before their windows are over. A recent one may be
             // that of a slow sender.
             let is_backlog = times.over_after >= window.max_timestamp().saturating_add(step_ms);
@@ -151,7 +194,7 @@ impl Timing {
             {
                 self.lag_ms = with_margin(age_ms);
             } else if !is_backlog && judge.seen_to().is_some() {
-                self.lag_ms = 0;
+                self.lag_ms = kept_ms;
             }
         } else if behind_ms > rules.forget_after_ms {
             (self.lag_ms, self.wait_ms) = (0, 0);
@@ -163,6 +206,11 @@ impl Timing {
             } else {
                 0
             };
+            if self.lag_ms >= kept_ms {
+                let is_batch = behind_ms <= BATCH_MS_MAX && self.recovery.is_none();
+                self.lag_kept_to = is_batch.then(|| times.over_before.saturating_add(self.lag_ms));
+            }
+            self.lag_ms = self.lag_ms.max(kept_ms);
             judge.withdraw_silence(rules, window);
         }
     }
@@ -174,7 +222,7 @@ impl Timing {
         (rules, judge): (&Rules, &Judge),
         group: &[u8],
         (target, result): (Target, Option<&str>),
-        over_at: i64,
+        (over_at, clock_ms): (i64, i64),
     ) -> bool {
         let window = target.window;
         let verdicts = || judge.preview(rules, group, window, result);
@@ -191,9 +239,22 @@ impl Timing {
             self.held_to = Some(over_at.saturating_add(RECHECK_MS));
             return false;
         }
-        self.held_to = None;
+        let since_ms = clock_ms - length_ms(window).clamp(REVISED_MS.0, REVISED_MS.1);
+        let is_live = over_at.abs_diff(clock_ms) <= BATCH_MS_MAX.unsigned_abs();
+        if target.is_last && !target.has_result && is_live && self.revised_at_ms > Some(since_ms) {
+            // The windows may have been overdue before, so only the time that they are held counts.
+            let recheck_ms = RECHECK_MS.min(length_ms(window));
+            self.stalled_ms += self.held_to.map_or(0, |_| recheck_ms);
+            self.held_to = Some(over_at.saturating_add(recheck_ms.max(2)));
+            return false;
+        }
+        (self.held_to, self.stalled_ms) = (None, 0);
         let has_just_ended = over_at < window.max_timestamp().saturating_add(length_ms(window));
-        if is_newest && self.was_misled && has_just_ended {
+        if is_newest
+            && self.was_misled
+            && has_just_ended
+            && Some(window.end()) > self.closed_ahead_to
+        {
             self.first = self.first.or_else(|| Some(verdicts()));
             self.wait_ms = length_ms(window);
             return false;
@@ -205,17 +266,27 @@ impl Timing {
     }
 
     /// ```text
-    /// lag signed | wait signed | was misled u8 | has first u8, its verdicts wide
-    /// | expected at, recovery from, recovery until, held to: each is set u8, the time signed
+    /// lag, wait, stalled signed | was misled u8 | has first u8, its verdicts wide
+    /// | expected at, recovery from, recovery until, held to, closed ahead to, lag kept to,
+    ///   revised at: each is set u8, the time signed
     /// ```
     pub fn save(&self, out: &mut Vec<u8>) {
         put_signed(out, self.lag_ms);
         put_signed(out, self.wait_ms);
+        put_signed(out, self.stalled_ms);
         put_bool(out, self.was_misled);
         put_bool(out, self.first.is_some());
         self.first.iter().for_each(|it| it.save(out));
         let (from_ms, until_ms) = self.recovery.map(|it| (it.from_ms, it.until_ms)).unzip();
-        for time in [self.expected_at_ms, from_ms, until_ms, self.held_to] {
+        for time in [
+            self.expected_at_ms,
+            from_ms,
+            until_ms,
+            self.held_to,
+            self.closed_ahead_to,
+            self.lag_kept_to,
+            self.revised_at_ms,
+        ] {
             put_bool(out, time.is_some());
             time.iter().for_each(|it| put_signed(out, *it));
         }
@@ -226,6 +297,7 @@ impl Timing {
         Ok(Timing {
             lag_ms: reader.signed()?,
             wait_ms: reader.signed()?,
+            stalled_ms: reader.signed()?,
             was_misled: reader.bool()?,
             first: reader
                 .bool()?
@@ -236,6 +308,9 @@ impl Timing {
                 .zip(time(reader)?)
                 .map(|(from_ms, until_ms)| Recovery { from_ms, until_ms }),
             held_to: time(reader)?,
+            closed_ahead_to: time(reader)?,
+            lag_kept_to: time(reader)?,
+            revised_at_ms: time(reader)?,
         })
     }
 }

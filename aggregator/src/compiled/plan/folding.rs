@@ -18,11 +18,11 @@ use crate::types::bounds::check_row;
 pub(crate) struct Folding<'p> {
     pub topic: &'p str,
     pub(super) rows: &'p Rows,
-    decoder: &'p Decoder,
-    event_time: &'p EventTime,
-    filter: Option<&'p Expression>,
+    pub(super) decoder: &'p Decoder,
+    pub(super) event_time: &'p EventTime,
+    pub(super) filter: Option<&'p Expression>,
     ends_at_null: bool,
-    group_by: &'p [GroupColumn],
+    pub(super) group_by: &'p [GroupColumn],
     aggregates: &'p [Aggregate],
     pub(super) arguments: &'p Arguments,
 }
@@ -97,15 +97,16 @@ impl Folding<'_> {
         earliest_ms: i64,
         group: &mut Vec<u8>,
     ) -> Result<Reading, Unread> {
-        let event_time = self.event_time.read(row, earliest_ms)?;
+        let event_time = self.event_time.read(row, earliest_ms);
         let bad = |part: &str, error: EvaluationError| Cow::Owned(format!("{part}: {error}"));
-        if let Some(filter) = self.filter
-            && !filter
-                .passes(row, self.ends_at_null)
-                .map_err(|error| bad("where", error))?
-        {
-            return Ok(Reading::Filtered { event_time });
+        let passes = self
+            .filter
+            .map_or(Ok(true), |it| it.passes(row, self.ends_at_null));
+        if matches!(passes, Ok(false)) {
+            return Ok(Reading::left_out(event_time.ok()));
         }
+        let event_time = event_time?;
+        passes.map_err(|error| bad("where", error))?;
         for column in self.group_by {
             column
                 .expression

@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use streamgauge_protocol::batch::RecordRef;
 
-use super::AutoLateness;
-use super::{Arguments, Latest, Plan};
+use super::{Arguments, AutoLateness, Latest, Plan};
 use crate::compiled::alert::Rules;
 use crate::compiled::flow::{self, Flow, Sink, split_source};
 use crate::compiled::job::{Job, ResultText};
@@ -123,6 +122,7 @@ impl Job for Plan {
 
     fn caps_watermark_at_clock(&self) -> bool {
         self.auto_lateness == Some(AutoLateness::Declared)
+            || self.rules.as_deref().is_some_and(Rules::has_group_time)
     }
 
     fn max_ahead_ms(&self) -> i64 {
@@ -185,6 +185,39 @@ impl Job for Plan {
                 group.clear();
                 reading
             })
+    }
+
+    fn trace(&self, scratch: &Inputs<'_>) -> (Option<i64>, Option<Vec<u8>>) {
+        let Some((input, row)) = scratch.decoded.decoded() else {
+            return (None, None);
+        };
+        let of_input = self.event_inputs().and_then(|it| it.get(input));
+        let time = of_input
+            .map_or(&self.event_time, |it| &it.event_time)
+            .read(row, i64::MIN);
+        let group = self.folding(input).and_then(|folding| {
+            let (mut group, mut is_named) = (Vec::new(), folding.group_by.is_empty());
+            for column in folding.group_by {
+                let value = column.expression.evaluate(row).ok()?;
+                is_named |= !value.is_null();
+                value.encode(&mut group);
+                check_row(group.len()).ok()?;
+            }
+            is_named.then_some(group)
+        });
+        (time.ok(), group)
+    }
+
+    fn group_columns(&self, source_partition: i32, mut group: &[u8]) -> Option<String> {
+        let mut members = Vec::new();
+        for column in self.folding(split_source(source_partition).0)?.group_by {
+            let (name, value) = (
+                Value::String(column.name.as_str().into()),
+                Value::decode(&mut group).ok()?,
+            );
+            members.push(format!("{}:{}", name.to_json(), value.to_json()));
+        }
+        Some(format!("{{{}}}", members.join(",")))
     }
 
     #[inline]

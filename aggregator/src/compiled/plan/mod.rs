@@ -24,6 +24,7 @@ mod job;
 mod joins;
 mod large_records;
 mod latest;
+mod lineage;
 mod reader;
 mod result;
 mod series;
@@ -319,6 +320,16 @@ impl Plan {
             .chain(of_rules)
             .chain(of_tree)
             .fold(of_columns, Ord::max)
+    }
+
+    /// The warning for a lookup by event time in a view that has no versions in event time.
+    pub fn lookup_warning(&self) -> Option<String> {
+        let topic = self.tree.as_ref()?.table_without_versions()?;
+        Some(format!(
+            "FOR SYSTEM_TIME AS OF goes by the record timestamps of topic '{topic}', not by a time \
+             field, so it can find rows from the future; keep one row of each key with \
+             ROW_NUMBER() OVER (PARTITION BY key ORDER BY time DESC) = 1"
+        ))
     }
 
     /// The reader of the rows of an input.

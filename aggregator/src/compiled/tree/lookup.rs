@@ -98,6 +98,25 @@ fn keeps_latest(rank: &logical::Rank, input: &Relation) -> bool {
         && rank.order_by.first().is_some_and(is_time)
 }
 
+impl super::Tree {
+    /// A topic whose rows a join by a time field looks up by their record timestamps, because a
+    /// view has ranked or aggregated them.
+    pub(crate) fn table_without_versions(&self) -> Option<&str> {
+        let takes_changes = |edge: super::Edge| {
+            matches!(&self.nodes[edge.node].kind, Kind::Join(join)
+            if edge.side == 1 && join.bound == JoinBound::AsOfEventTime
+                && join.lookup.as_ref().is_some_and(|it| matches!(it.origin, Origin::Changes)))
+        };
+        let mut streams = self.inputs.iter().filter(|it| !it.is_table);
+        streams.find(|it| matches!(it.event_time, EventTime::Field { .. }))?;
+        let (table, _) = self.inputs.iter().zip(&self.scans).find(|(input, scan)| {
+            matches!(input.event_time, EventTime::Record)
+                && self.edges_from(Some(scan.parent)).any(takes_changes)
+        })?;
+        Some(&table.source.topic)
+    }
+}
+
 impl StreamTime {
     /// The time of a table that may have the stream's time field, and
     /// [`crate::compiled::flow::Input::lacks_time`].

@@ -193,10 +193,12 @@ impl Tree {
             Changes::None => {
                 input.decode(partition, record, row)?;
                 scratch.decoded = Some(number);
-                let event_time = reader.event_time(row)?;
-                if !reader.passes(row)? {
-                    return Ok(Reading::Filtered { event_time });
+                let (event_time, passes) = (reader.event_time(row), reader.passes(row));
+                if matches!(passes, Ok(false)) {
+                    return Ok(Reading::left_out(event_time.ok()));
                 }
+                let event_time = event_time?;
+                passes?;
                 if let Some(selection) = &self.selection {
                     scratch.part.clear();
                     input.put_columns(row, event_time, &mut scratch.part)?;

@@ -6,8 +6,9 @@ use super::{Combiner, Internal, SourceCover};
 use crate::compiled::alert::hash::{HASH_START, hash_text};
 use crate::compiled::job::Job;
 use crate::windowing::emission::Emission;
-use crate::windowing::partial::{Cover, Flush, Marks, PartialBatch, PartialHeader};
-use crate::windowing::partial::{FloorMark, RuleMark};
+use crate::windowing::partial::{
+    Cover, FloorMark, Flush, Marks, PartialBatch, PartialHeader, RuleMark,
+};
 use crate::windowing::watermark::{SourceWatermark, WATERMARK_MIN, job_watermark};
 use crate::windowing::window::WindowAssigner;
 
@@ -103,6 +104,7 @@ impl<J: Job> Combiner<J> {
             };
         let rules = self.has_group_time.then(|| RuleMark {
             reported_to: internal.watermark.max(internal.told_to_report),
+            source_ms: self.flushed_source_ms,
             clock_ms: now_ms,
         });
         let raises_floor = self.floor > internal.sent_floor.max(Some(WATERMARK_MIN));
@@ -229,6 +231,7 @@ impl<J: Job> Combiner<J> {
             flush,
             floor,
             rules,
+            losses: self.lost.mark.clone(),
         };
         for cover in covers.iter().filter(|cover| cover.idle) {
             if let Some(source) = self.sources.get_mut(&cover.source_partition) {

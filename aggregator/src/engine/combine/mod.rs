@@ -75,6 +75,7 @@ mod fold;
 mod history;
 mod idleness;
 mod lanes;
+mod lost_groups;
 mod open_panes;
 pub mod pending;
 pub mod survey;
@@ -110,6 +111,8 @@ use fold::tables::Announced;
 use history::{History, Hold};
 use idleness::Grace;
 use lanes::Lanes;
+use lost_groups::LostGroups;
+pub use lost_groups::{BlindGroup, LostGroup};
 use open_panes::OpenPanes;
 use pending::PendingRows;
 use tally::{Cause, Tallies, Tally};
@@ -231,6 +234,10 @@ pub struct Combiner<J: Job> {
     wanted_floor: i64,
     /// See [`crate::compiled::alert::Rules::has_group_time`].
     has_group_time: bool,
+    /// For such rules: the watermark of their source's job by partition, and at the last flush.
+    source_watermarks: BTreeMap<i32, i64>,
+    flushed_source_ms: i64,
+    lost: LostGroups,
     /// The greatest [`Internal::watermark`].
     internal_watermark_max: i64,
     /// See [`Combiner::want_report`].
@@ -343,6 +350,9 @@ impl<J: Job> Combiner<J> {
             grace: Grace::new(job.idle_timeout_ms()),
             floor: job.has_floor().then_some(WATERMARK_MIN),
             wanted_floor: WATERMARK_MIN,
+            source_watermarks: BTreeMap::new(),
+            flushed_source_ms: WATERMARK_MIN,
+            lost: LostGroups::default(),
             has_group_time: job.rules().is_some_and(|rules| rules.has_group_time()),
             job,
             known_rows: KnownRows::default(),
@@ -705,6 +715,8 @@ impl<J: Job> Combiner<J> {
         let is_backlog = self.is_in_backlog(now_ms);
         self.has_straggling_upserts = false;
         let batches = self.flush_internals(is_backlog, now_ms);
+        self.pass_source_watermark();
+        self.note_flushed_rows(&batches, now_ms);
         self.advance_floor();
         batches
     }

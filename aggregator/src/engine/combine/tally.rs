@@ -11,6 +11,7 @@
 //!           | for each tally: its disorder
 //!           | for each tally: has the summary of a table u8, the summary
 //!           | for each tally: has a newest time u8, that time signed
+//!           | if there are any: the times of unreadable records
 //! ```
 
 use std::collections::BTreeMap;
@@ -20,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use super::broadcast::TableSummary;
 use crate::types::codec::{CodecError, Reader, put_bool, put_signed, put_unsigned};
 pub use crate::windowing::disorder::{Disorder, RecordAhead};
+use crate::windowing::incomplete::Incomplete;
 
 /// The tallies of one batch.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -29,6 +31,8 @@ pub struct Tallies {
     /// Records with several rows, by source partition and offset, that merge must not count as
     /// late, because an earlier row has decided their fate.
     pub counted: Vec<(i32, i64)>,
+    /// The times of unreadable records.
+    pub lost: Incomplete,
 }
 
 /// Counts of the records in some offsets of a source partition.
@@ -197,6 +201,9 @@ impl Tallies {
                 .iter()
                 .for_each(|it| put_signed(&mut out, *it));
         }
+        if !self.lost.is_empty() {
+            self.lost.encode(&mut out);
+        }
         out
     }
 
@@ -235,6 +242,9 @@ impl Tallies {
             if !reader.is_empty() && reader.bool()? {
                 tally.newest_ms = Some(reader.signed()?);
             }
+        }
+        if !reader.is_empty() {
+            tallies.lost = Incomplete::decode(&mut reader)?;
         }
         Ok(tallies)
     }

@@ -69,6 +69,9 @@ pub fn on_late_records(
         let limit = max_ahead(plan, record.by_ms);
         sentences.push(format!("To reject records that are so far ahead, {limit}."));
     }
+    if plan.supports_auto_lateness() && !plan.has_floor() && plan.wording.form.has_fields() {
+        sentences.push("With allowed_lateness: auto, they would revise their windows.".to_owned());
+    }
     sentences.push(format!("{}: {reset} earliest", on_bound(plan, disorder)));
     Some(sentences.join(" "))
 }

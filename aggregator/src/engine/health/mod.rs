@@ -41,6 +41,7 @@ pub(crate) use fields::{missing_outer_name, unexpected_field};
 pub use late::on_late_records;
 pub use recent::{Fates, Progress, Recent, Sight};
 pub(crate) use shape::{SampleField, fields_of};
+pub use sites::has_conditional_values;
 pub(crate) use texts::SortedValues;
 pub use vanished::{SampledFields, VanishedFields};
 

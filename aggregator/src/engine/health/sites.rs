@@ -81,6 +81,21 @@ pub(super) fn sites(plan: &Plan) -> Vec<Site<'_>> {
     sites
 }
 
+/// True if some value of the job is written to be NULL for some rows. The final aggregation of a
+/// flat query counts only `with_results`.
+pub fn has_conditional_values(plan: &Plan, with_results: bool) -> bool {
+    let is_conditional = |site: &Site<'_>| {
+        let mut all = site.expressions.iter().chain(&site.derived);
+        all.any(|(name, it)| {
+            *name != "where" && (it.is_conditional() || !it.divisor_slots().is_empty())
+        })
+    };
+    let mut nodes = plan.tree.iter().flat_map(|tree| &tree.nodes);
+    let fills_gaps =
+        plan.forget_after_ms.is_some() || nodes.any(|it| matches!(it.kind, Kind::Fill(_)));
+    (with_results || plan.is_nested()) && (fills_gaps || sites(plan).iter().any(is_conditional))
+}
+
 /// The text of the job's expressions, in lines that begin with `where` or with `name = `.
 pub(super) fn sql_of(plan: &Plan) -> String {
     let mut text = plan.state_text().to_owned();

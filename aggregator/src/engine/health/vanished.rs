@@ -83,6 +83,15 @@ impl SampledFields {
                 else {
                     continue;
                 };
+                // A record that `where` leaves out needs no other field.
+                let has_where = input
+                    .fields
+                    .iter()
+                    .zip(&has)
+                    .all(|((_, is_in_where), has)| *has || !is_in_where);
+                if has_where && has.contains(&false) && is_left_out(plan, sample) {
+                    continue;
+                }
                 lacking = has.contains(&false).then_some(sample);
                 let mut hasher = DefaultHasher::new();
                 sample.value.hash(&mut hasher);
@@ -110,6 +119,21 @@ fn presence(plan: &Plan, sample: &Sample, slots: &[usize]) -> Option<Vec<bool>> 
         }
     });
     found
+}
+
+fn is_left_out(plan: &Plan, sample: &Sample) -> bool {
+    let scan = plan
+        .tree
+        .as_ref()
+        .and_then(|it| it.scans.get(sample.input()));
+    let Some(filter) = scan.and_then(|it| it.filter.as_ref()) else {
+        return false;
+    };
+    let mut passes = false;
+    plan.visit_rows(sample, |_, row| {
+        passes |= filter.evaluate_predicate(row).unwrap_or(true)
+    });
+    !passes
 }
 
 /// The samples of one field.

@@ -8,8 +8,9 @@ use std::sync::Arc;
 
 use super::group::{GroupReporter, GroupWindows, Shared};
 use super::state::{StateReader, StateWriter};
-use crate::compiled::alert::{BatchTimes, Target, Timing};
-use crate::compiled::alert::{Judge, Rules, Usual};
+use crate::compiled::alert::{
+    BatchTimes, Coverage, Judge, Rules, Target, Timing, Usual, Visibility,
+};
 use crate::types::codec::CodecError;
 use crate::types::value::Value;
 use crate::windowing::accumulator::Accumulator;
@@ -147,7 +148,7 @@ impl GroupWindows for AlertsOfGroup {
                 (rules, &self.judge),
                 reporter.group,
                 candidate,
-                reporter.over_at,
+                (reporter.over_at, times.clock_ms),
             ) {
                 return self.find_next(rules, shared.times);
             }
@@ -162,8 +163,15 @@ impl GroupWindows for AlertsOfGroup {
         let mut said = Vec::new();
         let group = reporter.group;
         let latest = latest.as_deref();
-        self.judge
-            .judge(rules, group, window, latest, silent_to_ms, &mut said);
+        let losses = shared.losses.as_ref();
+        self.judge.judge_with(
+            (rules, losses),
+            group,
+            window,
+            latest,
+            silent_to_ms,
+            &mut said,
+        );
         if (self.judge.take_failure() || lacks_rows)
             && let Some(observed) = reporter.reporter.observed()
         {
@@ -206,6 +214,11 @@ impl GroupWindows for AlertsOfGroup {
         self.judge.usual_at(rules, alert, starts_ms)
     }
 
+    fn add_coverage(&self, rules: &Arc<Rules>, name: &[u8], to: &mut Vec<Coverage>) {
+        let stalled_ms = self.timing.as_ref().map_or(0, |it| it.stalled_ms());
+        self.judge.add_coverage(rules, name, stalled_ms, to);
+    }
+
     fn with_rules(rules: &Arc<Rules>) -> Option<Arc<Rules>> {
         Some(Arc::clone(rules))
     }
@@ -244,7 +257,7 @@ impl GroupWindows for AlertsOfGroup {
 
     /// ```text
     /// results: count, each: start signed, length unsigned, accumulators bytes
-    /// | the judge | the timing, if the group has one
+    /// | the judge | from level 33 on: its visibility | the timing, if the group has one
     /// ```
     fn save(&self, writer: &mut StateWriter<'_>) {
         writer.count(self.results.len());
@@ -253,6 +266,9 @@ impl GroupWindows for AlertsOfGroup {
             writer.aggregates(result);
         }
         self.judge.save(writer.out());
+        if self.timing.is_some() || self.judge.visibility != Visibility::default() {
+            self.judge.visibility.save(writer.out());
+        }
         self.timing.iter().for_each(|it| it.save(writer.out()));
     }
 
@@ -268,6 +284,9 @@ impl GroupWindows for AlertsOfGroup {
             self.results.insert(window, result);
         }
         self.judge = Judge::restore(reader.reader())?;
+        if !reader.reader().is_empty() {
+            self.judge.visibility = Visibility::restore(reader.reader())?;
+        }
         if !reader.reader().is_empty() {
             self.timing = Some(Box::new(Timing::restore(reader.reader())?));
         }

@@ -7,12 +7,12 @@ use std::sync::Arc;
 
 use super::operator::{Report, Reported, Reporter};
 use super::state::{StateReader, StateWriter};
-use crate::compiled::alert::BatchTimes;
-use crate::compiled::alert::{Rules, Usual};
+use crate::compiled::alert::{BatchTimes, Coverage, Rules, Usual};
 use crate::types::codec::CodecError;
 use crate::windowing::accumulator::Accumulator;
 use crate::windowing::accumulator::aggregates::Aggregates;
 use crate::windowing::accumulator::row::RowLayout;
+use crate::windowing::partial::LossMark;
 use crate::windowing::window::Window;
 
 /// The state of one group.
@@ -94,6 +94,9 @@ pub(super) trait GroupWindows: Debug + Send {
         None
     }
 
+    /// Adds the group to [`super::Merger::coverage`].
+    fn add_coverage(&self, _assigner: &Self::Assigner, _name: &[u8], _to: &mut Vec<Coverage>) {}
+
     /// The assigner with other alert rules; `None` if the group has none.
     fn with_rules(_rules: &Arc<Rules>) -> Option<Self::Assigner> {
         None
@@ -149,6 +152,8 @@ pub(super) struct Shared<A> {
     pub layout: RowLayout,
     /// See [`super::operator::Operator::set_times`].
     pub times: Option<BatchTimes>,
+    /// See [`super::operator::Operator::set_losses`].
+    pub losses: Option<LossMark>,
 }
 
 /// Takes the reports of one group.

@@ -46,6 +46,7 @@ mod budget;
 mod chunked;
 mod closed;
 mod conversion;
+mod dropped;
 mod exchange;
 mod floor;
 mod fold;
@@ -91,8 +92,7 @@ use thiserror::Error;
 use super::combine::SourceCover;
 use super::snapshot::SnapshotWriter;
 use super::version::Scope;
-use crate::compiled::alert::BatchTimes;
-use crate::compiled::alert::{Rules, Usual};
+use crate::compiled::alert::{BatchTimes, Coverage, Rules, Usual};
 pub use crate::compiled::failures::{ChangeFaults, Failures};
 use crate::compiled::job::Job;
 use crate::compiled::observed::Observed;
@@ -109,6 +109,7 @@ use crate::windowing::window::{Window, WindowAssigner};
 
 use alerts::AlertsOfGroup;
 use budget::{Amount, Budget};
+pub use dropped::Dropped;
 use exchange::Exchange;
 pub use exchange::{ExchangeBatch, is_exchange_record};
 #[doc(hidden)]
@@ -315,6 +316,7 @@ pub struct Merger<J> {
     pub(crate) operator: Box<dyn Operator>,
     pub(crate) counters: MergerCounters,
     observed: MergeObserved,
+    dropped: Dropped,
     failures: Failures,
     /// The number of results so far, by target.
     pub(crate) sequences: Vec<u64>,
@@ -378,6 +380,7 @@ impl<J: Job> Merger<J> {
             counters: MergerCounters::default(),
             observed: MergeObserved::default(),
             failures: Failures::default(),
+            dropped: Dropped::default(),
             steps: Steps::new(),
             undecided: Undecided::new(),
             scope: Scope::default(),
@@ -440,7 +443,7 @@ impl<J: Job> Merger<J> {
         if legacy::is_batch(values) {
             return self.apply_legacy(base_offset, end_offset, values);
         }
-        let (header, marks, partials) = decode_batch(values).map_err(corrupt)?;
+        let (header, mut marks, partials) = decode_batch(values).map_err(corrupt)?;
         if let Some(refusal) =
             (self.refusal(&header)).or_else(|| self.floor_refusal(header.combiner_id, marks.floor))
         {
@@ -462,7 +465,9 @@ impl<J: Job> Merger<J> {
             over_before: mark.reported_to,
             over_after: mark.reported_to.max(watermark_after).max(header.report_to),
             clock_ms: mark.clock_ms,
+            source_ms: mark.source_ms,
         }));
+        self.operator.set_losses(marks.losses.take());
         let mut outputs = Outputs::default();
         let others = self.least_of_other_combiners(header.combiner_id);
         let mut timed = Vec::new();
@@ -481,6 +486,9 @@ impl<J: Job> Merger<J> {
                             RowTime::First => decoded.push(row),
                             // A candidate came before the row with its number.
                             RowTime::At(time) => {
+                                if self.job.windows().has_overlaps() {
+                                    self.dropped.note(row.pane.start(), 1);
+                                }
                                 let step = Step::Row(Row::new(&row));
                                 timed.push(((time.min(others), row.order, 1), step));
                             }
@@ -613,6 +621,16 @@ impl<J: Job> Merger<J> {
 
     pub fn observed(&self) -> MergeObserved {
         self.observed
+    }
+
+    /// What was dropped since the last call.
+    pub fn take_dropped(&mut self) -> Dropped {
+        std::mem::take(&mut self.dropped)
+    }
+
+    /// For rules over windows: what each of them sees of its groups. This visits all groups.
+    pub fn coverage(&self) -> Vec<Coverage> {
+        self.operator.coverage()
     }
 
     /// Counted like [`Merger::observed`].

@@ -9,14 +9,13 @@ use std::sync::Arc;
 use super::MergeObserved;
 use super::exchange::{Item, Outbox};
 use super::store::{Backing, Cache, Cached};
-use crate::compiled::alert::BatchTimes;
-use crate::compiled::alert::{Rules, Usual};
+use crate::compiled::alert::{BatchTimes, Coverage, Rules, Usual};
 use crate::compiled::flow::Written;
 use crate::compiled::observed::Observed;
 use crate::query::declaration::Limits;
 use crate::types::codec::CodecError;
 use crate::windowing::accumulator::{Accumulator, Position};
-use crate::windowing::partial::{Event, RowBytes, SourceRecord};
+use crate::windowing::partial::{Event, LossMark, RowBytes, SourceRecord};
 use crate::windowing::window::Window;
 
 /// Keeps rows, and reports the groups of windows that are over.
@@ -68,6 +67,16 @@ pub trait Operator: Debug + Send {
     /// Gives the times of the next rows and reports, if rules evaluate each group in its own time.
     #[doc(hidden)]
     fn set_times(&mut self, _times: Option<BatchTimes>) {}
+
+    /// Gives rules the losses that are known at the next reports.
+    #[doc(hidden)]
+    fn set_losses(&mut self, _losses: Option<LossMark>) {}
+
+    /// See [`super::Merger::coverage`].
+    #[doc(hidden)]
+    fn coverage(&self) -> Vec<Coverage> {
+        Vec::new()
+    }
 
     /// The state that only the floor frees.
     #[doc(hidden)]
@@ -254,6 +263,10 @@ pub trait Reporter {
 
     /// Tells of a row that an operator has made too late for the operator above it.
     fn late(&mut self, _record: SourceRecord, _window: Window) {}
+
+    /// Reports changes that a closed window has missed; see [`super::Dropped`].
+    #[doc(hidden)]
+    fn dropped(&mut self, _time: i64, _count: u64) {}
 
     /// Tells of so many values that could not be computed, and are NULL.
     fn failed(&mut self, _count: u64, _example: &str) {}

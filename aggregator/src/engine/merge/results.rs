@@ -36,6 +36,7 @@ pub(super) struct Results<'a, J> {
     counters: &'a mut MergerCounters,
     observed: &'a mut MergeObserved,
     failures: &'a mut Failures,
+    dropped: &'a mut super::Dropped,
     sequences: &'a mut [u64],
     undecided: &'a Undecided,
     exchange: Option<&'a mut Exchange>,
@@ -60,6 +61,7 @@ impl<J: Job> Merger<J> {
             counters: &mut self.counters,
             observed: &mut self.observed,
             failures: &mut self.failures,
+            dropped: &mut self.dropped,
             sequences: &mut self.sequences,
             undecided: &self.undecided,
             exchange: self.exchange.as_deref_mut(),
@@ -342,6 +344,12 @@ impl<J: Job> Reporter for Results<'_, J> {
             sequence: self.counters.late,
         });
         self.counters.late += 1;
+    }
+
+    fn dropped(&mut self, time: i64, count: u64) {
+        if self.scope.times.contains(&time) {
+            self.dropped.note(time, count);
+        }
     }
 
     fn failed(&mut self, count: u64, example: &str) {

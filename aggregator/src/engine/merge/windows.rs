@@ -8,8 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
-use super::group::Archive;
-use super::group::{GroupReporter, GroupWindows, Shared};
+use super::group::{Archive, GroupReporter, GroupWindows, Shared};
 use super::groups::{FETCHED_MAX, Fetched, GroupId, Groups};
 use super::index::Hash;
 use super::operator::{Added, Due, Extent, Operator, Reported, Reporter, StateSize};
@@ -17,13 +16,12 @@ use super::order::KeyedGroups;
 use super::shortcut::Shortcut;
 use super::state::{StateReader, StateWriter};
 use super::unsaved::{Next, Unsaved};
-use crate::compiled::alert::BatchTimes;
-use crate::compiled::alert::{Rules, Usual};
+use crate::compiled::alert::{BatchTimes, Coverage, Rules, Usual};
 use crate::types::codec::{CodecError, Reader, put_bytes};
 use crate::windowing::accumulator::Accumulator;
 use crate::windowing::accumulator::aggregates::Aggregates;
 use crate::windowing::accumulator::row::RowLayout;
-use crate::windowing::partial::RowBytes;
+use crate::windowing::partial::{LossMark, RowBytes};
 use crate::windowing::window::Window;
 
 /// The memory for the keys of a window's groups, beside a quarter of the size of the state.
@@ -86,6 +84,7 @@ impl<G: GroupWindows, A: Archive> Windows<G, A> {
                 assigner,
                 layout,
                 times: None,
+                losses: None,
             },
             due: BTreeMap::new(),
             idle: BTreeMap::new(),
@@ -500,6 +499,20 @@ impl<G: GroupWindows, A: Archive> Operator for Windows<G, A> {
 
     fn set_times(&mut self, times: Option<BatchTimes>) {
         self.shared.times = times;
+    }
+
+    fn set_losses(&mut self, losses: Option<LossMark>) {
+        self.shared.losses = losses;
+    }
+
+    fn coverage(&self) -> Vec<Coverage> {
+        let mut coverage = Vec::new();
+        for id in self.groups.ids() {
+            if let Some((name, group)) = self.groups.name(id).zip(self.groups.loose(id)) {
+                group.add_coverage(&self.shared.assigner, name, &mut coverage);
+            }
+        }
+        coverage
     }
 
     fn expect_items(&self, items: &[&[u8]]) {

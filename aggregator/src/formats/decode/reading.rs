@@ -31,3 +31,12 @@ pub enum Reading {
     /// The record is to be read again once the runtime has asked the registry for this schema.
     NeedsSchema { id: i32 },
 }
+
+impl Reading {
+    /// A record that `where` leaves out. It needs no event time.
+    pub(crate) fn left_out(event_time: Option<i64>) -> Reading {
+        event_time.map_or(Reading::Skipped, |event_time| Reading::Filtered {
+            event_time,
+        })
+    }
+}

@@ -144,8 +144,8 @@ pub struct Declaration {
     pub having: Option<Text>,
     /// How long a closed window accepts late records: `auto`, for a week without delaying anything,
     /// or a duration of event time, such as 2m. They produce a revised result with the same key and
-    /// a `revision` field. Default: 0s. A job over results with `auto` inherits it, unless it
-    /// declares a bound on out-of-orderness or a `late` topic.
+    /// a `revision` field. Default: `auto` for a new job that can have it and declares neither
+    /// a bound on out-of-orderness nor `late`; otherwise 0s.
     #[schemars(rename = "allowed_lateness", with = "Option<String>")]
     pub allowed_lateness_ms: i64,
     /// When results are emitted: `on_close` (default), when the window closes; `on_change`, also
@@ -187,8 +187,8 @@ pub struct Declaration {
     /// The receivers to notify of alerts, by their names in the broker's alert.receivers.file.
     #[schemars(default)]
     pub notify: Vec<String>,
-    /// With `rules`, whether the alert `RuleBlind` fires when a rule is not evaluated up to now,
-    /// or its input was missed, unreadable or late. Default: true.
+    /// With `rules`, whether `RuleBlind` and `ResultsIncomplete` fire when a rule is not evaluated
+    /// up to now, or its input was missed, unreadable or late. Default: true.
     #[schemars(with = "Option<bool>")]
     pub blind_alert: bool,
     /// Topic settings of the derived topic, such as retention.ms.

@@ -43,9 +43,17 @@ pub const FILE: &str = "sql";
 const TOPIC: &str = "streamgauge-query";
 const INDENT: usize = 2;
 
-/// A statement that has been read, and the topics whose records are lists of rows.
+/// A statement that has been read.
 #[derive(Clone, Debug)]
-pub struct AdHoc(Arc<AdHocStatement>, Vec<String>);
+pub struct AdHoc(Arc<AdHocStatement>, Additions);
+
+/// What its declaration has beside the [`Settings`].
+#[derive(Clone, Debug, Default)]
+struct Additions {
+    /// The topics whose records are lists of rows.
+    lists: Vec<String>,
+    has_auto_lateness: bool,
+}
 
 /// The fields of a declaration beside its statement.
 #[derive(Clone, Debug, Default)]
@@ -72,7 +80,7 @@ impl AdHoc {
     pub fn parse_in(sql: &str, environment: &Environment) -> Result<AdHoc, Diagnostic> {
         let sql = sql.trim_start_matches('\u{feff}').replace("\r\n", "\n");
         AdHocStatement::read(&sql.replace('\r', "\n"), FILE, environment)
-            .map(|read| AdHoc(Arc::new(read), Vec::new()))
+            .map(|read| AdHoc(Arc::new(read), Additions::default()))
     }
 
     /// The topics without a schema whose fields decide which table an unqualified name belongs to.
@@ -89,7 +97,12 @@ impl AdHoc {
 
     /// Makes a row of each element of a topic's records. [`Settings::formats`] must have the topic.
     pub fn unnest(&mut self, topic: &str) {
-        self.1.push(topic.to_owned());
+        self.1.lists.push(topic.to_owned());
+    }
+
+    /// Gives a job that the statement is saved as `allowed_lateness: auto`.
+    pub fn allow_lateness(&mut self) {
+        self.1.has_auto_lateness = true;
     }
 
     /// Errors have their places in the statement as it was written.
@@ -105,7 +118,7 @@ impl AdHoc {
                 file: FILE,
                 topic: self.topic(settings).to_owned(),
                 formats: settings.formats.clone(),
-                lists: self.1.clone(),
+                lists: self.1.lists.clone(),
                 max_out_of_orderness: settings.max_out_of_orderness,
             };
             return Arc::new(job).declare(text);
@@ -135,13 +148,19 @@ impl AdHoc {
     fn header(&self, settings: &Settings) -> String {
         let mut lines = vec![format!("topic: {}", scalar(self.topic(settings)))];
         let sources = settings.formats.iter();
-        let mut sources = sources
-            .map(|(topic, format)| detect::source_text(topic, format, self.1.contains(topic)));
+        let mut sources = sources.map(|(topic, format)| {
+            detect::source_text(topic, format, self.1.lists.contains(topic))
+        });
         lines.extend(sources.next().map(|first| format!("from: {first}")));
         let joined = Vec::from_iter(sources).join(", ");
         lines.extend((!joined.is_empty()).then(|| format!("join: [{joined}]")));
         let bound = settings.max_out_of_orderness.map(scalar);
         lines.extend(bound.map(|it| format!("time: {{ max_out_of_orderness: {it} }}")));
+        lines.extend(
+            self.1
+                .has_auto_lateness
+                .then(|| "allowed_lateness: auto".to_owned()),
+        );
         lines.join("\n") + "\nsql: |\n"
     }
 
@@ -203,7 +222,7 @@ fn check_records(plan: &Plan, counters: &CombinerCounters) -> Result<(), String>
     if let Some(error) = misused_bound(plan, &counters.observed).filter(|_| has_records) {
         return Err(error);
     }
-    // Records that WHERE leaves out have the plain reason, and do not count.
+    // Records that WHERE leaves out do not count. Those of a changelog have the plain reason.
     let left_out = unreadable_in(counters).filter(|it| it.0.starts_with("time:"));
     let left_out: u64 = left_out.map(|(_, records)| records.count).sum();
     let scans = plan.tree.iter().flat_map(|tree| &tree.scans);
@@ -215,7 +234,7 @@ fn check_records(plan: &Plan, counters: &CombinerCounters) -> Result<(), String>
         let count: u64 = own.iter().map(|(_, records)| records.count).sum();
         if let Some((reason, _)) = own
             .first()
-            .filter(|_| count > decoded.saturating_sub(left_out) / 2)
+            .filter(|_| count > decoded.saturating_sub(left_out + counters.observed.skipped) / 2)
         {
             return Err(format!("{reason}; {ORDER_BY_TIME}"));
         }

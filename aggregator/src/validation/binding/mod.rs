@@ -6,9 +6,8 @@ mod patterns;
 use super::changelog::{Changelog, is_table};
 use super::check::{CompileFailure, SourceTopic, compile, in_lines, parse, parts_for_new_version};
 use crate::compiled::plan::Plan;
-use crate::query::declaration::DeclaredLateness;
 use crate::query::declaration::bindings::Bindings;
-use crate::query::declaration::{Declaration, INPUTS_MAX, planner};
+use crate::query::declaration::{Declaration, DeclaredLateness, INPUTS_MAX, planner};
 use patterns::matching;
 pub use patterns::{discover, has_patterns, pattern_warnings, unmatched_pattern, unread_topics};
 
@@ -117,14 +116,24 @@ fn with_inherited_lateness(text: String, find: &impl Fn(&str) -> SourceTopic) ->
             _ => false,
         }
     };
-    let inherits = parse(&text).is_ok_and(|job| {
-        job.sources().any(|source| revises(&source.topic))
-            && Plan::compile(&job).is_ok_and(|plan| plan.defaults_to_auto_lateness(&job))
-    });
-    let mut bindings = Bindings::of(&text);
-    match std::mem::replace(&mut bindings.auto_lateness, inherits) == inherits {
-        true => text,
-        false => bindings.apply_to(&text),
+    match parse(&text).is_ok_and(|job| job.sources().any(|source| revises(&source.topic))) {
+        true => with_default_lateness(text),
+        false => text,
+    }
+}
+
+/// The text of a version that has `allowed_lateness: auto`, if it can and declares nothing else.
+/// This needs `metadata.version` 33.
+pub fn with_default_lateness(text: String) -> String {
+    let defaults = |job| Plan::compile(&job).is_ok_and(|plan| plan.defaults_to_auto_lateness(&job));
+    let bindings = Bindings::of(&text);
+    match !bindings.auto_lateness && parse(&text).is_ok_and(defaults) {
+        true => Bindings {
+            auto_lateness: true,
+            ..bindings
+        }
+        .apply_to(&text),
+        false => text,
     }
 }
 

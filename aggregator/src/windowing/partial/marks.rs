@@ -3,10 +3,14 @@
 //! ```text
 //! flush   id, 8 bytes | watermarks: count, each signed
 //! floor   time signed | the broker's clock signed
-//! rules   reported to signed | the broker's clock signed
+//! rules   reported to signed | the broker's clock signed | the source's time signed
+//! losses  expecting rules unsigned | groups: count, each: group bytes, to signed
+//!         | unattributed: count, each: from signed, to signed
 //! ```
 
-use crate::types::codec::{CodecError, Reader, put_signed, put_unsigned};
+use std::collections::BTreeMap;
+
+use crate::types::codec::{CodecError, Reader, put_bytes, put_signed, put_unsigned};
 
 /// See the top of this file.
 #[derive(Debug, Default)]
@@ -19,6 +23,61 @@ pub(crate) struct Marks {
     pub floor: Option<FloorMark>,
     /// Set if the job's rules evaluate each group in its own time.
     pub rules: Option<RuleMark>,
+    /// Set for rules from `metadata.version` 33 on.
+    pub losses: Option<LossMark>,
+}
+
+/// What rules need to tell a blind group from a silent one; see `alert/visibility.rs`.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct LossMark {
+    /// A bit for each rule whose columns are expected to have values.
+    pub(crate) expecting_rules: u64,
+    /// By group: the event time up to which its records have arrived and given no result.
+    pub(crate) groups: BTreeMap<Vec<u8>, i64>,
+    /// The first and the last event time at which records of unknown groups were lost.
+    pub(crate) unattributed: Vec<(i64, i64)>,
+}
+
+impl LossMark {
+    /// The time up to which losses may explain the silence of a group.
+    pub(crate) fn lost_to(&self, group: &[u8]) -> i64 {
+        let unattributed = || self.unattributed.iter().map(|(_, to_ms)| *to_ms).max();
+        self.groups
+            .get(group)
+            .copied()
+            .or_else(unattributed)
+            .unwrap_or(i64::MIN)
+    }
+
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        put_unsigned(out, self.expecting_rules);
+        put_unsigned(out, self.groups.len() as u64);
+        for (group, to_ms) in &self.groups {
+            put_bytes(out, group);
+            put_signed(out, *to_ms);
+        }
+        put_unsigned(out, self.unattributed.len() as u64);
+        for (from_ms, to_ms) in &self.unattributed {
+            put_signed(out, *from_ms);
+            put_signed(out, *to_ms);
+        }
+    }
+
+    pub(super) fn decode(reader: &mut Reader<'_>) -> Result<LossMark, CodecError> {
+        let mut mark = LossMark {
+            expecting_rules: reader.unsigned()?,
+            ..LossMark::default()
+        };
+        for _ in 0..reader.count()? {
+            mark.groups
+                .insert(reader.bytes()?.to_vec(), reader.signed()?);
+        }
+        for _ in 0..reader.count()? {
+            mark.unattributed.push((reader.signed()?, reader.signed()?));
+        }
+        Ok(mark)
+    }
 }
 
 /// The times at which the results of a batch have arrived.
@@ -27,18 +86,22 @@ pub(crate) struct RuleMark {
     /// The windows that end by this time were evaluated before the batch.
     pub reported_to: i64,
     pub clock_ms: i64,
+    /// The watermark of the source's job before the batch. It may be ahead of the clock.
+    pub source_ms: i64,
 }
 
 impl RuleMark {
     pub(super) fn encode(self, out: &mut Vec<u8>) {
         put_signed(out, self.reported_to);
         put_signed(out, self.clock_ms);
+        put_signed(out, self.source_ms);
     }
 
     pub(super) fn decode(reader: &mut Reader<'_>) -> Result<RuleMark, CodecError> {
         Ok(RuleMark {
             reported_to: reader.signed()?,
             clock_ms: reader.signed()?,
+            source_ms: reader.signed()?,
         })
     }
 }

@@ -8,7 +8,7 @@
 //! record 0   header:  level u8 | combiner signed32 | source partition count signed32
 //!                     | watermark limit signed | report to signed
 //!                     | flags u8 (1 reports open, 2 backlog, 4 names its flush, 8 has a floor,
-//!                       16 has the times for rules)
+//!                       16 has the times for rules, 32 has losses)
 //!                     | records that follow unsigned
 //!                     | covers: count, then each
 //!                       source signed32 | leader epoch signed32 | from signed
@@ -57,6 +57,8 @@ use crate::types::codec::{
 use crate::types::levels::{self, Format, Levels};
 
 pub use event::{Event, Events, Straggler};
+#[doc(hidden)]
+pub use marks::LossMark;
 pub(crate) use marks::{FloorMark, Flush, Marks, RuleMark, put_flush_id, read_flush_id};
 pub(crate) use upsert::Upsert;
 
@@ -299,7 +301,8 @@ fn encode_header(header: &PartialHeader, marks: &Marks, records: usize) -> Vec<u
             | u8::from(marks.is_backlog) << 1
             | u8::from(marks.flush.is_some()) << 2
             | u8::from(marks.floor.is_some()) << 3
-            | u8::from(marks.rules.is_some()) << 4,
+            | u8::from(marks.rules.is_some()) << 4
+            | u8::from(marks.losses.is_some()) << 5,
     );
     put_unsigned(&mut out, records as u64);
     put_unsigned(&mut out, header.covers.len() as u64);
@@ -309,6 +312,7 @@ fn encode_header(header: &PartialHeader, marks: &Marks, records: usize) -> Vec<u
     marks.flush.iter().for_each(|flush| flush.encode(&mut out));
     marks.floor.iter().for_each(|floor| floor.encode(&mut out));
     marks.rules.iter().for_each(|rules| rules.encode(&mut out));
+    marks.losses.iter().for_each(|it| it.encode(&mut out));
     out
 }
 
@@ -471,7 +475,14 @@ pub(crate) fn decode_marked_header(bytes: &[u8]) -> Result<(PartialHeader, Marks
     let source_partition_count = reader.signed32()?;
     let watermark_limit = reader.signed()?;
     let report_to = reader.signed()?;
-    let [reports_open, is_backlog, has_flush, has_floor, has_rules] = read_flags(&mut reader)?;
+    let [
+        reports_open,
+        is_backlog,
+        has_flush,
+        has_floor,
+        has_rules,
+        has_losses,
+    ] = read_flags(&mut reader)?;
     let records = reader.unsigned32()?;
     let mut covers = Vec::new();
     for _ in 0..reader.count()? {
@@ -483,6 +494,9 @@ pub(crate) fn decode_marked_header(bytes: &[u8]) -> Result<(PartialHeader, Marks
         .transpose()?;
     let rules = has_rules
         .then(|| RuleMark::decode(&mut reader))
+        .transpose()?;
+    let losses = has_losses
+        .then(|| LossMark::decode(&mut reader))
         .transpose()?;
     reader.finish()?;
     let header = PartialHeader {
@@ -501,6 +515,7 @@ pub(crate) fn decode_marked_header(bytes: &[u8]) -> Result<(PartialHeader, Marks
             flush,
             floor,
             rules,
+            losses,
         },
     ))
 }

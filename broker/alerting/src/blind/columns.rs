@@ -1,13 +1,22 @@
 //! Finds jobs that read a column which the job before them does not write.
 //!
 //! Jobs read results without a schema, so such a job keeps running and computes from NULL. Only the
-//! two declarations tell.
+//! two declarations tell. They also tell which fields of the records a rule depends on.
 
-use std::collections::BTreeMap;
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
 
+use streamgauge_aggregator::alert::Rules;
 use streamgauge_aggregator::check::compile;
+use streamgauge_aggregator::declaration::Declaration;
 use streamgauge_aggregator::decode::PathStep;
+use streamgauge_aggregator::health::Sight;
 use streamgauge_aggregator::plan::Plan;
+use streamgauge_jobs::status::JobSummary;
+use streamgauge_jobs::status::progress::Progress;
+
+/// By job. A rule may need any field of a job that is not listed.
+pub(crate) type NeededFields = BTreeMap<String, BTreeSet<String>>;
 
 /// The plans of jobs, each compiled only when its declaration has changed.
 #[derive(Default)]
@@ -26,6 +35,36 @@ impl Plans {
         let topics = self.0.keys();
         let misfits = topics.filter_map(|topic| Some((topic.clone(), self.misfit(topic)?)));
         misfits.collect()
+    }
+
+    /// The fields that each rule needs, by topic and title. Empty unless a job lacks a field.
+    pub fn needed_fields(
+        &self,
+        alerts: &Declaration,
+        chain: &[&JobSummary],
+    ) -> Vec<((String, String), NeededFields)> {
+        let mut causes = chain
+            .iter()
+            .flat_map(|job| &job.progress)
+            .flat_map(|it| &it.blind_causes);
+        let source = self
+            .plan(&alerts.from.topic)
+            .filter(|_| causes.any(|it| missing_field(it).is_some()));
+        let rules = source.and_then(|source| Rules::compile(alerts, source).ok());
+        let by_rule = rules
+            .iter()
+            .flat_map(Rules::columns_by_rule)
+            .map(|(title, mut columns)| {
+                let (mut needed, mut job) = (NeededFields::new(), source);
+                while let Some(plan) = job
+                    && let Some(fields) = plan.fields_for(&columns)
+                    && needed.insert(plan.topic.clone(), fields.clone()).is_none()
+                {
+                    (columns, job) = (fields, self.plan(&plan.source.topic));
+                }
+                ((alerts.topic.clone(), title.to_owned()), needed)
+            });
+        by_rule.collect()
     }
 
     fn plan(&self, topic: &str) -> Option<&Plan> {
@@ -53,6 +92,37 @@ impl Plans {
             ))
         })
     }
+}
+
+fn missing_field(cause: &str) -> Option<&str> {
+    cause
+        .strip_prefix(Progress::MISSING_FIELD)?
+        .strip_prefix('`')?
+        .strip_suffix('`')
+}
+
+/// A job as one rule sees it: the fields that the rule does not need do not make it blind.
+pub(super) fn as_needed<'j>(
+    job: &'j JobSummary,
+    needed: Option<&NeededFields>,
+) -> Cow<'j, JobSummary> {
+    let Some(fields) = needed.and_then(|it| it.get(&job.topic)) else {
+        return Cow::Borrowed(job);
+    };
+    let matters = |cause: &String| missing_field(cause).is_none_or(|it| fields.contains(it));
+    let mut job = job.clone();
+    if let Some(progress) = job
+        .progress
+        .as_mut()
+        .filter(|it| !it.blind_causes.is_empty())
+    {
+        progress.blind_causes.retain(matters);
+        progress.possible_causes.retain(matters);
+        if progress.blind_causes.is_empty() {
+            (job.sight, job.blindness) = (Sight::Sees, None);
+        }
+    }
+    Cow::Owned(job)
 }
 
 fn has_column(plan: &Plan, name: &str) -> bool {

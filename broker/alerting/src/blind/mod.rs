@@ -2,9 +2,9 @@
 //!
 //! A rule is blind while a job that leads to it is not up to date ([`monitor`]), has missed input,
 //! lacks one of its [`columns`] or cannot use most of its records, and while the rule itself cannot
-//! be evaluated. The alert resolves only once all these jobs are known to be well. A job that has
-//! just restarted, or whose broker does not answer, is known neither way, so nothing changes; see
-//! also [`causes`].
+//! be evaluated, or cannot see one of its groups. The alert resolves only once all these jobs are
+//! known to be well. A job that has just restarted, or whose broker does not answer, is known
+//! neither way, so nothing changes; see also [`causes`].
 //!
 //! The alert is an ordinary record of the rule's alert topic:
 //!
@@ -16,6 +16,7 @@
 
 mod causes;
 mod columns;
+mod incomplete;
 mod monitor;
 #[cfg(test)]
 mod tests;
@@ -43,6 +44,7 @@ const MISSED: &str = "missed_records > 0";
 const BEHIND: &str = "not evaluated up to now";
 const SKIPPED: &str = "does not fit the results";
 const FAILING: &str = "fails on the results";
+const NO_VALUE: &str = "has no value for some groups";
 /// The parts of a firing alert's summary before and after the reason.
 const IS_BLIND: &str = " is blind: ";
 const SEE: &str = ". See: streamgauge job describe ";
@@ -53,6 +55,7 @@ const REPEAT_AFTER_MS: i64 = 3_600_000;
 const REASON_BYTES_MAX: usize = 1_024;
 /// The `reason` of an alert that ends because its cause has passed.
 pub(crate) const RECOVERED: &str = "the rule is evaluated again";
+const WITHDRAWN: &str = "the rule was changed or taken away, or blind_alert is off";
 
 /// The jobs of the cluster, by their topics.
 pub type Jobs = BTreeMap<String, JobSummary>;
@@ -110,7 +113,13 @@ struct Cause<'j> {
 
 /// True if a change is of this alert, and not of a rule that has the same name.
 pub fn is_blind_alert(change: &Change) -> bool {
-    change.alert == NAME && [LOST, MISSED, BEHIND, SKIPPED, FAILING].contains(&change.expr.as_str())
+    change.alert == NAME
+        && [LOST, MISSED, BEHIND, SKIPPED, FAILING, NO_VALUE].contains(&change.expr.as_str())
+}
+
+/// True for the alerts that the notifier raises about a rule: this one, and `ResultsIncomplete`.
+pub fn is_about_rule(change: &Change) -> bool {
+    is_blind_alert(change) || incomplete::is_its(change)
 }
 
 /// The changes to write to the alert topic of `declaration`, as far as one look at the jobs tells.
@@ -136,7 +145,8 @@ pub(crate) fn assess(
 ) -> Assessment {
     let (topic, chain) = (&declaration.topic, chain(&declaration.topic, jobs));
     let mut assessment = Assessment::default();
-    let mut left = Vec::from_iter(firing);
+    let (of_losses, mut left): (Vec<_>, Vec<_>) =
+        firing.iter().partition(|it| incomplete::is_its(it));
     for rule in &declaration.rules {
         let (name, labels) = (&rule.alert.text, labels(declaration, rule));
         let is_its = |before: &mut &Arc<Change>| declaration.blind_alert && before.labels == labels;
@@ -146,6 +156,9 @@ pub(crate) fn assess(
             title: title.clone(),
             ..Fault::doubt(topic, name, job, reason)
         };
+        let needed = monitor.needed_fields.get(&(topic.clone(), title.clone()));
+        let seen = Vec::from_iter(chain.iter().map(|job| columns::as_needed(job, needed)));
+        let chain = Vec::from_iter(seen.iter().map(|job| &**job));
         let open = Causes::open(before.map(|before| &**before), &chain);
         if let Some(cause) = cause(monitor, &chain, &title) {
             let mut change = fired(declaration, rule, &cause, now_ms);
@@ -195,9 +208,12 @@ pub(crate) fn assess(
     assessment.changes.extend(left.into_iter().map(|before| {
         let rule = before.label(RULE).unwrap_or_default();
         let summary = format!("Rule {rule} is no longer reported as blind");
-        let reason = "the rule was changed or taken away, or blind_alert is off";
-        resolved(before, summary, reason, now_ms)
+        resolved(before, summary, WITHDRAWN, now_ms)
     }));
+    let of_losses = incomplete::decide(declaration, &chain, &assessment.faults, of_losses, now_ms);
+    if !monitor.is_downgradable {
+        assessment.changes.extend(of_losses);
+    }
     assessment
 }
 
@@ -234,7 +250,12 @@ fn cause_in_job<'j>(monitor: &Monitor, job: &'j JobSummary) -> Option<Cause<'j>>
             ("unreadable", json!(fates.unreadable)),
             ("late", json!(fates.late)),
         ];
-        (LOST, format!("in job {name}, {}", blindness.text), values)
+        let groups = job.progress.as_ref().map_or(&[][..], |it| &it.blind_groups);
+        (
+            LOST,
+            with_groups(format!("in job {name}, {}", blindness.text), groups),
+            values,
+        )
     };
     Some(Cause {
         job: name,
@@ -256,7 +277,16 @@ fn cause_in_rule<'j>(own: &'j JobSummary, rule: &str) -> Option<Cause<'j>> {
             FAILING,
             format!("it fails on the recent results of job {source}"),
         ),
-        None => return None,
+        None => {
+            let blind = progress.blind_rules.as_ref()?.get(rule)?;
+            let reason = with_groups(blind.reason.clone(), &blind.groups);
+            return Some(Cause {
+                job: source,
+                expr: NO_VALUE,
+                reason,
+                values: Vec::new(),
+            });
+        }
     };
     Some(Cause {
         job: &own.topic,
@@ -264,6 +294,14 @@ fn cause_in_rule<'j>(own: &'j JobSummary, rule: &str) -> Option<Cause<'j>> {
         reason,
         values: Vec::new(),
     })
+}
+
+/// Appends groups, each of which is a JSON object.
+fn with_groups(reason: String, groups: &[String]) -> String {
+    match groups.iter().all(|it| it == "{}") {
+        true => reason,
+        false => format!("{reason}: {}", groups.join(", ")),
+    }
 }
 
 /// A job that is not known to be well, with the reason.
@@ -303,6 +341,7 @@ fn has_recovered(monitor: &Monitor, chain: &[&JobSummary], before: &Change) -> b
     let mut jobs = chain.iter();
     match before.expr.as_str() {
         LOST => jobs.all(|job| job.topic != before.source || job.sight == Sight::Sees),
+        NO_VALUE => (own.progress.as_ref()).is_some_and(|it| it.blind_rules.is_some()),
         FAILING => (own.progress.as_ref()).is_some_and(|it| it.failing_rules.is_some()),
         _ => jobs.all(|job| monitor.pace(&job.topic) == Some(&Pace::Current { is_steady: true })),
     }

@@ -97,6 +97,97 @@ fn jobs_that_read_each_other_are_listed_once() {
     assert_eq!(chain("alerts", &jobs).len(), 3);
 }
 
+/// The same jobs, of which one reports this progress.
+fn reporting(sight: Sight, job: &str, mut progress: Value) -> Jobs {
+    let mut jobs = jobs(sight);
+    progress["stalled_ms"] = json!(0);
+    jobs.get_mut(job).unwrap().progress = serde_json::from_value(progress).unwrap();
+    jobs
+}
+
+#[test]
+fn receivers_hear_of_any_late_record_or_with_a_bound_of_one_percent() {
+    let with = |late: u64, has_bound: bool| {
+        let share = json!({ "late": late, "records": 1_000 });
+        reporting(
+            Sight::Sees,
+            "minutes",
+            json!({ "recently_late": share, "tolerates_late_records": has_bound }),
+        )
+    };
+    assert_eq!(step(RULES, &with(9, true), &[], 0), []);
+    assert_eq!(step(RULES, &with(1, false), &[], 0).len(), 2);
+    let firing = step(RULES, &with(10, true), &[], 0);
+    assert_eq!(
+        (&*firing[0].alert, firing[0].label("severity")),
+        ("ResultsIncomplete", Some("info"))
+    );
+    assert!(
+        firing[1]
+            .summary()
+            .contains("job minutes drops late records (at least 10 of 1000")
+    );
+    assert_eq!(firing[1].notify, ["shop"]);
+    assert_eq!(step(RULES, &with(9, true), &firing, 1), []);
+    let over = step(RULES, &jobs(Sight::Sees), &firing, 2);
+    assert!(over.len() == 2 && over.iter().all(|it| it.state.is_over()));
+}
+
+#[test]
+fn a_rule_without_a_value_names_its_groups_and_stays_blind_through_a_restart() {
+    let with = |rules: Value| reporting(Sight::Sees, "alerts", json!({ "blind_rules": rules }));
+    let firing = step(
+        RULES,
+        &with(json!({ "Few": { "reason": "no n", "groups": ["a"] } })),
+        &[],
+        0,
+    );
+    assert!(
+        firing.len() == 1
+            && firing[0]
+                .summary()
+                .starts_with("Rule Few is blind: no n: a.")
+    );
+    assert_eq!(step(RULES, &with(Value::Null), &firing, 1), []);
+    assert_eq!(
+        step(RULES, &with(json!({})), &firing, 2)[0].state,
+        State::Resolved
+    );
+}
+
+#[test]
+fn a_vanished_field_makes_only_the_rules_blind_that_depend_on_it() {
+    let job = |topic: &str, source, columns| {
+        let text =
+            format!("topic: {topic}\nfrom: {{ topic: {source} }}\nwindow: {{ tumbling: 1m }}\n");
+        (
+            topic.to_owned(),
+            format!("{text}time: record\naggregate: {{ {columns} }}"),
+        )
+    };
+    let (mut plans, rules) = (
+        Plans::default(),
+        parse(&RULES.replace("n < 1", "c < 1")).unwrap(),
+    );
+    plans.misfits(BTreeMap::from([
+        job("minutes", "access", "a: sum(v), b: 2 * count(coupon)"),
+        job("hours", "minutes", "n: sum(a), c: sum(b)"),
+    ]));
+    for (field, rule) in [("v", "Many"), ("coupon", "Few")] {
+        let progress = json!({ "blind_causes": [format!("missing field `{field}`")] });
+        let (jobs, mut monitor) = (
+            reporting(Sight::Blind, "minutes", progress),
+            Monitor::default(),
+        );
+        monitor.observe(&jobs, 0);
+        monitor
+            .needed_fields
+            .extend(plans.needed_fields(&rules, &chain("alerts", &jobs)));
+        let faults = assess(&monitor, &rules, &jobs, &[], 0).faults;
+        assert_eq!(Vec::from_iter(faults.iter().map(|it| &it.rule)), [rule]);
+    }
+}
+
 const POLL_MS: i64 = 2_000;
 const CHAIN: [&str; 3] = ["minutes", "hours", "alerts"];
 

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use streamgauge_aggregator::binding::{bind, with_bindings_of, with_retention};
+use streamgauge_aggregator::binding::{
+    bind, with_bindings_of, with_default_lateness, with_retention,
+};
 use streamgauge_aggregator::changelog::Changelog;
 use streamgauge_aggregator::check::{
     check_handover, compile, parse, parts_for_new_version, reset_clears, text_to_store,
@@ -23,11 +25,9 @@ use super::job_detach::detach;
 use super::restored_jobs::{check_resume, unblock_for_reset};
 use crate::controller::decide::{Placement, create_partitions};
 use crate::controller::image::{Image, Topic};
-use crate::controller::job_gaps::JobGaps;
 pub use crate::controller::job_steps::{OUTPUT_KINDS, producer_ids};
 use crate::controller::job_steps::{default_cleanup_policy, producer_ids_of, with_new_layout};
-use crate::controller::levels::RECOMPUTATIONS;
-use crate::controller::levels::{Format, METADATA_VERSION};
+use crate::controller::levels::{CONVERGENCE, Format, METADATA_VERSION};
 use crate::controller::record::MetadataRecord;
 
 /// Precedes the position of a reset that is wanted although other jobs read the results.
@@ -193,7 +193,7 @@ pub fn with_versions(
                 .is_some_and(|it| may_have_lost_any_record(image, it));
     let replacing = plan
         .as_ref()
-        .filter(|it| may_delete && image.level() >= RECOMPUTATIONS && !it.writes_records());
+        .filter(|it| may_delete && image.level() >= CONVERGENCE && !it.writes_records());
     if let Some(position) = &reset {
         check_position(image, &declared, position)?;
         let keeps_results = !clears_topic && *position != Position::Earliest;
@@ -247,7 +247,7 @@ pub fn with_versions(
     let newest = versions.all().last().filter(|_| ends_gaps);
     let gaps = newest.map(|newest| MetadataRecord::JobGaps {
         topic_id,
-        gaps: JobGaps::after_reset(newest.number),
+        gaps: image.job_gaps(topic_id).reset(newest.number),
     });
     // The versions come first: without them, the old state would be taken for the new
     // declaration's.
@@ -301,6 +301,17 @@ pub fn text_for(
     if bound != text {
         check_job_cycles(image, &BTreeMap::new(), &bound)?;
     }
+    // A job from before the default keeps its meaning until a reset. A rollup follows its source.
+    let gets_default = image.level() >= CONVERGENCE
+        && kept.is_none_or(|old| {
+            !planner::is_legacy(old) && with_default_lateness(old.to_owned()) == old
+        })
+        && revisions_of(image, name, &bound).is_none();
+    let bound = if gets_default {
+        with_default_lateness(bound)
+    } else {
+        bound
+    };
     // A pattern that is only written differently is bound anew, but the state stays where it is.
     if let Some(old) = kept
         && parts_for_new_version(name, old, &bound, partitions).is_empty()

@@ -3,11 +3,15 @@
 //! Each version of a job counts them exactly in its own state, and reports its totals. They are
 //! kept here so that the warning outlives the version, and shows while the job does not run. It
 //! ends when somebody accepts the gap or resets the job.
+//!
+//! The windows that lack records, for any cause, are kept here too, until they are recomputed.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 use streamgauge_aggregator::combine::tally::Missed;
+use streamgauge_aggregator::incomplete::Incomplete;
 use streamgauge_aggregator::version::VERSIONS_MAX;
 use streamgauge_process::ids::base64;
 use streamgauge_protocol::error::ErrorCode;
@@ -29,6 +33,9 @@ pub struct JobGaps {
     /// the released type `Piece` cannot get a variant. Gap records do not change them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) producer_ids: Vec<Range<i64>>,
+    /// By version. The first entry also has those of earlier versions.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    incomplete: Vec<(u32, Incomplete)>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,6 +69,13 @@ pub enum JobGapChange {
         totals: Vec<MissedInput>,
     },
     Accept,
+    /// The incomplete windows of a version. This needs `metadata.version` 33.
+    Incomplete {
+        version: u32,
+        windows: Incomplete,
+        /// The version has replaced all earlier results from this time on.
+        recomputed_from_ms: Option<i64>,
+    },
 }
 
 impl MissedInput {
@@ -85,6 +99,38 @@ impl JobGaps {
         }
     }
 
+    /// Like [`JobGaps::after_reset`]. Windows stay incomplete until the version has replaced them.
+    #[must_use]
+    pub fn reset(&self, version: u32) -> JobGaps {
+        JobGaps {
+            incomplete: self.incomplete.clone(),
+            ..JobGaps::after_reset(version)
+        }
+    }
+
+    /// The incomplete windows of all versions.
+    pub fn incomplete(&self) -> Incomplete {
+        let mut all = Incomplete::default();
+        self.incomplete.iter().for_each(|(_, it)| all.add_all(it));
+        all
+    }
+
+    fn mark(&mut self, version: u32, windows: &Incomplete, recomputed_from_ms: Option<i64>) {
+        let mut marks = BTreeMap::from_iter(self.incomplete.drain(..));
+        for (_, earlier) in marks.range_mut(..version) {
+            *earlier = earlier.within(i64::MIN, recomputed_from_ms.unwrap_or(i64::MAX));
+        }
+        marks.entry(version).or_default().add_all(windows);
+        marks.retain(|_, it| !it.is_empty());
+        if marks.len() > VERSIONS_MAX
+            && let Some((_, oldest)) = marks.pop_first()
+            && let Some(next) = marks.values_mut().next()
+        {
+            next.add_all(&oldest);
+        }
+        self.incomplete.extend(marks);
+    }
+
     /// The gaps that nobody has accepted.
     pub fn open(&self) -> impl Iterator<Item = &MissedInput> {
         let all = self.sources.iter().map(|source| &source.open);
@@ -105,6 +151,11 @@ impl JobGaps {
             JobGapChange::Report { version, totals } => {
                 totals.iter().for_each(|total| gaps.add(*version, total));
             }
+            JobGapChange::Incomplete {
+                version,
+                windows,
+                recomputed_from_ms,
+            } => gaps.mark(*version, windows, *recomputed_from_ms),
             JobGapChange::Accept => {
                 for source in &mut gaps.sources {
                     source.open.missed = Missed::default();

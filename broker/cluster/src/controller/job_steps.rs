@@ -10,16 +10,14 @@ use streamgauge_aggregator::parallelism::{
 use streamgauge_aggregator::version::{
     Begin, Migration, Position, Revisions, Step, Version, Versions,
 };
-use streamgauge_config::AGGREGATION;
-use streamgauge_config::AGGREGATION_ADOPTED;
 use streamgauge_config::topic::is_true;
+use streamgauge_config::{AGGREGATION, AGGREGATION_ADOPTED};
 use streamgauge_replica::topics::aggregation_topic;
 use uuid::Uuid;
 
 use super::image::{Image, Topic};
 pub use super::job_cleanup::default_cleanup_policy;
-use super::levels::RECOMPUTATIONS;
-use super::levels::{Format, METADATA_VERSION};
+use super::levels::{CONVERGENCE, Format, METADATA_VERSION};
 use super::record::MetadataRecord;
 
 /// The number of kinds of output: results, late records and dead letters.
@@ -252,7 +250,7 @@ fn replan(
     let mut new = Version::new(text, old.partitions, Some(producer_id), begin);
     new.revisions = Some(revisions);
     new.latest = old.latest.filter(|_| !has_begun);
-    let may_delete = image.level() >= RECOMPUTATIONS && !is_true(&configs, AGGREGATION_ADOPTED);
+    let may_delete = image.level() >= CONVERGENCE && !is_true(&configs, AGGREGATION_ADOPTED);
     if let Some(plan) = plan.as_ref().filter(|_| may_delete) {
         new.replace_results(plan, false);
     }

@@ -40,8 +40,9 @@ pub const SHARE_GROUPS_NEED_LEVEL: &str = "share groups need metadata.version 32
 /// The first level with the topic configs that adopt a topic, detach a job and block its resume.
 pub const JOB_GUARDS: i16 = 33;
 
-/// The first level at which a reset begins at a whole window, and deletes stale results.
-pub(crate) const RECOMPUTATIONS: i16 = 33;
+/// The first level at which jobs revise windows by default, mark their losses, and delete the stale
+/// results of a reset.
+pub const CONVERGENCE: i16 = 33;
 
 /// The level of clusters that have never set one.
 pub const FIRST: i16 = 29;

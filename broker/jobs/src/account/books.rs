@@ -7,11 +7,12 @@ use std::sync::Arc;
 use streamgauge_aggregator::combine::tally::{Cause, Disorder, Missed};
 use streamgauge_aggregator::flow::split_source;
 use streamgauge_aggregator::health::{Warning, WarningKind};
+use streamgauge_aggregator::incomplete::Incomplete;
 use streamgauge_cluster::controller::job_gaps::{JobGapChange, JobGaps, MissedInput};
 use uuid::Uuid;
 
-use super::Account;
 use super::ledger::{Entry, Ledger, distance};
+use super::{Account, LateShare, Losses};
 
 /// The most partitions that a warning names.
 const NAMED_MAX: usize = 3;
@@ -25,6 +26,7 @@ pub struct Books {
     start_offsets: BTreeMap<i32, i64>,
     /// By internal partition. A merge task on a broker of an earlier release has none.
     ledgers: BTreeMap<i32, Ledger>,
+    losses: BTreeMap<i32, Losses>,
     /// The internal partitions after the first stage.
     later: Range<i32>,
     /// For a job with later stages, by internal partition of the first.
@@ -78,6 +80,40 @@ impl Books {
         let missed = ledger.missed();
         let before = self.ledgers.insert(internal_partition, ledger);
         missed > before.map_or(0, |before| before.missed())
+    }
+
+    pub fn losses(&self, internal_partition: i32) -> Option<&Losses> {
+        self.losses.get(&internal_partition)
+    }
+
+    /// Returns true if the incomplete windows may have changed.
+    pub fn set_losses(&mut self, internal_partition: i32, losses: Losses) -> bool {
+        let is_same = self
+            .losses(internal_partition)
+            .is_some_and(|it| it.windows == losses.windows);
+        self.losses.insert(internal_partition, losses);
+        !is_same
+    }
+
+    /// The windows of this version that lack records.
+    pub fn incomplete(&self) -> Incomplete {
+        let mut all = Incomplete::default();
+        self.losses.values().for_each(|it| all.add_all(&it.windows));
+        all
+    }
+
+    /// See [`streamgauge_aggregator::merge::Dropped`].
+    pub fn dropped(&self) -> u64 {
+        self.losses.values().map(|it| it.dropped).sum()
+    }
+
+    /// The late records of the last hour.
+    pub fn recently_late(&self, now_ms: i64) -> LateShare {
+        Losses::recent_of(&self.losses, now_ms)
+    }
+
+    pub fn newest_ms(&self) -> Option<i64> {
+        self.ledgers.values().filter_map(Ledger::newest_ms).max()
     }
 
     /// Notes which ledgers the later stages have passed. `position_of` gives the source position of

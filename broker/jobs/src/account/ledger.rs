@@ -8,8 +8,12 @@ use serde::{Deserialize, Serialize};
 use streamgauge_aggregator::combine::SourceCover;
 use streamgauge_aggregator::combine::broadcast::TableSummary;
 use streamgauge_aggregator::combine::tally::{Tallies, Tally};
-use streamgauge_aggregator::merge::Outputs;
+use streamgauge_aggregator::incomplete::{Incomplete, Loss};
+use streamgauge_aggregator::merge::{Dropped, Outputs};
 use streamgauge_aggregator::partial::SourceRecord;
+use streamgauge_aggregator::plan::Plan;
+
+use super::{LateShare, Losses};
 
 /// By source partition.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,6 +71,7 @@ impl Ledger {
 /// Enters a batch into the ledger once the batch has given all its outputs.
 pub struct Bookkeeper {
     ledger: Ledger,
+    pub losses: Losses,
     batch: Option<Batch>,
     has_changed: bool,
 }
@@ -76,6 +81,8 @@ struct Batch {
     tallies: Option<Tallies>,
     /// A record may have several rows, and counts once.
     troubles: BTreeMap<(i32, i64), Trouble>,
+    /// The event times of what the batch has lost.
+    lost: Incomplete,
 }
 
 #[derive(Clone, Copy)]
@@ -93,6 +100,7 @@ impl Bookkeeper {
         let mut bookkeeper = Bookkeeper {
             ledger,
             batch: None,
+            losses: Losses::default(),
             has_changed: true,
         };
         bookkeeper.begin(None);
@@ -112,7 +120,11 @@ impl Bookkeeper {
     pub fn begin(&mut self, tallies: Option<Tallies>) {
         let counted = tallies.iter().flat_map(|tallies| &tallies.counted);
         let troubles = counted.map(|place| (*place, Trouble::Counted)).collect();
-        self.batch = Some(Batch { tallies, troubles });
+        self.batch = Some(Batch {
+            tallies,
+            troubles,
+            lost: Incomplete::default(),
+        });
     }
 
     pub fn note(&mut self, outputs: &Outputs) {
@@ -125,6 +137,7 @@ impl Bookkeeper {
         };
         for late in &outputs.late {
             note(&late.record, Trouble::Late);
+            batch.lost.add_instant(Loss::Late, late.event_time);
             if let Some(tallies) = &mut batch.tallies {
                 let tally = tallies.by_source.entry(late.record.source_partition);
                 (tally.or_default().disorder).note_late(late.event_time, late.watermark);
@@ -132,7 +145,61 @@ impl Bookkeeper {
         }
         for dead in outputs.dead_letters.iter().filter(|it| it.is_from_merge) {
             note(&dead.letter.record, Trouble::Failed);
+            batch
+                .lost
+                .add_instant(Loss::Unreadable, dead.letter.record.timestamp);
         }
+    }
+
+    /// Enters the losses of the batch that was written at `at_ms`. [`Bookkeeper::finish`] is next.
+    pub fn enter_losses(&mut self, plan: &Plan, dropped: &Dropped, at_ms: i64) {
+        let Some(Batch {
+            tallies: Some(tallies),
+            troubles,
+            lost,
+        }) = &mut self.batch
+        else {
+            return;
+        };
+        lost.add_all(&tallies.lost);
+        lost.add_all(&dropped.times);
+        for (source, tally) in tallies
+            .by_source
+            .iter()
+            .filter(|(_, it)| it.missed.total() > 0)
+        {
+            // The missed records lie between their neighbours, give or take the known disorder.
+            let before = self
+                .ledger
+                .0
+                .get(source)
+                .map(|it| it.tally)
+                .unwrap_or_default();
+            let disorder_ms = before.disorder.behind_ms.max(tally.disorder.behind_ms);
+            let from_ms = before
+                .newest_ms
+                .map_or(0, |it| it.saturating_sub(disorder_ms));
+            let next_ms = tally.newest_ms.filter(|it| Some(*it) > before.newest_ms);
+            lost.add(
+                Loss::Missed,
+                from_ms,
+                next_ms.unwrap_or(at_ms).saturating_add(disorder_ms + 1),
+            );
+        }
+        self.losses.windows.add_all(&plan.affected_windows(lost));
+        self.losses.dropped += dropped.count;
+        let late = troubles
+            .values()
+            .filter(|it| matches!(it, Trouble::Late))
+            .count() as u64;
+        let records = tallies.by_source.values().map(|it| it.sent).sum();
+        self.losses.count(
+            LateShare {
+                late: late + dropped.count,
+                records,
+            },
+            at_ms,
+        );
     }
 
     /// Ends the batch, if there is one. `covers` are those of the merger now.
@@ -141,7 +208,10 @@ impl Bookkeeper {
         covers: impl Iterator<Item = (i32, SourceCover)>,
         start_offset: impl Fn(i32) -> i64,
     ) {
-        let Some(Batch { tallies, troubles }) = self.batch.take() else {
+        let Some(Batch {
+            tallies, troubles, ..
+        }) = self.batch.take()
+        else {
             return;
         };
         let mut covers = covers.peekable();

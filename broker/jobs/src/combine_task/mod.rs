@@ -6,6 +6,7 @@ mod backpressure;
 mod floor;
 mod history;
 mod lookups;
+mod lost_groups;
 mod progress;
 mod read_ahead;
 mod reading;
@@ -148,6 +149,9 @@ impl CombineTask {
     pub async fn run(mut self) -> Result<(), JobError> {
         let mut stop = self.stop.clone();
         let mut is_job_start = true;
+        let expects_values = lost_groups::expects_values(&self.plan, &*self.job.cluster);
+        self.status
+            .blind_spots(|it| it.expects_values = Some(expects_values));
         loop {
             let states = tokio::select! {
                 biased;
@@ -276,6 +280,9 @@ impl<'a> Running<'a> {
             combiner.report_only_by_watermark();
         }
         let now_ms = (task.clock)();
+        if task.job.cluster.may_mark_losses() {
+            combiner.track_losses(now_ms);
+        }
         let losses = task.losses(&states, now_ms);
         let reached_ms = states.iter().map(|state| state.watermark).max();
         let mut covers = states.iter().flat_map(|state| &state.covers);

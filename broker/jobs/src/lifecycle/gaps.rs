@@ -1,48 +1,136 @@
-//! Stores what a version of a job has missed in the metadata, where it outlives the version.
+//! Stores what a version of a job has lost in the metadata, where it outlives the version.
 
 use std::time::Duration;
 
+use streamgauge_aggregator::incomplete::{Incomplete, Loss};
+use streamgauge_aggregator::job::Job;
+use streamgauge_aggregator::version::{Begin, Duty, Position};
+use streamgauge_cluster::controller::job_gaps::JobGapChange;
 use streamgauge_process::logging;
+use tokio::time::Instant;
 
-use crate::partitions::cluster::JobCluster;
-use crate::spec::JobSpec;
+use crate::spec::{JobContext, JobSpec};
+use crate::state::internal::StartMark;
 use crate::status::StatusCell;
 
 /// A job that stays behind retention misses records all the time.
 const STORE_INTERVAL: Duration = Duration::from_secs(1);
+/// While new windows are marked all the time, the interval between their writes doubles up to this.
+const MARK_INTERVAL_MAX: Duration = Duration::from_secs(32);
 
-/// Stores each new gap. Never returns.
-pub(super) async fn keep_stored(cluster: &dyn JobCluster, spec: &JobSpec, status: &StatusCell) {
-    loop {
-        status.missed_more().await;
+/// See the top of this file.
+pub(super) struct Gaps<'v> {
+    pub job: &'v JobContext,
+    pub spec: &'v JobSpec,
+    pub start: &'v StartMark,
+    pub status: &'v StatusCell,
+}
+
+impl Gaps<'_> {
+    /// Stores each new gap. Never returns.
+    pub async fn keep_stored(self) {
+        let (mut mark_at, mut interval) = (Instant::now(), STORE_INTERVAL);
         loop {
-            // The level may be raised while the job runs.
-            let may_store = cluster.may_store_gaps();
-            let stored = store(cluster, spec, status).await;
-            if let Err(reason) = &stored {
-                logging::debug!(topic = spec.name, reason, "a gap is not stored yet");
+            self.status.missed_more().await;
+            if mark_at.elapsed() > MARK_INTERVAL_MAX {
+                interval = STORE_INTERVAL;
             }
-            tokio::time::sleep(STORE_INTERVAL).await;
-            if may_store && stored.is_ok() {
-                break;
+            loop {
+                // The level may be raised while the job runs.
+                let may_mark = self.job.cluster.may_mark_losses() && Instant::now() >= mark_at;
+                let mut stored = self.store_missed().await;
+                if may_mark && stored.is_ok() {
+                    stored = self.store_marks().await;
+                    if stored == Ok(true) {
+                        (mark_at, interval) = (
+                            Instant::now() + interval,
+                            MARK_INTERVAL_MAX.min(2 * interval),
+                        );
+                    }
+                }
+                if let Err(reason) = &stored {
+                    logging::debug!(topic = self.spec.name, reason, "a gap is not stored yet");
+                }
+                tokio::time::sleep(STORE_INTERVAL).await;
+                if may_mark && stored.is_ok() {
+                    break;
+                }
             }
         }
     }
-}
 
-/// Does nothing if the metadata has the version's gaps, or cannot hold any.
-pub(super) async fn store(
-    cluster: &dyn JobCluster,
-    spec: &JobSpec,
-    status: &StatusCell,
-) -> Result<(), String> {
-    let report = status.books(|books| books.report(spec.version.number));
-    let Some(report) = report.filter(|_| cluster.may_store_gaps()) else {
-        return Ok(());
-    };
-    let stored = cluster.job_gaps(spec.derived.topic_id);
-    match stored.changed(&report) == *stored {
-        true => Ok(()),
-        false => cluster.change_gaps(spec.derived.topic_id, report).await,
+    /// Does nothing if the metadata has the version's gaps, or cannot hold any.
+    pub async fn store(&self) -> Result<(), String> {
+        self.store_missed().await?;
+        self.store_marks().await.map(drop)
+    }
+
+    async fn store_missed(&self) -> Result<bool, String> {
+        let missed = self
+            .status
+            .books(|books| books.report(self.spec.version.number));
+        self.change(missed.filter(|_| self.job.cluster.may_store_gaps()))
+            .await
+    }
+
+    async fn store_marks(&self) -> Result<bool, String> {
+        let has_marks = self.job.cluster.may_mark_losses() && self.job.plan.rules.is_none();
+        self.change(has_marks.then(|| self.incomplete())).await
+    }
+
+    /// Returns false if there is nothing to write.
+    async fn change(&self, change: Option<JobGapChange>) -> Result<bool, String> {
+        let (cluster, topic_id) = (&self.job.cluster, self.spec.derived.topic_id);
+        let stored = cluster.job_gaps(topic_id);
+        match change.filter(|it| stored.changed(it) != *stored) {
+            Some(change) => cluster.change_gaps(topic_id, change).await.map(|()| true),
+            None => Ok(false),
+        }
+    }
+
+    fn incomplete(&self) -> JobGapChange {
+        let (plan, version) = (&self.job.plan, &self.spec.version);
+        let (mut windows, newest_ms) = self.status.books(|it| (it.incomplete(), it.newest_ms()));
+        let mut of_reset = Incomplete::default();
+        if let Some(replaced) = self
+            .start
+            .replaced
+            .filter(|_| version.is_replacing_results())
+        {
+            if version.replaces_by_parts() && !self.reads_all() {
+                of_reset.add_instant(Loss::Missed, replaced.first_ms);
+            }
+            // No tombstone can delete an earlier window of a key that has no window.
+            if let Some(newest_ms) = newest_ms.filter(|_| plan.keeps_latest_only()) {
+                of_reset.add(Loss::Reset, replaced.first_ms, newest_ms.saturating_add(1));
+            }
+        }
+        windows.add_all(&plan.affected_windows(&of_reset));
+        JobGapChange::Incomplete {
+            version: version.number,
+            windows,
+            recomputed_from_ms: self.recomputed_from_ms(),
+        }
+    }
+
+    fn reads_all(&self) -> bool {
+        self.start.start_offsets.iter().all(|offset| *offset == 0)
+    }
+
+    /// `None` unless the version is a reset that has replaced the earlier results.
+    fn recomputed_from_ms(&self) -> Option<i64> {
+        let version = &self.spec.version;
+        let is_reset = matches!(&version.begin, Begin::Reset(from) if *from != Position::Latest);
+        if !is_reset || self.spec.duty != Duty::Run {
+            return None;
+        }
+        let from_ms = match version.clears_topic || self.reads_all() {
+            true => i64::MIN,
+            false => self
+                .start
+                .replaced
+                .map(|it| it.whole_from_ms.or(it.missing_to_ms).unwrap_or(it.first_ms))?,
+        };
+        Some(from_ms.max(version.times().start))
     }
 }

@@ -54,7 +54,16 @@ impl Steward {
             biased;
             _ = stop.wait_for(|stop| *stop) => Ok(()),
             failed = self.report() => failed,
-            () = gaps::keep_stored(&*self.job.cluster, &self.spec, &self.links.status) => Ok(()),
+            () = self.gaps().keep_stored() => Ok(()),
+        }
+    }
+
+    fn gaps(&self) -> gaps::Gaps<'_> {
+        gaps::Gaps {
+            job: &self.job,
+            spec: &self.spec,
+            start: &self.start,
+            status: &self.links.status,
         }
     }
 
@@ -64,7 +73,7 @@ impl Steward {
             let cluster = &*self.job.cluster;
             let taking = async {
                 // The version's ledgers go with its internal topic.
-                gaps::store(cluster, spec, &self.links.status).await?;
+                self.gaps().store().await?;
                 let step = step.clone();
                 cluster
                     .step(spec.derived.topic_id, &spec.version, step)

@@ -64,7 +64,7 @@ pub fn producer_id(first: i64, internal_partition: i32, kind: usize) -> i64 {
 const GENERATION_STEP: i64 = 1 << 47;
 
 /// The id that the cluster has given out, for a producer id of any generation.
-pub(crate) fn without_generation(producer_id: i64) -> i64 {
+pub fn without_generation(producer_id: i64) -> i64 {
     producer_id % GENERATION_STEP
 }
 

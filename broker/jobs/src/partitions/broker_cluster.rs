@@ -16,7 +16,7 @@ use streamgauge_cluster::controller::command::Command;
 use streamgauge_cluster::controller::decide::NewTopic;
 use streamgauge_cluster::controller::image::{Image, Topic};
 use streamgauge_cluster::controller::job_gaps::{JobGapChange, JobGaps};
-use streamgauge_cluster::controller::levels::Format;
+use streamgauge_cluster::controller::levels::{CONVERGENCE, Format};
 use streamgauge_config::{
     AGGREGATION, AGGREGATION_DISK_BYTES_MAX, AGGREGATION_MEMORY_BYTES_MAX, AGGREGATION_PAUSED,
     AGGREGATION_PAUSED_REASON, AGGREGATION_STATE_BYTES_MAX, ALL_AGGREGATIONS_PAUSED, BrokerLayers,
@@ -594,6 +594,12 @@ impl JobCluster for BrokerCluster {
 
     fn may_store_gaps(&self) -> bool {
         self.may_write(Format::JobGaps)
+    }
+
+    fn may_mark_losses(&self) -> bool {
+        self.node
+            .controller
+            .read(|image| image.level() >= CONVERGENCE)
     }
 
     fn job_gaps(&self, topic_id: Uuid) -> Arc<JobGaps> {

@@ -197,6 +197,11 @@ pub trait JobCluster: Send + Sync + 'static {
         false
     }
 
+    /// True if all brokers know incomplete windows and lost groups.
+    fn may_mark_losses(&self) -> bool {
+        false
+    }
+
     /// What the job of a derived topic has missed.
     fn job_gaps(&self, _topic_id: Uuid) -> Arc<JobGaps> {
         Arc::default()

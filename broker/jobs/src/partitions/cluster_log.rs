@@ -345,6 +345,26 @@ impl JobLog for ClusterLog {
         })
     }
 
+    fn derived_progress(
+        &self,
+        derived_partition: i32,
+        wanted_ms: i64,
+    ) -> BoxFuture<'static, Result<(DerivedTime, Bytes), LogError>> {
+        if let Some(here) = self.shared.led_here() {
+            return here.derived_progress(derived_partition, wanted_ms);
+        }
+        let (shared, operation) = (
+            Arc::clone(&self.shared),
+            Operation::DerivedTime {
+                derived_partition,
+                wanted_ms,
+            },
+        );
+        Box::pin(async move {
+            partition_request::derived_progress(shared.ask(&operation, PATIENCE).await?)
+        })
+    }
+
     fn derived_times(&self) -> Option<Arc<DerivedTimes>> {
         self.shared.led_here()?.derived_times()
     }

@@ -74,6 +74,24 @@ pub trait JobLog: Send + Sync + 'static {
         wanted_ms: i64,
     ) -> BoxFuture<'static, Result<DerivedTime, LogError>>;
 
+    /// [`JobLog::derived_time`] with the job's [`DerivedTimes::lost_groups`].
+    fn derived_progress(
+        &self,
+        derived_partition: i32,
+        wanted_ms: i64,
+    ) -> BoxFuture<'static, Result<(DerivedTime, Bytes), LogError>> {
+        let (time, here) = (
+            self.derived_time(derived_partition, wanted_ms),
+            self.derived_times(),
+        );
+        Box::pin(async move {
+            Ok((
+                time.await?,
+                here.map(|it| it.lost_groups()).unwrap_or_default(),
+            ))
+        })
+    }
+
     /// Where a job that runs here reports what others ask with [`JobLog::derived_time`]. `None`
     /// unless this broker leads the partition.
     fn derived_times(&self) -> Option<Arc<DerivedTimes>>;

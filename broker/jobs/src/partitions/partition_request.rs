@@ -18,6 +18,7 @@
 //!   read            next offset i64 │ last stable offset i64 │ batches
 //!   time bound      end offset i64 │ time i64
 //!   derived time    end offset i64 │ time i64 │ quiet u8 │ watermark i64 │ reported i64
+//!                   │ the lost groups as JSON, if any
 //!   offset at       offset i64
 //!   source end      offset i64 │ age, ms u64 │ last stable offset i64      or nothing
 //!   out of range    log start i64
@@ -315,12 +316,13 @@ async fn answer_to(
             derived_partition,
             wanted_ms,
         } => {
-            let time = log.derived_time(derived_partition, wanted_ms).await?;
+            let (time, lost_groups) = log.derived_progress(derived_partition, wanted_ms).await?;
             answer.put_i64(time.end_offset);
             answer.put_i64(time.time_ms);
             answer.put_u8(u8::from(time.is_quiet));
             answer.put_i64(time.watermark_ms);
             answer.put_i64(time.reported_ms);
+            answer.put_slice(&lost_groups);
         }
         Operation::SourceEnd => {
             if let Some((end, stable_offset)) = log.source_ends().await {
@@ -422,19 +424,24 @@ pub fn time_bound(answer: Bytes) -> Result<TimeBound, LogError> {
 }
 
 pub fn derived_time(answer: Bytes) -> Result<DerivedTime, LogError> {
+    derived_progress(answer).map(|(time, _)| time)
+}
+
+pub(crate) fn derived_progress(answer: Bytes) -> Result<(DerivedTime, Bytes), LogError> {
     let mut body = body(answer, -1)?;
     let mut number = || body.try_get_i64().map_err(|_| unreadable());
     let (end_offset, time_ms) = (number()?, number()?);
     let is_quiet = body.try_get_u8().map_err(|_| unreadable())? != 0;
     // Earlier versions end here.
     let mut later = || body.try_get_i64().unwrap_or(time_ms);
-    Ok(DerivedTime {
+    let time = DerivedTime {
         end_offset,
         time_ms,
         watermark_ms: later(),
         reported_ms: later(),
         is_quiet,
-    })
+    };
+    Ok((time, body))
 }
 
 /// The age counts from `asked_at`, so that the brokers' clocks need not agree.

@@ -242,10 +242,14 @@ impl MergePlace {
         links
             .times
             .report(partition, own.into_iter().chain(news.times));
+        if let Some(losses) = news.losses {
+            links.status.set_losses(partition, losses);
+        }
         if let Some(ledger) = news.ledger {
             links.status.set_ledger(partition, ledger);
         }
         for (reason, records) in news.unreadable {
+            links.status.blind_spots(|it| it.note_lost_in_merge());
             links
                 .status
                 .note_unreadable(&reason, records.count, records.latest);

@@ -12,7 +12,9 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use streamgauge_aggregator::combine::{CombineError, Combiner};
@@ -27,6 +29,7 @@ use crate::partitions::log::{JobLog, LogError};
 /// The first and the longest wait after an answer that does not suffice.
 const RETRY_MS_MIN: i64 = 2;
 const RETRY_MS_MAX: i64 = 250;
+const LOST_GROUPS_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Clocks that differ by less count as equal: it may be that an answer took that long.
 const CLOCK_DIFFERENCE_MS_MIN: i64 = 50;
@@ -62,8 +65,10 @@ pub enum SourceTime {
 }
 
 /// An answer: all records at or after `end_offset` have later times than `time_ms`.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub struct Promise {
+    /// The other job's lost groups, as JSON.
+    lost_groups: Bytes,
     end_offset: i64,
     time_ms: i64,
     /// Up to where another job has reported by the clock, if that counts.
@@ -83,17 +88,22 @@ fn of_appends(bound: BoxFuture<'static, Result<TimeBound, LogError>>) -> Questio
         Ok(Promise {
             end_offset,
             time_ms,
+            lost_groups: Bytes::new(),
             reported_ms: None,
             is_quiet: false,
         })
     })
 }
 
-fn of_results(time: BoxFuture<'static, Result<DerivedTime, LogError>>, slack_ms: i64) -> Question {
+fn of_results(
+    time: BoxFuture<'static, Result<(DerivedTime, Bytes), LogError>>,
+    slack_ms: i64,
+) -> Question {
     Box::pin(async move {
-        let time = time.await?;
+        let (time, lost_groups) = time.await?;
         Ok(Promise {
             end_offset: time.end_offset,
+            lost_groups,
             time_ms: time.time_ms.saturating_sub(slack_ms),
             reported_ms: None,
             is_quiet: time.is_quiet,
@@ -102,14 +112,15 @@ fn of_results(time: BoxFuture<'static, Result<DerivedTime, LogError>>, slack_ms:
 }
 
 fn of_reports(
-    time: BoxFuture<'static, Result<DerivedTime, LogError>>,
+    time: BoxFuture<'static, Result<(DerivedTime, Bytes), LogError>>,
     finality: Finality,
 ) -> Question {
     Box::pin(async move {
-        let time = time.await?;
+        let (time, lost_groups) = time.await?;
         let (time_ms, reported_ms) = finality.complete_to(time.watermark_ms, time.reported_ms);
         Ok(Promise {
             end_offset: time.end_offset,
+            lost_groups,
             time_ms,
             reported_ms: Some(reported_ms),
             is_quiet: false,
@@ -121,6 +132,8 @@ fn of_reports(
 pub struct SourceTimes {
     partitions: BTreeMap<i32, PartitionTime>,
     answers: FuturesUnordered<BoxFuture<'static, Answer>>,
+    /// By input: the lost groups that the combiner has.
+    lost_groups: BTreeMap<usize, Bytes>,
 }
 
 pub type Answer = (i32, Result<Promise, LogError>);
@@ -161,6 +174,7 @@ impl SourceTimes {
         SourceTimes {
             partitions: sources.into_iter().map(partition).collect(),
             answers: FuturesUnordered::new(),
+            lost_groups: BTreeMap::new(),
         }
     }
 
@@ -214,6 +228,7 @@ impl SourceTimes {
         (state.ahead_ms, state.ask_at_ms) = (0, 0);
         // The new combiner does not know of it.
         state.reported_ms = None;
+        self.lost_groups.clear();
         match (&state.time, reached_ms) {
             (SourceTime::Processing, Some(reached_ms)) => {
                 combiner.advance_watermark(partition, reached_ms)?
@@ -297,8 +312,10 @@ impl SourceTimes {
                     }
                     _ => promise.time_ms,
                 };
+                let time_max = combiner.note_source_watermark(partition, time_ms, now_ms);
+                let time_ms = time_ms.min(time_max);
                 combiner.advance_watermark(partition, time_ms)?;
-                if let Some(reported_ms) = promise.reported_ms {
+                if let Some(reported_ms) = promise.reported_ms.map(|it| it.min(time_max)) {
                     combiner.note_reported(partition, reported_ms)?;
                     state.reported_ms = state.reported_ms.max(Some(reported_ms));
                 }
@@ -354,7 +371,7 @@ impl SourceTimes {
                     // The other job keeps only the latest wish, which its clock must reach.
                     let wanted_ms = now_ms.min(*wanted_ms).saturating_add(*slack_ms);
                     of_results(
-                        job.derived_time(split_source(partition).1, wanted_ms),
+                        job.derived_progress(split_source(partition).1, wanted_ms),
                         *slack_ms,
                     )
                 }
@@ -363,7 +380,7 @@ impl SourceTimes {
                     let past_ms = to_come().copied().filter(|target| *target < now_ms).max();
                     let needed_ms = past_ms.map(|it| finality.needed_ms(it));
                     let wish_ms = needed_ms.filter(|it| *it < now_ms).or(past_ms);
-                    let time = job.derived_time(partition, wish_ms.unwrap_or(i64::MIN));
+                    let time = job.derived_progress(partition, wish_ms.unwrap_or(i64::MIN));
                     of_reports(time, *finality)
                 }
             };
@@ -374,6 +391,27 @@ impl SourceTimes {
                 .push(Box::pin(async move { (partition, question.await) }));
         }
         Ok(again_at_ms)
+    }
+
+    /// Fetches the lost groups of the job that writes a partition. Its results move the watermark
+    /// past the empty windows of those groups, so call this between reading and flushing.
+    pub async fn fetch_lost_groups(&mut self, combiner: &mut Combiner<Plan>) {
+        let firsts = self
+            .partitions
+            .iter()
+            .filter(|(at, _)| split_source(**at).1 == 0);
+        let questions = Vec::from_iter(firsts.filter_map(|(at, state)| match &state.time {
+            SourceTime::Results { job, .. } | SourceTime::Reports(job, _) => {
+                Some((*at, job.derived_progress(0, i64::MIN)))
+            }
+            _ => None,
+        }));
+        for (source, question) in questions {
+            // A job that does not answer must not hold up the results that it has written.
+            if let Ok(Ok((_, groups))) = tokio::time::timeout(LOST_GROUPS_TIMEOUT, question).await {
+                inherit(&mut self.lost_groups, source, &groups, combiner);
+            }
+        }
     }
 
     /// Waits for the next answer; `None` if nobody was asked.
@@ -401,8 +439,10 @@ impl SourceTimes {
                     partition.note_clock(leader_ms, partition.asked_at_ms, is_exact);
                 }
                 partition.refusal = None;
+                let is_quiet = promise.is_quiet;
+                inherit(&mut self.lost_groups, at, &promise.lost_groups, combiner);
                 partition.promise = Some(promise);
-                match (&partition.time, promise.is_quiet) {
+                match (&partition.time, is_quiet) {
                     (SourceTime::Results { .. }, false) => self.end_quiet(combiner, at, now_ms)?,
                     (_, is_quiet) => partition.is_quiet = is_quiet,
                 }
@@ -434,6 +474,18 @@ impl SourceTimes {
             combiner.expect_records(*index, now_ms)?;
         }
         Ok(())
+    }
+}
+
+fn inherit(
+    known: &mut BTreeMap<usize, Bytes>,
+    source: i32,
+    groups: &Bytes,
+    combiner: &mut Combiner<Plan>,
+) {
+    let (input, _) = split_source(source);
+    if known.insert(input, groups.clone()).unwrap_or_default() != groups {
+        combiner.inherit_lost_groups(input, serde_json::from_slice(groups).unwrap_or_default());
     }
 }
 
@@ -488,6 +540,7 @@ mod tests {
         };
         let mut times = SourceTimes::new([(0, time.clone()), (1, time)]);
         let quiet = Promise {
+            lost_groups: Bytes::new(),
             end_offset: 0,
             time_ms: 5,
             reported_ms: None,
@@ -495,7 +548,7 @@ mod tests {
         };
         for partition in 0..2 {
             combiner.assign_source(partition, 1, 0, 0);
-            let answer = (partition, Ok(quiet));
+            let answer = (partition, Ok(quiet.clone()));
             times.take(answer, &mut combiner, 0).unwrap();
         }
         let now_ms = 3_600_000;

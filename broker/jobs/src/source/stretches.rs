@@ -54,7 +54,7 @@ async fn add(
         match plan.reserve_for_copies(source, &piece, held_bytes) {
             Ok(_copies) => stretch.add(plan, &piece),
             Err(Shortage::Busy { bytes, .. }) => return Ok(Some(held_bytes + bytes)),
-            // Its records are unreadable.
+            // The records of such a piece are unreadable.
             Err(Shortage::TooLarge { .. }) => {}
             Err(error) => return Err(error.to_string()),
         }

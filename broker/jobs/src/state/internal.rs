@@ -56,7 +56,7 @@ use streamgauge_protocol::batch::{
 };
 use uuid::Uuid;
 
-use crate::account::Ledger;
+use crate::account::{Ledger, Losses};
 use crate::error::JobError;
 
 const KEY_START: &[u8] = b"start";
@@ -293,6 +293,8 @@ pub struct CheckpointMeta {
     pub fence: Box<Fence>,
     #[serde(default)]
     pub ledger: Ledger,
+    #[serde(default)]
+    pub losses: Box<Losses>,
     /// The runs that the snapshot lists. `None` if it is of a merger that uses no runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub runs: Option<Vec<RunPlace>>,

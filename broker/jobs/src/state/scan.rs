@@ -347,6 +347,7 @@ mod tests {
         let meta = CheckpointMeta {
             fence: Box::default(),
             ledger: Default::default(),
+            losses: Box::default(),
             id,
             after,
             state_offset,

@@ -153,6 +153,18 @@ pub(super) fn on_fallback(plan: &Plan, input: usize, cause: Fallback) -> String 
     )
 }
 
+/// The advice on changes that closed windows have missed, and that are no late records.
+pub(super) fn on_dropped(count: u64, plan: &Plan) -> Option<String> {
+    (count > 0).then(|| {
+        format!(
+            "Closed windows have missed {}: updates, deletions, or records that were late for only \
+             some of their windows. To count them: streamgauge job reset {} --from earliest",
+            streamgauge_aggregator::health::count_text(count, "change"),
+            plan.topic
+        )
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use streamgauge_aggregator::check::compile;

@@ -14,6 +14,7 @@ use streamgauge_aggregator::remedy::{cause, remedy_for};
 use streamgauge_process::clock;
 
 use super::ahead::{self, Reading, WatermarkAhead};
+use super::blind_spots::BlindSpots;
 use super::dropped::DroppedResults;
 use super::{JobStatus, progress};
 
@@ -66,6 +67,7 @@ pub(super) struct Health {
     may_be_silent: bool,
     ahead: WatermarkAhead,
     pub vanished: VanishedFields,
+    pub blind_spots: BlindSpots,
     taken: Taken,
     /// The unreadable records since the last update. Tombstones are counted apart, since nothing is
     /// wrong with them.
@@ -176,6 +178,8 @@ impl Health {
         });
         let other = self.dropped.update(&status.merges, now_ms);
         let other = other.or_else(|| late_results.map(|count| ahead::blindness(plan, count)));
+        self.blind_spots.update(status, plan, counters, now_ms);
+        let other = other.or_else(|| self.blind_spots.blindness());
         let other = other.or_else(|| self.of_vanished_field());
         if other.is_some() && status.sight != Sight::Blind {
             (status.sight, status.blindness) = (Sight::Blind, other);
@@ -183,7 +187,7 @@ impl Health {
     }
 
     /// Alerts store these names, so they must not change.
-    pub fn report_causes(&self, progress: &mut progress::Progress) {
+    pub fn report_causes(&self, progress: &mut progress::Progress, plan: &Plan) {
         if self.dropped.sight() == Sight::Blind {
             progress.blind_causes.insert(self.dropped.cause());
         }
@@ -193,8 +197,24 @@ impl Health {
         }
         let unusable = progress::Progress::UNUSABLE_RECORDS.to_owned();
         let fields = self.vanished.sights();
-        let of_fields = fields.map(|(field, sight)| (format!("missing field `{field}`"), sight));
-        for (cause, sight) in of_fields.chain([(unusable, self.recent.sight())]) {
+        let of_fields = fields.map(|(field, sight)| {
+            (
+                format!("{}`{field}`", progress::Progress::MISSING_FIELD),
+                sight,
+            )
+        });
+        // While the whole job is blind, its groups are no further cause.
+        let spots = self
+            .blind_spots
+            .sights(plan)
+            .map(|(cause, sight)| match self.recent.sight() {
+                Sight::Blind => (cause, Sight::Unknown),
+                _ => (cause, sight),
+            });
+        for (cause, sight) in of_fields
+            .chain(spots)
+            .chain([(unusable, self.recent.sight())])
+        {
             if sight == Sight::Blind {
                 progress.blind_causes.insert(cause.clone());
             }
@@ -222,6 +242,7 @@ impl Health {
             warnings.extend(health::of_change_faults(faults));
         }
         warnings.extend(health::of_skipped_rules(plan));
+        warnings.extend(self.blind_spots.warning());
         warnings.extend(status.appends_revisions.then(Warning::of_counted_revisions));
         let since_error = self
             .rule_error_at

@@ -7,6 +7,7 @@
 
 mod advice;
 mod ahead;
+mod blind_spots;
 mod dropped;
 mod health;
 mod lag;
@@ -38,7 +39,7 @@ use streamgauge_aggregator::remedy::{remedy, remedy_for};
 use streamgauge_cluster::controller::job_gaps::JobGaps;
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
 
-use crate::account::{Books, Ledger, missed_warning};
+use crate::account::{Books, Ledger, Losses, missed_warning};
 use crate::clock::progress_ms;
 pub(crate) use crate::status::advice::reset_advice;
 use crate::status::advice::{
@@ -47,12 +48,12 @@ use crate::status::advice::{
 use crate::status::limits::LimitStatus;
 use crate::status::progress::{MergeProgress, Progress, Sample, Tracker};
 use crate::status::reminder::{Reminder, Reminding};
-use crate::status::requests::Inbox;
-use crate::status::requests::UsualQuestion;
+use crate::status::requests::{Inbox, UsualQuestion};
 use health::Health;
 use streamgauge_process::{clock, logging};
 
-pub use crate::account::Account;
+pub use crate::account::{Account, LateShare};
+pub use blind_spots::BlindRule;
 pub use health::Blindness;
 pub use limits::LimitUse;
 
@@ -179,7 +180,7 @@ pub struct SourceStatus {
 pub struct CombineStatus {
     pub records_in: u64,
     pub filtered: u64,
-    /// Those of the filtered records that had no row: header lines, blank lines and empty lists.
+    /// The filtered records that had no time, or no row: headers, blank lines, empty lists.
     pub skipped: u64,
     pub late_candidates: u64,
     pub rows_out: u64,
@@ -521,7 +522,22 @@ impl StatusCell {
                     .extend(pending.map(|count| on_parallelism(plan, count)));
             }
             let mut progress = kept.tracker.progress(plan, progress_ms());
-            kept.health.report_causes(&mut progress);
+            if let Some(plan) = plan {
+                kept.health.report_causes(&mut progress, plan);
+                progress.blind_groups = kept.health.blind_spots.named_groups();
+                progress.blind_rules = kept
+                    .health
+                    .blind_spots
+                    .blind_rules(plan, status.merges.len());
+                let is_watched = plan.rules.is_none() && plan.late_topic.is_none();
+                progress.recently_late = Some(kept.books.recently_late(status.reported_at_ms))
+                    .filter(|it| is_watched && it.late > 0);
+                progress.tolerates_late_records =
+                    plan.declares_bound() && !plan.keeps_closed_windows();
+                status
+                    .advice
+                    .extend(advice::on_dropped(kept.books.dropped(), plan));
+            }
             progress.overdue_ms = plan.map(|_| progress::overdue_ms(&status));
             status.progress = Some(progress);
             status
@@ -542,6 +558,19 @@ impl StatusCell {
         }
     }
 
+    pub(super) fn set_losses(&self, internal_partition: i32, losses: Losses) {
+        if self.books(|books| books.set_losses(internal_partition, losses)) {
+            self.missed_more.notify_one();
+        }
+    }
+
+    pub(super) fn blind_spots<T>(
+        &self,
+        change: impl FnOnce(&mut blind_spots::BlindSpots) -> T,
+    ) -> T {
+        self.change(|kept| change(&mut kept.health.blind_spots))
+    }
+
     pub(super) fn set_first_whole_window(&self, start_ms: i64) {
         self.change(|kept| kept.first_whole_ms = Some(start_ms));
     }
@@ -554,7 +583,7 @@ impl StatusCell {
         self.change(|kept| kept.fallbacks = fallbacks);
     }
 
-    /// Resolves once a ledger has missed more since the last call.
+    /// Resolves once a merge task has lost more since the last call.
     pub(super) async fn missed_more(&self) {
         self.missed_more.notified().await;
     }
@@ -627,7 +656,7 @@ impl StatusCell {
 
     /// Takes the counters of the job's combiner, which begin at 0 with each new combiner.
     pub(super) fn note_observed(&self, plan: &Plan, counters: &CombinerCounters) {
-        let now_ms = clock::steady_ms();
+        let now_ms = progress_ms();
         let (is_due, conditions) = self.change(|kept| {
             let merges = kept.status.merges.values();
             let conditions = Conditions::total(merges.map(|merge| merge.progress.conditions));

@@ -60,11 +60,34 @@ pub struct Progress {
     /// Each stands for all causes that begin with it.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub possible_causes: BTreeSet<String>,
+    /// The first groups that have lost all their recent records, as JSON.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub blind_groups: Vec<String>,
+    /// The alert rules that cannot see some groups. `None` until that is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub blind_rules: Option<BTreeMap<String, super::BlindRule>>,
+    /// Set if the job has dropped late records in the last hour, and has no topic for them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub recently_late: Option<super::LateShare>,
+    /// True if the job declares a bound, and so expects a few late records.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub tolerates_late_records: bool,
 }
 
 impl Progress {
     /// The one of [`Progress::blind_causes`] that brokers without this report detect too.
     pub const UNUSABLE_RECORDS: &str = "unreadable or late records";
+    /// The beginning of the cause for a vanished field. Its name follows in backticks.
+    pub const MISSING_FIELD: &str = "missing field ";
+
+    /// Removes what quotes records, for a user who may not read them.
+    pub fn hide_groups(&mut self) {
+        self.blind_groups.clear();
+        self.blind_rules
+            .iter_mut()
+            .flatten()
+            .for_each(|(_, it)| it.groups.clear());
+    }
 }
 
 /// A merge task's part of [`Progress`].

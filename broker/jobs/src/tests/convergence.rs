@@ -1,13 +1,15 @@
 //! Tests that with `allowed_lateness: auto` the results equal their query, in whatever order the
 //! records arrive. The oracle is the same job without `auto`, over a sorted copy of the records.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 use streamgauge_aggregator::changelog::Changelog;
 use streamgauge_aggregator::check::{SourceTopic, compile};
+use streamgauge_aggregator::incomplete::Incomplete;
+use streamgauge_aggregator::plan::read_timestamp;
 use streamgauge_aggregator::version::{Begin, Position};
 use streamgauge_protocol::batch::BatchBuilder;
 use tokio::time::sleep;
@@ -110,7 +112,7 @@ pub(super) fn current(cluster: &MemoryCluster, topic: &str) -> Vec<Value> {
     }
     let values = last.into_values().flatten().map(|bytes| {
         let mut value: Value = serde_json::from_slice(&bytes).unwrap();
-        value.as_object_mut().unwrap().remove("revision");
+        value.as_object_mut().unwrap().shift_remove("revision");
         value
     });
     values.collect()
@@ -200,6 +202,82 @@ fn results_and_rollups_converge_in_any_order_through_kills_and_resets() {
             brokers.heal();
             for topic in ["sums", "totals"] {
                 converges(&cluster, topic, &current(&oracle, topic)).await;
+            }
+            assert_eq!(marked(&cluster), Incomplete::default());
+        });
+    }
+}
+
+fn marked(cluster: &MemoryCluster) -> Incomplete {
+    cluster
+        .job_gaps(cluster.topic("sums").unwrap().topic_id)
+        .incomplete()
+}
+
+#[test]
+fn each_window_equals_its_query_or_is_marked_until_a_reset_repairs_it() {
+    for seed in super::brokers::seeds_with_quick(3) {
+        let _seed = Seed(seed);
+        let query = QUERIES[seed as usize % QUERIES.len()];
+        let mut world = world(seed, (1, 1 + seed as usize % 2), query, "");
+        let mut events = events(&mut world.random);
+        let (cluster, expected) = (
+            Arc::clone(&world.cluster),
+            current(&oracle(query, &events), "sums"),
+        );
+        cluster.delete("totals");
+        let has_expiry = seed % 4 == 2;
+        // Records that expire unread are in order, since no job can know their event times.
+        for delay in [6, 25].into_iter().filter(|_| !has_expiry) {
+            let from = 25 + world.random.below(45) as usize;
+            events[from..from + delay].rotate_left(1);
+        }
+
+        runtime().block_on(async {
+            let brokers = MemoryBrokers::new(Arc::clone(&cluster), BROKERS, seed);
+            let mut lives = Lives::start_all(&brokers, &world);
+            for (at, chunk) in events.chunks(20).enumerate() {
+                send(&cluster, 0, chunk);
+                if at == 0 {
+                    lives
+                        .wait_until("a result", |_| !current(&cluster, "sums").is_empty())
+                        .await;
+                } else if at == 3 && has_expiry {
+                    cluster
+                        .partition("events", 0)
+                        .delete_records(80)
+                        .await
+                        .unwrap();
+                }
+                lives.have_trouble(&mut world.random).await;
+                (1..=BROKERS).for_each(|id| lives.start(id));
+            }
+            brokers.heal();
+            let is_marked = |result: &Value| {
+                let end = read_timestamp(result["window_end"].as_str().unwrap()).unwrap();
+                !marked(&cluster).within(end - 1, end).is_empty()
+            };
+            let unmarked = |all: &[Value]| {
+                BTreeSet::from_iter(all.iter().filter(|it| !is_marked(it)).map(Value::to_string))
+            };
+            let agrees = || {
+                !marked(&cluster).is_empty()
+                    && unmarked(&current(&cluster, "sums")) == unmarked(&expected)
+            };
+            lives
+                .wait_until("only marked windows differ", |_| agrees())
+                .await;
+            if !has_expiry {
+                assert!(!unmarked(&expected).is_empty());
+                cluster.recompute("sums", &declaration(query, AUTO));
+                lives
+                    .wait_until("no marks", |_| marked(&cluster).is_empty())
+                    .await;
+                lives
+                    .wait_until("all results", |_| {
+                        unmarked(&current(&cluster, "sums")) == unmarked(&expected)
+                    })
+                    .await;
             }
         });
     }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use streamgauge_aggregator::binding::with_default_lateness;
 use tokio::time::sleep;
 
 use super::convergence::{AUTO, SUMS, send};
@@ -43,7 +44,7 @@ fn run(world: &mut World, until_ms: i64, events: impl Fn(i64) -> Vec<Value>) {
 }
 
 /// The transitions of a group's alerts, each with the second at which its window ends.
-fn alerts(world: &World, group: &str) -> Vec<String> {
+pub(super) fn alerts(world: &World, group: &str) -> Vec<String> {
     let records = world.cluster.partition("alerts", 0).records().into_iter();
     let texts = records.filter_map(|record| {
         let it: Value = serde_json::from_slice(&record.value?).unwrap();
@@ -138,4 +139,54 @@ fn a_sender_that_is_behind_when_the_rules_begin_is_not_silent() {
         let slow = alerts(&world, "slow").concat();
         assert!(slow.contains("Few") && !slow.contains("Stopped"), "{slow}");
     }
+}
+
+#[test]
+fn with_the_default_a_record_from_the_future_makes_no_group_silent() {
+    let mut world = world();
+    let text = format!("topic: sums\nfrom: {{ topic: events }}\ntime: {{ field: t }}\n{SUMS}");
+    world.cluster.delete("sums");
+    world
+        .cluster
+        .create("sums", 1, Some(&with_default_lateness(text)));
+    run(&mut world, 16_000, |now_ms| {
+        let v = if (6_000..9_000).contains(&now_ms) {
+            99
+        } else {
+            1
+        };
+        let timely = (now_ms < 12_000).then(|| event("timely", now_ms, v));
+        let ahead = [(1_800_000, 99), (1_801_000, 1)].map(|(at, v)| event("ahead", at, v));
+        timely
+            .into_iter()
+            .chain(ahead.into_iter().filter(|_| now_ms == 3_800))
+            .collect()
+    });
+    assert_eq!(
+        alerts(&world, "timely"),
+        [
+            "7 High pending",
+            "8 High firing",
+            "10 High resolved",
+            "13 Few firing",
+            "13 Stopped firing"
+        ]
+    );
+    assert_eq!(
+        alerts(&world, "ahead"),
+        ["1801 High pending", "1801 Few firing"]
+    );
+}
+
+#[test]
+fn a_sender_of_batches_is_not_silent_between_them() {
+    let mut world = world();
+    run(&mut world, 20_000, |now_ms| {
+        let times = (now_ms - 2_800..=now_ms).step_by(INTERVAL_MS as usize);
+        let batch = times
+            .filter(|_| now_ms % 3_000 == 2_800)
+            .map(|it| event("batches", it, 1));
+        batch.chain([event("timely", now_ms, 1)]).collect()
+    });
+    assert_eq!(alerts(&world, "batches"), [""; 0]);
 }

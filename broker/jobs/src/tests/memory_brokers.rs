@@ -600,6 +600,10 @@ impl JobCluster for MemoryBroker {
         true
     }
 
+    fn may_mark_losses(&self) -> bool {
+        true
+    }
+
     fn job_gaps(&self, topic_id: Uuid) -> Arc<JobGaps> {
         self.brokers.cluster.job_gaps(topic_id)
     }

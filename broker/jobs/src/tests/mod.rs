@@ -4,6 +4,7 @@
 mod accounts;
 mod alerts;
 mod backlogs;
+mod blind_groups;
 mod brokers;
 mod changelogs;
 mod cleaning;

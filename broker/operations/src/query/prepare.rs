@@ -10,6 +10,7 @@ use streamgauge_aggregator::declaration::Declaration;
 use streamgauge_aggregator::diagnostic::{Diagnostic, did_you_mean};
 use streamgauge_aggregator::flow::source_id;
 use streamgauge_aggregator::health::Warning;
+use streamgauge_aggregator::incomplete::Incomplete;
 use streamgauge_aggregator::plan::Plan;
 use streamgauge_client::{StartOffset, TopicPartition};
 use streamgauge_process::clock::now_ms;
@@ -19,6 +20,7 @@ use super::QueryOptions;
 use super::detect::Detected;
 use super::preview::field_names;
 use super::session::{Logs, Session};
+use crate::ask;
 use crate::error::{OperationError, blocking};
 use crate::sources::Sources;
 
@@ -30,6 +32,7 @@ const SAMPLED_OFFSETS_MIN: i64 = 10;
 pub(super) struct Prepared {
     pub statement: AdHoc,
     pub declaration: Declaration,
+    settings: Settings,
     /// True if the declaration has [`MAX_OUT_OF_ORDERNESS`].
     pub waits: bool,
     /// The formats that were detected, in the order of the sources.
@@ -138,11 +141,27 @@ impl Prepared {
             statement,
             declaration,
             waits,
+            settings,
             detected,
             partitions: BTreeMap::new(),
         };
+        for topic in logs
+            .keys()
+            .filter(|it| matches!(sources.find(it), SourceTopic::Derived(_)))
+        {
+            prepared
+                .warnings
+                .extend(incomplete(session, topic, options).await);
+        }
         let scans = prepared.scans(session, &plan, &logs, options).await?;
         Ok((prepared, plan, scans))
+    }
+
+    /// Adds `allowed_lateness: auto` to the declaration.
+    pub async fn allow_lateness(&mut self) -> Result<(), OperationError> {
+        self.statement.allow_lateness();
+        self.declaration = declare(&self.statement, &self.settings).await?;
+        Ok(())
     }
 
     async fn scans(
@@ -210,6 +229,21 @@ async fn declare(statement: &AdHoc, settings: &Settings) -> Result<Declaration, 
     .await
 }
 
+/// The warning for a derived topic that has incomplete results in the query's period. Brokers of
+/// earlier releases do not have the route.
+async fn incomplete(session: &mut Session, topic: &str, options: &QueryOptions) -> Option<Warning> {
+    let target = format!("/api/topics/{}/incomplete", ask::encoded(topic));
+    let answer = ask::call_with(session.client(), "GET", &target, None)
+        .await
+        .ok()?;
+    let windows: Incomplete = ask::parse(&answer).ok()?;
+    let windows = windows.within(
+        options.from_ms.unwrap_or(i64::MIN),
+        options.to_ms.unwrap_or(i64::MAX),
+    );
+    windows.warning(topic).map(Warning::of_declaration)
+}
+
 /// The warnings that need no records.
 fn warnings(
     sources: &Sources,
@@ -238,6 +272,7 @@ fn warnings(
             Vec::from_iter(streams).join(", ")
         ));
     }
+    texts.extend(plan.lookup_warning());
     texts.dedup();
     texts.into_iter().map(Warning::of_declaration).collect()
 }

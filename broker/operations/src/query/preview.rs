@@ -242,14 +242,14 @@ pub async fn propose(
     let mut query = Query::start(session, sql, options.clone()).await?;
     query.collect().await?;
     let mut notes = Vec::new();
-    if query.prepared.waits && query.summary().late > 0 {
+    let is_unordered = query.prepared.waits && query.summary().late > 0;
+    if is_unordered {
         drop(query);
         query = Query::start_as(session, sql, options, false).await?;
         query.collect().await?;
         notes.push(format!(
             "The stored records are more than {MAX_OUT_OF_ORDERNESS} out of order, so the job \
-             declares no bound, and counts them all. A new record is late if a later one has \
-             closed its window."
+             declares no bound, and counts them all."
         ));
     }
     if let Some(clauses) = query.statement().dropped_clauses() {
@@ -282,6 +282,17 @@ pub async fn propose(
         notes.push(format!(
             "The job waits {MAX_OUT_OF_ORDERNESS} for records that are out of order."
         ));
+    }
+    // A rollup follows its source.
+    if !query.statement().is_script()
+        && query.plan.supports_auto_lateness()
+        && query.plan.latest.is_none()
+        && query.session.knows_auto_lateness().await
+    {
+        query.prepared.allow_lateness().await?;
+        notes.push("Records that are up to a week late revise their windows.".to_owned());
+    } else if is_unordered {
+        notes.push("A new record is late if a later one has closed its window.".to_owned());
     }
     Ok(Proposal {
         notes,

@@ -55,6 +55,15 @@ impl Session {
         Ok(())
     }
 
+    /// False while the cluster would refuse `allowed_lateness: auto`.
+    pub(super) async fn knows_auto_lateness(&mut self) -> bool {
+        const LEVEL: i16 = 33;
+        matches!(
+            self.client().feature_level("metadata.version").await,
+            Ok(Some(LEVEL..))
+        )
+    }
+
     pub fn client(&mut self) -> &mut Client {
         self.consumer.client()
     }

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
@@ -38,6 +39,7 @@ pub struct DerivedTimes {
 struct State {
     partitions: BTreeMap<i32, DerivedTime>,
     wanted_ms: Option<i64>,
+    lost_groups: Bytes,
 }
 
 impl DerivedTimes {
@@ -65,6 +67,16 @@ impl DerivedTimes {
             self.wanted.notify_one();
         }
         known
+    }
+
+    /// Publishes the groups whose records the aggregation cannot use, in its own encoding.
+    pub fn set_lost_groups(&self, groups: Bytes) {
+        self.lock().lost_groups = groups;
+    }
+
+    /// Call this after [`DerivedTimes::ask`], so that it has the losses up to that time.
+    pub fn lost_groups(&self) -> Bytes {
+        self.lock().lost_groups.clone()
     }
 
     /// The latest time that anybody has asked for.

@@ -22,6 +22,7 @@ use std::sync::Arc;
 use indexmap::IndexMap;
 use serde::Serialize;
 use streamgauge_aggregator::declaration::ChartType;
+use streamgauge_aggregator::incomplete::Incomplete;
 
 use super::chart::{Chart, ChartQuestion, closed_until};
 use super::history::History;
@@ -52,6 +53,8 @@ pub struct PanelData {
     lacks_groups: bool,
     /// True if all results of a partition were deleted, and combined values may lack some of them.
     has_emptied_partition: bool,
+    #[serde(skip_serializing_if = "Incomplete::is_empty")]
+    incomplete: Incomplete,
     watermark: Option<i64>,
     is_quiet: bool,
     /// The shown groups, in order.
@@ -103,6 +106,9 @@ impl Results {
             move |contents: &Contents, history: History| own.current(contents, &asked, history);
         let range = (after_ms, until_ms);
         let mut data = (self.read_with_history(topic, range, now_ms, expired, current)).await?;
+        data.incomplete = self
+            .incomplete(topic.name(), now_ms)
+            .within(question.from, question.to);
         let Some(shift_ms) = panel.compare_ms.filter(|_| !data.keys.is_empty()) else {
             return Ok(data);
         };
@@ -182,6 +188,7 @@ impl Panel {
             watermark: contents.progress.map(|progress| progress.watermark),
             is_quiet: contents.progress.is_some_and(|progress| progress.is_quiet),
             keys: Vec::new(),
+            incomplete: Incomplete::default(),
         };
         if self.kind != ChartType::Line {
             let (summary, keys) =

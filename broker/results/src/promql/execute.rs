@@ -151,6 +151,12 @@ impl Results {
         for metric in metrics.iter().filter(|metric| metric.may_match(selector)) {
             metric.check_shape(&read)?;
             let (after_ms, until_ms) = (metric.needed_after_ms(&read), read.times.last_ms());
+            let incomplete = self
+                .incomplete(metric.topic.name(), now_ms)
+                .within(after_ms, until_ms);
+            selected
+                .warnings
+                .extend(incomplete.warning(metric.topic.name()));
             let (own, tree, budget) = (metric.clone(), Arc::clone(tree), Arc::clone(budget));
             let take = move |contents: &Contents| {
                 let selector = &tree.selections[read.selection].selector;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use streamgauge_alerting::alert::Change;
-use streamgauge_alerting::blind::is_blind_alert;
+use streamgauge_alerting::blind::is_about_rule;
 use streamgauge_client::{
     Client, ClientError, Consumer, ConsumerOptions, Fetched, StartOffset, TopicPartition,
 };
@@ -14,8 +14,6 @@ use crate::cli::ask;
 use crate::cli::error::CommandError;
 
 const FETCH_WAIT: Duration = Duration::from_millis(200);
-/// The bits of a job's producer id without its generation; see `merge/output` in the job runtime.
-const ID_MASK: i64 = (1 << 47) - 1;
 
 #[derive(Deserialize)]
 struct Job {
@@ -58,14 +56,14 @@ pub(super) async fn has_records(client: Client, topic: &str) -> Result<bool, Com
 
 fn has_foreign(mut fetched: Fetched, own: &[Range<i64>], end: i64) -> Result<bool, ClientError> {
     fetched.batches.retain(|(header, _)| {
-        let id = header.producer_id & ID_MASK;
+        let id = streamgauge_jobs::without_generation(header.producer_id);
         let is_own = header.has_producer_id() && own.iter().any(|ids| ids.contains(&id));
         !is_own && header.base_offset < end
     });
     // The broker writes blind alerts without a producer id.
     let found = fetched.visit(|_, record| {
         Ok(match Change::read(record.key, record.value) {
-            Ok(Some(change)) if is_blind_alert(&change) => ControlFlow::Continue(()),
+            Ok(Some(change)) if is_about_rule(&change) => ControlFlow::Continue(()),
             _ => ControlFlow::Break(()),
         })
     })?;

@@ -47,6 +47,9 @@ pub(super) async fn list(
     let wanted = Wanted::of(question)?;
     let mut jobs = overview::list(&broker.node, &broker.jobs).await;
     jobs.retain(|job| rights.allow(Operation::Describe, Resource::Topic(&job.topic)));
+    jobs.iter_mut()
+        .flat_map(|job| &mut job.progress)
+        .for_each(|it| it.hide_groups());
     let mut jobs = Vec::from_iter(jobs.into_iter().map(|summary| ListedJob {
         freshness: Freshness::of(broker, &summary),
         summary,

@@ -212,6 +212,7 @@ async fn route(broker: &Arc<Broker>, rights: &Rights, question: &Question) -> Re
         ("GET", ["api", "topics", topic, "extent"]) => {
             results::extent(broker, topic, question).await
         }
+        ("GET", ["api", "topics", topic, "incomplete"]) => results::incomplete(broker, topic),
         ("GET", ["api", "topics", topic, "chart"]) => {
             results::chart(broker, rights, topic, question).await
         }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hyper::StatusCode;
 use serde::Serialize;
+use streamgauge_aggregator::incomplete::Incomplete;
 use streamgauge_node::services::Broker;
 use streamgauge_process::clock;
 use streamgauge_results::chart::{Chart, ChartQuestion};
@@ -214,6 +215,8 @@ struct Drawing {
     chart: Chart,
     #[serde(flatten)]
     marks: Marks,
+    #[serde(skip_serializing_if = "Incomplete::is_empty")]
+    incomplete: Incomplete,
 }
 
 /// `GET /api/topics/TOPIC/chart`: a column for the largest groups, over time.
@@ -234,7 +237,23 @@ pub(super) async fn chart(
     let expired_until = expired_until(broker, topic.name(), wanted.now_ms);
     let chart = broker.results.chart(&topic, &wanted, expired_until).await?;
     let marks = marks::of(broker, rights, &topic, &wanted, &chart, None).await;
-    json(&Drawing { chart, marks })
+    let incomplete = broker
+        .results
+        .incomplete(topic.name(), wanted.now_ms)
+        .within(wanted.from, wanted.to);
+    json(&Drawing {
+        chart,
+        marks,
+        incomplete,
+    })
+}
+
+/// `GET /api/topics/TOPIC/incomplete`: the times whose results may differ from the query.
+pub(super) fn incomplete(broker: &Broker, topic: &str) -> Result<Answer, Problem> {
+    if broker.node.topics.by_name(topic).is_none() {
+        return Err(Problem::not_found(format!("there is no topic {topic}")));
+    }
+    json(&broker.results.incomplete(topic, clock::now_ms()))
 }
 
 /// Reads the parameters `from`, `to`, `top` and `points`.

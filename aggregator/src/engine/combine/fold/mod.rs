@@ -20,6 +20,7 @@ use streamgauge_protocol::batch::{BatchRecords, RecordError, RecordRef};
 use streamgauge_protocol::partitioner::partition_for_key;
 
 use super::Combiner;
+use super::lost_groups::Lost;
 use super::pending::RowIndex;
 use crate::compiled::job::Job;
 use crate::formats::decode::columns::{SMALL_RECORD_BYTES, is_large};
@@ -28,6 +29,7 @@ use crate::types::bounds::{HEADER_BYTES, ROW_BYTES_MAX};
 use crate::windowing::accumulator::row::RowLayout;
 use crate::windowing::accumulator::{Accumulator, encode_all};
 use crate::windowing::disorder::{Disorder, DisorderMeter};
+use crate::windowing::incomplete::Loss;
 use crate::windowing::partial::{RowTime, SourceRecord, encode_dead_letter, encode_late_candidate};
 use crate::windowing::watermark::{SourceWatermark, WATERMARK_MIN};
 use crate::windowing::window::{Pane, SessionWindows, WindowAssigner};
@@ -75,6 +77,17 @@ struct Fold<J> {
     /// In a digester: the least event time that was taken as on time, and that a higher watermark
     /// would have made late.
     earliest_ms: i64,
+}
+
+impl<J> Fold<J> {
+    fn lost<'g>(&self, cause: Loss, group: Option<&'g [u8]>) -> Lost<'g> {
+        Lost {
+            cause: Some(cause),
+            group: group.map(|it| (self.source_partition, it)),
+            time_ms: self.meter.newest_ms.min(self.meter.now_ms),
+            now_ms: self.meter.now_ms,
+        }
+    }
 }
 
 /// Windows of other event times could lie outside of what 64 bits hold.
@@ -364,7 +377,14 @@ impl<J: Job> Combiner<J> {
             }
             Reading::Bad { reason } => {
                 let partition = self.partition_of_source(fold);
-                return self.add_dead_letter(fold, record, partition, reason);
+                let (time, group) = fold.job.trace(scratch);
+                return self.add_unreadable(
+                    fold,
+                    record,
+                    partition,
+                    reason,
+                    (time, group.as_deref()),
+                );
             }
         };
         if !EVENT_TIMES.contains(&event_time) {
@@ -608,6 +628,7 @@ impl<J: Job> Combiner<J> {
         }
         internal.has_data = true;
         self.count_late_candidate(fold.source_partition, record.offset, partition);
+        self.note_lost(fold.lost(Loss::Late, Some(group)));
     }
 
     /// See "Times from the future".
@@ -624,7 +645,13 @@ impl<J: Job> Combiner<J> {
             return;
         }
         let partition = self.partition_of_group(fold, group);
-        self.add_dead_letter(fold, record, partition, Cow::Borrowed(FROM_THE_FUTURE));
+        self.add_unreadable(
+            fold,
+            record,
+            partition,
+            Cow::Borrowed(FROM_THE_FUTURE),
+            (None, Some(group)),
+        );
     }
 
     fn partition_of_group(&self, fold: &Fold<J>, group: &[u8]) -> i32 {
@@ -657,8 +684,29 @@ impl<J: Job> Combiner<J> {
         partition: i32,
         reason: Cow<'static, str>,
     ) {
+        self.add_unreadable(fold, record, partition, reason, (None, None));
+    }
+
+    /// Takes a record with its event time and its group, as far as these are known.
+    fn add_unreadable(
+        &mut self,
+        fold: &Fold<J>,
+        record: &RecordRef<'_>,
+        partition: i32,
+        reason: Cow<'static, str>,
+        (time, group): (Option<i64>, Option<&[u8]>),
+    ) {
         if self.leaves_over(record, fold.state.watermark) {
             return;
+        }
+        if record.value.is_some() && !self.job.is_table(fold.source_partition) {
+            self.note_lost(fold.lost(Loss::Unreadable, group));
+            if let Some(internal) = self.internals.get_mut(partition as usize) {
+                internal
+                    .tallies
+                    .lost
+                    .add_instant(Loss::Unreadable, time.unwrap_or(record.timestamp));
+            }
         }
         if self.job.keeps_dead_letters()
             && self

@@ -240,6 +240,8 @@ impl Stage for AggregateStage {
                 };
                 if pane.last.is_closed_at(closed_at) {
                     context.late(head, row, pane.last);
+                } else if pane.first.is_closed_at(closed_at) {
+                    context.reporter.dropped(head.time(), 1);
                 }
                 let mut after = closed_at.saturating_add(1);
                 while let Some(window) = windows.first_ending_after(&pane, after) {

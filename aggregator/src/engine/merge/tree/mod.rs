@@ -572,10 +572,11 @@ impl<'c> Context<'c> {
         self.reporter.failed(count, &format!("{reason}, in {json}"));
     }
 
-    /// Reports a row whose window is closed. The retraction of such a row changes nothing.
+    /// Reports a row, or the retraction of one, whose window is closed.
     fn late(&mut self, head: Head, row: &Loaded<'_>, window: Window) {
-        if !head.is_retraction() {
-            self.reporter.late(self.record(head, row), window);
+        match head.is_retraction() {
+            true => self.reporter.dropped(head.time(), 1),
+            false => self.reporter.late(self.record(head, row), window),
         }
     }
 

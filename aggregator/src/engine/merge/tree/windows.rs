@@ -64,10 +64,13 @@ impl Stage for WindowStage {
         }
         if head.time() <= closed_at
             && let Some(pane) = self.grouping.windows.pane_at(head.time())
-            && pane.last.is_closed_at(closed_at)
+            && pane.first.is_closed_at(closed_at)
         {
-            context.late(head, row, pane.last);
-            return Ok(());
+            if pane.last.is_closed_at(closed_at) {
+                context.late(head, row, pane.last);
+                return Ok(());
+            }
+            context.reporter.dropped(head.time(), 1);
         }
         self.fold
             .add(&self.grouping, head.time(), head.position, &row.row)?;

@@ -224,6 +224,7 @@ impl Running {
             // An exchange has no tallies, but its rows may turn out late or unreadable.
             let of_exchange = self.task.is_later_stage.then(Tallies::default);
             self.bookkeeper.begin(tallies.or(of_exchange));
+            self.batch_at_ms = header.max_timestamp;
         }
         if self.merger.counters().batches_refused > refused_before
             && header.base_offset >= self.live_from
@@ -252,6 +253,9 @@ impl Running {
         (self.checkpoints).note_work(self.disk.bytes as u64, (self.task.clock)());
         self.bookkeeper.note(&outputs);
         if self.merger.is_done() {
+            let dropped = self.merger.take_dropped();
+            self.bookkeeper
+                .enter_losses(&self.task.plan, &dropped, self.batch_at_ms);
             let start_offset = |source| self.task.start.start_offset(source);
             self.bookkeeper.finish(self.merger.covers(), start_offset);
         }
@@ -266,6 +270,7 @@ impl Running {
         {
             let example = RecordExample::from(&BadRecord::from(&dead.letter.record));
             status.note_unreadable(&dead.letter.reason, 1, example);
+            status.blind_spots(|it| it.note_lost_in_merge());
         }
         for batch in self.merger.take_exchanged() {
             let now_ms = (self.task.clock)();

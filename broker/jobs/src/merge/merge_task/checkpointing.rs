@@ -105,6 +105,9 @@ impl Running {
         let position = merger.next_offset().max(state_offset);
         let ledger = checkpoint.as_ref().map(|it| it.ledger.clone());
         let mut bookkeeper = Bookkeeper::new(ledger.unwrap_or_default());
+        if let Some(checkpoint) = &checkpoint {
+            bookkeeper.losses.clone_from(&checkpoint.losses);
+        }
         bookkeeper.finish(merger.covers(), |source| task.start.start_offset(source));
         let fence = checkpoint
             .map(|checkpoint| *checkpoint.fence)
@@ -127,6 +130,8 @@ impl Running {
             disk: DiskUse::default(),
             bookkeeper,
             position,
+            batch_at_ms: 0,
+            covered_at_ms: i64::MIN,
             waiting: Vec::new(),
             pause: None,
             is_interrupted: false,
@@ -199,6 +204,7 @@ impl Running {
             output_generations: self.outputs.generations(),
             fence: Box::new(self.fence.clone()),
             ledger: self.bookkeeper.ledger().clone(),
+            losses: Box::new(self.bookkeeper.losses.clone()),
             runs: None,
         };
         let runs = self.merger.uses_runs().then(|| self.runs.live().to_vec());

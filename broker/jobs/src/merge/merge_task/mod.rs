@@ -84,6 +84,10 @@ struct Running {
     runs: runs::Runs,
     cleaning: cleaning::Cleaning,
     bookkeeper: Bookkeeper,
+    /// The timestamp of the last batch.
+    batch_at_ms: i64,
+    /// When the coverage of the rules was last published.
+    covered_at_ms: i64,
     /// The next internal offset to read.
     position: i64,
     /// Batches below this offset are replayed; nobody is notified if they are refused.
@@ -190,7 +194,9 @@ impl Running {
             // A handover that follows the answer must find the version's gaps.
             if let Some(ledger) = self.bookkeeper.take_change() {
                 let status = &self.task.links.status;
+                status.set_losses(self.task.internal_partition, self.bookkeeper.losses.clone());
                 status.set_ledger(self.task.internal_partition, ledger);
+                self.publish_coverage();
             }
             self.answer_requests();
             self.publish();

@@ -89,6 +89,26 @@ impl Running {
         links.times.report(*internal_partition, times);
     }
 
+    /// Publishes what the rules see of their groups. The more groups there are, the less often.
+    pub(super) fn publish_coverage(&mut self) {
+        const GROUPS_PER_MS: usize = 20;
+        if self.task.plan.rules.is_none() || !self.has_own_rules() {
+            return;
+        }
+        let (now_ms, interval_ms) = (
+            (self.task.clock)(),
+            self.merger.state_size().groups / GROUPS_PER_MS,
+        );
+        if now_ms.abs_diff(self.covered_at_ms) >= interval_ms as u64 {
+            self.covered_at_ms = now_ms;
+            let (partition, coverage) = (self.task.internal_partition, self.merger.coverage());
+            self.task
+                .links
+                .status
+                .blind_spots(|it| it.set_coverage(partition, coverage));
+        }
+    }
+
     pub(super) fn publish(&self) {
         self.publish_time();
         let counters = self.merger.counters();

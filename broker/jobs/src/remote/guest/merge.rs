@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use uuid::Uuid;
 
 use super::Host;
-use crate::account::Ledger;
+use crate::account::{Ledger, Losses};
 use crate::error::JobError;
 use crate::merge::merge_links::{MergeLinks, MergeSetup, MergeState};
 use crate::merge::opening::Opening;
@@ -73,6 +73,8 @@ pub struct MergeNews {
     pub pause: Option<String>,
     #[serde(default)]
     pub ledger: Option<Ledger>,
+    #[serde(default)]
+    pub losses: Option<Losses>,
     /// These two are told once.
     pub unreadable: BTreeMap<String, UnreadableRecords>,
     pub latest_late: Option<LateExample>,
@@ -255,11 +257,13 @@ impl Guest {
     fn news(&self) -> MergeNews {
         let (links, partition) = (&self.links, self.setup.partition);
         let ledger = links.status.books(|books| books.ledger(partition).cloned());
+        let losses = links.status.books(|books| books.losses(partition).cloned());
         let times = links.times.of(partition);
         let own = times.iter().find(|(derived, _)| *derived == partition);
         let time = own.map(|(_, time)| *time);
         links.status.update(|status| MergeNews {
             ledger,
+            losses,
             status: status.merges.get(&partition).copied(),
             applied: links.applied.load(Ordering::Acquire),
             awaited: links.awaited.borrow().iter().find_map(|time| *time),

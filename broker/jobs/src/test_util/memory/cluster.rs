@@ -241,7 +241,7 @@ impl MemoryCluster {
             return false;
         }
         if let Some(newest) = versions.all().last().filter(|_| is_reset) {
-            topic.gaps = Arc::new(JobGaps::after_reset(newest.number));
+            topic.gaps = Arc::new(topic.gaps.reset(newest.number));
         }
         topic.versions = Some(versions);
         topic.declaration = Some(declaration.to_owned());
@@ -467,6 +467,10 @@ impl JobCluster for MemoryCluster {
     }
 
     fn may_store_gaps(&self) -> bool {
+        true
+    }
+
+    fn may_mark_losses(&self) -> bool {
         true
     }
 

@@ -202,7 +202,7 @@ export function windowChart(place, { format, onZoom, onHover = (_start, _time) =
   const px = (u, t) => Math.round(u.valToPos(t / 1000, 'x', true));
   const py = (u, v) => u.valToPos(v, 'y', true);
 
-  /** Under the lines: what is still open, what is usual, when the alert fired. */
+  /** Under the lines: what is still open or incomplete, what is usual, when the alert fired. */
   function drawUnder(u) {
     const { ctx, bbox } = u;
     ctx.save();
@@ -218,6 +218,9 @@ export function windowChart(place, { format, onZoom, onHover = (_start, _time) =
       if (bbox.left + bbox.width - from > rem() * 2.6 * devicePixelRatio)
         label(u, 'open', from + 4 * devicePixelRatio, bbox.top + bbox.height - 6 * devicePixelRatio, false);
     }
+    ctx.fillStyle = faded(colour('quiet'), 0.2);
+    for (const { from, to } of data.incomplete ?? [])
+      ctx.fillRect(px(u, from), bbox.top, Math.max(2, px(u, to) - px(u, from)), bbox.height);
     const band = data.band;
     if (band) {
       ctx.fillStyle = faded(colour(seriesToken(data.groups[band.group].slot ?? band.group)), 0.13);

@@ -86,6 +86,8 @@ impl Stage for RevisedStage {
         if head.is_retraction() {
             if let Some(id) = found {
                 self.windows.retract(&group, id, closed_at);
+            } else if let Err(Some(window)) = self.windows.expiry(&group, head.time(), closed_at) {
+                context.late(head, row, window);
             }
             return Ok(());
         }

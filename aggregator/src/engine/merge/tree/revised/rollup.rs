@@ -173,8 +173,16 @@ impl Operator for LatestOperator {
             decode_all(&windows.rules.functions, accumulators, &mut Vec::new())?;
             match windows.expiry(group, event.position.event_time, late_at) {
                 Ok(expiry) => insert = Some(Insert { group, expiry }),
-                Err(window) => late = window.filter(|_| !upsert.may_be_recomputed),
+                // The window is marked until the next version has recomputed it.
+                Err(Some(_)) if upsert.may_be_recomputed => {
+                    reporter.dropped(event.position.event_time, 0)
+                }
+                Err(window) => late = window,
             }
+        } else if windows.rules.windows.step_ms(0).is_some()
+            && let Err(Some(_)) = windows.expiry(&[], event.position.event_time, late_at)
+        {
+            reporter.dropped(event.position.event_time, 0);
         }
         if let Some(changes) = self.keys.upsert(event.position, &upsert, insert, false) {
             let retractions = changes.retracted.iter().map(|row| RowChange {

@@ -35,6 +35,7 @@ import { change, formatOf } from '../units.js';
  * @property {boolean} has_having
  * @property {boolean} lacks_groups
  * @property {boolean} has_emptied_partition
+ * @property {{ cause: string, from: number, to: number }[]} [incomplete]
  */
 
 /**
@@ -72,12 +73,14 @@ export function values(node, view) {
 
 /**
  * What the values of a panel lack.
- * @param {Pick<Panel, 'is_combined' | 'has_having' | 'lacks_groups' | 'has_emptied_partition'>} data
+ * @param {Pick<Panel, 'is_combined' | 'has_having' | 'lacks_groups' | 'has_emptied_partition' | 'incomplete'>} data
  * @returns {string[]}
  */
-export function caveats({ is_combined, has_having, lacks_groups, has_emptied_partition }) {
-  const deleted = has_emptied_partition ? ['without a partition whose results were all deleted'] : [];
-  if (!lacks_groups) return has_having ? ['only groups that pass HAVING', ...deleted] : deleted;
+export function caveats({ is_combined, has_having, lacks_groups, has_emptied_partition, incomplete = [] }) {
+  const lost = has_emptied_partition ? ['without a partition whose results were all deleted'] : [];
+  const causes = new Set(incomplete.map(({ cause }) => (cause === 'reset' ? 'a reset' : `${cause} records`)));
+  if (causes.size) lost.push(`incomplete because of ${[...causes].join(' and ')}`);
+  if (!lacks_groups) return has_having ? ['only groups that pass HAVING', ...lost] : lost;
   return [is_combined ? 'too many groups to add up' : 'too many groups: larger ones may be missing'];
 }
 

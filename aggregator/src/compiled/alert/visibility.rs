@@ -1,0 +1,352 @@
+//! Tells a group that a rule cannot see from one that is silent or healthy. Its alert then stays.
+//!
+//! - **Lost records.** A window is empty, and the source has lost records of the group.
+//! - **Unattributed losses.** The source began to lose records of unknown groups when this group
+//!   fell silent, and still does. That may be chance, so an alert on silence fires all the same.
+//! - **Missing values.** A window has records, but a column that nearly always had a value is NULL.
+//!
+//! The source's job reports the first kind for `RuleBlind`, and [`Coverage`] the others.
+
+use super::history::Verdicts;
+use super::record::Sight;
+use super::{Judge, Rule, Rules, Verdict};
+use crate::compiled::job::Job;
+use crate::formats::decode::Field;
+use crate::types::codec::{CodecError, Reader, put_bool, put_signed, put_unsigned};
+use crate::types::value::Value;
+use crate::windowing::partial::LossMark;
+
+/// A group is reported once it has been blind for so many windows, and for so long.
+const BLIND_WINDOWS: i64 = 3;
+const BLIND_MS: i64 = 30_000;
+/// A value is optional if it was missing more than once for so many windows that had it.
+const PRESENT_PER_GAP: u64 = 20;
+/// The source learns of some losses this much later.
+const SLACK_MS: i64 = 2_000;
+/// With longer windows, an alert on silence does not wait for the records that `RuleBlind` needs.
+const SUPPRESSED_STEP_MS_MAX: i64 = 300_000;
+const NAMED_MAX: usize = 10;
+
+/// See the top of this file.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Visibility {
+    /// Set since the group's last window with records.
+    silence: Option<Silence>,
+    /// One for each rule.
+    values: Vec<Presence>,
+}
+
+/// A run of empty windows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Silence {
+    from_ms: i64,
+    /// The end of the last window that has had losses.
+    lost_to_ms: i64,
+    /// True while the alerts are kept.
+    is_lost: bool,
+    is_unattributed: bool,
+}
+
+/// Counts of the windows with records.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Presence {
+    present: u32,
+    /// The windows without the value, up to the last one that had it.
+    gaps: u32,
+    /// The windows without it since then.
+    missing: u32,
+}
+
+/// What one rule sees of some groups.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Coverage {
+    present: u64,
+    gaps: u64,
+    /// The groups that have lost the value, and those that never had it.
+    vanished: Groups,
+    absent: Groups,
+    unattributed: Groups,
+    stalled: Groups,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Groups {
+    count: usize,
+    /// The columns of the first ones, as JSON.
+    named: Vec<String>,
+}
+
+fn blind_windows(rules: &Rules) -> i64 {
+    let step_ms = rules.windows.step_ms(0).unwrap_or(BLIND_MS).max(1);
+    BLIND_WINDOWS.max((BLIND_MS + step_ms - 1) / step_ms)
+}
+
+impl Silence {
+    fn lost_ms(self) -> i64 {
+        self.lost_to_ms.saturating_sub(self.from_ms)
+    }
+}
+
+impl Presence {
+    fn is_regular(self) -> bool {
+        self.present > 0 && u64::from(self.present) >= u64::from(self.gaps) * PRESENT_PER_GAP
+    }
+
+    fn note_present(&mut self, rules: &Rules) {
+        // Neither a fault that was reported nor the first reading of a counter makes it optional.
+        let was_blind = self.is_regular()
+            && i64::from(self.present) >= BLIND_WINDOWS
+            && i64::from(self.missing) >= blind_windows(rules);
+        let is_baseline = (self.present, self.missing) == (0, 1)
+            && rules.source.functions().iter().any(|it| it.is_counter());
+        if was_blind {
+            *self = Presence::default();
+        } else if !is_baseline {
+            self.gaps = self.gaps.saturating_add(self.missing);
+        }
+        (self.present, self.missing) = (self.present.saturating_add(1), 0);
+    }
+}
+
+impl Visibility {
+    /// Corrects the verdicts on the group's newest window. `is_new` is false for a revision.
+    pub(super) fn see(
+        &mut self,
+        sight: &Sight<'_>,
+        losses: &LossMark,
+        is_new: bool,
+        verdicts: &mut Verdicts,
+    ) {
+        let Sight {
+            rules,
+            group,
+            window,
+            ..
+        } = *sight;
+        let has_zeros = || rules.silent_result(group, rules.shown(window)).as_deref() == sight.json;
+        match sight.is_silent || rules.source.forget_after_ms.is_some() && has_zeros() {
+            true => self.see_silence(sight, losses, verdicts),
+            false => self.see_result(sight, losses, is_new, verdicts),
+        }
+    }
+
+    /// While losses explain the group's silence: the end of the last window that has had any.
+    pub(super) fn lost_to(&self) -> Option<i64> {
+        self.silence.filter(|it| it.is_lost).map(|it| it.lost_to_ms)
+    }
+
+    fn see_result(
+        &mut self,
+        sight: &Sight<'_>,
+        losses: &LossMark,
+        is_new: bool,
+        verdicts: &mut Verdicts,
+    ) {
+        let rules = sight.rules;
+        self.silence = None;
+        self.values
+            .reserve_exact(rules.rules.len().saturating_sub(self.values.len()));
+        self.values.resize(rules.rules.len(), Presence::default());
+        for (rule, presence) in rules.iter().zip(&mut self.values) {
+            if !lacks_value(rule, sight) {
+                if is_new || presence.missing > 0 {
+                    presence.note_present(rules);
+                }
+                continue;
+            }
+            presence.missing = presence.missing.saturating_add(is_new.into());
+            if losses.expecting_rules >> rule.position & 1 == 1 && presence.is_regular() {
+                verdicts.set(rule.position, Verdict::Unknown);
+            }
+        }
+    }
+
+    /// Corrects the verdicts on an empty window.
+    fn see_silence(&mut self, sight: &Sight<'_>, losses: &LossMark, verdicts: &mut Verdicts) {
+        let Sight { rules, window, .. } = *sight;
+        for presence in &mut self.values {
+            presence.missing = 0;
+        }
+        let (from_ms, step_ms) = (window.start(), window.end().saturating_sub(window.start()));
+        let is_first = self.silence.is_none();
+        let silence = self.silence.get_or_insert(Silence {
+            from_ms,
+            lost_to_ms: from_ms,
+            is_lost: false,
+            is_unattributed: false,
+        });
+        let start_ms = rules.shown(window).start();
+        let before_ms = step_ms.saturating_add(rules.source.max_out_of_orderness_ms + SLACK_MS);
+        let onset = start_ms.saturating_sub(before_ms)..window.end().saturating_add(SLACK_MS);
+        let is_own = losses.groups.get(sight.group) >= Some(&start_ms);
+        let was_unattributed = silence.is_lost && silence.is_unattributed;
+        let is_unattributed = losses.unattributed.iter().any(|(from_ms, to_ms)| {
+            *to_ms >= start_ms && (was_unattributed || is_first && onset.contains(from_ms))
+        });
+        if is_own || is_unattributed {
+            (silence.lost_to_ms, silence.is_lost, silence.is_unattributed) =
+                (window.end(), true, !is_own);
+        } else {
+            // A source that has restarted knows of a lasting loss only from the next record on.
+            silence.is_lost &= silence.lost_ms() > step_ms
+                && from_ms < silence.lost_to_ms.saturating_add(BLIND_MS);
+        }
+        let may_fire =
+            silence.is_unattributed || !rules.has_blind_alert || step_ms > SUPPRESSED_STEP_MS_MAX;
+        for rule in rules.iter().filter(|_| silence.is_lost) {
+            let holds = verdicts.get(rule.position) == Verdict::Holds;
+            if !(holds && (may_fire || rule.fires_without_data())) {
+                verdicts.set(rule.position, Verdict::Unknown);
+            }
+        }
+    }
+
+    /// Keeps the counts of the rules that still read the same columns.
+    pub(super) fn change_rules(&mut self, rules: &Rules, later: &Rules) {
+        if self.values.is_empty() {
+            return;
+        }
+        let kept = later.iter().map(|rule| {
+            let mut known = rules.iter().zip(&self.values);
+            let same = known.find(|(it, _)| rules.columns_of(it) == later.columns_of(rule));
+            same.map(|(_, presence)| *presence).unwrap_or_default()
+        });
+        self.values = kept.collect();
+    }
+
+    pub(super) fn heap_bytes(&self) -> usize {
+        self.values.len() * size_of::<Presence>()
+    }
+
+    /// ```text
+    /// is silent u8, and then: from signed, lost to signed, is lost u8, is unattributed u8
+    /// | rules: count, each: present, gaps, missing unsigned
+    /// ```
+    pub fn save(&self, out: &mut Vec<u8>) {
+        put_bool(out, self.silence.is_some());
+        if let Some(it) = self.silence {
+            put_signed(out, it.from_ms);
+            put_signed(out, it.lost_to_ms);
+            put_bool(out, it.is_lost);
+            put_bool(out, it.is_unattributed);
+        }
+        put_unsigned(out, self.values.len() as u64);
+        for count in self
+            .values
+            .iter()
+            .flat_map(|it| [it.present, it.gaps, it.missing])
+        {
+            put_unsigned(out, count.into());
+        }
+    }
+
+    pub fn restore(reader: &mut Reader<'_>) -> Result<Visibility, CodecError> {
+        let (mut silence, mut values) = (None, Vec::new());
+        if reader.bool()? {
+            silence = Some(Silence {
+                from_ms: reader.signed()?,
+                lost_to_ms: reader.signed()?,
+                is_lost: reader.bool()?,
+                is_unattributed: reader.bool()?,
+            });
+        }
+        for _ in 0..reader.count()? {
+            values.push(Presence {
+                present: reader.unsigned32()?,
+                gaps: reader.unsigned32()?,
+                missing: reader.unsigned32()?,
+            });
+        }
+        Ok(Visibility { silence, values })
+    }
+}
+
+impl Judge {
+    /// Adds the group to the coverage of each rule. `stalled_ms` is that of its timing.
+    pub(crate) fn add_coverage(
+        &self,
+        rules: &Rules,
+        group: &[u8],
+        stalled_ms: i64,
+        to: &mut Vec<Coverage>,
+    ) {
+        to.resize_with(rules.rules.len(), Coverage::default);
+        let Visibility { silence, values } = &self.visibility;
+        let windows = blind_windows(rules);
+        let blind_ms = windows.saturating_mul(rules.windows.step_ms(0).unwrap_or(BLIND_MS));
+        let unattributed = silence.filter(|it| it.is_lost && it.is_unattributed);
+        for (rule, (presence, coverage)) in values.iter().zip(to).enumerate() {
+            coverage.present += u64::from(presence.present);
+            coverage.gaps += u64::from(presence.gaps);
+            // A window or two show no pattern, but an alert that is kept needs an explanation.
+            let is_known = i64::from(presence.present) >= BLIND_WINDOWS || self.is_active(rule);
+            let groups = match i64::from(presence.missing) >= windows {
+                true if presence.is_regular() && is_known => &mut coverage.vanished,
+                true if presence.present == 0 => &mut coverage.absent,
+                _ if unattributed.map(Silence::lost_ms) >= Some(blind_ms) => {
+                    &mut coverage.unattributed
+                }
+                _ if stalled_ms >= blind_ms => &mut coverage.stalled,
+                _ => continue,
+            };
+            groups.count += 1;
+            if groups.named.len() < NAMED_MAX {
+                groups.named.push(rules.source.group_key(group));
+            }
+        }
+    }
+}
+
+fn lacks_value(rule: &Rule, sight: &Sight<'_>) -> bool {
+    sight.of(rule).row.is_some_and(|row| {
+        let is_null = |slot: &usize| matches!(row.field(*slot), Field::Value(Value::Null));
+        rule.expected_slots.iter().any(is_null) && rule.is_undecided(row)
+    })
+}
+
+impl Coverage {
+    pub fn add(&mut self, other: &Coverage) {
+        self.present += other.present;
+        self.gaps += other.gaps;
+        for (own, other) in [
+            (&mut self.vanished, &other.vanished),
+            (&mut self.absent, &other.absent),
+            (&mut self.stalled, &other.stalled),
+            (&mut self.unattributed, &other.unattributed),
+        ] {
+            own.count += other.count;
+            own.named.extend_from_slice(&other.named);
+            own.named.truncate(NAMED_MAX);
+        }
+    }
+
+    pub fn has_values(&self) -> bool {
+        self.present > 0
+    }
+
+    /// True if the values come and go, so that a missing one is no fault.
+    pub fn is_optional(&self) -> bool {
+        self.gaps * PRESENT_PER_GAP > self.present
+    }
+
+    /// The number of groups that have lost their values, and the first ones. Unless any group
+    /// `had_values`, it is those that never had one.
+    pub fn without_values(&self, had_values: bool) -> (usize, &[String]) {
+        let groups = if had_values {
+            &self.vanished
+        } else {
+            &self.absent
+        };
+        (groups.count, &groups.named)
+    }
+
+    /// The same for the groups whose records only revise earlier windows.
+    pub fn stalled(&self) -> (usize, &[String]) {
+        (self.stalled.count, &self.stalled.named)
+    }
+
+    /// The same for the groups that fell silent when unattributed losses began.
+    pub fn without_results(&self) -> (usize, &[String]) {
+        (self.unattributed.count, &self.unattributed.named)
+    }
+}

@@ -1,0 +1,178 @@
+//! Traces the columns of results back to the fields of records, and lost records on to results.
+
+use std::collections::BTreeSet;
+
+use super::{Aggregate, EventTime, Plan, ResultSource};
+use crate::formats::decode::path_text;
+use crate::query::expression::{Arithmetic, Expression, Node};
+use crate::query::logical::WINDOW_COLUMNS;
+use crate::windowing::incomplete::Incomplete;
+
+/// The functions with which a query says that a value may be NULL.
+const CONDITIONAL_CALLS: [&str; 3] = ["IF(", "TRY_", "HISTOGRAM_"];
+/// Losses are marked in multiples of this, so that a job without windows has few ranges.
+const MARKED_MS_MIN: i64 = 1_000;
+/// How far a lost record is taken to affect later windows. It is Prometheus' lookback delta.
+const AFTER_MS_MAX: i64 = 300_000;
+
+impl Expression {
+    /// The slots of the fields that it reads.
+    pub(crate) fn slots(&self) -> Vec<usize> {
+        slots_of(&self.node)
+    }
+
+    /// True if it is written to be NULL for some rows, as by FILTER or CASE.
+    pub(crate) fn is_conditional(&self) -> bool {
+        let text = self.text().to_uppercase();
+        let mut found = CONDITIONAL_CALLS.iter().any(|call| text.contains(call));
+        self.node
+            .visit(&mut |node| found |= matches!(node, Node::Case { .. }));
+        found
+    }
+
+    /// The slots of the fields in its divisors. Over results, a divisor of 0 gives NULL.
+    pub(crate) fn divisor_slots(&self) -> Vec<usize> {
+        let mut slots = Vec::new();
+        self.node.visit(&mut |node| {
+            if let Node::Arithmetic(Arithmetic::Divide, _, by) = node {
+                slots.extend(slots_of(by));
+            }
+        });
+        slots
+    }
+}
+
+fn slots_of(root: &Node) -> Vec<usize> {
+    let mut slots = Vec::new();
+    root.visit(&mut |node| {
+        if let Node::Field { slot, .. } = node {
+            slots.push(*slot);
+        }
+    });
+    slots
+}
+
+/// What some columns of the results are computed from.
+#[derive(Default)]
+struct Lineage<'p> {
+    aggregates: Vec<&'p Aggregate>,
+    /// Those over the aggregates.
+    expressions: Vec<&'p Expression>,
+}
+
+fn arguments(aggregate: &Aggregate) -> impl Iterator<Item = &Expression> {
+    aggregate.argument.iter().chain(&aggregate.by)
+}
+
+impl Plan {
+    /// The slot of the first result column in the expressions over results.
+    fn first_column_slot(&self) -> usize {
+        WINDOW_COLUMNS.len() + self.group_by.len()
+    }
+
+    fn lineage(&self, mut slots: Vec<usize>) -> Lineage<'_> {
+        let (columns, mut seen) = (&self.results.columns, BTreeSet::new());
+        let shown = columns
+            .iter()
+            .filter(|it| matches!(it.source, ResultSource::Aggregate(_)));
+        let (shown, mut lineage) = (shown.count(), Lineage::default());
+        while let Some(slot) = slots.pop() {
+            let at = slot.checked_sub(self.first_column_slot());
+            let Some(at) = at.filter(|at| seen.insert(*at)) else {
+                continue;
+            };
+            match columns.get(at).map(|it| &it.source) {
+                Some(ResultSource::Expression(expression)) => {
+                    lineage.expressions.push(expression);
+                    slots.extend(expression.slots());
+                }
+                Some(ResultSource::Aggregate(at)) => {
+                    lineage.aggregates.extend(self.aggregates.get(*at))
+                }
+                None => lineage
+                    .aggregates
+                    .extend(self.aggregates.get(shown + at - columns.len())),
+            }
+        }
+        lineage
+    }
+
+    /// True if the column in this slot is NULL only if the group's records give no value.
+    pub(crate) fn is_unconditional(&self, slot: usize) -> bool {
+        let Lineage {
+            aggregates,
+            expressions,
+        } = self.lineage(vec![slot]);
+        // The expressions of a view are over other rows than its results.
+        let is_traced =
+            !aggregates.is_empty() && (expressions.is_empty() || !self.is_series_view());
+        // A sum or a rate is 0 while its group is idle.
+        let divisors = self.lineage(
+            expressions
+                .iter()
+                .flat_map(|it| it.divisor_slots())
+                .collect(),
+        );
+        let may_be_zero = |it: &&Aggregate| it.argument.is_some() && !it.function.picks();
+        if divisors.aggregates.iter().any(may_be_zero) {
+            return false;
+        }
+        let mut all = aggregates
+            .into_iter()
+            .flat_map(arguments)
+            .chain(expressions);
+        is_traced && !all.any(Expression::is_conditional)
+    }
+
+    /// The fields of the source on which these result columns depend. `None` unless the job is a
+    /// single aggregation.
+    pub fn fields_for(&self, columns: &BTreeSet<String>) -> Option<BTreeSet<String>> {
+        self.tree
+            .as_ref()
+            .filter(|it| it.nodes.len() == 1 && it.scans.len() == 1)?;
+        let folding = self.folding(0)?;
+        let numbered = (self.first_column_slot()..).zip(&self.results.columns);
+        let wanted = numbered.filter(|(_, it)| columns.contains(&it.name));
+        let of_having = self.results.having.iter().flat_map(Expression::slots);
+        let lineage = self.lineage(wanted.map(|(slot, _)| slot).chain(of_having).collect());
+        let time = match folding.event_time {
+            EventTime::Field { expression, .. } => Some(expression),
+            _ => None,
+        };
+        let groups = folding.group_by.iter().map(|it| &it.expression);
+        let all = lineage.aggregates.into_iter().flat_map(arguments);
+        let slots = all
+            .chain(groups)
+            .chain(folding.filter)
+            .chain(time)
+            .flat_map(Expression::slots);
+        Some(
+            slots
+                .map(|slot| path_text(folding.decoder.projection().path(slot)))
+                .collect(),
+        )
+    }
+
+    /// The spans of the windows that would have had records of these event times.
+    pub fn affected_windows(&self, lost: &Incomplete) -> Incomplete {
+        let windows = self.tree.as_ref().and_then(|it| it.outermost_windows());
+        let windows = windows.unwrap_or(&self.window);
+        let round = |time: i64| time - time.rem_euclid(MARKED_MS_MIN);
+        // A reading also counts towards the next one, and a record keeps its group's zeros going.
+        let look_back_ms = self.tree.as_ref().map_or(0, |it| it.look_back_ms());
+        let after_ms = look_back_ms
+            .max(self.forget_after_ms.unwrap_or(0))
+            .min(AFTER_MS_MAX);
+        lost.map(|range| {
+            let from = windows
+                .pane_at(range.from)
+                .map_or(range.from, |it| it.first.start());
+            let to = range.to + after_ms;
+            let to = windows.pane_at(to - 1).map_or(to, |it| it.last.end());
+            (
+                round(from.max(i64::MIN / 2)),
+                round(to.saturating_add(MARKED_MS_MIN - 1)),
+            )
+        })
+    }
+}

@@ -1,0 +1,305 @@
+//! Tracks the groups whose records arrive but give no row: late, unreadable or ahead of the clock.
+//!
+//! The runtime publishes them before each flush, and the jobs downstream inherit them with this
+//! job's time. So rules know of a loss before they evaluate the window that it has left empty. They
+//! store what they know in their batches; nothing here needs to survive a restart.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::Combiner;
+use crate::compiled::job::Job;
+use crate::compiled::plan::Plan;
+use crate::windowing::incomplete::Loss;
+use crate::windowing::partial::{LossMark, Partial, PartialBatch, decode_partial};
+
+/// The losses of further or larger groups count as unattributed.
+const GROUPS_MAX: usize = 1_000;
+const GROUP_BYTES_MAX: usize = 512;
+const UNATTRIBUTED_MAX: usize = 16;
+/// A group is blind once it has lost every record for so long, and so many.
+const BLIND_MS: i64 = 30_000;
+const BLIND_RECORDS: u64 = 5;
+/// A streak ends after this time and two windows without a loss.
+const STREAK_GAP_MS: i64 = 300_000;
+/// Rows that wait longer than this for the clock count as lost.
+const AHEAD_MS_MAX: i64 = 300_000;
+/// The time by which flushes and status reports lag behind the records.
+const SLACK_MS: i64 = 2_000;
+
+/// A group as the jobs downstream get it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LostGroup {
+    /// A JSON object. `None` for the records whose group is unknown.
+    columns: Option<String>,
+    /// The job's event time at the first loss and at the last.
+    from_ms: i64,
+    to_ms: i64,
+}
+
+/// A group that has lost every record for a while.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct BlindGroup {
+    /// A JSON object.
+    pub columns: String,
+    pub late: u64,
+    /// These include the records that are too far ahead.
+    pub unreadable: u64,
+}
+
+#[derive(Debug)]
+struct Streak {
+    group: LostGroup,
+    /// The counts since the group's last row.
+    late: u64,
+    unreadable: u64,
+    /// The broker's clock at the first of those losses, and at the last.
+    first_at_ms: i64,
+    last_at_ms: i64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct LostGroups {
+    /// The clock when tracking began. `None` turns it off.
+    since_ms: Option<i64>,
+    by_group: BTreeMap<Vec<u8>, Streak>,
+    unattributed: Option<Streak>,
+    /// By input.
+    inherited: BTreeMap<usize, Vec<LostGroup>>,
+    /// For rules.
+    pub mark: Option<LossMark>,
+}
+
+/// One record that gives no row.
+#[derive(Clone, Copy)]
+pub(super) struct Lost<'g> {
+    /// `None` for a row that waits for the clock, but not for long.
+    pub cause: Option<Loss>,
+    /// With the source partition.
+    pub group: Option<(i32, &'g [u8])>,
+    /// The newest event time of the job.
+    pub time_ms: i64,
+    pub now_ms: i64,
+}
+
+impl Streak {
+    fn records(&self) -> u64 {
+        self.late + self.unreadable
+    }
+
+    fn add(&mut self, lost: Lost<'_>, step_ms: i64) {
+        if self.records() == 0 {
+            self.first_at_ms = lost.now_ms;
+        }
+        self.last_at_ms = lost.now_ms;
+        match lost.cause {
+            Some(Loss::Late) => self.late += 1,
+            Some(_) => self.unreadable += 1,
+            None => {}
+        }
+        // If all records are lost, event time stands still, and the clock ends the windows.
+        let is_live = lost.now_ms - self.first_at_ms >= SLACK_MS
+            || lost.now_ms.saturating_sub(lost.time_ms) <= step_ms.saturating_mul(2) + SLACK_MS;
+        let clock_ms = if is_live { lost.now_ms } else { i64::MIN };
+        self.group.to_ms = self.group.to_ms.max(lost.time_ms).max(clock_ms);
+    }
+}
+
+impl<J: Job> Combiner<J> {
+    /// Begins to track lost groups. Rules then write batches that need `metadata.version` 33.
+    pub fn track_losses(&mut self, now_ms: i64) {
+        match self.job.rules() {
+            Some(_) => _ = self.lost.mark.get_or_insert_default(),
+            None => _ = self.lost.since_ms.get_or_insert(now_ms),
+        }
+    }
+
+    /// Notes that merge has just lost records.
+    pub fn note_lost_in_merge(&mut self, now_ms: i64) {
+        let (cause, time_ms) = (Some(Loss::Unreadable), self.newest_of_all_ms());
+        self.note_lost(Lost {
+            cause,
+            group: None,
+            time_ms,
+            now_ms,
+        });
+    }
+
+    /// The job's own lost groups, and then the inherited ones.
+    pub fn lost_groups(&self) -> Vec<&LostGroup> {
+        let own = self
+            .lost
+            .unattributed
+            .iter()
+            .chain(self.lost.by_group.values());
+        let all = own
+            .map(|it| &it.group)
+            .chain(self.lost.inherited.values().flatten());
+        all.take(2 * GROUPS_MAX).collect()
+    }
+
+    /// `None` while none is known, but a group from before the job's start may still be blind.
+    pub fn blind_groups(&self, now_ms: i64) -> Option<Vec<BlindGroup>> {
+        let streaks = || self.lost.by_group.values().filter(|it| it.records() > 0);
+        let is_blind = |it: &&Streak| {
+            it.records() >= BLIND_RECORDS && it.last_at_ms - it.first_at_ms >= BLIND_MS
+        };
+        let blind = Vec::from_iter(streaks().filter(is_blind).map(|it| BlindGroup {
+            columns: it.group.columns.clone().unwrap_or_default(),
+            late: it.late,
+            unreadable: it.unreadable,
+        }));
+        let needed_ms = streaks().next().map_or(BLIND_MS, |_| STREAK_GAP_MS);
+        let is_known = self.lost.since_ms.is_none_or(|it| now_ms - it >= needed_ms);
+        (is_known || !blind.is_empty()).then_some(blind)
+    }
+
+    fn newest_of_all_ms(&self) -> i64 {
+        self.sources
+            .values()
+            .map(|it| it.newest_ms)
+            .fold(self.watermark, i64::max)
+    }
+
+    fn step_ms(&self) -> i64 {
+        let windows = self.job.tree().and_then(|it| it.outermost_windows());
+        windows.and_then(|it| it.step_ms(0)).unwrap_or(0)
+    }
+
+    pub(super) fn note_lost(&mut self, lost: Lost<'_>) {
+        let Some(since_ms) = self.lost.since_ms else {
+            return;
+        };
+        let step_ms = self.step_ms();
+        let LostGroups {
+            by_group,
+            unattributed,
+            ..
+        } = &mut self.lost;
+        // A loss that was there when tracking began has no known beginning.
+        let from_ms = if lost.now_ms - since_ms > SLACK_MS {
+            self.watermark
+        } else {
+            i64::MIN
+        };
+        let new = |columns| Streak {
+            group: LostGroup {
+                columns,
+                from_ms,
+                to_ms: i64::MIN,
+            },
+            late: 0,
+            unreadable: 0,
+            first_at_ms: lost.now_ms,
+            last_at_ms: lost.now_ms,
+        };
+        if let Some((source, group)) = lost.group
+            && by_group.len() < GROUPS_MAX
+            && group.len() <= GROUP_BYTES_MAX
+            && !by_group.contains_key(group)
+            && let Some(columns) = self.job.group_columns(source, group)
+        {
+            by_group.insert(group.to_vec(), new(Some(columns)));
+        }
+        if let Some(streak) = lost.group.and_then(|(_, group)| by_group.get_mut(group)) {
+            streak.add(lost, step_ms);
+        } else if lost.cause.is_some() {
+            // No row ends this streak, and an earlier stray record must not hide its beginning.
+            unattributed
+                .take_if(|it| lost.now_ms - it.last_at_ms > BLIND_MS.saturating_add(step_ms));
+            unattributed
+                .get_or_insert_with(|| new(None))
+                .add(lost, step_ms);
+        }
+    }
+
+    /// Ends the streaks of the groups that have rows in a flush.
+    pub(super) fn note_flushed_rows(&mut self, batches: &[PartialBatch], now_ms: i64) {
+        if self.lost.since_ms.is_none() {
+            return;
+        }
+        let expired_ms = now_ms.saturating_sub(self.step_ms().saturating_mul(2)) - STREAK_GAP_MS;
+        self.lost
+            .by_group
+            .retain(|_, it| it.last_at_ms > expired_ms);
+        self.lost
+            .unattributed
+            .take_if(|it| it.last_at_ms <= expired_ms);
+        let is_ahead = self.floor.is_some() && self.newest_of_all_ms() > now_ms;
+        if self.lost.by_group.is_empty() && !is_ahead {
+            return;
+        }
+        for record in batches.iter().flat_map(|it| it.records.iter().skip(1)) {
+            let Ok(Partial::Rows(rows)) = decode_partial(record) else {
+                continue;
+            };
+            for row in rows.iter().map_while(Result::ok) {
+                let ahead_ms = row.pane.start().saturating_sub(now_ms);
+                if is_ahead && ahead_ms > 0 {
+                    let is_capped = self.job.caps_watermark_at_clock();
+                    let waits = is_capped && ahead_ms > AHEAD_MS_MAX;
+                    let (cause, group) = (waits.then_some(Loss::Unreadable), Some((0, row.group)));
+                    // Without the cap, rules evaluate the skipped windows too early.
+                    let time_ms = if is_capped { now_ms } else { row.pane.start() };
+                    self.note_lost(Lost {
+                        cause,
+                        group,
+                        time_ms,
+                        now_ms,
+                    });
+                    if waits {
+                        continue;
+                    }
+                }
+                if let Some(streak) = self.lost.by_group.get_mut(row.group) {
+                    (streak.late, streak.unreadable) = (0, 0);
+                    // Losses within the row's own pane have left no window empty.
+                    let LostGroup { from_ms, to_ms, .. } = streak.group;
+                    let from_ms = from_ms.saturating_add(self.job.max_out_of_orderness_ms() + 1);
+                    if ahead_ms <= 0 && row.pane.start() <= from_ms && to_ms < row.pane.end() {
+                        self.lost.by_group.remove(row.group);
+                    }
+                }
+            }
+        }
+    }
+}
+
+impl Combiner<Plan> {
+    /// Takes the [`Combiner::lost_groups`] of the job that writes an input.
+    pub fn inherit_lost_groups(&mut self, input: usize, groups: Vec<LostGroup>) {
+        let Some(mark) = &mut self.lost.mark else {
+            self.lost.inherited.insert(input, groups);
+            return;
+        };
+        mark.groups.clear();
+        mark.unattributed.clear();
+        let has_all = |columns: &&str| {
+            let object = serde_json::from_str::<serde_json::Map<_, _>>(columns);
+            object.is_ok_and(|it| {
+                self.job
+                    .group_by
+                    .iter()
+                    .all(|own| it.contains_key(&own.name))
+            })
+        };
+        for lost in groups {
+            let columns = lost.columns.as_deref().filter(has_all);
+            if let Some(group) = columns.and_then(|it| self.job.group_of_columns(it)) {
+                let to_ms = mark.groups.entry(group).or_insert(lost.to_ms);
+                *to_ms = lost.to_ms.max(*to_ms);
+            } else if mark.unattributed.len() < UNATTRIBUTED_MAX {
+                mark.unattributed.push((lost.from_ms, lost.to_ms));
+            }
+        }
+    }
+
+    /// For rules: takes a bit for each rule whose columns are expected to have values.
+    pub fn expect_values(&mut self, rules: u64) {
+        if let Some(mark) = &mut self.lost.mark {
+            mark.expecting_rules = rules;
+        }
+    }
+}

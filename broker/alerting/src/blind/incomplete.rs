@@ -1,0 +1,95 @@
+//! Decides when a rule raises `ResultsIncomplete`: one of its jobs drops late records, though
+//! not so many that the rule is blind.
+
+use std::sync::Arc;
+
+use serde_json::json;
+use streamgauge_aggregator::alert::rule_title;
+use streamgauge_aggregator::declaration::Declaration;
+use streamgauge_jobs::status::{JobSummary, LateShare};
+
+use super::{Cause, Fault, RULE, SEE, fired, is_news, resolved};
+use crate::alert::Change;
+
+const NAME: &str = "ResultsIncomplete";
+const EXPR: &str = "late_records > 0";
+/// With a declared bound, the alert fires at one late record in so many, and resolves at half that.
+const RECORDS_PER_LATE: u64 = 100;
+
+/// True if a change is of this alert, and not of a rule that has the same name.
+pub(super) fn is_its(change: &Change) -> bool {
+    change.alert == NAME && change.expr == EXPR
+}
+
+/// The changes to write. `faults` are those of the topic's rules.
+pub(super) fn decide(
+    declaration: &Declaration,
+    chain: &[&JobSummary],
+    faults: &[Fault],
+    mut firing: Vec<&Arc<Change>>,
+    now_ms: i64,
+) -> Vec<Change> {
+    let mut changes = Vec::new();
+    for rule in declaration.rules.iter().filter(|_| declaration.blind_alert) {
+        let title = rule_title(declaration, rule);
+        let mut labels = super::labels(declaration, rule);
+        // Rules of one name may differ only in their severity.
+        labels.extend([
+            ("severity".to_owned(), "info".to_owned()),
+            (RULE.to_owned(), title.clone()),
+        ]);
+        let before = firing.extract_if(.., |it| it.labels == labels).next();
+        if faults.iter().any(|it| it.title == title) {
+            continue;
+        }
+        let Some((job, share)) = lossy_job(chain, before.is_some()) else {
+            let summary = format!("Rule {title} reads complete results again");
+            changes.extend(before.map(|it| resolved(it, summary, "no recent losses", now_ms)));
+            continue;
+        };
+        let (late, records) = (share.late, share.records);
+        let values = vec![("late_records", json!(late)), ("records", json!(records))];
+        let cause = Cause {
+            job,
+            expr: EXPR,
+            reason: String::new(),
+            values,
+        };
+        let summary = format!(
+            "Rule {title} reads incomplete results: job {job} drops late records (at least {late} \
+             of {records} within an hour){SEE}{job}"
+        );
+        let mut change = Change {
+            alert: NAME.to_owned(),
+            labels,
+            annotations: [("summary".to_owned(), summary)].into(),
+            group: [(RULE.to_owned(), title)].into(),
+            ..fired(declaration, rule, &cause, now_ms)
+        };
+        if let Some(before) = before {
+            (change.since, change.fired_at) = (before.since, before.fired_at);
+        }
+        if before.is_none_or(|before| is_news(before, &change)) {
+            changes.push(change);
+        }
+    }
+    let summary = || "The rule's results are no longer reported as incomplete".to_owned();
+    changes.extend(
+        firing
+            .into_iter()
+            .map(|it| resolved(it, summary(), super::WITHDRAWN, now_ms)),
+    );
+    changes
+}
+
+fn lossy_job<'j>(chain: &[&'j JobSummary], is_firing: bool) -> Option<(&'j str, LateShare)> {
+    chain.iter().rev().find_map(|job| {
+        let progress = job.progress.as_ref()?;
+        let share = progress.recently_late?;
+        let records_max = share
+            .late
+            .saturating_mul(RECORDS_PER_LATE << u8::from(is_firing));
+        (!progress.tolerates_late_records || share.records <= records_max)
+            .then_some((&*job.topic, share))
+    })
+}

@@ -1,0 +1,46 @@
+//! Finds the windows of a topic that may differ from its query, through all jobs that lead to it.
+
+use std::collections::BTreeMap;
+
+use streamgauge_aggregator::incomplete::{Incomplete, Loss};
+
+use super::Results;
+
+impl Results {
+    /// Empty for a topic that no job makes.
+    pub fn incomplete(&self, topic: &str, now_ms: i64) -> Incomplete {
+        self.incomplete_among(topic, now_ms, &mut BTreeMap::new())
+            .unwrap_or_default()
+    }
+
+    /// Each topic is visited once, however many jobs read it.
+    fn incomplete_among(
+        &self,
+        topic: &str,
+        now_ms: i64,
+        visited: &mut BTreeMap<String, Incomplete>,
+    ) -> Option<Incomplete> {
+        if let Some(known) = visited.get(topic) {
+            return Some(known.clone());
+        }
+        let compiled = self.compiled(topic).ok()?;
+        let (derived, plan) = (&compiled.derived, compiled.plan()?);
+        let mut windows = self.cluster.job_gaps(derived.topic_id).incomplete();
+        for version in derived
+            .versions
+            .all()
+            .iter()
+            .filter(|it| it.is_replacing_results())
+        {
+            windows.add(Loss::Reset, version.times().start.max(0), now_ms);
+        }
+        visited.insert(topic.to_owned(), Incomplete::default());
+        for source in plan.source_topics() {
+            if let Some(inherited) = self.incomplete_among(source, now_ms, visited) {
+                windows.add_all(&plan.affected_windows(&inherited));
+            }
+        }
+        visited.insert(topic.to_owned(), windows.clone());
+        Some(windows)
+    }
+}
