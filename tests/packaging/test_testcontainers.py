@@ -42,7 +42,7 @@ BROKER_ID = {"KAFKA_BROKER_ID": "1"}
 SWAPPED = "PLAINTEXT://0.0.0.0:9093,BROKER://0.0.0.0:9092,CONTROLLER://0.0.0.0:9094"
 CONFLUENT_ENV = BROKER_ID | {"KAFKA_LISTENERS": SWAPPED}
 
-host_ports = itertools.count(32768)
+host_ports = itertools.count(22768)
 
 
 class Testcontainers(ContainerTest):
