@@ -21,6 +21,9 @@ pub enum Loss {
     Missed,
     /// A reset has not replaced all results of the earlier versions.
     Reset,
+    /// State, such as a counter's previous reading, links the window to one that lacks records.
+    /// Readers derive this cause; it is never stored.
+    Indirect,
 }
 
 impl Loss {
@@ -33,6 +36,7 @@ impl Loss {
             Loss::Unreadable => "lack unreadable records",
             Loss::Missed => "lack records that were deleted unread",
             Loss::Reset => "may include those from before a reset",
+            Loss::Indirect => "may depend on records that earlier ones lack",
         }
     }
 }

@@ -40,6 +40,7 @@ impl Results {
                 windows.add_all(&plan.affected_windows(&inherited));
             }
         }
+        windows.add_all(&plan.dependent_windows(&windows));
         visited.insert(topic.to_owned(), windows.clone());
         Some(windows)
     }

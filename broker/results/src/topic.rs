@@ -17,9 +17,6 @@ use super::ResultsError;
 /// The most results of a partition that are searched for revisions after the end of a stretch of
 /// time.
 const REVISIONS_MAX: i64 = 100_000;
-/// The same for all partitions together, if results may follow at any later time: those of a
-/// reset, or those of a slower task.
-const RECOMPUTED_MAX: i64 = 1_000_000;
 
 /// See the file's head.
 #[derive(Debug)]
@@ -189,10 +186,17 @@ impl ResultTopic {
             .collect()
     }
 
-    /// True if the result of a window may be replaced after any number of later ones.
     pub(super) fn has_distant_revisions(&self) -> bool {
-        let is_recomputed = self.derived.versions.has_recomputed && !self.plan.is_series_view();
-        !self.is_table() && (self.plan.revises_closed_windows() || is_recomputed)
+        !self.is_table() && self.is_unordered()
+    }
+
+    /// True if a result may follow any number of later ones: as a revision, after a reset, or from
+    /// a slower task.
+    fn is_unordered(&self) -> bool {
+        let versions = &self.derived.versions;
+        let is_shared = versions.had_several_writers() || self.plan.shares_derived_partitions();
+        let is_revised = self.plan.revises_closed_windows() || versions.has_recomputed;
+        is_revised || is_shared || self.plan.has_unordered_rows()
     }
 
     /// The offset at which the results end whose windows end at or before `until`, with their
@@ -202,19 +206,10 @@ impl ResultTopic {
         log: &PartitionReader,
         until: i64,
     ) -> Result<i64, LogError> {
-        if self.has_distant_revisions() {
+        if self.is_unordered() {
             return log.offset_at(i64::MAX).await;
         }
         let first_later = log.offset_at(until).await?;
-        // A task may be any length of time behind the others that write to its partition.
-        let versions = &self.derived.versions;
-        let is_shared = versions.had_several_writers() || self.plan.shares_derived_partitions();
-        if versions.has_recomputed || is_shared || self.plan.has_unordered_rows() {
-            let end = log.offset_at(i64::MAX).await?;
-            return Ok(end.min(
-                first_later.saturating_add(RECOMPUTED_MAX / i64::from(self.derived.partitions)),
-            ));
-        }
         let disorder_ms = self.plan.result_disorder_ms(0);
         let last_revision = log.offset_at(until.saturating_add(disorder_ms)).await?;
         Ok(last_revision.min(first_later.saturating_add(REVISIONS_MAX)))

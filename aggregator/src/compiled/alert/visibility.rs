@@ -32,7 +32,7 @@ const NAMED_MAX: usize = 10;
 pub(crate) struct Visibility {
     /// Set since the group's last window with records.
     silence: Option<Silence>,
-    /// One for each rule.
+    /// The presence of each rule's value.
     values: Vec<Presence>,
 }
 
@@ -57,7 +57,7 @@ struct Presence {
     missing: u32,
 }
 
-/// What one rule sees of some groups.
+/// The groups that one rule can evaluate, and those for which it is blind.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Coverage {
     present: u64,

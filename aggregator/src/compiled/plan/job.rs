@@ -205,6 +205,8 @@ impl Job for Plan {
             }
             is_named.then_some(group)
         });
+        // The record's bad values were counted when it was read.
+        row.bad_values.take();
         (time.ok(), group)
     }
 

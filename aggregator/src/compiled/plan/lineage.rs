@@ -3,17 +3,17 @@
 use std::collections::BTreeSet;
 
 use super::{Aggregate, EventTime, Plan, ResultSource};
+use crate::compiled::tree::Kind;
 use crate::formats::decode::path_text;
 use crate::query::expression::{Arithmetic, Expression, Node};
-use crate::query::logical::WINDOW_COLUMNS;
-use crate::windowing::incomplete::Incomplete;
+use crate::query::logical::{JoinBound, WINDOW_COLUMNS};
+use crate::windowing::accumulator::counter::horizon_ms;
+use crate::windowing::incomplete::{Incomplete, Loss};
 
 /// The functions with which a query says that a value may be NULL.
 const CONDITIONAL_CALLS: [&str; 3] = ["IF(", "TRY_", "HISTOGRAM_"];
 /// Losses are marked in multiples of this, so that a job without windows has few ranges.
 const MARKED_MS_MIN: i64 = 1_000;
-/// How far a lost record is taken to affect later windows. It is Prometheus' lookback delta.
-const AFTER_MS_MAX: i64 = 300_000;
 
 impl Expression {
     /// The slots of the fields that it reads.
@@ -52,11 +52,11 @@ fn slots_of(root: &Node) -> Vec<usize> {
     slots
 }
 
-/// What some columns of the results are computed from.
+/// The aggregates and expressions from which some result columns are computed.
 #[derive(Default)]
 struct Lineage<'p> {
     aggregates: Vec<&'p Aggregate>,
-    /// Those over the aggregates.
+    /// The expressions over the aggregates.
     expressions: Vec<&'p Expression>,
 }
 
@@ -153,26 +153,84 @@ impl Plan {
         )
     }
 
+    /// The later windows that state links to these ones, as a counter's previous reading does.
+    pub fn dependent_windows(&self, affected: &Incomplete) -> Incomplete {
+        let nodes = self.tree.iter().flat_map(|it| &it.nodes);
+        let reaches = nodes.filter_map(|node| match &node.kind {
+            Kind::Aggregate(it) if node.functions.iter().any(|it| it.is_counter()) => {
+                horizon_ms(it.windows.as_ref()?)
+            }
+            Kind::Over(it) => Some(it.kept_ms().unwrap_or(i64::MAX)),
+            Kind::Match(it) => Some(it.pattern.within_ms.unwrap_or(i64::MAX)),
+            Kind::FirstSeen(it) => Some(it.within_ms.unwrap_or(i64::MAX)),
+            Kind::Join(it) => match it.bound {
+                JoinBound::Interval {
+                    before_ms,
+                    after_ms,
+                } => Some(before_ms.max(after_ms)),
+                _ => None,
+            },
+            _ => None,
+        });
+        let reach_ms = reaches
+            .chain(self.forget_after_ms)
+            .fold(0, i64::saturating_add);
+        let mut dependent = Incomplete::default();
+        for range in affected
+            .ranges()
+            .iter()
+            .filter(|it| it.cause != Loss::Reset)
+        {
+            dependent.add(Loss::Indirect, range.to, range.to.saturating_add(reach_ms));
+        }
+        self.affected_windows(&dependent)
+    }
+
     /// The spans of the windows that would have had records of these event times.
     pub fn affected_windows(&self, lost: &Incomplete) -> Incomplete {
         let windows = self.tree.as_ref().and_then(|it| it.outermost_windows());
         let windows = windows.unwrap_or(&self.window);
         let round = |time: i64| time - time.rem_euclid(MARKED_MS_MIN);
-        // A reading also counts towards the next one, and a record keeps its group's zeros going.
-        let look_back_ms = self.tree.as_ref().map_or(0, |it| it.look_back_ms());
-        let after_ms = look_back_ms
-            .max(self.forget_after_ms.unwrap_or(0))
-            .min(AFTER_MS_MAX);
         lost.map(|range| {
             let from = windows
                 .pane_at(range.from)
                 .map_or(range.from, |it| it.first.start());
-            let to = range.to + after_ms;
-            let to = windows.pane_at(to - 1).map_or(to, |it| it.last.end());
+            let to = windows
+                .pane_at(range.to - 1)
+                .map_or(range.to, |it| it.last.end());
             (
                 round(from.max(i64::MIN / 2)),
                 round(to.saturating_add(MARKED_MS_MIN - 1)),
             )
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::validation::check::compile;
+
+    #[test]
+    fn a_loss_is_marked_as_far_as_state_can_carry_it() {
+        const HOUR_MS: i64 = 3_600_000;
+        let mut lost = Incomplete::default();
+        lost.add_instant(Loss::Late, 30_000);
+        for (rest, reach_ms) in [
+            ("aggregate: { n: count(*) }", None),
+            ("aggregate: { n: increase(c) }", Some(48 * HOUR_MS)),
+            (
+                "aggregate: { n: count(*) }\nempty: zero\nforget_after: 3h",
+                Some(3 * HOUR_MS),
+            ),
+        ] {
+            let head = "topic: t\nfrom: { topic: s }\ntime: record\nwindow: { tumbling: 1m }";
+            let plan = compile("t", &format!("{head}\ngroup_by: [k]\n{rest}")).unwrap();
+            let span = |it: &Incomplete| it.ranges().first().map(|it| (it.from, it.to));
+            let affected = plan.affected_windows(&lost);
+            assert_eq!(span(&affected), Some((0, 60_000)));
+            let expected = reach_ms.map(|it| (60_000, 60_000 + it));
+            assert_eq!(span(&plan.dependent_windows(&affected)), expected);
+        }
     }
 }

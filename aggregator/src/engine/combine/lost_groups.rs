@@ -72,7 +72,7 @@ pub(super) struct LostGroups {
     pub mark: Option<LossMark>,
 }
 
-/// One record that gives no row.
+/// A record that gives no row.
 #[derive(Clone, Copy)]
 pub(super) struct Lost<'g> {
     /// `None` for a row that waits for the clock, but not for long.

@@ -458,6 +458,10 @@ fn run(rigs: &mut [Rig; 2], versions: Versions, steps: Vec<Step>) {
                     rig.restart(&topics);
                     rig.catch_up(&topics, false);
                 }
+                // Only one of the jobs may have had a batch for that partition.
+                let has_crashed = rigs.iter().any(|rig| rig.has_crashed);
+                rigs.iter_mut()
+                    .for_each(|rig| rig.has_crashed = has_crashed);
             }
             Step::Restart(deleted) => {
                 deleted.into_iter().for_each(|it| topics.clean(&plan, it));

@@ -253,9 +253,12 @@ fn each_window_equals_its_query_or_is_marked_until_a_reset_repairs_it() {
                 (1..=BROKERS).for_each(|id| lives.start(id));
             }
             brokers.heal();
+            let plan = compile("sums", &declaration(query, "")).unwrap();
             let is_marked = |result: &Value| {
                 let end = read_timestamp(result["window_end"].as_str().unwrap()).unwrap();
-                !marked(&cluster).within(end - 1, end).is_empty()
+                let mut marked = marked(&cluster);
+                marked.add_all(&plan.dependent_windows(&marked));
+                !marked.within(end - 1, end).is_empty()
             };
             let unmarked = |all: &[Value]| {
                 BTreeSet::from_iter(all.iter().filter(|it| !is_marked(it)).map(Value::to_string))

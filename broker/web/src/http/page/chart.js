@@ -218,9 +218,10 @@ export function windowChart(place, { format, onZoom, onHover = (_start, _time) =
       if (bbox.left + bbox.width - from > rem() * 2.6 * devicePixelRatio)
         label(u, 'open', from + 4 * devicePixelRatio, bbox.top + bbox.height - 6 * devicePixelRatio, false);
     }
-    ctx.fillStyle = faded(colour('quiet'), 0.2);
-    for (const { from, to } of data.incomplete ?? [])
+    for (const { cause, from, to } of data.incomplete ?? []) {
+      ctx.fillStyle = faded(colour('quiet'), cause === 'indirect' ? 0.06 : 0.2);
       ctx.fillRect(px(u, from), bbox.top, Math.max(2, px(u, to) - px(u, from)), bbox.height);
+    }
     const band = data.band;
     if (band) {
       ctx.fillStyle = faded(colour(seriesToken(data.groups[band.group].slot ?? band.group)), 0.13);

@@ -78,8 +78,10 @@ export function values(node, view) {
  */
 export function caveats({ is_combined, has_having, lacks_groups, has_emptied_partition, incomplete = [] }) {
   const lost = has_emptied_partition ? ['without a partition whose results were all deleted'] : [];
-  const causes = new Set(incomplete.map(({ cause }) => (cause === 'reset' ? 'a reset' : `${cause} records`)));
+  const direct = incomplete.filter(({ cause }) => cause !== 'indirect');
+  const causes = new Set(direct.map(({ cause }) => (cause === 'reset' ? 'a reset' : `${cause} records`)));
   if (causes.size) lost.push(`incomplete because of ${[...causes].join(' and ')}`);
+  else if (incomplete.length) lost.push('may depend on records lost earlier');
   if (!lacks_groups) return has_having ? ['only groups that pass HAVING', ...lost] : lost;
   return [is_combined ? 'too many groups to add up' : 'too many groups: larger ones may be missing'];
 }
