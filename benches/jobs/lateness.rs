@@ -4,7 +4,7 @@ use streamgauge_benches::nexmark::jobs::each;
 use streamgauge_benches::server::{Server, settle};
 
 use crate::backlog::merges_at;
-use crate::events::{CLOSING_MS, mix};
+use crate::events::{CLOSING_MS, START_MS, mix};
 use crate::jobs::{POLL_INTERVAL, create};
 use crate::loads::{Input, Size};
 use crate::{Bench, topics};
@@ -35,9 +35,11 @@ pub async fn of_auto(bench: &mut Bench) {
         for (input, records_per_pane) in &INPUTS {
             let (server, name) = (bench.server(), input.topic);
             let address = server.address();
+            // A stream has one record in each so many milliseconds.
+            let span_ms = (input.size.time_ms(bench.events) - START_MS) as usize;
             create(address, name, 1, &[]).await;
             let before = server.cpu_seconds();
-            topics::fill(&[address], input, bench.events);
+            topics::fill(&[address], input, span_ms);
             let filling = server.cpu_seconds() - before;
             settle();
             let strict = run(&server, name, "0s").await;
@@ -57,7 +59,7 @@ pub async fn of_auto(bench: &mut Bench) {
             }
 
             let before = server.cpu_seconds();
-            topics::fill(&[address], input, bench.events);
+            topics::fill(&[address], input, span_ms);
             let end = 2 * (bench.events as u64 + 1);
             loop {
                 let merges = merges_at(address, "with_auto", 0).await;
