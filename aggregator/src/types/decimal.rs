@@ -111,11 +111,10 @@ impl Decimal {
             if mantissa == 0 {
                 mantissa = i128::from(digit);
             } else {
-                let shifted = 10i128
+                mantissa = 10i128
                     .checked_pow(*zeros + 1)
-                    .and_then(|power| mantissa.checked_mul(power))
+                    .and_then(|power| mantissa.checked_mul(power)?.checked_add(digit.into()))
                     .ok_or(DecimalError::OutOfRange)?;
-                mantissa = shifted + i128::from(digit);
             }
             *zeros = 0;
             if mantissa > MANTISSA_MAX {
@@ -634,6 +633,7 @@ mod tests {
             "1e-39",
             "1e99999999999999999999",
             "1e-99999999999999999999",
+            "-170141183460469231731687303715884105728",
         ] {
             assert_eq!(
                 Decimal::parse(text).unwrap_err(),
