@@ -12,7 +12,7 @@ use crate::{files, read, root};
 const MUTUAL: &str = "// These import each other.";
 
 /// The folders of the workspace's crates, from the bottom up.
-fn members() -> Vec<String> {
+pub fn members() -> Vec<String> {
     let manifest = read(&root().join("Cargo.toml"));
     let (_, list) = manifest.split_once("\nmembers = [").unwrap();
     let (list, _) = list.split_once(']').unwrap();

@@ -2,6 +2,7 @@
 //! which script runs each test.
 
 mod builds;
+mod cycles;
 mod decompression;
 mod layers;
 mod links;

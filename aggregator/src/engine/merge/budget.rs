@@ -38,15 +38,6 @@ const KEY_BYTES: usize = 512;
 /// After this much growth, the caller gets the chance to lower the limit.
 const PORTION_BYTES: usize = 8 << 20;
 
-/// A snapshot encodes a group or a key as a whole. Up to this size, its copies are not counted.
-const SMALL_BYTES_MAX: usize = 8 << 20;
-
-/// The memory to reserve for the snapshot of a group or a key of this size.
-#[inline]
-pub(super) fn reserve_for(bytes: usize) -> usize {
-    2 * bytes.saturating_sub(SMALL_BYTES_MAX)
-}
-
 /// An amount of state.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Amount {

@@ -39,27 +39,6 @@ pub(crate) struct Floor {
     senders: BTreeMap<i32, i64>,
 }
 
-/// The state that an operator keeps down to the floor. It counts towards no limit.
-#[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
-pub struct ClosedState {
-    pub(crate) bytes: usize,
-    /// The lowest floor that frees some of it.
-    pub(crate) expiry: Option<i64>,
-    /// Set if the state costs too much beyond this size, whatever the disk has.
-    pub(crate) bytes_max: Option<usize>,
-}
-
-impl ClosedState {
-    pub(crate) fn plus(self, other: ClosedState) -> ClosedState {
-        ClosedState {
-            bytes: self.bytes + other.bytes,
-            expiry: self.expiry.into_iter().chain(other.expiry).min(),
-            bytes_max: self.bytes_max.into_iter().chain(other.bytes_max).min(),
-        }
-    }
-}
-
 impl Floor {
     pub fn new() -> Floor {
         Floor {

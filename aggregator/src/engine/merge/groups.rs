@@ -17,12 +17,12 @@ use std::hint::black_box;
 use foldhash::fast::RandomState;
 use smallvec::SmallVec;
 
-use super::budget::reserve_for;
 use super::group::{GroupWindows, Shared};
 use super::index::{Hash, Index};
 use super::packed::{ALLOCATION_BYTES, Packed};
 use super::slots::Slots;
 use super::state::{StateReader, StateWriter, read_next};
+use super::usage::reserve_for;
 use crate::types::codec::{CodecError, Reader};
 use crate::windowing::window::Window;
 

@@ -79,12 +79,12 @@ mod timeline;
 mod tree;
 mod tuples;
 mod unsaved;
+mod usage;
 mod windows;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use streamgauge_protocol::batch::{BatchError, BatchHeader, BatchRecords};
 use thiserror::Error;
@@ -112,8 +112,6 @@ use budget::{Amount, Budget};
 pub use dropped::Dropped;
 use exchange::Exchange;
 pub use exchange::{ExchangeBatch, is_exchange_record};
-#[doc(hidden)]
-pub use floor::ClosedState;
 pub(crate) use floor::Floor;
 use groups::FETCHED_MAX;
 pub use lookahead::Lookahead;
@@ -126,6 +124,8 @@ use steps::{Row, Step, Steps, Undecided};
 use table_alerts::AlertsOfRow;
 use timeline::Timeline;
 use tree::{LatestOperator, TreeOperator};
+#[doc(hidden)]
+pub use usage::{ClosedState, MergeObserved};
 use windows::Windows;
 
 /// Bounds of one merger.
@@ -279,21 +279,6 @@ pub struct MergerCounters {
     /// Rows whose windows had all been closed. Combine prevents them; if there were one, its
     /// records would be in no result and in no late topic.
     pub rows_for_closed_windows: u64,
-}
-
-/// Counters that tell why a job has no results, or wrong ones. They are not in snapshots: they
-/// count from when the merger was made, and include what it has replayed.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct MergeObserved {
-    pub left_out_by_having: u64,
-    /// Lookups in tables, and those of them that found no row with the key.
-    pub lookups: u64,
-    pub lookup_misses: u64,
-    /// Values that `bad_values: null` has made NULL after a join or in a pattern.
-    pub bad_values: u64,
-    /// Evaluations of alert rules that failed.
-    pub rule_errors: u64,
 }
 
 /// The state machine that the top of this file describes.

@@ -6,9 +6,9 @@
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use super::MergeObserved;
 use super::exchange::{Item, Outbox};
 use super::store::{Backing, Cache, Cached};
+use super::usage::MergeObserved;
 use crate::compiled::alert::{BatchTimes, Coverage, Rules, Usual};
 use crate::compiled::flow::Written;
 use crate::compiled::observed::Observed;

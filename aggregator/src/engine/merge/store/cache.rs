@@ -21,9 +21,9 @@ use super::cold::{Cache, Cached, Cold, Flush, Stamp, TimerKind};
 use super::hot::{Slot, TOMBSTONE};
 use super::loaded::{Loaded, LoadedCells};
 use super::{Cell, Store};
-use crate::engine::merge::budget::reserve_for;
 use crate::engine::merge::groups::GroupId;
 use crate::engine::merge::index::Hash;
+use crate::engine::merge::usage::reserve_for;
 use crate::types::codec::{CodecError, Reader, put_bytes, put_unsigned, put_written};
 
 /// The runs have a cell with this key.

@@ -12,12 +12,11 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 
-use super::Timers;
 use crate::engine::runs::{
     Cursor, Entry, HashKey, Kind, Merged, Order, Run, RunError, RunId, RunSource, SectionId,
     Unsorted, Writer,
 };
-use crate::types::codec::{CodecError, Reader};
+use crate::types::codec::{CodecError, Reader, put_bool, put_signed};
 
 /// A write-back cache over a [`Cold`].
 pub trait Cache {
@@ -168,6 +167,43 @@ impl Backing {
         let store = self.store;
         SectionId { store, kind }
     }
+}
+
+/// The times, on the job's watermark, at which a cell is to be looked at.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Timers {
+    /// The cell has something to pass on. On a quiet stream, the clock reaches this time too.
+    pub deadline: Option<i64>,
+    /// The cell has something to drop. Only the watermark reaches this time.
+    pub expiry: Option<i64>,
+}
+
+impl Timers {
+    /// Moves the deadline to this time, unless it is earlier.
+    pub fn advance_deadline(&mut self, time: i64) {
+        self.deadline = Some(self.deadline.map_or(time, |known| known.min(time)));
+    }
+
+    pub fn encode(self, out: &mut Vec<u8>) {
+        put_time(out, self.deadline);
+        put_time(out, self.expiry);
+    }
+
+    pub fn decode(reader: &mut Reader<'_>) -> Result<Timers, CodecError> {
+        Ok(Timers {
+            deadline: read_time(reader)?,
+            expiry: read_time(reader)?,
+        })
+    }
+}
+
+pub(crate) fn put_time(out: &mut Vec<u8>, time: Option<i64>) {
+    put_bool(out, time.is_some());
+    time.into_iter().for_each(|time| put_signed(out, time));
+}
+
+pub(crate) fn read_time(reader: &mut Reader<'_>) -> Result<Option<i64>, CodecError> {
+    reader.bool()?.then(|| reader.signed()).transpose()
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -18,14 +18,15 @@ use std::fmt::Debug;
 use smallvec::SmallVec;
 
 use super::ClosedState;
-use crate::engine::merge::budget::reserve_for;
 use crate::engine::merge::groups::{FETCHED_MAX, GroupId};
 use crate::engine::merge::index::Hash;
 use crate::engine::merge::operator::{Extent, StateSize};
 use crate::engine::merge::unsaved::{Next, Unsaved};
-use crate::types::codec::{CodecError, Reader, put_bool, put_bytes, put_signed, put_unsigned};
+use crate::engine::merge::usage::reserve_for;
+use crate::types::codec::{CodecError, Reader, put_bytes, put_unsigned};
 use cache::Disk;
 pub(super) use cold::{Backing, Cache, Cached, Cold, Flush, Stamp, TimerKind};
+pub(crate) use cold::{Timers, put_time, read_time};
 use hot::{Hot, Slot, TOMBSTONE};
 
 /// See [`Store::expire_some`].
@@ -48,43 +49,6 @@ pub(super) trait Cell: Debug + Default + Send + 'static {
     fn encode(&self, out: &mut Vec<u8>);
 
     fn decode(context: &Self::Context, reader: &mut Reader<'_>) -> Result<Self, CodecError>;
-}
-
-/// The times, on the job's watermark, at which a cell is to be looked at.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Timers {
-    /// The cell has something to pass on. On a quiet stream, the clock reaches this time too.
-    pub deadline: Option<i64>,
-    /// The cell has something to drop. Only the watermark reaches this time.
-    pub expiry: Option<i64>,
-}
-
-impl Timers {
-    /// Moves the deadline to this time, unless it is earlier.
-    pub fn advance_deadline(&mut self, time: i64) {
-        self.deadline = Some(self.deadline.map_or(time, |known| known.min(time)));
-    }
-
-    pub fn encode(self, out: &mut Vec<u8>) {
-        put_time(out, self.deadline);
-        put_time(out, self.expiry);
-    }
-
-    pub fn decode(reader: &mut Reader<'_>) -> Result<Timers, CodecError> {
-        Ok(Timers {
-            deadline: read_time(reader)?,
-            expiry: read_time(reader)?,
-        })
-    }
-}
-
-pub(super) fn put_time(out: &mut Vec<u8>, time: Option<i64>) {
-    put_bool(out, time.is_some());
-    time.into_iter().for_each(|time| put_signed(out, time));
-}
-
-pub(super) fn read_time(reader: &mut Reader<'_>) -> Result<Option<i64>, CodecError> {
-    reader.bool()?.then(|| reader.signed()).transpose()
 }
 
 /// See the top of this file.

@@ -1,0 +1,48 @@
+//! The counters and sizes that an operator reports to its merger.
+
+use serde::{Deserialize, Serialize};
+
+/// A snapshot encodes a group or a key as a whole. Up to this size, its copies are not counted.
+const SMALL_BYTES_MAX: usize = 8 << 20;
+
+/// Counters that tell why a job has no results, or wrong ones. They are not in snapshots: they
+/// count from when the merger was made, and include what it has replayed.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MergeObserved {
+    pub left_out_by_having: u64,
+    /// Lookups in tables, and those of them that found no row with the key.
+    pub lookups: u64,
+    pub lookup_misses: u64,
+    /// Values that `bad_values: null` has made NULL after a join or in a pattern.
+    pub bad_values: u64,
+    /// Evaluations of alert rules that failed.
+    pub rule_errors: u64,
+}
+
+/// The state that an operator keeps down to the floor. It counts towards no limit.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct ClosedState {
+    pub(crate) bytes: usize,
+    /// The lowest floor that frees some of it.
+    pub(crate) expiry: Option<i64>,
+    /// Set if the state costs too much beyond this size, whatever the disk has.
+    pub(crate) bytes_max: Option<usize>,
+}
+
+impl ClosedState {
+    pub(crate) fn plus(self, other: ClosedState) -> ClosedState {
+        ClosedState {
+            bytes: self.bytes + other.bytes,
+            expiry: self.expiry.into_iter().chain(other.expiry).min(),
+            bytes_max: self.bytes_max.into_iter().chain(other.bytes_max).min(),
+        }
+    }
+}
+
+/// The memory to reserve for the snapshot of a group or a key of this size.
+#[inline]
+pub(super) fn reserve_for(bytes: usize) -> usize {
+    2 * bytes.saturating_sub(SMALL_BYTES_MAX)
+}
