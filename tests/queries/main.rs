@@ -10,7 +10,7 @@ mod source_records;
 
 use std::time::Duration;
 
-use streamgauge_tests::broker::streamgauge;
+use streamgauge_tests::broker::{Broker, only_streamgauge, streamgauge};
 use streamgauge_tests::process::{Finished, run_with_input};
 
 const TIME_MAX: Duration = Duration::from_secs(120);
@@ -38,4 +38,29 @@ fn fill(bootstrap: &str, topic: &str, partitions: &str, count: usize) {
 #[test]
 fn every_step_of_the_guide_works() {
     streamgauge_tests::guide::follow("queries.md");
+}
+
+#[test]
+fn a_field_of_old_records_goes_before_an_alias_and_another_letter_case() {
+    if only_streamgauge("queries") {
+        return;
+    }
+    let broker = Broker::start("sparse-fields");
+    let on = |arguments: &[&str], input: &str| on(&broker.bootstrap(), arguments, input);
+    on(&["topic", "create", "s", "-p", "1"], "");
+    let newer = "{\"x\":1}\n".repeat(300);
+    on(
+        &["produce", "s"],
+        &format!("{{\"x\":2,\"X\":50,\"old\":7}}\n{newer}"),
+    );
+    for (sql, row) in [
+        ("SELECT x AS old FROM s WHERE old > 2", r#"{"old":2}"#),
+        ("SELECT X FROM s WHERE x = 2", r#"{"X":50}"#),
+        (
+            "SELECT x + 1 AS found FROM s WHERE found > 2",
+            r#"{"found":3}"#,
+        ),
+    ] {
+        assert_eq!(on(&["sql", "-o", "json", sql], "").trim(), row, "{sql}");
+    }
 }

@@ -9,18 +9,14 @@
 //! The keys are those of `correlation.rs`. The joined columns begin with `$`, so `*` omits them.
 
 use sqlparser::ast::BinaryOperator;
-use sqlparser::tokenizer::Token;
 
-use super::Refusal;
-use super::condition::{conjunction, conjuncts, cut, is_operand, without_parentheses};
 use super::correlation::Correlation;
-use super::grouping::has_aggregate;
-use super::outer_names;
-use super::query::{Definition, Lowering, Target, distinct, rename};
-use super::select::{self, aggregate_end};
+use super::query::{Target, rename};
 use super::sources::Spelling;
-use super::subquery::has_select;
-use super::term::{Term, closing, scalar_of, split};
+use super::subquery::{operators, values_in};
+use super::{Lowering, outer_names};
+use crate::parser::sql::refusal::Refusal;
+use crate::parser::sql::syntax::{Expr, Kind, Subquery, Word};
 use crate::query::declaration::JoinKind;
 use crate::query::logical::{Join, JoinBound, NamedScalar, Operator, Project, Relation, Scalar};
 
@@ -29,10 +25,10 @@ const COUNTS: [&str; 3] = ["COUNT", "COUNT_IF", "APPROX_COUNT_DISTINCT"];
 
 /// `[NOT] EXISTS (query)`, or `values [NOT] IN (query)`.
 struct Membership<'t> {
-    word: &'t Term,
+    word: Word,
     /// Empty for EXISTS.
-    values: Vec<&'t [Term]>,
-    query: &'t [Term],
+    values: Vec<Expr>,
+    query: &'t Subquery,
     is_negated: bool,
 }
 
@@ -40,38 +36,17 @@ struct Membership<'t> {
 struct Outer<'o> {
     relation: Relation,
     spelling: &'o Spelling<'o>,
-    tables: &'o [&'o str],
-    known: &'o [Definition<'o>],
 }
 
-/// Divides WHERE into a condition without subqueries, and the conjuncts that have one.
-pub(super) fn separate(predicate: &[Term]) -> (Vec<Term>, Vec<&[Term]>) {
-    if !has_select(predicate) {
-        return (predicate.to_vec(), Vec::new());
-    }
-    let (nested, plain): (Vec<_>, Vec<_>) = conjuncts(predicate)
-        .into_iter()
-        .partition(|part| has_select(part));
-    (conjunction(&plain), nested)
-}
-
-impl Lowering {
+impl Lowering<'_> {
     /// Applies a conjunct of WHERE that has subqueries.
     pub(super) fn nested_condition(
         &mut self,
         relation: Relation,
-        condition: &[Term],
+        condition: &Expr,
         spelling: &Spelling<'_>,
-        known: &[Definition<'_>],
     ) -> Result<Relation, Refusal> {
-        let scope = relation.scope();
-        let tables = Vec::from_iter(scope.iter().map(|input| input.name.as_str()));
-        let outer = Outer {
-            relation,
-            spelling,
-            tables: &tables,
-            known,
-        };
+        let outer = Outer { relation, spelling };
         match Membership::read(condition) {
             Some(membership) => self.membership(outer, &membership),
             None => self.scalars(outer, condition),
@@ -83,9 +58,9 @@ impl Lowering {
         mut outer: Outer<'_>,
         test: &Membership<'_>,
     ) -> Result<Relation, Refusal> {
-        let word = test.word;
+        let word = &test.word;
         let (correlation, members) = self.member_rows(&outer, test)?;
-        let (right, columns) = outer.hidden(distinct(members, word)?, word)?;
+        let (right, columns) = outer.hidden(self.distinct(members, word)?, word)?;
         let (values, keys) = columns.split_at(test.values.len().max(1).min(columns.len()));
         let mut on = outer.correlated(&correlation, keys);
         on.extend(
@@ -109,44 +84,42 @@ impl Lowering {
         };
         // NOT IN is not true either if the subquery has a NULL, or has any row for a NULL.
         let (_, members) = self.member_rows(&outer, test)?;
-        let mut project = members.star(None, &word.place()).unwrap_or_default();
+        let mut project = self.all_of(&members, &word.place());
         if let Some(member) = project.columns.first_mut() {
             member.expression = member.expression.is_null();
         }
         let nulls = members.then(Operator::Project(project), &word.place());
-        let (right, columns) = outer.hidden(distinct(nulls, word)?, word)?;
+        let (right, columns) = outer.hidden(self.distinct(nulls, word)?, word)?;
         let (is_null, keys) = columns.split_at(columns.len().min(1));
         let mut on = outer.correlated(&correlation, keys);
-        on.push(scalar_of(is_null).binary(BinaryOperator::Or, &value.is_null()));
+        on.extend(is_null.iter().map(|it| {
+            it.to_scalar(None)
+                .binary(BinaryOperator::Or, &value.is_null())
+        }));
         Ok(outer.without_partner(right, &on, is_null, word).relation)
     }
 
     /// The rows of the subquery: its values, or a constant for EXISTS, and then its keys.
-    fn member_rows<'t>(
+    fn member_rows(
         &mut self,
         outer: &Outer<'_>,
-        test: &Membership<'t>,
-    ) -> Result<(Correlation<'t>, Relation), Refusal> {
-        let (word, place) = (test.word, test.word.place());
-        let (correlation, clauses) = Correlation::read(test.query, outer.tables)?;
+        test: &Membership<'_>,
+    ) -> Result<(Correlation, Relation), Refusal> {
+        let (word, place) = (&test.word, test.word.place());
+        let (correlation, clauses) = Correlation::read(test.query)?;
         // Grouped by the keys, such an aggregation would lack its row for a key without input.
         if let Some(clauses) = clauses.as_ref().filter(|_| !correlation.is_empty())
-            && (clauses.grouping.as_ref())
-                .map_or(has_aggregate(clauses.selected), |it| it.by.is_empty())
+            && (clauses.grouping.as_ref()).map_or(clauses.is_aggregated(), |it| it.by.is_empty())
         {
             let refusal = word.refuse("this subquery of IN or EXISTS needs GROUP BY to aggregate");
             return Err(refusal.suggest("compare its value, as in (SELECT COUNT(*) …) > 1"));
         }
-        let constant = [word.replaced("TRUE")];
+        let constant = test
+            .values
+            .is_empty()
+            .then(|| word.node(Kind::Literal, "TRUE", &[]));
         let mut relation = match clauses.filter(|_| !correlation.is_empty()) {
-            Some(clauses) => {
-                let columns = if test.values.is_empty() {
-                    &constant
-                } else {
-                    clauses.selected
-                };
-                self.decorrelated(&clauses, &correlation, &[columns], outer.known)?
-            }
+            Some(clauses) => self.decorrelated(clauses, &correlation, constant.as_slice())?,
             None if test.values.is_empty() => {
                 let columns = vec![NamedScalar::new("", Scalar::truth(&place))];
                 let project = Operator::Project(Project {
@@ -154,10 +127,10 @@ impl Lowering {
                     rest: Vec::new(),
                     omitted: Vec::new(),
                 });
-                self.query(test.query, outer.known, Target::default())?
+                self.query(&test.query.query, Target::default())?
                     .then(project, &place)
             }
-            None => self.query(test.query, outer.known, Target::default())?,
+            None => self.query(&test.query.query, Target::default())?,
         };
         let (wanted, keys) = (test.values.len().max(1), correlation.keys.len());
         let count = width(&relation).saturating_sub(keys);
@@ -174,82 +147,70 @@ impl Lowering {
 
     /// Joins the aggregates of each scalar subquery, and computes its value from them. So the value
     /// is also right where the subquery has no rows.
-    fn scalars(&mut self, mut outer: Outer<'_>, condition: &[Term]) -> Result<Relation, Refusal> {
-        let (mut written, mut rest) = (Vec::<Term>::new(), condition);
-        while let [term, after @ ..] = rest {
-            let Some((query, after)) = leading_query(rest) else {
-                if term.is("SELECT") && written.last().is_none_or(|it| it.token != Token::Period) {
-                    return Err(no_aggregate(term));
-                }
-                written.push(term.clone());
-                rest = after;
-                continue;
-            };
-            if let Some(word) = written
-                .last()
-                .filter(|it| it.is_any(&["IN", "EXISTS", "ANY", "SOME", "ALL"]))
-            {
-                let name = word.text().to_ascii_uppercase();
-                let refusal = word.refuse(format!("{name} with a subquery is not supported here"));
-                return Err(refusal.suggest(
-                    "IN and EXISTS must be conditions that AND connects to the rest of WHERE",
-                ));
-            }
-            let (correlation, clauses) = Correlation::read(query, outer.tables)?;
-            let clauses = clauses.filter(|it| {
-                it.grouping.is_none() && has_aggregate(it.selected) && split(it.selected).len() == 1
-            });
-            let clauses = clauses.ok_or_else(|| no_aggregate(term))?;
-            let value = select::item(clauses.selected, 0, term)?.terms;
-            let pieces = pieces(value);
-            let calls = Vec::from_iter(pieces.iter().copied().filter(|piece| piece.len() > 1));
-            let mut aggregates = self.decorrelated(&clauses, &correlation, &calls, outer.known)?;
-            outer_names::note(&mut aggregates, query, &outer.relation);
-            let (right, columns) = outer.hidden(aggregates, term)?;
+    fn scalars(&mut self, mut outer: Outer<'_>, written: &Expr) -> Result<Relation, Refusal> {
+        let is_test = |it: &&Expr| {
+            matches!(it.kind(), Kind::Quantified)
+                || it
+                    .sides(&["IN", "NOT IN"])
+                    .is_some_and(|it| it[1].subquery().is_some())
+        };
+        if let Some(test) = written.nodes().find(is_test) {
+            let refusal = test.refuse("this test of a subquery is not supported here");
+            return Err(refusal.suggest(
+                "IN and EXISTS must be conditions that AND connects to the rest of WHERE",
+            ));
+        }
+        let mut condition = written.clone();
+        for (node, subquery) in written.nodes().filter_map(|it| Some((it, it.subquery()?))) {
+            let (open, (correlation, select)) = (&node.word(), Correlation::read(subquery)?);
+            let select = select
+                .filter(|it| it.grouping.is_none() && it.is_aggregated() && it.selected.len() == 1);
+            let (select, value) = select
+                .and_then(|it| Some((it, it.results().next()?)))
+                .ok_or_else(|| no_aggregate(open))?;
+            let calls = Vec::from_iter(value.nodes().filter(|it| it.is_aggregate()).cloned());
+            let mut aggregates = self.decorrelated(select, &correlation, &calls)?;
+            outer_names::note(&mut aggregates, subquery, &outer.relation);
+            let (right, columns) = outer.hidden(aggregates, open)?;
             let (results, keys) = columns.split_at(calls.len().min(columns.len()));
             let mut on = outer.correlated(&correlation, keys);
-            let is_compared = is_comparison(&written, after);
-            written.extend(parenthesised(&over_results(&pieces, results), term));
-            if is_null_without_rows(&pieces) && is_compared {
-                on.push(outer.scalar(&[&written, after].concat()));
-                return Ok(outer.join(right, JoinKind::Inner, &on, term).relation);
+            let is_own = |it: &Expr| it.subquery().is_some() && it.span() == node.span();
+            // NULL satisfies no comparison, so a row needs a partner then.
+            let is_compared = operators(condition.operator()).is_some()
+                && condition.operands().into_iter().any(is_own);
+            let joined = self.with_parameters(&over_results(value, results))?;
+            condition = condition.replaced(|it| is_own(it).then(|| joined.clone()));
+            if is_compared
+                && !value.word().is_any(&COUNTS)
+                && value.is_aggregate()
+                && !condition.has_subquery()
+            {
+                on.push(outer.scalar(&condition));
+                return Ok(outer.join(right, JoinKind::Inner, &on, open).relation);
             }
-            outer = outer.join(right, JoinKind::Left, &on, term);
-            rest = after;
+            outer = outer.join(right, JoinKind::Left, &on, open);
         }
-        let condition = outer.scalar(&written);
+        let condition = outer.scalar(&condition);
         Ok(outer.relation.filtered(Some(condition)))
     }
 }
 
 impl<'t> Membership<'t> {
-    fn read(condition: &'t [Term]) -> Option<Membership<'t>> {
-        let (mut condition, mut is_negated) = (without_parentheses(condition), false);
-        while let [not, rest @ ..] = condition
-            && not.is("NOT")
-        {
-            (condition, is_negated) = (without_parentheses(rest), !is_negated);
+    fn read(condition: &'t Expr) -> Option<Membership<'t>> {
+        let (mut test, mut is_negated) = (condition.unnested(), false);
+        while matches!(test.kind(), Kind::Not) {
+            (test, is_negated) = (test.operand().unnested(), !is_negated);
         }
-        let (mut left, word, right) = cut(condition, &["IN", "EXISTS"])?;
-        let (query, []) = leading_query(right)? else {
-            return None;
-        };
-        if let [rest @ .., not] = left
-            && not.is("NOT")
-        {
-            (left, is_negated) = (rest, !is_negated);
-        }
-        let values = match left {
-            [] if word.is("EXISTS") => Vec::new(),
-            _ if word.is("IN") && is_operand(left) && !has_select(left) => {
-                split(without_parentheses(left))
-            }
+        let (values, query) = match test.sides(&["IN", "NOT IN"]) {
+            Some([left, query]) if !left.has_subquery() => (values_in(left), query),
+            _ if test.word().is("EXISTS") => (Vec::new(), test.operand()),
             _ => return None,
         };
+        is_negated ^= test.operator() == "NOT IN";
         Some(Membership {
-            word,
+            word: test.word(),
             values,
-            query,
+            query: query.subquery()?,
             is_negated,
         })
     }
@@ -257,32 +218,32 @@ impl<'t> Membership<'t> {
 
 impl Outer<'_> {
     /// Gives the columns of a subquery names that no expression of the outer query has.
-    fn hidden(&self, mut right: Relation, word: &Term) -> Result<(Relation, Vec<Term>), Refusal> {
+    fn hidden(&self, mut right: Relation, word: &Word) -> Result<(Relation, Vec<Expr>), Refusal> {
         right.name = format!("$subquery{}", self.relation.scope().len());
         let names = Vec::from_iter((0..width(&right)).map(|at| format!("{}_{at}", right.name)));
         rename(&mut right, &names, "the subquery")?;
-        Ok((right, names.iter().map(|name| word.named(name)).collect()))
+        Ok((right, names.iter().map(|name| word.column(name)).collect()))
     }
 
     /// The conditions that the subquery had on the outer tables. `keys` are its key columns.
-    fn correlated(&self, correlation: &Correlation<'_>, keys: &[Term]) -> Vec<Scalar> {
+    fn correlated(&self, correlation: &Correlation, keys: &[Expr]) -> Vec<Scalar> {
         let keys = keys.iter().zip(&correlation.keys);
         let equalities = keys.map(|(column, (_, value))| self.equality(column, value));
         let others = correlation.outer.iter().map(|part| self.scalar(part));
         equalities.chain(others).collect()
     }
 
-    fn equality(&self, column: &Term, value: &[Term]) -> Scalar {
-        let column = scalar_of(std::slice::from_ref(column));
+    fn equality(&self, column: &Expr, value: &Expr) -> Scalar {
+        let column = column.to_scalar(None);
         self.scalar(value).binary(BinaryOperator::Eq, &column)
     }
 
     /// An expression over the outer tables.
-    fn scalar(&self, terms: &[Term]) -> Scalar {
-        scalar_of(&self.spelling.normal(terms))
+    fn scalar(&self, expr: &Expr) -> Scalar {
+        self.spelling.normal(expr).to_scalar(None)
     }
 
-    fn join(mut self, right: Relation, kind: JoinKind, on: &[Scalar], word: &Term) -> Self {
+    fn join(mut self, right: Relation, kind: JoinKind, on: &[Scalar], word: &Word) -> Self {
         let on = Scalar::all(on).unwrap_or_else(|| Scalar::truth(&word.place()));
         let join = Join {
             kind,
@@ -300,76 +261,32 @@ impl Outer<'_> {
         self,
         right: Relation,
         on: &[Scalar],
-        columns: &[Term],
-        word: &Term,
+        columns: &[Expr],
+        word: &Word,
     ) -> Self {
-        let partner = scalar_of(columns.get(..1).unwrap_or_default());
         let mut outer = self.join(right, JoinKind::Left, on, word);
-        outer.relation = outer.relation.filtered(Some(partner.is_null()));
+        outer.relation = outer
+            .relation
+            .filtered(columns.first().map(|it| it.to_scalar(None).is_null()));
         outer
     }
 }
 
-/// If the terms begin with a query in parentheses: that query, and the terms after it.
-fn leading_query(terms: &[Term]) -> Option<(&[Term], &[Term])> {
-    let [open, first, ..] = terms else {
-        return None;
-    };
-    if open.token != Token::LParen || !first.is_any(&["SELECT", "WITH"]) {
-        return None;
-    }
-    let close = closing(terms, 0)?;
-    Some((terms.get(1..close)?, terms.get(close + 1..)?))
-}
-
-/// True if a value between these terms is one side of a comparison, which NULL cannot satisfy.
-fn is_comparison(before: &[Term], after: &[Term]) -> bool {
-    let (([other @ .., sign], []) | ([], [sign, other @ ..])) = (before, after) else {
-        return false;
-    };
-    ["=", "<>", "!=", "<", "<=", ">", ">="].contains(&sign.text())
-        && is_operand(other)
-        && !has_select(other)
-}
-
-/// Divides an expression into the calls of aggregates, and single other terms.
-fn pieces(mut terms: &[Term]) -> Vec<&[Term]> {
-    let mut pieces = Vec::new();
-    while let Some((piece, rest)) = terms.split_at_checked(aggregate_end(terms, 0).unwrap_or(1)) {
-        pieces.push(piece);
-        terms = rest;
-    }
-    pieces
-}
-
-fn is_null_without_rows(pieces: &[&[Term]]) -> bool {
-    matches!(pieces, [[name, ..]] if !name.is_any(&COUNTS))
-}
-
-/// The expression of these pieces, with a column in place of each aggregate.
-fn over_results(pieces: &[&[Term]], results: &[Term]) -> Vec<Term> {
-    let mut results = results.iter();
-    let terms = pieces.iter().filter_map(|piece| match piece {
-        [name, _, ..] if name.is_any(&COUNTS) => {
-            let zero = name.sign(Token::Number("0".to_owned(), false));
-            let count = results.next()?.clone();
-            Some(name.call("COALESCE", &[vec![count], vec![zero]]))
-        }
-        [_, _, ..] => Some(vec![results.next()?.clone()]),
-        other => Some(other.to_vec()),
+/// The value of a subquery as an operand, with a column in place of each aggregate.
+fn over_results(value: &Expr, results: &[Expr]) -> Expr {
+    let (word, mut results) = (value.word(), results.iter().cloned());
+    let value = value.replaced(|node| {
+        let result = node.is_aggregate().then(|| results.next())??;
+        Some(if node.calls(&COUNTS) {
+            word.call("COALESCE", &[result, word.number(0)])
+        } else {
+            result
+        })
     });
-    terms.flatten().collect()
-}
-
-fn parenthesised(terms: &[Term], place: &Term) -> Vec<Term> {
-    match terms {
-        [_] => terms.iter().map(Term::spaced).collect(),
-        _ => [
-            &[place.sign(Token::LParen)],
-            terms,
-            &[place.sign(Token::RParen)],
-        ]
-        .concat(),
+    if value.is_column() {
+        value
+    } else {
+        word.nested(value)
     }
 }
 
@@ -382,7 +299,7 @@ fn width(relation: &Relation) -> usize {
         .sum()
 }
 
-fn no_aggregate(place: &Term) -> Refusal {
+fn no_aggregate(place: &Word) -> Refusal {
     let refusal =
         place.refuse("a scalar subquery must select one aggregate value, without GROUP BY");
     refusal.suggest("use an aggregate such as MAX, or write IN or a join")

@@ -19,6 +19,7 @@ mod large_state;
 pub mod on_disk;
 mod over;
 mod partials;
+mod renaming;
 mod revisions;
 mod rewrites;
 mod series;

@@ -80,6 +80,12 @@ fn a_signature_has_the_order_of_slots_and_not_the_spelling() {
     let tree = Arc::get_mut(join.tree.as_mut().unwrap()).unwrap();
     tree.nodes[0].slots[0].swap(0, 1);
     assert_ne!(join.signature(), respelled.signature());
+    assert_ne!(join.layout_hash(&[]), respelled.layout_hash(&[]));
+    assert_eq!(
+        respelled.layout_hash(&[]).unwrap().1,
+        8_106_364_910_041_464_382,
+        "checkpoints have this hash"
+    );
 }
 
 #[test]
@@ -180,6 +186,15 @@ impl Pins {
                 )),
             }
             earlier = lines;
+        }
+        // A stored job moves to the current planner in place, unless it was misread.
+        let is_misread = name.is_some_and(|it| it.contains("queries/names.txt"));
+        if !is_misread
+            && !earlier.is_empty()
+            && stored_plan(text, 3, others).map(|it| it.signature()) != Some(earlier)
+        {
+            self.failures
+                .push(format!("the current planner makes another plan\n{text}"));
         }
     }
 

@@ -1,7 +1,6 @@
 //! Values, times and their encodings, which every other folder uses.
 
 pub mod bounds;
-#[cfg(test)]
 pub mod canonical;
 pub mod codec;
 pub mod decimal;

@@ -35,7 +35,7 @@ fn hostile_statements_are_refused_within_bounds() {
             "more than 100 columns",
         ),
         (count("(".repeat(30_000)), "nested more than"),
-        (count("NOT ".repeat(10_000)), "longer than 4096 bytes"),
+        (count("NOT ".repeat(10_000)), "nested more than"),
         (
             format!("SELECT COUNT(*) AS n FROM s GROUP BY {keys}{window}"),
             "more than 100 columns",
@@ -44,6 +44,13 @@ fn hostile_statements_are_refused_within_bounds() {
             format!(
                 "SELECT {}1 FROM s GROUP BY CUBE (a, b, c, d, e, f)",
                 "GROUPING(a)+".repeat(2_000)
+            ),
+            "more than 400 words",
+        ),
+        (
+            format!(
+                "SELECT COALESCE({}1) FROM s GROUP BY CUBE (a, b, c, d, e, f)",
+                "GROUPING(a),".repeat(600)
             ),
             "once they are written out",
         ),

@@ -104,7 +104,7 @@ impl Writer {
         let jobs: Jobs = jobs.map(|job| (job.topic.clone(), job)).collect();
         let now_ms = clock::steady_ms();
         self.monitor.observe(&jobs, now_ms);
-        self.monitor.is_downgradable = !self.cluster.may_mark_losses();
+        self.monitor.is_downgradable = !self.cluster.has_level_33();
         let chains = (topics.iter()).flat_map(|(topic, _)| blind::chain(&topic.name, &jobs));
         let declarations = chains.filter_map(|job| {
             let config = self.node.topics.by_name(&job.topic)?.config();

@@ -181,7 +181,6 @@ impl Columns {
     }
 }
 
-#[cfg(test)]
 mod signature {
     use crate::types::canonical::canonical;
 

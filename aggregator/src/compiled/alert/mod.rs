@@ -440,7 +440,6 @@ mod series;
 #[cfg(test)]
 mod tests;
 
-#[cfg(test)]
 mod signature {
     use crate::types::canonical::canonical;
 

@@ -604,7 +604,6 @@ pub(super) fn annotations(
     annotations
 }
 
-#[cfg(test)]
 mod signature {
     use crate::types::canonical::canonical;
 

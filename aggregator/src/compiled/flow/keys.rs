@@ -106,7 +106,6 @@ impl ShuffleKey {
     }
 }
 
-#[cfg(test)]
 mod signature {
     use crate::types::canonical::canonical;
 

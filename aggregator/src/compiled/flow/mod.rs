@@ -10,7 +10,6 @@ mod keys;
 pub(crate) mod pattern;
 mod revise;
 mod selection;
-#[cfg(test)]
 mod signature;
 pub(crate) mod tuple;
 

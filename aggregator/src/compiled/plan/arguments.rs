@@ -450,7 +450,6 @@ impl Action {
     }
 }
 
-#[cfg(test)]
 mod signature {
     use crate::types::canonical::canonical;
 

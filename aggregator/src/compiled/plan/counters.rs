@@ -5,6 +5,7 @@ use crate::compiled::tree::{Aggregate, Kind, Tree};
 use crate::formats::decode::PathStep;
 use crate::query::expression::{COMMON_POINT_FIELDS, Node, POINT_FIELDS, Parameter};
 use crate::query::logical::{Firing, WINDOW_COLUMNS};
+use crate::windowing::accumulator::AggregateFunction;
 use crate::windowing::accumulator::counter::{horizon_ms, look_back_ms};
 
 impl Plan {
@@ -65,6 +66,25 @@ impl Plan {
             None if aggregate.firing != Firing::Continuous => true,
             None => aggregate.aggregation.group_by.iter().any(is_period),
         })
+    }
+
+    /// True if `first_value` or `last_value` is grouped by a period that is not the rows' time.
+    pub(crate) fn has_untimed_ends(&self) -> bool {
+        use AggregateFunction::{FirstValue, LastValue};
+        let mut nodes = self.tree.iter().flat_map(|tree| &tree.nodes);
+        let has_such = nodes.any(|node| {
+            let Kind::Aggregate(aggregate) = &node.kind else {
+                return false;
+            };
+            let mut keys = aggregate.aggregation.group_by.iter();
+            aggregate.windows.is_none()
+                && node
+                    .functions
+                    .iter()
+                    .any(|it| matches!(it, FirstValue | LastValue))
+                && keys.any(|it| is_period(it) && !it.expression.slots().is_empty())
+        });
+        has_such && !matches!(self.event_time, EventTime::Field { .. })
     }
 
     /// True if a counter has no window, and no field gives the order of its readings.

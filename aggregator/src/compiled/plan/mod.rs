@@ -28,7 +28,6 @@ mod lineage;
 mod reader;
 mod result;
 mod series;
-#[cfg(test)]
 mod signature;
 mod stages;
 mod stored_key;

@@ -393,7 +393,6 @@ fn cycle(declared: &[NamedScalar], uses: &BTreeMap<usize, BTreeSet<usize>>) -> (
     (0, String::new())
 }
 
-#[cfg(test)]
 mod signature {
     use crate::types::canonical::canonical;
 

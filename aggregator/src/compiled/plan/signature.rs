@@ -5,8 +5,9 @@
 //! `tests/signatures.rs` pins them. Spellings and places in the text are no part of a signature.
 
 use super::{Aggregate, Aggregation, GroupColumn, Latest, Plan, ResultColumn, ResultSource};
+use crate::compiled::tree::hash_bytes;
 use crate::compiled::upserts::Upserts;
-use crate::query::declaration::ResultKey;
+use crate::query::declaration::{ResultKey, planner};
 use crate::types::canonical::{Canonical, canonical, numbered, record};
 use crate::windowing::accumulator::AggregateFunction;
 use crate::windowing::emission::Emission;
@@ -28,6 +29,18 @@ impl Plan {
         lines.extend(stages.iter().map(|it| format!("stages {it}")));
         lines.push(format!("results {}", self.canonical()));
         lines
+    }
+
+    /// The hashes of the declarations that the plan is made of, and of the positions in its state.
+    /// `None` for rules and for the legacy chain.
+    pub fn layout_hash(&self, declarations: &[&str]) -> Option<(u64, u64)> {
+        let tree = self.tree.as_ref().filter(|_| self.rules.is_none())?;
+        let texts = String::from_iter(declarations.iter().map(|it| planner::stored(it)));
+        let input = format!("{texts}{}", self.latest.is_some());
+        Some((
+            hash_bytes(input.as_bytes()),
+            hash_bytes(tree.layout().as_bytes()),
+        ))
     }
 
     fn operators_without_tree(&self) -> String {

@@ -29,7 +29,6 @@ mod results;
 mod row;
 mod scan;
 mod shuffle;
-#[cfg(test)]
 mod signature;
 mod span;
 mod stages;

@@ -14,6 +14,33 @@ use crate::query::logical::{
 use crate::types::canonical::{Canonical, canonical, numbered, record};
 
 impl Tree {
+    /// The part of the signature that says where each stored value is. Checkpoints have its hash,
+    /// so its text must not change.
+    pub(crate) fn layout(&self) -> String {
+        let nodes = self.nodes.iter().map(|node| {
+            let (groups, columns) = match &node.kind {
+                Kind::Aggregate(it) => (
+                    Vec::from_iter(
+                        it.aggregation
+                            .group_by
+                            .iter()
+                            .map(|it| it.expression.slots()),
+                    ),
+                    Vec::from_iter(
+                        it.aggregation
+                            .aggregates
+                            .iter()
+                            .flat_map(|it| &it.argument)
+                            .map(|it| it.slots()),
+                    ),
+                ),
+                _ => Default::default(),
+            };
+            format!("{} {groups:?} {columns:?}\n", node.position())
+        });
+        nodes.collect()
+    }
+
     pub(crate) fn signature(&self) -> Vec<String> {
         let (scans, nodes) = (numbered("scan", &self.scans), numbered("node", &self.nodes));
         [scans, nodes, vec![format!("tree {}", self.canonical())]].concat()
@@ -22,21 +49,26 @@ impl Tree {
 
 impl Canonical for Node {
     fn canonical(&self) -> String {
+        format!("{} {}", self.position(), self.kind.canonical())
+    }
+}
+
+impl Node {
+    fn position(&self) -> String {
         // The planner is free to rename its own columns.
         let is_internal = |name: &&String| name.is_empty() || name.contains('$');
         let names = self.names.iter();
         let names = names.map(|name| Some(name).filter(|it| !is_internal(it)));
         let [left, right] = &self.slots;
         let is_in_order = right.is_empty() && left.iter().copied().eq(0..self.names.len());
-        let place = record(&[
+        record(&[
             ("slots", &Vec::from_iter(names)),
             ("sides", &(!is_in_order).then_some(&self.slots)),
             ("accumulators", &self.functions),
             ("delay_ms", &(self.delay_ms != 0).then_some(self.delay_ms)),
             ("is_over_results", &self.is_over_results),
             ("parent", &self.parent),
-        ]);
-        format!("{place} {}", self.kind.canonical())
+        ])
     }
 }
 

@@ -6,7 +6,9 @@ use super::compile::{Compiler, Need, Slots, Stream, Wanted, position_among};
 use super::{Calc, Elements, Kind, Lateness, OVERLAP_MAX, Output, Unnest, Unnested, Windows};
 use crate::formats::decode::naming::{FlowColumn, Origin};
 use crate::formats::decode::{PathStep, path_text};
+use crate::query::declaration::planner::Semantics;
 use crate::query::declaration::{Text, Window};
+use crate::query::expression::OUTER_VALUE;
 use crate::query::logical::{self, ColumnRef, Project, Relation, Scalar, WINDOW_COLUMNS, names_in};
 use crate::types::diagnostic::Diagnostic;
 use crate::types::value::Value;
@@ -94,7 +96,13 @@ impl Compiler<'_> {
                 .omitted
                 .iter()
                 .map(|it| (it.clone(), Output::Omitted));
-            let members = project.columns.iter();
+            // Decorrelation passes the outer values of a subquery through its projections.
+            let hides_outer =
+                Semantics::of(&self.declaration.text).binds_names() && !project.rest.is_empty();
+            let members = project
+                .columns
+                .iter()
+                .filter(|it| !(hides_outer && it.name.starts_with(OUTER_VALUE)));
             let members = members.map(|column| (column.name.clone(), self.column(slots, column)));
             return Output::Object {
                 rest,

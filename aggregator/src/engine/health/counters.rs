@@ -34,9 +34,18 @@ pub(super) fn missing_steps(plan: &Plan) -> Option<Warning> {
     Some(Warning::new(WarningKind::Declaration, summary, &advice))
 }
 
-/// The warning for a query whose counters ignore a time that the records have. The timestamps of a
+/// The warning for aggregates that ignore a time that the records have. The timestamps of a
 /// loaded file say nothing about its readings.
 pub(super) fn without_time(plan: &Plan, observed: &Observed) -> Option<Warning> {
+    if plan.has_untimed_ends() {
+        let summary = "first_value and last_value went by the timestamps of the Kafka records";
+        let advice = "to go by a field t, write last_value(x ORDER BY t), or group by TUMBLE(t, …)";
+        return Some(Warning::new(
+            WarningKind::Declaration,
+            summary.to_owned(),
+            advice,
+        ));
+    }
     if plan.wording.form != Form::Query || !plan.has_untimed_counters() {
         return None;
     }

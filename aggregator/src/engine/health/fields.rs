@@ -68,7 +68,7 @@ pub(crate) fn unexpected_field(plan: &Plan, observed: &Observed) -> Option<Strin
         let name = path_text(found.find(|(_, path)| is_absent(plan, input, path))?.1);
         Some(format!(
             "`{name}` is ambiguous: some records of '{}' have it, though not the newest; \
-             write its table before it",
+             write its table before it, and the name in quotes",
             plan.inputs().get(input)?.0.topic
         ))
     })

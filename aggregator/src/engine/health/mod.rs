@@ -10,6 +10,7 @@ mod counters;
 mod counts;
 mod dates;
 mod elements;
+mod event_times;
 mod fields;
 mod filter;
 mod late;
@@ -146,6 +147,8 @@ pub fn of_records(plan: &Plan, counters: &CombinerCounters) -> Vec<Warning> {
     warnings.extend(misread(plan, observed));
     warnings.extend(filter::all_left_out(plan, counters));
     warnings.extend(dates::in_short_windows(plan, observed));
+    warnings.extend(texts::numbers_as_join_keys(plan, observed));
+    warnings.extend(event_times::misordered(plan, observed));
     warnings.extend(counters::missing_steps(plan));
     warnings.extend(counters::without_time(plan, observed));
     warnings

@@ -7,8 +7,9 @@
 
 use super::sites::{Sampler, sample_values, sites};
 use super::{Warning, WarningKind};
-use crate::compiled::observed::{Observed, SAMPLES_MAX};
+use crate::compiled::observed::{Observed, Place, SAMPLES_MAX};
 use crate::compiled::plan::Plan;
+use crate::compiled::tree::Kind;
 use crate::formats::decode::children;
 use crate::query::expression::{
     CastTarget, Comparison, GREATEST, LEAST, Node, Returns, TimeForm, value_of,
@@ -369,4 +370,32 @@ pub(super) fn times_as_keys(plan: &Plan, observed: &Observed) -> Vec<Warning> {
         }
     }
     warnings
+}
+
+/// The warning for a join of numbers with texts that spell numbers, which never match.
+pub(super) fn numbers_as_join_keys(plan: &Plan, observed: &Observed) -> Option<Warning> {
+    let mismatch = |one: &[Value<'_>], other: &[Value<'_>]| {
+        let number = one.iter().find(|it| it.is_number())?;
+        let text = other.iter().find(|it| it.is_text_of_number())?;
+        Some((number.to_json(), shortened(&text.to_json())))
+    };
+    let mut nodes = plan.tree.as_ref()?.nodes.iter().enumerate();
+    let (number, text) = nodes.find_map(|(at, node)| {
+        let Kind::Join(join) = &node.kind else {
+            return None;
+        };
+        let values = |key: &Node| sample_values(plan, observed, Place::Node(at), key);
+        let pairs = join.keys[0].0.iter().zip(&join.keys[1].0);
+        let mut pairs = pairs.filter(|((_, is_text), _)| !is_text);
+        pairs.find_map(|(left, right)| {
+            let (left, right) = (values(&left.0.node), values(&right.0.node));
+            mismatch(&left, &right).or_else(|| mismatch(&right, &left))
+        })
+    })?;
+    let advice = format!(
+        "as keys, a number such as {number} never equals a text such as {text}: cast both sides \
+         to one type"
+    );
+    let summary = "a join or a subquery compared numbers with texts".to_owned();
+    Some(Warning::new(WarningKind::NumbersAsTexts, summary, &advice))
 }

@@ -1,4 +1,4 @@
-//! Moves a job from the [legacy planner](planner) to the current one, where that changes no result.
+//! Moves a job from an earlier [planner] to the current one, where that changes no result.
 //!
 //! The sources may have lost the records behind the state, so nothing is computed again. Either
 //! both plans have the same state, or a new version takes over at a cut that no result spans.
@@ -8,8 +8,10 @@ use super::{Begin, Version, Versions};
 use crate::compiled::plan::{EventTime, Plan};
 use crate::compiled::tree::Scan;
 use crate::formats::format::Format;
+use crate::query::declaration::planner::Semantics;
 use crate::query::declaration::{ResultKey, Start, legacy, planner};
 use crate::query::expression::Typing;
+use crate::types::diagnostic::shortened;
 use crate::validation::binding::{appended_table, has_patterns};
 use crate::validation::check::{SourceTopic, compile_skipping_rules, parse};
 
@@ -18,6 +20,8 @@ const INFERS_UNITS: &str = "it takes every number that is used as a time for mil
                             current planner infers the unit";
 const MISREADS_FIELD: &str = "it takes a field that has the name of its table for that table, and \
                               so reads other values than the current planner";
+
+const MISREAD: &str = "its query was misread, and its results may be wrong";
 
 /// How a version gets to the current planner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,6 +37,14 @@ pub enum Migration {
 }
 
 impl Migration {
+    /// Names the expressions of a declaration that its planner misreads, if that is the obstacle.
+    pub fn misread_expressions(self, declaration: &str) -> Vec<String> {
+        let job = (self == Migration::Impossible(MISREAD)).then(|| parse(declaration).ok());
+        let all = job.flatten().into_iter().flat_map(|job| job.misread);
+        all.map(|it| format!("`{}` in line {}", shortened(&it.text), it.line))
+            .collect()
+    }
+
     /// `None` if there is nothing to move: the version has the current planner, cannot run, or is
     /// of the first release, whose semantics stay. `find` looks up its sources.
     pub fn of(
@@ -41,6 +53,13 @@ impl Migration {
         find: &impl Fn(&str) -> SourceTopic,
     ) -> Option<Migration> {
         let text = &version.declaration;
+        if Semantics::of(text) == Semantics::LEVEL_32 {
+            return Some(if is_misread(topic, text, find)? {
+                Migration::Impossible(MISREAD)
+            } else {
+                Migration::InPlace
+            });
+        }
         if !planner::is_legacy(text) || legacy::is_marked(text) {
             return None;
         }
@@ -55,6 +74,9 @@ impl Migration {
         let Some(new) = new.filter(has_its_sources) else {
             return Some(Migration::Impossible("the query is now read otherwise"));
         };
+        if is_misread(topic, text, find) != Some(false) {
+            return Some(Migration::Impossible(MISREAD));
+        }
         if old.omitted_bounds != new.omitted_bounds {
             return Some(Migration::Impossible(
                 "its results would lose the window bounds that the target does not declare",
@@ -84,6 +106,18 @@ impl Migration {
         let obstacle = obstacle(version, &old).or_else(|| obstacle(version, &new));
         Some(obstacle.map_or(Migration::Cutover, Migration::Impossible))
     }
+}
+
+/// True if the current planner makes another plan than that of level 32. `None` if that makes none.
+fn is_misread(topic: &str, text: &str, find: &impl Fn(&str) -> SourceTopic) -> Option<bool> {
+    let signature = |semantics: Semantics| {
+        Some(
+            compile_skipping_rules(topic, &semantics.apply_to(text), find)
+                .ok()?
+                .signature(),
+        )
+    };
+    Some(Some(signature(Semantics::LEVEL_32)?) != signature(Semantics::CURRENT))
 }
 
 /// Why the current planner can make other rows of the same records.
@@ -173,6 +207,30 @@ mod tests {
         let find = |topic: &str| SourceTopic::of((topic == "results").then_some(&source));
         let version = Version::new(text.to_owned(), 1, None, Begin::Declared);
         Migration::of("t", &version, &find)
+    }
+
+    #[test]
+    fn a_job_of_level_32_moves_in_place_unless_it_was_misread() {
+        let text = |key| {
+            planner::for_level(
+                &format!("topic: t\nsql: SELECT y AS x FROM r ORDER BY {key} LIMIT 1"),
+                32,
+            )
+        };
+        assert_eq!(migration(&text("r.y")), Some(Migration::InPlace));
+        for sql in [
+            "SELECT 1 AS k, sum(x) AS n FROM r GROUP BY 1",
+            "SELECT (x + 1) AS k, count(*) AS n FROM r GROUP BY (x + 1) ORDER BY n LIMIT 2",
+        ] {
+            let text = planner::for_level(&format!("topic: t\nsql: {sql}"), 32);
+            assert_eq!(migration(&text), Some(Migration::InPlace), "{sql}");
+        }
+        for text in [text("r.x"), planner::marked(&text("r.x"))] {
+            assert_eq!(
+                migration(&text).unwrap().misread_expressions(&text),
+                ["`r.x` in line 2"]
+            );
+        }
     }
 
     #[test]

@@ -412,8 +412,10 @@ impl Versions {
         let is_moved = |old: &Version| {
             old.number + 1 == number
                 && planner::is_legacy(&old.declaration)
-                && with_layout_of(&version.declaration, &planner::unmarked(&old.declaration))
-                    == version.declaration
+                && with_layout_of(
+                    &version.declaration,
+                    &planner::like(&old.declaration, &version.declaration),
+                ) == version.declaration
         };
         let cause = match self.list.iter().any(is_moved) {
             true => ", to move the job to the current planner",

@@ -177,7 +177,6 @@ impl Flow {
     }
 }
 
-#[cfg(test)]
 mod signature {
     use crate::types::canonical::canonical;
 

@@ -50,7 +50,7 @@ impl Reader<'_> {
 
     /// The legacy planner refuses what earlier releases do not know.
     fn require_level_32(&mut self, place: &Text, path: &str) {
-        if self.has_legacy_planner {
+        if self.meaning.semantics.is_legacy() {
             self.mistake(place, path, "this format needs metadata.version 32", None);
         }
     }

@@ -1,7 +1,9 @@
 //! Finds the metadata.version that a declaration [requires](crate::types::required).
 
 use super::{Mapping, Reader};
-use crate::query::declaration::{Declaration, Format, Limits, ResultFormat, Text, planner};
+use crate::query::declaration::{
+    Declaration, Format, Limits, ResultFormat, Text, planner::Semantics,
+};
 use crate::query::expression::{SharedRegexBudget, required_over_results};
 use crate::types::required::Required;
 
@@ -11,9 +13,13 @@ impl Declaration {
         if self.has_legacy_planner() {
             return self.required as i16;
         }
-        let read = Declaration::parse_all(&planner::marked(&self.text), &self.file);
-        let required = read.ok().and_then(|jobs| Some(jobs.first()?.required));
-        required.unwrap_or(Required::Level32).max(self.required) as i16
+        let required_by = |semantics: Semantics| {
+            let jobs = Declaration::parse_all(&semantics.apply_to(&self.text), &self.file);
+            Some(jobs.ok()?.first()?.required)
+        };
+        let of_level_32 = || required_by(Semantics::LEVEL_32).and(Some(Required::Level32));
+        let required = required_by(Semantics::LEGACY).or_else(of_level_32);
+        required.unwrap_or(Required::Level33).max(self.required) as i16
     }
 
     /// True if the text has a field, format, function or spelling that brokers below

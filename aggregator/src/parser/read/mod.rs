@@ -25,15 +25,17 @@ use std::mem::take;
 use indexmap::IndexMap;
 
 use super::Documents;
+use super::sql::Meaning;
 use super::sql::{Read, Refusal};
 use super::yaml::{Kind, Node, documents};
 use crate::compiled::plan::Plan;
 use crate::compiled::plan::alerts::check_rules_among;
 use crate::query::declaration::bindings::Bindings;
 use crate::query::declaration::planner;
+use crate::query::declaration::planner::Semantics;
 use crate::query::declaration::{
     COLUMNS_MAX, Column, DECLARATION_BYTES_MAX, Dashboard, Declaration, PARALLELISM_MAX,
-    PlainTopic, SideTopic, Text, WindowKind, has_legacy_planner, is_column_name, legacy, path,
+    PlainTopic, SideTopic, Text, WindowKind, is_column_name, legacy, path,
 };
 use crate::query::expression::SharedRegexBudget;
 use crate::query::logical::Additions;
@@ -151,7 +153,11 @@ pub(super) fn parse(
         let _budget = SharedRegexBudget::begin();
         reader.required = Required::Level31.when(written.len() != text.len());
         reader.is_legacy = legacy::is_marked(&own_text);
-        reader.has_legacy_planner = has_legacy_planner(&own_text);
+        reader.meaning = Meaning::new(Semantics::of(&own_text));
+        if reader.meaning.semantics > Semantics::CURRENT {
+            let reason = "is stored for the planner of a later release; upgrade this broker";
+            reader.mistake(&document.root.place, "", reason, None);
+        }
         let Some(mut declaration) = reader.declaration(&document.root, own_text) else {
             continue;
         };
@@ -213,8 +219,7 @@ struct Reader<'f> {
     advice_on_sql: Vec<(std::ops::RangeInclusive<usize>, String)>,
     required: Required,
     is_legacy: bool,
-    /// See [`Declaration::has_legacy_planner`].
-    has_legacy_planner: bool,
+    meaning: Meaning,
     additions: Additions,
     /// The plan of an ad hoc query, which takes the place of the field `sql`.
     lowered: Option<Result<Read, Refusal>>,
@@ -416,6 +421,7 @@ impl Reader<'_> {
             text,
             file: self.file.to_string(),
             warnings: Vec::new(),
+            misread: self.meaning.take_misread(),
             required: Required::default(),
             schema: Default::default(),
             has_periodic_watermarks: false,

@@ -142,6 +142,7 @@ impl Reader<'_> {
             text: head.text,
             file: self.file.to_string(),
             warnings: Vec::new(),
+            misread: Vec::new(),
             required: Default::default(),
             schema: Default::default(),
             has_periodic_watermarks: false,

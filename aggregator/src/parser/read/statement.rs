@@ -38,11 +38,15 @@ impl Reader<'_> {
         }
         self.check_comments(sql);
         let lowered = self.lowered.take();
-        match lowered.unwrap_or_else(|| sql::read(sql, topic, self.has_legacy_planner)) {
+        match lowered.unwrap_or_else(|| sql::read(sql, topic, &self.meaning)) {
             Ok(Read::Flat {
                 flat,
                 has_generated_names,
+                warnings,
             }) => {
+                for warning in warnings {
+                    self.warn(&warning.place(), "sql", warning.reason, None);
+                }
                 self.note_newer(has_generated_names);
                 self.flat(mapping, *flat)
             }

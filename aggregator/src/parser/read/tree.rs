@@ -307,7 +307,9 @@ impl Reader<'_> {
             plan.root.bind(&bindings)?;
             plan.root.settle()?;
             let is_newer = |mode| matches!(mode, ChangelogMode::Maxwell | ChangelogMode::Canal);
-            if self.has_legacy_planner && plan.root.scans().any(|it| is_newer(it.changelog)) {
+            if self.meaning.semantics.is_legacy()
+                && plan.root.scans().any(|it| is_newer(it.changelog))
+            {
                 let reason = "the events of Maxwell and Canal need metadata.version 32";
                 let remedy = "raise it with kafka-features";
                 return Err(PlanError::new(&plan.root.place, reason, remedy));
@@ -315,7 +317,7 @@ impl Reader<'_> {
             let revises =
                 |it: &&Relation| matches!(&it.operator, Operator::Over(it) if it.firing.is_some());
             let revising = plan.root.all().into_iter().find(revises);
-            if let Some(over) = revising.filter(|_| self.has_legacy_planner) {
+            if let Some(over) = revising.filter(|_| self.meaning.semantics.is_legacy()) {
                 let reason = "OVER in another order than time needs metadata.version 32";
                 return Err(PlanError::new(
                     &over.place,
@@ -370,7 +372,7 @@ impl Reader<'_> {
         if !is_aggregation {
             let reason = "needs a job that ends with a windowed aggregation";
             self.refuse_fields(mapping, &["empty"], reason);
-        } else if root.inputs[0].updates() && self.has_legacy_planner {
+        } else if root.inputs[0].updates() && self.meaning.semantics.is_legacy() {
             let reason = "needs metadata.version 32 over rows that are revised";
             self.refuse_fields(mapping, &["empty"], reason);
         }

@@ -2,8 +2,8 @@
 //!
 //! A table is always a topic of this cluster. Addresses and other client properties are not used.
 
-use super::Refusal;
-use super::table::{Content, TableDefinition};
+use super::refusal::Refusal;
+use super::syntax::{Content, TableDefinition};
 use crate::formats::decode::PathStep;
 use crate::formats::decode::naming::{Metadata, Origin, Schema};
 use crate::formats::format::{Csv, CsvType, FORMATS, Format, Plain, ResultFormat};
@@ -50,7 +50,7 @@ const TUNING: [&str; 13] = [
 ];
 
 /// A table as the target of INSERT INTO.
-pub(super) struct Sink {
+pub(crate) struct Sink {
     pub(super) format: ResultFormat,
     pub(super) key: Vec<String>,
     pub(super) has_raw_key: bool,

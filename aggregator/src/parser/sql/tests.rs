@@ -159,3 +159,72 @@ fn the_newer_forms_of_from_and_group_by_require_level_32() {
         assert_eq!(jobs[0].required_level(), 32, "{statement}");
     }
 }
+
+#[test]
+fn the_forms_that_the_earlier_planners_refuse_require_level_33() {
+    let list = Vec::from_iter((0..500).map(|it| it.to_string())).join(", ");
+    for statement in [
+        "SELECT hour(t) AS hour, COUNT(*) AS n FROM s GROUP BY hour",
+        "SELECT offset FROM s",
+        "SELECT last(x, t) AS x FROM s",
+        "SELECT sum(x > 1) AS n FROM s",
+        "SELECT len(x) AS n FROM s",
+        "SELECT DISTINCT typeof(x) AS n FROM s",
+        "SELECT t - FLOOR(t TO DAY) AS d FROM s",
+        &format!("SELECT x FROM s WHERE x IN ({list})"),
+    ] {
+        let jobs = Declaration::parse_all(&format!("topic: t\nsql: {statement}"), "t.yaml");
+        assert_eq!(jobs.unwrap()[0].required_level(), 33, "{statement}");
+    }
+}
+
+#[test]
+fn a_saved_query_says_what_its_samples_have_decided() {
+    let fields = [(
+        "s".to_owned(),
+        ["k", "userId", "t"].map(str::to_owned).to_vec(),
+    )]
+    .into();
+    for (written, saved) in [
+        (
+            "SELECT DISTINCT ON (k) k FROM s ORDER BY k, t",
+            "SELECT DISTINCT ON (k) k FROM s ORDER BY k, t",
+        ),
+        (
+            "SELECT userid + 1 AS u FROM s WHERE u > 1 LIMIT 3",
+            "SELECT userId + 1 AS u FROM s WHERE (userId + 1) > 1",
+        ),
+    ] {
+        let query =
+            super::AdHocStatement::read(written, "sql", &super::Environment::job()).unwrap();
+        assert_eq!(
+            query.with_fields(&fields, "sql").unwrap().job_sql.text,
+            saved
+        );
+        plan(&declaration(saved, ""));
+    }
+}
+
+#[test]
+fn no_nesting_or_chain_exhausts_the_stack() {
+    let chain = format!("{}) ", " + x".repeat(190));
+    let parts = [
+        ("NOT ", ""),
+        ("- ", ""),
+        ("x + ", ""),
+        ("CASE WHEN ", " THEN 1 END"),
+        ("f(", ")"),
+        ("(SELECT ", ")"),
+        ("(SELECT ", &chain),
+        ("(", &chain),
+        ("f() OVER (ORDER BY ", ")"),
+    ];
+    for ((before, after), count) in parts.into_iter().flat_map(|it| [(it, 49), (it, 2_500)]) {
+        let sql = format!(
+            "SELECT {}g(){} AS y FROM s",
+            before.repeat(count),
+            after.repeat(count)
+        );
+        assert!(Declaration::parse_all(&declaration(&sql, ""), "t.yaml").is_err());
+    }
+}

@@ -50,7 +50,6 @@ pub use join::{JOINS_MAX, Join, JoinKind, JoinTime, Within};
 pub use path::UNNEST_STEPS_MAX;
 pub use pattern::{AfterMatch, PARTIAL_MATCHES_MAX, Pattern, Quantifier, STEPS_MAX, Step};
 pub use plain_topic::PlainTopic;
-pub(crate) use planner::is_legacy as has_legacy_planner;
 pub use rule::{Anomaly, Direction, NoData, RULES_MAX, Rule};
 
 pub use super::logical::{INPUTS_MAX, RANK_MAX};
@@ -202,6 +201,9 @@ pub struct Declaration {
     /// Warnings about settings that are valid, but probably not meant.
     #[schemars(skip)]
     pub warnings: Vec<Diagnostic>,
+    /// The expressions that the current planner may read in another way than that of the text.
+    #[schemars(skip)]
+    pub(crate) misread: Vec<Text>,
     #[schemars(skip)]
     pub(crate) required: Required,
     /// The columns of `from`, if a script declares them.

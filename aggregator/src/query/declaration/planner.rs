@@ -8,7 +8,8 @@
 //! | | in memory | stored or sent |
 //! |---|---|---|
 //! | legacy planner | `"planner":1` | no mark |
-//! | current planner | no mark | `"planner":2` |
+//! | planner of level 32 | `"planner":2` | the same |
+//! | current planner | no mark | `"planner":3` |
 //!
 //! Every serialized field with a declaration converts by [`as_stored`] or [`if_any_as_stored`]. So
 //! a text means the same to every broker, whatever that knows of the cluster's level.
@@ -18,18 +19,69 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::bindings::Bindings;
 use super::legacy;
 
-const LEGACY: Option<u8> = Some(1);
-/// Stored in metadata and checkpoints, so it must not change.
-const CURRENT: Option<u8> = Some(2);
+/// The meaning that a release gave to a text. Its number is stored in metadata and checkpoints.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Semantics(u8);
+
+impl Semantics {
+    pub const LEGACY: Semantics = Semantics(1);
+    pub const LEVEL_32: Semantics = Semantics(2);
+    pub const CURRENT: Semantics = Semantics(3);
+
+    /// Later than [`Semantics::CURRENT`] if a later release has stored the text.
+    pub fn of(text: &str) -> Semantics {
+        match legacy::is_marked(text) {
+            true => Semantics::LEGACY,
+            false => Bindings::of(text)
+                .planner
+                .map_or(Semantics::CURRENT, Semantics),
+        }
+    }
+
+    pub fn is_legacy(self) -> bool {
+        self == Semantics::LEGACY
+    }
+
+    /// False if names and expressions are matched by their spelling.
+    pub fn binds_names(self) -> bool {
+        self > Semantics::LEVEL_32
+    }
+
+    /// The same declaration with these semantics, unless it is of the first release.
+    pub fn apply_to(self, text: &str) -> String {
+        with((self != Semantics::CURRENT).then_some(self.0), text)
+    }
+}
+
+impl Default for Semantics {
+    fn default() -> Semantics {
+        Semantics::CURRENT
+    }
+}
+
+/// The same declaration for the newest planner that all brokers at this metadata.version have.
+pub fn for_level(text: &str, level: i16) -> String {
+    match level {
+        ..32 => Semantics::LEGACY,
+        32 => Semantics::LEVEL_32,
+        _ => Semantics::CURRENT,
+    }
+    .apply_to(text)
+}
+
+/// The same declaration for the planner of another one.
+pub fn like(text: &str, other: &str) -> String {
+    Semantics::of(other).apply_to(text)
+}
 
 /// True if the legacy planner compiles this text. It compiles all jobs of the first release.
 pub fn is_legacy(text: &str) -> bool {
-    legacy::is_marked(text) || Bindings::of(text).planner == LEGACY
+    Semantics::of(text).is_legacy()
 }
 
 /// The same declaration for the legacy planner.
 pub fn marked(text: &str) -> String {
-    with(LEGACY, text)
+    Semantics::LEGACY.apply_to(text)
 }
 
 /// The same declaration for the current planner, unless it is of the first release.
@@ -39,15 +91,15 @@ pub fn unmarked(text: &str) -> String {
 
 /// The text as it is written to a log or sent to a broker.
 pub fn stored(text: &str) -> String {
-    with(if is_legacy(text) { None } else { CURRENT }, text)
+    with((!is_legacy(text)).then(|| Semantics::of(text).0), text)
 }
 
 /// The inverse of [`stored`].
 pub fn loaded(text: &str) -> String {
-    match Bindings::of(text).planner {
-        CURRENT => unmarked(text),
-        _ => marked(text),
-    }
+    Bindings::of(text)
+        .planner
+        .map_or(Semantics::LEGACY, Semantics)
+        .apply_to(text)
 }
 
 fn with(planner: Option<u8>, text: &str) -> String {
@@ -104,6 +156,11 @@ mod tests {
         for current in ["a", "a\n", bound] {
             assert_eq!(loaded(&stored(current)), current);
             assert_eq!(unbound(&marked(current)), unbound(current));
+        }
+        for mark in [2, 4] {
+            let text = with(Some(mark), "a");
+            assert_eq!(Semantics::of(&loaded(&text)), Semantics(mark));
+            assert_eq!(stored(&loaded(&text)), text);
         }
         assert_eq!([loaded(" "), stored("")], [" ", ""]);
     }

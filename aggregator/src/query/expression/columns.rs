@@ -194,7 +194,9 @@ fn computed(operator: Arithmetic, left: &Cell, right: &Cell) -> Option<Cell> {
     };
     let (mantissa, scale) = match operator {
         Arithmetic::Add => (aligned().and_then(|it| it.0.checked_add(it.1))?, scale),
-        Arithmetic::Subtract => (aligned().and_then(|it| it.0.checked_sub(it.1))?, scale),
+        Arithmetic::Subtract | Arithmetic::Difference => {
+            (aligned().and_then(|it| it.0.checked_sub(it.1))?, scale)
+        }
         Arithmetic::Multiply => (left.checked_mul(right)?, of_left + of_right),
         Arithmetic::Modulo if scale == 0 => (left.checked_rem(right)?, 0),
         Arithmetic::DivideIntegers if scale == 0 => (left.checked_div(right)?, 0),

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use super::evaluate::error;
 use super::{Arithmetic, CastTarget, EvaluationError};
 use crate::types::decimal::Decimal;
+use crate::types::timestamp::Epoch;
 use crate::types::value::{Value, read_number};
 
 pub(super) fn arithmetic<'r>(
@@ -19,7 +20,7 @@ pub(super) fn arithmetic<'r>(
     if let (Value::Int(left), Value::Int(right)) = (left, right) {
         let result = match operator {
             Arithmetic::Add => left.checked_add(*right),
-            Arithmetic::Subtract => left.checked_sub(*right),
+            Arithmetic::Subtract | Arithmetic::Difference => left.checked_sub(*right),
             Arithmetic::Multiply => left.checked_mul(*right),
             Arithmetic::DivideIntegers => left.checked_div(*right),
             Arithmetic::Modulo => left.checked_rem(*right),
@@ -28,6 +29,15 @@ pub(super) fn arithmetic<'r>(
         if let Some(result) = result {
             return Ok(Value::Int(result));
         }
+    }
+    let is_time = |value: &Value<'_>| {
+        !value.is_number() && value.to_number().is_none() && value.instant().is_some()
+    };
+    if operator == Arithmetic::Difference
+        && (is_time(left) || is_time(right))
+        && let Some(difference) = time_difference(left, right)
+    {
+        return Ok(difference);
     }
     if matches!(left, Value::String(_)) || matches!(right, Value::String(_)) {
         let number = |value: &Value<'_>| value.to_number().ok_or_else(|| no_number(subject, value));
@@ -38,7 +48,7 @@ pub(super) fn arithmetic<'r>(
         let (left, right) = (double(left)?, double(right)?);
         return Ok(Value::Double(match operator {
             Arithmetic::Add => left + right,
-            Arithmetic::Subtract => left - right,
+            Arithmetic::Subtract | Arithmetic::Difference => left - right,
             Arithmetic::Multiply => left * right,
             Arithmetic::Divide => left / right,
             Arithmetic::DivideIntegers => (left / right).trunc(),
@@ -49,7 +59,7 @@ pub(super) fn arithmetic<'r>(
     let (left, right) = (number(left)?, number(right)?);
     let result = match operator {
         Arithmetic::Add => left.checked_add(right),
-        Arithmetic::Subtract => left.checked_sub(right),
+        Arithmetic::Subtract | Arithmetic::Difference => left.checked_sub(right),
         Arithmetic::Multiply => left.checked_mul(right),
         Arithmetic::Divide | Arithmetic::DivideIntegers | Arithmetic::Modulo if right.is_zero() => {
             return Err(error(subject, "division by zero"));
@@ -63,6 +73,18 @@ pub(super) fn arithmetic<'r>(
     result
         .map(Value::from_decimal)
         .ok_or_else(|| error(subject, "the result needs more than 38 digits"))
+}
+
+/// The milliseconds between two times or epoch numbers, with all their digits.
+pub(super) fn time_difference<'r>(later: &Value<'_>, earlier: &Value<'_>) -> Option<Value<'r>> {
+    let nanos = |value: &Value<'_>| {
+        let epoch = || Epoch::of(value).map(|it| (it.milliseconds, it.nanos));
+        let (milliseconds, nanos) = value.exact_instant().or_else(epoch)?;
+        Some(i128::from(milliseconds) * 1_000_000 + i128::from(nanos))
+    };
+    Some(Value::from_decimal(
+        Decimal::new(nanos(later)? - nanos(earlier)?, 6)?.normalized(),
+    ))
 }
 
 /// Over results, zero is no divisor even for doubles, so that a ratio is NULL and not infinite.
@@ -83,7 +105,7 @@ impl Arithmetic {
     fn sign(self) -> &'static str {
         match self {
             Arithmetic::Add => "+",
-            Arithmetic::Subtract => "-",
+            Arithmetic::Subtract | Arithmetic::Difference => "-",
             Arithmetic::Multiply => "*",
             Arithmetic::Divide | Arithmetic::DivideIntegers => "/",
             Arithmetic::Modulo => "%",

@@ -442,7 +442,9 @@ fn try_truth(node: &Node, row: &Row<'_>) -> Result<Option<bool>, EvaluationError
         } => match &*operand(text, row)? {
             Value::Null => None,
             Value::String(text) => Some(pattern.matches(text) != *negated),
-            time @ Value::Timestamp(_) => Some(pattern.matches(&time.to_text()) != *negated),
+            value @ (Value::Timestamp(_) | Value::Int(_)) => {
+                Some(pattern.matches(&value.to_text()) != *negated)
+            }
             other => {
                 return Err(error(
                     "LIKE",

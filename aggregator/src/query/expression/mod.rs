@@ -26,7 +26,6 @@ mod evaluate;
 mod function;
 mod naming;
 mod scalar;
-#[cfg(test)]
 mod signature;
 mod time_field;
 
@@ -260,6 +259,8 @@ pub(crate) enum Comparison {
 pub(crate) enum Arithmetic {
     Add,
     Subtract,
+    /// Subtraction that also takes two times.
+    Difference,
     Multiply,
     Divide,
     /// Division that truncates towards zero.

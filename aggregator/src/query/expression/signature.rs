@@ -25,4 +25,14 @@ canonical! { enum Node {
 canonical! { struct TimeField { reading, of_literals } }
 canonical! { struct MatchExpression { expression, registers } }
 canonical! { struct Register { step, kind, argument, by } }
-canonical! { debug Arithmetic, CastTarget, Comparison, LikePattern, RegisterKind }
+canonical! { debug CastTarget, Comparison, LikePattern, RegisterKind }
+
+impl Canonical for Arithmetic {
+    fn canonical(&self) -> String {
+        // The planner decides which of the two subtractions a job has.
+        match self {
+            Arithmetic::Difference => Arithmetic::Subtract.canonical(),
+            other => format!("{other:?}"),
+        }
+    }
+}

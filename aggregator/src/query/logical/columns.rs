@@ -1,5 +1,7 @@
 //! The columns of a relation, and where each comes from.
 
+use std::collections::BTreeSet;
+
 use super::{
     Elements, Firing, JoinBound, NamedScalar, Operator, Project, Relation, Scalar, WINDOW_COLUMNS,
 };
@@ -190,6 +192,16 @@ impl Relation {
     /// The projection for `*`, or for `name.*`. `None` if no input has that name. Columns whose
     /// names begin with `$` are the plan's own, and are left out.
     pub fn star(&self, name: Option<&str>, place: &Text) -> Option<Project> {
+        self.star_with(name, place, &BTreeSet::new())
+    }
+
+    /// Like [`Relation::star`], in a query whose own columns have these names with `$`.
+    pub fn star_with(
+        &self,
+        name: Option<&str>,
+        place: &Text,
+        own: &BTreeSet<String>,
+    ) -> Option<Project> {
         let (scope, mut project) = (self.scope(), Project::default());
         let is_meant = |input: &InputName| name.is_none_or(|name| name == input.name);
         for (number, input) in scope.iter().enumerate().filter(|it| is_meant(it.1)) {
@@ -201,7 +213,7 @@ impl Relation {
                 .schema
                 .columns
                 .iter()
-                .filter(|name| !name.starts_with('$'))
+                .filter(|name| !name.starts_with('$') || own.contains(*name))
             {
                 let column = match scope.len() {
                     1 => Scalar::column(place, &[name]),

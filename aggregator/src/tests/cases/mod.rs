@@ -37,8 +37,7 @@ use std::path::{Path, PathBuf};
 use std::{env, fs};
 
 pub use queries::{Query, declarations, queries};
-use session::Session;
-pub use session::evaluate;
+pub use session::{Session, evaluate};
 
 #[test]
 fn every_file_in_testdata_passes() {

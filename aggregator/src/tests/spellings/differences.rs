@@ -129,6 +129,7 @@ const MEANT: &[Rule] = &[
                 "queries/times.txt",
                 "queries/failures.txt",
                 "queries/epochs.txt",
+                "queries/names.txt",
             ];
             let types = [
                 "ARRAY_MAX(a) / 2",

@@ -417,6 +417,7 @@ fn is_correction(case: &Case) -> bool {
         "/change_events.txt",
         "/counters.txt",
         "/epochs.txt",
+        "/names.txt",
         "/qualifiers.txt",
     ];
     files.iter().any(|file| case.name.contains(file))

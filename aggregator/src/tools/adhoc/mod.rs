@@ -95,6 +95,12 @@ impl AdHoc {
         Ok(AdHoc(Arc::new(read), self.1.clone()))
     }
 
+    /// The topic and the name of each field that [`AdHoc::with_fields`] has not found, and has
+    /// therefore taken for an alias, or for a field in another letter case.
+    pub fn substituted_fields(&self) -> Vec<(String, String)> {
+        self.0.substituted.iter().cloned().collect()
+    }
+
     /// Makes a row of each element of a topic's records. [`Settings::formats`] must have the topic.
     pub fn unnest(&mut self, topic: &str) {
         self.1.lists.push(topic.to_owned());

@@ -82,7 +82,8 @@ impl Rows {
     pub fn new(statement: &AdHocStatement, plan: &Arc<Plan>, rows_max: usize) -> Rows {
         let has_windows = !plan.writes_records() && !plan.writes_table();
         let bounds = WINDOW_BOUNDS.map(str::to_owned).into_iter();
-        let bounds = bounds.filter(|_| has_windows && !statement.selects_window);
+        let bounds = bounds
+            .filter(|_| (has_windows || statement.has_added_bounds) && !statement.selects_window);
         let latest = plan.latest.as_ref().filter(|_| plan.writes_records());
         let is_appended = plan.writes_records() && !plan.writes_upserts() && latest.is_none();
         Rows {

@@ -206,7 +206,6 @@ pub(super) fn plausible(milliseconds: i64) -> Option<i64> {
     PLAUSIBLE_MS.contains(&milliseconds).then_some(milliseconds)
 }
 
-#[cfg(test)]
 mod signature {
     use crate::types::canonical::{Canonical, record};
 

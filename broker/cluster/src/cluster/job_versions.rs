@@ -177,10 +177,7 @@ pub fn with_versions(
         ));
     }
     // Another planner changes no keys.
-    let changed = match planner::is_legacy(new) {
-        true => parts_for_new_version(name, old, new, partitions),
-        false => parts_for_new_version(name, &planner::unmarked(old), new, partitions),
-    };
+    let changed = parts_for_new_version(name, &planner::like(old, new), new, partitions);
     let changes_keys = changed
         .iter()
         .any(|part| matches!(&**part, "group_by" | "window" | "key"));
@@ -277,10 +274,7 @@ pub fn text_for(
         .map(String::as_str)
         .filter(|text| !text.trim().is_empty());
     let text = text_to_store(name, old, new, partitions);
-    let text = match image.may_write(Format::Planner) {
-        true => planner::unmarked(&text),
-        false => planner::marked(&text),
-    };
+    let text = planner::for_level(&text, image.level());
     if !image.may_write(Format::Upserts) || legacy::is_marked(&text) {
         return Ok(text);
     }

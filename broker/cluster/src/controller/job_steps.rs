@@ -4,6 +4,7 @@ use streamgauge_aggregator::binding;
 use streamgauge_aggregator::changelog::Upserts;
 use streamgauge_aggregator::check::{SourceTopic, compile, parse};
 use streamgauge_aggregator::cycle::fed_by;
+use streamgauge_aggregator::declaration::planner;
 use streamgauge_aggregator::parallelism::{
     lay_out_in_order, lay_out_over, layout_of, with_layout_of,
 };
@@ -124,7 +125,10 @@ fn migrate(image: &Image, topic: &Topic, old: &str, number: u32) -> Option<Vec<M
     let partitions = version.partitions;
     let find = |source: &str| declaration_of(image, source);
     let migration = Migration::of(&topic.name, version, &find)?;
-    let new = versions.migrate(migration, producer_id)?;
+    let new = planner::for_level(&versions.migrate(migration, producer_id)?, image.level());
+    if new == old {
+        return None;
+    }
     if migration == Migration::InPlace {
         return Some(amend(image, topic, new));
     }

@@ -10,7 +10,7 @@ use crate::partitions::cluster::JobCluster;
 impl Running<'_> {
     /// Call this before a flush.
     pub(super) async fn collect_losses(&mut self, now_ms: i64) {
-        if !self.task.job.cluster.may_mark_losses() {
+        if !self.task.job.cluster.has_level_33() {
             return;
         }
         self.combiner.track_losses(now_ms);

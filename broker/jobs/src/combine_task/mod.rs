@@ -280,7 +280,7 @@ impl<'a> Running<'a> {
             combiner.report_only_by_watermark();
         }
         let now_ms = (task.clock)();
-        if task.job.cluster.may_mark_losses() {
+        if task.job.cluster.has_level_33() {
             combiner.track_losses(now_ms);
         }
         let losses = task.losses(&states, now_ms);

@@ -37,7 +37,7 @@ impl Gaps<'_> {
             }
             loop {
                 // The level may be raised while the job runs.
-                let may_mark = self.job.cluster.may_mark_losses() && Instant::now() >= mark_at;
+                let may_mark = self.job.cluster.has_level_33() && Instant::now() >= mark_at;
                 let mut stored = self.store_missed().await;
                 if may_mark && stored.is_ok() {
                     stored = self.store_marks().await;
@@ -74,7 +74,7 @@ impl Gaps<'_> {
     }
 
     async fn store_marks(&self) -> Result<bool, String> {
-        let has_marks = self.job.cluster.may_mark_losses() && self.job.plan.rules.is_none();
+        let has_marks = self.job.cluster.has_level_33() && self.job.plan.rules.is_none();
         self.change(has_marks.then(|| self.incomplete())).await
     }
 

@@ -44,11 +44,16 @@ async fn has_whole_tables(cluster: &dyn JobCluster, plan: &Plan) -> Option<bool>
     Some(true)
 }
 
-/// The advice for a job that stays on the legacy planner.
-pub(super) fn advice(plan: &Plan, reason: &str) -> String {
+/// The advice for a job that stays on an earlier planner.
+pub(super) fn advice(plan: &Plan, reason: &str, misread: &[String]) -> String {
+    let places = if misread.is_empty() {
+        String::new()
+    } else {
+        format!(" (see {})", misread.join(", "))
+    };
     format!(
         "The job keeps the planner of an earlier release, and so lacks later corrections, because \
-         {reason}; {}",
+         {reason}{places}; {}",
         reset_advice(&plan.topic, plan)
     )
 }

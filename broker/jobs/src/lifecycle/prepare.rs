@@ -48,6 +48,8 @@ pub struct Compiled {
     pub(super) misfit: Option<String>,
     /// Set on first use, since it takes two more plans.
     pub(super) migration: OnceLock<Option<Migration>>,
+    /// See [`Migration::misread_expressions`].
+    pub(super) misread: OnceLock<Vec<String>>,
     /// The topics that the job's rules or the fields above depend on, as they were then.
     judged: Vec<(String, [SourceTopic; 2])>,
 }
@@ -117,6 +119,7 @@ impl Compiled {
                 appended_table: None,
                 misfit: None,
                 migration: OnceLock::new(),
+                misread: OnceLock::new(),
                 judged,
             }
         };

@@ -596,7 +596,7 @@ impl JobCluster for BrokerCluster {
         self.may_write(Format::JobGaps)
     }
 
-    fn may_mark_losses(&self) -> bool {
+    fn has_level_33(&self) -> bool {
         self.node
             .controller
             .read(|image| image.level() >= CONVERGENCE)

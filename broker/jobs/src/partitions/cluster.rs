@@ -197,8 +197,8 @@ pub trait JobCluster: Send + Sync + 'static {
         false
     }
 
-    /// True if all brokers know incomplete windows and lost groups.
-    fn may_mark_losses(&self) -> bool {
+    /// True if all brokers know incomplete windows, lost groups and the current planner.
+    fn has_level_33(&self) -> bool {
         false
     }
 

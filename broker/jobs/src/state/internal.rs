@@ -295,6 +295,9 @@ pub struct CheckpointMeta {
     pub ledger: Ledger,
     #[serde(default)]
     pub losses: Box<Losses>,
+    /// The [`Plan::layout_hash`] of the plan that has written the state.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub layout: Option<(u64, u64)>,
     /// The runs that the snapshot lists. `None` if it is of a merger that uses no runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub runs: Option<Vec<RunPlace>>,

@@ -348,6 +348,7 @@ mod tests {
             fence: Box::default(),
             ledger: Default::default(),
             losses: Box::default(),
+            layout: None,
             id,
             after,
             state_offset,

@@ -600,7 +600,7 @@ impl JobCluster for MemoryBroker {
         true
     }
 
-    fn may_mark_losses(&self) -> bool {
+    fn has_level_33(&self) -> bool {
         true
     }
 

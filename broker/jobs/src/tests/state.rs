@@ -303,6 +303,36 @@ fn a_job_that_a_newer_version_has_written_waits_for_an_upgrade() {
 }
 
 #[test]
+fn a_job_stops_at_a_checkpoint_with_another_layout_and_keeps_its_state() {
+    let mut world = World::new(1, 1, 1);
+    world.produce();
+    world.finish();
+    let log = world.cluster.partition(&internal_topic("sums"), 0);
+    let records = log.records();
+    let last = records
+        .iter()
+        .rposition(|it| it.key.as_deref() == Some(b"checkpoint"))
+        .unwrap();
+    let mut meta: serde_json::Value =
+        serde_json::from_slice(records[last].value.as_ref().unwrap()).unwrap();
+    meta["layout"][1] = 1.into();
+    meta["after"] = serde_json::Value::Null;
+    append_internal(&world, Some("checkpoint"), meta.to_string().as_bytes());
+    for chunk in records[last..]
+        .iter()
+        .filter(|it| it.key.as_ref().is_some_and(|it| it.starts_with(b"chunk")))
+    {
+        let copy = BatchBuilder::new().record(0, chunk.key.as_deref(), chunk.value.as_deref());
+        log.append_committed(copy.build().unwrap());
+    }
+    world.live(|statuses, _, _| async move {
+        let reason = wait_for(&statuses, JobState::Waiting).await.reason.unwrap();
+        assert!(reason.contains("another state layout"), "{reason}");
+    });
+    assert!(log.records().len() > records.len());
+}
+
+#[test]
 fn a_job_with_the_state_of_an_older_version_says_how_to_begin_anew() {
     let world = World::new(1, 1, 1);
     world.cluster.create(&internal_topic("sums"), 1, None);

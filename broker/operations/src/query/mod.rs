@@ -7,6 +7,7 @@ pub mod inspect;
 
 pub mod preview;
 
+mod binding;
 mod prepare;
 
 mod detect;

@@ -17,8 +17,8 @@ use streamgauge_process::clock::now_ms;
 use streamgauge_protocol::error::ErrorCode;
 
 use super::QueryOptions;
+use super::binding::bound;
 use super::detect::Detected;
-use super::preview::field_names;
 use super::session::{Logs, Session};
 use crate::ask;
 use crate::error::{OperationError, blocking};
@@ -62,21 +62,7 @@ impl Prepared {
         let parse = move || {
             AdHoc::parse_in(&text, &environment).map_err(|it| OperationError::Invalid(vec![it]))
         };
-        let mut statement = blocking(parse).await?;
-        let fields = field_names(
-            session,
-            statement.topics_to_sample(),
-            options.format.clone(),
-        )
-        .await;
-        if !fields.is_empty() {
-            let resolve = move || {
-                statement
-                    .with_fields(&fields)
-                    .map_err(|it| OperationError::Invalid(vec![it]))
-            };
-            statement = blocking(resolve).await?;
-        }
+        let mut statement = bound(session, blocking(parse).await?, options).await?;
         let mut settings = Settings {
             job: options.job.clone(),
             ..Settings::default()

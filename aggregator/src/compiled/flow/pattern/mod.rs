@@ -279,7 +279,6 @@ fn why_not(
     None
 }
 
-#[cfg(test)]
 mod signature {
     use crate::types::canonical::canonical;
 

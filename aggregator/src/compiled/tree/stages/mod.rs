@@ -21,7 +21,6 @@ mod ranks;
 mod replicas;
 mod results;
 mod route;
-#[cfg(test)]
 mod signature;
 mod views;
 

@@ -310,7 +310,6 @@ fn has_order_of_rows(aggregate: &Aggregate, is_such: impl Fn(&AggregateFunction)
         && aggregate.aggregation.functions.iter().any(is_such)
 }
 
-#[cfg(test)]
 mod signature {
     use crate::types::canonical::canonical;
 

@@ -314,7 +314,7 @@ pub(super) fn compile_call(
     if is_aggregate(&name)
         && let Some(standard) = standard_aggregate(call)
     {
-        projection.required.raise(Required::Level32);
+        projection.required.raise(super::dialect::level_of(parsed));
         return compile_call(&Expr::Function(standard), projection);
     }
     let Some((canonical_name, signature)) = find(&name) else {

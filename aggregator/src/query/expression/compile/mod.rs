@@ -339,7 +339,7 @@ impl<'p, 'i> Compiler<'p, 'i> {
         }
         let reinterpreted = || dialect::reinterpreted(expr).filter(|_| !self.has_legacy_planner());
         if let Some(standard) = dialect::standard(expr)?.or_else(reinterpreted) {
-            self.require(Required::Level32);
+            self.require(dialect::level_of(expr));
             return self.written_node(&standard, depth);
         }
         if let Scope::Match(scope) = &mut self.scope
@@ -437,6 +437,9 @@ impl<'p, 'i> Compiler<'p, 'i> {
                 if let Expr::Tuple(members) = &**needle {
                     return self.row_in_list(members, list, *negated, depth);
                 }
+                self.require(
+                    Required::Level33.when(2 * list.len() + 3 > super::EXPRESSION_TOKENS_MAX),
+                );
                 let (node, items) = self.compared(needle, &Vec::from_iter(list), depth)?;
                 boolean(Node::InList {
                     needle: Box::new(node),
@@ -639,7 +642,8 @@ impl<'p, 'i> Compiler<'p, 'i> {
         }
         let arithmetic = match operator {
             BinaryOperator::Plus => Some(Arithmetic::Add),
-            BinaryOperator::Minus => Some(Arithmetic::Subtract),
+            BinaryOperator::Minus if self.has_legacy_planner() => Some(Arithmetic::Subtract),
+            BinaryOperator::Minus => Some(Arithmetic::Difference),
             BinaryOperator::Multiply => Some(Arithmetic::Multiply),
             BinaryOperator::Divide => Some(Arithmetic::Divide),
             BinaryOperator::Modulo => Some(Arithmetic::Modulo),
@@ -647,8 +651,7 @@ impl<'p, 'i> Compiler<'p, 'i> {
         };
         if let Some(mut arithmetic) = arithmetic {
             let user = operator.to_string();
-            let left = self.typed(left, StaticType::Number, &user, depth)?;
-            let mut right = self.typed(right, StaticType::Number, &user, depth)?;
+            let [left, mut right] = self.numbers_or_times([left, right], &user, depth)?;
             if matches!(arithmetic, Arithmetic::Divide | Arithmetic::Modulo) {
                 right = self.divisor(right);
             }

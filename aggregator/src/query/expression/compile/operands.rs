@@ -27,6 +27,34 @@ impl Compiler<'_, '_> {
         Ok(node)
     }
 
+    /// Compiles the operands of arithmetic. Those of a subtraction can also be two times.
+    pub(super) fn numbers_or_times(
+        &mut self,
+        sides: [&Expr; 2],
+        operator: &str,
+        depth: usize,
+    ) -> Result<[Node; 2], CompileError> {
+        let compiled = [self.node(sides[0], depth)?, self.node(sides[1], depth)?];
+        let is_time = |(node, _): &Typed| node.declared_type().is_time();
+        let may_be_time = |it: &Typed| {
+            is_time(it)
+                || it.1 == StaticType::Unknown
+                || matches!(it.0, Node::Timestamp | Node::Field { .. })
+        };
+        if operator == "-"
+            && !self.has_legacy_planner()
+            && compiled.iter().any(is_time)
+            && compiled.iter().all(may_be_time)
+        {
+            self.require(Required::Level33);
+            return Ok(compiled.map(|(node, _)| self.as_time(node)));
+        }
+        for (side, (node, found)) in sides.into_iter().zip(&compiled) {
+            self.check(side, node, *found, StaticType::Number, operator)?;
+        }
+        Ok(compiled.map(|(node, _)| node))
+    }
+
     /// Compiles an operand for a place that needs a type, without checking that it has it.
     pub(super) fn node_as(
         &mut self,

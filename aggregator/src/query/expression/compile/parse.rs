@@ -54,14 +54,34 @@ pub(crate) fn is_bare_name(word: &str) -> bool {
     let tokens = Tokenizer::new(&GenericDialect {}, word).tokenize_with_location();
     match tokens.map(|tokens| parse_tokens(word, tokens)) {
         Ok(Ok(Expr::Identifier(name))) => name.value == word,
-        Ok(Ok(Expr::Function(call))) => bare_name(&call).is_some(),
+        Ok(Ok(Expr::Function(call))) => {
+            bare_name(&call).is_some()
+                && !super::CLOCKS.iter().any(|it| it.eq_ignore_ascii_case(word))
+        }
         _ => false,
     }
 }
 
+/// The literals after the first in an IN list add no depth, and do not count.
 pub(crate) fn word_count(tokens: &[TokenWithSpan]) -> usize {
-    let is_word = |it: &&TokenWithSpan| !matches!(it.token, Token::Whitespace(_));
-    tokens.iter().filter(is_word).count()
+    let words = tokens
+        .iter()
+        .map(|it| &it.token)
+        .filter(|it| !matches!(it, Token::Whitespace(_)));
+    let (mut count, mut since_in) = (0, None);
+    for word in words {
+        since_in = match (word, since_in) {
+            (Token::Word(word), _) if word.value.eq_ignore_ascii_case("IN") => Some(0),
+            (Token::LParen, Some(0)) => Some(1),
+            (
+                Token::Comma | Token::Number(..) | Token::SingleQuotedString(_),
+                Some(since @ 1..),
+            ) => Some(since + 1),
+            _ => None,
+        };
+        count += usize::from(since_in <= Some(2));
+    }
+    count
 }
 
 pub(crate) fn check_words(words: usize) -> Result<(), CompileError> {

@@ -81,6 +81,9 @@ pub(crate) fn order_keys(call: &ast::Function) -> &[OrderByExpr] {
 
 /// The usual spelling of an aggregate's call. `None` if it has that one.
 pub(crate) fn standard_aggregate(written: &ast::Function) -> Option<ast::Function> {
+    if let Some(call) = of_level_33(written) {
+        return Some(call);
+    }
     let own_name = written.name.to_string();
     let (base, mut call) = (without_if(&own_name), written.clone());
     let synonym = base.unwrap_or(&own_name).to_ascii_lowercase();
@@ -159,6 +162,66 @@ pub(crate) fn standard_aggregate(written: &ast::Function) -> Option<ast::Functio
     }
     call.name = ObjectName::from(vec![Ident::with_span(written.name.span(), name)]);
     Some(call)
+}
+
+/// Rewrites `sum(a > b)`, `count(DISTINCT (a, b))` and `last_value(x ORDER BY t)`.
+pub(super) fn of_level_33(written: &ast::Function) -> Option<ast::Function> {
+    let (name, mut call) = (
+        written.name.to_string().to_ascii_lowercase(),
+        written.clone(),
+    );
+    let FunctionArguments::List(list) = &mut call.args else {
+        return None;
+    };
+    let value = super::unnested(value_of(
+        list.args.first().filter(|_| list.args.len() == 1)?,
+    )?);
+    let arguments = match (&*name, value, order_keys(written)) {
+        ("sum" | "avg", _, []) if is_condition(value) => vec![super::cast(
+            ast::CastKind::Cast,
+            value,
+            ast::DataType::Int(None),
+        )],
+        // A row counts also if a member is NULL.
+        ("count", Expr::Tuple(members), [])
+            if list.duplicate_treatment == Some(DuplicateTreatment::Distinct) =>
+        {
+            vec![Expr::Array(ast::Array {
+                elem: members.clone(),
+                named: true,
+            })]
+        }
+        ("first_value" | "last_value", _, [key]) => {
+            let is_least = (name == "first_value") != (key.options.sort == Some(OrderBySort::Desc));
+            let name = Ident::with_span(
+                written.name.span(),
+                if is_least { "arg_min" } else { "arg_max" },
+            );
+            call.name = ObjectName::from(vec![name]);
+            list.clauses.clear();
+            vec![value.clone(), key.expr.clone()]
+        }
+        _ => return None,
+    };
+    list.args = arguments.into_iter().map(argument).collect();
+    standard_aggregate(&call).or(Some(call))
+}
+
+fn is_condition(expr: &Expr) -> bool {
+    use BinaryOperator::{And, Eq, Gt, GtEq, Lt, LtEq, NotEq, Or};
+    match expr {
+        Expr::BinaryOp { op, .. } => matches!(op, And | Eq | Gt | GtEq | Lt | LtEq | NotEq | Or),
+        Expr::UnaryOp { op, .. } => *op == ast::UnaryOperator::Not,
+        _ => matches!(
+            expr,
+            Expr::IsNull(_)
+                | Expr::IsNotNull(_)
+                | Expr::InList { .. }
+                | Expr::Between { .. }
+                | Expr::Like { .. }
+                | Expr::ILike { .. }
+        ),
+    }
 }
 
 /// Turns `percentile(x, ARRAY[p, q])` into an array of percentiles.

@@ -1,6 +1,6 @@
 //! Translates the spellings of PostgreSQL, DuckDB and ClickHouse into those that the compiler and
 //! the Flink export read. Each function rewrites only the root of a tree, and never copies a part
-//! twice. Whoever applies one must require metadata.version 32.
+//! twice. Whoever applies one must require its [`level_of`].
 
 mod aggregates;
 mod formats;
@@ -15,6 +15,7 @@ use sqlparser::ast::{
 use super::CompileError;
 use super::compile::string_literal;
 use super::function::calendar::find_zone;
+use crate::types::required::Required;
 
 pub(crate) use aggregates::{
     aggregate_synonyms, is_aggregate_synonym, order_keys, standard_aggregate,
@@ -42,6 +43,15 @@ pub(crate) fn standard(expr: &Expr) -> Result<Option<Expr>, CompileError> {
             ..
         } => Some(operand(inner)),
         Expr::Cast {
+            kind: CastKind::Cast | CastKind::DoubleColon,
+            expr: inner,
+            data_type: DataType::Time(None, TimezoneInfo::None),
+            ..
+        } => Some(time_of_day(inner)),
+        Expr::TypedString(literal) if matches!(literal.data_type, DataType::Time(..)) => {
+            Some(time_of_day(&Expr::Value(literal.value.clone())))
+        }
+        Expr::Cast {
             kind,
             expr: inner,
             data_type,
@@ -60,6 +70,34 @@ pub(crate) fn standard(expr: &Expr) -> Result<Option<Expr>, CompileError> {
             _ => None,
         },
         _ => None,
+    })
+}
+
+/// The metadata.version that has brought the spelling of this node.
+pub(crate) fn level_of(expr: &Expr) -> Required {
+    let is_newer = match expr {
+        Expr::Cast { data_type, .. } | Expr::TypedString(ast::TypedString { data_type, .. }) => {
+            matches!(data_type, DataType::Time(..))
+        }
+        Expr::Function(call) => {
+            is_named(call, "contains")
+                || is_named(call, "len")
+                || aggregates::of_level_33(call).is_some()
+        }
+        _ => false,
+    };
+    Required::Level33.when(is_newer).max(Required::Level32)
+}
+
+/// A TIME is a text such as `09:30:00`, with the milliseconds if there are any.
+fn time_of_day(time: &Expr) -> Expr {
+    if let Some(literal) = string_literal(time).and_then(|it| it.parse::<jiff::civil::Time>().ok())
+    {
+        return text(literal.to_string(), time);
+    }
+    let written = call("date_format", time, [time, &text("HH:mm:ss.SSS", time)]);
+    ["0", "."].into_iter().fold(written, |rest, end| {
+        call("rtrim", time, [&rest, &text(end, time)])
     })
 }
 

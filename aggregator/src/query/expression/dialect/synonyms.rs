@@ -61,6 +61,8 @@ const SYNONYMS: &[(&str, &str)] = &[
     ("trunc(x, digits)", "truncate(x, digits)"),
     ("intDiv(x, y)", "div(x, y)"),
     ("strpos(s, part)", "instr(s, part)"),
+    ("contains(s, part)", "instr(s, part) > 0"),
+    ("len(s)", "length(s)"),
     ("starts_with(s, part)", "startswith(s, part)"),
     ("ends_with(s, part)", "endswith(s, part)"),
     ("regexp_matches(s, pattern)", "regexp_like(s, pattern)"),

@@ -239,6 +239,11 @@ impl Function {
         self
     }
 
+    pub(super) const fn at_level_33(mut self) -> Function {
+        self.required = Required::Level33;
+        self
+    }
+
     pub(super) const fn flink(mut self, spelling: Flink) -> Function {
         self.flink = spelling;
         self

@@ -19,7 +19,6 @@ pub(super) mod nested;
 mod order;
 pub(super) mod pointers;
 mod printf;
-#[cfg(test)]
 mod signature;
 mod similar;
 mod syntax;

@@ -9,8 +9,14 @@ pub(crate) const RECENT: &str = "for a moving period, group by a window such as 
     '2026-01-31 12:00:00'; the time at which a record was sent is to_timestamp_ltz(_timestamp, 3)";
 
 const POINTERS: [(&[&str], &str); 9] = [
-    (&["first", "any"], "write first_value(x), or min_by(x, t)"),
-    (&["last"], "write last_value(x), or max_by(x, t)"),
+    (
+        &["first", "any", "earliest_by_offset"],
+        "write min_by(x, t), or first_value(x)",
+    ),
+    (
+        &["last", "latest_by_offset"],
+        "write max_by(x, t), or last_value(x)",
+    ),
     (&["formatdatetime"], "write strftime(t, '%Y-%m-%d %H:%M')"),
     (&["totimezone"], "write t AT TIME ZONE 'Europe/Berlin'"),
     (

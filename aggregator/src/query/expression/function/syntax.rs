@@ -355,7 +355,8 @@ pub(crate) fn nearest_function(name: &str) -> Option<String> {
         let nearest = known
             .iter()
             .max_by(|one, other| likeness(one).total_cmp(&likeness(other)))?;
-        Some(format!("the nearest known one is '{nearest}'"))
+        let is_near = likeness(nearest) >= 0.85 && nearest.len() > 4;
+        is_near.then(|| format!("the nearest known one is '{nearest}'"))
     })
 }
 

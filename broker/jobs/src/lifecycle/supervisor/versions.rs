@@ -1,9 +1,10 @@
 //! The steps that the supervisor asks of the controller: to bind a version again, to replace it, to
-//! move it from the legacy planner, and to give it up.
+//! move it to the current planner, and to give it up.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use streamgauge_aggregator::declaration::planner;
 use streamgauge_aggregator::parallelism::lay_out_over;
 use streamgauge_aggregator::version::Begin;
 use streamgauge_aggregator::version::{Duty, Migration, Step, Version};
@@ -155,11 +156,16 @@ impl Supervisor {
                 continue;
             };
             if let Migration::Impossible(reason) = planned {
-                let advice = migration::advice(&plan, reason);
+                let misread = job
+                    .compiled
+                    .misread
+                    .get_or_init(|| planned.misread_expressions(&version.declaration));
+                let advice = migration::advice(&plan, reason, misread);
                 status.update(|status| status.advice = vec![advice]);
                 continue;
             }
-            if job.running.is_none() {
+            let is_possible = cluster.has_level_33() || planner::is_legacy(&version.declaration);
+            if job.running.is_none() || !is_possible {
                 continue;
             }
             self.sweep_at = Some(Instant::now() + SWEEP_INTERVAL);

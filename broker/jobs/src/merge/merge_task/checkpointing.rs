@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use streamgauge_aggregator::merge::Merger;
 use streamgauge_aggregator::merge::operator::Extent;
+use streamgauge_aggregator::plan::Plan;
 use streamgauge_aggregator::snapshot::SnapshotError;
 use streamgauge_process::blocking;
 use tokio::time::Instant;
@@ -22,6 +23,33 @@ use crate::state::internal::{CheckpointMeta, Fence, StartMark};
 use crate::state::run_reader::RunReader;
 use crate::state::scan::Found;
 use crate::status::limits::DiskUse;
+
+impl MergeTask {
+    fn layout_hash(&self, plan: &Plan, fence: &Fence) -> Option<(u64, u64)> {
+        plan.layout_hash(&[
+            &self.version.declaration,
+            fence.declaration.as_deref().unwrap_or_default(),
+        ])
+    }
+
+    /// State is stored by position, so another plan of the same text would misread it.
+    fn check_layout(&self, plan: &Plan, checkpoint: &CheckpointMeta) -> Result<(), JobError> {
+        match checkpoint
+            .layout
+            .zip(self.layout_hash(plan, &checkpoint.fence))
+        {
+            Some((stored, own)) if stored.0 == own.0 && stored.1 != own.1 => {
+                Err(JobError::Waits(format!(
+                    "this release plans the query with another state layout than its checkpoint \
+                 has; the state is kept: run the release that wrote it, or: streamgauge job \
+                 reset {} --from earliest",
+                    plan.topic
+                )))
+            }
+            _ => Ok(()),
+        }
+    }
+}
 
 impl Running {
     pub(super) async fn restore(task: MergeTask, found: Found) -> Result<Running, JobError> {
@@ -48,6 +76,7 @@ impl Running {
                     plan = task.plan_of(&checkpoint.start)?;
                     rules = Some(checkpoint.start.clone());
                 }
+                task.check_layout(&plan, &checkpoint)?;
                 let partition = task.internal_partition;
                 let (config, snapshots) = (task.config, chain.into_snapshots());
                 let restore = || match checkpoint.runs {
@@ -205,6 +234,7 @@ impl Running {
             fence: Box::new(self.fence.clone()),
             ledger: self.bookkeeper.ledger().clone(),
             losses: Box::new(self.bookkeeper.losses.clone()),
+            layout: self.task.layout_hash(self.merger.plan(), &self.fence),
             runs: None,
         };
         let runs = self.merger.uses_runs().then(|| self.runs.live().to_vec());

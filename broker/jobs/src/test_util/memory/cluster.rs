@@ -470,7 +470,7 @@ impl JobCluster for MemoryCluster {
         true
     }
 
-    fn may_mark_losses(&self) -> bool {
+    fn has_level_33(&self) -> bool {
         true
     }
 

@@ -8,6 +8,7 @@ use super::super::calendar::{
 use super::super::zone::{instant_in, local, wall_clock_text};
 use super::prelude::*;
 use super::time::{add, zone};
+use crate::query::expression::compute::time_difference;
 use crate::types::decimal::Decimal;
 use crate::types::timestamp::interval::Interval;
 use crate::types::value::sortable_text;
@@ -71,6 +72,25 @@ pub(super) const FUNCTIONS: &[Function] = &[
              and smaller fields include the seconds",
     )
     .example("date_part('dow', '2026-03-02')", "1"),
+    Function::new(
+        "time_difference(later, earlier)",
+        &[Time, Time],
+        Returns::Number,
+        |call| {
+            let is_exact = call.call.zone().is_none();
+            match time_difference(call.value(0), call.value(1)).filter(|_| is_exact) {
+                Some(difference) => Ok(difference),
+                None => Ok(Value::Int(call.instant(0)? - call.instant(1)?)),
+            }
+        },
+    )
+    .at_level_33()
+    .flink(Flink::Unsupported)
+    .doc("The milliseconds between two times; also `later - earlier`, unless both are numbers")
+    .example(
+        "time_difference('2026-03-02 10:00:01.5', '2026-03-02 10:00:00')",
+        "1500",
+    ),
     Function::new(
         "date_diff('unit', from, to)",
         &[Unit, Time, Time],

@@ -25,6 +25,25 @@ pub(super) const FUNCTIONS: &[Function] = &[
     .doc("`b` if `a` is NULL, otherwise `a`")
     .example("ifnull(nullif(1, 1), 0)", "0"),
     NULLIF,
+    Function::new("typeof(x)", &[Element], Returns::Text, |call| {
+        Ok(string(match call.value(0) {
+            Value::Null => "NULL",
+            Value::Bool(_) => "BOOLEAN",
+            Value::Int(_) => "BIGINT",
+            Value::Decimal(_) => "DECIMAL",
+            Value::Double(_) => "DOUBLE",
+            Value::String(_) => "STRING",
+            Value::Timestamp(_) => "TIMESTAMP",
+            Value::Bytes(_) => "BYTES",
+            Value::List(_) => "ARRAY",
+            Value::Object(_) => "ROW",
+        }))
+    })
+    .accepts_null_from(0)
+    .at_level_33()
+    .flink(Flink::Unsupported)
+    .doc("The type of this value, which can differ between the records of a topic")
+    .example("typeof(2.5)", r#""DECIMAL""#),
     Function::with_body(
         "if(condition, a, b)",
         &[Condition, Alike, Alike],

@@ -74,7 +74,10 @@ pub(super) const FUNCTIONS: &[Function] = &[
     .optional(1)
     .aliases(&["substr"])
     .at_every_level()
-    .doc("The characters from position `from` on; also `SUBSTRING(s FROM from FOR length)`")
+    .doc(
+        "The characters from position `from` on, counted from the end if it is negative; also \
+         `SUBSTRING(s FROM from FOR length)`",
+    )
     .example("substring('stream', 2, 3)", r#""tre""#),
     Function::new("left(s, n)", &[Text, Integer], Returns::Text, |call| {
         let count = call.count(1)?;
@@ -327,6 +330,10 @@ fn substring<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
     if length.is_some_and(|length| length < 0) {
         return Err(call.error("the length is negative"));
     }
+    let from = match from {
+        ..0 => from + 1 + call.text(0)?.chars().count() as i64,
+        _ => from,
+    };
     // Positions below 1 still count towards the length, as in standard SQL.
     let end = length.map_or(i64::MAX, |length| from.saturating_add(length));
     let (_, rest) = split_after(call.text(0)?, to_count(from.max(1) - 1));

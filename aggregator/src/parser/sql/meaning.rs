@@ -1,0 +1,44 @@
+//! The switch between the current meaning of a script and that which a stored job has.
+
+use std::cell::RefCell;
+
+use super::syntax::Expr;
+use crate::query::declaration::Text;
+use crate::query::declaration::planner::Semantics;
+
+/// The most corrections that are remembered.
+const MISREAD_MAX: usize = 8;
+
+/// The semantics under which one script is read.
+#[derive(Debug, Default)]
+pub(crate) struct Meaning {
+    pub semantics: Semantics,
+    /// The expressions that the current semantics would read in another way.
+    misread: RefCell<Vec<Text>>,
+}
+
+impl Meaning {
+    pub fn new(semantics: Semantics) -> Meaning {
+        Meaning {
+            semantics,
+            ..Meaning::default()
+        }
+    }
+
+    /// Call this where the earlier planners have misread an expression. Returns false if the job
+    /// must go on doing so, because its state depends on it.
+    pub fn corrects(&self, expr: &Expr) -> bool {
+        let mut misread = self.misread.borrow_mut();
+        if !self.semantics.binds_names() && misread.len() < MISREAD_MAX {
+            let text = expr.text();
+            if misread.iter().all(|it| it.text != text.text) {
+                misread.push(text);
+            }
+        }
+        self.semantics.binds_names()
+    }
+
+    pub fn take_misread(&self) -> Vec<Text> {
+        self.misread.take()
+    }
+}

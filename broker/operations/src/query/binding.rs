@@ -1,0 +1,70 @@
+//! Binds the names of a statement by the fields that the records of its topics have.
+
+use std::pin::Pin;
+
+use streamgauge_aggregator::adhoc::{AdHoc, Watermarks};
+
+use super::preview::field_names;
+use super::{Query, QueryOptions, Session};
+use crate::error::{OperationError, blocking};
+
+pub(super) async fn bound(
+    session: &mut Session,
+    statement: AdHoc,
+    options: &QueryOptions,
+) -> Result<AdHoc, OperationError> {
+    let mut fields = field_names(
+        session,
+        statement.topics_to_sample(),
+        options.format.clone(),
+    )
+    .await;
+    if fields.is_empty() {
+        return Ok(statement);
+    }
+    let bind = |fields| {
+        let statement = statement.clone();
+        blocking(move || {
+            statement
+                .with_fields(&fields)
+                .map_err(|it| OperationError::Invalid(vec![it]))
+        })
+    };
+    let (by_sample, mut has_more) = (bind(fields.clone()).await?, false);
+    for (topic, name) in by_sample.substituted_fields() {
+        if may_have(session, &topic, &name, options).await {
+            fields.entry(topic).or_default().push(name);
+            has_more = true;
+        }
+    }
+    if has_more {
+        bind(fields).await
+    } else {
+        Ok(by_sample)
+    }
+}
+
+/// False only if no record within the query's period and limits has the field. The future is boxed
+/// because the search is a query too.
+fn may_have<'s>(
+    session: &'s mut Session,
+    topic: &str,
+    name: &str,
+    options: &QueryOptions,
+) -> Pin<Box<dyn Future<Output = bool> + Send + 's>> {
+    let [topic, name] = [topic, name].map(|it| it.replace('`', "``"));
+    let sql =
+        format!("SELECT 1 AS found FROM `{topic}` AS `$t` WHERE `$t`.`{name}` IS NOT NULL LIMIT 1");
+    let options = QueryOptions {
+        watermarks: Watermarks::Held,
+        job: None,
+        ..options.clone()
+    };
+    Box::pin(async move {
+        match Query::start(session, &sql, options).await {
+            Ok(mut query) => !query.collect().await.is_ok_and(|rows| rows.is_empty()),
+            // A format with fixed fields refuses any other.
+            Err(error) => !matches!(error, OperationError::Invalid(_)),
+        }
+    })
+}
