@@ -10,9 +10,9 @@ mod engine;
 
 mod validation;
 
-mod parser;
-
 mod compiled;
+
+mod parser;
 
 mod query;
 
@@ -36,6 +36,7 @@ pub use windowing::{accumulator, incomplete, partial, watermark, window};
 
 /// The YAML that declares a derived topic, and its parser.
 pub mod declaration {
-    pub use crate::parser::{Documents, yaml};
+    pub use crate::parser::yaml;
     pub use crate::query::declaration::*;
+    pub use crate::validation::documents::Documents;
 }

@@ -14,6 +14,8 @@ pub struct Failures {
     example: [u8; EXAMPLE_BYTES_MAX],
     example_bytes: usize,
     mixed_series: u64,
+    /// True if the example is the reason why a query that ends has no right answer.
+    is_fatal: bool,
 }
 
 /// The change events that refer to rows which the job has not read. These counts are part of the
@@ -54,6 +56,15 @@ impl Failures {
         std::str::from_utf8(bytes).unwrap_or_default()
     }
 
+    pub(crate) fn note_fatal(&mut self, reason: &str) {
+        self.note(1, reason);
+        self.is_fatal = true;
+    }
+
+    pub(crate) fn fatal(&self) -> Option<&str> {
+        self.is_fatal.then(|| self.example())
+    }
+
     /// Adds those of another partition, or later ones.
     pub fn add(&mut self, other: &Failures) {
         if other.count > 0 {
@@ -72,6 +83,9 @@ impl Failures {
     }
 
     pub(crate) fn note(&mut self, count: u64, example: &str) {
+        if self.is_fatal {
+            return;
+        }
         let letters = example.char_indices().map(|(at, it)| at + it.len_utf8());
         let end = letters.take_while(|end| *end <= EXAMPLE_BYTES_MAX).last();
         self.example_bytes = end.unwrap_or(0);
@@ -87,6 +101,7 @@ impl Default for Failures {
             count: 0,
             example: [0; EXAMPLE_BYTES_MAX],
             example_bytes: 0,
+            is_fatal: false,
             mixed_series: 0,
         }
     }

@@ -8,8 +8,6 @@
 //!
 //! The keys are those of `correlation.rs`. The joined columns begin with `$`, so `*` omits them.
 
-use sqlparser::ast::BinaryOperator;
-
 use super::correlation::Correlation;
 use super::query::{Target, rename};
 use super::sources::Spelling;
@@ -19,6 +17,7 @@ use crate::parser::sql::refusal::Refusal;
 use crate::parser::sql::syntax::{Expr, Kind, Subquery, Word};
 use crate::query::declaration::JoinKind;
 use crate::query::logical::{Join, JoinBound, NamedScalar, Operator, Project, Relation, Scalar};
+use crate::types::expr::BinaryOperator;
 
 /// The aggregates that are 0 for no rows. The others are NULL.
 const COUNTS: [&str; 3] = ["COUNT", "COUNT_IF", "APPROX_COUNT_DISTINCT"];

@@ -1,4 +1,5 @@
 use super::*;
+use crate::declaration::{Declaration, Documents};
 use crate::query::declaration::*;
 use crate::windowing::emission::Emission;
 use crate::windowing::window::Length;

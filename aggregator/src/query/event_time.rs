@@ -7,6 +7,7 @@ use super::expression::{CompileError, Expression, Scalar};
 use crate::formats::decode::cell::{Cell, Heaps};
 use crate::formats::decode::columns::{Block, Outcome};
 use crate::formats::decode::{Field, PathStep, Projection, Row};
+use crate::query::declaration::{Declaration, Text};
 use crate::types::timestamp::Unit;
 use crate::types::timestamp::{PLAUSIBLE_MS, TimeReading};
 use crate::types::value::Value;
@@ -30,37 +31,82 @@ pub enum EventTime {
     },
 }
 
-impl EventTime {
-    pub(crate) fn compile(
-        time: &Time,
-        projection: &mut Projection,
-    ) -> Result<EventTime, CompileError> {
-        Ok(match (&time.field, time.clock) {
-            (Some(_), _) => {
-                let field = JoinTime {
-                    field: time.field.clone(),
-                    unit: time.unit,
-                    format: time.format.clone(),
-                    time_zone: time.time_zone.clone(),
-                };
-                EventTime::of_join(&field, projection)?
-            }
-            (None, None) => EventTime::Record,
-            (None, Some(Clock::Append)) => EventTime::Append,
-            (None, Some(Clock::Processing)) => EventTime::Processing,
-        })
+/// The declared source of a topic's event times. The default is the timestamp of each record.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct TimeSource {
+    pub clock: Option<Clock>,
+    pub field: Option<Scalar>,
+    pub unit: Option<Unit>,
+    pub format: Option<String>,
+    pub time_zone: Option<String>,
+}
+
+impl TimeSource {
+    /// `parse` gives the expression of the field.
+    pub fn of_join(time: &JoinTime, parse: impl Fn(&Text) -> Scalar) -> TimeSource {
+        TimeSource {
+            clock: None,
+            field: time.field.as_ref().map(parse),
+            unit: time.unit,
+            format: time.format.clone(),
+            time_zone: time.time_zone.clone(),
+        }
     }
 
-    pub(crate) fn of_join(
-        time: &JoinTime,
+    /// Takes the settings that this one leaves out from another.
+    pub fn or(self, other: TimeSource) -> TimeSource {
+        TimeSource {
+            unit: self.unit.or(other.unit),
+            format: self.format.or(other.format),
+            time_zone: self.time_zone.or(other.time_zone),
+            ..self
+        }
+    }
+
+    pub fn place(&self) -> Text {
+        self.field.as_deref().cloned().unwrap_or_default()
+    }
+}
+
+impl Declaration {
+    pub(crate) fn time_source(&self) -> TimeSource {
+        let Time {
+            clock,
+            field,
+            unit,
+            format,
+            time_zone,
+            ..
+        } = self.time.clone();
+        TimeSource {
+            clock,
+            field: field.map(|it| self.scalar(&it)),
+            unit,
+            format,
+            time_zone,
+        }
+    }
+
+    pub(crate) fn time_of_join(&self, time: &JoinTime) -> TimeSource {
+        TimeSource::of_join(time, |it| self.scalar(it))
+    }
+}
+
+impl EventTime {
+    pub(crate) fn compile(
+        time: &TimeSource,
         projection: &mut Projection,
     ) -> Result<EventTime, CompileError> {
         let Some(field) = &time.field else {
-            return Ok(EventTime::Record);
+            return Ok(match time.clock {
+                None => EventTime::Record,
+                Some(Clock::Append) => EventTime::Append,
+                Some(Clock::Processing) => EventTime::Processing,
+            });
         };
         let (format, zone) = (time.format.as_deref(), time.time_zone.as_deref());
         let reading = TimeReading::new(time.unit, format, zone).map_err(CompileError::new)?;
-        let expression = Scalar::of(field).compile(projection)?;
+        let expression = field.compile(projection)?;
         // Decoders read the texts of a noted field as UTC, once for all jobs.
         if let Some(slot) = expression.field_slot()
             && reading.reads_texts_as_usual()

@@ -21,7 +21,7 @@ mod over;
 mod partials;
 mod renaming;
 mod revisions;
-mod rewrites;
+pub(crate) mod rewrites;
 mod series;
 mod signatures;
 mod spellings;

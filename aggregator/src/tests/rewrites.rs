@@ -173,3 +173,21 @@ proptest! {
         prop_assert_eq!(before, after, "{}", sql);
     }
 }
+
+/// A rewritten plan may fail only where inlining has made an expression too deep, or has shown a
+/// wrong type. Every test that compiles a plan comes through here.
+pub(crate) fn check_errors(
+    job: &crate::declaration::Declaration,
+    errors: Option<&Vec<crate::diagnostic::Diagnostic>>,
+) {
+    for error in errors.into_iter().flatten() {
+        let is_of_inlining = ["is nested more than", ", but '"]
+            .iter()
+            .any(|it| error.reason.contains(it));
+        assert!(
+            is_of_inlining,
+            "a rewrite has failed: {error}\n{}",
+            job.text
+        );
+    }
+}

@@ -1,11 +1,14 @@
-//! Values, times and their encodings, which every other folder uses.
+//! Values, times, expression trees and their encodings, which every other folder uses.
 
 pub mod bounds;
 pub mod canonical;
 pub mod codec;
+pub(crate) mod column;
+pub(crate) mod compilation;
 pub mod decimal;
 pub(crate) mod declared;
 pub mod diagnostic;
+pub(crate) mod expr;
 pub mod levels;
 pub mod regexp;
 pub(crate) mod required;

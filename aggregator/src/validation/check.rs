@@ -15,7 +15,6 @@ use crate::compiled::plan::Plan;
 use crate::compiled::plan::alerts::compile_rules_over;
 pub use crate::compiled::plan::alerts::{check_rules_among, compile_rules};
 use crate::query::declaration::{Declaration, bindings, legacy, planner};
-use crate::query::expression::Typing;
 use crate::types::diagnostic::Diagnostic;
 
 /// Stands for the file name in the mistakes of a declaration:
@@ -401,11 +400,7 @@ pub fn source_topic(text: &str) -> Option<String> {
 /// Reads the config `aggregation`.
 pub fn parse(text: &str) -> Result<Declaration, CompileFailure> {
     static PARSED: Parsed = Parsed::new();
-    // Parsing compiles expressions, and a collection of their effects must not depend on the cache.
-    match Typing::is_collecting() {
-        true => parse_one(text),
-        false => PARSED.get_or_parse(text, || parse_one(text)),
-    }
+    PARSED.get_or_parse(text, || parse_one(text))
 }
 
 fn parse_one(text: &str) -> Result<Declaration, CompileFailure> {
@@ -443,8 +438,8 @@ mod tests {
     fn the_effects_of_types_are_collected_also_for_a_text_that_was_parsed_before() {
         let text = "topic: t\nsql: CREATE TABLE s (n INT); SELECT n / 2 AS half FROM s\n";
         parse(text).unwrap();
-        let (_, typing) = Typing::collect(|| parse(text).unwrap());
-        assert!(typing.differs_from(&Typing::default()));
+        let typing = Plan::compile(&parse(text).unwrap()).unwrap().typing;
+        assert!(typing.differs_from(&Default::default()));
     }
 
     #[test]

@@ -5,6 +5,7 @@ pub mod change;
 pub mod changelog;
 pub mod check;
 pub mod cycle;
+pub(crate) mod documents;
 mod growth;
 pub mod in_place;
 pub mod parallelism;

@@ -8,6 +8,7 @@ use crate::query::expression::{
     CompileError, Expression, ResultName, StaticType, compile_rule, result_type,
 };
 use crate::query::logical::WINDOW_COLUMNS;
+use crate::types::compilation::Compilation;
 use crate::types::declared::DeclaredType;
 use crate::types::timestamp::{read_timestamp, timestamp_text};
 use crate::types::value::Value;
@@ -23,6 +24,7 @@ pub(super) struct Columns {
     projection: Projection,
     /// The planner of the rules, which may differ from their source's.
     pub has_legacy_planner: bool,
+    compilation: Compilation,
     /// See [`Plan::has_simultaneous_rows`].
     pub has_simultaneous_rows: bool,
 }
@@ -43,7 +45,7 @@ const WINDOW_TIME: usize = 2;
 
 impl Columns {
     /// The columns of the results that a plan makes.
-    pub fn of(source: &Plan, has_legacy_planner: bool) -> Columns {
+    pub fn of(source: &Plan, has_legacy_planner: bool, compilation: Compilation) -> Columns {
         let column = |name: &str, static_type| Column {
             name: name.to_string(),
             static_type,
@@ -90,6 +92,7 @@ impl Columns {
             first_value,
             projection,
             has_legacy_planner,
+            compilation,
             has_simultaneous_rows: source.has_simultaneous_rows(),
         }
     }
@@ -107,7 +110,8 @@ impl Columns {
                 aggregate: None,
             })
             .collect();
-        let (expression, used) = compile_rule(text, &names, self.has_legacy_planner)?;
+        let (expression, used) =
+            compile_rule(text, &names, self.has_legacy_planner, &self.compilation)?;
         let reads_window = used.iter().any(|slot| *slot <= WINDOW_TIME);
         Ok((expression, reads_window))
     }

@@ -40,7 +40,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::job::Job;
 use super::plan::Plan;
 use crate::query::declaration::{Declaration, FORGET_AFTER_MS, Text};
-use crate::query::expression::{Expression, SharedRegexBudget, check_condition};
+use crate::query::expression::{Expression, over_any_results};
+use crate::types::compilation::Compilation;
 use crate::types::diagnostic::Diagnostic;
 use crate::types::required::Required;
 use crate::types::value::Value;
@@ -102,7 +103,14 @@ impl Rules {
     /// Compiles the rules of a declaration. `source` is the plan of the job that makes the source
     /// topic.
     pub fn compile(declaration: &Declaration, source: &Plan) -> Result<Rules, Vec<Diagnostic>> {
-        let _budget = SharedRegexBudget::begin();
+        Rules::compile_in(declaration, source, &Compilation::begin())
+    }
+
+    pub(crate) fn compile_in(
+        declaration: &Declaration,
+        source: &Plan,
+        compilation: &Compilation,
+    ) -> Result<Rules, Vec<Diagnostic>> {
         let mut mistakes = Mistakes {
             declaration,
             found: Vec::new(),
@@ -112,7 +120,11 @@ impl Rules {
             let place = place.unwrap_or_default();
             return Err(vec![declaration.diagnostic(&place, "from.topic", reason)]);
         }
-        let columns = Columns::of(source, declaration.has_legacy_planner());
+        let columns = Columns::of(
+            source,
+            declaration.has_legacy_planner(),
+            compilation.clone(),
+        );
         let silence = match (&source.window, &source.results.having) {
             _ if source.writes_table() => Silence::Unchanged,
             _ if source.has_irregular_rows() => Silence::BetweenRows,
@@ -417,10 +429,12 @@ pub fn check_alone(declaration: &Declaration) -> Result<(), Vec<Diagnostic>> {
         labels: None,
         columns: None,
     };
+    let compilation = Compilation::begin();
     for declared in &declaration.rules {
         let mut check = |field: &str, text: Option<&Text>| {
             if let Some(text) = text
-                && let Err(error) = check_condition(&text.text)
+                && let Err(error) =
+                    over_any_results(&text.text, &compilation).and_then(|it| it.must_be_condition())
             {
                 mistakes.add(declared, field, text, error);
             }

@@ -4,7 +4,9 @@ use crate::formats::decode::Projection;
 use crate::formats::decode::naming::{FlowColumn, InputName, Metadata, Naming, Origin, Schema};
 use crate::formats::source::Source;
 use crate::query::declaration::{Column, Declaration, Text, Within};
+use crate::query::expression::NamedScalar;
 use crate::query::expression::{CompileError, Conjunct, Expression, Scalar};
+use crate::types::compilation::Compilation;
 use crate::types::diagnostic::Diagnostic;
 
 /// See the top of this file.
@@ -50,29 +52,36 @@ impl<'c> FlowCompiler<'c> {
     }
 
     pub fn conjuncts(&mut self, text: &Text, field: &str) -> Option<Vec<Conjunct>> {
-        let compiled = Scalar::of(text).compile_conjuncts(self.projection);
+        let compiled = self
+            .declaration
+            .scalar(text)
+            .compile_conjuncts(self.projection);
         self.take(text, field, compiled)
     }
 
     /// The columns of `key`. A name alone stands for the selected column, if there is one.
-    pub fn key_columns(&self) -> Vec<Column> {
+    pub fn key_columns(&self) -> Vec<NamedScalar> {
         let resolve = |key: &Column| {
             let mut selected = self.declaration.select.iter().flatten();
             let same =
                 selected.find(|column| column.name == key.name && key.name == key.expression.text);
-            same.unwrap_or(key).clone()
+            self.declaration.named(same.unwrap_or(key))
         };
         self.declaration.key_columns.iter().map(resolve).collect()
     }
 
     /// Compiles columns over a record, or over joined ones.
-    pub fn record_columns(&mut self, columns: &[Column], field: &str) -> Vec<(String, Expression)> {
+    pub fn record_columns(
+        &mut self,
+        columns: &[NamedScalar],
+        field: &str,
+    ) -> Vec<(String, Expression)> {
         self.columns(columns, field, Scalar::compile, Expression::text)
     }
 
     pub fn columns<E>(
         &mut self,
-        columns: &[Column],
+        columns: &[NamedScalar],
         field: &str,
         mut compile: impl FnMut(&Scalar, &mut Projection) -> Result<E, CompileError>,
         text_of: fn(&E) -> &str,
@@ -84,11 +93,11 @@ impl<'c> FlowCompiler<'c> {
             if compiled.iter().any(|(known, _)| known == name) {
                 let reason = format!("the column '{name}' is named twice");
                 self.mistakes.push(Diagnostic {
-                    suggestion: Some(column.advice_on_clash()),
+                    suggestion: Some(column.to_column().advice_on_clash()),
                     ..self.declaration.diagnostic(text, &path, reason)
                 });
             }
-            let expression = compile(&Scalar::of(text), self.projection);
+            let expression = compile(text, self.projection);
             if let Some(expression) = self.take(text, &path, expression) {
                 self.lines
                     .push(format!("{field} {name} = {}", text_of(&expression)));
@@ -100,7 +109,7 @@ impl<'c> FlowCompiler<'c> {
 }
 
 /// Says what the names in the expressions of a declaration mean.
-pub(crate) fn naming(declaration: &Declaration) -> Naming {
+pub(crate) fn naming(declaration: &Declaration, compilation: &Compilation) -> Naming {
     let Declaration {
         from, join, select, ..
     } = declaration;
@@ -108,6 +117,7 @@ pub(crate) fn naming(declaration: &Declaration) -> Naming {
         let columns = select.is_some().then(Vec::new);
         return Naming {
             columns,
+            compilation: compilation.clone(),
             ..Naming::of_table(from.alias.as_deref(), &declaration.schema)
         }
         .with_time_fields(declaration);
@@ -122,6 +132,7 @@ pub(crate) fn naming(declaration: &Declaration) -> Naming {
         .map(|join| name(&join.source, join.within == Within::Table));
     Naming {
         inputs: std::iter::once(name(from, false)).chain(joined).collect(),
+        compilation: compilation.clone(),
         needs_input: from.alias.is_some(),
         has_window: join.iter().any(|join| join.within == Within::SameWindow),
         columns: Some(Vec::new()),

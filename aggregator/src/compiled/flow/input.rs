@@ -19,8 +19,8 @@ use crate::formats::decode::{
     text_at, text_or_bytes,
 };
 use crate::formats::source::Source;
-use crate::query::declaration::Time;
 use crate::query::event_time::EventTime;
+use crate::query::event_time::TimeSource;
 use crate::query::expression::Expression;
 use crate::types::bounds::{HEADER_BYTES, check_row};
 use crate::types::codec::{put_bytes, put_optional_bytes};
@@ -283,7 +283,7 @@ fn check_depth(json: &str) -> Result<(), DecodeError> {
 }
 
 /// True if the records of a table can have the field by which the job goes.
-pub(crate) fn may_have_time(time: &Time, table: &Source, projection: &Projection) -> bool {
+pub(crate) fn may_have_time(time: &TimeSource, table: &Source, projection: &Projection) -> bool {
     let mut projection = projection.clone();
     let time = EventTime::compile(time, &mut projection);
     let (_, decoder) = Rows::new(table, projection, &Schemas::default());

@@ -6,7 +6,7 @@ use super::{FlowCompiler, failed_in};
 use crate::formats::decode::Row;
 use crate::formats::decode::naming::{FlowColumn, Metadata, Origin};
 use crate::formats::encode::ColumnType;
-use crate::query::declaration::Column;
+use crate::query::expression::NamedScalar;
 use crate::query::expression::{Expression, Node};
 use crate::types::bounds::check_row;
 use crate::types::codec::{CodecError, Reader};
@@ -56,8 +56,8 @@ impl Selection {
     /// Without `select`, joined records are members by their names. The results of a window join
     /// begin with the bounds of their window.
     pub fn compile(
-        select: &[Column],
-        key: &[Column],
+        select: &[NamedScalar],
+        key: &[NamedScalar],
         compiler: &mut FlowCompiler<'_>,
     ) -> Selection {
         let mut selection = Selection::default();

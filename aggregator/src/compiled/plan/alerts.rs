@@ -10,6 +10,7 @@ use crate::formats::decode::{Decoder, Projection, RecordInput, Row, Schemas};
 use crate::query::declaration::{Declaration, ResultKey, Text};
 use crate::query::event_time::EventTime;
 use crate::query::expression::{Expression, Scalar};
+use crate::types::compilation::Compilation;
 use crate::types::diagnostic::Diagnostic;
 use crate::windowing::accumulator::{AggregateFunction, LIST_MAX};
 use crate::windowing::emission::Emission;
@@ -23,7 +24,8 @@ impl Plan {
         source: &Plan,
         source_disorder_ms: i64,
     ) -> Result<Plan, Vec<Diagnostic>> {
-        let mut rules = Rules::compile(declaration, source)?;
+        let compilation = Compilation::begin();
+        let mut rules = Rules::compile_in(declaration, source, &compilation)?;
         rules.source_disorder_ms = match source.has_unordered_rows() {
             true => UNORDERED,
             false if source.is_series_view() => source.result_disorder_ms(source_disorder_ms),
@@ -80,6 +82,7 @@ impl Plan {
             tree: None,
             stages: None,
             series: None,
+            typing: compilation.typing(),
             wording: Default::default(),
             is_table: false,
             omitted_bounds: Vec::new(),

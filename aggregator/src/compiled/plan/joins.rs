@@ -6,7 +6,8 @@ use crate::compiled::flow::{FlowCompiler, naming};
 use crate::formats::decode::Projection;
 use crate::formats::decode::naming::Naming;
 use crate::query::declaration::{Declaration, Join, WindowKind, Within};
-use crate::query::expression::{Conjunct, Scalar};
+use crate::query::expression::Conjunct;
+use crate::types::compilation::Compilation;
 use crate::types::diagnostic::Diagnostic;
 
 /// How many windows of a join may hold the same record. The record is kept once for each.
@@ -15,9 +16,10 @@ const OVERLAP_MAX: i64 = 100;
 /// Returns the lines of [`super::Plan::state_text`] for the joins and for the filter after them.
 pub(super) fn check_joins(
     declaration: &Declaration,
+    compilation: &Compilation,
     mistakes: &mut Vec<Diagnostic>,
 ) -> Vec<String> {
-    let mut projection = Projection::with_naming(naming(declaration));
+    let mut projection = Projection::with_naming(naming(declaration, compilation));
     let mut compiler = FlowCompiler::new(declaration, &mut projection, mistakes);
     for (input, join) in (1..).zip(&declaration.join) {
         if let Some((field, reason)) =
@@ -47,7 +49,8 @@ pub(super) fn check_joins(
     }
     let mut lines = compiler.lines;
     let predicate = declaration.predicate.iter();
-    let parts = predicate.flat_map(|text| Scalar::of(text).compile_conjuncts(&mut projection));
+    let parts =
+        predicate.flat_map(|text| declaration.scalar(text).compile_conjuncts(&mut projection));
     lines.extend(
         parts
             .flatten()

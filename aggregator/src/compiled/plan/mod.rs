@@ -46,13 +46,15 @@ use crate::formats::encode::AvroResults;
 use crate::formats::format::{Csv, Format};
 use crate::formats::source::Source;
 use crate::query::declaration::{Declaration, FORGET_AFTER_MS, Limits, ResultKey};
-use crate::query::expression::{Expression, SharedRegexBudget};
+use crate::query::expression::Expression;
+use crate::types::compilation::Typing;
 use crate::types::diagnostic::Diagnostic;
 use crate::types::required::Required;
 use crate::windowing::accumulator::AggregateFunction;
 use crate::windowing::emission::Emission;
 use crate::windowing::window::WindowAssigner;
 
+pub(crate) use crate::query::declaration::wording::{Form, Wording};
 pub(crate) use aggregation::Aggregation;
 pub(crate) use arguments::Arguments;
 pub(crate) use auto_lateness::AutoLateness;
@@ -60,7 +62,6 @@ pub(crate) use folding::{Folding, Readings};
 pub(crate) use history::PlainTime;
 pub(crate) use series::{FindJob, SeriesView};
 pub use stored_key::{RECOMPUTED_HEADER, StoredKey};
-pub(crate) use wording::{Form, Wording};
 
 pub use crate::query::event_time::EventTime;
 pub use crate::types::timestamp::{TimeReading, read_timestamp, timestamp_text};
@@ -116,6 +117,7 @@ pub struct Plan {
     /// See [`Plan::is_series_view`].
     pub(crate) series: Option<Arc<SeriesView>>,
     pub(crate) wording: Wording,
+    pub(crate) typing: Typing,
     is_table: bool,
     /// The bounds of their windows that results have only in their keys.
     pub(crate) omitted_bounds: Vec<&'static str>,
@@ -155,7 +157,6 @@ impl Plan {
             let reason = "need the declaration of the source topic";
             return Err(vec![declaration.diagnostic(&rule.alert, "rules", reason)]);
         }
-        let _budget = SharedRegexBudget::begin();
         match &declaration.tree {
             Some(tree) => Plan::of_query(declaration, tree),
             None if chain::is_chain(declaration) => Plan::of_chain(declaration),
@@ -193,7 +194,8 @@ impl Plan {
             tree: None,
             stages: None,
             series: None,
-            wording: Wording::of(declaration),
+            typing: Typing::default(),
+            wording: declaration.wording.clone(),
             is_table,
             omitted_bounds: Vec::new(),
             has_periodic_watermarks: declaration.has_periodic_watermarks,

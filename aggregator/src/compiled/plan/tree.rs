@@ -9,8 +9,8 @@ use crate::formats::decode::{Projection, Schemas};
 use crate::query::declaration::Declaration;
 use crate::query::declaration::bindings::Bindings;
 use crate::query::declaration::legacy::NEVER_MS;
-use crate::query::expression::SharedRegexBudget;
-use crate::query::logical::{Firing, LogicalPlan, Operator, Relation, Scalar};
+use crate::query::logical::{Firing, LogicalPlan, Operator, Relation};
+use crate::types::compilation::Compilation;
 use crate::types::declared::DeclaredType;
 use crate::types::diagnostic::Diagnostic;
 use crate::windowing::emission::Emission;
@@ -28,15 +28,18 @@ impl Plan {
         if declaration.has_legacy_planner() {
             return Ok(written);
         }
-        let time_field = declaration.time.field.as_ref().map(Scalar::of);
+        let time_field = declaration.time_source().field;
         let optimized = logical.optimized(time_field.as_ref()).and_then(|logical| {
-            let _budget = SharedRegexBudget::begin();
             // An inlined expression may be too deep, or have a type that its column had not.
-            Plan::of_tree(declaration, &logical).ok()
+            let rewritten = Plan::of_tree(declaration, &logical);
+            #[cfg(test)]
+            crate::tests::rewrites::check_errors(declaration, rewritten.as_ref().err());
+            rewritten.ok()
         });
         Ok(match optimized {
             Some(optimized) => Plan {
                 avro: written.avro,
+                typing: written.typing,
                 ..optimized
             },
             None => written,
@@ -50,9 +53,11 @@ impl Plan {
         let topics = declaration.sources().map(|source| source.topic.as_str());
         let schemas = Schemas::default().for_topics(topics);
         let mut mistakes = Vec::new();
+        let compilation = Compilation::begin();
         let is_flat = declaration.tree.is_none();
-        let of_joins = is_flat.then(|| check_joins(declaration, &mut mistakes));
-        let (tree, aggregation) = match Tree::compile(declaration, logical, &schemas) {
+        let of_joins = is_flat.then(|| check_joins(declaration, &compilation, &mut mistakes));
+        let (tree, aggregation) = match Tree::compile(declaration, logical, &schemas, &compilation)
+        {
             Ok(compiled) if mistakes.is_empty() => compiled,
             Ok(_) => return Err(mistakes),
             Err(mut others) => {
@@ -63,6 +68,7 @@ impl Plan {
         };
         let texts = aggregation.as_ref().map(|it| it.aggregate_texts.clone());
         let mut plan = Plan::new(declaration, aggregation, Projection::default(), schemas)?;
+        plan.typing = compilation.typing();
         let is_lone = tree.is_lone_aggregate();
         if let (true, [input], [scan]) = (is_lone, &tree.inputs[..], &tree.scans[..]) {
             (plan.decoder, plan.predicate) = (input.decoder.clone(), scan.filter.clone());

@@ -17,6 +17,7 @@ use crate::query::declaration::bindings::Bindings;
 use crate::query::declaration::{Declaration, Text, Window};
 use crate::query::expression::{CompileError, Expression};
 use crate::query::logical::{ColumnRef, LogicalPlan, NamedScalar, Operator, Relation, Scalar};
+use crate::types::compilation::Compilation;
 use crate::types::diagnostic::Diagnostic;
 
 /// A column that an operator asks of its input: the number of a named input there, and the place.
@@ -26,6 +27,7 @@ pub(super) struct Compiler<'c> {
     pub declaration: &'c Declaration,
     pub schemas: &'c Schemas,
     pub mistakes: Vec<Diagnostic>,
+    pub compilation: Compilation,
     pub tree: Tree,
 }
 
@@ -66,11 +68,13 @@ impl Tree {
         declaration: &Declaration,
         plan: &LogicalPlan,
         schemas: &Schemas,
+        compilation: &Compilation,
     ) -> Result<(Tree, Option<Aggregation>), Vec<Diagnostic>> {
         let mut typed = plan.clone();
         typed.root.derive_types(declaration.has_legacy_planner());
         let plan = &Arc::new(typed);
         let mut compiler = Compiler::new(declaration, schemas, plan.root.updates());
+        compiler.compilation = compilation.clone();
         compiler.tree.logical = Some(Arc::clone(plan));
         let aggregation = match &plan.root.operator {
             Operator::Aggregate(root) => Some(compiler.root_aggregate(&plan.root, root)),
@@ -114,6 +118,7 @@ impl<'c> Compiler<'c> {
             declaration,
             schemas,
             mistakes: Vec::new(),
+            compilation: Compilation::default(),
             tree: Tree {
                 inputs: Vec::new(),
                 logical: None,
@@ -268,6 +273,7 @@ impl<'c> Compiler<'c> {
     pub fn slots_over(&self, relation: &Relation) -> Slots {
         let mut naming = Naming::of_scope(relation.typed_scope(self.tree.has_legacy_planner));
         naming.has_legacy_planner = self.tree.has_legacy_planner;
+        naming.compilation = self.compilation.clone();
         naming.time_fields = self.time_fields(relation, 0);
         naming.has_union = (relation.all().iter()).any(|it| matches!(it.operator, Operator::Union));
         Slots(Projection::with_naming(naming))
@@ -280,7 +286,7 @@ impl<'c> Compiler<'c> {
                 first,
                 // A column that may hold no times is compared and joined as it is.
                 &match scan.has_optional_time {
-                    true => self.declaration.time.clone(),
+                    true => self.declaration.time_source(),
                     false => self.time_of(scan),
                 },
                 self.time_alias(relation, scan),

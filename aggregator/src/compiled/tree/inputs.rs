@@ -10,9 +10,9 @@ use crate::formats::decode::naming::{Metadata, Naming, Origin};
 use crate::formats::decode::{Decoder, PathStep, Projection};
 use crate::formats::format::{Format, LineFormat};
 use crate::formats::source::Source;
-use crate::query::declaration::Time;
 use crate::query::declaration::bindings::Bindings;
 use crate::query::event_time::EventTime;
+use crate::query::event_time::TimeSource;
 use crate::query::expression::Expression;
 use crate::query::logical::{self, ChangelogMode, Relation, Scalar};
 use crate::types::regexp::RegexBudget;
@@ -78,6 +78,7 @@ impl Compiler<'_> {
             .map(|(at, source)| (Some(*at), source));
         for (discovered, source) in scan.sources.iter().map(|it| (None, it)).chain(discovered) {
             let mut projection = Projection::with_naming(Naming {
+                compilation: self.compilation.clone(),
                 time_fields: slots.0.naming.time_fields.clone(),
                 has_legacy_planner: self.tree.has_legacy_planner,
                 has_infinities: !self.tree.has_legacy_planner
@@ -99,7 +100,7 @@ impl Compiler<'_> {
             let partials = (need.partials.as_ref()).map(|it| self.partials(it, &mut projection));
             // The job's time field is that of its streams.
             let time = match need.is_table && scan.time.is_none() {
-                true => Time::default(),
+                true => TimeSource::default(),
                 false => self.time_of(scan),
             };
             for input in &mut projection.naming.inputs {
@@ -114,7 +115,7 @@ impl Compiler<'_> {
                 false => "time.field",
             };
             let event_time = EventTime::compile(&time, &mut projection);
-            let mut event_time = self.take(&time.field.unwrap_or_default(), field, event_time);
+            let mut event_time = self.take(&time.place(), field, event_time);
             // The job that makes the results holds the watermark back until they are final.
             let ends_with_window = scan.has_results
                 && !need.is_table
@@ -263,7 +264,7 @@ impl Compiler<'_> {
         }
     }
 
-    pub fn time_of(&self, scan: &logical::Scan) -> Time {
-        scan.time_in(&self.declaration.time)
+    pub fn time_of(&self, scan: &logical::Scan) -> TimeSource {
+        scan.time_in(self.declaration)
     }
 }

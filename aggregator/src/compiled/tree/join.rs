@@ -3,8 +3,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use sqlparser::ast::BinaryOperator;
-
 use super::compile::{Compiler, Need, Slots, Stream, Wanted, position_among};
 use super::lookup::Shape;
 use super::{Calc, Join, Kind, Lateness, Output};
@@ -12,6 +10,7 @@ use crate::compiled::flow::{Conditions, JoinKey, is_record_key};
 use crate::formats::decode::naming::{JOIN_WINDOW_COLUMNS, Origin};
 use crate::query::expression::Conjunct;
 use crate::query::logical::{self, JoinBound, Relation};
+use crate::types::expr::BinaryOperator;
 
 impl Compiler<'_> {
     pub fn join(

@@ -11,8 +11,8 @@ use super::{Calc, Kind, Lateness, Node, Output, Rank};
 use crate::compiled::flow::may_have_time;
 use crate::formats::decode::Projection;
 use crate::formats::source::Source;
-use crate::query::declaration::Time;
 use crate::query::event_time::EventTime;
+use crate::query::event_time::TimeSource;
 use crate::query::logical::{
     self, ChangelogMode, JoinBound, Operator, RankFunction, Relation, ScanTime, TimeUse,
 };
@@ -56,7 +56,7 @@ pub(super) enum Shape {
 
 /// The time of a lookup's stream, and the name by which its field may be qualified.
 #[derive(Clone)]
-pub(super) struct StreamTime(Time, String);
+pub(super) struct StreamTime(TimeSource, String);
 
 impl Shape {
     pub fn of(table: &Relation, bound: JoinBound) -> Shape {

@@ -70,14 +70,6 @@ pub(crate) use unnest::Elements;
 /// How many windows may hold the same row if it is copied into each.
 pub(crate) const OVERLAP_MAX: i64 = 1_000;
 
-/// Begins the reason for an unreadable row after which a query that ends has no valid result.
-pub(crate) const FAILS_QUERY: &str = "the query fails: ";
-
-/// See [`FAILS_QUERY`].
-pub(crate) fn fails_query(reason: &str) -> String {
-    format!("{FAILS_QUERY}{reason}")
-}
-
 /// See the top of this file.
 #[derive(Debug)]
 pub struct Tree {

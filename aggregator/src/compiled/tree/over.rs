@@ -168,7 +168,7 @@ fn first_key(input: &Relation, over: &logical::Over) -> FirstKey {
     };
     let frames = || over.calls.iter().filter_map(|(_, call)| call.frame());
     let is_record_time = matches!(
-        input.resolve(&key.expression),
+        ColumnRef::of(&key.expression),
         ColumnRef::Of(_, Origin::EventTime | Origin::Own(Metadata::Timestamp))
     );
     match frames().any(Frame::has_interval) {

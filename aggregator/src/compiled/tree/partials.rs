@@ -11,7 +11,6 @@ use crate::compiled::plan::Aggregation;
 use crate::formats::decode::naming::Origin;
 use crate::formats::decode::{PathStep, Projection};
 use crate::query::declaration::bindings::Bindings;
-use crate::query::expression::SharedRegexBudget;
 use crate::query::logical::{self, ChangelogMode, Firing, Operator, Relation};
 use crate::windowing::window::WindowAssigner;
 
@@ -96,7 +95,8 @@ impl Compiler<'_> {
             _ => false,
         };
         let mut slots = self.slots_over(input);
-        let _budget = SharedRegexBudget::begin();
+        // Only the columns are wanted here. The scan compiles these expressions for the plan.
+        slots.0.naming.is_for_types = true;
         Aggregation::compile(self.declaration, declared, &mut slots.0, &mut Vec::new());
         drop(condition.map(|it| it.compile(&mut slots.0)));
         let may_send_events = !self.tree.has_legacy_planner || is_changed_total;

@@ -15,7 +15,7 @@ use crate::compiled::flow::{Conditions, FlowCompiler, Selection};
 use crate::formats::decode::naming::{JOIN_WINDOW_COLUMNS, Origin};
 use crate::formats::encode::ColumnType;
 use crate::formats::format::Format;
-use crate::query::declaration::{Column, JoinKind, Within};
+use crate::query::declaration::{JoinKind, Within};
 use crate::query::expression::{NamedScalar, Scalar};
 use crate::query::logical::{self, ChangelogMode, LogicalPlan, Operator, Project, Relation};
 use crate::types::diagnostic::Diagnostic;
@@ -72,13 +72,13 @@ impl Compiler<'_> {
 
     fn selection(&mut self, plan: &LogicalPlan, project: &Project, slots: &mut Slots) -> Selection {
         let mut compiler = FlowCompiler::new(self.declaration, &mut slots.0, &mut self.mistakes);
-        let select = NamedScalar::to_columns(&project.columns);
+        let select = &project.columns;
         let selected = |name: &String| select.iter().find(|it| it.name == *name);
-        let key: Vec<Column> = match self.tree.is_flat {
+        let key: Vec<NamedScalar> = match self.tree.is_flat {
             true => compiler.key_columns(),
             false => plan.key.iter().filter_map(selected).cloned().collect(),
         };
-        let selection = Selection::compile(&select, &key, &mut compiler);
+        let selection = Selection::compile(select, &key, &mut compiler);
         (self.tree.columns, self.tree.selection_lines) = (selection.columns(), compiler.lines);
         self.tree.required.raise(slots.0.required);
         selection

@@ -9,8 +9,6 @@ use crate::compiled::flow::pattern::Pattern;
 use crate::compiled::plan::Aggregation;
 use crate::formats::decode::naming::{Metadata, Origin};
 use crate::formats::decode::{PathStep, Projection};
-use crate::formats::source::{BadValues, Source};
-use crate::query::declaration::{Declaration, Time};
 use crate::query::expression::{Expression, NamedScalar};
 use crate::query::logical::{
     self, ColumnRef, Distinct, Firing, RankFunction, Relation, Role, WINDOW_COLUMNS,
@@ -204,7 +202,7 @@ impl Compiler<'_> {
         let prefers_later = rank.order_by.first().is_some_and(|key| {
             let is_arrival = input.role_of(&key.expression) == Some(Role::ProcessingTime)
                 || matches!(
-                    input.resolve(&key.expression),
+                    ColumnRef::of(&key.expression),
                     ColumnRef::Of(_, Origin::EventTime | Origin::Own(Metadata::Timestamp))
                 );
             key.is_descending && is_arrival
@@ -319,29 +317,9 @@ impl Compiler<'_> {
         found: &logical::Match,
         wanted: &[Wanted],
     ) -> Stream {
-        let declaration = Declaration {
-            from: Source {
-                bad_values: match self.tree.is_flat && self.tree.nulls_bad_values {
-                    true => BadValues::Null,
-                    false => self.declaration.from.bad_values,
-                },
-                ..Source::default()
-            },
-            time: Time::default(),
-            join: Vec::new(),
-            predicate: None,
-            pattern: Some(found.pattern.clone()),
-            select: Some(NamedScalar::to_columns(&found.columns)),
-            key_columns: match self.tree.is_flat {
-                true => self.declaration.key_columns.clone(),
-                false => Vec::new(),
-            },
-            tree: None,
-            ..self.declaration.clone()
-        };
         let mut slots = self.slots_over(input);
-        let mut compiler = FlowCompiler::new(&declaration, &mut slots.0, &mut self.mistakes);
-        let pattern = Arc::new(Pattern::compile(&found.pattern, &mut compiler));
+        let mut compiler = FlowCompiler::new(self.declaration, &mut slots.0, &mut self.mistakes);
+        let pattern = Arc::new(Pattern::compile(found, &mut compiler));
         let lines = compiler.lines;
         self.tree.required.raise(slots.0.required);
         if self.tree.is_flat {

@@ -132,7 +132,7 @@ impl Compiler<'_> {
                 }
             };
         };
-        match input.resolve(&column.expression) {
+        match ColumnRef::of(&column.expression) {
             ColumnRef::Of(number, Origin::Path(base))
                 if slots
                     .0

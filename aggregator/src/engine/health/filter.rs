@@ -22,7 +22,7 @@ pub(super) fn all_left_out(plan: &Plan, counters: &CombinerCounters) -> Vec<Warn
         let clause_over_results = match (site.place, &plan.tree) {
             (Place::Node(at), Some(tree)) => {
                 let nodes = tree.down_to_aggregation(Some(at));
-                (!nodes.is_empty()).then(|| plan.wording.clause_above(tree, &nodes))
+                (!nodes.is_empty()).then(|| tree.clause_above(&nodes, &plan.wording))
             }
             _ => None,
         };

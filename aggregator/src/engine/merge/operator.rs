@@ -271,6 +271,10 @@ pub trait Reporter {
     /// Tells of so many values that could not be computed, and are NULL.
     fn failed(&mut self, _count: u64, _example: &str) {}
 
+    /// Fails a query that ends, because its rows allow no right answer.
+    #[doc(hidden)]
+    fn fail_query(&mut self, _reason: &str) {}
+
     /// Tells of a result with a counter that seems to be several series.
     fn mixed_series(&mut self) {}
 

@@ -356,6 +356,10 @@ impl<J: Job> Reporter for Results<'_, J> {
         self.failures.note(count, example);
     }
 
+    fn fail_query(&mut self, reason: &str) {
+        self.failures.note_fatal(reason);
+    }
+
     fn mixed_series(&mut self) {
         self.failures.note_mixed_series();
     }

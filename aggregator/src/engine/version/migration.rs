@@ -10,7 +10,6 @@ use crate::compiled::tree::Scan;
 use crate::formats::format::Format;
 use crate::query::declaration::planner::Semantics;
 use crate::query::declaration::{ResultKey, Start, legacy, planner};
-use crate::query::expression::Typing;
 use crate::types::diagnostic::shortened;
 use crate::validation::binding::{appended_table, has_patterns};
 use crate::validation::check::{SourceTopic, compile_skipping_rules, parse};
@@ -63,12 +62,10 @@ impl Migration {
         if !planner::is_legacy(text) || legacy::is_marked(text) {
             return None;
         }
-        let compile =
-            |text: &str| Typing::collect(|| compile_skipping_rules(topic, text, find).ok());
-        let (old, old_typing) = compile(text);
-        let old = old?;
+        let compile = |text: &str| compile_skipping_rules(topic, text, find).ok();
+        let old = compile(text)?;
         let unmarked = planner::unmarked(text);
-        let (new, new_typing) = compile(&unmarked);
+        let new = compile(&unmarked);
         let has_its_sources =
             |new: &Plan| new.rules.is_some() || appended_table(new, &unmarked, find).is_none();
         let Some(new) = new.filter(has_its_sources) else {
@@ -87,14 +84,14 @@ impl Migration {
                 "increase and rate now count the steps between windows, and need two readings",
             ));
         }
-        if new_typing.infers_more_units(&old_typing) {
+        if new.typing.infers_units {
             return Some(Migration::Impossible(INFERS_UNITS));
         }
-        // Rules have the same types under both planners, and compile their source's job too.
-        if new.rules.is_none() && new_typing.differs_from(&old_typing) {
+        // Rules have the same types under both planners.
+        if new.rules.is_none() && new.typing.differs_from(&old.typing) {
             return Some(Migration::Impossible(RETYPED));
         }
-        if new.rules.is_none() && new_typing.has_field_of_table_name {
+        if new.rules.is_none() && new.typing.has_field_of_table_name {
             return Some(Migration::Impossible(MISREADS_FIELD));
         }
         if let Some(reason) = reads_otherwise(&new) {

@@ -48,6 +48,7 @@ use crate::types::value::{Value, nearest_double};
 use json_text::{Source, holds_json};
 use layouts::{Fields, Layouts, Notes, with_lookahead};
 
+pub use crate::types::column::PathStep;
 pub use binary::split_schema_id;
 pub(crate) use csv::CSV_HEADER_IN_ANOTHER_ORDER;
 pub use decoder::Decoder;
@@ -66,15 +67,6 @@ pub const JSON_DEPTH_MAX: usize = 128;
 
 /// The kind of [`Field::NoContainer`] for which `json_value` is the remedy.
 pub(crate) const JSON_TEXT: &str = "a text that holds JSON";
-
-/// A step of a path into a JSON value.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum PathStep {
-    /// A member of an object.
-    Field(String),
-    /// An element of an array, counted from 1 as in SQL and Flink.
-    Element(u32),
-}
 
 /// A path in SQL notation, for messages: `customer.addresses[1].city`.
 pub fn path_text(path: &[PathStep]) -> String {

@@ -7,10 +7,11 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
-use sqlparser::ast::Expr;
-
 use super::PathStep;
+pub(crate) use crate::types::column::{FlowColumn, Metadata, Origin};
+use crate::types::compilation::Compilation;
 use crate::types::declared::DeclaredType;
+use crate::types::expr::Expr;
 use crate::types::timestamp::TimeReading;
 
 /// The name that stands for `PROCTIME()` in any expression.
@@ -26,6 +27,7 @@ pub(crate) const JOIN_WINDOW_COLUMNS: [&str; 3] = ["$window_start", "$window_end
 /// See the top of this file. By default, all names are fields of one record.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Naming {
+    pub compilation: Compilation,
     /// `from` first.
     pub inputs: Vec<InputName>,
     /// False if a name without an input is a field of the first one.
@@ -130,47 +132,6 @@ impl Schema {
 fn type_among<'t>(types: &'t [(String, DeclaredType)], name: &str) -> Option<&'t DeclaredType> {
     let found = types.iter().find(|(known, _)| known == name);
     found.map(|(_, declared)| declared)
-}
-
-/// A value that expressions of a flow use.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) enum FlowColumn {
-    /// A value from the record of the input with this number.
-    Of(usize, Origin),
-    WindowStart,
-    WindowEnd,
-}
-
-/// The place of a value in a record.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Origin {
-    /// A field of the value, or the whole value.
-    Path(Vec<PathStep>),
-    /// The key, a header or the like.
-    Own(Metadata),
-    EventTime,
-    /// The bytes of the record's key, whatever its format.
-    RawKey,
-    /// What tells a row from all others of its relation, and stays the same when it is revised.
-    RowKey,
-}
-
-impl Origin {
-    /// The field of this name.
-    pub fn named(name: &str) -> Origin {
-        Origin::Path(vec![PathStep::Field(name.to_owned())])
-    }
-}
-
-/// What a record has beside its value.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Metadata {
-    Key,
-    Timestamp,
-    Partition,
-    Offset,
-    Topic,
-    Header(Box<str>),
 }
 
 /// The field with an input's event time.

@@ -11,7 +11,8 @@ use crate::formats::decode::{Projection, Schemas};
 use crate::formats::source::BadValues;
 use crate::query::declaration::{Declaration, Join, JoinKind, Text, Within};
 use crate::query::event_time::EventTime;
-use crate::query::expression::{Conjunct, Scalar};
+use crate::query::expression::Conjunct;
+use crate::query::logical::Match;
 use crate::types::diagnostic::Diagnostic;
 use crate::windowing::window::WindowAssigner;
 
@@ -38,10 +39,16 @@ impl Flow {
         }
         let (filters, filter) = compiler.filters();
         let sink = match (&declaration.pattern, &declaration.select) {
-            (Some(pattern), _) => Sink::Pattern(Pattern::compile(pattern, &mut compiler).into()),
+            (Some(pattern), _) => Sink::Pattern(
+                Pattern::compile(&Match::of_fields(declaration, pattern), &mut compiler).into(),
+            ),
             (None, Some(select)) => {
                 let key = compiler.key_columns();
-                Sink::Records(Selection::compile(select, &key, &mut compiler))
+                Sink::Records(Selection::compile(
+                    &declaration.all_named(select),
+                    &key,
+                    &mut compiler,
+                ))
             }
             (None, None) => {
                 if join_windows.is_some() && grouping.windows.has_overlaps() {
@@ -112,7 +119,11 @@ impl FlowCompiler<'_> {
             delay_ms,
         };
         // `check_joins` reports the mistakes.
-        let Ok(conjuncts) = Scalar::of(&join.on).compile_conjuncts(self.projection) else {
+        let Ok(conjuncts) = self
+            .declaration
+            .scalar(&join.on)
+            .compile_conjuncts(self.projection)
+        else {
             return stage;
         };
         let is_left = |inputs: &BTreeSet<usize>| inputs.last().is_some_and(|last| *last < input);
@@ -189,18 +200,21 @@ impl FlowCompiler<'_> {
             ..Schema::default()
         };
         let mut projection = Projection::with_naming(Naming {
+            compilation: self.projection.naming.compilation.clone(),
             has_legacy_planner: declaration.has_legacy_planner(),
             ..Naming::of_table(alias.as_deref(), &types)
         });
         let event_time = match own_time {
-            None if is_table && !may_have_time(&declaration.time, source, &projection) => None,
+            None if is_table && !may_have_time(&declaration.time_source(), source, &projection) => {
+                None
+            }
             // The plan reports the mistakes in the job's own time.
-            None => EventTime::compile(&declaration.time, &mut projection).ok(),
+            None => EventTime::compile(&declaration.time_source(), &mut projection).ok(),
             Some(time) => time.field.as_ref().and_then(|field| {
                 self.take(
                     field,
                     "join.time.field",
-                    EventTime::of_join(time, &mut projection),
+                    EventTime::compile(&declaration.time_of_join(time), &mut projection),
                 )
             }),
         };

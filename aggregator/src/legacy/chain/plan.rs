@@ -9,6 +9,7 @@ use crate::formats::decode::naming::Naming;
 use crate::formats::decode::{Projection, Schemas};
 use crate::query::declaration::Declaration;
 use crate::query::logical;
+use crate::types::compilation::Compilation;
 use crate::types::diagnostic::Diagnostic;
 use crate::windowing::window::WindowAssigner;
 
@@ -20,14 +21,16 @@ pub(super) fn is_chain(declaration: &Declaration) -> bool {
 
 impl Plan {
     pub(super) fn of_chain(declaration: &Declaration) -> Result<Plan, Vec<Diagnostic>> {
-        let mut mistakes = Vec::new();
-        let mut projection = Projection::with_naming(naming(declaration));
+        let (mut mistakes, compilation) = (Vec::new(), Compilation::begin());
+        let mut projection = Projection::with_naming(naming(declaration, &compilation));
         let declared = logical::Aggregate::of_fields(declaration);
         let aggregation =
             Aggregation::compile(declaration, &declared, &mut projection, &mut mistakes);
         let of_input = Naming::of_one(declaration.from.alias.as_deref());
-        let event_time =
-            EventTime::compile(&declaration.time, &mut Projection::with_naming(of_input));
+        let event_time = EventTime::compile(
+            &declaration.time_source(),
+            &mut Projection::with_naming(of_input),
+        );
         let event_time = event_time.unwrap_or_else(|error| {
             let place = declaration.time.field.clone().unwrap_or_default();
             mistakes.push(declaration.mistake(&place, "time.field", error));
@@ -35,7 +38,7 @@ impl Plan {
         });
         let topics = declaration.sources().map(|source| source.topic.as_str());
         let schemas = Schemas::default().for_topics(topics);
-        let of_joins = check_joins(declaration, &mut mistakes);
+        let of_joins = check_joins(declaration, &compilation, &mut mistakes);
         let grouping = Grouping {
             windows: windows(declaration).unwrap_or_else(WindowAssigner::endless),
             group_by: aggregation.group_by.clone(),
@@ -55,6 +58,7 @@ impl Plan {
         let texts = aggregation.aggregate_texts.clone();
         let aggregation = flow.aggregates().then_some(aggregation);
         let mut plan = Plan::new(declaration, aggregation, projection, schemas)?;
+        plan.typing = compilation.typing();
         let columns = match flow.aggregates() {
             true => plan.aggregated_columns(),
             false => flow.columns(),

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use super::{Kind, Node, Reader, documents};
+use super::{File, Mapping, Query, Reader, documents, rules};
+use crate::formats::source::Source;
 use crate::parser::sql::AdHocStatement;
-use crate::query::declaration::{Declaration, Redeclare, Text};
-use crate::query::expression::SharedRegexBudget;
-use crate::types::diagnostic::Diagnostic;
+use crate::query::declaration::wording::{Form, Wording};
+use crate::query::declaration::{Text, Within};
 
 /// An ad hoc query, and the settings of its sources.
 #[derive(Debug)]
@@ -14,105 +14,93 @@ pub(crate) struct AdHocJob {
     pub statement: Arc<AdHocStatement>,
     pub file: &'static str,
     pub topic: String,
-    /// The first source and then others, each with its `format` as the user wrote it.
+    /// The sources, each with its `format` as the user wrote it.
     pub formats: Vec<(String, String)>,
     /// The sources whose records are lists of rows.
     pub lists: Vec<String>,
     pub max_out_of_orderness: Option<&'static str>,
 }
 
-impl Redeclare for AdHocJob {
-    fn is_script(&self) -> bool {
-        self.statement.is_script
-    }
-
-    fn declare(self: Arc<Self>, text: String) -> Result<Declaration, Vec<Diagnostic>> {
-        let mut reader = Reader::new(self.file);
-        reader.lowered = self.statement.lowered.clone();
-        let fields = self.fields(&mut reader);
-        let _budget = SharedRegexBudget::begin();
-        let declared = reader.declaration(&fields, text);
-        let warnings = std::mem::take(&mut reader.warnings);
-        let lines = Vec::from_iter(self.statement.written.text.lines());
-        let mut errors = reader.into_mistakes(&lines);
-        for error in &mut errors {
-            match error.line {
-                0 => (error.line, error.column) = (1, 1),
-                _ => error.field.clear(),
-            }
-        }
-        match declared.filter(|_| errors.is_empty()) {
-            Some(job) => Ok(Declaration {
-                warnings,
-                ad_hoc: Some(self),
-                ..job
-            }),
-            None => Err(errors),
-        }
-    }
-}
-
 impl AdHocJob {
-    /// The fields of the declaration. Only `sql` has a place; the others are at line 0.
-    fn fields(&self, reader: &mut Reader<'_>) -> Node {
-        let sql = Node {
-            place: self.statement.written.clone(),
-            kind: Kind::Scalar,
+    pub fn written(&self) -> &Text {
+        &self.statement.written
+    }
+
+    /// Only the bindings of `text` are read. Errors in the settings are at line 0.
+    pub fn read(&self, text: String) -> File {
+        let (mut reader, nowhere) = (Reader::new(self.file), Text::default());
+        let no_fields = Mapping {
+            place: &nowhere,
+            path: String::new(),
+            entries: &[],
         };
-        let mut fields = vec![("topic", scalar(&self.topic)), ("sql", sql)];
-        let mut sources = self.formats.iter().map(|(topic, format)| {
-            let format = match documents(format) {
-                Ok(mut read) => read.pop().map_or(node(Kind::Null), |it| unplaced(it.root)),
-                Err(error) => {
-                    reader.mistake(&Text::default(), "from.format", error.reason, None);
-                    node(Kind::Null)
+        let lowered = self.statement.lowered.clone();
+        let mut query = lowered
+            .map(|it| reader.lowered(&no_fields, self.written(), it))
+            .unwrap_or_default();
+        let first = reader.mistakes.len();
+        self.apply_settings(&mut query, &mut reader);
+        for error in &mut reader.mistakes[first..] {
+            (error.line, error.column) = (0, 0);
+        }
+        let head = rules::Head {
+            topic: Some(self.topic.clone()),
+            description: None,
+            partitions: None,
+            text,
+        };
+        let wording = Wording {
+            form: if self.statement.is_script {
+                Form::ScriptQuery
+            } else {
+                Form::Query
+            },
+            has_bound_field: self.max_out_of_orderness.is_some(),
+            ..Wording::default()
+        };
+        let job = reader.job(
+            no_fields,
+            head,
+            Some(self.written().clone()),
+            query,
+            wording,
+        );
+        reader.into_file(Vec::from_iter(job), Vec::new())
+    }
+
+    fn apply_settings(&self, query: &mut Query, reader: &mut Reader<'_>) {
+        let nowhere = Text::default();
+        for (topic, format) in &self.formats {
+            let format = documents(format)
+                .map_err(|error| reader.mistake(&nowhere, "from.format", error.reason, None));
+            let format = format
+                .ok()
+                .and_then(|mut it| reader.format_in(&it.pop()?.root, "from.format".to_owned()));
+            let is_list = self.lists.contains(topic);
+            let apply = |source: &mut Source| {
+                if source.topic == *topic {
+                    source.format = format.clone().unwrap_or_default();
+                    source.unnest = Vec::from_iter(is_list.then(|| "value".to_owned()));
                 }
             };
-            let mut fields = vec![("topic", scalar(topic)), ("format", format)];
-            fields.extend(
-                self.lists
-                    .contains(topic)
-                    .then(|| ("unnest", scalar("value"))),
-            );
-            mapping(fields)
-        });
-        fields.extend(sources.next().map(|first| ("from", first)));
-        let joined = Vec::from_iter(sources);
-        fields.extend((!joined.is_empty()).then(|| ("join", node(Kind::List(joined)))));
-        let time = |bound| mapping(vec![("max_out_of_orderness", scalar(bound))]);
-        fields.extend(self.max_out_of_orderness.map(|it| ("time", time(it))));
-        mapping(fields)
-    }
-}
-
-fn node(kind: Kind) -> Node {
-    let place = Text::default();
-    Node { place, kind }
-}
-
-fn text(text: &str) -> Text {
-    Text::default().with_text(text.to_owned())
-}
-
-fn scalar(value: &str) -> Node {
-    let (place, kind) = (text(value), Kind::Scalar);
-    Node { place, kind }
-}
-
-fn mapping(entries: Vec<(&str, Node)>) -> Node {
-    let entries = entries.into_iter().map(|(key, value)| (text(key), value));
-    node(Kind::Map(entries.collect()))
-}
-
-/// Moves a node to line 0, so that no error in it points into the statement.
-fn unplaced(Node { place, kind }: Node) -> Node {
-    let entry = |(key, value): (Text, Node)| (text(&key.text), unplaced(value));
-    Node {
-        place: text(&place.text),
-        kind: match kind {
-            Kind::List(items) => Kind::List(items.into_iter().map(unplaced).collect()),
-            Kind::Map(entries) => Kind::Map(entries.into_iter().map(entry).collect()),
-            other => other,
-        },
+            query.from.iter_mut().for_each(apply);
+            for join in &mut query.join {
+                apply(&mut join.source);
+                if is_list && join.source.topic == *topic && join.within == Within::Table {
+                    let reason = "cannot be used with a table, which has one row for each key";
+                    reader.mistake(&nowhere, "join.unnest", reason, None);
+                }
+            }
+            if let Some(plan) = &mut query.plan {
+                plan.root
+                    .visit_scans(&mut |scan, _| scan.sources.iter_mut().for_each(apply));
+            }
+        }
+        if let Some((time, bound)) = query.time.as_mut().zip(self.max_out_of_orderness) {
+            let bound = nowhere.with_text(bound.to_owned());
+            time.max_out_of_orderness_ms = reader
+                .duration_in(&bound, "time.max_out_of_orderness", "")
+                .unwrap_or(0);
+        }
     }
 }

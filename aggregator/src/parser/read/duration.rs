@@ -34,7 +34,7 @@ impl Reader<'_> {
     }
 
     /// `other` names what the field may have instead.
-    fn duration_in(&mut self, text: &Text, path: &str, other: &str) -> Option<i64> {
+    pub(super) fn duration_in(&mut self, text: &Text, path: &str, other: &str) -> Option<i64> {
         let usual = self.usual_duration(text, path);
         // humantime has another abbreviation for months.
         let spelled = replace_units(&usual, |unit| if unit == "mo" { "M" } else { unit }.into());

@@ -18,7 +18,10 @@ impl Reader<'_> {
     /// `source` is the mapping that names the topic.
     pub(super) fn source_format(&mut self, source: &Mapping<'_>, field: &str) -> Option<Format> {
         let node = self.find(source, field)?;
-        let path = source.path(field);
+        self.format_in(node, source.path(field))
+    }
+
+    pub(super) fn format_in(&mut self, node: &Node, path: String) -> Option<Format> {
         match &node.kind {
             Kind::Map(entries) if entries.iter().any(|(key, _)| key.text == "regex") => {
                 self.regex(node, &path)
@@ -32,8 +35,13 @@ impl Reader<'_> {
                 self.mistake(&node.place, &path, format!("csv {CSV_FORM}"), None);
                 None
             }
+            Kind::Null => None,
+            Kind::List(_) => {
+                self.mistake(&node.place, &path, "must be a single value", None);
+                None
+            }
             _ => {
-                let format = self.choice(source, field, &FORMATS)?;
+                let format = self.choice_in(node.place.clone(), &path, &FORMATS)?;
                 self.note_newer(matches!(format, Format::ConnectJson | Format::Lines(_)));
                 if matches!(format, Format::Lines(LineFormat::Syslog | LineFormat::Cri)) {
                     self.require_level_32(&node.place, &path);

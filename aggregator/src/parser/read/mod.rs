@@ -3,6 +3,7 @@
 mod adhoc;
 mod dashboard;
 mod duration;
+mod file;
 mod format;
 mod join;
 mod level;
@@ -24,28 +25,23 @@ use std::mem::take;
 
 use indexmap::IndexMap;
 
-use super::Documents;
 use super::sql::Meaning;
-use super::sql::{Read, Refusal};
 use super::yaml::{Kind, Node, documents};
-use crate::compiled::plan::Plan;
-use crate::compiled::plan::alerts::check_rules_among;
-use crate::query::declaration::bindings::Bindings;
-use crate::query::declaration::planner;
-use crate::query::declaration::planner::Semantics;
+use crate::query::declaration::wording::{Form, Wording};
 use crate::query::declaration::{
-    COLUMNS_MAX, Column, DECLARATION_BYTES_MAX, Dashboard, Declaration, PARALLELISM_MAX,
-    PlainTopic, SideTopic, Text, WindowKind, is_column_name, legacy, path,
+    COLUMNS_MAX, Column, Declaration, PARALLELISM_MAX, SideTopic, Text, WindowKind, is_column_name,
 };
-use crate::query::expression::SharedRegexBudget;
 use crate::query::logical::Additions;
+use crate::query::logical::WINDOW_COLUMNS;
 use crate::types::diagnostic::{Diagnostic, did_you_mean};
 use crate::types::required::Required;
 use crate::windowing::emission::Emission;
 pub(crate) use adhoc::AdHocJob;
+pub(crate) use file::{Draft, File};
 use query::Query;
-pub(super) use script::parse_script;
+pub(crate) use script::{SCRIPT_MARGIN, declarations_of_script};
 use source::SOURCE_FIELDS;
+pub(crate) use statement::name_statement;
 
 pub(super) const FIELDS: &[&str] = &[
     "topic",
@@ -83,132 +79,6 @@ pub(super) const FIELDS: &[&str] = &[
 const REFINED_MAX: i64 = 1_000;
 const RESULT_COLUMNS: [&str; 3] = ["window_start", "window_end", "revision"];
 
-/// Plain topics are accepted only with `topics`, which receives them.
-pub(super) fn parse(
-    written: &str,
-    file: &str,
-    mut topics: Option<&mut Vec<PlainTopic>>,
-) -> Result<Documents, Vec<Diagnostic>> {
-    let mut reader = Reader::new(file);
-    let text = written.strip_prefix('\u{feff}').unwrap_or(written);
-    if planner::unmarked(text).len() > DECLARATION_BYTES_MAX {
-        reader.mistake(
-            &Text::default(),
-            "",
-            format!("is longer than {DECLARATION_BYTES_MAX} bytes"),
-            None,
-        );
-        return Err(reader.mistakes);
-    }
-    let lines: Vec<&str> = text.split_inclusive('\n').collect();
-    let line = |number: usize| lines.get(number.checked_sub(1)?).copied();
-    let documents = match documents(text) {
-        Ok(documents) => documents,
-        Err(error) => {
-            let advice = line(error.place.line).and_then(typing::advice_on_yaml);
-            // A key without its plain space shows only where the next one begins.
-            let before = line(error.place.line.saturating_sub(1));
-            let advice =
-                advice.or_else(|| typing::advice_on_characters(before?, "the line before"));
-            reader.mistake(&error.place, "", error.reason, advice);
-            return Err(reader.mistakes);
-        }
-    };
-    let mut declarations: Vec<Declaration> = Vec::new();
-    let mut dashboards: Vec<Dashboard> = Vec::new();
-    for (at, document) in documents.iter().enumerate() {
-        if matches!(document.root.kind, Kind::Null) {
-            continue;
-        }
-        let from = if at == 0 {
-            0
-        } else {
-            document.first_line.saturating_sub(1)
-        };
-        let to = documents
-            .get(at + 1)
-            .map_or(lines.len(), |next| next.first_line.saturating_sub(1));
-        let own_text = lines.get(from..to.max(from)).unwrap_or_default().concat();
-        if dashboard::is_dashboard(&document.root) {
-            if let Some(read) = reader.dashboard(&document.root, own_text) {
-                if dashboards.iter().any(|other| other.name == read.name) {
-                    let reason = format!("'{}' is declared twice in this file", read.name);
-                    reader.mistake(&document.root.place, "dashboard", reason, None);
-                }
-                dashboards.push(read);
-            }
-            continue;
-        }
-        if let Some(topics) = &mut topics
-            && plain_topic::is_plain_topic(&document.root)
-        {
-            topics.extend(reader.plain_topic(&document.root));
-            continue;
-        }
-        // After a last `---`, the comment with the bindings is outside of the document.
-        let own_text = match Bindings::of(text) {
-            bindings if bindings == Bindings::default() => own_text,
-            bindings => bindings.apply_to(&own_text),
-        };
-        let _budget = SharedRegexBudget::begin();
-        reader.required = Required::Level31.when(written.len() != text.len());
-        reader.is_legacy = legacy::is_marked(&own_text);
-        reader.meaning = Meaning::new(Semantics::of(&own_text));
-        if reader.meaning.semantics > Semantics::CURRENT {
-            let reason = "is stored for the planner of a later release; upgrade this broker";
-            reader.mistake(&document.root.place, "", reason, None);
-        }
-        let Some(mut declaration) = reader.declaration(&document.root, own_text) else {
-            continue;
-        };
-        reader.settle_level(&mut declaration);
-        declaration.warnings = take(&mut reader.warnings);
-        if declarations
-            .iter()
-            .any(|other| other.topic == declaration.topic)
-        {
-            reader.mistake(
-                &document.root.place,
-                "topic",
-                format!("'{}' is declared twice in this file", declaration.topic),
-                None,
-            );
-        }
-        declarations.push(declaration);
-    }
-    for declaration in &declarations {
-        let declared = |topic: &str| declarations.iter().find(|other| other.topic == topic);
-        if let Err(mut mistakes) = check_rules_among(declaration, declared) {
-            // Some show without the source as well.
-            mistakes.retain(|mistake| !reader.mistakes.contains(mistake));
-            reader.mistakes.extend(mistakes);
-        }
-    }
-    let has_topics = topics.is_some_and(|topics| !topics.is_empty());
-    if declarations.is_empty() && dashboards.is_empty() && !has_topics && reader.mistakes.is_empty()
-    {
-        reader.mistake(
-            &Text {
-                line: 1,
-                column: 1,
-                ..Text::default()
-            },
-            "",
-            "holds no declaration",
-            None,
-        );
-    }
-    let mistakes = reader.into_mistakes(&lines);
-    if mistakes.is_empty() {
-        Ok(Documents {
-            declarations,
-            dashboards,
-        })
-    } else {
-        Err(mistakes)
-    }
-}
-
 #[derive(Default)]
 struct Reader<'f> {
     file: &'f str,
@@ -221,8 +91,6 @@ struct Reader<'f> {
     is_legacy: bool,
     meaning: Meaning,
     additions: Additions,
-    /// The plan of an ad hoc query, which takes the place of the field `sql`.
-    lowered: Option<Result<Read, Refusal>>,
 }
 
 /// A mapping whose entries are taken one by one.
@@ -248,26 +116,6 @@ impl Reader<'_> {
             file,
             ..Reader::default()
         }
-    }
-
-    /// The errors in their order, with advice on the characters of their lines.
-    fn into_mistakes(mut self, lines: &[&str]) -> Vec<Diagnostic> {
-        for mistake in &mut self.mistakes {
-            let line = mistake.line.checked_sub(1).and_then(|at| lines.get(at));
-            let advice = line.and_then(|it| typing::advice_on_characters(it, "the line"));
-            let on_sql = self
-                .advice_on_sql
-                .iter()
-                .find(|it| it.0.contains(&mistake.line));
-            if let Some(advice) = advice.or_else(|| Some(on_sql?.1.clone())) {
-                mistake.suggestion = Some(match mistake.suggestion.take() {
-                    Some(other) => format!("{other}; {advice}"),
-                    None => advice,
-                });
-            }
-        }
-        self.mistakes.sort_by_key(|it| (it.line, it.column));
-        self.mistakes
     }
 
     fn mistake(
@@ -302,24 +150,24 @@ impl Reader<'_> {
     }
 
     /// `None` if a mistake makes the declaration unusable; the mistakes are in `self.mistakes`.
-    fn declaration(&mut self, root: &Node, text: String) -> Option<Declaration> {
+    fn declaration(&mut self, root: &Node, text: String) -> Option<Draft> {
         let mapping = self.mapping(root, "", FIELDS)?;
         self.note_newer_fields(&mapping, &["blind_alert", "distinct", "top"]);
         self.additions = Additions::default();
         let has_sql =
             self.find(&mapping, "sql").is_some() && self.find(&mapping, "rules").is_none();
-        let mut topic = self.topic(&mapping, "topic", !has_sql);
+        let topic = self.topic(&mapping, "topic", !has_sql);
         let description = self
             .text(&mapping, "description", false)
             .map(|text| text.text);
         let partitions = self.positive_number(&mapping, "partitions");
+        let head = rules::Head {
+            topic,
+            description,
+            partitions,
+            text,
+        };
         if self.find(&mapping, "rules").is_some() {
-            let head = rules::Head {
-                topic,
-                description,
-                partitions,
-                text,
-            };
             let alerts = self.alerts(&mapping, head);
             if !self.additions.is_empty() {
                 let reason =
@@ -331,15 +179,44 @@ impl Reader<'_> {
         let reason = "has an effect with 'rules' only";
         self.refuse_fields(&mapping, &["notify", "blind_alert"], reason);
         let sql = self.text(&mapping, "sql", false);
-        let mut query = match &sql {
+        let query = match &sql {
             None => self.query(&mapping),
-            Some(sql) => self.statement(&mapping, sql, topic.as_deref()),
+            Some(sql) => self.statement(&mapping, sql, head.topic.as_deref()),
         };
-        match query.settings.topic.clone() {
-            Some(target) => topic = self.topic_name(target, "sql"),
-            None if has_sql => _ = self.required(&mapping, "topic"),
-            None => {}
+        if has_sql && query.settings.topic.is_none() {
+            self.required(&mapping, "topic");
         }
+        let wording = Wording {
+            form: if sql.is_some() {
+                script::form_of(&head.text)
+            } else {
+                Form::Yaml
+            },
+            has_bound_field: self.find(&mapping, "time").is_some_and(time::has_bound),
+            ..Wording::default()
+        };
+        self.job(mapping, head, sql, query, wording)
+    }
+
+    /// Completes a query with the settings of its job.
+    fn job(
+        &mut self,
+        mapping: Mapping<'_>,
+        head: rules::Head,
+        sql: Option<Text>,
+        mut query: Query,
+        mut wording: Wording,
+    ) -> Option<Draft> {
+        let rules::Head {
+            mut topic,
+            description,
+            partitions,
+            text,
+        } = head;
+        if let Some(target) = query.settings.topic.clone() {
+            topic = self.topic_name(target, "sql");
+        }
+        wording.tables.extend(query.alias.take());
         if sql.is_none() {
             (self.additions.distinct, self.additions.top) =
                 (self.distinct(&mapping), self.top(&mapping));
@@ -426,11 +303,13 @@ impl Reader<'_> {
             schema: Default::default(),
             has_periodic_watermarks: false,
             lateness,
-            declares_disorder: self.find(&mapping, "time").is_some_and(time::has_bound),
+            declares_disorder: wording.has_bound_field,
+            wording,
             omitted_bounds: take(&mut query.settings.omitted_bounds),
             tree: None,
             ad_hoc: None,
             margin: None,
+            expressions: take(&mut query.expressions),
         };
         let is_whole = query.is_complete;
         if !self.adopt_plan(&mapping, &mut declaration, query) {
@@ -439,18 +318,22 @@ impl Reader<'_> {
         if declaration.is_table() && is_whole {
             self.refuse_beside_table(&mapping, &declaration);
         }
-        match Plan::compile(&declaration) {
-            Ok(plan) => self.required.raise(plan.required()),
-            Err(mistakes) => self.mistakes.extend(mistakes),
-        }
         if declaration.sql.is_some() {
-            self.name_statement(first_mistake);
+            name_statement(&mut self.mistakes[first_mistake..]);
         }
-        if !complete {
-            return None;
+        note_names(&mut declaration);
+        Some(self.draft(declaration, complete, mapping.place))
+    }
+
+    fn draft(&mut self, mut declaration: Declaration, is_complete: bool, place: &Text) -> Draft {
+        if is_complete {
+            self.topics_differ(&declaration, place);
         }
-        self.topics_differ(&declaration, mapping.place);
-        Some(declaration)
+        declaration.warnings = take(&mut self.warnings);
+        Draft {
+            declaration,
+            is_complete,
+        }
     }
 
     fn parallelism(&mut self, mapping: &Mapping<'_>) -> Option<i32> {
@@ -672,7 +555,7 @@ impl Reader<'_> {
     /// A column that is named after the last step of its path.
     fn unnamed_column(&mut self, expression: &Text) -> Column {
         let text = &expression.text;
-        let of_path = path::column_name(text).filter(|_| !is_column_name(text));
+        let of_path = super::sql::column_name(text).filter(|_| !is_column_name(text));
         self.note_newer(of_path.is_some());
         Column {
             name: of_path.unwrap_or_else(|| text.clone()),
@@ -789,6 +672,10 @@ impl Reader<'_> {
         choices: &[(&str, T)],
     ) -> Option<T> {
         let text = self.text(mapping, field, false)?;
+        self.choice_in(text, &mapping.path(field), choices)
+    }
+
+    fn choice_in<T: Copy>(&mut self, text: Text, path: &str, choices: &[(&str, T)]) -> Option<T> {
         let chosen = choices
             .iter()
             .find(|(name, _)| self.is_word(&text, name))
@@ -796,12 +683,7 @@ impl Reader<'_> {
         if chosen.is_none() {
             let names: Vec<&str> = choices.iter().map(|(name, _)| *name).collect();
             let reason = format!("'{}' is none of {}", text.text, names.join(", "));
-            self.mistake(
-                &text,
-                &mapping.path(field),
-                reason,
-                did_you_mean(&text.text, names),
-            );
+            self.mistake(&text, path, reason, did_you_mean(&text.text, names));
         }
         chosen
     }
@@ -819,4 +701,25 @@ fn advice_on_naming(expression: &str) -> String {
             "for a key with a hyphen write \"{parent}['{key}']\"; for a difference, {advice}"
         ),
     }
+}
+
+/// Adds the tables and the quoted window bounds to the [`Wording`] of a job.
+fn note_names(job: &mut Declaration) {
+    let names = job
+        .sources()
+        .flat_map(|it| it.alias.iter().chain(job.sql.as_ref().and(Some(&it.topic))));
+    let names = Vec::from_iter(names.cloned());
+    job.wording.tables.extend(names);
+    let texts = job.sql.iter().chain(
+        job.expressions
+            .iter()
+            .map(|it| &**it)
+            .filter(|_| job.sql.is_none()),
+    );
+    let texts = texts.filter(|it| it.text.contains("window_"));
+    let quoted = Vec::from_iter(texts.flat_map(super::sql::quoted_names));
+    job.wording.quoted_bounds = WINDOW_COLUMNS
+        .into_iter()
+        .filter(|name| quoted.iter().any(|it| it == name))
+        .collect();
 }

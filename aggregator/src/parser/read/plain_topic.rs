@@ -54,7 +54,7 @@ impl Reader<'_> {
 
 #[cfg(test)]
 mod tests {
-    use crate::parser::Documents;
+    use crate::declaration::Documents;
 
     #[test]
     fn a_document_with_settings_and_no_query_is_a_plain_topic() {

@@ -6,7 +6,7 @@ use crate::parser::sql::Settings;
 use crate::query::declaration::{
     Column, Declaration, Join, Pattern, ResultKey, Text, Time, Window, Within,
 };
-use crate::query::logical::{Additions, LogicalPlan};
+use crate::query::logical::{Additions, LogicalPlan, Scalar};
 use crate::windowing::emission::Emission;
 
 /// The parts of a declaration that an SQL statement can give too.
@@ -15,6 +15,8 @@ pub(super) struct Query {
     /// False if a mistake has made a part unusable.
     pub is_complete: bool,
     pub from: Option<Source>,
+    /// The name of the first table of a flat statement.
+    pub alias: Option<String>,
     pub time: Option<Time>,
     pub join: Vec<Join>,
     pub predicate: Option<Text>,
@@ -28,6 +30,8 @@ pub(super) struct Query {
     /// Set if a statement has become a plan. Of the fields above, only `time` and the shape of the
     /// results are then set.
     pub plan: Option<LogicalPlan>,
+    /// The expressions of a statement that the fields above spell.
+    pub expressions: Vec<Scalar>,
     pub settings: Settings,
     pub additions: Additions,
 }

@@ -2,8 +2,9 @@
 
 use indexmap::IndexMap;
 
+use super::Draft;
 use super::{FIELDS, Kind, Mapping, Node, Reader};
-use crate::compiled::alert;
+
 use crate::formats::format::Format;
 use crate::formats::source::BadValues;
 use crate::query::declaration::rule::{Anomaly, Direction, NoData, RULES_MAX, Rule};
@@ -54,7 +55,7 @@ pub(super) struct Head {
 }
 
 impl Reader<'_> {
-    pub(super) fn alerts(&mut self, mapping: &Mapping<'_>, head: Head) -> Option<Declaration> {
+    pub(super) fn alerts(&mut self, mapping: &Mapping<'_>, head: Head) -> Option<Draft> {
         let not_here = FIELDS.iter().filter(|field| !ALERT_FIELDS.contains(field));
         for field in not_here {
             if let Some(node) = self.find(mapping, field) {
@@ -107,6 +108,7 @@ impl Reader<'_> {
         }
         let read: Vec<Rule> = nodes.iter().filter_map(|node| self.rule(node)).collect();
         self.check_names(&read);
+        read.first()?;
         let are_complete = read.len() == nodes.len() && head.topic.is_some() && from.is_some();
         // What windows and groups there are follows from the source topic's declaration.
         let declaration = Declaration {
@@ -152,15 +154,10 @@ impl Reader<'_> {
             tree: None,
             ad_hoc: None,
             margin: None,
+            wording: Default::default(),
+            expressions: Vec::new(),
         };
-        if let Err(mistakes) = alert::check_alone(&declaration) {
-            self.mistakes.extend(mistakes);
-        }
-        if !are_complete {
-            return None;
-        }
-        self.topics_differ(&declaration, mapping.place);
-        Some(declaration)
+        Some(self.draft(declaration, are_complete, mapping.place))
     }
 
     /// Rules may share a name if a label has another value in each, so that every alert matches

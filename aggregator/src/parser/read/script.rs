@@ -1,20 +1,15 @@
-//! Reads a file that is an SQL script, with one declaration for each topic that it writes.
+//! The declarations in which a script is stored: one for each topic that it writes.
 
-use super::{Documents, parse};
 use crate::parser::sql;
 use crate::query::declaration::Text;
-use crate::types::diagnostic::Diagnostic;
+use crate::query::declaration::wording::Form;
 
 /// The lines of a declaration before its script, and the spaces before each line of that.
-const LINES_BEFORE: usize = 2;
+pub(crate) const SCRIPT_MARGIN: (usize, usize) = (2, INDENT);
 const INDENT: usize = 2;
 
 /// A script that ends with a SELECT writes to the topic `name`.
-pub(in crate::parser) fn parse_script(
-    written: &str,
-    file: &str,
-    name: &str,
-) -> Result<Documents, Vec<Diagnostic>> {
+pub(crate) fn declarations_of_script(written: &str, name: &str) -> Vec<String> {
     let script = written
         .trim_start_matches('\u{feff}')
         .replace("\r\n", "\n")
@@ -23,39 +18,22 @@ pub(in crate::parser) fn parse_script(
         .lines()
         .map(|line| format!("{:INDENT$}{line}\n", ""))
         .collect();
-    // Any mistake in the script is found again below, with its place.
+    // Any mistake in the script is found again in its declaration, with its place.
     let mut topics = sql::targets(&Text::at_top().with_text(script)).unwrap_or_default();
     if topics.is_empty() {
         topics.push(name.to_owned());
     }
-    let (mut documents, mut mistakes) = (Documents::default(), Vec::new());
-    for topic in topics {
-        let topic = serde_json::Value::from(topic);
-        match parse(
-            &format!("topic: {topic}\nsql: |{INDENT}\n{indented}"),
-            file,
-            None,
-        ) {
-            Ok(parsed) => documents.declarations.extend(parsed.declarations),
-            Err(found) => {
-                let new = Vec::from_iter(
-                    found
-                        .into_iter()
-                        .filter(|mistake| !mistakes.contains(mistake)),
-                );
-                mistakes.extend(new);
-            }
-        }
-    }
-    for job in &mut documents.declarations {
-        job.set_sql_margin(LINES_BEFORE, INDENT);
-    }
-    for mistake in &mut mistakes {
-        mistake.remove_margin((LINES_BEFORE, INDENT));
-    }
-    if mistakes.is_empty() {
-        Ok(documents)
-    } else {
-        Err(mistakes)
+    let topics = topics.into_iter().map(serde_json::Value::from);
+    topics
+        .map(|topic| format!("topic: {topic}\nsql: |{INDENT}\n{indented}"))
+        .collect()
+}
+
+/// Recognizes the declarations of scripts and of `apply -e`, since a broker has only their texts.
+pub(super) fn form_of(declaration: &str) -> Form {
+    match Vec::from_iter(declaration.lines().skip(1).take(2))[..] {
+        ["sql: |2", ..] => Form::Script,
+        [time, "sql: |2"] if time.starts_with("time: {") => Form::Statement,
+        _ => Form::SqlInYaml,
     }
 }

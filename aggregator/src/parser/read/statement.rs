@@ -36,9 +36,18 @@ impl Reader<'_> {
                 self.mistake(&node.place, field, reason, None);
             }
         }
+        self.lowered(mapping, sql, sql::read(sql, topic, &self.meaning))
+    }
+
+    /// Reads the fields beside a statement that has been lowered.
+    pub(super) fn lowered(
+        &mut self,
+        mapping: &Mapping<'_>,
+        sql: &Text,
+        read: Result<Read, sql::Refusal>,
+    ) -> Query {
         self.check_comments(sql);
-        let lowered = self.lowered.take();
-        match lowered.unwrap_or_else(|| sql::read(sql, topic, &self.meaning)) {
+        match read {
             Ok(Read::Flat {
                 flat,
                 has_generated_names,
@@ -71,7 +80,7 @@ impl Reader<'_> {
 
     /// Reads the fields beside a flat statement.
     fn flat(&mut self, mapping: &Mapping<'_>, flat: Flat) -> Query {
-        let alias = (!flat.joins.is_empty()).then_some(flat.from.alias);
+        let alias = (!flat.joins.is_empty()).then(|| flat.from.alias.clone());
         let from = self.source_of_statement(mapping, flat.from.topic, alias);
         let time = match (flat.from.time, self.find(mapping, "time")) {
             (Some(time), _) => self.time_of_statement(mapping, time.field),
@@ -96,7 +105,9 @@ impl Reader<'_> {
             from,
             time,
             join,
+            alias: Some(flat.from.alias),
             predicate: flat.predicate,
+            expressions: flat.expressions,
             pattern,
             select: flat.select,
             group_by: NamedScalar::to_columns(&flat.aggregate.group_by),
@@ -259,23 +270,22 @@ impl Reader<'_> {
         }
         Some(time)
     }
-
-    /// Gives the mistakes since `first` that were found in parts of the statement the name of its
-    /// field.
-    pub(super) fn name_statement(&mut self, first: usize) {
-        let is_part = |mistake: &Diagnostic| {
-            let field = mistake.field.split('.').next().unwrap_or_default();
-            REPLACED.contains(&field)
-                || ["join", "pattern"].contains(&field)
-                || mistake.field == "time.field"
-        };
-        let mistakes = self.mistakes.iter_mut().skip(first);
-        for mistake in mistakes.filter(|mistake| is_part(mistake)) {
-            mistake.field = "sql".to_string();
-        }
-    }
 }
 
 fn time_name(field: Option<&Text>) -> &str {
     field.map_or("record", |field| &field.text)
+}
+
+/// Gives the errors in the parts of a statement the name of its field.
+pub(crate) fn name_statement(mistakes: &mut [Diagnostic]) {
+    let is_part = |mistake: &Diagnostic| {
+        let field = mistake.field.split('.').next().unwrap_or_default();
+        REPLACED.contains(&field)
+            || ["join", "pattern"].contains(&field)
+            || mistake.field == "time.field"
+    };
+    let mistakes = mistakes.iter_mut();
+    for mistake in mistakes.filter(|mistake| is_part(mistake)) {
+        mistake.field = "sql".to_string();
+    }
 }

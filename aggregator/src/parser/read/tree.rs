@@ -5,6 +5,7 @@ use crate::formats::source::Source;
 use crate::parser::sql::Settings;
 use crate::query::declaration::bindings::Bindings;
 use crate::query::declaration::{Clock, Declaration, INPUTS_MAX, RANK_MAX, Text, Time, Within};
+use crate::query::event_time::TimeSource;
 use crate::query::logical::{
     ChangelogMode, Distinct, Firing, JoinBound, LogicalPlan, NamedScalar, Operator, PlanError,
     Relation, Scalar, ScanTime, SortKey, Top,
@@ -184,7 +185,10 @@ impl Reader<'_> {
             scan.changelog = changelog.unwrap_or(scan.changelog);
             scan.is_changelog_declared |= changelog.is_some();
             scan.has_optional_time &= time.is_none();
-            scan.time = time.clone().map(ScanTime::Event).or(scan.time.take());
+            scan.time = time
+                .as_ref()
+                .map(|it| ScanTime::Event(TimeSource::of_join(it, Scalar::of)))
+                .or(scan.time.take());
             for source in &mut scan.sources {
                 let own = std::mem::take(source);
                 *source = Source {
@@ -224,7 +228,7 @@ impl Reader<'_> {
         settings: &Settings,
     ) -> Option<Time> {
         let field = root.scans().find_map(|scan| match &scan.time {
-            Some(ScanTime::Event(time)) => time.field.clone(),
+            Some(ScanTime::Event(time)) => time.field.as_deref().cloned(),
             _ => None,
         });
         let node = self.find(mapping, "time");
@@ -257,24 +261,12 @@ impl Reader<'_> {
     /// A duration after SET, where a number alone is milliseconds and 0 turns the setting off.
     pub(super) fn setting_ms(&mut self, setting: Option<&Text>) -> Option<i64> {
         let place = setting?;
-        let duration_ms = place.text.trim().parse().ok().or_else(|| {
-            let entries = [(
-                place.with_text("sql".to_owned()),
-                Node {
-                    place: place.clone(),
-                    kind: Kind::Scalar,
-                },
-            )];
-            self.duration(
-                &Mapping {
-                    place,
-                    path: String::new(),
-                    entries: &entries,
-                },
-                "sql",
-                true,
-            )
-        });
+        let duration_ms = place
+            .text
+            .trim()
+            .parse()
+            .ok()
+            .or_else(|| self.duration_in(place, "sql", ""));
         duration_ms.filter(|duration_ms| *duration_ms > 0)
     }
 
@@ -285,6 +277,7 @@ impl Reader<'_> {
         job: &mut Declaration,
         query: Query,
     ) -> bool {
+        job.parse_fields();
         let bindings = Bindings::of(&job.text);
         let is_bound = |input: usize, source: &Source| {
             let is_declared = query.additions.changelogs.iter().any(|it| it.0 == input);

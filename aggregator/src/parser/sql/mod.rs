@@ -29,8 +29,10 @@ pub(super) use meaning::Meaning;
 pub(super) use refusal::Refusal;
 pub use syntax::Inspection;
 use syntax::SqlText;
-pub(crate) use syntax::with_dashes;
-pub(super) use syntax::{Settings, advice_on_slashes, comment_warnings, similar_time_zone};
+pub(super) use syntax::{
+    Settings, advice_on_slashes, column_name, comment_warnings, quoted_names, similar_time_zone,
+};
+pub(crate) use syntax::{computes_with_value, with_dashes};
 
 /// `topic` is that of the declaration. It chooses among the targets of a script.
 pub(super) fn read(sql: &Text, topic: Option<&str>, meaning: &Meaning) -> Result<Read, Refusal> {

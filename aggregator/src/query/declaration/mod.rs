@@ -19,6 +19,7 @@
 
 pub mod bindings;
 pub(crate) mod dashboard;
+mod expressions;
 mod join;
 pub mod legacy;
 pub(crate) mod path;
@@ -28,6 +29,7 @@ pub mod planner;
 pub(crate) mod rule;
 pub(crate) mod text;
 pub(crate) mod window;
+pub(crate) mod wording;
 
 use std::fmt::Debug;
 use std::panic::RefUnwindSafe;
@@ -36,7 +38,7 @@ use std::sync::Arc;
 use indexmap::IndexMap;
 use schemars::JsonSchema;
 
-use super::expression::{CompileError, without_own_names};
+use super::expression::{CompileError, Scalar, without_own_names};
 use super::logical::LogicalPlan;
 use crate::formats::decode::naming::Schema;
 use crate::types::diagnostic::Diagnostic;
@@ -224,6 +226,11 @@ pub struct Declaration {
     /// topic, and its outermost aggregation if it ends with one.
     #[schemars(skip)]
     pub(crate) tree: Option<Arc<LogicalPlan>>,
+    #[schemars(skip)]
+    pub(crate) wording: wording::Wording,
+    /// See [`Declaration::scalar`].
+    #[schemars(skip)]
+    pub(crate) expressions: Vec<Scalar>,
     /// The ad hoc query that this runs. `text` is then its form as a job, and is never parsed.
     #[schemars(skip)]
     pub(crate) ad_hoc: Option<Arc<dyn Redeclare>>,
@@ -236,9 +243,6 @@ pub struct Declaration {
 pub(crate) trait Redeclare: Debug + Send + Sync + RefUnwindSafe {
     /// The query's declaration with this text, of which only the [`bindings`] are read.
     fn declare(self: Arc<Self>, text: String) -> Result<Declaration, Vec<Diagnostic>>;
-
-    /// True if the query declares its tables.
-    fn is_script(&self) -> bool;
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, JsonSchema)]

@@ -4,7 +4,6 @@ use schemars::{Schema, SchemaGenerator, json_schema};
 use serde_json::json;
 
 use super::{Column, Text};
-use crate::query::expression::Scalar;
 
 /// The most steps of a pattern.
 pub const STEPS_MAX: usize = 32;
@@ -24,17 +23,6 @@ pub struct Pattern {
     pub is_strict: bool,
     pub after_match: AfterMatch<String>,
     pub partial_matches_max: usize,
-}
-
-impl Pattern {
-    /// The columns of a job without `select`.
-    pub(crate) fn default_columns(&self) -> Vec<Column> {
-        let bounds = ["match_start", "match_end"].map(|name| Column {
-            name: name.to_owned(),
-            expression: Scalar::word(&self.place, None, name).to_text(),
-        });
-        self.by.iter().cloned().chain(bounds).collect()
-    }
 }
 
 /// A step of a sequence.

@@ -3,10 +3,6 @@
 //! Mistakes in an expression are found at a line and column of the expression. The file may have it
 //! elsewhere: in an indented block, with quotes that are escaped, or as a part of an SQL statement.
 
-use std::sync::{Arc, OnceLock};
-
-use crate::query::expression::Syntax;
-
 /// A text and its position in the file; line and column count from 1.
 #[derive(Clone, Debug, Default)]
 pub struct Text {
@@ -16,8 +12,6 @@ pub struct Text {
     /// The parts of the text, in order. Empty if the text stands in the file on one line, word for
     /// word.
     pub(crate) parts: Vec<Part>,
-    /// The tree of an expression, once this text or a clone of it has been parsed.
-    pub(crate) syntax: Arc<OnceLock<Arc<Syntax>>>,
 }
 
 /// A part of a text that stands in the file on one line, word for word.

@@ -1,7 +1,7 @@
 //! SQL expressions over a record, compiled to a small tree that is evaluated without allocating in
 //! the common cases.
 //!
-//! The language is SQL's (parsed by `sqlparser`). Names are fields of the record's JSON value:
+//! The language is SQL's (see `parse`). Names are fields of the record's JSON value:
 //! `amount`, `customer.country`, `items[1].price` (arrays count from 1, as in SQL and Flink). A
 //! name in double quotes may contain any characters. The record's own columns are `_key`,
 //! `_timestamp` (milliseconds), `_partition`, `_offset`, `_topic` and `header('name')`; in double
@@ -25,6 +25,7 @@ pub(crate) mod dialect;
 mod evaluate;
 mod function;
 mod naming;
+mod parse;
 mod scalar;
 mod signature;
 mod time_field;
@@ -33,27 +34,23 @@ pub(crate) use columns::Column;
 pub(crate) use compile::conjuncts::Conjunct;
 pub(crate) use compile::matches::{MatchExpression, Register, RegisterKind};
 pub(crate) use compile::operands::time_literal;
-#[cfg(test)]
-pub(crate) use compile::parse::PARSED;
-pub(crate) use compile::parse::is_bare_name;
-pub(crate) use compile::typing::Typing;
-pub(crate) use compile::zone::{is_over_time_zone, is_without_zone, passes_wall_clock};
+pub(crate) use compile::zone::{is_over_time_zone, passes_wall_clock};
 pub use compile::{
     AggregateCall, CompileError, InnerAggregates, ResultName, aggregate_functions, check_condition,
     compile, compile_aggregate, compile_over_columns, compile_over_results, is_aggregate,
     is_aggregate_call, result_type,
 };
-pub(crate) use compile::{
-    CLOCKS, TIME_AS_NUMBER, compile_rule, names_clock, required_over_results,
-};
+pub(crate) use compile::{CLOCKS, TIME_AS_NUMBER, compile_rule, names_clock, over_any_results};
 pub(crate) use declared::is_integer_average;
 pub use dialect::function_synonyms;
 pub(crate) use function::calendar::{find_zone, keyword_of};
 pub(crate) use function::zone::is_wall_clock;
 pub(crate) use naming::without_own_names;
+#[cfg(test)]
+pub(crate) use parse::PARSED;
+pub(crate) use parse::{is_bare_name, span_at};
 pub(crate) use scalar::{
-    NamedScalar, OUTER_VALUE, SEVERAL_ROWS, SINGLE_VALUE, SUBQUERY_CALL, Scalar, Syntax,
-    begins_with_field, quoted, span_at, span_of_field,
+    NamedScalar, OUTER_VALUE, SEVERAL_ROWS, SINGLE_VALUE, SUBQUERY_CALL, Scalar, quoted,
 };
 
 use crate::formats::decode::naming::TimeField;
@@ -63,8 +60,8 @@ use crate::types::value::Value;
 use function::Call;
 pub(crate) use function::nested::{unescaped, value_of};
 pub(crate) use function::{
-    AT_TIME_ZONE, Flink, GREATEST, Invocation, LEAST, LENGTH, MOD, Parameter, Returns,
-    SharedRegexBudget, TimeForm, WITH_TIME_ZONE, binary_digits_in_flink, number_in_flink,
+    AT_TIME_ZONE, Flink, GREATEST, Invocation, LEAST, LENGTH, MOD, Parameter, Returns, TimeForm,
+    WITH_TIME_ZONE, binary_digits_in_flink, number_in_flink,
 };
 pub(crate) use function::{COMMON_POINT_FIELDS, POINT_FIELDS};
 pub use function::{FunctionReference, Signature, scalar_function_reference, scalar_functions};

@@ -1,15 +1,18 @@
 //! Resolves the names in an expression to inputs, pattern steps and record metadata.
 
-use super::compile::typing::note_field_of_table_name;
 use super::{Node, Scalar, StaticType};
+use crate::formats::decode::Projection;
 use crate::formats::decode::naming::{
     Computed, FlowColumn, InputName, JOIN_WINDOW_COLUMNS, Metadata, Naming, Origin, PROCTIME,
     Schema, TimeField,
 };
 use crate::formats::decode::{PathStep, path_text};
 use crate::query::declaration::{Declaration, Text};
+use crate::types::column::ColumnId;
+use crate::types::column::InternalNames;
 use crate::types::declared::DeclaredType;
 use crate::types::diagnostic::did_you_mean;
+use crate::types::expr::ColumnName;
 
 impl Naming {
     /// For the records of one topic, which may have a name.
@@ -56,31 +59,79 @@ impl Naming {
         }
     }
 
-    /// Finds out what a name stands for. `is_bare` says that its last part has no quotes, and
-    /// `is_field` that it [names no input](super::begins_with_field).
-    pub fn resolve(
-        &mut self,
+    /// A projection in which expressions are compiled only for their types and columns.
+    pub fn for_types(self) -> Projection {
+        Projection::with_naming(Naming {
+            is_for_types: true,
+            ..self
+        })
+    }
+
+    /// The column that an expression reads, with its type. A name outside a plan is looked up here.
+    pub fn read(&mut self, name: &ColumnName) -> Result<(FlowColumn, StaticType), String> {
+        use Metadata::{Offset, Partition, Timestamp, Topic};
+        let ColumnId { column, step } = match &name.binding.column {
+            // A record has no event time before its scan has read it, so `_time` is a field there.
+            Some(ColumnId {
+                column: FlowColumn::Of(_, Origin::EventTime),
+                ..
+            }) if self.columns.is_none() => self.look_up(name)?,
+            Some(bound) => {
+                #[cfg(test)]
+                assert_eq!(
+                    self.look_up(name).as_ref(),
+                    Ok(bound),
+                    "{} is bound to another scope",
+                    name.spelling
+                );
+                bound.clone()
+            }
+            None => self.look_up(name)?,
+        };
+        if !is_proctime(&name.path) {
+            self.used_steps.insert(step);
+        }
+        if self.hides_table(name, &name.path[usize::from(step.is_some())..]) {
+            self.compilation
+                .note(|it| it.has_field_of_table_name = true);
+        }
+        let static_type = match &column {
+            FlowColumn::Of(_, Origin::EventTime | Origin::Own(Timestamp | Partition | Offset)) => {
+                StaticType::Number
+            }
+            FlowColumn::Of(_, Origin::Own(Topic)) => StaticType::String,
+            _ if self.has_window && self.window_bounds().contains(&column) => StaticType::String,
+            _ => StaticType::Unknown,
+        };
+        Ok((column, static_type))
+    }
+
+    /// Finds the column that has this name.
+    pub fn look_up(&self, name: &ColumnName) -> Result<ColumnId, String> {
+        let (step, path) = qualifier(self.steps.iter(), &name.path);
+        let (input, path) = match self.hides_table(name, path) {
+            true => (None, path),
+            false => qualifier(self.inputs.iter().map(|input| &input.name), path),
+        };
+        let column = match is_proctime(&name.path) {
+            true => FlowColumn::Of(0, Origin::named(PROCTIME)),
+            false => self.column_of(input, path, name.is_bare)?,
+        };
+        Ok(ColumnId { column, step })
+    }
+
+    /// True if the path begins with a field that has the name of an input.
+    fn hides_table(&self, name: &ColumnName, path: &[PathStep]) -> bool {
+        let table = || qualifier(self.inputs.iter().map(|input| &input.name), path).0;
+        name.binding.is_field && table().is_some_and(|input| !self.lacks(input, path))
+    }
+
+    fn column_of(
+        &self,
+        input: Option<usize>,
         path: &[PathStep],
         is_bare: bool,
-        is_field: bool,
-    ) -> Result<(FlowColumn, StaticType), String> {
-        if is_proctime(path) {
-            return Ok((
-                FlowColumn::Of(0, Origin::Path(path.to_vec())),
-                StaticType::Unknown,
-            ));
-        }
-        let (step, path) = qualifier(self.steps.iter(), path);
-        self.used_steps.insert(step);
-        let (input, path) = match qualifier(self.inputs.iter().map(|input| &input.name), path) {
-            (Some(input), _) if is_field && !self.lacks(input, path) => {
-                if !self.is_for_types {
-                    note_field_of_table_name();
-                }
-                (None, path)
-            }
-            qualified => qualified,
-        };
+    ) -> Result<FlowColumn, String> {
         let word = match path {
             [PathStep::Field(name)] if is_bare => name.to_ascii_lowercase(),
             _ => String::new(),
@@ -89,16 +140,17 @@ impl Naming {
         let input = input.map_or_else(|| self.owner(path), |input| Ok(Some(input)))?;
         match (input, word.as_str()) {
             (None, "window_start") if self.has_window => {
-                return Ok((self.window_bounds()[0].clone(), StaticType::String));
+                return Ok(self.window_bounds()[0].clone());
             }
             (None, "window_end") if self.has_window => {
-                return Ok((self.window_bounds()[1].clone(), StaticType::String));
+                return Ok(self.window_bounds()[1].clone());
             }
             (None, _) if self.needs_input => {
                 let name = path_text(path);
                 // The planner's own inputs have names that no query can write.
                 let names = self.inputs.iter().map(|input| &input.name);
-                let names = names.filter(|name| !name.is_empty() && !name.starts_with('$'));
+                let names =
+                    names.filter(|name| !name.is_empty() && !InternalNames::is_reserved(name));
                 let forms = names.map(|name| format!("{name}."));
                 let forms = forms.collect::<Vec<_>>().join(" or ");
                 return Err(format!(
@@ -111,21 +163,21 @@ impl Naming {
         let input = input.or(self.inputs.iter().position(is_open)).unwrap_or(0);
         let is_declared = self.inputs.get(input).is_some_and(|input| input.has(path));
         let is_table = self.inputs.get(input).is_some_and(|input| input.is_table);
-        let (origin, static_type) = match word.as_str() {
-            _ if is_declared => (Origin::Path(path.to_vec()), StaticType::Unknown),
-            "key" if is_table => (Origin::Own(Metadata::Key), StaticType::Unknown),
-            "_key" => (Origin::Own(Metadata::Key), StaticType::Unknown),
-            "_timestamp" => (Origin::Own(Metadata::Timestamp), StaticType::Number),
-            "_partition" => (Origin::Own(Metadata::Partition), StaticType::Number),
-            "_offset" => (Origin::Own(Metadata::Offset), StaticType::Number),
-            "_topic" => (Origin::Own(Metadata::Topic), StaticType::String),
-            "_time" if self.columns.is_some() => (Origin::EventTime, StaticType::Number),
+        let origin = match word.as_str() {
+            _ if is_declared => Origin::Path(path.to_vec()),
+            "key" if is_table => Origin::Own(Metadata::Key),
+            "_key" => Origin::Own(Metadata::Key),
+            "_timestamp" => Origin::Own(Metadata::Timestamp),
+            "_partition" => Origin::Own(Metadata::Partition),
+            "_offset" => Origin::Own(Metadata::Offset),
+            "_topic" => Origin::Own(Metadata::Topic),
+            "_time" if self.columns.is_some() => Origin::EventTime,
             _ => {
                 self.check_open(input, path)?;
-                (Origin::Path(path.to_vec()), StaticType::Unknown)
+                Origin::Path(path.to_vec())
             }
         };
-        Ok((FlowColumn::Of(input, origin), static_type))
+        Ok(FlowColumn::Of(input, origin))
     }
 
     /// The columns that `window_start` and `window_end` stand for in a join with `same window`.
@@ -193,7 +245,7 @@ impl Naming {
         let all = self.inputs.iter().flat_map(|input| &input.schema.columns);
         let all: Vec<&str> = all
             .map(String::as_str)
-            .filter(|it| !it.starts_with('$'))
+            .filter(|it| !InternalNames::is_reserved(it))
             .collect();
         let is_aggregated = self
             .inputs

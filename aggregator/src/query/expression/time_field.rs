@@ -3,35 +3,32 @@
 
 use std::sync::Arc;
 
-use crate::formats::decode::Projection;
 use crate::formats::decode::naming::{Naming, TimeField};
-use crate::query::declaration::{Declaration, Time, Within};
+use crate::query::declaration::{Declaration, Within};
 use crate::query::event_time::EventTime;
+use crate::query::event_time::TimeSource;
 use crate::types::value::Value;
 
 impl TimeField {
     /// Those of all inputs whose event time is a plain field.
     pub fn of_inputs(declaration: &Declaration) -> Vec<TimeField> {
-        let (time, alias) = (&declaration.time, declaration.from.alias.as_deref());
+        let (time, alias) = (
+            &declaration.time_source(),
+            declaration.from.alias.as_deref(),
+        );
         let joined = (1..).zip(&declaration.join).filter_map(|(input, join)| {
             let Some(own) = &join.time else {
                 return TimeField::new(input, time, alias).filter(|_| join.within != Within::Table);
             };
-            let own = Time {
-                field: own.field.clone(),
-                unit: own.unit.or(time.unit),
-                format: own.format.clone().or(time.format.clone()),
-                time_zone: own.time_zone.clone().or(time.time_zone.clone()),
-                ..time.clone()
-            };
+            let own = declaration.time_of_join(own).or(time.clone());
             TimeField::new(input, &own, join.source.alias.as_deref())
         });
         let first = TimeField::new(0, time, alias);
         first.into_iter().chain(joined).collect()
     }
 
-    pub(crate) fn new(input: usize, time: &Time, alias: Option<&str>) -> Option<TimeField> {
-        let mut projection = Projection::with_naming(Naming::of_one(alias));
+    pub(crate) fn new(input: usize, time: &TimeSource, alias: Option<&str>) -> Option<TimeField> {
+        let mut projection = Naming::of_one(alias).for_types();
         let event_time = EventTime::compile(time, &mut projection).ok()?;
         let EventTime::Field {
             expression,
@@ -42,7 +39,7 @@ impl TimeField {
             return None;
         };
         let path = projection.path(expression.field_slot()?).to_vec();
-        let without_format = Time {
+        let without_format = TimeSource {
             format: None,
             ..time.clone()
         };

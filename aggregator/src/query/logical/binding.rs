@@ -11,6 +11,7 @@ impl Relation {
         for input in &mut self.inputs {
             input.bind(bindings)?;
         }
+        let internal = self.internal_names();
         match (&mut self.operator, self.inputs.first_mut()) {
             (Operator::Scan(scan), _) => scan.bind(bindings, &self.place),
             // These were planned over rows that are never retracted.
@@ -19,7 +20,7 @@ impl Relation {
                 input.require_append(&self.place, "CURRENT_WATERMARK")
             }
             // A subquery's distinct rows were planned before its topic was known to be a table.
-            (Operator::FirstSeen(it), _) if it.by.iter().all(|it| it.name.starts_with('$')) => {
+            (Operator::FirstSeen(it), _) if it.by.iter().all(|it| internal.contains(&it.name)) => {
                 self.count_duplicates();
                 Ok(())
             }

@@ -52,7 +52,7 @@ impl Relation {
 
     /// If the expression is a rank, keeps only the rows up to this one.
     pub fn limit_rank(&mut self, expression: &Scalar, limit: usize) {
-        let column = self.resolve(expression);
+        let column = self.column(expression);
         self.limit(&column, limit);
     }
 

@@ -1,16 +1,15 @@
 //! The columns of a relation, and where each comes from.
 
-use std::collections::BTreeSet;
-
 use super::{
     Elements, Firing, JoinBound, NamedScalar, Operator, Project, Relation, Scalar, WINDOW_COLUMNS,
 };
 use crate::formats::decode::naming::{
-    FlowColumn, InputName, JOIN_WINDOW_COLUMNS, Metadata, Naming, Origin, PROCTIME, Schema,
+    FlowColumn, InputName, JOIN_WINDOW_COLUMNS, Naming, Origin, PROCTIME, Schema,
 };
 use crate::formats::decode::{PathStep, Projection};
 use crate::query::declaration::Text;
 use crate::query::expression::CompileError;
+use crate::types::column::InternalNames;
 
 /// A column of a relation, or an expression over its columns.
 #[derive(Clone, Debug)]
@@ -139,17 +138,6 @@ impl Relation {
         Naming::of_scope(self.scope())
     }
 
-    /// Finds out whether an expression is a column. Computed columns of tables count as columns.
-    pub fn resolve(&self, expression: &Scalar) -> ColumnRef {
-        let mut projection = self.plain_projection();
-        let compiled = expression.compile(&mut projection).ok();
-        let slot = compiled.and_then(|compiled| compiled.field_slot());
-        match slot.and_then(|slot| projection.naming.columns.as_ref()?.get(slot)) {
-            Some(FlowColumn::Of(input, origin)) => ColumnRef::Of(*input, origin.clone()),
-            _ => ColumnRef::Expression(expression.clone()),
-        }
-    }
-
     /// The numbers of the inputs that an expression reads, in order.
     pub fn inputs_of(&self, expression: &Scalar) -> Result<Vec<usize>, CompileError> {
         let mut projection = self.plain_projection();
@@ -168,19 +156,6 @@ impl Relation {
         })))
     }
 
-    /// An expression that reads this column of the relation. `None` if no name does.
-    pub fn reference(&self, input: usize, origin: &Origin, place: &Text) -> Option<Scalar> {
-        let scope = self.scope();
-        let mut tables = [None, Some(scope.get(input)?.name.as_str())];
-        if scope.len() > 1 {
-            tables.reverse();
-        }
-        let mut names = tables
-            .into_iter()
-            .flat_map(|it| origin.reference(it, place));
-        names.find(|name| matches!(self.resolve(name), ColumnRef::Of(at, it) if (at, &it) == (input, origin)))
-    }
-
     fn plain_projection(&self) -> Projection {
         let mut naming = self.naming();
         // Names mean the same with both planners, and the legacy one refuses less.
@@ -189,18 +164,25 @@ impl Relation {
         Projection::with_naming(naming)
     }
 
-    /// The projection for `*`, or for `name.*`. `None` if no input has that name. Columns whose
-    /// names begin with `$` are the plan's own, and are left out.
+    /// The projection for `*`, or for `name.*`. `None` if no input has that name. Internal
+    /// columns are left out.
     pub fn star(&self, name: Option<&str>, place: &Text) -> Option<Project> {
-        self.star_with(name, place, &BTreeSet::new())
+        self.star_with(name, place, &self.internal_names())
     }
 
-    /// Like [`Relation::star`], in a query whose own columns have these names with `$`.
+    pub fn internal_names(&self) -> InternalNames {
+        self.scans()
+            .next()
+            .map(|it| it.internal.clone())
+            .unwrap_or_default()
+    }
+
+    /// Like [`Relation::star`], in a plan that is not complete.
     pub fn star_with(
         &self,
         name: Option<&str>,
         place: &Text,
-        own: &BTreeSet<String>,
+        internal: &InternalNames,
     ) -> Option<Project> {
         let (scope, mut project) = (self.scope(), Project::default());
         let is_meant = |input: &InputName| name.is_none_or(|name| name == input.name);
@@ -213,7 +195,7 @@ impl Relation {
                 .schema
                 .columns
                 .iter()
-                .filter(|name| !name.starts_with('$') || own.contains(*name))
+                .filter(|name| !internal.contains(name))
             {
                 let column = match scope.len() {
                     1 => Scalar::column(place, &[name]),
@@ -226,7 +208,7 @@ impl Relation {
     }
 
     pub fn role_of(&self, expression: &Scalar) -> Option<Role> {
-        self.role(&self.resolve(expression))
+        self.role(&self.column(expression))
     }
 
     pub(super) fn role(&self, column: &ColumnRef) -> Option<Role> {
@@ -328,7 +310,7 @@ impl Relation {
         };
         let is_named = |column: &&NamedScalar| matches!(path.first(), Some(PathStep::Field(name)) if *name == column.name);
         let below = match (columns.iter().find(is_named), rest) {
-            (Some(column), _) => match input.resolve(&column.expression) {
+            (Some(column), _) => match input.column(&column.expression) {
                 ColumnRef::Of(number, Origin::Path(base)) => {
                     ColumnRef::Of(number, Origin::Path([&base, &path[1..]].concat()))
                 }
@@ -355,22 +337,5 @@ impl JoinBound {
             self,
             JoinBound::AsOfEventTime | JoinBound::AsOfProcessingTime
         )
-    }
-}
-
-impl Origin {
-    /// The expression that reads this of a record, after the name of its table.
-    pub(super) fn reference(&self, table: Option<&str>, place: &Text) -> Option<Scalar> {
-        let word = match self {
-            Origin::Path(path) => return Scalar::path(place, table, path),
-            Origin::Own(Metadata::Timestamp) => "_timestamp",
-            Origin::Own(Metadata::Key) => "_key",
-            Origin::Own(Metadata::Partition) => "_partition",
-            Origin::Own(Metadata::Offset) => "_offset",
-            Origin::Own(Metadata::Topic) => "_topic",
-            Origin::EventTime => "_time",
-            Origin::Own(Metadata::Header(_)) | Origin::RawKey | Origin::RowKey => return None,
-        };
-        Some(Scalar::word(place, table, word))
     }
 }

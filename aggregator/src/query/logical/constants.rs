@@ -213,7 +213,7 @@ impl Relation {
         let columns = self.scope().into_iter().nth(table)?.schema.columns;
         let mut positions = Vec::new();
         for name in expression.columns() {
-            positions.push(match self.resolve(&name) {
+            positions.push(match self.column(&name) {
                 ColumnRef::Of(input, _) if input != table => None,
                 own => Some(columns.iter().position(|it| own.name() == Some(it))?),
             });

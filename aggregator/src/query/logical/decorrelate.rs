@@ -10,15 +10,14 @@
 //! If the subquery only equates each parameter with a value of its own, those values take the place
 //! of the domain, and the outer rows are not read a second time.
 
-use sqlparser::ast::BinaryOperator;
-
 use super::{
     Aggregate, Distinct, Firing, Join, JoinBound, NamedScalar, Operator, PlanError, Project,
     RankFunction, Relation, Scalar, quoted,
 };
-use crate::formats::decode::Projection;
+use crate::formats::decode::naming::Naming;
 use crate::query::declaration::{JoinKind, Text};
-use crate::query::expression::{OUTER_VALUE, SharedRegexBudget};
+use crate::query::expression::OUTER_VALUE;
+use crate::types::expr::BinaryOperator;
 use crate::types::value::Value;
 use crate::windowing::accumulator::Accumulator;
 
@@ -445,7 +444,7 @@ impl Relation {
         for NamedScalar { name, expression } in values {
             let (input, value) = self.below(expression)?;
             (*side.get_or_insert(input) == input).then_some(())?;
-            below.push(NamedScalar::new(name, value));
+            below.push(NamedScalar::new(name, value.unbound()));
         }
         let (side, input) = (side?, self.inputs.get(side?)?);
         let is_left_out = match &self.operator {
@@ -496,8 +495,7 @@ impl NamedScalar {
 impl Scalar {
     /// The value of this aggregate, from a column that is NULL if the aggregate had no rows.
     pub fn over_no_rows(&self, column: &Scalar) -> Scalar {
-        let _budget = SharedRegexBudget::begin();
-        let call = self.compile_aggregate(&mut Projection::default());
+        let call = self.compile_aggregate(&mut Naming::default().for_types());
         let is_count =
             call.is_ok_and(|it| matches!(Accumulator::new(it.function).result(), Value::Int(0)));
         match is_count {

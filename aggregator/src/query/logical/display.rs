@@ -91,7 +91,7 @@ impl Relation {
             Operator::Match(found) => format!(
                 "match {}{}; measures {}",
                 list(found.pattern.sequence.iter().map(|step| &step.name)),
-                part("; by", columns(&NamedScalar::all_of(&found.pattern.by))),
+                part("; by", columns(&found.by)),
                 columns(&found.columns),
             ),
             Operator::Rank(rank) => format!(

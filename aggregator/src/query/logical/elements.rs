@@ -21,7 +21,7 @@ impl Relation {
         let Elements::List(list) = &unnest.elements else {
             return None;
         };
-        input.record_field(&input.resolve(list))
+        input.record_field(&input.column(list))
     }
 
     fn record_field(&self, column: &ColumnRef) -> Option<RecordField> {

@@ -75,20 +75,20 @@ impl LogicalPlan {
                 "write the job in SQL, where a window join can be a subquery",
             ));
         }
-        let mut relation = joined(job, additions).filtered(job.predicate.as_ref().map(Scalar::of));
+        let mut relation = joined(job, additions).filtered(job.condition());
         if let Some(distinct) = &additions.distinct {
             relation = relation.then(Operator::FirstSeen(distinct.clone()), &top);
         }
         let mut key = Vec::new();
         relation = match (&job.pattern, &job.select) {
-            (Some(pattern), select) => {
-                let found = Match::of_fields(pattern, select.as_deref());
+            (Some(pattern), _) => {
+                let found = Match::of_fields(job, pattern);
                 key.extend(pattern.by.iter().map(|column| column.name.clone()));
                 key.retain(|name| found.columns.iter().any(|column| column.name == *name));
                 relation.then(Operator::Match(Box::new(found)), &pattern.place)
             }
             (None, Some(columns)) => {
-                let project = selection(&relation, columns);
+                let project = selection(&relation, &job.all_named(columns));
                 relation.then(Operator::Project(project), &top)
             }
             (None, None) => relation.then(Operator::Aggregate(Aggregate::of_fields(job)), &top),
@@ -136,16 +136,16 @@ impl Declaration {
             // A field may have the name of its topic.
             input.name = self.from.alias.clone().unwrap_or_default();
         }
-        let input = input.filtered(self.predicate.as_ref().map(Scalar::of));
-        let root = match (&self.pattern, &self.select) {
-            (Some(pattern), select) => {
-                let found = Match::of_fields(pattern, select.as_deref());
+        let input = input.filtered(self.condition());
+        let mut root = match (&self.pattern, &self.select) {
+            (Some(pattern), _) => {
+                let found = Match::of_fields(self, pattern);
                 input.then(Operator::Match(Box::new(found)), &pattern.place)
             }
             (None, Some(columns)) => {
                 let all = (0..=self.join.len()).filter(|_| columns.is_empty());
                 let project = Project {
-                    columns: NamedScalar::all_of(columns),
+                    columns: self.all_named(columns),
                     rest: all.collect(),
                     omitted: Vec::new(),
                 };
@@ -153,6 +153,7 @@ impl Declaration {
             }
             (None, None) => input.then(Operator::Aggregate(Aggregate::of_fields(self)), &top),
         };
+        root.bind_names();
         Arc::new(LogicalPlan {
             root,
             key: Vec::new(),
@@ -160,9 +161,15 @@ impl Declaration {
         })
     }
 
+    fn condition(&self) -> Option<Scalar> {
+        self.predicate.as_ref().map(|it| self.scalar(it))
+    }
+
     /// Makes a plan the query of this declaration. If it is a projection or an aggregation of one
     /// topic, the fields take all of it, and the query is flat.
-    pub(crate) fn take_plan(&mut self, plan: LogicalPlan) {
+    pub(crate) fn take_plan(&mut self, mut plan: LogicalPlan) {
+        self.wording.add_plan(&plan.root);
+        self.expressions.extend(plan.root.expressions());
         (self.join, self.pattern, self.predicate) = (Vec::new(), None, None);
         let root = match &plan.root.operator {
             Operator::Aggregate(root) => Some(root.clone()),
@@ -181,8 +188,10 @@ impl Declaration {
         self.required
             .raise(Required::Level31.when(has_legacy_planner));
         if self.take_flat(&plan).is_none() {
+            plan.root.bind_names();
             self.tree = Some(Arc::new(plan));
         }
+        self.parse_fields();
     }
 
     /// `None`, and no change, unless the fields can take the plan.
@@ -225,7 +234,7 @@ impl Declaration {
         (self.predicate, self.schema) = (predicate.map(Scalar::to_text), scan.schema.clone());
         match &scan.time {
             Some(ScanTime::Event(time)) if time.field.is_some() => {
-                (self.time.field, self.time.clock) = (time.field.clone(), None);
+                (self.time.field, self.time.clock) = (time.field.as_deref().cloned(), None);
             }
             _ => {}
         }
@@ -236,10 +245,10 @@ impl Declaration {
 impl Aggregate {
     pub fn of_fields(job: &Declaration) -> Aggregate {
         Aggregate {
-            group_by: NamedScalar::all_of(&job.group_by),
+            group_by: job.all_named(&job.group_by),
             window: job.window.clone(),
-            columns: NamedScalar::all_of(&job.aggregate),
-            having: job.having.as_ref().map(Scalar::of),
+            columns: job.all_named(&job.aggregate),
+            having: job.having.as_ref().map(|it| job.scalar(it)),
             firing: job
                 .window
                 .as_ref()
@@ -250,12 +259,28 @@ impl Aggregate {
 }
 
 impl Match {
-    fn of_fields(pattern: &Pattern, select: Option<&[Column]>) -> Match {
-        let given = select.filter(|columns| !columns.is_empty());
-        Match {
+    pub fn of_fields(job: &Declaration, pattern: &Pattern) -> Match {
+        let mut found = Match {
             pattern: pattern.clone(),
-            columns: NamedScalar::all_of(given.unwrap_or(&pattern.default_columns())),
+            by: job.all_named(&pattern.by),
+            conditions: pattern
+                .sequence
+                .iter()
+                .map(|it| job.scalar(&it.condition))
+                .collect(),
+            columns: job.all_named(job.select.as_deref().unwrap_or_default()),
+        };
+        if found.columns.is_empty() {
+            found.columns = found.default_columns();
         }
+        found
+    }
+
+    /// The columns of a job without `select`.
+    pub fn default_columns(&self) -> Vec<NamedScalar> {
+        let bounds = ["match_start", "match_end"]
+            .map(|name| NamedScalar::new(name, Scalar::word(&self.pattern.place, None, name)));
+        self.by.iter().cloned().chain(bounds).collect()
     }
 }
 
@@ -303,7 +328,10 @@ fn joined(job: &Declaration, additions: &Additions) -> Relation {
     let mut relation = read(first, &job.from, &Text::at_top());
     for (at, join) in job.join.iter().enumerate() {
         let mut right = Scan {
-            time: join.time.clone().map(ScanTime::Event),
+            time: join
+                .time
+                .as_ref()
+                .map(|it| ScanTime::Event(job.time_of_join(it))),
             schema: Schema {
                 needs_name: job.from.alias.is_none(),
                 has_join_window: join.within == Within::SameWindow,
@@ -329,7 +357,7 @@ fn joined(job: &Declaration, additions: &Additions) -> Relation {
         };
         let operator = Operator::Join(Join {
             kind: join.kind,
-            on: Scalar::of(&join.on),
+            on: job.scalar(&join.on),
             bound,
             time_of: None,
         });
@@ -340,11 +368,11 @@ fn joined(job: &Declaration, additions: &Additions) -> Relation {
 }
 
 /// Without `select`, a record is passed on, and joined records are members by their names.
-fn selection(input: &Relation, columns: &[Column]) -> Project {
+fn selection(input: &Relation, columns: &[NamedScalar]) -> Project {
     match columns {
         [] => input.star(None, &Text::at_top()).unwrap_or_default(),
         columns => Project {
-            columns: NamedScalar::all_of(columns),
+            columns: columns.to_vec(),
             rest: Vec::new(),
             omitted: Vec::new(),
         },

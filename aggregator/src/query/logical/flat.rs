@@ -8,7 +8,7 @@
 //! So both spellings of such a job have the same plan, the same state and the same results.
 
 use super::{
-    Aggregate, JoinBound, Match, NamedScalar, Operator, Project, Relation, ScanTime, quoted,
+    Aggregate, JoinBound, Match, NamedScalar, Operator, Project, Relation, Scalar, ScanTime, quoted,
 };
 use crate::query::declaration::{Column, JoinKind, JoinTime, Pattern, Text, Window, Within};
 
@@ -24,6 +24,8 @@ pub(crate) struct Flat {
     /// The window of the window join, or of the aggregation.
     pub window: Option<Window>,
     pub aggregate: Aggregate,
+    /// The expressions that the texts above spell.
+    pub expressions: Vec<Scalar>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -45,6 +47,13 @@ pub(crate) struct Joined {
 impl Flat {
     /// `None` if the query is nested. Its scans must be of undeclared topics.
     pub fn of(root: &Relation) -> Option<Flat> {
+        Flat::fields_of(root).map(|fields| Flat {
+            expressions: root.expressions(),
+            ..fields
+        })
+    }
+
+    fn fields_of(root: &Relation) -> Option<Flat> {
         let input = root.inputs.first()?;
         match (&root.operator, &input.operator) {
             (Operator::Project(project), Operator::Match(found)) => {
@@ -115,7 +124,10 @@ impl Flat {
                     alias: relation.name.clone(),
                     time: match &scan.time {
                         Some(ScanTime::Processing) => return None,
-                        Some(ScanTime::Event(time)) => Some(time.clone()),
+                        Some(ScanTime::Event(time)) => Some(JoinTime {
+                            field: time.field.as_deref().cloned(),
+                            ..JoinTime::default()
+                        }),
                         None => None,
                     },
                 },

@@ -14,6 +14,7 @@ mod elements;
 mod fields;
 mod fill;
 pub(crate) mod flat;
+mod names;
 mod optimize;
 mod over;
 mod revision;
@@ -35,10 +36,12 @@ pub(crate) use time::TimeUse;
 
 pub(crate) use super::expression::{NamedScalar, Scalar, quoted};
 
-use super::declaration::{JoinKind, JoinTime, Pattern, Text, Window};
+use super::declaration::{JoinKind, Pattern, Text, Window};
 use super::expression::CompileError;
 use crate::formats::decode::naming::{InputName, Schema};
 use crate::formats::source::Source;
+use crate::query::event_time::TimeSource;
+use crate::types::column::InternalNames;
 
 /// The most operators of one plan. Views are inlined, so a short script could have very many.
 pub(crate) const OPERATORS_MAX: usize = 90;
@@ -102,6 +105,8 @@ pub(crate) enum Operator {
 pub(crate) struct Scan {
     pub sources: Vec<Source>,
     pub schema: Schema,
+    /// The same for all scans of a query.
+    pub internal: InternalNames,
     /// The regular expression that chooses `sources`.
     pub topic_pattern: Option<Text>,
     /// Further sources, each with its position in the bindings' `discovered`.
@@ -149,7 +154,7 @@ pub(crate) struct OuterNames {
 
 #[derive(Clone, Debug)]
 pub(crate) enum ScanTime {
-    Event(JoinTime),
+    Event(TimeSource),
     Processing,
 }
 
@@ -244,6 +249,9 @@ pub(crate) enum Firing {
 #[derive(Clone, Debug)]
 pub(crate) struct Match {
     pub pattern: Pattern,
+    /// The expressions of the pattern: its key, and the condition of each step.
+    pub by: Vec<NamedScalar>,
+    pub conditions: Vec<Scalar>,
     pub columns: Vec<NamedScalar>,
 }
 

@@ -6,7 +6,9 @@ use super::{
     ColumnRef, Firing, Join, JoinBound, Operator, PlanError, Relation, Role, Scalar, Scan, ScanTime,
 };
 use crate::formats::decode::naming::{Metadata, Origin, PROCTIME, RECORD_TIME};
-use crate::query::declaration::{Clock, JoinTime, Text, Time, WindowKind};
+use crate::query::declaration::Declaration;
+use crate::query::declaration::{Clock, Text, WindowKind};
+use crate::query::event_time::TimeSource;
 use crate::types::declared::DeclaredType;
 use crate::windowing::window::Length;
 
@@ -28,7 +30,7 @@ impl Relation {
     pub fn go_by(&mut self, column: &Scalar, usage: TimeUse) -> Result<i64, PlanError> {
         self.inputs_of(column)
             .map_err(|error| PlanError::of(column, error))?;
-        let resolved = self.resolve(column);
+        let resolved = self.column(column);
         self.request_time(&resolved, usage, column)
     }
 
@@ -247,22 +249,17 @@ impl Join {
 
 impl Scan {
     /// The settings that a scan leaves out are those of the job.
-    pub fn time_in(&self, job: &Time) -> Time {
-        let job = job.clone();
+    pub fn time_in(&self, job: &Declaration) -> TimeSource {
+        let job = job.time_source();
         match &self.time {
-            Some(ScanTime::Processing) => Time {
+            Some(ScanTime::Processing) => TimeSource {
                 clock: Some(Clock::Processing),
                 field: None,
                 ..job
             },
-            Some(ScanTime::Event(own)) if own.field.is_some() || job.clock.is_none() => Time {
-                clock: None,
-                field: own.field.clone(),
-                unit: own.unit.or(job.unit),
-                format: own.format.clone().or(job.format.clone()),
-                time_zone: own.time_zone.clone().or(job.time_zone.clone()),
-                ..job
-            },
+            Some(ScanTime::Event(own)) if own.field.is_some() || job.clock.is_none() => {
+                own.clone().or(job)
+            }
             _ => job,
         }
     }
@@ -279,15 +276,15 @@ impl Scan {
             .iter()
             .find(|(own, _)| name == Some(own));
         let event = |field| {
-            Some(ScanTime::Event(JoinTime {
+            Some(ScanTime::Event(TimeSource {
                 field,
-                ..JoinTime::default()
+                ..TimeSource::default()
             }))
         };
         let field = match (computed, column) {
             (_, ColumnRef::TimeField(_, field)) => {
                 let is_timestamp = field.text.eq_ignore_ascii_case("_timestamp");
-                return event((!is_timestamp).then(|| field.to_text()));
+                return event((!is_timestamp).then(|| field.clone()));
             }
             (Some((_, computed)), _) => Scalar::of_computed(place, computed),
             (None, ColumnRef::Expression(expression)) => expression.clone(),
@@ -296,7 +293,7 @@ impl Scan {
             (None, ColumnRef::Of(..)) => return None,
         };
         let is_timestamp = field.text == "_timestamp" || field.text == RECORD_TIME;
-        event((!is_timestamp).then(|| field.to_text()))
+        event((!is_timestamp).then_some(field))
     }
 
     /// The declared type of a column, unless it can hold a timestamp or an epoch time.

@@ -1,8 +1,6 @@
 //! Carries the declared types of tables, and those of computed times, up through the operators.
 //! Casts the results to the types of the target.
 
-use sqlparser::ast::{DataType, ExactNumberInfo};
-
 use super::{
     Distribution, Elements, NamedScalar, Operator, OverCall, Relation, Scalar, WINDOW_COLUMNS,
 };
@@ -10,6 +8,7 @@ use crate::formats::decode::Projection;
 use crate::formats::decode::naming::{Computed, InputName, Naming};
 use crate::query::expression::{InnerAggregates, ResultName, StaticType, is_integer_average};
 use crate::types::declared::DeclaredType;
+use crate::types::expr::SqlType;
 
 type Types = Vec<(String, DeclaredType)>;
 
@@ -38,7 +37,7 @@ impl Relation {
         let below = Vec::from_iter(below.flat_map(|it| it.typed_scope(has_legacy_planner)));
         let mut projection = Projection::with_naming(Naming {
             has_legacy_planner,
-            is_for_types: !has_legacy_planner,
+            is_for_types: true,
             ..Naming::of_scope(below.clone())
         });
         let makes_all_columns = matches!(
@@ -186,7 +185,7 @@ impl Relation {
                 let average = Scalar::column(&self.place, &[name]);
                 (
                     name.clone(),
-                    average.cast(DataType::BigInt(None)).to_computed(),
+                    average.cast(SqlType::integer(64)).to_computed(),
                 )
             })
         });
@@ -221,15 +220,12 @@ impl Relation {
 }
 
 /// The SQL type of an integer or a decimal.
-fn exact_type(declared: &DeclaredType) -> Option<DataType> {
+fn exact_type(declared: &DeclaredType) -> Option<SqlType> {
     Some(match *declared {
-        DeclaredType::Integer { bits: 8 } => DataType::TinyInt(None),
-        DeclaredType::Integer { bits: 16 } => DataType::SmallInt(None),
-        DeclaredType::Integer { bits: 32 } => DataType::Int(None),
-        DeclaredType::Integer { .. } => DataType::BigInt(None),
-        DeclaredType::Decimal { precision, scale } => DataType::Decimal(
-            ExactNumberInfo::PrecisionAndScale(precision.into(), scale.into()),
-        ),
+        DeclaredType::Integer { bits } => SqlType::integer(bits),
+        DeclaredType::Decimal { precision, scale } => {
+            SqlType::decimal(precision.into(), scale.into())
+        }
         _ => return None,
     })
 }

@@ -16,7 +16,6 @@ use super::scan::{PartitionScan, Scan};
 use crate::compiled::flow::split_source;
 use crate::compiled::job::Job;
 use crate::compiled::plan::Plan;
-use crate::compiled::tree::FAILS_QUERY;
 use crate::engine::combine::{BAD_REASONS_MAX, CombineError, Combiner, CombinerConfig};
 use crate::engine::health::{self, Warning};
 use crate::engine::merge::{MergeError, Merger, MergerConfig, Outputs};
@@ -393,11 +392,12 @@ impl Run {
             count(&mut self.tally, &outputs);
             let mut reasons = outputs.dead_letters.iter().map(|it| &it.letter.reason);
             let is_held = self.options.watermarks == Watermarks::Held;
-            if let Some(reason) = reasons.find_map(|it| {
-                let has_several_rows = is_held && it.contains(SEVERAL_ROWS);
-                it.strip_prefix(FAILS_QUERY)
-                    .or(has_several_rows.then_some(OF_SEVERAL_ROWS))
-            }) {
+            let has_several_rows = is_held && reasons.any(|it| it.contains(SEVERAL_ROWS));
+            if let Some(reason) = merger
+                .failures()
+                .fatal()
+                .or(has_several_rows.then_some(OF_SEVERAL_ROWS))
+            {
                 failure = Some(reason.to_owned());
                 return false;
             }

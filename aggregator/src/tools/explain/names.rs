@@ -41,7 +41,9 @@ pub(super) fn named_lines(relation: &Relation) -> (Vec<String>, Names) {
         names.extend(defined);
     }
     let mut line = without_joined_inputs(&relation.line().replace('\n', " "));
-    if matches!(relation.operator, Operator::Unnest(_)) && relation.name.starts_with('$') {
+    if matches!(relation.operator, Operator::Unnest(_))
+        && relation.internal_names().contains(&relation.name)
+    {
         line = line.replacen(&format!(" as {}:", relation.name), " as", 1);
     }
     for (name, shown) in names.iter().rev() {
@@ -111,7 +113,7 @@ fn defined_by(relation: &Relation) -> Names {
         }
         _ => Vec::new(),
     };
-    names.retain(|(name, _)| name.starts_with('$'));
+    names.retain(|(name, _)| relation.internal_names().contains(name));
     names
 }
 

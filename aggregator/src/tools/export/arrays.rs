@@ -1,12 +1,10 @@
 //! Translates the operators over whole arrays. As an operand, an array has strings in an export.
 
-use sqlparser::ast::{ArrayElemTypeDef, DataType, Expr};
-
 use super::call::{as_string, within_bytes};
 use super::expression::{Translator, Type, Typed, cast_target};
 use crate::query::expression::Parameter;
-use crate::query::expression::dialect::standard_type;
 use crate::types::declared::DeclaredType;
+use crate::types::expr::{Expr, SqlType, TypeKind};
 
 const NO_NESTED: &str = "arrays of arrays, maps or rows are not exported as operands";
 
@@ -56,23 +54,15 @@ impl Translator<'_> {
         &mut self,
         cast: &str,
         array: &Expr,
-        element: &ArrayElemTypeDef,
+        element: &SqlType,
     ) -> Result<Typed, String> {
-        use ArrayElemTypeDef::{AngleBracket, Parenthesis, Qualified, SquareBracket};
-        let (AngleBracket(element)
-        | Parenthesis(element)
-        | SquareBracket(element, _)
-        | Qualified(element, _)) = element
-        else {
-            return Err("a cast to an array needs the type of its elements".to_owned());
-        };
         if cast == "TRY_CAST" {
             return Err("TRY_CAST of an array is not exported; write CAST".to_owned());
         }
-        if matches!(**element, DataType::Array(_)) {
+        if matches!(element.kind, TypeKind::Array(_)) {
             return Err(NO_NESTED.to_owned());
         }
-        let (name, target) = cast_target(standard_type(element).as_ref().unwrap_or(element));
+        let (name, target) = cast_target(element.standard());
         let (array, found) = (self.argument(Parameter::Array, array)?, target.in_array());
         let sql = format!("CAST({array} AS ARRAY<{name}>)");
         Ok((format!("CAST({sql} AS {})", found.of_results()), found))

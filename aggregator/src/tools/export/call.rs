@@ -1,11 +1,10 @@
 //! Translates the calls of scalar functions by their entries in the table.
 
-use sqlparser::ast::Expr;
-
 use super::expression::{Translator, Type, Typed, cast_target, text_of};
 use super::time::width_of;
 use super::{literal, regex};
 use crate::query::expression::{Flink, Invocation, LENGTH, Parameter, Returns, keyword_of};
+use crate::types::expr::Expr;
 
 /// The longest translation of a call. Some repeat their arguments, so nested ones multiply.
 const CALL_BYTES_MAX: usize = 1 << 20;
@@ -126,7 +125,7 @@ impl Translator<'_> {
 
     pub fn argument(&mut self, parameter: Parameter, expr: &Expr) -> Result<String, String> {
         use Parameter::*;
-        let is_number_literal = matches!(expr, Expr::Value(_)) && text_of(expr).is_err();
+        let is_number_literal = matches!(expr, Expr::Literal(..)) && text_of(expr).is_err();
         let parsed_array = |text| format!("JSON_QUERY({text}, '$' RETURNING ARRAY<STRING>)");
         Ok(match parameter {
             Alike | Ordered | Number | Divisor | Serialized => self.sql(expr, Type::Unknown)?,

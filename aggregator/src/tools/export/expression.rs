@@ -3,10 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use indexmap::IndexSet;
-use sqlparser::ast::{
-    self, BinaryOperator, CastKind, DataType, ExactNumberInfo, Expr, FunctionArg, FunctionArgExpr,
-    FunctionArguments, UnaryOperator,
-};
 
 use super::aggregate::AggregateCall;
 use super::clock::UTC;
@@ -15,14 +11,15 @@ use super::record::Expansion;
 use super::time::are_computed_times;
 use super::tree::{Framing, Node};
 use super::{ExportOptions, literal, quoted};
-use crate::formats::decode::PathStep;
 use crate::formats::decode::naming::{FlowColumn, Naming};
-use crate::query::declaration::{Declaration, Text};
-use crate::query::expression::dialect::{order_keys, reinterpreted, standard, standard_aggregate};
-use crate::query::expression::{
-    Invocation, MOD, NamedScalar, Scalar, begins_with_field, is_aggregate, time_literal,
-};
+use crate::query::declaration::Declaration;
+use crate::query::expression::dialect::{reinterpreted, standard, standard_aggregate};
+use crate::query::expression::{Invocation, MOD, NamedScalar, Scalar, is_aggregate, time_literal};
 use crate::query::logical::{LogicalPlan, Operator};
+use crate::types::expr::{
+    BinaryOperator, ColumnName, Expr, FunctionCall, Literal, Matching, SqlType, Test, TypeKind,
+    UnaryOperator,
+};
 use crate::types::timestamp::{Unit, timestamp_text};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -123,9 +120,8 @@ impl<'d> Translator<'d> {
         })
     }
 
-    pub fn text(&mut self, text: &Text, scope: Scope, wanted: Type) -> Result<Typed, String> {
-        let parsed = Scalar::of(text);
-        self.in_scope(parsed.tree().map_err(|error| error.reason)?, scope, wanted)
+    pub fn text(&mut self, value: &Scalar, scope: Scope, wanted: Type) -> Result<Typed, String> {
+        self.in_scope(value.tree().map_err(|error| error.reason)?, scope, wanted)
     }
 
     pub fn in_scope(&mut self, expr: &Expr, scope: Scope, wanted: Type) -> Result<Typed, String> {
@@ -219,7 +215,7 @@ impl<'d> Translator<'d> {
         if let Some(usual) = standard(expr).map_err(|error| error.reason)?.or_else(other) {
             return self.as_written(&usual, wanted);
         }
-        if let Expr::Function(call) = expr
+        if let Expr::Call(call) = expr
             && let Some(translated) = self.other_call(call, wanted)?
         {
             return Ok(translated);
@@ -234,51 +230,49 @@ impl<'d> Translator<'d> {
         let not = |negated: &bool| if *negated { "NOT " } else { "" };
         Ok(match expr {
             Expr::Nested(inner) => self.typed(inner, wanted)?,
-            Expr::Value(value) => match &value.value {
-                ast::Value::Number(text, _) if text.parse::<i64>().is_ok() => {
-                    (text.clone(), Type::Whole)
+            Expr::Literal(value, _) => match value {
+                Literal::Number { digits, .. } if digits.parse::<i64>().is_ok() => {
+                    (digits.clone(), Type::Whole)
                 }
-                ast::Value::Number(text, _) => (text.clone(), Type::Decimal),
-                ast::Value::SingleQuotedString(text) => (literal(text), Type::Text),
-                ast::Value::Boolean(truth) => (truth.to_string().to_uppercase(), Type::Boolean),
-                _ => ("NULL".to_owned(), Type::Unknown),
+                Literal::Number { digits, .. } => (digits.clone(), Type::Decimal),
+                Literal::Text(text) => (literal(text), Type::Text),
+                Literal::Boolean(truth) => (truth.to_string().to_uppercase(), Type::Boolean),
+                Literal::Null => ("NULL".to_owned(), Type::Unknown),
             },
-            Expr::TypedString(_) => match time_literal(expr) {
+            Expr::TypedLiteral { .. } => match time_literal(expr) {
                 Some((_, time)) => (literal(&timestamp_text(time)), Type::Text),
                 None => return Err(format!("'{expr}' is not exported")),
             },
-            Expr::Identifier(name) => self.name(std::slice::from_ref(name), wanted)?,
-            Expr::CompoundIdentifier(names) => self.name(names, wanted)?,
-            Expr::BinaryOp {
-                left,
-                op: BinaryOperator::StringConcat,
-                right,
-            } => self.concatenation(left, right, wanted)?,
-            Expr::BinaryOp { left, op, right } => self.binary(left, op, right)?,
-            Expr::UnaryOp {
-                op: UnaryOperator::Not,
-                expr,
-            } => condition(format!("NOT {}", self.sql(expr, Type::Boolean)?)),
-            Expr::UnaryOp { op, expr } => {
+            Expr::Column(name) if !name.has_subscripts => self.name(name, wanted)?,
+            Expr::Binary(left, BinaryOperator::Concat, right) => {
+                self.concatenation(left, right, wanted)?
+            }
+            Expr::Binary(left, op, right) => self.binary(left, op, right)?,
+            Expr::Unary(UnaryOperator::Not, expr) => {
+                condition(format!("NOT {}", self.sql(expr, Type::Boolean)?))
+            }
+            Expr::Unary(op, expr) => {
                 let (sql, found) = self.typed(expr, Type::Decimal)?;
                 (format!("({op}{sql})"), found)
             }
-            Expr::IsNull(inner) => condition(self.sql(inner, Type::Unknown)? + " IS NULL"),
-            Expr::IsNotNull(inner) => condition(self.sql(inner, Type::Unknown)? + " IS NOT NULL"),
-            Expr::IsTrue(inner) => condition(self.sql(inner, Type::Boolean)? + " IS TRUE"),
-            Expr::IsNotTrue(inner) => condition(self.sql(inner, Type::Boolean)? + " IS NOT TRUE"),
-            Expr::IsFalse(inner) => condition(self.sql(inner, Type::Boolean)? + " IS FALSE"),
-            Expr::IsNotFalse(inner) => condition(self.sql(inner, Type::Boolean)? + " IS NOT FALSE"),
-            Expr::IsDistinctFrom(left, right) => condition(
-                self.compared(&[left, right], Type::Unknown)?
-                    .join(" IS DISTINCT FROM "),
-            ),
-            Expr::IsNotDistinctFrom(left, right) => condition(
-                self.compared(&[left, right], Type::Unknown)?
-                    .join(" IS NOT DISTINCT FROM "),
-            ),
+            Expr::Is {
+                value,
+                test,
+                negated,
+            } => {
+                let wanted = if *test == Test::Null {
+                    Type::Unknown
+                } else {
+                    Type::Boolean
+                };
+                condition(format!(
+                    "{} IS {}{test}",
+                    self.sql(value, wanted)?,
+                    not(negated)
+                ))
+            }
             Expr::InList {
-                expr,
+                value: expr,
                 list,
                 negated,
             } => {
@@ -292,7 +286,7 @@ impl<'d> Translator<'d> {
                 ))
             }
             Expr::Between {
-                expr,
+                value: expr,
                 negated,
                 low,
                 high,
@@ -306,28 +300,28 @@ impl<'d> Translator<'d> {
                     all[2]
                 ))
             }
-            Expr::Like {
-                negated,
-                expr,
+            Expr::Matches {
+                how: Matching::Like,
+                value: expr,
                 pattern,
-                escape_char,
-                ..
+                escape,
+                negated,
             } => {
-                let pattern = like_pattern(pattern, escape_char.as_deref(), str::to_owned)?;
+                let pattern = like_pattern(pattern, escape.as_deref(), str::to_owned)?;
                 condition(format!(
                     "{} {}LIKE {pattern}",
                     self.sql(expr, Type::Text)?,
                     not(negated)
                 ))
             }
-            Expr::ILike {
-                negated,
-                expr,
+            Expr::Matches {
+                how: Matching::ILike,
+                value: expr,
                 pattern,
-                escape_char,
-                ..
+                escape,
+                negated,
             } => {
-                let pattern = like_pattern(pattern, escape_char.as_deref(), str::to_lowercase)?;
+                let pattern = like_pattern(pattern, escape.as_deref(), str::to_lowercase)?;
                 condition(format!(
                     "LOWER({}) {}LIKE {pattern}",
                     self.sql(expr, Type::Text)?,
@@ -336,26 +330,25 @@ impl<'d> Translator<'d> {
             }
             Expr::Case {
                 operand,
-                conditions,
-                else_result,
+                branches,
+                otherwise,
                 ..
             } => {
-                let results: Vec<&Expr> = conditions
+                let results: Vec<&Expr> = branches
                     .iter()
-                    .map(|when| &when.result)
-                    .chain(else_result.as_deref())
+                    .map(|(_, then)| then)
+                    .chain(otherwise.as_deref())
                     .collect();
                 let (results, common) = self.alike(&results, wanted)?;
                 let mut sql = "CASE".to_owned();
                 for (at, result) in results.iter().enumerate() {
-                    sql += &match (conditions.get(at), operand) {
-                        (Some(when), None) => {
-                            format!(" WHEN {} THEN", self.sql(&when.condition, Type::Boolean)?)
+                    sql += &match (branches.get(at), operand) {
+                        (Some((when, _)), None) => {
+                            format!(" WHEN {} THEN", self.sql(when, Type::Boolean)?)
                         }
-                        (Some(when), Some(operand)) => format!(
+                        (Some((when, _)), Some(operand)) => format!(
                             " WHEN {} THEN",
-                            self.binary(operand, &BinaryOperator::Eq, &when.condition)?
-                                .0
+                            self.binary(operand, &BinaryOperator::Eq, when)?.0
                         ),
                         (None, _) => " ELSE".to_owned(),
                     };
@@ -363,18 +356,13 @@ impl<'d> Translator<'d> {
                 }
                 (sql + " END", common)
             }
-            Expr::Cast {
-                kind,
-                expr,
-                data_type,
-                ..
-            } => {
-                let cast = if matches!(kind, CastKind::TryCast | CastKind::SafeCast) {
+            Expr::Cast(kind, expr, data_type) => {
+                let cast = if kind.is_lenient() {
                     "TRY_CAST"
                 } else {
                     "CAST"
                 };
-                if let DataType::Array(element) = data_type {
+                if let TypeKind::Array(Some(element)) = &data_type.kind {
                     return self.cast_of_array(cast, expr, element);
                 }
                 let (name, target) = cast_target(data_type);
@@ -398,7 +386,7 @@ impl<'d> Translator<'d> {
         let wanted = match operator {
             Modulo => return self.scalar(&call(&MOD), &[], Type::Decimal),
             And | Or => Type::Boolean,
-            Eq | NotEq => Type::Unknown,
+            Eq | NotEq | DistinctFrom | NotDistinctFrom => Type::Unknown,
             Plus | Minus | Multiply | Divide => Type::Decimal,
             _ => Type::Ordered,
         };
@@ -427,20 +415,10 @@ impl<'d> Translator<'d> {
         })
     }
 
-    /// Translates what looks like a call and is no scalar function: a name such as USER, an
-    /// aggregate, or FIRST or LAST in a pattern.
-    fn other_call(&mut self, call: &ast::Function, wanted: Type) -> Result<Option<Typed>, String> {
-        let FunctionArguments::List(list) = &call.args else {
-            return self
-                .name(&[ast::Ident::new(call.name.to_string())], wanted)
-                .map(Some);
-        };
-        let arguments = list.args.iter().filter_map(|argument| match argument {
-            FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => Some(expr),
-            _ => None,
-        });
-        let arguments: Vec<&Expr> = arguments.collect();
-        let name = call.name.to_string().to_uppercase();
+    /// Translates a call of an aggregate, or of FIRST or LAST in a pattern.
+    fn other_call(&mut self, call: &FunctionCall, wanted: Type) -> Result<Option<Typed>, String> {
+        let arguments = call.values();
+        let name = call.name.to_uppercase();
         match (&*name, &arguments[..]) {
             ("FIRST" | "LAST", [value, offset @ ..]) => {
                 let (value, found) = self.in_scope(value, Scope::Match(None), wanted)?;
@@ -460,7 +438,7 @@ impl<'d> Translator<'d> {
                     "the aggregate {name} is not exported; let Flink read this job's results"
                 ));
             }
-            ("INCREASE" | "RATE", _) if list.args.len() > 1 => {
+            ("INCREASE" | "RATE", _) if call.arguments.len() > 1 => {
                 let name = name.to_lowercase();
                 return Err(format!(
                     "the aggregate {name} is not exported with a series or a start; group by the \
@@ -474,9 +452,7 @@ impl<'d> Translator<'d> {
             return self.other_call(&usual, wanted);
         }
         let mut steps = self.naming.steps.iter();
-        if let Some(step) =
-            steps.find(|step| name == "COUNT" && list.to_string().trim_end_matches(".*") == *step)
-        {
+        if let Some(step) = steps.find(|step| call.counted_name().as_ref() == Some(step)) {
             return Ok(Some((
                 format!("COUNT({}.`$time`)", quoted(step)),
                 Type::Whole,
@@ -484,30 +460,23 @@ impl<'d> Translator<'d> {
         }
         let aggregate = AggregateCall {
             name: &name,
-            is_distinct: list.duplicate_treatment == Some(ast::DuplicateTreatment::Distinct),
+            is_distinct: call.is_distinct(),
             arguments: &arguments,
-            filter: call.filter.as_deref(),
-            order_by: order_keys(call),
+            filter: call.filter.as_ref(),
+            order_by: call.order_keys(),
         };
         self.aggregate(&aggregate, wanted).map(Some)
     }
 
-    fn name(&mut self, names: &[ast::Ident], wanted: Type) -> Result<Typed, String> {
-        let written: Vec<&str> = names.iter().map(|name| &*name.value).collect();
-        match (self.scope, &written[..]) {
-            (Scope::Result, [name]) => return self.result_column(name, wanted),
-            (Scope::Match(_), ["match_start"]) => return Ok(self.time_text("FIRST(`$time`)")),
-            (Scope::Match(_), ["match_end"]) => return Ok(self.time_text("LAST(`$time`)")),
+    fn name(&mut self, written: &ColumnName, wanted: Type) -> Result<Typed, String> {
+        match (self.scope, written.name()) {
+            (Scope::Result, Some(name)) => return self.result_column(name, wanted),
+            (Scope::Match(_), Some("match_start")) => return Ok(self.time_text("FIRST(`$time`)")),
+            (Scope::Match(_), Some("match_end")) => return Ok(self.time_text("LAST(`$time`)")),
             _ => {}
         }
-        let path: Vec<PathStep> = names
-            .iter()
-            .map(|name| PathStep::Field(name.value.clone()))
-            .collect();
         self.naming.used_steps.clear();
-        let is_bare = names.last().is_some_and(|name| name.quote_style.is_none());
-        let is_field = begins_with_field(names);
-        let column = self.naming.resolve(&path, is_bare, is_field)?.0;
+        let column = self.naming.read(written)?.0;
         let (sql, found) = match (column, self.expansions.last(), self.site) {
             (FlowColumn::Of(_, origin), Some(it), _) => {
                 self.of_record(it.input, &origin, wanted)?
@@ -515,7 +484,7 @@ impl<'d> Translator<'d> {
             (FlowColumn::Of(input, origin), _, Some(at)) => {
                 self.operand(at, input, origin, wanted)?
             }
-            _ => return Err(format!("'{}' is not exported here", written.join("."))),
+            _ => return Err(format!("'{}' is not exported here", written.spelling)),
         };
         let Scope::Match(defining) = self.scope else {
             return Ok((sql, found));
@@ -549,16 +518,11 @@ impl<'d> Translator<'d> {
     }
 }
 
-/// The text of a string literal. Never print one with sqlparser: it leaves some quotes single.
+/// The text of a string literal. Never export its canonical text, which leaves some quotes single.
 pub(super) fn text_of(expr: &Expr) -> Result<&str, String> {
-    match expr {
-        Expr::Nested(inner) => text_of(inner),
-        Expr::Value(ast::ValueWithSpan {
-            value: ast::Value::SingleQuotedString(text),
-            ..
-        }) => Ok(text),
-        _ => Err(format!("'{expr}' is exported only as a string literal")),
-    }
+    expr.unnested()
+        .as_text()
+        .ok_or_else(|| format!("'{expr}' is exported only as a string literal"))
 }
 
 /// The pattern and escape of a `LIKE`, with both texts passed through `spell`.
@@ -584,16 +548,15 @@ fn converted((sql, found): Typed, wanted: Type) -> Typed {
     )
 }
 
-pub(super) fn cast_target(data_type: &DataType) -> (String, Type) {
-    let target = match data_type {
-        DataType::Decimal(info) | DataType::Numeric(info) | DataType::Dec(info) => match info {
-            ExactNumberInfo::None => Type::Decimal,
-            _ => return (format!("DECIMAL{info}"), Type::Decimal),
-        },
-        DataType::Varchar(Some(_)) | DataType::Char(_) => {
-            return (data_type.to_string(), Type::Text);
+pub(super) fn cast_target(written: &SqlType) -> (String, Type) {
+    let target = match written.kind {
+        TypeKind::Decimal { scale: None } => Type::Decimal,
+        TypeKind::Decimal { .. } => {
+            let digits = written.spelling.trim_start_matches(char::is_alphabetic);
+            return (format!("DECIMAL{digits}"), Type::Decimal);
         }
-        other => Type::named(&other.to_string()),
+        TypeKind::Varchar(_) | TypeKind::Char(_) => return (written.to_string(), Type::Text),
+        _ => Type::named(&written.spelling),
     };
     (target.of_results().to_owned(), target)
 }

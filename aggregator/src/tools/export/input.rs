@@ -10,7 +10,8 @@ use super::{ExportOptions, quoted};
 use crate::formats::decode::naming::Naming;
 use crate::formats::decode::{PathStep, Projection};
 use crate::formats::source::Source;
-use crate::query::declaration::{Clock, Declaration, JoinTime, Text};
+use crate::query::declaration::{Clock, Declaration};
+use crate::query::event_time::TimeSource;
 use crate::query::expression::Scalar;
 use crate::query::logical::{Operator, RankFunction, Relation, Scan, ScanTime, SortKey, TimeUse};
 use crate::types::declared::DeclaredType;
@@ -24,7 +25,7 @@ pub(super) struct Input<'d> {
     pub layout: Layout<'d>,
     /// True on the right side of a temporal join.
     pub is_table: bool,
-    pub time: EventTime<'d>,
+    pub time: EventTime,
     /// The zone in which the event time is read if it has no offset.
     pub time_zone: Option<&'d str>,
     /// The used fields whose types the format prescribes.
@@ -33,14 +34,14 @@ pub(super) struct Input<'d> {
     pub metadata: BTreeSet<String>,
 }
 
-pub(super) enum EventTime<'d> {
+pub(super) enum EventTime {
     Record,
     /// Only what does not go by this time can be exported.
     Processing,
     Field(Vec<String>, Option<Unit>),
     /// An expression, and its translation into a TIMESTAMP_LTZ once there is one.
     Computed {
-        text: &'d Text,
+        text: Scalar,
         sql: String,
     },
 }
@@ -103,18 +104,14 @@ impl<'d> Input<'d> {
         Ok(())
     }
 
-    fn time_in(
-        &self,
-        job: &'d Declaration,
-        own: Option<&'d JoinTime>,
-    ) -> Result<EventTime<'d>, String> {
+    fn time_in(&self, job: &'d Declaration, own: Option<&TimeSource>) -> Result<EventTime, String> {
         let (field, unit, of) = match own {
             Some(own) if own.format.is_some() => {
                 return Err(super::TIME_FORMAT.to_owned());
             }
-            Some(own) => (&own.field, own.unit.or(job.time.unit), self.source),
+            Some(own) => (own.field.clone(), own.unit.or(job.time.unit), self.source),
             None if self.is_table => return Ok(EventTime::Record),
-            None => (&job.time.field, job.time.unit, &job.from),
+            None => (job.time_source().field, job.time.unit, &job.from),
         };
         let Some(field) = field else {
             return Ok(EventTime::Record);
@@ -128,7 +125,7 @@ impl<'d> Input<'d> {
                         .first()
                         .is_none_or(|name| !self.scan.schema.columns.contains(name))
         };
-        match (time_path(field, of, &self.layout).filter(is_plain), unit) {
+        match (time_path(&field, of, &self.layout).filter(is_plain), unit) {
             (Some(path), _) => Ok(EventTime::Field(path, unit)),
             (None, None | Some(Unit::Ms)) => Ok(EventTime::Computed {
                 text: field,
@@ -140,7 +137,7 @@ impl<'d> Input<'d> {
 
     /// The zone of the field with this path, if it is the event time and read as a text.
     pub fn zone_of_field(&self, path: &str) -> Option<&'d str> {
-        let EventTime::Computed { text, .. } = self.time else {
+        let EventTime::Computed { text, .. } = &self.time else {
             return None;
         };
         let own = time_path(text, self.source, &self.layout)?;
@@ -241,9 +238,9 @@ pub(super) fn time_of_number((value, found): Typed, unit: Unit) -> String {
     format!("TO_TIMESTAMP_LTZ(CAST({number}{scaling} AS BIGINT), 3)")
 }
 
-fn time_path(field: &Text, source: &Source, layout: &Layout) -> Option<Vec<String>> {
+fn time_path(field: &Scalar, source: &Source, layout: &Layout) -> Option<Vec<String>> {
     let mut projection = Projection::with_naming(Naming::of_one(source.alias.as_deref()));
-    let slot = Scalar::of(field)
+    let slot = field
         .compile(&mut projection)
         .ok()
         .and_then(|time| time.field_slot());

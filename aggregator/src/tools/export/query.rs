@@ -2,9 +2,8 @@
 
 use super::expression::{Scope, Translator, Type, Typed};
 use super::{interval, quoted};
-use crate::query::declaration::{
-    AfterMatch, Column, Pattern, Quantifier, ResultKey, Window, WindowKind,
-};
+use crate::query::declaration::{AfterMatch, Column, Quantifier, ResultKey, Window, WindowKind};
+use crate::query::logical::{Match, NamedScalar};
 use crate::windowing::window::Length;
 
 pub(super) const BOUNDS: [&str; 2] = ["window_start", "window_end"];
@@ -67,8 +66,13 @@ impl Translator<'_> {
         })
     }
 
-    fn columns(&mut self, columns: &[Column], field: &str, scope: Scope) -> Result<Named, String> {
-        let column = |Column { name, expression }: &Column| match self.text(
+    fn columns(
+        &mut self,
+        columns: &[NamedScalar],
+        field: &str,
+        scope: Scope,
+    ) -> Result<Named, String> {
+        let column = |NamedScalar { name, expression }: &NamedScalar| match self.text(
             expression,
             scope,
             Type::Unknown,
@@ -127,16 +131,12 @@ impl Translator<'_> {
         ))
     }
 
-    pub fn matches(
-        &mut self,
-        pattern: &Pattern,
-        select: &[Column],
-        view: &str,
-    ) -> Result<(Named, String), String> {
+    pub fn matches(&mut self, found: &Match, view: &str) -> Result<(Named, String), String> {
+        let (pattern, select) = (&found.pattern, &found.columns);
         if !pattern.is_strict {
             return Err("pattern: Flink SQL has only strict patterns".to_owned());
         }
-        let by = self.columns(&pattern.by, "pattern.by", Scope::Record)?;
+        let by = self.columns(&found.by, "pattern.by", Scope::Record)?;
         let by: Vec<String> = by.into_iter().map(|(_, (sql, _))| self.view(sql)).collect();
         self.naming.steps = pattern
             .sequence
@@ -149,7 +149,7 @@ impl Translator<'_> {
             let times =
                 quantifier(step.quantifier, at + 1 == pattern.sequence.len()).map_err(refuse)?;
             let (condition, _) = self
-                .text(&step.condition, Scope::Match(Some(at)), Type::Boolean)
+                .text(&found.conditions[at], Scope::Match(Some(at)), Type::Boolean)
                 .map_err(|reason| refuse(&reason))?;
             steps.push(quoted(&step.name) + &times);
             conditions.push(format!("{} AS {condition}", quoted(&step.name)));

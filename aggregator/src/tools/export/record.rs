@@ -8,7 +8,6 @@ use super::{literal, quoted};
 use crate::formats::decode::naming::{Metadata, Naming, Origin};
 use crate::formats::decode::naming::{PROCTIME, RECORD_TIME};
 use crate::formats::decode::{PathStep, path_text};
-use crate::query::expression::Scalar;
 
 /// An expression that is being translated over the fields of one record.
 pub(super) struct Expansion {
@@ -79,11 +78,11 @@ impl Translator<'_> {
     /// Translates the event times that are expressions.
     pub fn compute_event_times(&mut self) -> Result<(), String> {
         for at in 0..self.inputs.len() {
-            let EventTime::Computed { text, .. } = self.inputs[at].time else {
+            let EventTime::Computed { text, .. } = &self.inputs[at].time else {
                 continue;
             };
-            let parsed = Scalar::of(text);
-            let expr = parsed.tree().map_err(|error| error.reason)?;
+            let text = text.clone();
+            let expr = text.tree().map_err(|error| error.reason)?;
             let zone = self.inputs[at].time_zone.map(literal);
             let sql = self.expand(at, None, |this| this.event_time(expr, zone.as_deref()));
             let sql = sql.map_err(|reason| format!("time.field: {reason}"))?;

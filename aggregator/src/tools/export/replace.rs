@@ -2,11 +2,11 @@
 //! REGEXP_REPLACE replaces all matches, and expands no groups.
 
 use regex::Regex;
-use sqlparser::ast::Expr;
 
 use super::expression::{Translator, Type, text_of};
 use super::literal;
 use super::regex::{for_java, is_anchored};
+use crate::types::expr::Expr;
 
 /// A part of a replacement.
 enum Piece {

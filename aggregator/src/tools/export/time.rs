@@ -5,8 +5,6 @@
 //! call with a zone follows `expression/function/zone.rs`: it computes on the zone's clocks, and
 //! converts its result back.
 
-use sqlparser::ast::Expr;
-
 use super::clock::{Clock, Time, UTC, utc_text};
 use super::expression::{Scope, Translator, Type, Typed, text_of};
 use super::input::{EventTime, time_of_number};
@@ -15,9 +13,10 @@ use super::position::{YEAR_1_MS, sortable_ms};
 use crate::query::expression::dialect::{interval_of, standard_root};
 use crate::query::expression::{
     AT_TIME_ZONE, Invocation, Parameter, Returns, WITH_TIME_ZONE, find_zone, is_over_time_zone,
-    is_wall_clock, is_without_zone, keyword_of, passes_wall_clock, time_literal,
+    is_wall_clock, keyword_of, passes_wall_clock, time_literal,
 };
 use crate::types::declared::DeclaredType;
+use crate::types::expr::Expr;
 use crate::types::timestamp::interval::Interval;
 use crate::types::timestamp::{PLAUSIBLE_MS, Unit, timestamp_text};
 
@@ -152,8 +151,10 @@ impl Translator<'_> {
         let expr = &standard_root(expr);
         if let Some((written, time_ms)) = time_literal(expr) {
             let may_be_wall = match expr {
-                Expr::TypedString(_) if self.type_of(expr) == DeclaredType::Date => true,
-                Expr::TypedString(it) => kept != Kept::Texts && is_without_zone(&it.data_type),
+                Expr::TypedLiteral { .. } if self.type_of(expr) == DeclaredType::Date => true,
+                Expr::TypedLiteral { sql_type, .. } => {
+                    kept != Kept::Texts && sql_type.is_without_zone()
+                }
                 _ => true,
             };
             let text = timestamp_text(time_ms).replace('T', " ").replace('Z', "");
@@ -187,7 +188,7 @@ impl Translator<'_> {
             EventTime::Field(_, unit) => unit,
             _ => self.job.time.unit,
         });
-        let is_name = matches!(expr, Expr::Identifier(_) | Expr::CompoundIdentifier(_));
+        let is_name = expr.is_dotted_name();
         // The job may read such a field in the unit of its time field.
         if is_name
             && self.scope != Scope::Result
@@ -252,7 +253,7 @@ impl Translator<'_> {
         let clock = match expr {
             _ if self.type_of(expr) == DeclaredType::Date => Clock::Wall,
             _ if !keeps_wall_clock => Clock::Utc,
-            Expr::Cast { .. } => Clock::Wall,
+            Expr::Cast(..) => Clock::Wall,
             _ => time.clock.clone(),
         };
         let instant = match (zone, step_ms(call)) {

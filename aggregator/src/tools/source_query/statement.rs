@@ -4,16 +4,17 @@ use std::ops::Range;
 
 use jiff::Timestamp;
 use serde_json::Value;
-use sqlparser::ast::{BinaryOperator, Expr};
 
 use super::table::{self, Table};
 use super::trace::{Selection, reference};
 use super::{SourceQuery, string};
 use crate::formats::decode::naming::Origin;
 use crate::formats::format::Format;
-use crate::query::declaration::{Clock, Declaration, Text, Time};
+use crate::query::declaration::{Clock, Declaration, Text};
+use crate::query::event_time::TimeSource;
 use crate::query::expression::find_zone;
 use crate::query::logical::{ColumnRef, Operator, Relation, Scalar, Scan, quoted};
+use crate::types::expr::{BinaryOperator, Expr};
 use crate::types::timestamp::{TimeReading, read_timestamp, timestamp_text};
 use crate::types::value::read_number;
 
@@ -36,7 +37,7 @@ pub(super) fn write(
     } = table::declare(scans.iter().map(|it| it.1))?;
     let (mut parts, mut notes, mut order) = (Vec::new(), Vec::new(), None);
     for ((selection, scan), names) in scans.iter().zip(names) {
-        let time = scan.time_in(&job.time);
+        let time = scan.time_in(job);
         check_uses_of_time(selection, &time)?;
         for name in names {
             let writer = Writer::new(selection, scan, &name);
@@ -91,7 +92,7 @@ impl<'w> Writer<'w> {
         }
     }
 
-    fn conditions(&self, time: &Time) -> Result<Vec<String>, String> {
+    fn conditions(&self, time: &TimeSource) -> Result<Vec<String>, String> {
         let mut all = Vec::from(self.in_window(time)?);
         for condition in self.selection.conditions.iter().flat_map(Scalar::conjuncts) {
             all.push(self.conjunct(&condition)?);
@@ -105,7 +106,7 @@ impl<'w> Writer<'w> {
         Ok(all)
     }
 
-    fn in_window(&self, time: &Time) -> Result<[String; 2], String> {
+    fn in_window(&self, time: &TimeSource) -> Result<[String; 2], String> {
         if time.clock == Some(Clock::Processing) {
             return Err("the job goes by processing time, which records do not keep".to_owned());
         }
@@ -125,7 +126,7 @@ impl<'w> Writer<'w> {
                 "the job's time.format has no year, which only a job can supply".to_owned(),
             );
         }
-        let field = self.operand(&Scalar::of(field))?;
+        let field = self.operand(field)?;
         let zone = string(time.time_zone.as_deref().unwrap_or("UTC"));
         let value = match (&time.format, &time.time_zone) {
             (Some(format), _) => format!("to_timestamp_ltz({field}, {}, {zone})", string(format)),
@@ -140,7 +141,7 @@ impl<'w> Writer<'w> {
         let has_any_type = !self.scan.schema.is_closed
             && self.scan.sources.iter().all(|it| it.format == Format::Json)
             && matches!(
-                self.selection.scan.resolve(key),
+                self.selection.scan.column(key),
                 ColumnRef::Of(_, Origin::Path(_))
             );
         let has_spellings = |text| read_number(text).is_some() || read_timestamp(text).is_some();
@@ -165,7 +166,7 @@ impl<'w> Writer<'w> {
             .tree()
             .map_err(|error| error.reason)?
         {
-            Expr::BinaryOp { op, .. } if *op == BinaryOperator::Or => self.operand(condition),
+            Expr::Binary(_, op, _) if *op == BinaryOperator::Or => self.operand(condition),
             tree => printed(tree),
         }
     }
@@ -178,11 +179,10 @@ impl<'w> Writer<'w> {
 
     /// Names the columns without the job's alias. A field with the table's name gets that twice.
     fn renamed(&self, expression: &Scalar) -> Scalar {
-        let renamed =
-            expression.with_columns(&mut |name| match self.selection.scan.resolve(name) {
-                ColumnRef::Of(at, origin) => reference(&self.table, at, &origin, name),
-                _ => Some(name.clone()),
-            });
+        let renamed = expression.with_columns(&mut |name| match self.selection.scan.column(name) {
+            ColumnRef::Of(at, origin) => reference(&self.table, at, &origin, name),
+            _ => Some(name.clone()),
+        });
         renamed.unwrap_or_else(|| expression.clone())
     }
 }
@@ -199,9 +199,9 @@ fn printed(tree: &Expr) -> Result<String, String> {
 
 /// A job reads `hour(t)` in the format and zone of its time field, and a query does not. The zone
 /// of a statement is a part of its expressions.
-fn check_uses_of_time(selection: &Selection<'_>, time: &Time) -> Result<(), String> {
+fn check_uses_of_time(selection: &Selection<'_>, time: &TimeSource) -> Result<(), String> {
     let has_settings = time.format.is_some() || time.time_zone.is_some();
-    let Some(field) = time.field.as_ref().filter(|_| has_settings).map(Scalar::of) else {
+    let Some(field) = time.field.as_ref().filter(|_| has_settings) else {
         return Ok(());
     };
     let column = |name: &Scalar| selection.scan.columns_of(name).ok();
@@ -221,7 +221,7 @@ fn check_uses_of_time(selection: &Selection<'_>, time: &Time) -> Result<(), Stri
 }
 
 /// Of an hour that the clocks show twice, a job takes the first and a query the second.
-fn repeated_hour(time: &Time, times: &Range<i64>) -> Option<String> {
+fn repeated_hour(time: &TimeSource, times: &Range<i64>) -> Option<String> {
     let name = time.time_zone.as_deref().filter(|_| time.field.is_some())?;
     let zone = find_zone(name)?;
     let is_near = |bound: &i64| {

@@ -2,15 +2,13 @@
 
 use std::ops::Range;
 
-use sqlparser::ast::{Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Value};
-
-use super::string;
 use crate::formats::decode::naming::{Metadata, Origin};
 use crate::query::declaration::{Text, WindowKind};
 use crate::query::expression::dialect::{standard_aggregate, standard_root};
 use crate::query::logical::{
     Aggregate, ColumnRef, ColumnSource, Firing, Operator, Over, OverCall, Relation, Scalar,
 };
+use crate::types::expr::{Expr, Literal};
 
 /// The most paths from a value to a scan: its aggregates, times the parts of a union.
 const SELECTIONS_MAX: usize = 128;
@@ -139,7 +137,7 @@ impl<'p> Selection<'p> {
     /// Replaces the columns that OVER computes by their arguments.
     fn take_arguments(&mut self, over: &Over) {
         for column in std::mem::take(&mut self.columns) {
-            let resolved = self.scan.resolve(&column);
+            let resolved = self.scan.column(&column);
             let mut calls = over.calls.iter();
             let Some((_, call)) = calls.find(|it| resolved.name() == Some(&it.0)) else {
                 self.columns.push(column);
@@ -181,7 +179,7 @@ impl<'p> Selection<'p> {
         };
         let input = self.scan.inputs.first().ok_or("the job has no source")?;
         let columns = std::mem::take(&mut self.columns);
-        let names = columns.iter().map(|it| self.scan.resolve(it));
+        let names = columns.iter().map(|it| self.scan.column(it));
         let calls = calls(
             aggregate,
             names.filter_map(|it| Some(it.name()?.to_owned())),
@@ -193,14 +191,14 @@ impl<'p> Selection<'p> {
     }
 
     fn of_call(mut self, call: &Scalar) -> Selection<'p> {
-        let Ok(Expr::Function(written)) = call.tree() else {
+        let Ok(Expr::Call(written)) = call.tree() else {
             return self;
         };
-        let function = standard_aggregate(written).unwrap_or_else(|| written.clone());
-        let name = function.name.to_string().to_ascii_lowercase();
-        let argument = arguments(&function.args).first().map(|it| call.part(it));
+        let function = standard_aggregate(written).unwrap_or_else(|| (**written).clone());
+        let name = function.name.to_ascii_lowercase();
+        let argument = function.values().first().map(|it| call.part(it));
         let own = argument.as_ref().and_then(|it| condition_in(&name, it));
-        let written = function.filter.as_deref().map(|it| call.part(it));
+        let written = function.filter.as_ref().map(|it| call.part(it));
         self.filters.extend(written.iter().chain(&own).cloned());
         let texts = written.iter().chain(&own).map(|it| it.text.clone());
         let texts = Vec::from_iter(texts.chain(self.filter.take()));
@@ -243,7 +241,7 @@ impl<'p> Selection<'p> {
 /// `None` if the relation computes one of the expression's columns from several rows.
 fn lowered(relation: &Relation, input: &Relation, expression: &Scalar) -> Option<Scalar> {
     expression.with_columns(&mut |name| {
-        let column = relation.resolve(name);
+        let column = relation.column(name);
         let below = match relation.source_of(&column) {
             ColumnSource::Here => return None,
             ColumnSource::Input(_, below) => below,
@@ -257,7 +255,7 @@ fn lowered(relation: &Relation, input: &Relation, expression: &Scalar) -> Option
     })
 }
 
-/// Like [`Relation::reference`], also for a header.
+/// Like [`Relation::name_of`], also for a header.
 pub(super) fn reference(
     relation: &Relation,
     input: usize,
@@ -265,11 +263,12 @@ pub(super) fn reference(
     place: &Text,
 ) -> Option<Scalar> {
     match origin {
-        Origin::Own(Metadata::Header(name)) => {
-            let call = format!("header({})", string(name));
-            Some(Scalar::of(&place.with_text(call)))
-        }
-        _ => relation.reference(input, origin, place),
+        Origin::Own(Metadata::Header(name)) => Some(Scalar::call(
+            place,
+            "header",
+            &[Scalar::string(place, name)],
+        )),
+        _ => relation.name_of(input, origin, place),
     }
 }
 
@@ -291,8 +290,8 @@ fn calls(aggregate: &Aggregate, names: impl Iterator<Item = String>) -> Vec<Scal
         };
         seen.push(name.to_owned());
         for part in column.expression.aggregates_and_columns() {
-            match part.tree() {
-                Ok(Expr::Identifier(name)) => visit(aggregate, &name.value, seen, calls),
+            match part.column_name() {
+                Some(name) => visit(aggregate, name, seen, calls),
                 _ => calls.push(part),
             }
         }
@@ -302,17 +301,6 @@ fn calls(aggregate: &Aggregate, names: impl Iterator<Item = String>) -> Vec<Scal
     calls
 }
 
-fn arguments(arguments: &FunctionArguments) -> Vec<&Expr> {
-    let FunctionArguments::List(list) = arguments else {
-        return Vec::new();
-    };
-    let values = list.args.iter().filter_map(|argument| match argument {
-        FunctionArg::Unnamed(FunctionArgExpr::Expr(value)) => Some(value),
-        _ => None,
-    });
-    values.collect()
-}
-
 /// The condition that an aggregate has in its argument, as `sum(CASE WHEN c THEN 1 END)` has.
 fn condition_in(function: &str, argument: &Scalar) -> Option<Scalar> {
     if function == "count_if" {
@@ -320,42 +308,41 @@ fn condition_in(function: &str, argument: &Scalar) -> Option<Scalar> {
     }
     let tree = standard_root(argument.tree().ok()?);
     let branches = match &tree {
-        Expr::Value(_) => return None,
+        Expr::Literal(..) => return None,
         Expr::Case {
             operand: None,
-            conditions,
-            else_result,
+            branches,
+            otherwise,
             ..
-        } => match conditions.as_slice() {
-            [only] => Some((&only.condition, &only.result, else_result.as_deref())),
+        } => match branches.as_slice() {
+            [(when, then)] => Some((when, then, otherwise.as_deref())),
             _ => None,
         },
-        Expr::Function(call) if call.name.to_string().eq_ignore_ascii_case("if") => {
-            match arguments(&call.args)[..] {
-                [condition, result, otherwise] => Some((condition, result, Some(otherwise))),
-                _ => None,
-            }
-        }
+        Expr::Call(call) if call.name.eq_ignore_ascii_case("if") => match call.values()[..] {
+            [condition, result, otherwise] => Some((condition, result, Some(otherwise))),
+            _ => None,
+        },
         _ => None,
     };
     let adds_nothing = |value: &Expr| match value {
-        Expr::Value(literal) => match &literal.value {
-            Value::Number(number, _) => {
+        Expr::Literal(literal, _) => match literal {
+            Literal::Number { digits: number, .. } => {
                 matches!(function, "sum" | "avg") && number.chars().all(|it| "0.".contains(it))
             }
-            other => *other == Value::Null,
+            other => *other == Literal::Null,
         },
         _ => false,
     };
     match branches.filter(|(_, _, otherwise)| otherwise.is_none_or(adds_nothing)) {
         Some((condition, result, _))
-            if function != "count" || matches!(result, Expr::Value(_)) && !adds_nothing(result) =>
+            if function != "count"
+                || matches!(result, Expr::Literal(..)) && !adds_nothing(result) =>
         {
             Some(argument.part(condition))
         }
         _ => (function == "count").then(|| {
-            let value = Box::new(argument.operand().unwrap_or_else(|_| tree.clone()));
-            argument.part(&Expr::IsNotNull(value))
+            let value = argument.operand().unwrap_or_else(|_| tree.clone());
+            argument.part(&value.null_test(true))
         }),
     }
 }

@@ -12,6 +12,7 @@ use crate::formats::encode::ColumnType;
 use crate::formats::source::BadValues;
 use crate::query::declaration::{self, AfterMatch, Quantifier, STEPS_MAX};
 use crate::query::expression::{Expression, MatchExpression, Register, RegisterKind, Scalar};
+use crate::query::logical::Match;
 use crate::types::bounds::check_row;
 
 pub(crate) use matcher::{Found, Matcher};
@@ -57,7 +58,8 @@ impl Pattern {
         all.map(|(name, it)| (name.as_str(), &it.expression))
     }
 
-    pub fn compile(declared: &declaration::Pattern, compiler: &mut FlowCompiler<'_>) -> Pattern {
+    pub fn compile(found: &Match, compiler: &mut FlowCompiler<'_>) -> Pattern {
+        let declared = &found.pattern;
         let declaration::Pattern {
             place,
             sequence,
@@ -73,31 +75,38 @@ impl Pattern {
             "pattern {within_ms:?} {is_strict} {:?} {partial_matches_max}",
             declared.after_match
         ));
-        let by = compiler.record_columns(&declared.by, "pattern.by");
+        let by = compiler.record_columns(&found.by, "pattern.by");
         let names = sequence.iter().map(|step| step.name.clone());
         compiler.projection.naming.steps = names.collect();
         let mut registers = Vec::new();
-        let steps = sequence.iter().take(STEPS_MAX).enumerate();
+        let steps = sequence
+            .iter()
+            .zip(&found.conditions)
+            .take(STEPS_MAX)
+            .enumerate();
         let steps = steps
             .filter_map(|(at, step)| Step::compile(at, step, &mut registers, compiler))
             .collect();
-        let select = compiler
-            .declaration
-            .select
-            .clone()
-            .filter(|select| !select.is_empty());
-        let select = select.unwrap_or_else(|| declared.default_columns());
-        let [value, key] =
-            [(select, "select"), (compiler.key_columns(), "key")].map(|(columns, field)| {
-                compiler.columns(
-                    &columns,
-                    field,
-                    |measure, projection| {
-                        measure.compile_over_match(None, projection, &mut registers)
-                    },
-                    |compiled| compiled.expression.text(),
-                )
-            });
+        // The key of a nested query is that of its last projection.
+        let job = compiler.declaration;
+        let key = if job.tree.is_none() {
+            compiler.key_columns()
+        } else {
+            Vec::new()
+        };
+        let select = if found.columns.is_empty() {
+            found.default_columns()
+        } else {
+            found.columns.clone()
+        };
+        let [value, key] = [(select, "select"), (key, "key")].map(|(columns, field)| {
+            compiler.columns(
+                &columns,
+                field,
+                |measure, projection| measure.compile_over_match(None, projection, &mut registers),
+                |compiled| compiled.expression.text(),
+            )
+        });
         let mut step_named = |name: &String| {
             let found = sequence
                 .iter()
@@ -127,10 +136,11 @@ impl Pattern {
             partial_matches_max: *partial_matches_max,
             value,
             key,
-            nulls_bad_values: compiler
-                .declaration
-                .sources()
-                .any(|source| source.bad_values == BadValues::Null),
+            nulls_bad_values: job.from.bad_values == BadValues::Null
+                || job
+                    .join
+                    .iter()
+                    .any(|it| it.source.bad_values == BadValues::Null),
             bad_values: Counter::default(),
         }
     }
@@ -212,16 +222,14 @@ impl Pattern {
 impl Step {
     fn compile(
         at: usize,
-        declared: &declaration::Step,
+        (declared, condition): (&declaration::Step, &Scalar),
         registers: &mut Vec<Register>,
         compiler: &mut FlowCompiler<'_>,
     ) -> Option<Step> {
         let declaration::Step {
-            name,
-            condition,
-            quantifier,
+            name, quantifier, ..
         } = declared;
-        let compiled = Scalar::of(condition)
+        let compiled = condition
             .compile_over_match(Some(at), compiler.projection, registers)
             .and_then(|compiled| compiled.expression.must_be_condition().map(|()| compiled));
         let condition = compiler.take(condition, &format!("pattern.sequence.{name}"), compiled)?;

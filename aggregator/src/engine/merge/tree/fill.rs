@@ -7,12 +7,11 @@ use std::sync::Arc;
 use super::buffer::{Buffer, Buffered};
 use super::changes::Head;
 use super::{Context, Stage};
-use crate::compiled::tree::{Fill, Loaded, fails_query};
+use crate::compiled::tree::{Fill, Loaded};
 use crate::query::logical::FillSide;
 use crate::types::timestamp::Epoch;
 use crate::types::value::Value;
 use crate::windowing::accumulator::Position;
-use crate::windowing::partial::SourceRecord;
 
 /// The most buckets of all groups together.
 const ROWS_MAX: usize = if cfg!(test) { 1_000 } else { 1_000_000 };
@@ -160,8 +159,7 @@ impl Stage for FillStage {
                 self.groups.push(Vec::new());
             }
             self.buckets = Some(self.list_buckets(context).unwrap_or_else(|reason| {
-                let record = SourceRecord::at(Position::default(), Vec::new());
-                context.reporter.unreadable(fails_query(&reason), record);
+                context.reporter.fail_query(&reason);
                 Vec::new()
             }));
         }

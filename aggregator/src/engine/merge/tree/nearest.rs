@@ -11,7 +11,7 @@ use super::changes::Head;
 use super::join::pad;
 use super::order::{Key, Ordered};
 use super::{Context, Stage};
-use crate::compiled::tree::{Join, Loaded, fails_query};
+use crate::compiled::tree::{Join, Loaded};
 use crate::types::value::Value;
 use crate::windowing::accumulator::Position;
 
@@ -63,10 +63,11 @@ impl NearestStage {
         };
         let [left, right] = self.kinds;
         match right.count_ones() > 1 || right == TEXT && left > TEXT {
-            true => Err(fails_query(
+            true => Err(
                 "the inequality of an ASOF JOIN mixes texts, times and numbers; cast both sides \
-                 to one type",
-            )),
+                 to one type"
+                    .to_owned(),
+            ),
             false => Ok(()),
         }
     }
@@ -113,12 +114,18 @@ impl Held {
 }
 
 impl Stage for NearestStage {
-    fn take(&mut self, head: Head, row: &Loaded<'_>, _: &mut Context<'_>) -> Result<(), String> {
+    fn take(
+        &mut self,
+        head: Head,
+        row: &Loaded<'_>,
+        context: &mut Context<'_>,
+    ) -> Result<(), String> {
         let (mut key, is_left) = (Vec::new(), head.side == 0);
         let has_key = self.join.keys[head.side].encode(&row.row, &mut key)?;
         let by = &self.join.nearest[head.side..=head.side];
         let ordered = Ordered::of_keys(by, false, head.position, row)?;
-        self.note_kind(head.side, ordered.first_value())?;
+        self.note_kind(head.side, ordered.first_value())
+            .inspect_err(|reason| context.reporter.fail_query(reason))?;
         if !is_left && (!has_key || ordered.first_value().is_none()) {
             return Ok(());
         }

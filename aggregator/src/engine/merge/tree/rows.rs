@@ -144,6 +144,10 @@ impl Reporter for Context<'_> {
         self.reporter.unreadable(reason, record);
     }
 
+    fn fail_query(&mut self, reason: &str) {
+        self.reporter.fail_query(reason);
+    }
+
     fn failed(&mut self, count: u64, example: &str) {
         self.reporter.failed(count, example);
     }

@@ -11,9 +11,6 @@
 //! They are left joins, except for a conjunct of a filter that is not true without a partner. The
 //! joined columns begin with `$`, so `*` omits them.
 
-use sqlparser::ast::BinaryOperator;
-use sqlparser::ast::BinaryOperator::{And, Eq, Gt, GtEq, Lt, LtEq, Or};
-
 use super::query::rename;
 use super::subquery::{LoweredSubquery, Test};
 use super::{Lowering, outer_names};
@@ -23,6 +20,8 @@ use crate::query::expression::SINGLE_VALUE;
 use crate::query::logical::{
     APPLIED, Aggregate, Correlation, JoinBound, NamedScalar, Operator, Relation, Scalar,
 };
+use crate::types::expr::BinaryOperator;
+use crate::types::expr::BinaryOperator::{And, Eq, Gt, GtEq, Lt, LtEq, Or};
 
 /// A call, with the rows of its subquery.
 struct Call {
@@ -424,7 +423,10 @@ impl Lowering<'_> {
         let (number, count, place) = (self.subqueries.partners, values.len(), rows.place.clone());
         let keys = correlation.keys().into_iter().map(|key| key.expression);
         let named = (values.into_iter().chain(keys).enumerate()).map(|(at, value)| {
-            NamedScalar::new(self.internal(&format!("$subquery{number}_{at}")), value)
+            NamedScalar::new(
+                self.internal.free(&format!("$subquery{number}_{at}")),
+                value,
+            )
         });
         let mut columns = Vec::from_iter(named);
         let passed = NamedScalar::passed_on(&columns, &place);

@@ -4,8 +4,6 @@
 //! A query that ends sorts the right rows and searches them. A job can only look back in time, and
 //! does so by a temporal join with the latest row of each key.
 
-use sqlparser::ast::BinaryOperator;
-
 use super::Lowering;
 use super::condition::COMPARISONS;
 use crate::parser::sql::refusal::Refusal;
@@ -14,6 +12,7 @@ use crate::query::logical::{
     Firing, JoinBound, NamedScalar, Operator, PlanError, Rank, RankFunction, Relation, Scalar,
     SortKey, TimeUse,
 };
+use crate::types::expr::BinaryOperator;
 
 /// A part of the condition, with the expression over the left side first.
 struct Comparison {
@@ -67,7 +66,12 @@ impl Lowering<'_> {
         }
         match self.is_bounded {
             true => Ok(both),
-            false => Ok(versioned(both, &keys, nearest, self.internal("$version"))?),
+            false => Ok(versioned(
+                both,
+                &keys,
+                nearest,
+                self.internal.free("$version"),
+            )?),
         }
     }
 }

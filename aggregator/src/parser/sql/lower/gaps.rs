@@ -247,7 +247,7 @@ impl Gapfill {
             Ok(Some(word.over(
                 &call,
                 &[],
-                &[word.column(&lowering.internal(SERIES)).ascending()],
+                &[word.column(&lowering.internal.free(SERIES)).ascending()],
             )))
         })
     }
@@ -263,7 +263,7 @@ impl Gapfill {
     ) -> Option<(Vec<NamedScalar>, Scalar)> {
         let (name, place) = (&self.call.word(), self.call.word().place());
         let is_bucket = |key: &&NamedScalar| {
-            let is_call = matches!(key.expression.tree(), Ok(sqlparser::ast::Expr::Function(_)));
+            let is_call = matches!(key.expression.tree(), Ok(crate::types::expr::Expr::Call(_)));
             is_call && places.contains(&(key.expression.line, key.expression.column))
         };
         if let Operator::Aggregate(aggregate) = &relation.operator
@@ -290,7 +290,7 @@ impl Gapfill {
         }
         let mut inputs = relation.inputs.iter_mut();
         let (groups, bucket) = inputs.find_map(|it| self.insert(it, places, bounds, lowering))?;
-        let series = Scalar::column(&place, &[&lowering.internal(SERIES)]);
+        let series = Scalar::column(&place, &[&lowering.internal.free(SERIES)]);
         if let Operator::Over(over) = &mut relation.operator
             && let Some([key]) = over.order_by.as_deref_mut()
             && key.expression.text == series.text

@@ -1,8 +1,6 @@
 //! Lowers the tables that a query makes itself: VALUES, series, UNNEST without a table before it,
 //! and the one row of a SELECT without FROM. See `logical/constants.rs`.
 
-use sqlparser::ast::BinaryOperator;
-
 use super::Lowering;
 use super::query::Target;
 use super::window::check_step;
@@ -12,6 +10,7 @@ use crate::query::declaration::{COLUMNS_MAX, Text};
 use crate::query::logical::{
     Elements, ListedRow, NamedScalar, Operator, Relation, Scalar, Unnest, VALUES_MAX,
 };
+use crate::types::expr::BinaryOperator;
 
 /// A query that ends joins more constant rows than this by their keys, which is faster than
 /// trying each of them.
@@ -49,7 +48,7 @@ impl Lowering<'_> {
         }
         let names = Vec::from_iter((1..=width).map(|number| format!("column{number}")));
         target.named(self.alone(
-            Unnest::of_rows(listed, names, &self.internal("$row")),
+            Unnest::of_rows(listed, names, &self.internal.free("$row")),
             &place,
         ))
     }

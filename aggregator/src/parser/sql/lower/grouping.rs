@@ -247,7 +247,8 @@ impl<'l> Grouped<'l> {
                 .into_iter()
                 .flatten()
                 .find(|name| !taken.contains(name));
-            *name = free.unwrap_or_else(|| self.lowering.internal(&format!("${}", taken.len())));
+            *name =
+                free.unwrap_or_else(|| self.lowering.internal.free(&format!("${}", taken.len())));
             taken.push(name.clone());
         }
     }
@@ -301,6 +302,9 @@ impl<'l> Grouped<'l> {
 impl Lowering<'_> {
     /// An aggregate for a query that asks only for its groups.
     pub(super) fn count_of_rows(&self, word: &Word) -> NamedScalar {
-        NamedScalar::new(self.internal("$rows"), Scalar::row_count(&word.place()))
+        NamedScalar::new(
+            self.internal.free("$rows"),
+            Scalar::row_count(&word.place()),
+        )
     }
 }

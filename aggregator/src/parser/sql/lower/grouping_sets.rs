@@ -111,7 +111,7 @@ impl GroupingSets {
             " WHEN ? THEN ?".repeat(branches.len())
         );
         let operands = [
-            vec![word.column(&lowering.internal(SET))],
+            vec![word.column(&lowering.internal.free(SET))],
             branches.concat(),
             vec![word.number(0)],
         ];
@@ -147,11 +147,11 @@ impl GroupingSets {
                 let value = set.contains(&at).then_some(&group.expression);
                 row.values.push(value.unwrap_or(&null).clone());
             }
-            let column = lowering.internal(&format!("$key_{}", group.name));
+            let column = lowering.internal.free(&format!("$key_{}", group.name));
             group.expression = Scalar::column(&place, &[&column]);
             columns.push(column);
         }
-        let name = &lowering.internal(SET);
+        let name = &lowering.internal.free(SET);
         let set = NamedScalar::new(name, Scalar::column(&place, &[name]));
         aggregate.group_by.push(set);
         if self.opens_totals && aggregate.firing == Firing::Continuous {

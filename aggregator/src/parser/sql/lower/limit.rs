@@ -1,7 +1,5 @@
 //! Lowers ORDER BY, LIMIT and OFFSET. Those that end an ad hoc query are applied to its results.
 
-use sqlparser::ast::BinaryOperator;
-
 use super::Lowering;
 use crate::formats::decode::{Projection, Row};
 use crate::parser::sql::refusal::Refusal;
@@ -9,6 +7,7 @@ use crate::parser::sql::syntax::{Expr, Tail};
 use crate::query::logical::{
     Firing, Operator, Project, RANK_MAX, Rank, RankFunction, Relation, Role, Scalar, SortKey,
 };
+use crate::types::expr::BinaryOperator;
 
 pub(crate) const NO_POSITIONS: &str =
     "the columns of * have no positions in a topic without a schema";
@@ -69,7 +68,7 @@ impl Lowering<'_> {
     }
 
     fn position_column(&self) -> String {
-        self.internal("$limit")
+        self.internal.free("$limit")
     }
 
     pub(super) fn sort_keys(&self, keys: &[Expr]) -> Vec<SortKey> {

@@ -34,15 +34,14 @@ mod subquery;
 mod using;
 mod window;
 
-use std::collections::BTreeSet;
 use std::ops::Range;
-use std::rc::Rc;
 
 use super::meaning::Meaning;
 use super::refusal::Refusal;
 use super::syntax::{DEPTH_MAX, Expr, Kind, Script, SqlText, View, Word};
 use crate::query::declaration::Text;
 use crate::query::logical::{OPERATORS_MAX, PlanError, Project, Relation, Scalar};
+use crate::types::column::InternalNames;
 pub(super) use condition::{conjunction, conjuncts};
 pub(super) use limit::{NO_POSITIONS, whole_number};
 pub(crate) use script::Read;
@@ -59,8 +58,7 @@ pub(super) struct Lowering<'s> {
     durations: &'s [Range<usize>],
     /// `None` is UTC.
     zone: Option<&'s str>,
-    /// The script's own names that begin with `$`. No column of the planner gets one of these.
-    taken: Rc<BTreeSet<String>>,
+    internal: InternalNames,
     /// See [`Query::has_types`].
     has_types: bool,
     depth: usize,
@@ -79,7 +77,7 @@ impl<'s> Lowering<'s> {
     pub fn new(text: &'s SqlText, script: &'s Script, meaning: &'s Meaning) -> Lowering<'s> {
         let mut taken = text.names(&(0..0));
         let word = script.queries.first().map(|it| &it.query.word);
-        let is_own = |name: &str| name.starts_with('$') && name != "$rowtime";
+        let is_own = |name: &str| InternalNames::is_reserved(name) && name != "$rowtime";
         taken.retain(|name| {
             is_own(name) && word.is_some_and(|it| meaning.corrects(&it.column(name)))
         });
@@ -88,7 +86,7 @@ impl<'s> Lowering<'s> {
             views: &script.views,
             durations: &script.durations,
             zone: text.zone.as_deref(),
-            taken: Rc::new(taken),
+            internal: InternalNames::avoiding(taken),
             has_types: false,
             depth: 0,
             parts: 0,
@@ -131,23 +129,10 @@ impl<'s> Lowering<'s> {
         }
     }
 
-    /// A name for one of the planner's own columns, which begins with `$`.
-    fn internal(&self, name: &str) -> String {
-        let mut name = name.to_owned();
-        while self.taken.contains(&name) {
-            name.push('_');
-        }
-        name
-    }
-
-    fn is_internal(&self, name: &str) -> bool {
-        name.starts_with('$') && !self.taken.contains(name)
-    }
-
     /// The projection for `*`.
     pub fn all_of(&self, relation: &Relation, place: &Text) -> Project {
         relation
-            .star_with(None, place, &self.taken)
+            .star_with(None, place, &self.internal)
             .unwrap_or_default()
     }
 

@@ -71,7 +71,8 @@ impl<'l> Windowed<'l> {
             }
             let column = self
                 .lowering
-                .internal(&format!("${}", self.calls.len() + 1));
+                .internal
+                .free(&format!("${}", self.calls.len() + 1));
             let call = Call {
                 column,
                 call,

@@ -25,7 +25,7 @@ impl Lowering<'_> {
         };
         let (word, is_watermark) = (call.word(), watermark.is_some());
         let name = word.text().to_ascii_lowercase();
-        let column = self.internal(&format!("${name}"));
+        let column = self.internal.free(&format!("${name}"));
         let Some(Ok([list])) = call.arguments().map(<[Expr; 1]>::try_from) else {
             return Err(word.refuse(format!("{} takes one argument", word.text())));
         };

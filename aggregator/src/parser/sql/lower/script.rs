@@ -7,11 +7,8 @@ use crate::parser::sql::connector::{Sink, needs_level_32};
 use crate::parser::sql::refusal::Refusal;
 use crate::parser::sql::syntax::{Script, Settings, Statement, TableDefinition};
 use crate::query::declaration::Text;
-use crate::query::expression::SharedRegexBudget;
 use crate::query::logical::flat::Flat;
-use crate::query::logical::{
-    Firing, LogicalPlan, Operator, Relation, Scalar, ScanTime, WINDOW_COLUMNS,
-};
+use crate::query::logical::{Firing, LogicalPlan, Operator, Relation, ScanTime, WINDOW_COLUMNS};
 
 /// The query that an SQL text declares.
 #[derive(Clone, Debug)]
@@ -27,8 +24,6 @@ pub(crate) enum Read {
 impl Lowering<'_> {
     /// `topic` chooses among the targets. `None` stands for the only one.
     pub fn script(&self, script: &Script, topic: Option<&str>) -> Result<Read, Refusal> {
-        // Planning compiles some expressions, which must not use up the budget of the declaration.
-        let _budget = SharedRegexBudget::begin();
         if let Some(option) = script.option_of_lines().filter(|_| self.is_legacy()) {
             return Err(needs_level_32(option));
         }
@@ -110,10 +105,11 @@ impl Lowering<'_> {
         if !self.is_legacy() {
             // A time column has lost the name of its table on its way down to the scan.
             plan.root.visit_scans(&mut |scan, name| {
+                scan.internal = self.internal.clone();
                 if let Some(ScanTime::Event(time)) = &mut scan.time
                     && let Some(field) = &mut time.field
                 {
-                    *field = Scalar::of(field).with_field(name).to_text();
+                    *field = field.with_field(name);
                 }
             });
         }

@@ -2,13 +2,12 @@
 //!
 //! EXCEPT and INTERSECT group the rows of both sides by all columns, so NULL equals NULL.
 
-use sqlparser::ast::BinaryOperator;
-
 use super::Lowering;
 use super::query::{Target, rename, unite};
 use crate::parser::sql::refusal::Refusal;
 use crate::parser::sql::syntax::{Body, SetOperand, Word};
 use crate::query::logical::{Aggregate, NamedScalar, Operator, RankFunction, Relation, Scalar};
+use crate::types::expr::BinaryOperator;
 
 impl Lowering<'_> {
     pub(super) fn set_operations(
@@ -95,7 +94,7 @@ fn compared(
     let names = Vec::from_iter(all.columns.iter().map(|column| column.name.clone()));
     rename(&mut right, &names, "the query before it")?;
     let [side_name, copy_name, first_name, last_name] =
-        &["$side", "$copy", "$first", "$last"].map(|it| lowering.internal(it));
+        &["$side", "$copy", "$first", "$last"].map(|it| lowering.internal.free(it));
     let column = |name: &str| Scalar::column(&place, &[name]);
     let of_sides = |name: &str, function: &str| {
         NamedScalar::new(name, Scalar::call(&place, function, &[column(side_name)]))

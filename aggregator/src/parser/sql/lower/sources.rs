@@ -16,6 +16,7 @@ use crate::parser::sql::syntax::{
     TableSource, View, WindowFunction, Word,
 };
 use crate::query::declaration::{JOINS_MAX, Text};
+use crate::query::logical::Scalar;
 use crate::query::logical::{Match, NamedScalar, Operator, Relation, TimeUse, WINDOW_COLUMNS};
 
 /// The names that the columns of a SELECT have in its relation: without their table, if it has only
@@ -341,10 +342,18 @@ impl Lowering<'_> {
             columns.collect::<Result<Vec<_>, _>>()?,
             recognize.pattern.clone(),
         );
-        pattern.by = NamedScalar::to_columns(&columns[..recognize.partition_by.len()]);
+        let by = columns[..recognize.partition_by.len()].to_vec();
+        pattern.by = NamedScalar::to_columns(&by);
+        let mut conditions = Vec::from_iter(
+            pattern
+                .sequence
+                .iter()
+                .map(|it| Scalar::truth(&it.condition)),
+        );
         for (name, condition) in &recognize.conditions {
-            if let Some(step) = pattern.sequence.iter_mut().find(|it| it.name == *name) {
-                step.condition = self.scalar(&over_match(condition)).to_text();
+            if let Some(at) = pattern.sequence.iter().position(|it| it.name == *name) {
+                conditions[at] = self.scalar(&over_match(condition));
+                pattern.sequence[at].condition = conditions[at].to_text();
             }
         }
         self.go_by(
@@ -354,7 +363,12 @@ impl Lowering<'_> {
             TimeUse::Exact,
         )?;
         let mut matches = input.then(
-            Operator::Match(Box::new(Match { pattern, columns })),
+            Operator::Match(Box::new(Match {
+                pattern,
+                by,
+                conditions,
+                columns,
+            })),
             &recognize.word.place(),
         );
         matches.name = recognize.alias.clone().unwrap_or_default();

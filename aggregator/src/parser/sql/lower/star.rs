@@ -18,7 +18,7 @@ impl Lowering<'_> {
     ) -> Result<(), Refusal> {
         let word = star.table.as_ref().unwrap_or(&star.word);
         let of_table = |name: Option<&str>| {
-            let all = input.star_with(name, &word.place(), &self.taken);
+            let all = input.star_with(name, &word.place(), &self.internal);
             all.ok_or_else(|| word.refuse(format!("FROM has no table {}", word.text())))
         };
         let table = star
@@ -157,7 +157,7 @@ impl Lowering<'_> {
                     .schema
                     .columns
                     .iter()
-                    .filter(|it| !self.is_internal(it))
+                    .filter(|it| !self.internal.contains(it))
                 {
                     let column = star.word.column_of(&table.name, name);
                     select.add_item(

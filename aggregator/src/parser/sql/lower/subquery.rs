@@ -6,8 +6,6 @@
 
 use std::collections::BTreeMap;
 
-use sqlparser::ast::BinaryOperator;
-
 use super::Lowering;
 use super::condition::conjunction;
 use super::correlation::unsupported_correlation;
@@ -20,6 +18,7 @@ use crate::parser::sql::syntax::{
 };
 use crate::query::expression::{OUTER_VALUE, SUBQUERY_CALL};
 use crate::query::logical::{Relation, Scalar};
+use crate::types::expr::BinaryOperator;
 
 /// The subqueries of a statement. A call has the position of its subquery.
 #[derive(Clone, Debug, Default)]
@@ -238,7 +237,8 @@ impl Lowering<'_> {
 
     pub(super) fn parameter_name(&mut self) -> String {
         self.subqueries.parameters += 1;
-        self.internal(&format!("{OUTER_VALUE}{}", self.subqueries.parameters))
+        self.internal
+            .free(&format!("{OUTER_VALUE}{}", self.subqueries.parameters))
     }
 }
 

@@ -128,7 +128,7 @@ fn common_columns(
     let mut common = Vec::new();
     for name in left.iter().flat_map(|input| &input.schema.columns) {
         let is_shared = right.iter().any(|it| it.schema.columns.contains(name));
-        if is_shared && !lowering.is_internal(name) && !common.contains(name) {
+        if is_shared && !lowering.internal.contains(name) && !common.contains(name) {
             common.push(name.clone());
         }
     }

@@ -15,7 +15,7 @@ use super::tree::Subquery;
 use crate::formats::decode::PathStep;
 use crate::parser::sql::refusal::Refusal;
 use crate::query::declaration::Text;
-use crate::query::expression::{SUBQUERY_CALL, is_aggregate, span_of_field};
+use crate::query::expression::{SUBQUERY_CALL, is_aggregate};
 use crate::query::logical::Scalar;
 
 #[derive(Clone, Debug)]
@@ -63,7 +63,7 @@ pub(crate) enum Kind {
         is_descending: bool,
         nulls_first: Option<bool>,
     },
-    /// One expression in parentheses.
+    /// An expression in parentheses.
     Nested,
     /// Any other list in parentheses.
     Row,
@@ -428,16 +428,19 @@ impl Expr {
 
     /// The expression of the logical plan, as it is meant in a time zone.
     pub fn to_scalar(&self, zone: Option<&str>) -> Scalar {
-        let mut located = Vec::new();
+        let (mut located, mut fields) = (Vec::new(), Vec::new());
         for (token, is_field) in self.tokens() {
             let space = || TokenWithSpan::wrap(TokenKind::Whitespace(Whitespace::Space));
-            let mut own = token.located();
+            let own = token.located();
             if is_field {
-                own.span = span_of_field(own.span);
+                let start = (own.span.start.line as usize, own.span.start.column as usize);
+                fields.push((Some(start), token.name()));
             }
             located.extend(token.is_spaced.then(space).into_iter().chain([own]));
         }
-        let scalar = Scalar::of_tokens(self.text(), located);
+        let scalar = Scalar::of_tokens(self.text(), located).with_names(&mut |it| {
+            it.binding.is_field = fields.contains(&(it.position.0, Some(it.first_name())));
+        });
         zone.map(|zone| scalar.in_time_zone(zone)).unwrap_or(scalar)
     }
 

@@ -8,6 +8,7 @@
 mod build;
 mod catalog;
 mod clock;
+mod column_name;
 mod column_type;
 mod comments;
 mod cursor;
@@ -30,6 +31,7 @@ mod table;
 mod table_function;
 mod token;
 mod tree;
+mod whole_value;
 mod zone;
 
 use std::collections::BTreeSet;
@@ -41,6 +43,7 @@ use crate::query::declaration::planner::Semantics;
 pub(crate) use build::Word;
 pub(crate) use catalog::{Definition, Named, find_definition};
 use clock::at_time;
+pub(crate) use column_name::column_name;
 pub(crate) use comments::with_dashes;
 pub(in crate::parser) use comments::{advice_on_slashes, warnings as comment_warnings};
 pub(crate) use cursor::misplaced_subquery;
@@ -63,6 +66,7 @@ pub(crate) use tree::{
     Body, FromClause, Grouping, Item, JoinClause, Query, Select, Selected, SetOperand, Star,
     Subquery, Table, TableSource, Tail, UnnestClause, View,
 };
+pub(crate) use whole_value::computes_with_value;
 pub(in crate::parser) use zone::similar_time_zone;
 pub(crate) use zone::{time_zone_named, time_zone_set_by};
 
@@ -184,4 +188,15 @@ impl SqlText {
     pub fn print(&self) -> Text {
         laid_out(&zone::with_setting(&self.tokens, self.zone.as_deref()))
     }
+}
+
+/// The names that a script, or an expression, has in quotes.
+pub(crate) fn quoted_names(sql: &Text) -> Vec<String> {
+    let tokens = tokenize(sql).unwrap_or_default();
+    tokens
+        .iter()
+        .filter(|it| it.is_quoted())
+        .filter_map(Token::name)
+        .map(str::to_owned)
+        .collect()
 }

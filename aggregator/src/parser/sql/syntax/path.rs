@@ -4,11 +4,11 @@ use std::rc::Rc;
 
 use sqlparser::tokenizer::Token as TokenKind;
 
+use super::column_name::column_name_of;
 use super::expr::{Binding, Expr, Kind, Piece, pieces};
 use super::token::{Token, is_path, name_as_needed};
 use crate::formats::decode::PathStep;
 use crate::query::declaration::is_column_name;
-use crate::query::declaration::path::column_name_of;
 
 impl Expr {
     pub fn is_column(&self) -> bool {

@@ -2,15 +2,12 @@
 
 use std::ops::RangeInclusive;
 
-use sqlparser::ast::{self, Expr, FunctionArgExpr, FunctionArguments};
-
 use super::call::plain_arguments;
 use super::counter::without_start;
-use super::names::bare_name;
-use super::{CompileError, Compiler, Scope, parse, refuse, string_literal, typing, want};
+use super::{CompileError, Compiler, Scope, parse, refuse, want};
 use crate::formats::decode::Projection;
 use crate::query::expression::dialect::{
-    self, is_aggregate_synonym, is_synonym, order_keys, standard_aggregate,
+    self, is_aggregate_synonym, is_synonym, standard_aggregate,
 };
 use crate::query::expression::function::{
     ARGUMENTS_MAX, Call, Function, Parameter, Signature, nearest_function,
@@ -19,6 +16,7 @@ use crate::query::expression::scalar::is_value_of_subquery;
 use crate::query::expression::{Expression, Node, Scalar, StaticType, TimeForm};
 use crate::types::decimal::Decimal;
 use crate::types::declared::DeclaredType;
+use crate::types::expr::{Argument, Expr};
 
 use crate::types::required::Required;
 use crate::types::value::Value;
@@ -267,8 +265,8 @@ pub fn is_aggregate_call(text: &str) -> Result<bool, CompileError> {
 
 fn is_call_of_aggregate(parsed: &Expr) -> bool {
     match parsed {
-        Expr::Function(call) if bare_name(call).is_none() => {
-            let name = call.name.to_string();
+        Expr::Call(call) => {
+            let name = call.name.clone();
             Function::named(&name).next().is_none()
                 && !is_synonym(&name)
                 && !matches!(dialect::standard(parsed), Ok(Some(_)))
@@ -304,18 +302,18 @@ pub(super) fn compile_call(
     parsed: &Expr,
     projection: &mut Projection,
 ) -> Result<AggregateCall, CompileError> {
-    let Expr::Function(call) = parsed else {
+    let Expr::Call(call) = parsed else {
         return Err(refuse(
             parsed,
             "is not an aggregate: expected a call such as count(*) or sum(amount)",
         ));
     };
-    let name = call.name.to_string();
+    let name = call.name.clone();
     if is_aggregate(&name)
         && let Some(standard) = standard_aggregate(call)
     {
         projection.required.raise(super::dialect::level_of(parsed));
-        return compile_call(&Expr::Function(standard), projection);
+        return compile_call(&standard.into(), projection);
     }
     let Some((canonical_name, signature)) = find(&name) else {
         let mut error = refuse(parsed, format!("unknown aggregate function '{name}'"));
@@ -327,7 +325,7 @@ pub(super) fn compile_call(
         let usage = signature.usage(canonical_name);
         return compiler.histogram(parsed, call, (canonical_name, &usage), function);
     }
-    let is_sorted = is_distinct(call) || !order_keys(call).is_empty();
+    let is_sorted = call.is_distinct() || !call.order_keys().is_empty();
     let statistic = match *signature {
         Arguments::Bits(function) => Some(Some(function.function())),
         Arguments::Pair(statistic) => Some(Some(AggregateFunction::Combined(
@@ -347,25 +345,25 @@ pub(super) fn compile_call(
         compiler.require(Required::Level31);
     }
     let (mut counted, mut separator, mut tuple) = (None, ",", Vec::new());
-    let (function, argument, by) = match (signature, arguments.as_slice()) {
-        (Arguments::Condition, [FunctionArgExpr::Expr(condition)]) => {
+    let (function, argument, by) = match (signature, arguments) {
+        (Arguments::Condition, [Argument::Value(condition)]) => {
             counted = Some(compiler.typed(condition, StaticType::Boolean, canonical_name, 1)?);
             (AggregateFunction::Count, None, None)
         }
-        (Arguments::One(function), [FunctionArgExpr::Expr(argument)]) => {
+        (Arguments::One(function), [Argument::Value(argument)]) => {
             (*function, Some(argument), None)
         }
-        (Arguments::Counter(function), [FunctionArgExpr::Expr(reading), names @ ..])
+        (Arguments::Counter(function), [Argument::Value(reading), names @ ..])
             if expressions(names).count() == names.len() =>
         {
             tuple.extend(expressions(names));
             (*function, Some(reading), None)
         }
-        (Arguments::One(AggregateFunction::Count), [FunctionArgExpr::Wildcard]) => {
+        (Arguments::One(AggregateFunction::Count), [Argument::Star(table)]) if table.is_empty() => {
             (AggregateFunction::Count, None, None)
         }
-        (Arguments::One(AggregateFunction::Count), [FunctionArgExpr::Expr(first), _, ..])
-            if is_distinct(call)
+        (Arguments::One(AggregateFunction::Count), [Argument::Value(first), _, ..])
+            if call.is_distinct()
                 && arguments.len() <= ARGUMENTS_MAX
                 && expressions(&arguments).count() == arguments.len() =>
         {
@@ -373,7 +371,7 @@ pub(super) fn compile_call(
             tuple.extend(expressions(&arguments));
             (AggregateFunction::Count, Some(first), None)
         }
-        (Arguments::Array, [FunctionArgExpr::Expr(element)]) => {
+        (Arguments::Array, [Argument::Value(element)]) => {
             compiler.require(Required::Level31);
             (
                 AggregateFunction::Combined(Combination::Array),
@@ -381,20 +379,19 @@ pub(super) fn compile_call(
                 None,
             )
         }
-        (Arguments::Array, [FunctionArgExpr::Expr(element), FunctionArgExpr::Expr(limit)]) => {
+        (Arguments::Array, [Argument::Value(element), Argument::Value(limit)]) => {
             let limit = read_limit(limit, "limit", LIST_MAX)?;
             (AggregateFunction::ArrayAgg { limit }, Some(element), None)
         }
-        (
-            Arguments::Two(function, _),
-            [FunctionArgExpr::Expr(argument), FunctionArgExpr::Expr(by)],
-        ) => (*function, Some(argument), Some(by)),
+        (Arguments::Two(function, _), [Argument::Value(argument), Argument::Value(by)]) => {
+            (*function, Some(argument), Some(by))
+        }
         (
             Arguments::Two(_, order),
             [
-                FunctionArgExpr::Expr(argument),
-                FunctionArgExpr::Expr(by),
-                FunctionArgExpr::Expr(limit),
+                Argument::Value(argument),
+                Argument::Value(by),
+                Argument::Value(limit),
             ],
         ) => {
             let (limit, order) = (read_limit(limit, "limit", TOP_MAX)?, *order);
@@ -406,21 +403,12 @@ pub(super) fn compile_call(
         }
         (
             Arguments::Limited(parameter, most, function),
-            [
-                FunctionArgExpr::Expr(argument),
-                FunctionArgExpr::Expr(limit),
-            ],
+            [Argument::Value(argument), Argument::Value(limit)],
         ) => {
             let number = read_limit(limit, parameter, *most)?;
             (function(number), Some(argument), None)
         }
-        (
-            Arguments::Share(function),
-            [
-                FunctionArgExpr::Expr(argument),
-                FunctionArgExpr::Expr(share),
-            ],
-        ) => {
+        (Arguments::Share(function), [Argument::Value(argument), Argument::Value(share)]) => {
             let number = Decimal::parse(&share.to_string()).ok().and_then(Share::new);
             let Some(number) = number else {
                 let reason = format!(
@@ -431,11 +419,12 @@ pub(super) fn compile_call(
             };
             (function(number), Some(argument), None)
         }
-        (Arguments::Separated, [FunctionArgExpr::Expr(argument), rest @ ..])
-            if matches!(rest, [] | [FunctionArgExpr::Expr(_)]) =>
+        (Arguments::Separated, [Argument::Value(argument), rest @ ..])
+            if matches!(rest, [] | [Argument::Value(_)]) =>
         {
-            if let [FunctionArgExpr::Expr(given)] = rest {
-                separator = string_literal(given)
+            if let [Argument::Value(given)] = rest {
+                separator = given
+                    .as_text()
                     .ok_or_else(|| refuse(given, "the separator must be a string literal"))?;
             }
             let separator_bytes = u16::try_from(separator.len())
@@ -443,12 +432,12 @@ pub(super) fn compile_call(
             let text = Combination::Text { separator_bytes };
             (AggregateFunction::Combined(text), Some(argument), None)
         }
-        (Arguments::Element, [FunctionArgExpr::Expr(element)]) => (
+        (Arguments::Element, [Argument::Value(element)]) => (
             AggregateFunction::Combined(Combination::JsonArray),
             Some(element),
             None,
         ),
-        (Arguments::Member, [FunctionArgExpr::Expr(key), FunctionArgExpr::Expr(value)]) => (
+        (Arguments::Member, [Argument::Value(key), Argument::Value(value)]) => (
             AggregateFunction::Combined(Combination::JsonObject),
             Some(value),
             Some(key),
@@ -462,7 +451,7 @@ pub(super) fn compile_call(
         }
     };
     compiler.require(Required::Level32.when(function.multiset().is_some()));
-    let function = match (function, is_distinct(call)) {
+    let function = match (function, call.is_distinct()) {
         (function, false) => function,
         (AggregateFunction::Count, true) if argument.is_some() => AggregateFunction::CountDistinct,
         (function, true) => {
@@ -580,11 +569,8 @@ pub(super) fn compile_call(
     })
 }
 
-pub(super) fn expressions(arguments: &[FunctionArgExpr]) -> impl Iterator<Item = &Expr> {
-    arguments.iter().filter_map(|argument| match argument {
-        FunctionArgExpr::Expr(expr) => Some(expr),
-        _ => None,
-    })
+pub(super) fn expressions(arguments: &[Argument]) -> impl Iterator<Item = &Expr> {
+    arguments.iter().filter_map(Argument::value)
 }
 
 fn of_distinct_values(function: AggregateFunction) -> Option<AggregateFunction> {
@@ -612,9 +598,9 @@ impl Compiler<'_, '_> {
         let Ok((node, _)) = self.node(argument, 1) else {
             return false;
         };
-        let is_name = matches!(argument, Expr::Identifier(_) | Expr::CompoundIdentifier(_));
+        let is_name = argument.is_dotted_name();
         if self.may_give_nested(&node) && !is_value_of_subquery(argument) {
-            typing::note_conversion();
+            self.note_conversion();
             return true;
         }
         is_name && self.has_own_spelling(&node)
@@ -631,7 +617,7 @@ impl Compiler<'_, '_> {
             self.convert_time(&mut node, TimeForm::Sortable);
         }
         if may_be_nested {
-            typing::note_conversion();
+            self.note_conversion();
             node = Call::key_if_nested(node);
         }
         match function {
@@ -665,12 +651,4 @@ impl Compiler<'_, '_> {
             required: self.required,
         }
     }
-}
-
-pub(super) fn is_distinct(call: &ast::Function) -> bool {
-    matches!(
-        &call.args,
-        FunctionArguments::List(list)
-            if list.duplicate_treatment == Some(ast::DuplicateTreatment::Distinct)
-    )
 }

@@ -1,13 +1,11 @@
 //! Compiles the operators that take whole arrays: comparisons, `||`, keys and casts. The legacy
 //! planner compares and concatenates their JSON texts.
 
-use sqlparser::ast::{ArrayElemTypeDef, DataType, Expr};
-
-use super::{CompileError, Compiler, NULL, Typed, cast_target, refuse, string_literal, typing};
-use crate::query::expression::dialect::standard_type;
+use super::{CompileError, Compiler, NULL, Typed, cast_target, refuse};
 use crate::query::expression::function::{Call, Parameter, Returns};
 use crate::query::expression::{Node, OUTER_VALUE, StaticType};
 use crate::types::declared::DeclaredType;
+use crate::types::expr::{Expr, SqlType, TypeKind};
 use crate::types::required::Required;
 
 impl Compiler<'_, '_> {
@@ -23,7 +21,7 @@ impl Compiler<'_, '_> {
             () => return,
         };
         for node in nodes {
-            note_if_text_before(node);
+            self.note_if_text_before(node);
             *node = key(self.as_nested(std::mem::replace(node, NULL)));
         }
     }
@@ -38,7 +36,7 @@ impl Compiler<'_, '_> {
         if !self.may_give_nested(&node) {
             return node;
         }
-        note_if_text_before(&node);
+        self.note_if_text_before(&node);
         Call::canonical(self.as_nested(node))
     }
 
@@ -52,7 +50,7 @@ impl Compiler<'_, '_> {
             )
         });
         if has_object && !self.has_legacy_planner() {
-            typing::note_conversion();
+            self.note_conversion();
             for node in nodes {
                 *node = Call::member_key(std::mem::replace(node, NULL));
             }
@@ -78,7 +76,7 @@ impl Compiler<'_, '_> {
         if gives_text || self.has_legacy_planner() {
             return (Node::Concat(operands.into()), StaticType::String);
         }
-        operands.iter().for_each(note_if_text_before);
+        operands.iter().for_each(|it| self.note_if_text_before(it));
         let operands = operands.map(|node| self.as_nested(node));
         if gives_array {
             return (Call::concatenation_of_arrays(operands), StaticType::Unknown);
@@ -114,7 +112,7 @@ impl Compiler<'_, '_> {
     ) -> Result<Node, CompileError> {
         let (node, found) = self.node(argument, depth)?;
         if is_array(&node) && !self.has_legacy_planner() {
-            typing::note_conversion();
+            self.note_conversion();
             return Ok(self.as_nested(node));
         }
         self.check(argument, &node, found, StaticType::String, user)?;
@@ -131,34 +129,34 @@ impl Compiler<'_, '_> {
         }
     }
 
+    /// Notes an operand that the legacy planner can take as the JSON text of an array or an object.
+    fn note_if_text_before(&self, node: &Node) {
+        if node.declared_type().is_nested() || is_array_or(node, is_any_member) {
+            self.note_conversion();
+        }
+    }
+
     /// Compiles a cast to `INT[]`, `ARRAY<INT>` and the like.
     pub(super) fn cast_of_array(
         &mut self,
         cast: &Expr,
         array: &Expr,
-        mut target: &DataType,
+        mut target: &SqlType,
         is_lenient: bool,
         depth: usize,
     ) -> Result<Typed, CompileError> {
-        use ArrayElemTypeDef::{AngleBracket, Parenthesis, Qualified, SquareBracket};
         self.require(Required::Level32);
         let mut levels = 0;
-        while let DataType::Array(
-            AngleBracket(element)
-            | Parenthesis(element)
-            | SquareBracket(element, None)
-            | Qualified(element, None),
-        ) = target
-        {
+        while let TypeKind::Array(Some(element)) = &target.kind {
             (target, levels) = (&**element, levels + 1);
         }
-        if matches!(target, DataType::Date | DataType::Timestamp(..)) {
+        if target.is_date_or_timestamp() {
             return Err(CompileError {
                 suggestion: Some("cast each element, after UNNEST".to_owned()),
                 ..refuse(cast, "cannot cast to an array of times")
             });
         }
-        let (target, _) = cast_target(cast, standard_type(target).as_ref().unwrap_or(target))?;
+        let (target, _) = cast_target(cast, target.standard())?;
         refuse_braces(array)?;
         let (node, _) = self.node(array, depth)?;
         let node = Call::cast_of_array(self.as_nested(node), target, levels, is_lenient);
@@ -243,16 +241,9 @@ fn is_any_member(node: &Node) -> bool {
     }
 }
 
-/// Notes an operand that the legacy planner can take as the JSON text of an array or an object.
-fn note_if_text_before(node: &Node) {
-    if node.declared_type().is_nested() || is_array_or(node, is_any_member) {
-        typing::note_conversion();
-    }
-}
-
 /// Fails for PostgreSQL's `'{1,2}'`, which is no JSON array.
 pub(super) fn refuse_braces(array: &Expr) -> Result<(), CompileError> {
-    match string_literal(array).filter(|text| text.starts_with('{')) {
+    match array.as_text().filter(|text| text.starts_with('{')) {
         Some(_) => Err(CompileError {
             suggestion: Some("write an array as ARRAY[1, 2]".to_owned()),
             ..refuse(array, format!("{array} is no array"))

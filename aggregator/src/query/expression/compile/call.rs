@@ -1,7 +1,5 @@
 //! Compiles the calls of scalar functions by their entries in the table.
 
-use sqlparser::ast::{self, DataType, Expr, FunctionArg, FunctionArguments, JsonNullClause};
-
 use super::aggregate::is_aggregate;
 use super::arrays::refuse_braces;
 use super::zone::{is_over_time_zone, wall_clock_mode};
@@ -10,6 +8,7 @@ use crate::query::expression::function::{
     Body, Call, Constant, Function, Invocation, LENGTH, NULLIF, Parameter, Returns,
 };
 use crate::query::expression::{CastTarget, Node, StaticType, keyword_of};
+use crate::types::expr::{Argument, Expr, FunctionCall, OnNull};
 use crate::types::required::Required;
 use crate::types::value::Value;
 
@@ -60,7 +59,7 @@ impl Compiler<'_, '_> {
             if parameter == Parameter::Array && function.required >= Required::Level32 {
                 refuse_braces(argument)?;
             }
-            let constant = Constant::read(parameter, argument);
+            let constant = Constant::read(parameter, argument, &mut self.compilation);
             let at = if has_position(argument) {
                 argument
             } else {
@@ -106,8 +105,7 @@ impl Compiler<'_, '_> {
             ));
         }
         let on_null = invocation.on_null.as_ref();
-        constants
-            .extend(on_null.map(|it| Constant::AbsentOnNull(*it == JsonNullClause::AbsentOnNull)));
+        constants.extend(on_null.map(|it| Constant::AbsentOnNull(*it == OnNull::Absent)));
         let mut arguments = Vec::new();
         for (parameter, mut node) in with_times_read_alike(operands) {
             if parameter == Parameter::Time {
@@ -121,7 +119,7 @@ impl Compiler<'_, '_> {
         if let Some(zone) = &invocation.zone {
             self.require(Required::Level32);
             constants.extend(
-                Constant::read(Parameter::LiteralZone, zone)
+                Constant::read(Parameter::LiteralZone, zone, &mut Default::default())
                     .map_err(|reason| refuse(zone, reason))?,
             );
         }
@@ -140,7 +138,7 @@ impl Compiler<'_, '_> {
         let remedy = "the year can come from the record's timestamp only in an expression over the \
                       records of one topic, so call the function in a subquery or an aggregate";
         error.suggestion = Some(remedy.to_owned());
-        let timestamp = self.node(&Expr::Identifier("_timestamp".into()), depth);
+        let timestamp = self.node(&Expr::word("_timestamp"), depth);
         timestamp.map(|(node, _)| node).map_err(|_| error)
     }
 
@@ -204,7 +202,7 @@ fn with_hint(mut error: CompileError, function: &Function, parameter: Parameter)
 
 /// False for an argument that stands for a keyword or a default.
 fn has_position(argument: &Expr) -> bool {
-    ast::Spanned::span(argument).start.line > 0
+    argument.position().0.is_some()
 }
 
 fn check_literal(
@@ -250,7 +248,7 @@ fn returned(expr: &Expr, call: Node, invocation: &Invocation) -> Result<Typed, C
             return Err(refuse(expr, "json_query returns STRING or ARRAY<STRING>"));
         }
         (Returns::JsonText | Returns::Json, _) => text,
-        (_, Some(DataType::Timestamp(..) | DataType::Date)) => {
+        (_, Some(time)) if time.is_date_or_timestamp() => {
             return Err(refuse(
                 expr,
                 "json_value returns no times; put a CAST around the call",
@@ -265,18 +263,12 @@ fn returned(expr: &Expr, call: Node, invocation: &Invocation) -> Result<Typed, C
 /// The arguments of a scalar or aggregate function. Fails if the call has clauses beyond the
 /// `known_clauses` that the caller has read.
 pub(crate) fn check_clauses<'c>(
-    call: &'c ast::Function,
+    call: &'c FunctionCall,
     at: &Expr,
     known_clauses: usize,
-) -> Result<&'c [FunctionArg], CompileError> {
-    let FunctionArguments::List(list) = &call.args else {
-        return Err(refuse(
-            at,
-            format!("'{}' needs its arguments in parentheses", call.name),
-        ));
-    };
-    let is_aggregate = is_aggregate(&call.name.to_string());
-    if list.duplicate_treatment == Some(ast::DuplicateTreatment::Distinct) && !is_aggregate {
+) -> Result<&'c [Argument], CompileError> {
+    let is_aggregate = is_aggregate(&call.name);
+    if call.is_distinct() && !is_aggregate {
         return Err(refuse(at, "DISTINCT belongs to count(DISTINCT x)"));
     }
     if call.over.is_some() {
@@ -284,10 +276,7 @@ pub(crate) fn check_clauses<'c>(
                       inside an aggregate or another OVER; compute it in a subquery";
         return Err(refuse(at, reason));
     }
-    if !call.within_group.is_empty()
-        || list.clauses.len() > known_clauses
-        || call.null_treatment.is_some()
-    {
+    if !call.within_group.is_empty() || call.clauses.len() > known_clauses || call.nulls.is_some() {
         return Err(refuse(
             at,
             "WITHIN GROUP, ORDER BY and NULLS are not supported here",
@@ -296,17 +285,20 @@ pub(crate) fn check_clauses<'c>(
     if call.filter.is_some() && !is_aggregate {
         return Err(refuse(at, "FILTER belongs to aggregate functions"));
     }
-    Ok(&list.args)
+    Ok(&call.arguments)
 }
 
 /// The arguments of a call that takes no clauses and no named arguments.
-pub(super) fn plain_arguments(
-    call: &ast::Function,
+pub(super) fn plain_arguments<'c>(
+    call: &'c FunctionCall,
     at: &Expr,
-) -> Result<Vec<ast::FunctionArgExpr>, CompileError> {
-    let plain = |argument: &FunctionArg| match argument {
-        FunctionArg::Unnamed(argument) => Ok(argument.clone()),
-        _ => Err(refuse(at, "named arguments are not supported")),
-    };
-    check_clauses(call, at, 0)?.iter().map(plain).collect()
+) -> Result<&'c [Argument], CompileError> {
+    let arguments = check_clauses(call, at, 0)?;
+    match arguments
+        .iter()
+        .any(|it| matches!(it, Argument::Named { .. }))
+    {
+        true => Err(refuse(at, "named arguments are not supported")),
+        false => Ok(arguments),
+    }
 }

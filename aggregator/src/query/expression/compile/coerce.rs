@@ -5,9 +5,6 @@
 //! times in one [`TimeForm`]: a key, and a column or an array in which times of different origins
 //! meet.
 
-use sqlparser::ast::Expr;
-
-use super::typing::note_conversion;
 use super::{
     CompileError, Compiler, InnerAggregates, NULL, ResultName, Scope, over_results, refuse,
 };
@@ -18,6 +15,7 @@ use crate::query::expression::function::{
 };
 use crate::query::expression::{Arithmetic, CastTarget, Expression, Node, StaticType};
 use crate::types::declared::DeclaredType;
+use crate::types::expr::Expr;
 use crate::types::value::Value;
 use crate::windowing::accumulator::AggregateFunction;
 
@@ -135,7 +133,7 @@ impl Compiler<'_, '_> {
             }
             Node::Cast(_, target @ CastTarget::Boolean, _) => {
                 *target = CastTarget::Truth;
-                note_conversion();
+                self.note_conversion();
             }
             Node::Cast(
                 inner,
@@ -154,7 +152,7 @@ impl Compiler<'_, '_> {
                 if keeps_date(call) {
                     // A date is the same in every zone.
                     call.constants.truncate(1);
-                    note_conversion();
+                    self.note_conversion();
                     return Node::Cast(Box::new(node), CastTarget::Time(TimeForm::Date), false);
                 }
             }
@@ -188,7 +186,7 @@ impl Compiler<'_, '_> {
         let Some(form) = form.filter(|_| compares) else {
             return;
         };
-        note_conversion();
+        self.note_conversion();
         for (parameter, node) in operands {
             match parameter {
                 Array => {
@@ -232,7 +230,7 @@ impl Compiler<'_, '_> {
         }
         // Results show neither the key of a join nor the key of an order.
         if !matches!(form, TimeForm::JoinKey | TimeForm::Sortable) {
-            note_conversion();
+            self.note_conversion();
         }
         let time = match std::mem::replace(node, NULL) {
             Node::Nested(field) if !field.declared_type().is_nested() => {
@@ -291,7 +289,7 @@ impl Compiler<'_, '_> {
             return Ok(node);
         }
         // JSON has NaN and the infinities in quotes.
-        note_conversion();
+        self.note_conversion();
         Ok(Call::text_of(node, DeclaredType::Unknown))
     }
 
@@ -314,7 +312,7 @@ impl Compiler<'_, '_> {
             () if declared == DeclaredType::Double => DeclaredType::Unknown,
             () => return None,
         };
-        note_conversion();
+        self.note_conversion();
         Some(declared)
     }
 

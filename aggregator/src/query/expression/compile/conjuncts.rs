@@ -2,14 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use sqlparser::ast::{BinaryOperator, Expr};
-
 use super::{CompileError, Compiler, Scope, want};
 use crate::formats::decode::Projection;
 use crate::query::expression::function::{Call, Returns, TO_TIMESTAMP};
 use crate::query::expression::scalar::conjuncts;
 use crate::query::expression::{Expression, Node, OUTER_VALUE, Scalar, StaticType, TimeForm};
 use crate::types::declared::DeclaredType;
+use crate::types::expr::{BinaryOperator, Expr};
 use crate::types::value::Value;
 
 /// A part of a condition that AND connects with the others.
@@ -34,11 +33,9 @@ impl Scalar {
     ) -> Result<Vec<Conjunct>, CompileError> {
         let compile = |part: &Expr| {
             let sides = match part {
-                Expr::BinaryOp {
-                    left,
-                    op: BinaryOperator::Eq,
-                    right,
-                } => Some(with_array_keys(sides(left, right, projection)?, projection)),
+                Expr::Binary(left, BinaryOperator::Eq, right) => {
+                    Some(with_array_keys(sides(left, right, projection)?, projection))
+                }
                 _ => None,
             };
             let whole = operand(part, projection)?;
@@ -52,7 +49,9 @@ impl Scalar {
         let mut all = Vec::new();
         for (part, conjunct) in parts.into_iter().zip(compiled) {
             match part {
-                Expr::IsNotDistinctFrom(left, right) if is_key_of_subquery(right) => {
+                Expr::Binary(left, BinaryOperator::NotDistinctFrom, right)
+                    if is_key_of_subquery(right) =>
+                {
                     for sides in null_safe_sides(left, right, projection)? {
                         let (whole, sides) = (conjunct.whole.clone(), Some(sides));
                         all.push(Conjunct { whole, sides });
@@ -85,8 +84,9 @@ fn with_array_keys(
 
 /// True for the planner's columns with the outer values of a subquery.
 fn is_key_of_subquery(column: &Expr) -> bool {
-    matches!(column, Expr::Identifier(name)
-        if name.value.starts_with(OUTER_VALUE) || name.value.starts_with("$subquery"))
+    column
+        .as_name()
+        .is_some_and(|name| name.starts_with(OUTER_VALUE) || name.starts_with("$subquery"))
 }
 
 /// Two equalities that hold if both sides are equal or both NULL. A key with NULL has no partner.

@@ -1,37 +1,33 @@
 //! Compiles the arguments that name the series of `increase` and `rate`.
 
-use sqlparser::ast::{self, Expr, FunctionArg, FunctionArgExpr};
-
 use super::{CompileError, Compiler, check_clauses, refuse};
 use crate::query::expression::function::{ARGUMENTS_MAX, Call, Parameter};
 use crate::query::expression::{Expression, Node, StaticType};
+use crate::types::expr::{Argument, Expr, FunctionCall};
 use crate::types::required::Required;
 use crate::types::value::Value;
 
 /// The arguments of a call, and apart from them a last one that is written `start => time`.
 pub(super) fn without_start<'c>(
-    call: &'c ast::Function,
+    call: &'c FunctionCall,
     at: &Expr,
-) -> Result<(Vec<FunctionArgExpr>, Option<&'c Expr>), CompileError> {
+) -> Result<(&'c [Argument], Option<&'c Expr>), CompileError> {
     let (rest, start) = match check_clauses(call, at, 0)? {
         [
             rest @ ..,
-            FunctionArg::Named {
-                name,
-                arg: FunctionArgExpr::Expr(start),
-                ..
+            Argument::Named {
+                name, value: start, ..
             },
         ] if name.value.eq_ignore_ascii_case("start") => (rest, Some(start)),
         all => (all, None),
     };
-    let plain = rest.iter().map(|argument| match argument {
-        FunctionArg::Unnamed(argument) => Ok(argument.clone()),
-        _ => Err(refuse(
+    match rest.iter().any(|it| matches!(it, Argument::Named { .. })) {
+        true => Err(refuse(
             at,
             "the only named argument is a last start => time",
         )),
-    });
-    Ok((plain.collect::<Result<_, _>>()?, start))
+        false => Ok((rest, start)),
+    }
 }
 
 impl Compiler<'_, '_> {

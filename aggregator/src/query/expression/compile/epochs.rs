@@ -3,13 +3,11 @@
 //! The record's timestamp and the numbers of declared tables are milliseconds, and so is any
 //! number with the legacy planner.
 
-use sqlparser::ast::Expr;
-
 use super::operands::time_literal;
-use super::typing::note_inferred_unit;
 use super::{Compiler, NULL};
 use crate::query::expression::{CastTarget, Node, Returns, TimeForm};
 use crate::types::declared::DeclaredType;
+use crate::types::expr::Expr;
 use crate::types::timestamp::Epoch;
 
 impl Compiler<'_, '_> {
@@ -24,7 +22,7 @@ impl Compiler<'_, '_> {
         }
         // Only a comparison takes the time field as it is, and fails for any unit but milliseconds.
         if self.time_field(node).is_none() {
-            note_inferred_unit();
+            self.compilation.note(|it| it.infers_units = true);
         }
         let number = Box::new(std::mem::replace(node, NULL));
         *node = Node::Cast(number, CastTarget::Time(TimeForm::Epoch), false);

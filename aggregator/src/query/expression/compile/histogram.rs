@@ -1,12 +1,11 @@
 //! Compiles the calls of `histogram_increase` and `histogram_merge`.
 
-use sqlparser::ast::{self, Expr, FunctionArgExpr, Ident, Spanned};
-
-use super::aggregate::{AggregateCall, expressions, is_distinct};
+use super::aggregate::{AggregateCall, expressions};
 use super::call::plain_arguments;
 use super::{CompileError, Compiler, NULL, refuse};
 use crate::query::expression::function::{Call, POINT_FIELDS, Parameter};
 use crate::query::expression::{Node, StaticType};
+use crate::types::expr::{Argument, ColumnName, Expr, FunctionCall, Name};
 use crate::types::required::Required;
 use crate::windowing::accumulator::AggregateFunction;
 
@@ -15,7 +14,7 @@ impl Compiler<'_, '_> {
     pub(super) fn histogram(
         &mut self,
         parsed: &Expr,
-        call: &ast::Function,
+        call: &FunctionCall,
         (name, usage): (&str, &str),
         function: AggregateFunction,
     ) -> Result<AggregateCall, CompileError> {
@@ -27,19 +26,15 @@ impl Compiler<'_, '_> {
         let arguments = plain_arguments(call, parsed)?;
         let (first, rest) = arguments.split_first().ok_or_else(misuse)?;
         let names = Vec::from_iter(expressions(rest));
-        if is_distinct(call) || names.len() < rest.len() {
+        if call.is_distinct() || names.len() < rest.len() {
             return Err(misuse());
         }
         let point = match (first, function.is_counter()) {
-            (FunctionArgExpr::Expr(object), true) => {
+            (Argument::Value(object), true) => {
                 Call::histogram_point(vec![self.operand(object, Parameter::Json, name, 1)?])
             }
-            (FunctionArgExpr::Wildcard, true) => self.point_of_fields(parsed, &[])?,
-            (FunctionArgExpr::QualifiedWildcard(table), true) => {
-                let table = table.0.iter().filter_map(|part| part.as_ident().cloned());
-                self.point_of_fields(parsed, &Vec::from_iter(table))?
-            }
-            (FunctionArgExpr::Expr(object), false) if rest.is_empty() => {
+            (Argument::Star(table), true) => self.point_of_fields(parsed, table)?,
+            (Argument::Value(object), false) if rest.is_empty() => {
                 Call::delta_histogram(self.operand(object, Parameter::Json, name, 1)?)
             }
             _ => return Err(misuse()),
@@ -54,19 +49,16 @@ impl Compiler<'_, '_> {
                 true => self.series(parsed, &names, None)?,
                 false => None,
             },
-            text: parsed.to_string().replacen(&call.name.to_string(), name, 1),
+            text: parsed.to_string().replacen(&call.name, name, 1),
         })
     }
 
     /// A table with a fixed list of columns needs only those of its kind of histogram. Without the
     /// `attributes`, its series would be mixed up.
-    fn point_of_fields(&mut self, call: &Expr, table: &[Ident]) -> Result<Node, CompileError> {
+    fn point_of_fields(&mut self, call: &Expr, table: &[Name]) -> Result<Node, CompileError> {
         let fields = POINT_FIELDS.into_iter().map(|field| {
-            let name = Ident::with_quote_and_span('"', call.span(), field);
-            let column = match table {
-                [] => Expr::Identifier(name),
-                _ => Expr::CompoundIdentifier([table, &[name]].concat()),
-            };
+            let names = [table, &[Name::quoted(field)]].concat();
+            let column = ColumnName::of(&names, call.position()).into();
             let inputs = self.naming().map_or(&[][..], |naming| &naming.inputs);
             let mut inputs = inputs
                 .iter()

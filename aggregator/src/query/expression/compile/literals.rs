@@ -1,22 +1,21 @@
 //! Reads the constant parts of an expression: literals, LIKE patterns and the types of casts.
 
-use sqlparser::ast::{self, DataType, ExactNumberInfo, Expr};
-
 use super::{CHAR_LENGTH_MAX, CompileError, Typed, refuse};
 use crate::query::expression::evaluate::lower;
 use crate::query::expression::{CastTarget, LikePattern, LikeStep, Node, StaticType};
 use crate::types::decimal::Decimal;
+use crate::types::expr::{Expr, Literal, SqlType, TypeKind};
 use crate::types::value::{Value, nearest_double};
 
-pub(super) fn literal(expr: &Expr, value: &ast::Value) -> Result<Typed, CompileError> {
+pub(super) fn literal(expr: &Expr, value: &Literal) -> Result<Typed, CompileError> {
     Ok(match value {
-        ast::Value::Null => (Node::Literal(Value::Null), StaticType::Unknown),
-        ast::Value::Boolean(value) => (Node::Literal(Value::Bool(*value)), StaticType::Boolean),
-        ast::Value::SingleQuotedString(text) => (
+        Literal::Null => (Node::Literal(Value::Null), StaticType::Unknown),
+        Literal::Boolean(value) => (Node::Literal(Value::Bool(*value)), StaticType::Boolean),
+        Literal::Text(text) => (
             Node::Literal(Value::String(text.clone().into())),
             StaticType::String,
         ),
-        ast::Value::Number(text, _) => {
+        Literal::Number { digits: text, .. } => {
             let padded = if text.starts_with('.') {
                 format!("0{text}")
             } else {
@@ -30,23 +29,7 @@ pub(super) fn literal(expr: &Expr, value: &ast::Value) -> Result<Typed, CompileE
                 })?;
             (Node::Literal(number), StaticType::Number)
         }
-        other => {
-            return Err(refuse(
-                expr,
-                format!("the literal {other} is not supported"),
-            ));
-        }
     })
-}
-
-pub(in crate::query::expression) fn string_literal(expr: &Expr) -> Option<&str> {
-    match expr {
-        Expr::Value(value) => match &value.value {
-            ast::Value::SingleQuotedString(text) => Some(text),
-            _ => None,
-        },
-        _ => None,
-    }
 }
 
 /// The character after ESCAPE.
@@ -54,7 +37,7 @@ pub(in crate::query::expression) fn escape_letter(
     escape: Option<&Expr>,
 ) -> Result<Option<char>, CompileError> {
     let escape = escape.map(|escape| {
-        let letter = string_literal(escape).and_then(|text| text.parse::<char>().ok());
+        let letter = escape.as_text().and_then(|text| text.parse::<char>().ok());
         letter.ok_or_else(|| refuse(escape, "ESCAPE needs one character"))
     });
     escape.transpose()
@@ -65,7 +48,8 @@ pub(super) fn like_pattern(
     escape: Option<&Expr>,
     ignores_case: bool,
 ) -> Result<LikePattern, CompileError> {
-    let text = string_literal(pattern)
+    let text = pattern
+        .as_text()
         .ok_or_else(|| refuse(pattern, "the LIKE pattern must be a string literal"))?;
     let escape = escape_letter(escape)?;
     let exactly = |letter| match ignores_case {
@@ -90,48 +74,35 @@ pub(super) fn like_pattern(
 
 pub(super) fn cast_target(
     expr: &Expr,
-    data_type: &DataType,
+    target: &SqlType,
 ) -> Result<(CastTarget, StaticType), CompileError> {
-    Ok(match data_type {
-        DataType::BigInt(None) | DataType::Int(None) | DataType::Integer(None) => {
-            (CastTarget::BigInt, StaticType::Number)
-        }
-        DataType::Decimal(info) | DataType::Numeric(info) | DataType::Dec(info) => {
-            let scale = match info {
-                ExactNumberInfo::None => None,
-                ExactNumberInfo::Precision(_) => Some(0),
-                ExactNumberInfo::PrecisionAndScale(_, scale) => Some(
-                    u32::try_from(*scale)
-                        .ok()
-                        .filter(|scale| *scale <= 38)
-                        .ok_or_else(|| refuse(expr, "the scale must be 0 to 38"))?,
-                ),
-            };
-            (CastTarget::Decimal(scale), StaticType::Number)
-        }
-        DataType::Double(_) | DataType::DoublePrecision | DataType::Float(_) | DataType::Real => {
-            (CastTarget::Double, StaticType::Number)
-        }
-        DataType::Varchar(None) | DataType::String(None) | DataType::Text => {
-            (CastTarget::String, StaticType::String)
-        }
-        DataType::SmallInt(None) => (CastTarget::SmallInt, StaticType::Number),
-        DataType::TinyInt(None) => (CastTarget::TinyInt, StaticType::Number),
-        DataType::Varchar(Some(length)) => {
+    Ok(match target.kind {
+        TypeKind::Integer => (CastTarget::BigInt, StaticType::Number),
+        TypeKind::SmallInt => (CastTarget::SmallInt, StaticType::Number),
+        TypeKind::TinyInt => (CastTarget::TinyInt, StaticType::Number),
+        TypeKind::Decimal {
+            scale: scale @ (None | Some(0..=38)),
+        } => (
+            CastTarget::Decimal(scale.map(|it| it as u32)),
+            StaticType::Number,
+        ),
+        TypeKind::Decimal { .. } => return Err(refuse(expr, "the scale must be 0 to 38")),
+        TypeKind::Double | TypeKind::Real => (CastTarget::Double, StaticType::Number),
+        TypeKind::String => (CastTarget::String, StaticType::String),
+        TypeKind::Varchar(length) => {
             let length = read_length(expr, length, i32::MAX.unsigned_abs())?;
             (CastTarget::Varchar(length), StaticType::String)
         }
-        DataType::Char(None) => (CastTarget::Char(1), StaticType::String),
-        DataType::Char(Some(length)) => {
+        TypeKind::Char(length) => {
             let length = read_length(expr, length, CHAR_LENGTH_MAX)?;
             (CastTarget::Char(length), StaticType::String)
         }
-        DataType::Boolean | DataType::Bool => (CastTarget::Boolean, StaticType::Boolean),
-        other => {
+        TypeKind::Boolean => (CastTarget::Boolean, StaticType::Boolean),
+        _ => {
             return Err(refuse(
                 expr,
                 format!(
-                    "cannot cast to {other}; known are BIGINT, SMALLINT, TINYINT, DECIMAL(p, s), \
+                    "cannot cast to {target}; known are BIGINT, SMALLINT, TINYINT, DECIMAL(p, s), \
                      DOUBLE, VARCHAR(n), CHAR(n), BOOLEAN, TIMESTAMP and DATE"
                 ),
             ));
@@ -139,8 +110,8 @@ pub(super) fn cast_target(
     })
 }
 
-fn read_length(expr: &Expr, length: &ast::CharacterLength, most: u32) -> Result<u32, CompileError> {
-    let length = length.to_string().parse().ok();
+fn read_length(expr: &Expr, length: u64, most: u32) -> Result<u32, CompileError> {
+    let length = u32::try_from(length).ok();
     let length = length.filter(|length| (1..=most).contains(length));
     length.ok_or_else(|| refuse(expr, format!("the length must be 1 to {most}")))
 }

@@ -3,16 +3,14 @@
 //! A match does not keep its events. Each reference to them becomes a [`Register`], which is
 //! updated with every event of its step. Expressions are evaluated over a row of all registers.
 
-use sqlparser::ast::{self, Expr, FunctionArgExpr};
-
 use super::aggregate::{compile_call, is_aggregate, result_type};
 use super::call::plain_arguments;
-use super::names::bare_name;
 use super::names::truncated_if;
 use super::{CompileError, Compiler, Scope, Typed, refuse};
 use crate::formats::decode::Projection;
 use crate::query::expression::{Expression, Node, Scalar, StaticType, is_integer_average};
 use crate::types::declared::DeclaredType;
+use crate::types::expr::{Argument, Expr, FunctionCall};
 use crate::windowing::accumulator::AggregateFunction;
 
 /// The greatest `n` of `first(x, n)` and `last(x, n)`.
@@ -107,18 +105,16 @@ impl MatchScope<'_> {
             )
         };
         let (register, static_type) = match expr {
-            Expr::Identifier(name) if name.to_string() == "match_start" => {
-                bound(RegisterKind::Start)
-            }
-            Expr::Identifier(name) if name.to_string() == "match_end" => bound(RegisterKind::End),
-            Expr::Function(call) if bare_name(call).is_none() => {
-                match call.name.to_string().to_ascii_lowercase().as_str() {
+            Expr::Column(name) if name.spelling == "match_start" => bound(RegisterKind::Start),
+            Expr::Column(name) if name.spelling == "match_end" => bound(RegisterKind::End),
+            Expr::Call(call) => {
+                match call.name.to_ascii_lowercase().as_str() {
                     "match_rowtime" => bound(RegisterKind::End),
                     "first" => self.navigation(expr, call, RegisterKind::First)?,
                     "last" => self.navigation(expr, call, RegisterKind::Last)?,
                     "header" => self.value(expr, RegisterKind::Last(0))?,
                     // Flink, too, takes them only where they lead to no other event.
-                    "prev" | "next" if call.args.to_string().ends_with(", 0)") => {
+                    "prev" | "next" if matches!(call.values()[..], [_, offset] if offset.as_number() == Some("0")) => {
                         self.navigation(expr, call, RegisterKind::Last)?
                     }
                     "prev" | "next" => {
@@ -130,10 +126,7 @@ impl MatchScope<'_> {
                     _ => return Ok(None),
                 }
             }
-            Expr::Identifier(_)
-            | Expr::CompoundIdentifier(_)
-            | Expr::CompoundFieldAccess { .. }
-            | Expr::Function(_) => self.value(expr, RegisterKind::Last(0))?,
+            Expr::Column(_) | Expr::Access(..) => self.value(expr, RegisterKind::Last(0))?,
             _ => return Ok(None),
         };
         if static_type.is_none() && (depth > 0 || self.defining.is_some()) {
@@ -221,13 +214,13 @@ impl MatchScope<'_> {
     fn navigation(
         &mut self,
         expr: &Expr,
-        call: &ast::Function,
+        call: &FunctionCall,
         kind: fn(usize) -> RegisterKind,
     ) -> Result<(Register, Option<StaticType>), CompileError> {
         let arguments = plain_arguments(call, expr)?;
-        let read = match arguments.as_slice() {
-            [FunctionArgExpr::Expr(value)] => Some((value, 0)),
-            [FunctionArgExpr::Expr(value), offset] => offset
+        let read = match arguments {
+            [Argument::Value(value)] => Some((value, 0)),
+            [Argument::Value(value), offset] => offset
                 .to_string()
                 .parse()
                 .ok()
@@ -247,12 +240,10 @@ impl MatchScope<'_> {
     fn aggregate(
         &mut self,
         expr: &Expr,
-        call: &ast::Function,
+        call: &FunctionCall,
     ) -> Result<(Register, Option<StaticType>), CompileError> {
-        if call.name.to_string().eq_ignore_ascii_case("count") {
-            let written = call.args.to_string();
-            let is_named =
-                |step: &String| written == format!("({step})") || written == format!("({step}.*)");
+        if let Some(counted) = call.counted_name() {
+            let is_named = |step: &String| *step == counted;
             if let step @ Some(_) = self.projection.naming.steps.iter().position(is_named) {
                 if call.filter.is_some() {
                     return Err(refuse(

@@ -13,16 +13,13 @@ mod literals;
 pub(super) mod matches;
 mod names;
 pub(super) mod operands;
-pub(super) mod parse;
-mod respell;
+
 mod rows;
 mod statistics;
-pub(super) mod typing;
+
 pub(super) mod zone;
 
 use std::collections::BTreeSet;
-
-use sqlparser::ast::{BinaryOperator, CastKind, DataType, Expr, Spanned, UnaryOperator};
 
 use super::dialect;
 use super::function::Invocation;
@@ -32,19 +29,20 @@ use super::{
 use crate::formats::decode::Projection;
 use crate::formats::decode::naming::Naming;
 use crate::query::expression::scalar::is_value_of_subquery;
+use crate::types::compilation::Compilation;
 use crate::types::decimal::Decimal;
 use crate::types::declared::DeclaredType;
+use crate::types::expr::{BinaryOperator, Expr, Matching, Test, TypeKind, UnaryOperator};
 use crate::types::required::Required;
 use crate::types::value::Value;
 
+pub(super) use super::parse::parse;
 pub(super) use call::check_clauses;
 pub(crate) use coerce::TIME_AS_NUMBER;
 pub(crate) use epochs::names_clock;
+pub(super) use literals::escape_letter;
 use literals::{cast_target, like_pattern, literal};
-pub(super) use literals::{escape_letter, string_literal};
 pub(crate) use names::CLOCKS;
-pub(super) use names::bare_name;
-pub(super) use parse::parse;
 
 pub use aggregate::{
     AggregateCall, aggregate_functions, compile_aggregate, is_aggregate, is_aggregate_call,
@@ -168,6 +166,7 @@ pub(crate) fn compile_rule(
     text: &str,
     columns: &[ResultName<'_>],
     has_legacy_planner: bool,
+    compilation: &Compilation,
 ) -> Result<(Expression, BTreeSet<usize>), CompileError> {
     let mut used = BTreeSet::new();
     let mut compiler = Compiler::new(Scope::Result {
@@ -175,6 +174,7 @@ pub(crate) fn compile_rule(
         used: &mut used,
         inner: None,
     });
+    compiler.compilation = compilation.clone();
     compiler.is_of_current_rule = !has_legacy_planner;
     let expression = compiler.expression(&parse(text)?)?;
     Ok((expression, used))
@@ -197,23 +197,25 @@ fn over_results(
 
 /// Checks a condition over the columns of results that are not known yet.
 pub fn check_condition(text: &str) -> Result<(), CompileError> {
-    let parsed = parse(text)?;
-    let mut compiler = Compiler::new(Scope::AnyResult);
-    compiler.expression(&parsed)?.must_be_condition()
+    over_any_results(text, &Compilation::default())?.must_be_condition()
 }
 
-/// The level of an expression over results that are not known yet; the lowest if it has mistakes.
-pub(crate) fn required_over_results(text: &str) -> Required {
-    let compiled = parse(text).and_then(|it| Compiler::new(Scope::AnyResult).expression(&it));
-    compiled.map_or(Required::default(), |it| it.required)
+/// Compiles an expression over results that are not known yet, for its errors and its level.
+pub(crate) fn over_any_results(
+    text: &str,
+    compilation: &Compilation,
+) -> Result<Expression, CompileError> {
+    let mut compiler = Compiler::new(Scope::AnyResult);
+    compiler.compilation = compilation.clone();
+    compiler.expression(&parse(text)?)
 }
 
 pub(super) fn refuse(at: &Expr, reason: impl Into<String>) -> CompileError {
-    let start = at.span().start;
+    let (line, column) = at.position().0.unwrap_or((1, 1));
     CompileError {
         reason: reason.into(),
-        line: (start.line as usize).max(1),
-        column: (start.column as usize).max(1),
+        line,
+        column: column.max(1),
         suggestion: None,
     }
 }
@@ -234,6 +236,7 @@ fn want(at: &Expr, found: StaticType, wanted: StaticType, user: &str) -> Result<
 
 struct Compiler<'p, 'i> {
     scope: Scope<'p, 'i>,
+    compilation: Compilation,
     required: Required,
     /// The nesting depth of the node that is being compiled.
     depth: usize,
@@ -270,14 +273,24 @@ const NULL: Node = Node::Literal(Value::Null);
 
 impl<'p, 'i> Compiler<'p, 'i> {
     fn new(scope: Scope<'p, 'i>) -> Compiler<'p, 'i> {
-        Compiler {
+        let mut compiler = Compiler {
             scope,
+            compilation: Compilation::default(),
             required: Required::default(),
             depth: 0,
             nodes: 0,
             expanded_nodes: 0,
             is_of_current_rule: false,
-        }
+        };
+        compiler.compilation = compiler
+            .naming()
+            .map(|it| it.compilation.clone())
+            .unwrap_or_default();
+        compiler
+    }
+
+    fn note_conversion(&self) {
+        self.compilation.note(|it| it.has_conversions = true);
     }
 
     fn require(&mut self, level: Required) {
@@ -355,8 +368,8 @@ impl<'p, 'i> Compiler<'p, 'i> {
         let boolean = |node| (node, StaticType::Boolean);
         Ok(match expr {
             Expr::Nested(inner) => self.node(inner, depth)?,
-            Expr::Value(value) => {
-                let mut literal = literal(expr, &value.value)?;
+            Expr::Literal(value, _) => {
+                let mut literal = literal(expr, value)?;
                 // `2.0` is no integer.
                 if let (Node::Literal(Value::Int(whole)), _) = literal
                     && self.has_types()
@@ -370,33 +383,20 @@ impl<'p, 'i> Compiler<'p, 'i> {
                 }
                 literal
             }
-            Expr::TypedString(_) => self.timestamp(expr)?,
-            Expr::Identifier(name) => self.column(expr, std::slice::from_ref(name))?,
-            Expr::CompoundIdentifier(names) => self.column(expr, names)?,
-            Expr::CompoundFieldAccess { root, access_chain } => {
-                self.path(expr, root, access_chain)?
-            }
-            Expr::BinaryOp { left, op, right } => self.binary(expr, left, op, right, depth)?,
-            Expr::UnaryOp {
-                op: UnaryOperator::Not,
-                expr: inner,
-            } => boolean(Node::Not(Box::new(self.typed(
+            Expr::TypedLiteral { .. } => self.timestamp(expr)?,
+            Expr::Column(name) => self.column(expr, name)?,
+            Expr::Binary(left, op, right) => self.binary(expr, left, op, right, depth)?,
+            Expr::Unary(UnaryOperator::Not, inner) => boolean(Node::Not(Box::new(self.typed(
                 inner,
                 StaticType::Boolean,
                 "NOT",
                 depth,
             )?))),
-            Expr::UnaryOp {
-                op: UnaryOperator::Minus,
-                expr: inner,
-            } => {
+            Expr::Unary(UnaryOperator::Minus, inner) => {
                 let inner = self.typed(inner, StaticType::Number, "-", depth)?;
                 (Node::Negate(Box::new(inner)), StaticType::Number)
             }
-            Expr::UnaryOp {
-                op: UnaryOperator::Plus,
-                expr: inner,
-            } => match self.node(inner, depth)? {
+            Expr::Unary(UnaryOperator::Plus, inner) => match self.node(inner, depth)? {
                 (number, StaticType::Number) => (number, StaticType::Number),
                 (node, found) => {
                     // Negating twice reads a text as a number.
@@ -405,36 +405,17 @@ impl<'p, 'i> Compiler<'p, 'i> {
                     (Node::Negate(Box::new(negated)), StaticType::Number)
                 }
             },
-            Expr::IsNull(inner) => {
-                boolean(Node::IsNull(Box::new(self.node(inner, depth)?.0), false))
-            }
-            Expr::IsNotNull(inner) => {
-                boolean(Node::IsNull(Box::new(self.node(inner, depth)?.0), true))
-            }
-            Expr::IsUnknown(inner) => boolean(Node::IsNull(
-                Box::new(self.typed(inner, StaticType::Boolean, "IS UNKNOWN", depth)?),
-                false,
-            )),
-            Expr::IsNotUnknown(inner) => boolean(Node::IsNull(
-                Box::new(self.typed(inner, StaticType::Boolean, "IS UNKNOWN", depth)?),
-                true,
-            )),
-            Expr::IsTrue(inner) => self.is_truth(inner, true, false, depth)?,
-            Expr::IsNotTrue(inner) => self.is_truth(inner, true, true, depth)?,
-            Expr::IsFalse(inner) => self.is_truth(inner, false, false, depth)?,
-            Expr::IsNotFalse(inner) => self.is_truth(inner, false, true, depth)?,
-            Expr::IsDistinctFrom(left, right) => {
-                self.comparison(Comparison::DistinctFrom, left, right, depth)?
-            }
-            Expr::IsNotDistinctFrom(left, right) => {
-                self.comparison(Comparison::NotDistinctFrom, left, right, depth)?
-            }
+            Expr::Is {
+                value,
+                test,
+                negated,
+            } => boolean(self.test(value, *test, *negated, depth)?),
             Expr::InList {
-                expr: needle,
+                value: needle,
                 list,
                 negated,
             } => {
-                if let Expr::Tuple(members) = &**needle {
+                if let Expr::Row(members) = &**needle {
                     return self.row_in_list(members, list, *negated, depth);
                 }
                 self.require(
@@ -448,7 +429,7 @@ impl<'p, 'i> Compiler<'p, 'i> {
                 })
             }
             Expr::Between {
-                expr: inner,
+                value: inner,
                 negated,
                 low,
                 high,
@@ -465,57 +446,42 @@ impl<'p, 'i> Compiler<'p, 'i> {
                     negated: *negated,
                 })
             }
-            Expr::Like {
-                negated,
-                any: false,
-                expr: inner,
+            Expr::Matches {
+                value: inner,
+                how: how @ (Matching::Like | Matching::ILike),
                 pattern,
-                escape_char,
-            }
-            | Expr::ILike {
+                escape,
                 negated,
-                any: false,
-                expr: inner,
-                pattern,
-                escape_char,
             } => {
                 let text = self.typed(inner, StaticType::String, "LIKE", depth)?;
-                let ignores_case = matches!(expr, Expr::ILike { .. });
+                let ignores_case = *how == Matching::ILike;
                 if ignores_case {
                     self.require(Required::Level31);
                 }
                 boolean(Node::Like {
                     text: Box::new(text),
-                    pattern: like_pattern(pattern, escape_char.as_deref(), ignores_case)?,
+                    pattern: like_pattern(pattern, escape.as_deref(), ignores_case)?,
                     negated: *negated,
                 })
             }
             Expr::Case {
                 operand,
-                conditions,
-                else_result,
+                branches,
+                otherwise,
                 ..
             } => {
-                let branches = conditions.iter();
-                let branches = branches.map(|branch| (&branch.condition, &branch.result));
-                let branches: Vec<_> = branches.collect();
-                self.case(operand.as_deref(), &branches, else_result.as_deref(), depth)?
+                let branches = Vec::from_iter(branches.iter().map(|(when, then)| (when, then)));
+                self.case(operand.as_deref(), &branches, otherwise.as_deref(), depth)?
             }
-            Expr::Cast {
-                kind,
-                expr: inner,
-                data_type,
-                format: None,
-                ..
-            } => {
-                let lenient = matches!(kind, CastKind::TryCast | CastKind::SafeCast);
-                if matches!(data_type, DataType::Array(_)) {
+            Expr::Cast(kind, inner, data_type) => {
+                let lenient = kind.is_lenient();
+                if matches!(data_type.kind, TypeKind::Array(_)) {
                     return self.cast_of_array(expr, inner, data_type, lenient, depth);
                 }
                 let (target, static_type) = cast_target(expr, data_type)?;
                 use CastTarget::{Char, SmallInt, TinyInt, Varchar};
                 if matches!(target, SmallInt | TinyInt | Varchar(_) | Char(_))
-                    || *data_type == DataType::Real
+                    || data_type.kind == TypeKind::Real
                 {
                     self.require(Required::Level31);
                 }
@@ -524,7 +490,8 @@ impl<'p, 'i> Compiler<'p, 'i> {
                     static_type,
                 )
             }
-            Expr::Function(call) => self.aggregate_or_name(expr, call)?,
+            Expr::Call(call) => self.aggregate(expr, &call.name)?,
+            Expr::Unsupported { reason, .. } => return Err(refuse(expr, reason)),
             Expr::Interval(_) => {
                 let reason = "an interval can only be added to a time, or subtracted from one";
                 return Err(refuse(expr, reason));
@@ -582,18 +549,24 @@ impl<'p, 'i> Compiler<'p, 'i> {
         })
     }
 
-    fn is_truth(
+    fn test(
         &mut self,
-        inner: &Expr,
-        wanted: bool,
+        value: &Expr,
+        test: Test,
         negated: bool,
         depth: usize,
-    ) -> Result<Typed, CompileError> {
-        let inner = self.typed(inner, StaticType::Boolean, "IS TRUE/FALSE", depth)?;
-        Ok((
-            Node::IsTruth(Box::new(inner), wanted, negated),
-            StaticType::Boolean,
-        ))
+    ) -> Result<Node, CompileError> {
+        let mut truth = |user| {
+            self.typed(value, StaticType::Boolean, user, depth)
+                .map(Box::new)
+        };
+        Ok(match test {
+            Test::True | Test::False => {
+                Node::IsTruth(truth("IS TRUE/FALSE")?, test == Test::True, negated)
+            }
+            Test::Unknown => Node::IsNull(truth("IS UNKNOWN")?, negated),
+            Test::Null => Node::IsNull(Box::new(self.node(value, depth)?.0), negated),
+        })
     }
 
     fn comparison(
@@ -631,6 +604,8 @@ impl<'p, 'i> Compiler<'p, 'i> {
         let comparison = match operator {
             BinaryOperator::Eq => Some(Comparison::Equal),
             BinaryOperator::NotEq => Some(Comparison::NotEqual),
+            BinaryOperator::DistinctFrom => Some(Comparison::DistinctFrom),
+            BinaryOperator::NotDistinctFrom => Some(Comparison::NotDistinctFrom),
             BinaryOperator::Lt => Some(Comparison::Less),
             BinaryOperator::LtEq => Some(Comparison::LessOrEqual),
             BinaryOperator::Gt => Some(Comparison::Greater),
@@ -661,9 +636,8 @@ impl<'p, 'i> Compiler<'p, 'i> {
                 && right.declared_type().is_integer()
             {
                 arithmetic = Arithmetic::DivideIntegers;
-                if self.naming().is_none_or(|naming| !naming.is_for_types) {
-                    typing::note_integer_division(expr);
-                }
+                self.compilation
+                    .note(|it| _ = it.integer_divisions.insert(expr.to_string()));
             }
             return Ok((
                 Node::Arithmetic(arithmetic, Box::new(left), Box::new(right)),
@@ -677,7 +651,7 @@ impl<'p, 'i> Compiler<'p, 'i> {
                 let user = operator.to_string();
                 let mut parts = vec![self.typed(right, StaticType::Boolean, &user, depth)?];
                 let mut rest = left;
-                while let Expr::BinaryOp { left, op, right } = rest
+                while let Expr::Binary(left, op, right) = rest
                     && op == operator
                 {
                     parts.push(self.typed(right, StaticType::Boolean, &user, depth)?);
@@ -692,7 +666,7 @@ impl<'p, 'i> Compiler<'p, 'i> {
                 };
                 Ok((node, StaticType::Boolean))
             }
-            BinaryOperator::StringConcat => {
+            BinaryOperator::Concat => {
                 let (left, right) = (self.node(left, depth)?, self.node(right, depth)?);
                 Ok(self.concatenated(left, right))
             }

@@ -1,27 +1,15 @@
 //! Resolves names: fields of the record's value, paths into them, the record's own columns, and
 //! the columns and aggregates of a result.
 
-use sqlparser::ast::{self, AccessExpr, Expr, FunctionArguments, Subscript};
-
 use super::aggregate::{compile_call, result_type};
-use super::{CompileError, Compiler, Scope, Typed, refuse, string_literal};
+use super::{CompileError, Compiler, Scope, Typed, refuse};
 use crate::formats::decode::naming::{FlowColumn, Metadata, Origin, UNREADABLE_METADATA};
-use crate::formats::decode::{PathStep, Projection, path_text};
+use crate::formats::decode::{Projection, path_text};
 use crate::query::expression::function::pointers::{NEEDS_END, RECENT};
-use crate::query::expression::{
-    CastTarget, Node, StaticType, begins_with_field, is_integer_average,
-};
+use crate::query::expression::{CastTarget, Node, StaticType, is_integer_average};
 use crate::types::declared::DeclaredType;
 use crate::types::diagnostic::did_you_mean;
-
-/// The name of a function that is called without parentheses.
-pub(crate) fn bare_name(call: &ast::Function) -> Option<Vec<ast::Ident>> {
-    let names = call.name.0.iter().map(|part| part.as_ident().cloned());
-    match call.args {
-        FunctionArguments::None => names.collect(),
-        _ => None,
-    }
-}
+use crate::types::expr::{ColumnName, Expr};
 
 /// SQL's names of the current time.
 pub(crate) const CLOCKS: [&str; 5] = [
@@ -32,17 +20,22 @@ pub(crate) const CLOCKS: [&str; 5] = [
     "LOCALTIMESTAMP",
 ];
 
+impl ColumnName {
+    pub(crate) fn is_clock(&self) -> bool {
+        self.is_keyword
+            && CLOCKS
+                .iter()
+                .any(|it| it.eq_ignore_ascii_case(self.first_name()))
+    }
+}
+
 /// Returns an error for SQL's names of the current time. As fields they would be NULL in almost
 /// every record, and nobody would notice.
-fn refuse_clock(expr: &Expr, names: &[ast::Ident]) -> Result<(), CompileError> {
-    let is_clock = |name: &ast::Ident| {
-        let mut clocks = CLOCKS.iter();
-        clocks.any(|clock| name.value.eq_ignore_ascii_case(clock))
-    };
-    let Some(name) = names.iter().find(|name| is_clock(name)) else {
+fn refuse_clock(expr: &Expr, column: &ColumnName) -> Result<(), CompileError> {
+    let name = column.first_name();
+    if !column.is_clock() {
         return Ok(());
-    };
-    let name = &name.value;
+    }
     let mut error = refuse(expr, format!("{name} is not supported: {NEEDS_END}"));
     error.suggestion = Some(format!(
         "{RECENT}; a field of that name is written in double quotes: \"{name}\""
@@ -54,36 +47,23 @@ fn refuse_clock(expr: &Expr, names: &[ast::Ident]) -> Result<(), CompileError> {
 const EXPANDED_NODES_MAX: usize = 500;
 
 impl Compiler<'_, '_> {
-    pub(super) fn column(
-        &mut self,
-        expr: &Expr,
-        names: &[ast::Ident],
-    ) -> Result<Typed, CompileError> {
+    pub(super) fn column(&mut self, expr: &Expr, name: &ColumnName) -> Result<Typed, CompileError> {
+        refuse_clock(expr, name)?;
         match self.scope {
-            Scope::Record(_) | Scope::Match(_) => {}
-            Scope::Result { .. } => return self.result_column(expr, names),
-            Scope::AnyResult => {
-                let name = expr.to_string().into();
-                let declared = DeclaredType::Unknown;
-                return Ok((
-                    Node::Field {
-                        slot: 0,
-                        name,
-                        declared,
-                    },
-                    StaticType::Unknown,
-                ));
+            Scope::Result { .. } if !name.has_subscripts => self.result_column(expr, name),
+            Scope::AnyResult if !name.has_subscripts => {
+                let field = Node::Field {
+                    slot: 0,
+                    name: expr.to_string().into(),
+                    declared: DeclaredType::Unknown,
+                };
+                Ok((field, StaticType::Unknown))
             }
+            _ => self.field(expr, name),
         }
-        let path: Vec<PathStep> = names
-            .iter()
-            .map(|name| PathStep::Field(name.value.clone()))
-            .collect();
-        let is_bare = names.last().is_some_and(|name| name.quote_style.is_none());
-        self.field(expr, &path, is_bare, begins_with_field(names))
     }
 
-    fn result_column(&mut self, expr: &Expr, names: &[ast::Ident]) -> Result<Typed, CompileError> {
+    fn result_column(&mut self, expr: &Expr, name: &ColumnName) -> Result<Typed, CompileError> {
         let Scope::Result {
             columns,
             used,
@@ -92,10 +72,9 @@ impl Compiler<'_, '_> {
         else {
             return Err(refuse(expr, "is no result column"));
         };
-        let known = match names {
-            [name] => columns.iter().position(|column| column.name == name.value),
-            _ => None,
-        };
+        let known = columns
+            .iter()
+            .position(|column| Some(column.name) == name.name());
         let Some(slot) = known else {
             let mut error = refuse(expr, format!("the result has no column '{expr}'"));
             let names = || columns.iter().map(|column| column.name);
@@ -129,7 +108,7 @@ impl Compiler<'_, '_> {
     }
 
     /// Compiles an aggregate that stands inside an expression over results.
-    fn aggregate(&mut self, expr: &Expr, name: &str) -> Result<Typed, CompileError> {
+    pub(super) fn aggregate(&mut self, expr: &Expr, name: &str) -> Result<Typed, CompileError> {
         let (columns, used, inner) = match &mut self.scope {
             Scope::Record(_) | Scope::Match(_) => {
                 let reason =
@@ -177,65 +156,17 @@ impl Compiler<'_, '_> {
         Ok((truncated_if(truncates, node), static_type))
     }
 
-    pub(super) fn path(
-        &mut self,
-        expr: &Expr,
-        root: &Expr,
-        chain: &[AccessExpr],
-    ) -> Result<Typed, CompileError> {
-        let names = match root {
-            Expr::Identifier(name) => Some(vec![name.clone()]),
-            Expr::CompoundIdentifier(names) => Some(names.clone()),
-            Expr::Function(call) => bare_name(call),
-            _ => None,
-        };
-        let names = names.ok_or_else(|| refuse(root, "only fields have members and elements"))?;
-        if let Expr::Function(_) = root {
-            refuse_clock(root, &names)?;
-        }
-        let is_field = begins_with_field(&names);
-        let mut path: Vec<PathStep> = names
-            .into_iter()
-            .map(|name| PathStep::Field(name.value))
-            .collect();
-        for access in chain {
-            path.push(match access {
-                AccessExpr::Dot(Expr::Identifier(name)) => PathStep::Field(name.value.clone()),
-                // A field may be called `user`, which the parser takes for a function.
-                AccessExpr::Dot(Expr::Function(call)) if bare_name(call).is_some() => PathStep::Field(call.name.to_string()),
-                AccessExpr::Subscript(Subscript::Index { index }) => {
-                    if let Some(name) = string_literal(index) {
-                        PathStep::Field(name.to_string())
-                    } else {
-                        match index.to_string().parse() {
-                            Ok(0) => return Err(refuse(expr, "arrays count from 1 in SQL: the first element is [1]")),
-                            Ok(index) => PathStep::Element(index),
-                            Err(_) => return Err(refuse(expr, "an index must be a whole number, or a member name in single quotes")),
-                        }
-                    }
-                }
-                _ => return Err(refuse(expr, "this kind of access is not supported")),
-            });
-        }
-        let is_bare = matches!(chain.last(), Some(AccessExpr::Dot(Expr::Identifier(name))) if name.quote_style.is_none());
-        self.field(expr, &path, is_bare, is_field)
-    }
-
-    /// See [`crate::formats::decode::naming::Naming::resolve`].
-    fn field(
-        &mut self,
-        expr: &Expr,
-        path: &[PathStep],
-        is_bare: bool,
-        is_field: bool,
-    ) -> Result<Typed, CompileError> {
+    fn field(&mut self, expr: &Expr, written: &ColumnName) -> Result<Typed, CompileError> {
         let Scope::Record(projection) = &mut self.scope else {
             return Err(refuse(expr, "result columns have no members or elements"));
         };
-        let resolved = projection.naming.resolve(path, is_bare, is_field);
+        let resolved = projection.naming.read(written);
         let (column, static_type) = resolved.map_err(|reason| refuse(expr, reason))?;
         let Some((input, name, computed)) = projection.naming.computed(&column) else {
-            return Ok((node_of(column, &path_text(path), projection), static_type));
+            return Ok((
+                node_of(column, &path_text(&written.path), projection),
+                static_type,
+            ));
         };
         if let Some(key) = computed.text.strip_prefix(UNREADABLE_METADATA) {
             let reason =
@@ -279,22 +210,9 @@ impl Compiler<'_, '_> {
         })
     }
 
-    /// Compiles an aggregate, or a word that SQL calls without parentheses, such as USER. No such
-    /// function exists here, so the word is a name like any other, unless it asks for the time.
-    pub(super) fn aggregate_or_name(
-        &mut self,
-        expr: &Expr,
-        call: &ast::Function,
-    ) -> Result<Typed, CompileError> {
-        let Some(names) = bare_name(call) else {
-            return self.aggregate(expr, &call.name.to_string());
-        };
-        refuse_clock(expr, &names)?;
-        self.column(expr, &names)
-    }
-
     pub(super) fn header(&mut self, expr: &Expr, name: &Expr) -> Result<Typed, CompileError> {
-        let header = string_literal(name)
+        let header = name
+            .as_text()
             .ok_or_else(|| refuse(name, "the header's name must be a string literal"))?;
         let Scope::Record(projection) = &mut self.scope else {
             return Err(refuse(

@@ -1,14 +1,13 @@
 //! Compiles operands whose reading depends on their use: texts as numbers, times in comparisons
 //! and functions, and fields into which a function looks.
 
-use sqlparser::ast::{self, DataType, Expr};
-
-use super::{CompileError, Compiler, NULL, Scope, Typed, refuse, string_literal, want};
+use super::{CompileError, Compiler, NULL, Scope, Typed, refuse, want};
 use crate::formats::decode::Projection;
 use crate::formats::decode::naming::TimeField;
 use crate::formats::decode::naming::{FlowColumn, Origin};
 use crate::query::expression::function::{HASH, Returns};
 use crate::query::expression::{CastTarget, Node, StaticType, TimeForm};
+use crate::types::expr::{Expr, TypeKind};
 use crate::types::required::Required;
 use crate::types::timestamp::read_timestamp;
 use crate::types::value::{Value, read_instant, read_number};
@@ -253,9 +252,7 @@ impl Compiler<'_, '_> {
         };
         self.require(Required::Level31);
         let mut node = Node::Literal(Value::Timestamp(time));
-        if matches!(expr, Expr::TypedString(typed) if typed.data_type == DataType::Date)
-            && !self.has_legacy_planner()
-        {
+        if expr.written_type() == Some(&TypeKind::Date) && !self.has_legacy_planner() {
             self.convert_time(&mut node, TimeForm::Date);
         }
         Ok((node, StaticType::String))
@@ -272,16 +269,17 @@ fn date_as_timestamp(node: Node) -> Node {
 
 /// The text of a literal that spells a time, and that time. Without a zone it is in UTC.
 pub(crate) fn time_literal(expr: &Expr) -> Option<(&str, i64)> {
-    let Expr::TypedString(typed) = expr else {
-        let text = string_literal(expr)?;
+    let Expr::TypedLiteral {
+        sql_type, value, ..
+    } = expr
+    else {
+        let text = expr.as_text()?;
         return Some((text, read_instant(text)?));
     };
-    match (&typed.data_type, &typed.value.value) {
-        (DataType::Timestamp(..) | DataType::Date, ast::Value::SingleQuotedString(text)) => {
-            Some((text, read_timestamp(text)?))
-        }
-        _ => None,
-    }
+    let text = value
+        .as_text()
+        .filter(|_| sql_type.is_date_or_timestamp())?;
+    Some((text, read_timestamp(text)?))
 }
 
 /// False for the expressions of type string whose use as a number is most likely a mistake.

@@ -1,9 +1,8 @@
 //! Compiles `(a, b) IN ((1, 2), (3, 4))` into comparisons of the members.
 
-use sqlparser::ast::{BinaryOperator, Expr};
-
 use super::{CompileError, Compiler, Typed, refuse};
 use crate::query::expression::{Node, StaticType};
+use crate::types::expr::{BinaryOperator, Expr};
 use crate::types::required::Required;
 
 /// The left side is compiled once for each row, so nested lists would multiply.
@@ -21,7 +20,7 @@ impl Compiler<'_, '_> {
         let mut rows = Vec::new();
         for row in list {
             let values = match row {
-                Expr::Tuple(values) if values.len() == members.len() => values,
+                Expr::Row(values) if values.len() == members.len() => values,
                 _ => {
                     return Err(refuse(
                         row,

@@ -1,13 +1,12 @@
 //! Compiles the aggregates of two numbers and of bits, and lists with ORDER BY or DISTINCT.
 
-use sqlparser::ast::{self, Expr, FunctionArgumentClause, FunctionArguments, OrderBySort};
-
-use super::aggregate::{AggregateCall, is_distinct};
+use super::aggregate::AggregateCall;
 use super::call::plain_arguments;
-use super::{CompileError, Compiler, refuse, string_literal};
-use crate::query::expression::dialect::{self, order_keys};
+use super::{CompileError, Compiler, refuse};
+use crate::query::expression::dialect::{self};
 use crate::query::expression::function::{Call, Parameter};
 use crate::query::expression::{Node, StaticType};
+use crate::types::expr::{Argument, Expr, FunctionCall};
 use crate::types::required::Required;
 use crate::types::value::Value;
 use crate::windowing::accumulator::multiset::{DESCENDING, NULLS_FIRST};
@@ -24,7 +23,7 @@ impl Compiler<'_, '_> {
     pub(super) fn statistic(
         &mut self,
         parsed: &Expr,
-        call: &ast::Function,
+        call: &FunctionCall,
         name: &str,
         function: Option<AggregateFunction>,
     ) -> Result<AggregateCall, CompileError> {
@@ -41,21 +40,21 @@ impl Compiler<'_, '_> {
             function,
             argument: Some(filtered(argument)),
             by: by.map(filtered),
-            text: parsed.to_string().replacen(&call.name.to_string(), name, 1),
+            text: parsed.to_string().replacen(&call.name, name, 1),
         })
     }
 
     fn numbers(
         &mut self,
         parsed: &Expr,
-        call: &ast::Function,
+        call: &FunctionCall,
         name: &str,
         function: AggregateFunction,
     ) -> Result<Parts, CompileError> {
-        use ast::FunctionArgExpr::Expr as Given;
+        use Argument::Value as Given;
         let is_pair = function.multiset().is_none();
-        match &plain_arguments(call, parsed)?[..] {
-            _ if is_distinct(call) => Err(refuse(parsed, format!("{name} takes no DISTINCT"))),
+        match plain_arguments(call, parsed)? {
+            _ if call.is_distinct() => Err(refuse(parsed, format!("{name} takes no DISTINCT"))),
             [Given(y), Given(x)] if is_pair => {
                 let y = self.typed(y, StaticType::Number, name, 1)?;
                 // Negating twice reads a text as a number, and fails for any other value.
@@ -63,7 +62,7 @@ impl Compiler<'_, '_> {
                 Ok((function, y, Some(Node::Negate(Box::new(x)))))
             }
             [Given(bits)] if !is_pair => {
-                let zero = Expr::value(ast::Value::Number("0".to_owned(), false));
+                let zero = dialect::number(0);
                 let whole = dialect::call("bitor", parsed, [bits, &zero]);
                 Ok((function, self.node(&whole, 1)?.0, None))
             }
@@ -80,23 +79,19 @@ impl Compiler<'_, '_> {
     fn sorted_list(
         &mut self,
         parsed: &Expr,
-        call: &ast::Function,
+        call: &FunctionCall,
         name: &str,
     ) -> Result<Parts, CompileError> {
-        use ast::FunctionArgExpr::Expr as Given;
+        use Argument::Value as Given;
         let (keys, is_distinct, mut unordered) =
-            (order_keys(call), is_distinct(call), call.clone());
-        if let FunctionArguments::List(list) = &mut unordered.args {
-            let is_order =
-                |it: &FunctionArgumentClause| matches!(it, FunctionArgumentClause::OrderBy(_));
-            list.clauses.retain(|it| keys.is_empty() || !is_order(it));
-        }
+            (call.order_keys(), call.is_distinct(), call.clone());
+        unordered.clauses.retain(|_| keys.is_empty());
         let arguments = plain_arguments(&unordered, parsed)?;
-        let (value, separator) = match (&arguments[..], name == "listagg") {
+        let (value, separator) = match (arguments, name == "listagg") {
             ([Given(value)], is_text) => (value, is_text.then_some(",")),
             ([Given(value), Given(separator)], true) => {
                 let wrong = || refuse(separator, "the separator must be a string literal");
-                (value, Some(string_literal(separator).ok_or_else(wrong)?))
+                (value, Some(separator.as_text().ok_or_else(wrong)?))
             }
             _ => {
                 let reason = format!("{name} takes one value with DISTINCT or ORDER BY");
@@ -131,8 +126,8 @@ impl Compiler<'_, '_> {
         };
         let mut parts = vec![element];
         let keys = keys.iter().map(|key| {
-            let is_descending = key.options.sort == Some(OrderBySort::Desc);
-            (&key.expr, is_descending, key.options.nulls_first)
+            let is_descending = key.is_descending;
+            (&key.expr, is_descending, key.nulls_first)
         });
         let mut keys = Vec::from_iter(keys);
         keys.extend(keys.is_empty().then_some((value, false, None)));

@@ -3,8 +3,6 @@
 //! A computed timestamp is an instant. But `AT TIME ZONE` must know a wall-clock time as such, so
 //! the functions directly below and above it keep one as it is.
 
-use sqlparser::ast::{DataType, Expr, TimezoneInfo};
-
 use super::operands::time_literal;
 use super::{CompileError, Compiler, NULL, refuse};
 use crate::formats::decode::Row;
@@ -14,6 +12,7 @@ use crate::query::expression::function::{
     AT_TIME_ZONE, Call, Constant, Invocation, Parameter, Returns, WITH_TIME_ZONE,
 };
 use crate::query::expression::{EXPRESSION_DEPTH_MAX, Expression, Node};
+use crate::types::expr::Expr;
 use crate::types::value::Value;
 
 /// The constant with which a call passes on a wall-clock time. `None` unless it computes a
@@ -24,9 +23,9 @@ pub(super) fn wall_clock_mode(expr: &Expr, invocation: &Invocation) -> Option<Co
         return None;
     }
     match expr {
-        Expr::Cast { data_type, .. } => {
-            is_without_zone(data_type).then_some(Constant::GivesWallClock)
-        }
+        Expr::Cast(_, _, data_type) => data_type
+            .is_without_zone()
+            .then_some(Constant::GivesWallClock),
         _ => (function.name() != "to_timestamp_ltz").then_some(Constant::KeepsWallClock),
     }
 }
@@ -34,14 +33,6 @@ pub(super) fn wall_clock_mode(expr: &Expr, invocation: &Invocation) -> Option<Co
 /// True if a call that computes a timestamp can pass on a wall-clock time.
 pub(crate) fn passes_wall_clock(expr: &Expr, invocation: &Invocation) -> bool {
     wall_clock_mode(expr, invocation).is_some()
-}
-
-pub(crate) fn is_without_zone(data_type: &DataType) -> bool {
-    use TimezoneInfo::{None, WithoutTimeZone};
-    matches!(
-        data_type,
-        DataType::Timestamp(_, None | WithoutTimeZone) | DataType::Date
-    )
 }
 
 /// True for `AT TIME ZONE`, and for a call that rounds or moves its result.
@@ -65,8 +56,8 @@ impl Compiler<'_, '_> {
         has_zone: bool,
     ) -> Result<Node, CompileError> {
         let time = standard_root(argument);
-        if let (Expr::TypedString(typed), Some((text, _))) = (&time, time_literal(&time))
-            && is_without_zone(&typed.data_type)
+        if let (Expr::TypedLiteral { sql_type, .. }, Some((text, _))) = (&time, time_literal(&time))
+            && sql_type.is_without_zone()
             && is_wall_clock(text)
         {
             return Ok(Node::Literal(Value::String(text.to_owned().into())));

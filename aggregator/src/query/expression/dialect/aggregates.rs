@@ -1,14 +1,11 @@
 //! The aggregates of other dialects, and the clauses with which they are called.
 
-use sqlparser::ast::{
-    self, BinaryOperator, DuplicateTreatment, Expr, FunctionArg, FunctionArgExpr,
-    FunctionArgumentClause, FunctionArguments, Ident, ObjectName, OrderByExpr, OrderBySort,
-    Spanned,
-};
-
-use super::{binary, not, number, operand, value_of};
+use super::{array, binary, not, number, operand};
 use crate::query::expression::is_aggregate;
 use crate::types::decimal::Decimal;
+use crate::types::expr::{
+    Argument, BinaryOperator, CastKind, Clause, Expr, FunctionCall, SqlType, UnaryOperator,
+};
 
 /// Each name, and that of the aggregate which computes it. [`standard_aggregate`] adapts the
 /// arguments.
@@ -68,37 +65,21 @@ fn without_if(name: &str) -> Option<&str> {
     (is_if(suffix) && !is_repeated && is_aggregate(base)).then_some(base)
 }
 
-/// The keys of the ORDER BY among the arguments of a call.
-pub(crate) fn order_keys(call: &ast::Function) -> &[OrderByExpr] {
-    match &call.args {
-        FunctionArguments::List(list) => match &list.clauses[..] {
-            [FunctionArgumentClause::OrderBy(keys)] => keys,
-            _ => &[],
-        },
-        _ => &[],
-    }
-}
-
 /// The usual spelling of an aggregate's call. `None` if it has that one.
-pub(crate) fn standard_aggregate(written: &ast::Function) -> Option<ast::Function> {
+pub(crate) fn standard_aggregate(written: &FunctionCall) -> Option<FunctionCall> {
     if let Some(call) = of_level_33(written) {
         return Some(call);
     }
-    let own_name = written.name.to_string();
+    let own_name = written.name.clone();
     let (base, mut call) = (without_if(&own_name), written.clone());
     let synonym = base.unwrap_or(&own_name).to_ascii_lowercase();
-    let FunctionArguments::List(list) = &mut call.args else {
-        return None;
-    };
     let mut name = meaning(&synonym).unwrap_or(&synonym);
     let mut conditions = Vec::new();
     if base.is_some() {
-        conditions.push(value_of(&list.args.pop()?)?.clone());
+        conditions.push(call.arguments.pop()?.value()?.clone());
     }
-    if let FunctionArguments::List(parameters) =
-        std::mem::replace(&mut call.parameters, FunctionArguments::None)
-    {
-        list.args.extend(parameters.args);
+    if let Some(parameters) = call.parameters.take() {
+        call.arguments.extend(parameters);
         // ClickHouse's `quantile(p)(x)` interpolates, and DuckDB's `quantile(x, p)` does not.
         name = if synonym == "quantile" {
             "percentile"
@@ -108,150 +89,121 @@ pub(crate) fn standard_aggregate(written: &ast::Function) -> Option<ast::Functio
     }
     if !call.within_group.is_empty() {
         let keys = std::mem::take(&mut call.within_group);
-        list.clauses.push(FunctionArgumentClause::OrderBy(keys));
+        call.clauses.push(Clause::OrderBy(keys));
     }
-    if let Some(FunctionArgumentClause::Separator(separator)) = list.clauses.last() {
-        list.args.push(argument(Expr::Value(separator.clone())));
-        list.clauses.pop();
+    if let Some(Clause::Separator(separator)) = call.clauses.last() {
+        call.arguments.push(Argument::Value(separator.clone()));
+        call.clauses.pop();
     }
-    if let [FunctionArgumentClause::OrderBy(keys)] = &list.clauses[..]
+    if let [Clause::OrderBy(keys)] = &call.clauses[..]
         && let [key] = &keys[..]
         && OF_ORDERED_SETS.contains(&name)
     {
-        if key.options.sort == Some(OrderBySort::Desc) && name != "mode" {
-            let share = Decimal::parse(&list.args.first()?.to_string()).ok()?;
-            list.args = vec![argument(number(Decimal::from(1).checked_sub(share)?))];
+        if key.is_descending && name != "mode" {
+            let share = Decimal::parse(&call.arguments.first()?.to_string()).ok()?;
+            call.arguments = vec![Argument::Value(number(
+                Decimal::from(1).checked_sub(share)?,
+            ))];
             name = if name == "percentile" {
                 name
             } else {
                 "percentile_upper"
             };
         }
-        list.args.insert(0, argument(key.expr.clone()));
-        list.clauses.clear();
+        call.arguments.insert(0, Argument::Value(key.expr.clone()));
+        call.clauses.clear();
     }
-    match (synonym.as_str(), list.args.first().and_then(value_of)) {
-        ("count", _) if list.args.is_empty() => {
-            list.args
-                .push(FunctionArg::Unnamed(FunctionArgExpr::Wildcard));
+    match (
+        synonym.as_str(),
+        call.arguments.first().and_then(Argument::value),
+    ) {
+        ("count", _) if call.arguments.is_empty() => {
+            call.arguments.push(Argument::Star(Vec::new()));
         }
         ("arg_min" | "arg_max" | "argmin" | "argmax", Some(value)) => {
-            conditions.push(Expr::IsNotNull(Box::new(operand(value))));
+            conditions.push(operand(value).null_test(true));
         }
         // The negations refuse anything but a boolean.
-        ("bool_and" | "every" | "bool_or", Some(value)) if list.args.len() == 1 => {
-            list.args = vec![argument(not(&not(value)))];
-            list.duplicate_treatment = None;
+        ("bool_and" | "every" | "bool_or", Some(value)) if call.arguments.len() == 1 => {
+            call.arguments = vec![Argument::Value(not(&not(value)))];
+            call.distinct = None;
         }
-        ("bit_and" | "bit_or", _) => list.duplicate_treatment = None,
+        ("bit_and" | "bit_or", _) => call.distinct = None,
         ("uniqexact" | "groupuniqarray", _) => {
-            list.duplicate_treatment = Some(DuplicateTreatment::Distinct);
+            call.distinct = Some(true);
         }
         _ => {}
     }
-    let conditions = call
-        .filter
-        .take()
-        .map(|it| *it)
-        .into_iter()
-        .chain(conditions);
+    let conditions = call.filter.take().into_iter().chain(conditions);
     let filter = conditions.reduce(|all, next| binary(&all, BinaryOperator::And, &next));
-    call.filter = filter.map(Box::new);
+    call.filter = filter;
     if call == *written && name.eq_ignore_ascii_case(&own_name) {
         return None;
     }
-    call.name = ObjectName::from(vec![Ident::with_span(written.name.span(), name)]);
+    call.name = name.to_owned();
     Some(call)
 }
 
 /// Rewrites `sum(a > b)`, `count(DISTINCT (a, b))` and `last_value(x ORDER BY t)`.
-pub(super) fn of_level_33(written: &ast::Function) -> Option<ast::Function> {
-    let (name, mut call) = (
-        written.name.to_string().to_ascii_lowercase(),
-        written.clone(),
-    );
-    let FunctionArguments::List(list) = &mut call.args else {
+pub(super) fn of_level_33(written: &FunctionCall) -> Option<FunctionCall> {
+    let (name, mut call) = (written.name.to_ascii_lowercase(), written.clone());
+    let [Argument::Value(value)] = &written.arguments[..] else {
         return None;
     };
-    let value = super::unnested(value_of(
-        list.args.first().filter(|_| list.args.len() == 1)?,
-    )?);
-    let arguments = match (&*name, value, order_keys(written)) {
-        ("sum" | "avg", _, []) if is_condition(value) => vec![super::cast(
-            ast::CastKind::Cast,
-            value,
-            ast::DataType::Int(None),
-        )],
+    let value = value.unnested();
+    let arguments = match (&*name, value, written.order_keys()) {
+        ("sum" | "avg", _, []) if is_condition(value) => {
+            vec![super::cast(CastKind::Cast, value, SqlType::integer(32))]
+        }
         // A row counts also if a member is NULL.
-        ("count", Expr::Tuple(members), [])
-            if list.duplicate_treatment == Some(DuplicateTreatment::Distinct) =>
-        {
-            vec![Expr::Array(ast::Array {
-                elem: members.clone(),
-                named: true,
-            })]
+        ("count", Expr::Row(members), []) if call.is_distinct() => {
+            vec![array(members.clone())]
         }
         ("first_value" | "last_value", _, [key]) => {
-            let is_least = (name == "first_value") != (key.options.sort == Some(OrderBySort::Desc));
-            let name = Ident::with_span(
-                written.name.span(),
-                if is_least { "arg_min" } else { "arg_max" },
-            );
-            call.name = ObjectName::from(vec![name]);
-            list.clauses.clear();
+            let is_least = (name == "first_value") != key.is_descending;
+            call.name = if is_least { "arg_min" } else { "arg_max" }.to_owned();
+            call.clauses.clear();
             vec![value.clone(), key.expr.clone()]
         }
         _ => return None,
     };
-    list.args = arguments.into_iter().map(argument).collect();
+    call.arguments = arguments.into_iter().map(Argument::Value).collect();
     standard_aggregate(&call).or(Some(call))
 }
 
 fn is_condition(expr: &Expr) -> bool {
-    use BinaryOperator::{And, Eq, Gt, GtEq, Lt, LtEq, NotEq, Or};
     match expr {
-        Expr::BinaryOp { op, .. } => matches!(op, And | Eq | Gt | GtEq | Lt | LtEq | NotEq | Or),
-        Expr::UnaryOp { op, .. } => *op == ast::UnaryOperator::Not,
+        Expr::Binary(_, op, _) => {
+            op.is_comparison() || matches!(op, BinaryOperator::And | BinaryOperator::Or)
+        }
+        Expr::Unary(op, _) => *op == UnaryOperator::Not,
         _ => matches!(
             expr,
-            Expr::IsNull(_)
-                | Expr::IsNotNull(_)
-                | Expr::InList { .. }
-                | Expr::Between { .. }
-                | Expr::Like { .. }
-                | Expr::ILike { .. }
+            Expr::Is { .. } | Expr::InList { .. } | Expr::Between { .. } | Expr::Matches { .. }
         ),
     }
 }
 
 /// Turns `percentile(x, ARRAY[p, q])` into an array of percentiles.
-pub(super) fn array_of_percentiles(call: &ast::Function) -> Option<Expr> {
-    let FunctionArguments::List(list) = &call.args else {
-        return None;
-    };
-    let is_array = |it: &FunctionArg| matches!(value_of(it), Some(Expr::Array(_)));
-    let at = list.args.iter().position(is_array)?;
+pub(super) fn array_of_percentiles(call: &FunctionCall) -> Option<Expr> {
+    let is_array = |it: &Argument| matches!(it.value(), Some(Expr::Array { .. }));
+    let at = call.arguments.iter().position(is_array)?;
     let is_percentile = |name: &str| name.contains("percentile") && is_aggregate(name);
-    let name = call.name.to_string().to_ascii_lowercase();
-    let Some(Expr::Array(shares)) = value_of(list.args.get(at)?) else {
+    let name = call.name.to_ascii_lowercase();
+    let Some(Expr::Array {
+        elements: shares, ..
+    }) = call.arguments.get(at)?.value()
+    else {
         return None;
     };
-    let are_numbers = shares.elem.iter().all(super::is_number);
+    let are_numbers = shares.iter().all(super::is_number);
     if !is_percentile(meaning(&name).unwrap_or(&name)) || !are_numbers {
         return None;
     }
-    let calls = shares.elem.iter().map(|share| {
-        let (mut call, mut list) = (call.clone(), list.clone());
-        list.args[at] = argument(share.clone());
-        call.args = FunctionArguments::List(list);
-        Expr::Function(call)
+    let calls = shares.iter().map(|share| {
+        let mut call = call.clone();
+        call.arguments[at] = Argument::Value(share.clone());
+        Expr::from(call)
     });
-    Some(Expr::Array(ast::Array {
-        elem: calls.collect(),
-        named: true,
-    }))
-}
-
-fn argument(value: Expr) -> FunctionArg {
-    FunctionArg::Unnamed(value.into())
+    Some(array(calls.collect()))
 }

@@ -1,10 +1,9 @@
 //! Translates the formats of `strftime` and `to_char` into those of `date_format`.
 
-use sqlparser::ast::Expr;
-
 use super::text;
 use crate::query::expression::CompileError;
-use crate::query::expression::compile::{refuse, string_literal};
+use crate::query::expression::compile::refuse;
+use crate::types::expr::Expr;
 
 /// The fields of each function. A longer one comes before those that it begins with.
 const STRFTIME: &str = "%Y=yyyy %y=yy %m=MM %-m=M %b=MMM %B=MMMM %d=dd %-d=d %j=DDD %a=EEE \
@@ -26,7 +25,8 @@ pub(super) fn as_java_pattern(function: &str, format: &Expr) -> Result<Expr, Com
             ..refuse(format, format!("{function} has no field for '{rest}'"))
         }
     };
-    let mut rest = string_literal(format)
+    let mut rest = format
+        .as_text()
         .ok_or_else(|| refuse(format, format!("'{format}' must be a string literal")))?;
     let (mut pattern, mut is_quoted) = (String::new(), false);
     while let Some(letter) = rest.chars().next() {

@@ -1,11 +1,10 @@
 //! The operators of other dialects: those for JSON, regular expressions and arrays, and arithmetic
 //! with dates and intervals.
 
-use sqlparser::ast::{self, BinaryOperator, DataType, DateTimeField, Expr};
-
-use super::{call, caseless, is_number, not, operand, text, unnested};
+use super::{call, caseless, is_number, not, operand, text};
 use crate::query::expression::CompileError;
-use crate::query::expression::compile::{refuse, string_literal};
+use crate::query::expression::compile::refuse;
+use crate::types::expr::{BinaryOperator, Expr, IntervalLiteral, Matching, Quantifier, TypeKind};
 use crate::types::timestamp::interval::Interval;
 
 pub(super) fn binary(
@@ -16,22 +15,22 @@ pub(super) fn binary(
     use BinaryOperator as Op;
     let matching = |pattern: &Expr| call("regexp_like", left, [left, pattern]);
     Ok(match operator {
-        Op::Arrow | Op::HashArrow => {
-            let path = json_path(right, *operator == Op::HashArrow)?;
+        Op::JsonMember | Op::JsonPath => {
+            let path = json_path(right, *operator == Op::JsonPath)?;
             Some(call("json_extract", left, [left, &path]))
         }
-        Op::LongArrow | Op::HashLongArrow => {
-            let path = json_path(right, *operator == Op::HashLongArrow)?;
+        Op::JsonMemberText | Op::JsonPathText => {
+            let path = json_path(right, *operator == Op::JsonPathText)?;
             Some(call("json_extract_string", left, [left, &path]))
         }
-        Op::PGRegexMatch => Some(matching(right)),
-        Op::PGRegexIMatch => Some(matching(&caseless(right))),
-        Op::PGRegexNotMatch => Some(not(&matching(right))),
-        Op::PGRegexNotIMatch => Some(not(&matching(&caseless(right)))),
-        Op::DuckIntegerDivide => Some(call("div", left, [left, right])),
-        Op::AtArrow => Some(call("array_has_all", left, [left, right])),
-        Op::ArrowAt => Some(call("array_has_all", left, [right, left])),
-        Op::PGOverlap => Some(call("array_has_any", left, [left, right])),
+        Op::Regex => Some(matching(right)),
+        Op::CaselessRegex => Some(matching(&caseless(right))),
+        Op::NotRegex => Some(not(&matching(right))),
+        Op::NotCaselessRegex => Some(not(&matching(&caseless(right)))),
+        Op::IntegerDivide => Some(call("div", left, [left, right])),
+        Op::Contains => Some(call("array_has_all", left, [left, right])),
+        Op::ContainedIn => Some(call("array_has_all", left, [right, left])),
+        Op::Overlaps => Some(call("array_has_any", left, [left, right])),
         Op::Plus | Op::Minus => sum(left, operator, right),
         Op::Eq | Op::NotEq | Op::Lt | Op::LtEq | Op::Gt | Op::GtEq => {
             compared_duration(left, operator, right)
@@ -43,10 +42,10 @@ pub(super) fn binary(
 
 /// `s REGEXP 'pattern'`, and comparisons with `ANY(array)` or `ALL(array)`.
 pub(super) fn predicate(expr: &Expr) -> Option<Expr> {
-    let contains = |value: &Expr, array: &Expr| match unnested(array) {
-        Expr::Array(array) if !array.elem.is_empty() => operand(&Expr::InList {
-            expr: Box::new(value.clone()),
-            list: array.elem.clone(),
+    let contains = |value: &Expr, array: &Expr| match array.unnested() {
+        Expr::Array { elements, .. } if !elements.is_empty() => operand(&Expr::InList {
+            value: Box::new(value.clone()),
+            list: elements.clone(),
             negated: false,
         }),
         _ => call("equals_any", expr, [value, array]),
@@ -55,38 +54,24 @@ pub(super) fn predicate(expr: &Expr) -> Option<Expr> {
         call("compare_any", expr, [value, &text(operator, expr), array])
     };
     match expr {
-        Expr::RLike {
+        Expr::Matches {
+            how: Matching::Regexp | Matching::RLike,
             negated,
-            expr: input,
+            value: input,
             pattern,
             ..
         } => {
             let found = call("regexp_like", expr, [&**input, &**pattern]);
             Some(if *negated { not(&found) } else { found })
         }
-        Expr::AnyOp {
-            left,
-            compare_op: BinaryOperator::Eq,
-            right,
-            ..
-        } => Some(contains(left, right)),
-        Expr::AllOp {
-            left,
-            compare_op: BinaryOperator::NotEq,
-            right,
-        } => Some(not(&contains(left, right))),
-        Expr::AnyOp {
-            left,
-            compare_op,
-            right,
-            ..
-        } => Some(any(left, &compare_op.to_string(), right)),
-        Expr::AllOp {
-            left,
-            compare_op,
-            right,
+        Expr::Quantified {
+            value,
+            operator,
+            quantifier: Quantifier::All,
+            array,
         } => {
-            let opposite = match compare_op {
+            let opposite = match operator {
+                BinaryOperator::NotEq => return Some(not(&contains(value, array))),
                 BinaryOperator::Eq => "<>",
                 BinaryOperator::Lt => ">=",
                 BinaryOperator::LtEq => ">",
@@ -94,8 +79,17 @@ pub(super) fn predicate(expr: &Expr) -> Option<Expr> {
                 BinaryOperator::GtEq => "<",
                 _ => return None,
             };
-            Some(not(&any(left, opposite, right)))
+            Some(not(&any(value, opposite, array)))
         }
+        Expr::Quantified {
+            value,
+            operator,
+            array,
+            ..
+        } => Some(match operator {
+            BinaryOperator::Eq => contains(value, array),
+            other => any(value, &other.to_string(), array),
+        }),
         _ => None,
     }
 }
@@ -110,7 +104,7 @@ fn json_path(selector: &Expr, is_list: bool) -> Result<Expr, CompileError> {
         Ok(index) => format!("[{index}]"),
         Err(_) => member(step),
     };
-    let path = match string_literal(selector) {
+    let path = match selector.as_text() {
         Some(steps) if is_list => {
             let steps = steps.trim_matches(['{', '}']).split(',').map(str::trim);
             format!("${}", String::from_iter(steps.map(step)))
@@ -133,35 +127,32 @@ fn json_path(selector: &Expr, is_list: bool) -> Result<Expr, CompileError> {
 
 /// The value of an interval literal, in any spelling.
 pub(crate) fn interval_of(expr: &Expr) -> Option<Interval> {
-    match unnested(expr) {
+    match expr.unnested() {
         Expr::Interval(interval) => {
             let digits = is_number(&interval.value).then(|| interval.value.to_string());
-            let value = string_literal(&interval.value).or(digits.as_deref())?;
-            let Some(from) = interval.leading_field.as_ref().map(ToString::to_string) else {
-                return Interval::parse(value);
-            };
-            let to = interval.last_field.as_ref().map(ToString::to_string);
-            Interval::of_units(value, &from, to.as_ref().unwrap_or(&from))
+            let value = interval.value.as_text().or(digits.as_deref())?;
+            match &interval.units {
+                Some((from, to)) => Interval::of_units(value, from, to),
+                None => Interval::parse(value),
+            }
         }
-        Expr::Cast {
-            expr,
-            data_type: DataType::Interval { .. },
-            ..
-        } => Interval::parse(string_literal(expr)?),
+        Expr::Cast(_, expr, target) if target.kind == TypeKind::Interval => {
+            Interval::parse(expr.as_text()?)
+        }
         _ => None,
     }
 }
 
 /// True for `INTERVAL '1' HOUR` and the like.
 fn is_standard_interval(expr: &Expr) -> bool {
-    matches!(unnested(expr), Expr::Interval(interval)
-        if interval.leading_field.is_some() && string_literal(&interval.value).is_some())
+    matches!(expr.unnested(), Expr::Interval(interval)
+        if interval.units.is_some() && interval.value.as_text().is_some())
 }
 
 /// Turns the sum of a time and `INTERVAL '1 12' DAY TO HOUR` into two sums, since the days of a
 /// time zone differ in length.
 pub(crate) fn split_interval(expr: &Expr) -> Option<Expr> {
-    let Expr::BinaryOp { left, op, right } = expr else {
+    let Expr::Binary(left, op, right) = expr else {
         return None;
     };
     let interval = interval_of(right).filter(|it| it.days != 0 && it.milliseconds != 0)?;
@@ -170,11 +161,7 @@ pub(crate) fn split_interval(expr: &Expr) -> Option<Expr> {
 
 fn sum(left: &Expr, sign: &BinaryOperator, right: &Expr) -> Option<Expr> {
     let other_interval = |expr: &Expr| interval_of(expr).filter(|_| !is_standard_interval(expr));
-    let is_date = |expr: &Expr| match unnested(expr) {
-        Expr::TypedString(literal) => literal.data_type == DataType::Date,
-        Expr::Cast { data_type, .. } => *data_type == DataType::Date,
-        _ => false,
-    };
+    let is_date = |expr: &Expr| expr.unnested().written_type() == Some(&TypeKind::Date);
     let is_added = *sign == BinaryOperator::Plus;
     match (other_interval(left), other_interval(right)) {
         (_, Some(interval)) => Some(moved(left, sign, interval)),
@@ -193,37 +180,30 @@ fn sum(left: &Expr, sign: &BinaryOperator, right: &Expr) -> Option<Expr> {
 /// Adds or subtracts the months, the days and the rest in turn, as PostgreSQL does.
 fn moved(time: &Expr, sign: &BinaryOperator, interval: Interval) -> Expr {
     let parts = [
-        (interval.months, DateTimeField::Month),
-        (interval.days, DateTimeField::Day),
-        (interval.milliseconds, DateTimeField::Millisecond),
+        (interval.months, "MONTH"),
+        (interval.days, "DAY"),
+        (interval.milliseconds, "MILLISECOND"),
     ];
     let mut parts = Vec::from_iter(parts.into_iter().filter(|(count, _)| *count != 0));
-    parts.extend(parts.is_empty().then_some((0, DateTimeField::Day)));
+    parts.extend(parts.is_empty().then_some((0, "DAY")));
     parts.into_iter().fold(time.clone(), |sum, (count, unit)| {
-        let part = Expr::Interval(ast::Interval {
-            value: Box::new(text(count.to_string(), time)),
-            leading_field: Some(unit),
-            leading_precision: None,
-            last_field: None,
-            fractional_seconds_precision: None,
-        });
-        operand(&super::binary(&sum, sign.clone(), &part))
+        let part = Expr::Interval(Box::new(IntervalLiteral {
+            value: text(count.to_string(), time),
+            units: Some((unit.to_owned(), unit.to_owned())),
+            suffix: format!(" {unit}"),
+        }));
+        operand(&super::binary(&sum, *sign, &part))
     })
 }
 
 /// The later and the earlier operand of `a - b`, unless `b` is a literal number or an interval.
 pub(super) fn difference(expr: &Expr) -> Option<(&Expr, &Expr)> {
-    let Expr::BinaryOp {
-        left,
-        op: BinaryOperator::Minus,
-        right,
-    } = unnested(expr)
-    else {
+    let Expr::Binary(left, BinaryOperator::Minus, right) = expr.unnested() else {
         return None;
     };
     let is_amount = is_number(right)
         || interval_of(right).is_some()
-        || matches!(unnested(right), Expr::BinaryOp { op, .. } if *op == BinaryOperator::Multiply);
+        || matches!(right.unnested(), Expr::Binary(_, op, _) if *op == BinaryOperator::Multiply);
     (!is_amount).then_some((&**left, &**right))
 }
 
@@ -235,7 +215,7 @@ fn compared_duration(left: &Expr, operator: &BinaryOperator, right: &Expr) -> Op
         (Some(_), None) => difference(right).map(|it| (end(it.1, left), it.0.clone()))?,
         _ => return None,
     };
-    Some(super::binary(&left, operator.clone(), &right))
+    Some(super::binary(&left, *operator, &right))
 }
 
 /// Turns `(a, b) > (1, 2)` into `a > 1 OR (a = 1 AND b > 2)`. That repeats all members but the
@@ -243,7 +223,7 @@ fn compared_duration(left: &Expr, operator: &BinaryOperator, right: &Expr) -> Op
 fn compared_rows(left: &Expr, operator: &BinaryOperator, right: &Expr) -> Option<Expr> {
     use BinaryOperator as Op;
     const MEMBERS_MAX: usize = 8;
-    let (Expr::Tuple(members), Expr::Tuple(others)) = (left, right) else {
+    let (Expr::Row(members), Expr::Row(others)) = (left, right) else {
         return None;
     };
     let strict = match operator {
@@ -251,7 +231,7 @@ fn compared_rows(left: &Expr, operator: &BinaryOperator, right: &Expr) -> Option
         Op::Gt | Op::GtEq => Op::Gt,
         _ => {
             return Some(operand(&Expr::InList {
-                expr: Box::new(left.clone()),
+                value: Box::new(left.clone()),
                 list: vec![right.clone()],
                 negated: *operator == Op::NotEq,
             }));
@@ -261,13 +241,11 @@ fn compared_rows(left: &Expr, operator: &BinaryOperator, right: &Expr) -> Option
         return None;
     }
     let mut pairs = members.iter().zip(others).rev();
-    let last = pairs
-        .next()
-        .map(|(a, b)| super::binary(a, operator.clone(), b))?;
+    let last = pairs.next().map(|(a, b)| super::binary(a, *operator, b))?;
     let all = pairs.try_fold(last, |rest, (a, b)| {
         (is_leaf(a) && is_leaf(b)).then(|| {
             let tie = super::binary(&super::binary(a, Op::Eq, b), Op::And, &rest);
-            super::binary(&super::binary(a, strict.clone(), b), Op::Or, &tie)
+            super::binary(&super::binary(a, strict, b), Op::Or, &tie)
         })
     });
     all.as_ref().map(operand)
@@ -275,12 +253,8 @@ fn compared_rows(left: &Expr, operator: &BinaryOperator, right: &Expr) -> Option
 
 fn is_leaf(expr: &Expr) -> bool {
     match expr {
-        Expr::UnaryOp { expr, .. } => is_number(expr),
-        Expr::Value(_) | Expr::TypedString(_) => true,
-        _ => is_name(expr),
+        Expr::Unary(_, expr) => is_number(expr),
+        Expr::Literal(..) | Expr::TypedLiteral { .. } => true,
+        _ => expr.is_dotted_name(),
     }
-}
-
-fn is_name(expr: &Expr) -> bool {
-    matches!(expr, Expr::Identifier(_) | Expr::CompoundIdentifier(_))
 }

@@ -1,12 +1,11 @@
 //! The functions of other dialects that are short for an expression.
 
-use sqlparser::ast::{Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Spanned};
-
 use super::{WITH_TIME_ZONE, call, operand};
 use crate::query::expression::CompileError;
-use crate::query::expression::compile::parse::{parse_tokens, tokens};
 use crate::query::expression::compile::refuse;
 use crate::query::expression::function::Function;
+use crate::query::expression::parse::parse_at;
+use crate::types::expr::Expr;
 
 /// Ends a usage that can take the time zone of its parameter `t`.
 const WITH_ZONE: &str = "[, zone])";
@@ -120,9 +119,7 @@ pub(super) fn meaning(
             Some([zone]) if usage.ends_with(WITH_ZONE) => Some(*zone),
             _ => continue,
         };
-        let (mut words, span) = (tokens(meaning)?, expr.span());
-        words.iter_mut().for_each(|word| word.span = span);
-        let mut tree = parse_tokens(meaning, words)?;
+        let mut tree = parse_at(meaning, expr.position())?;
         substitute(&mut tree, &|parameter| {
             let argument = *arguments.get(parameters.iter().position(|it| *it == parameter)?)?;
             Some(match zone.filter(|_| parameter == "t") {
@@ -145,32 +142,12 @@ pub(super) fn meaning(
 
 /// Replaces the parameters in a meaning. It does not descend into their arguments.
 fn substitute(tree: &mut Expr, argument: &dyn Fn(&str) -> Option<Expr>) {
-    match tree {
-        Expr::Identifier(name) => {
-            if let Some(value) = argument(&name.value) {
-                *tree = value;
-            }
-        }
-        Expr::Cast { expr, .. } => substitute(expr, argument),
-        Expr::BinaryOp { left, right, .. }
-        | Expr::AtTimeZone {
-            timestamp: left,
-            time_zone: right,
-        } => {
-            substitute(left, argument);
-            substitute(right, argument);
-        }
-        Expr::Function(function) => {
-            let FunctionArguments::List(list) = &mut function.args else {
-                return;
-            };
-            for each in &mut list.args {
-                if let FunctionArg::Unnamed(FunctionArgExpr::Expr(value)) = each {
-                    substitute(value, argument);
-                }
-            }
-        }
-        _ => {}
+    match tree.as_name().and_then(argument) {
+        Some(value) => *tree = value,
+        None => tree
+            .operands_mut()
+            .into_iter()
+            .for_each(|it| substitute(it, argument)),
     }
 }
 

@@ -1,10 +1,7 @@
 //! Arguments that must be literals, and are read once, when the expression is compiled.
 
-use std::cell::Cell;
-
 use jiff::tz::TimeZone;
 use regex::Regex;
-use sqlparser::ast::{self, Expr};
 
 use super::calendar::{TimePart, TimeUnit, find_zone};
 use super::json_path::JsonPath;
@@ -13,10 +10,10 @@ use super::table::read_subnet;
 use super::time_format::TimeFormat;
 use super::{Parameter, TimeForm};
 use crate::query::expression::CastTarget;
-use crate::query::expression::compile::string_literal;
 use crate::query::expression::dialect::interval_of;
+use crate::types::compilation::Compilation;
 use crate::types::declared::DeclaredType;
-use crate::types::regexp::RegexBudget;
+use crate::types::expr::Expr;
 use crate::types::required::Required;
 use crate::types::timestamp::TimeReading;
 use crate::types::timestamp::interval::Interval;
@@ -53,13 +50,17 @@ pub(crate) enum Constant {
 
 impl Constant {
     /// Reads the argument of a parameter that must be a literal. `None` for other parameters.
-    pub fn read(parameter: Parameter, argument: &Expr) -> Result<Option<Constant>, String> {
+    pub fn read(
+        parameter: Parameter,
+        argument: &Expr,
+        compilation: &mut Compilation,
+    ) -> Result<Option<Constant>, String> {
         let literal = || {
-            let text = string_literal(argument);
+            let text = argument.as_text();
             text.ok_or_else(|| format!("'{argument}' must be a string literal"))
         };
         Ok(Some(match parameter {
-            Parameter::Pattern => Constant::Pattern(Regexp::new(literal()?)?),
+            Parameter::Pattern => Constant::Pattern(Regexp(compilation.regex(literal()?)?)),
             Parameter::JsonPath => Constant::JsonPath(JsonPath::parse(literal()?)?),
             Parameter::OutputFormat => Constant::OutputFormat(TimeFormat::parse(literal()?)?),
             Parameter::InputFormat => Constant::InputFormat(read_input_format(literal()?)?),
@@ -71,13 +72,13 @@ impl Constant {
             Parameter::Width => Constant::Width(read_width(argument)?),
             // A zone may also come from the record, so a literal is only checked.
             Parameter::Zone => {
-                return match string_literal(argument) {
+                return match argument.as_text() {
                     Some(name) => read_zone(name).map(|_| None),
                     None => Ok(None),
                 };
             }
             Parameter::Subnet => {
-                return match string_literal(argument) {
+                return match argument.as_text() {
                     Some(text) if read_subnet(text).is_none() => Err(format!(
                         "'{text}' is no subnet; write one such as '10.0.0.0/8' or '2001:db8::/32'"
                     )),
@@ -176,7 +177,7 @@ fn read_width(argument: &Expr) -> Result<Interval, String> {
         Some(width_ms) => width_ms > 0,
         None => width.months > 0 && width.days == 0 && width.milliseconds == 0,
     };
-    let width = interval_of(argument).or_else(|| Interval::parse(string_literal(argument)?));
+    let width = interval_of(argument).or_else(|| Interval::parse(argument.as_text()?));
     width.filter(is_valid).ok_or_else(|| {
         format!(
             "{argument} is no width; write a positive interval such as INTERVAL '5' MINUTE, and \
@@ -191,13 +192,10 @@ fn read_input_format(format: &str) -> Result<TimeReading, String> {
 }
 
 fn choose(choices: &[&'static str], argument: &Expr) -> Result<&'static str, String> {
-    let written = match argument {
-        Expr::Value(literal) => match &literal.value {
-            ast::Value::SingleQuotedString(text) | ast::Value::Number(text, _) => text.as_str(),
-            _ => "",
-        },
-        _ => "",
-    };
+    let written = argument
+        .as_text()
+        .or(argument.as_number())
+        .unwrap_or_default();
     let mut known = choices.iter().copied();
     let found = known.find(|choice| choice.eq_ignore_ascii_case(written));
     found.ok_or_else(|| {
@@ -214,43 +212,5 @@ pub(crate) struct Regexp(pub(super) Regex);
 impl PartialEq for Regexp {
     fn eq(&self, other: &Regexp) -> bool {
         self.0.as_str() == other.0.as_str()
-    }
-}
-
-impl Regexp {
-    fn new(pattern: &str) -> Result<Regexp, String> {
-        SharedRegexBudget::compile(pattern).map(Regexp)
-    }
-}
-
-thread_local! {
-    /// The budget of the declaration being compiled. Its expressions share no other state.
-    static REGEX_BUDGET: Cell<Option<RegexBudget>> = const { Cell::new(None) };
-}
-
-/// While this lives, the expressions that the thread compiles share one budget for their patterns.
-pub(crate) struct SharedRegexBudget {
-    outer: Option<RegexBudget>,
-}
-
-impl SharedRegexBudget {
-    pub(crate) fn begin() -> SharedRegexBudget {
-        let outer = REGEX_BUDGET.replace(Some(RegexBudget::for_declaration()));
-        SharedRegexBudget { outer }
-    }
-
-    /// Compiles a pattern, and charges it to the thread's budget if there is one.
-    pub(crate) fn compile(pattern: &str) -> Result<Regex, String> {
-        let shared = REGEX_BUDGET.get();
-        let mut budget = shared.unwrap_or(RegexBudget::for_declaration());
-        let regex = budget.compile(pattern);
-        REGEX_BUDGET.set(shared.and(Some(budget)));
-        regex
-    }
-}
-
-impl Drop for SharedRegexBudget {
-    fn drop(&mut self) {
-        REGEX_BUDGET.set(self.outer);
     }
 }

@@ -37,7 +37,6 @@ use crate::windowing::accumulator::counter::series_value;
 pub(super) use arguments::{Arguments, append_text};
 pub(super) use calendar::TimeUnit;
 pub(super) use constant::Constant;
-pub(crate) use constant::SharedRegexBudget;
 pub(crate) use conversion::TimeForm;
 pub(super) use definition::{ARGUMENTS_MAX, Body};
 pub(crate) use definition::{Flink, Function, Parameter, Returns};

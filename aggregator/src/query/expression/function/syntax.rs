@@ -1,25 +1,22 @@
 //! Finds the function that an expression calls. SQL gives many functions a syntax of their own,
 //! such as `EXTRACT(HOUR FROM t)` or `t + INTERVAL '1' DAY`.
 
-use sqlparser::ast::{
-    self, AccessExpr, BinaryOperator, CastKind, CeilFloorKind, DataType, DateTimeField, Expr,
-    FunctionArg, FunctionArgExpr, FunctionArgOperator, FunctionArgumentClause, FunctionArguments,
-    JsonNullClause, Spanned, Subscript, TrimWhereField, UnaryOperator,
-};
-
 use super::calendar::{DAY_MS, TimeUnit, UNITS};
 use super::pointers::NEEDS_END;
 use super::{Function, Parameter, Returns, scalar_functions, similar, table};
 use crate::query::expression::WINDOW_FUNCTIONS;
 use crate::query::expression::aggregate_functions;
 use crate::query::expression::compile::{
-    CompileError, bare_name, check_clauses, escape_letter, is_aggregate, parse, refuse,
-    string_literal,
+    CompileError, check_clauses, escape_letter, is_aggregate, parse, refuse,
 };
 use crate::query::expression::dialect::{
-    WITH_TIME_ZONE, aggregate_synonyms, is_named, plain, synonym_names,
+    WITH_TIME_ZONE, aggregate_synonyms, number, synonym_names,
 };
 use crate::types::diagnostic::did_you_mean;
+use crate::types::expr::{
+    Access, Argument, BinaryOperator, CastKind, Clause, Expr, FormKind, FunctionCall,
+    IntervalLiteral, Matching, OnNull, SqlType, TypeKind, UnaryOperator,
+};
 use crate::types::timestamp::interval;
 
 /// The functions that read a clock or draw a random number.
@@ -41,8 +38,8 @@ pub(crate) struct Invocation {
     pub function: &'static Function,
     pub arguments: Vec<Expr>,
     /// The type after RETURNING, to which the result is cast.
-    pub returning: Option<DataType>,
-    pub on_null: Option<JsonNullClause>,
+    pub returning: Option<SqlType>,
+    pub on_null: Option<OnNull>,
     /// The zone that `with_time_zone` has attached to an argument.
     pub zone: Option<Expr>,
 }
@@ -85,100 +82,51 @@ impl Invocation {
     }
 
     fn as_written(expr: &Expr) -> Found {
-        let named = |name, arguments: &[Option<&Expr>]| {
-            let arguments = arguments.iter().flatten().copied().cloned();
-            by_name(expr, name, arguments.collect()).map(Some)
-        };
+        let named = |name, arguments| by_name(expr, name, arguments).map(Some);
+        let operands = || Vec::from_iter(expr.operands().into_iter().cloned());
         match expr {
-            Expr::Function(call)
-                if bare_name(call).is_none() && !is_aggregate(&call.name.to_string()) =>
-            {
-                written_call(expr, call).map(Some)
-            }
-            Expr::Floor { expr: inner, field } | Expr::Ceil { expr: inner, field } => {
-                let (name, rounding) = match expr {
-                    Expr::Floor { .. } => ("floor", &table::FLOOR_TO),
-                    _ => ("ceil", &table::CEIL_TO),
-                };
-                match field {
-                    CeilFloorKind::Scale(_) => Ok(None),
-                    CeilFloorKind::DateTimeField(DateTimeField::NoDateTime) => {
-                        named(name, &[Some(inner)])
-                    }
-                    CeilFloorKind::DateTimeField(unit) => {
-                        form(rounding, vec![*inner.clone(), keyword(unit)])
-                    }
+            Expr::Call(call) if !is_aggregate(&call.name) => written_call(expr, call).map(Some),
+            Expr::Form(written) => match &written.kind {
+                FormKind::Function(name) => named(name, operands()),
+                FormKind::Reversed(name) => named(name, operands().into_iter().rev().collect()),
+                FormKind::TrimCharacters => Ok(None),
+                FormKind::Extract(unit) => {
+                    named("extract", [vec![Expr::word(unit)], operands()].concat())
                 }
-            }
-            Expr::Extract { field, expr, .. } => {
-                named("extract", &[Some(&keyword(field)), Some(expr)])
-            }
-            Expr::Position { expr, r#in } => named("position", &[Some(expr), Some(r#in)]),
-            Expr::AtTimeZone {
-                timestamp,
-                time_zone,
-            } => form(
-                &table::AT_TIME_ZONE,
-                vec![*timestamp.clone(), *time_zone.clone()],
-            ),
-            Expr::Substring {
-                expr,
-                substring_from: Some(from),
-                substring_for: length,
-                ..
-            } => named("substring", &[Some(expr), Some(from), length.as_deref()]),
-            Expr::Overlay {
-                expr,
-                overlay_what: new,
-                overlay_from: from,
-                overlay_for: length,
-            } => named(
-                "overlay",
-                &[Some(expr), Some(new), Some(from), length.as_deref()],
-            ),
-            Expr::Trim {
-                expr,
-                trim_where,
-                trim_what,
-                trim_characters: None,
-            } => {
-                let name = match (trim_where, trim_what) {
-                    (None, None) => "trim",
-                    (Some(TrimWhereField::Leading), _) => "ltrim",
-                    (Some(TrimWhereField::Trailing), _) => "rtrim",
-                    _ => "btrim",
-                };
-                named(name, &[Some(expr), trim_what.as_deref()])
-            }
-            Expr::SimilarTo {
-                negated,
-                expr,
+                FormKind::FloorTo(unit) => form(
+                    &table::FLOOR_TO,
+                    [operands(), vec![Expr::word(unit)]].concat(),
+                ),
+                FormKind::CeilTo(unit) => form(
+                    &table::CEIL_TO,
+                    [operands(), vec![Expr::word(unit)]].concat(),
+                ),
+            },
+            Expr::Matches {
+                how: Matching::SimilarTo,
+                value,
                 pattern,
-                escape_char,
-            } => similar_to(expr, *negated, pattern, escape_char.as_deref()),
-            Expr::Array(array) if array.named => match array.elem.len() {
+                escape,
+                negated,
+            } => similar_to(value, *negated, pattern, escape.as_deref()),
+            Expr::Array {
+                elements,
+                has_keyword: true,
+            } => match elements.len() {
                 0 => form(&table::EMPTY_ARRAY, Vec::new()),
-                count if table::ARRAY.arity().contains(&count) => {
-                    form(&table::ARRAY, array.elem.clone())
-                }
+                count if table::ARRAY.arity().contains(&count) => form(&table::ARRAY, operands()),
                 count => Err(wrong_count(expr, "ARRAY", table::ARRAY.arity(), count)),
             },
-            Expr::Cast {
-                kind,
-                expr: inner,
-                data_type,
-                format: None,
-                ..
-            } => cast_to_time(expr, kind, inner, data_type),
-            Expr::BinaryOp { left, op, right } => match bit_function(expr, left, op, right)? {
-                Some(name) => named(name, &[Some(left), Some(right)]),
+            Expr::Cast(kind, value, target) => cast_to_time(expr, *kind, value, target),
+            Expr::Binary(_, BinaryOperator::AtTimeZone, _) => {
+                form(&table::AT_TIME_ZONE, operands())
+            }
+            Expr::Binary(left, op, right) => match bit_function(expr, left, op, right)? {
+                Some(name) => named(name, operands()),
                 None => interval_arithmetic(left, op, right),
             },
-            Expr::UnaryOp {
-                op: UnaryOperator::BitwiseNot,
-                expr: inner,
-            } => named("bitnot", &[Some(inner)]),
-            Expr::CompoundFieldAccess { root, access_chain } => subscript(root, access_chain),
+            Expr::Unary(UnaryOperator::BitNot, _) => named("bitnot", operands()),
+            Expr::Access(collection, access) => subscript(collection, access),
             _ => Ok(None),
         }
     }
@@ -208,7 +156,7 @@ fn takes_zone(function: &Function, at: usize) -> bool {
 /// The arguments, if this is a call of `with_time_zone`.
 fn with_time_zone(expr: &Expr) -> Option<[Expr; 2]> {
     match expr {
-        Expr::Function(call) if is_named(call, WITH_TIME_ZONE) => match plain(call)?[..] {
+        Expr::Call(call) if call.is_named(WITH_TIME_ZONE) => match call.plain()?[..] {
             [time, zone] => Some([time.clone(), zone.clone()]),
             _ => None,
         },
@@ -220,66 +168,45 @@ fn form(function: &'static Function, arguments: Vec<Expr>) -> Found {
     Ok(Some(Invocation::new(function, arguments)))
 }
 
-fn keyword(word: impl ToString) -> Expr {
-    Expr::Identifier(word.to_string().as_str().into())
-}
-
-fn number(number: i64) -> Expr {
-    Expr::value(ast::Value::Number(number.to_string(), false))
-}
-
-/// A string literal at the position of `at`.
-fn text_at(text: String, at: &Expr) -> Expr {
-    Expr::Value(ast::Value::SingleQuotedString(text).with_span(at.span()))
-}
-
 /// Reads `name(arguments)`.
-fn written_call(expr: &Expr, call: &ast::Function) -> Result<Invocation, CompileError> {
-    let name = call.name.to_string();
+fn written_call(expr: &Expr, call: &FunctionCall) -> Result<Invocation, CompileError> {
+    let name = call.name.clone();
     let is = |known: &str| name.eq_ignore_ascii_case(known);
     let takes_returning = is("json_value") || is("json_query");
     let takes_on_null = is("json_object") || is("json_array");
     let (mut returning, mut on_null) = (None, None);
-    if let FunctionArguments::List(list) = &call.args {
-        for clause in &list.clauses {
-            match clause {
-                FunctionArgumentClause::JsonReturningClause(clause) if takes_returning => {
-                    returning = Some(clause.data_type.clone());
-                }
-                FunctionArgumentClause::JsonNullClause(clause) if takes_on_null => {
-                    on_null = Some(clause.clone());
-                }
-                _ => {}
-            }
+    for clause in &call.clauses {
+        match clause {
+            Clause::Returning(target) if takes_returning => returning = Some(target.clone()),
+            Clause::OnNull(choice) if takes_on_null => on_null = Some(*choice),
+            _ => {}
         }
     }
     let known_clauses = usize::from(returning.is_some() || on_null.is_some());
     let mut arguments = Vec::new();
     for argument in check_clauses(call, expr, known_clauses)? {
-        let (key, value) = match (argument, is("json_object")) {
-            (FunctionArg::Unnamed(value), false) => (None, value),
-            (
-                FunctionArg::Named {
-                    name: key,
-                    arg: value,
-                    operator: FunctionArgOperator::Value,
-                },
-                true,
-            ) if key.quote_style == Some('\'') => (Some(text_at(key.value.clone(), expr)), value),
+        match (argument, is("json_object")) {
+            (Argument::Value(value), false) => arguments.push(value.clone()),
+            (Argument::Named { name, sign, value }, true)
+                if sign == "VALUE" && name.quote == Some('\'') =>
+            {
+                arguments.extend([Expr::text(&name.value, expr.position()), value.clone()]);
+            }
             (_, true) => return Err(refuse(expr, "write json_object('key' VALUE x, …)")),
+            (Argument::Star(_), _) => {
+                return Err(refuse(expr, format!("'*' is no argument for '{name}'")));
+            }
             (_, false) => return Err(refuse(expr, "named arguments are not supported")),
-        };
-        let FunctionArgExpr::Expr(value) = value else {
-            return Err(refuse(expr, format!("'*' is no argument for '{name}'")));
-        };
-        arguments.extend(key.into_iter().chain([value.clone()]));
+        }
     }
     if is("map") && arguments.len() % 2 == 1 {
         return Err(refuse(expr, "each key needs a value: MAP['a', 1, 'b', 2]"));
     }
     let mut invocation = by_name(expr, &name, arguments)?;
     match (invocation.function.returns, returning) {
-        (Returns::JsonText, Some(DataType::Array(_))) => invocation.function = &table::JSON_LIST,
+        (Returns::JsonText, Some(target)) if matches!(target.kind, TypeKind::Array(_)) => {
+            invocation.function = &table::JSON_LIST
+        }
         (_, returning) => invocation.returning = returning,
     }
     invocation.on_null = on_null;
@@ -294,7 +221,7 @@ fn by_name(expr: &Expr, name: &str, mut arguments: Vec<Expr>) -> Result<Invocati
     let has_its_format = |function: &&Function| {
         let mut given = function.parameters().zip(&arguments);
         given.any(|(parameter, argument)| {
-            parameter == Parameter::InputFormat && string_literal(argument).is_some()
+            parameter == Parameter::InputFormat && argument.as_text().is_some()
         })
     };
     let fitting = || Function::named(name).filter(|function| function.arity().contains(&count));
@@ -372,7 +299,8 @@ fn not_deterministic(expr: &Expr, name: &str) -> CompileError {
 }
 
 fn similar_to(text: &Expr, is_negated: bool, pattern: &Expr, escape: Option<&Expr>) -> Found {
-    let written = string_literal(pattern)
+    let written = pattern
+        .as_text()
         .ok_or_else(|| refuse(pattern, "the SIMILAR TO pattern must be a string literal"))?;
     let regex = similar::to_regex(written, escape_letter(escape)?);
     let regex = regex.map_err(|reason| refuse(pattern, reason))?;
@@ -380,32 +308,26 @@ fn similar_to(text: &Expr, is_negated: bool, pattern: &Expr, escape: Option<&Exp
         true => &table::NOT_SIMILAR_TO,
         false => &table::SIMILAR_TO,
     };
-    form(function, vec![text.clone(), text_at(regex, pattern)])
+    form(
+        function,
+        vec![text.clone(), Expr::text(regex, pattern.position())],
+    )
 }
 
-fn cast_to_time(expr: &Expr, kind: &CastKind, time: &Expr, target: &DataType) -> Found {
-    let is_lenient = matches!(kind, CastKind::TryCast | CastKind::SafeCast);
-    let precision = match target {
-        DataType::Date if is_lenient => return form(&table::TO_DATE, vec![time.clone()]),
-        DataType::Date => return form(&table::CAST_TO_DATE, vec![time.clone()]),
-        DataType::Timestamp(precision, _) => *precision,
-        DataType::Custom(name, precision)
-            if name.to_string().eq_ignore_ascii_case("timestamp_ltz") =>
-        {
-            let digits = precision.first();
-            digits.map(|digits| digits.parse().unwrap_or(u64::MAX))
-        }
+fn cast_to_time(expr: &Expr, kind: CastKind, time: &Expr, target: &SqlType) -> Found {
+    let is_lenient = kind.is_lenient();
+    let precision = match target.kind {
+        TypeKind::Date if is_lenient => return form(&table::TO_DATE, vec![time.clone()]),
+        TypeKind::Date => return form(&table::CAST_TO_DATE, vec![time.clone()]),
+        TypeKind::Timestamp { precision, .. } | TypeKind::TimestampLtz { precision } => precision,
         _ => return Ok(None),
     };
     match precision {
         None | Some(3..=9) if is_lenient => form(&table::TO_TIMESTAMP, vec![time.clone()]),
         None | Some(3..=9) => form(&table::CAST_TO_TIMESTAMP, vec![time.clone()]),
         Some(0) => {
-            let mut exact = expr.clone();
-            if let Expr::Cast { data_type, .. } = &mut exact {
-                *data_type = DataType::Timestamp(None, ast::TimezoneInfo::None);
-            }
-            form(&table::FLOOR_TO, vec![exact, keyword("SECOND")])
+            let exact = Expr::Cast(kind, Box::new(time.clone()), SqlType::timestamp());
+            form(&table::FLOOR_TO, vec![exact, Expr::word("SECOND")])
         }
         Some(_) => Err(refuse(
             expr,
@@ -422,26 +344,26 @@ fn bit_function(
     operator: &BinaryOperator,
     right: &Expr,
 ) -> Result<Option<&'static str>, CompileError> {
-    use BinaryOperator::{BitwiseAnd, BitwiseOr, BitwiseXor};
-    use BinaryOperator::{PGBitwiseShiftLeft as Left, PGBitwiseShiftRight as Right};
+    use BinaryOperator::{BitAnd, BitOr, BitXor};
+    use BinaryOperator::{ShiftLeft as Left, ShiftRight as Right};
     let refusal = |reason: &str, advice: &str| CompileError {
         suggestion: Some(advice.to_owned()),
         ..refuse(expr, reason)
     };
     let name = match operator {
-        BitwiseAnd => "bitand",
-        BitwiseOr => "bitor",
-        Left if string_literal(right).is_some_and(|it| it.contains('/')) => "ip_in_subnet",
+        BitAnd => "bitand",
+        BitOr => "bitor",
+        Left if right.as_text().is_some_and(|it| it.contains('/')) => "ip_in_subnet",
         Left => "shiftleft",
         Right => "shiftright",
-        BitwiseXor => {
+        BitXor => {
             let advice = "write power(a, b) or bitxor(a, b)";
             return Err(refusal("the operator '^' is not supported", advice));
         }
         _ => return Ok(None),
     };
     let is_other = |operand: &Expr| {
-        matches!(operand, Expr::BinaryOp { op: op @ (BitwiseAnd | BitwiseOr | Left | Right), .. }
+        matches!(operand, Expr::Binary(_, op @ (BitAnd | BitOr | Left | Right), _)
             if op != operator)
     };
     match is_other(left) || is_other(right) {
@@ -469,28 +391,24 @@ fn interval_arithmetic(left: &Expr, operator: &BinaryOperator, right: &Expr) -> 
     })?;
     let mut count = number(sign * count);
     if let Some(factor) = factor {
-        count = Expr::BinaryOp {
-            left: Box::new(count),
-            op: BinaryOperator::Multiply,
-            right: Box::new(factor.clone()),
-        };
+        count = Expr::Binary(
+            Box::new(count),
+            BinaryOperator::Multiply,
+            Box::new(factor.clone()),
+        );
     }
     form(
         &table::ADD_INTERVAL,
-        vec![keyword(unit), count, time.clone()],
+        vec![Expr::word(unit), count, time.clone()],
     )
 }
 
 /// An interval, and the factor by which it is multiplied.
-fn scaled(expr: &Expr) -> Option<(&ast::Interval, Option<&Expr>)> {
+fn scaled(expr: &Expr) -> Option<(&IntervalLiteral, Option<&Expr>)> {
     match expr {
         Expr::Interval(interval) => Some((interval, None)),
         Expr::Nested(inner) => scaled(inner),
-        Expr::BinaryOp {
-            left,
-            op: BinaryOperator::Multiply,
-            right,
-        } => match (&**left, &**right) {
+        Expr::Binary(left, BinaryOperator::Multiply, right) => match (&**left, &**right) {
             (Expr::Interval(interval), factor) | (factor, Expr::Interval(interval)) => {
                 Some((interval, Some(factor)))
             }
@@ -504,19 +422,17 @@ fn scaled(expr: &Expr) -> Option<(&ast::Interval, Option<&Expr>)> {
 /// may have a fraction, the unit is at most a second. In a time zone, days stay days and hours stay
 /// hours.
 fn read_interval(
-    interval: &ast::Interval,
+    interval: &IntervalLiteral,
     has_factor: bool,
     has_zone: bool,
 ) -> Option<(&'static str, i64)> {
-    let value = string_literal(&interval.value)?;
-    let from = interval.leading_field.as_ref()?.to_string();
-    let to = interval.last_field.as_ref().map(ToString::to_string);
-    let to = to.as_ref().unwrap_or(&from);
-    if let Some(months) = interval::months(value, &from, to) {
+    let value = interval.value.as_text()?;
+    let (from, to) = interval.units.as_ref()?;
+    if let Some(months) = interval::months(value, from, to) {
         return Some(("MONTH", months));
     }
-    let total_ms = interval::milliseconds(value, &from, to)?;
-    if has_zone && interval::is_in_days(&from) && total_ms % DAY_MS == 0 {
+    let total_ms = interval::milliseconds(value, from, to)?;
+    if has_zone && interval::is_in_days(from) && total_ms % DAY_MS == 0 {
         return Some(("DAY", total_ms / DAY_MS));
     }
     UNITS.iter().rev().find_map(|(name, unit)| match unit {
@@ -527,35 +443,17 @@ fn read_interval(
     })
 }
 
-/// Reads an access to the result of a call, such as `split(s, ',')[1]`. `None` for a field's path.
-fn subscript(root: &Expr, chain: &[AccessExpr]) -> Found {
-    let is_call = match root {
-        Expr::Function(call) => bare_name(call).is_none(),
-        root => matches!(root, Expr::Array(_) | Expr::Nested(_)),
-    };
-    let Some((last, before)) = chain.split_last().filter(|_| is_call) else {
-        return Ok(None);
-    };
-    let collection = match before {
-        [] => root.clone(),
-        _ => Expr::CompoundFieldAccess {
-            root: Box::new(root.clone()),
-            access_chain: before.to_vec(),
-        },
-    };
-    let index = match last {
-        AccessExpr::Subscript(Subscript::Index { index }) => index.clone(),
-        AccessExpr::Subscript(Subscript::Slice {
-            lower_bound,
-            upper_bound,
-            stride: None,
-        }) => {
-            let from = lower_bound.clone().unwrap_or_else(|| number(1));
-            let to = upper_bound.clone().unwrap_or_else(|| number(i64::MAX));
+/// Reads an access to the result of a call, such as `split(s, ',')[1]`.
+fn subscript(collection: &Expr, access: &Access) -> Found {
+    let collection = collection.clone();
+    let index = match access {
+        Access::Index(index) => index.clone(),
+        Access::Member(name) => Expr::text(&name.value, collection.position()),
+        Access::Slice(from, to) => {
+            let from = from.clone().unwrap_or_else(|| number(1));
+            let to = to.clone().unwrap_or_else(|| number(i64::MAX));
             return form(&table::SLICE, vec![collection, from, to]);
         }
-        AccessExpr::Dot(name @ Expr::Identifier(key)) => text_at(key.value.clone(), name),
-        _ => return Err(refuse(root, "this kind of access is not supported")),
     };
     if index.to_string() == "0" {
         return Err(refuse(

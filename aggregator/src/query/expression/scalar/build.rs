@@ -1,91 +1,86 @@
 //! The nodes that the planner makes. Each has the place of the words that it stands for.
 
-use sqlparser::ast::helpers::attached_token::AttachedToken;
-use sqlparser::ast::{
-    self, AccessExpr, BinaryOperator, CastKind, DataType, Expr, FunctionArg, FunctionArgumentList,
-    FunctionArguments, Ident, ObjectName, Subscript,
-};
-
-use super::{Scalar, span_at};
+use super::Scalar;
 use crate::formats::decode::PathStep;
 use crate::query::declaration::Text;
 use crate::query::expression::{CompileError, is_bare_name};
+use crate::types::expr::{
+    Argument, BinaryOperator, CastKind, ColumnName, Expr, FunctionCall, Literal, Name, Position,
+    SqlType,
+};
 
 impl Scalar {
     /// A column, or a member of one, such as `calls.host`.
     pub fn column(place: &Text, names: &[&str]) -> Scalar {
-        let names = names.iter().map(|name| identifier(place, name));
+        let names = names.iter().map(|name| identifier(name));
         Scalar::of_names(place, names.collect())
     }
 
     /// A name without quotes, such as `_timestamp`, after the name of its table.
     pub fn word(place: &Text, table: Option<&str>, word: &str) -> Scalar {
-        let table = table.map(|name| identifier(place, name));
-        Scalar::of_names(
-            place,
-            table.into_iter().chain([bare(place, word)]).collect(),
-        )
+        let table = table.map(|name| identifier(name));
+        Scalar::of_names(place, table.into_iter().chain([Name::bare(word)]).collect())
     }
 
     /// A field of the record's key.
     pub fn of_key(place: &Text, field: &str) -> Scalar {
-        Scalar::of_names(place, vec![bare(place, "_key"), identifier(place, field)])
+        Scalar::of_names(place, vec![Name::bare("_key"), identifier(field)])
     }
 
-    fn of_names(place: &Text, mut names: Vec<Ident>) -> Scalar {
-        let words = names.len();
-        let tree = match words {
-            1 => Expr::Identifier(names.remove(0)),
-            _ => Expr::CompoundIdentifier(names),
-        };
-        Scalar::of_tree(place, words, Ok(tree))
+    fn of_names(place: &Text, names: Vec<Name>) -> Scalar {
+        Scalar::of_tree(
+            place,
+            names.len(),
+            Ok(ColumnName::of(&names, position(place)).into()),
+        )
     }
 
     /// `None` unless the path begins with a field.
     pub fn path(place: &Text, table: Option<&str>, path: &[PathStep]) -> Option<Scalar> {
-        let fields = path.iter().map_while(|step| match step {
-            PathStep::Field(name) => Some(name.as_str()),
-            PathStep::Element(_) => None,
-        });
-        let fields = Vec::from_iter(fields);
-        let rest = path.get(fields.len()..).filter(|_| !fields.is_empty())?;
-        let root = Scalar::column(place, &[table.as_slice(), &fields].concat());
-        if rest.is_empty() {
-            return Some(root);
+        matches!(path.first()?, PathStep::Field(_)).then_some(())?;
+        let mut column = ColumnName::of(table.map(identifier).as_slice(), position(place));
+        for step in path {
+            match step {
+                PathStep::Field(name) => column.push_member(&identifier(name)),
+                PathStep::Element(index) => column.push_subscript(step.clone(), &index.to_string()),
+            }
         }
-        let access = |step: &PathStep| match step {
-            PathStep::Field(name) => AccessExpr::Dot(Expr::Identifier(identifier(place, name))),
-            PathStep::Element(index) => AccessExpr::Subscript(Subscript::Index {
-                index: literal(place, ast::Value::Number(index.to_string(), false)),
-            }),
-        };
-        Some(root.inside(rest.len(), |root| Expr::CompoundFieldAccess {
-            root,
-            access_chain: rest.iter().map(access).collect(),
-        }))
+        Some(Scalar::of_tree(place, column.path.len(), Ok(column.into())))
     }
 
     /// The literal TRUE.
     pub fn truth(place: &Text) -> Scalar {
-        Scalar::of_tree(place, 1, Ok(literal(place, ast::Value::Boolean(true))))
+        Scalar::of_tree(
+            place,
+            1,
+            Ok(Expr::Literal(Literal::Boolean(true), position(place))),
+        )
     }
 
     pub fn number(place: &Text, number: u64) -> Scalar {
-        let value = ast::Value::Number(number.to_string(), false);
-        Scalar::of_tree(place, 1, Ok(literal(place, value)))
+        Scalar::of_tree(place, 1, Ok(Expr::number(number, position(place))))
+    }
+
+    pub fn string(place: &Text, text: &str) -> Scalar {
+        Scalar::of_tree(place, 1, Ok(Expr::text(text, position(place))))
     }
 
     pub fn call(place: &Text, function: &str, arguments: &[Scalar]) -> Scalar {
         let trees = arguments.iter().map(|argument| argument.tree().cloned());
         let trees = trees.collect::<Result<_, _>>();
-        let tree = trees.map(|trees| call(place, function, trees));
+        let tree = trees.map(|trees| Expr::call(function, trees, position(place)));
         Scalar::of_tree(place, 1 + words(arguments), tree)
     }
 
     /// `COUNT(*)`.
     pub fn row_count(place: &Text) -> Scalar {
-        let all = vec![Expr::Wildcard(AttachedToken::empty())];
-        Scalar::of_tree(place, 2, Ok(call(place, "COUNT", all)))
+        let call = FunctionCall {
+            name: "COUNT".to_owned(),
+            position: position(place),
+            arguments: vec![Argument::Star(Vec::new())],
+            ..FunctionCall::default()
+        };
+        Scalar::of_tree(place, 2, Ok(call.into()))
     }
 
     /// The timestamp of the record, as a time. It is also the value of `PROCTIME()`.
@@ -97,27 +92,25 @@ impl Scalar {
 
     pub fn binary(&self, operator: BinaryOperator, right: &Scalar) -> Scalar {
         let tree = self.operand().and_then(|left| {
-            Ok(Expr::BinaryOp {
-                left: Box::new(left),
-                op: operator,
-                right: Box::new(right.operand()?),
-            })
+            Ok(Expr::Binary(
+                Box::new(left),
+                operator,
+                Box::new(right.operand()?),
+            ))
         });
-        Scalar::of_tree(self, self.syntax.words + 1 + right.syntax.words, tree)
+        Scalar::of_tree(self, self.words + 1 + right.words, tree)
     }
 
     pub fn is_null(&self) -> Scalar {
-        let tree = self.operand().map(|tree| Expr::IsNull(Box::new(tree)));
-        Scalar::of_tree(self, self.syntax.words + 2, tree)
+        let tree = self.operand().map(|tree| tree.null_test(false));
+        Scalar::of_tree(self, self.words + 2, tree)
     }
 
-    pub fn cast(&self, data_type: DataType) -> Scalar {
-        self.inside(3, |expr| Expr::Cast {
-            kind: CastKind::Cast,
-            expr,
-            data_type,
-            format: None,
-        })
+    pub fn cast(&self, target: SqlType) -> Scalar {
+        let tree = self
+            .tree()
+            .map(|tree| Expr::Cast(CastKind::Cast, Box::new(tree.clone()), target));
+        Scalar::of_tree(self, self.words + 3, tree)
     }
 
     /// Connects conditions with AND. `None` if there are none.
@@ -127,38 +120,31 @@ impl Scalar {
             return Some(first.clone());
         }
         let conjunct = |part: &Scalar| match part.tree()? {
-            Expr::BinaryOp { op, .. } if *op == BinaryOperator::Or => part.operand(),
+            Expr::Binary(_, op, _) if *op == BinaryOperator::Or => part.operand(),
             tree => Ok(tree.clone()),
         };
         let words = words(parts) + rest.len();
         // The count comes first, since a chain that is too long cannot even be dropped safely.
         let tree = super::check_words(words).and_then(|()| {
             rest.iter().try_fold(conjunct(first)?, |left, part| {
-                Ok(Expr::BinaryOp {
-                    left: Box::new(left),
-                    op: BinaryOperator::And,
-                    right: Box::new(conjunct(part)?),
-                })
+                Ok(Expr::Binary(
+                    Box::new(left),
+                    BinaryOperator::And,
+                    Box::new(conjunct(part)?),
+                ))
             })
         });
         Some(Scalar::of_tree(first, words, tree))
     }
 
-    /// A node of so many words around this expression.
-    fn inside(&self, words: usize, node: impl FnOnce(Box<Expr>) -> Expr) -> Scalar {
-        let tree = self.tree().map(|tree| node(Box::new(tree.clone())));
-        Scalar::of_tree(self, self.syntax.words + words, tree)
-    }
-
     /// The tree, in parentheses unless it reads the same beside any operator.
     pub fn operand(&self) -> Result<Expr, CompileError> {
         Ok(match self.tree()?.clone() {
-            tree @ (Expr::Identifier(_)
-            | Expr::CompoundIdentifier(_)
-            | Expr::CompoundFieldAccess { .. }
-            | Expr::Value(_)
-            | Expr::Function(_)
-            | Expr::Cast { .. }
+            tree @ (Expr::Column(_)
+            | Expr::Access(..)
+            | Expr::Literal(..)
+            | Expr::Call(_)
+            | Expr::Cast(..)
             | Expr::Nested(_)) => tree,
             tree => Expr::Nested(Box::new(tree)),
         })
@@ -166,40 +152,17 @@ impl Scalar {
 }
 
 fn words(all: &[Scalar]) -> usize {
-    all.iter().map(|scalar| scalar.syntax.words).sum()
+    all.iter().map(|scalar| scalar.words).sum()
 }
 
-fn call(place: &Text, function: &str, arguments: Vec<Expr>) -> Expr {
-    let arguments = arguments.into_iter();
-    let list = FunctionArgumentList {
-        duplicate_treatment: None,
-        args: Vec::from_iter(arguments.map(|tree| FunctionArg::Unnamed(tree.into()))),
-        clauses: Vec::new(),
-    };
-    Expr::Function(ast::Function {
-        name: ObjectName::from(vec![bare(place, function)]),
-        uses_odbc_syntax: false,
-        parameters: FunctionArguments::None,
-        args: FunctionArguments::List(list),
-        within_group: Vec::new(),
-        filter: None,
-        null_treatment: None,
-        over: None,
-    })
+fn position(place: &Text) -> Position {
+    Position(Some(place.place_at(0)).filter(|(line, _)| *line > 0))
 }
 
-fn literal(place: &Text, value: ast::Value) -> Expr {
-    Expr::Value(value.with_span(span_at(place.place_at(0))))
-}
-
-fn bare(place: &Text, word: &str) -> Ident {
-    Ident::with_span(span_at(place.place_at(0)), word)
-}
-
-fn identifier(place: &Text, name: &str) -> Ident {
-    Ident {
-        quote_style: needs_quotes(name).then_some('"'),
-        ..bare(place, name)
+fn identifier(name: &str) -> Name {
+    match needs_quotes(name) {
+        true => Name::quoted(name),
+        false => Name::bare(name),
     }
 }
 

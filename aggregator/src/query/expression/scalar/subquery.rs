@@ -1,16 +1,11 @@
 //! Subqueries in expressions. Until the planner has joined a subquery, a call stands in its place:
 //! `$select3(x, o.id)` has the subquery's number, and the values that it takes from the outer row.
 
-use sqlparser::ast::helpers::attached_token::AttachedToken;
-use sqlparser::ast::{
-    self, BinaryOperator, CaseWhen, Expr, FunctionArg, FunctionArgExpr, FunctionArguments,
-    UnaryOperator,
-};
-
+use super::Scalar;
 use super::parts::operands;
-use super::{Scalar, span_at};
 use crate::query::declaration::Text;
 use crate::query::expression::CompileError;
+use crate::types::expr::{Argument, BinaryOperator, Expr, Position, UnaryOperator};
 
 /// Precedes the number in the name of such a call. No query can write it without quotes.
 pub(crate) const SUBQUERY_CALL: &str = "$select";
@@ -24,11 +19,10 @@ pub(crate) const SEVERAL_ROWS: &str = "a scalar subquery has more than one row";
 impl Scalar {
     /// The number and the arguments, if the whole expression stands for a subquery.
     pub fn subquery(&self) -> Option<(usize, Vec<Scalar>)> {
-        let (number, list) = subquery_of(unnested(self.tree().ok()?))?;
-        let arguments = list.iter().map(|argument| match argument {
-            FunctionArg::Unnamed(FunctionArgExpr::Expr(value)) => Some(self.part(value)),
-            _ => None,
-        });
+        let (number, list) = subquery_of(self.tree().ok()?.unnested())?;
+        let arguments = list
+            .iter()
+            .map(|argument| Some(self.part(argument.value()?)));
         Some((number, arguments.collect::<Option<_>>()?))
     }
 
@@ -56,31 +50,25 @@ impl Scalar {
                 return Ok(value);
             };
             *part = operand;
-            added += value.syntax.words;
+            added += value.words;
         }
         Ok(match added {
             0 => self.clone(),
-            _ => Scalar::of_tree(self, self.syntax.words + added, Ok(tree)),
+            _ => Scalar::of_tree(self, self.words + added, Ok(tree)),
         })
     }
 
     /// The name, if the expression is a column without a table.
     pub fn column_name(&self) -> Option<&str> {
-        match unnested(self.tree().ok()?) {
-            Expr::Identifier(name) => Some(&name.value),
-            _ => None,
-        }
+        self.tree().ok()?.unnested().as_name()
     }
 
     /// The sides and the operator, if the expression is a comparison that NULL cannot satisfy.
     pub fn comparison(&self) -> Option<(Scalar, BinaryOperator, Scalar)> {
-        use BinaryOperator::{Eq, Gt, GtEq, Lt, LtEq, NotEq};
-        match unnested(self.tree().ok()?) {
-            Expr::BinaryOp {
-                left,
-                op: op @ (Eq | NotEq | Lt | LtEq | Gt | GtEq),
-                right,
-            } => Some((self.part(left), op.clone(), self.part(right))),
+        match self.tree().ok()?.unnested() {
+            Expr::Binary(left, op, right) if op.is_comparison() => {
+                Some((self.part(left), *op, self.part(right)))
+            }
             _ => None,
         }
     }
@@ -88,55 +76,48 @@ impl Scalar {
     /// `CASE WHEN condition THEN result … END`.
     pub fn first_where(place: &Text, branches: &[(Scalar, Scalar)]) -> Scalar {
         let words = branches.iter();
-        let words = words.map(|(when, then)| when.syntax.words + then.syntax.words + 2);
-        let conditions = branches.iter().map(|(when, then)| {
-            Ok(CaseWhen {
-                condition: when.tree()?.clone(),
-                result: then.tree()?.clone(),
-            })
-        });
-        let conditions: Result<_, CompileError> = conditions.collect();
-        let tree = conditions.map(|conditions| Expr::Case {
-            case_token: AttachedToken::empty(),
-            end_token: AttachedToken::empty(),
+        let words = words.map(|(when, then)| when.words + then.words + 2);
+        let trees = branches
+            .iter()
+            .map(|(when, then)| Ok((when.tree()?.clone(), then.tree()?.clone())));
+        let trees: Result<_, CompileError> = trees.collect();
+        let tree = trees.map(|branches| Expr::Case {
+            position: Position::default(),
             operand: None,
-            conditions,
-            else_result: None,
+            branches,
+            otherwise: None,
         });
         Scalar::of_tree(place, words.sum::<usize>() + 2, tree)
     }
 
     /// `NOT` before this condition.
     pub fn inverted(&self) -> Scalar {
-        let tree = self.operand().map(|tree| Expr::UnaryOp {
-            op: UnaryOperator::Not,
-            expr: Box::new(tree),
-        });
-        Scalar::of_tree(self, self.syntax.words + 1, tree)
+        let tree = self
+            .operand()
+            .map(|tree| Expr::Unary(UnaryOperator::Not, Box::new(tree)));
+        Scalar::of_tree(self, self.words + 1, tree)
     }
 
     /// `IS NOT NULL` after this value.
     pub fn has_value(&self) -> Scalar {
-        let tree = self.operand().map(|tree| Expr::IsNotNull(Box::new(tree)));
-        Scalar::of_tree(self, self.syntax.words + 3, tree)
+        let tree = self.operand().map(|tree| tree.null_test(true));
+        Scalar::of_tree(self, self.words + 3, tree)
     }
 
     /// `IS NOT DISTINCT FROM` between this value and the other.
     pub fn null_safe_equality(&self, other: &Scalar) -> Scalar {
         let tree = self.operand().and_then(|left| {
             let right = other.operand()?;
-            Ok(Expr::IsNotDistinctFrom(Box::new(left), Box::new(right)))
+            Ok(left.binary(BinaryOperator::NotDistinctFrom, right))
         });
-        Scalar::of_tree(self, self.syntax.words + 4 + other.syntax.words, tree)
+        Scalar::of_tree(self, self.words + 4 + other.words, tree)
     }
 
     /// This value, which fails with [`SEVERAL_ROWS`] if there is more than one row.
     pub fn of_single_row(&self, rows: &Scalar) -> Scalar {
-        let message = ast::Value::SingleQuotedString(SEVERAL_ROWS.to_owned());
-        let message = Expr::Value(message.with_span(span_at(self.place_at(0))));
         let arguments = [
             rows.binary(BinaryOperator::Gt, &Scalar::number(self, 1)),
-            Scalar::of_tree(self, 1, Ok(message)),
+            Scalar::string(self, SEVERAL_ROWS),
         ];
         let is_single = Scalar::call(self, "throw_if", &arguments).inverted();
         Scalar::first_where(self, &[(is_single, self.clone())])
@@ -145,25 +126,17 @@ impl Scalar {
 
 /// True for the columns that carry the value of a subquery, which may be an array or an object.
 pub(crate) fn is_value_of_subquery(column: &Expr) -> bool {
-    matches!(column, Expr::Identifier(name)
-        if name.value == SINGLE_VALUE || name.value.starts_with("$subquery"))
+    column
+        .as_name()
+        .is_some_and(|name| name == SINGLE_VALUE || name.starts_with("$subquery"))
 }
 
-fn subquery_of(tree: &Expr) -> Option<(usize, &[FunctionArg])> {
-    let Expr::Function(call) = tree else {
+fn subquery_of(tree: &Expr) -> Option<(usize, &[Argument])> {
+    let Expr::Call(call) = tree else {
         return None;
     };
-    let name = call.name.0.first()?.as_ident()?;
-    let number = name.value.strip_prefix(SUBQUERY_CALL)?.parse().ok()?;
-    match (&call.args, name.quote_style) {
-        (FunctionArguments::List(list), None) => Some((number, &list.args)),
-        _ => None,
-    }
-}
-
-fn unnested(mut tree: &Expr) -> &Expr {
-    while let Expr::Nested(inner) = tree {
-        tree = inner;
-    }
-    tree
+    Some((
+        call.name.strip_prefix(SUBQUERY_CALL)?.parse().ok()?,
+        &call.arguments,
+    ))
 }

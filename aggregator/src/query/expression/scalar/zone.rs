@@ -3,44 +3,32 @@
 //! `hour(t)` becomes `hour(with_time_zone(t, 'Europe/Berlin'))`, and both sides of a comparison of
 //! times are read in the zone.
 
-use std::sync::Arc;
-
-use sqlparser::ast::{BinaryOperator, CastKind, Expr};
-
+use super::Scalar;
 use super::parts::{is_call_of_aggregate, is_column, operands};
-use super::{Scalar, Syntax};
 use crate::formats::decode::Projection;
-use crate::query::expression::compile::string_literal;
 use crate::query::expression::dialect::{
-    WITH_TIME_ZONE, call, cast, is_named, plain, reinterpreted, split_interval, standard,
-    standard_root, text, unnested,
+    WITH_TIME_ZONE, call, cast, reinterpreted, split_interval, standard, standard_root, text,
 };
 use crate::query::expression::function::AT_TIME_ZONE;
 use crate::query::expression::function::calendar::find_zone;
 use crate::query::expression::function::zone::{instant_in, is_wall_clock};
 use crate::query::expression::{Invocation, time_literal};
+use crate::types::expr::{BinaryOperator, CastKind, Expr};
 use crate::types::timestamp::timestamp_text;
 use crate::types::value::Value;
 
 impl Scalar {
     /// The expression as it is meant in a time zone. It keeps its spelling.
     pub fn in_time_zone(&self, zone: &str) -> Scalar {
-        let Ok(mut tree) = self.tree().cloned() else {
-            return self.clone();
-        };
-        let mut open = vec![&mut tree];
-        while let Some(part) = open.pop() {
-            // A literal becomes a cast of a text, which needs nothing further.
-            if !attach(part, zone) && !is_column(part) {
-                open.extend(operands(part).unwrap_or_default());
+        self.edited(|tree| {
+            let mut open = vec![tree];
+            while let Some(part) = open.pop() {
+                // A literal becomes a cast of a text, which needs nothing further.
+                if !attach(part, zone) && !is_column(part) {
+                    open.extend(operands(part).unwrap_or_default());
+                }
             }
-        }
-        let syntax = Syntax {
-            text: self.syntax.text.clone(),
-            words: self.syntax.words,
-            tree: Ok(Arc::new(tree)),
-        };
-        Scalar::new(self.spelling.clone(), Arc::new(syntax))
+        })
     }
 
     /// The milliseconds since the epoch, if the expression is a time that depends on no record.
@@ -73,16 +61,17 @@ fn attach(node: &mut Expr, zone: &str) -> bool {
         *node = sums;
     }
     let zoned = |time: &Expr| call(WITH_TIME_ZONE, time, [time, &text(zone, time)]);
-    if let (Expr::TypedString(typed), Some((written, _))) = (&*node, time_literal(node)) {
+    if let (Expr::TypedLiteral { sql_type, .. }, Some((written, _))) = (&*node, time_literal(node))
+    {
         let time = zoned(&text(written, node));
-        *node = cast(CastKind::Cast, &time, typed.data_type.clone());
+        *node = cast(CastKind::Cast, &time, sql_type.clone());
         return true;
     }
     // The default of this function's zone is that of the query.
-    if let Expr::Function(function) = &*node
-        && is_named(function, "to_timestamp_ltz")
-        && let Some([input, format]) = plain(function).as_deref()
-        && string_literal(format).is_some()
+    if let Expr::Call(function) = &*node
+        && function.is_named("to_timestamp_ltz")
+        && let Some([input, format]) = function.plain().as_deref()
+        && format.as_text().is_some()
     {
         *node = call(
             "to_timestamp_ltz",
@@ -94,10 +83,12 @@ fn attach(node: &mut Expr, zone: &str) -> bool {
         for side in operands(node).unwrap_or_default() {
             *side = match (&*side, time_literal(side), find_zone(zone)) {
                 // A text stays a text, since the other side may be one that is no time.
-                (Expr::Value(_), Some((written, time)), Some(zone)) if is_wall_clock(written) => {
+                (Expr::Literal(..), Some((written, time)), Some(zone))
+                    if is_wall_clock(written) =>
+                {
                     text(timestamp_text(instant_in(&zone, time)), side)
                 }
-                (Expr::Value(_), ..) => continue,
+                (Expr::Literal(..), ..) => continue,
                 _ => zoned(side),
             };
         }
@@ -105,7 +96,7 @@ fn attach(node: &mut Expr, zone: &str) -> bool {
         && invocation.zone.is_none()
     {
         let times = Vec::from_iter(invocation.zoned_arguments());
-        let is_cast = matches!(node, Expr::Cast { .. });
+        let is_cast = matches!(node, Expr::Cast(..));
         for operand in operands(node).unwrap_or_default() {
             if is_cast || times.contains(&&*operand) {
                 *operand = zoned(operand);
@@ -117,17 +108,12 @@ fn attach(node: &mut Expr, zone: &str) -> bool {
 
 /// True if a node compares something with a time, or orders columns, which may hold times.
 fn compares_times(node: &mut Expr) -> bool {
-    use BinaryOperator::{Eq, Gt, GtEq, Lt, LtEq, NotEq};
+    use BinaryOperator::{DistinctFrom, Eq, Gt, GtEq, Lt, LtEq, NotDistinctFrom, NotEq};
     let is_order = match node {
-        Expr::BinaryOp {
-            op: Lt | LtEq | Gt | GtEq,
-            ..
+        Expr::Binary(_, Lt | LtEq | Gt | GtEq, _) | Expr::Between { .. } => true,
+        Expr::Binary(_, Eq | NotEq | DistinctFrom | NotDistinctFrom, _) | Expr::InList { .. } => {
+            false
         }
-        | Expr::Between { .. } => true,
-        Expr::BinaryOp { op: Eq | NotEq, .. }
-        | Expr::InList { .. }
-        | Expr::IsDistinctFrom(..)
-        | Expr::IsNotDistinctFrom(..) => false,
         _ => return false,
     };
     let is_time = |side: &Expr| {
@@ -138,5 +124,5 @@ fn compares_times(node: &mut Expr) -> bool {
     };
     let sides = operands(node).unwrap_or_default();
     sides.iter().any(|side| is_time(side))
-        || is_order && sides.iter().all(|side| is_column(unnested(side)))
+        || is_order && sides.iter().all(|side| is_column(side.unnested()))
 }

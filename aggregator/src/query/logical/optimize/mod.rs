@@ -14,12 +14,11 @@ mod projections;
 use super::columns::Source;
 use super::{ColumnRef, LogicalPlan, Operator, Relation, Scalar};
 use crate::formats::decode::naming::Origin;
-use crate::query::expression::SharedRegexBudget;
 
 impl LogicalPlan {
     /// `None` if no rewrite applies. `time_field` is that of the job.
     pub fn optimized(&self, time_field: Option<&Scalar>) -> Option<LogicalPlan> {
-        let (mut plan, _budget) = (self.clone(), SharedRegexBudget::begin());
+        let mut plan = self.clone();
         plan.root.optimize(time_field);
         (plan.root.lines() != self.root.lines()).then_some(plan)
     }
@@ -51,7 +50,7 @@ impl Relation {
         }
         let (mut side, mut is_same) = (None, true);
         let rewritten = expression.with_columns(&mut |name| {
-            let column = self.resolve(name);
+            let column = self.column(name);
             // The record of a scan has no `_time`, and that of a joined row is the later one.
             if !matches!(&column, ColumnRef::Of(_, origin) if *origin != Origin::EventTime) {
                 return None;
@@ -63,14 +62,15 @@ impl Relation {
             if *side.get_or_insert(number) != number {
                 return None;
             }
-            let new = match (source, input.resolve(name)) {
+            let same_name = name.bound(&input.naming());
+            let new = match (source, ColumnRef::of(&same_name)) {
                 (ColumnRef::Of(at, origin), ColumnRef::Of(same_at, same))
                     if (at, &origin) == (same_at, &same) =>
                 {
-                    return Some(name.clone());
+                    return Some(same_name);
                 }
                 (ColumnRef::Of(at, origin), _) if origin != Origin::EventTime => {
-                    input.reference(at, &origin, name)?
+                    input.name_of(at, &origin, name)?
                 }
                 // A computed column makes its row unreadable even where CASE or OR would skip it.
                 (ColumnRef::Expression(computed), _) if expression.reads_all_columns() => {
@@ -84,7 +84,7 @@ impl Relation {
             Some(new)
         })?;
         let rewritten = if is_same {
-            expression.clone()
+            rewritten.spelled_as(expression)
         } else {
             rewritten
         };

@@ -2,6 +2,7 @@
 //! on all columns as they are.
 
 use crate::query::expression::SINGLE_VALUE;
+use crate::query::logical::ColumnRef;
 use crate::query::logical::{
     Aggregate, NamedScalar, Operator, Project, Relation, Scalar, ScanTime,
 };
@@ -72,7 +73,7 @@ impl Relation {
         };
         let all = input.star(None, &self.place)?;
         let is_same = |(own, other): (&NamedScalar, &NamedScalar)| {
-            own.name == other.name && input.resolve(&own.expression).name() == Some(&own.name)
+            own.name == other.name && ColumnRef::of(&own.expression).name() == Some(&own.name)
         };
         let is_identity = (&project.rest, project.columns.len()) == (&all.rest, all.columns.len())
             && project.omitted.is_empty()
@@ -86,9 +87,12 @@ impl Relation {
         let mut reads = Vec::from_iter(computed.map(|it| Scalar::of_computed(&self.place, &it.1)));
         reads.extend(condition.into_iter().chain(time_field).cloned());
         if let Some(ScanTime::Event(time)) = &scan.time {
-            reads.extend(time.field.as_ref().map(Scalar::of));
+            reads.extend(time.field.clone());
         }
-        let keeps_meaning = |it: &Scalar| source.columns_of(it).ok() == renamed.columns_of(it).ok();
+        let keeps_meaning = |it: &Scalar| {
+            let it = it.unbound();
+            source.columns_of(&it).ok() == renamed.columns_of(&it).ok()
+        };
         (is_identity && reads.iter().all(keeps_meaning))
             .then(|| renamed.filtered(condition.cloned()))
     }

@@ -1,11 +1,10 @@
 //! The key and the time of joined rows.
 
-use sqlparser::ast::BinaryOperator;
-
 use super::{Context, Key, KeyPart, Lineage, Rows};
 use crate::formats::decode::naming::{Metadata, Origin};
 use crate::query::declaration::JoinKind;
 use crate::query::logical::{ColumnRef, Firing, Join, JoinBound, Operator, Relation, Role};
+use crate::types::expr::BinaryOperator;
 
 const NO_BOUND: &str = "a join without a bound on time gives its rows no time; bound it by an \
                         interval, or join the results of windows on window_end";
@@ -125,7 +124,7 @@ impl Relation {
                 (true, false) => operands.reverse(),
                 _ => return None,
             }
-            let left = self.resolve(&operands[0]);
+            let left = ColumnRef::of(&operands[0]);
             Some(Equality {
                 name: left.name().unwrap_or(&operands[0].text).to_owned(),
                 sides: [self.lineage(&left), self.lineage_of(&operands[1])],

@@ -173,7 +173,7 @@ impl Relation {
     }
 
     fn lineage_of(&self, expression: &Scalar) -> Lineage {
-        self.lineage(&self.resolve(expression))
+        self.lineage(&self.column(expression))
     }
 
     fn lineage(&self, column: &ColumnRef) -> Lineage {

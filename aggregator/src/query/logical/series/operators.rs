@@ -3,9 +3,10 @@
 use super::{Context, Key, KeyPart, Lineage, ROLES, Rows, Upstream, member, role_named};
 use crate::formats::decode::naming::Naming;
 use crate::formats::decode::{PathStep, Projection};
+use crate::query::logical::ColumnRef;
 use crate::query::logical::{
     Aggregate, ChangelogMode, Firing, Match, NamedScalar, Operator, Over, Rank, RankFunction,
-    Relation, Role, Scalar, Scan, ScanTime, WINDOW_COLUMNS,
+    Relation, Role, Scan, ScanTime, WINDOW_COLUMNS,
 };
 use crate::windowing::window::WindowAssigner;
 
@@ -56,7 +57,7 @@ impl Relation {
         }
         let mut rows = Rows::new(Key::Missing(NO_KEY));
         if let Some(ScanTime::Event(time)) = &scan.time {
-            let field = time.field.iter().map(Scalar::of);
+            let field = time.field.iter().cloned();
             rows.times.extend(field.map(|it| self.lineage_of(&it)));
         }
         let Some(Upstream { series, keeps_time }) = upstream else {
@@ -133,7 +134,7 @@ impl Relation {
     }
 
     fn matched(&self, found: &Match) -> Rows {
-        let parts = found.pattern.by.iter().map(|by| {
+        let parts = found.by.iter().map(|by| {
             let texts = [&by.name, &by.expression.text];
             let columns = found.columns.iter();
             let columns = columns.filter(|it| texts.contains(&&it.expression.text));
@@ -172,7 +173,7 @@ impl Relation {
         if rank.limit != Some(1) {
             let is_taken = rank.partition_by.iter().any(|it| it.name == "rank");
             parts.push(KeyPart {
-                name: match rank.column.starts_with('$') {
+                name: match self.internal_names().contains(&rank.column) {
                     true => "ROW_NUMBER()".to_owned(),
                     false => rank.column.clone(),
                 },
@@ -207,7 +208,7 @@ impl Relation {
 
     fn partition(&self, columns: &[NamedScalar]) -> Vec<KeyPart> {
         Vec::from_iter(columns.iter().map(|column| {
-            let resolved = self.inputs[0].resolve(&column.expression);
+            let resolved = ColumnRef::of(&column.expression);
             KeyPart {
                 name: resolved
                     .name()

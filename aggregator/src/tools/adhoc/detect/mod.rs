@@ -6,7 +6,6 @@
 mod csv;
 #[cfg(test)]
 mod tests;
-mod whole_value;
 
 use serde_json::{Map, Value};
 
@@ -14,6 +13,7 @@ use super::{AdHoc, scalar};
 use crate::compiled::plan::Plan;
 use crate::formats::decode::{DecodeError, Decoder, PathStep, Projection, Schemas};
 use crate::formats::format::FORMATS;
+use crate::parser::computes_with_value;
 
 /// So many values at each end of a partition decide whether a topic is JSON.
 pub const DECISIVE_VALUES: usize = 20;
@@ -179,7 +179,7 @@ impl Detection {
         let names = names_read(plan, topic);
         let is_simpler = match names.as_slice() {
             [] => query.0.columns.is_some() && !self.changes_count,
-            _ if self.has_number_value && whole_value::is_number(&query.0.job_sql.text) => false,
+            _ if self.has_number_value && computes_with_value(&query.0.job_sql.text) => false,
             _ => names.iter().all(|name| fields.contains(name)),
         };
         is_simpler.then_some(format)

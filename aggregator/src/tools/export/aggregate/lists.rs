@@ -3,8 +3,6 @@
 //! Flink sorts only arrays of single values. So each value stands behind a mark: U+0001, its
 //! [keys](crate::tools::export::sort_key), and a space.
 
-use sqlparser::ast::OrderBySort;
-
 use super::ordered::{array_of, element_of};
 use super::{AggregateCall, as_text};
 use crate::tools::export::expression::{Translator, Type, Typed, text_of};
@@ -24,8 +22,8 @@ impl Translator<'_> {
                 true => value.clone(),
                 false => self.scalar_operand(call, &key.expr, Type::Ordered)?,
             };
-            let is_descending = key.options.sort == Some(OrderBySort::Desc);
-            let nulls_first = key.options.nulls_first.unwrap_or(!is_descending);
+            let is_descending = key.is_descending;
+            let nulls_first = key.nulls_first.unwrap_or(!is_descending);
             keys.push(sort_key(&typed, is_descending, nulls_first));
         }
         // Elements with equal keys are in their own order, which for `listagg` is that of texts.

@@ -5,10 +5,9 @@ mod lists;
 mod ordered;
 mod statistics;
 
-use sqlparser::ast::{Expr, OrderByExpr};
-
 use super::expression::{Scope, Translator, Type, Typed};
 use crate::query::logical::Operator;
+use crate::types::expr::{Expr, OrderKey};
 
 pub(super) struct AggregateCall<'e> {
     /// In upper case.
@@ -16,7 +15,7 @@ pub(super) struct AggregateCall<'e> {
     pub is_distinct: bool,
     pub arguments: &'e [&'e Expr],
     pub filter: Option<&'e Expr>,
-    pub order_by: &'e [OrderByExpr],
+    pub order_by: &'e [OrderKey],
 }
 
 impl AggregateCall<'_> {

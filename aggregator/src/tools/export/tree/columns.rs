@@ -189,12 +189,10 @@ impl Translator<'_> {
         let column = columns.find(|it| path.first() == Some(&PathStep::Field(it.name.clone())));
         let (input, path) = match (column, path) {
             (Some(column), [_]) => return self.over_input(at, &column.expression, wanted),
-            (Some(column), [_, inner @ ..]) => {
-                match self.nodes[at].relation.inputs[0].resolve(&column.expression) {
-                    ColumnRef::Of(input, Origin::Path(base)) => (input, [&base, inner].concat()),
-                    _ => return Err(no_members(path)),
-                }
-            }
+            (Some(column), [_, inner @ ..]) => match ColumnRef::of(&column.expression) {
+                ColumnRef::Of(input, Origin::Path(base)) => (input, [&base, inner].concat()),
+                _ => return Err(no_members(path)),
+            },
             _ => (project.rest.first().copied().unwrap_or(0), path.to_vec()),
         };
         self.operand(at, input, Origin::Path(path), wanted)

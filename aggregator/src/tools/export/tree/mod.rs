@@ -29,7 +29,8 @@ use super::query::{BOUNDS, Named, Query, RecordKey, insertion};
 use super::{literal, quoted};
 use crate::formats::decode::PathStep;
 use crate::formats::decode::naming::{JOIN_WINDOW_COLUMNS, Naming, Origin};
-use crate::query::declaration::{JoinKind, Text, WindowKind};
+use crate::query::declaration::{JoinKind, WindowKind};
+use crate::query::logical::Scalar;
 use crate::query::logical::{
     Aggregate, ChangelogMode, Firing, JoinBound, LogicalPlan, Operator, RankFunction, Relation,
 };
@@ -152,7 +153,7 @@ impl<'d> Translator<'d> {
         &mut self,
         at: usize,
         (field, scope): (&str, Scope),
-        text: &Text,
+        text: &Scalar,
     ) -> Result<String, String> {
         match self.within(at, |this| this.text(text, scope, Type::Boolean)) {
             Ok((sql, _)) => Ok(sql),
@@ -201,7 +202,7 @@ impl<'d> Translator<'d> {
     }
 
     /// Translates an expression over the input of an operator.
-    fn over_input(&mut self, at: usize, text: &Text, wanted: Type) -> Result<Typed, String> {
+    fn over_input(&mut self, at: usize, text: &Scalar, wanted: Type) -> Result<Typed, String> {
         self.within(at, |this| this.text(text, Scope::Record, wanted))
     }
 

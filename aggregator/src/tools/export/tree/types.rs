@@ -1,41 +1,36 @@
 //! Translates the conversions that follow from the types of the job's expressions.
 
-use sqlparser::ast::{BinaryOperator, DataType, Expr};
-
 use crate::formats::decode::naming::Naming;
 use crate::query::expression::{Invocation, Returns, TimeForm, names_clock, time_literal};
 use crate::tools::export::clock::utc_text;
 use crate::tools::export::expression::{Scope, Translator, Type, Typed};
 use crate::types::declared::DeclaredType;
+use crate::types::expr::{BinaryOperator, Expr, TypeKind};
 
 impl Translator<'_> {
     /// `None` if the types do not change how an expression is translated.
     pub fn by_types(&mut self, expr: &Expr) -> Result<Option<Typed>, String> {
         let call = Invocation::of(expr).ok().flatten();
         let gives_time = call.is_some_and(|it| it.function.returns == Returns::Timestamp)
-            || matches!(expr, Expr::TypedString(_));
+            || matches!(expr, Expr::TypedLiteral { .. });
         let text = |sql: String| Some((format!("CAST({sql} AS STRING)"), Type::Text));
         Ok(match expr {
             _ if gives_time && self.type_of(expr) == DeclaredType::Date => {
                 text(format!("CAST({} AS DATE)", self.timestamp(expr)?))
             }
-            Expr::Cast {
-                expr: time,
-                data_type: DataType::String(None) | DataType::Varchar(None) | DataType::Text,
-                ..
-            } => match self.type_of(time).digits() {
-                Some(digits) => text(format!(
-                    "CAST({} AS TIMESTAMP({digits}))",
-                    self.shown_timestamp(time)?
-                )),
-                None => None,
-            },
+            Expr::Cast(_, time, target) if target.kind == TypeKind::String => {
+                match self.type_of(time).digits() {
+                    Some(digits) => text(format!(
+                        "CAST({} AS TIMESTAMP({digits}))",
+                        self.shown_timestamp(time)?
+                    )),
+                    None => None,
+                }
+            }
             // The elements of arrays are strings here.
-            Expr::BinaryOp {
-                left,
-                op: BinaryOperator::Divide,
-                right,
-            } if self.type_of(expr).is_integer() => {
+            Expr::Binary(left, BinaryOperator::Divide, right)
+                if self.type_of(expr).is_integer() =>
+            {
                 let (both, common) = self.alike(&[left, right], Type::Decimal)?;
                 let both = Vec::from_iter(both.into_iter().map(|sql| match common {
                     Type::Whole => sql,
@@ -60,7 +55,7 @@ impl Translator<'_> {
         }
         let mut translated = Vec::new();
         for (expr, declared) in all.iter().zip(&types) {
-            let is_literal = matches!(expr, Expr::Value(_));
+            let is_literal = matches!(expr, Expr::Literal(..));
             let is_no_time = is_literal && time_literal(expr).is_none();
             translated.push(match is_computed(declared) || is_no_time {
                 true => self.sql(expr, Type::Text)?,

@@ -211,13 +211,7 @@ impl Translator<'_> {
         found: &Match,
     ) -> Result<(Named, String), String> {
         let view = self.operands_name(at);
-        self.within(at, |this| {
-            this.matches(
-                &found.pattern,
-                &NamedScalar::to_columns(&found.columns),
-                &view,
-            )
-        })
+        self.within(at, |this| this.matches(found, &view))
     }
 
     fn top(&mut self, at: usize, rank: &Rank) -> Result<String, String> {
@@ -237,7 +231,7 @@ impl Translator<'_> {
             let sql = if input.role_of(text) == Some(Role::ProcessingTime) {
                 from = with_arrival(&from);
                 ARRIVAL.to_owned()
-            } else if deduplicates && self.is_event_time(input, &input.resolve(text), text) {
+            } else if deduplicates && self.is_event_time(input, &ColumnRef::of(text), text) {
                 self.of_input(at, 0, &Want::Time)?
             } else {
                 self.over_input(at, text, Type::Ordered)?.0

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::frames::{Current, Parts, Row, Sorted};
 use super::{Arguments, Doubts};
-use crate::compiled::tree::{FirstKey, Loaded, Over, OverCall, fails_query};
+use crate::compiled::tree::{FirstKey, Loaded, Over, OverCall};
 use crate::engine::merge::tree::buffer::{Buffer, Buffered};
 use crate::engine::merge::tree::changes::Head;
 use crate::engine::merge::tree::order::Ordered;
@@ -71,7 +71,7 @@ impl BoundedStage {
         let mut loaded = context.loaded();
         for Buffered { position, columns } in buffered {
             loaded.load(&node.slots[0], columns);
-            match self.read(&loaded, *position, rows.last()) {
+            match self.read(&loaded, *position, rows.last(), context) {
                 Ok(row) => rows.push(row),
                 Err(reason) => {
                     let record = context.record(Head::insert(*position), &loaded);
@@ -89,6 +89,7 @@ impl BoundedStage {
         row: &Loaded<'_>,
         position: Position,
         previous: Option<&Row>,
+        context: &mut Context<'_>,
     ) -> Result<Row, String> {
         let (keys, first_key) = match &self.over.order_by {
             Some((keys, first_key)) => (keys.as_slice(), *first_key),
@@ -96,11 +97,11 @@ impl BoundedStage {
         };
         let mut ordered = Ordered::of_keys(keys, false, position, row)?;
         ordered.row = row.bytes.into();
-        let refuse = |bound: &str, value: &Value<'_>, remedy: &str| {
+        let mut refuse = |bound: &str, value: &Value<'_>, remedy: &str| {
             let found = value.type_name();
-            fails_query(&format!(
-                "RANGE with {bound} cannot be ordered by {found}; {remedy}"
-            ))
+            let reason = format!("RANGE with {bound} cannot be ordered by {found}; {remedy}");
+            context.reporter.fail_query(&reason);
+            reason
         };
         match (first_key, ordered.first_value()) {
             (FirstKey::Arrival, _) => ordered.arrive_after(previous.iter().map(|it| &it.ordered)),

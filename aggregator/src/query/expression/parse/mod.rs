@@ -1,12 +1,19 @@
 //! Parses the text or the tokens of an expression, within the bounds on its size.
 
-use sqlparser::ast::Expr;
+mod calls;
+mod convert;
+mod respell;
+mod types;
+
 use sqlparser::dialect::GenericDialect;
 use sqlparser::parser::{Parser, ParserError};
-use sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
+use sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan, Tokenizer};
 
-use super::{CompileError, bare_name, respell};
+use super::CompileError;
+use super::Scalar;
+use crate::query::declaration::Text;
 use crate::query::expression::{EXPRESSION_BYTES_MAX, EXPRESSION_DEPTH_MAX, EXPRESSION_TOKENS_MAX};
+use crate::types::expr::{Expr, Position};
 
 #[cfg(test)]
 thread_local! {
@@ -21,7 +28,47 @@ pub(crate) fn parse(text: &str) -> Result<Expr, CompileError> {
     parse_tokens(text, tokens(text)?)
 }
 
-pub(crate) fn tokens(text: &str) -> Result<Vec<TokenWithSpan>, CompileError> {
+/// Parses a text that stands for the expression at this position.
+pub(super) fn parse_at(text: &str, position: Position) -> Result<Expr, CompileError> {
+    let mut tokens = tokens(text)?;
+    tokens
+        .iter_mut()
+        .for_each(|it| it.span = span_at(position.0.unwrap_or_default()));
+    parse_tokens(text, tokens)
+}
+
+impl Scalar {
+    /// Parses a field of a declaration.
+    pub fn of(text: &Text) -> Scalar {
+        match tokens(&text.text) {
+            Ok(mut tokens) => {
+                for TokenWithSpan { span, .. } in &mut tokens {
+                    *span =
+                        span_at(text.place(span.start.line as usize, span.start.column as usize));
+                }
+                Scalar::of_tokens(text.clone(), tokens)
+            }
+            Err(mut error) => {
+                (error.line, error.column) = text.place(error.line, error.column);
+                Scalar::new(text.clone(), 0, Err(error))
+            }
+        }
+    }
+
+    /// Parses some tokens of a statement, whose spans are places in the file.
+    pub fn of_tokens(spelling: Text, tokens: Vec<TokenWithSpan>) -> Scalar {
+        let (words, tree) = (word_count(&tokens), parse_tokens(&spelling.text, tokens));
+        Scalar::new(spelling, words, tree)
+    }
+}
+
+/// The span of a token that begins at this line and column. Errors use only its start.
+pub(crate) fn span_at((line, column): (usize, usize)) -> Span {
+    let start = Location::new(line as u64, column as u64);
+    Span::new(start, start)
+}
+
+fn tokens(text: &str) -> Result<Vec<TokenWithSpan>, CompileError> {
     #[cfg(test)]
     TOKENIZED.with_borrow_mut(|texts| texts.push(text.to_owned()));
     check_bytes(text)?;
@@ -30,7 +77,7 @@ pub(crate) fn tokens(text: &str) -> Result<Vec<TokenWithSpan>, CompileError> {
 }
 
 /// `text` is the spelling of the tokens.
-pub(crate) fn parse_tokens(text: &str, tokens: Vec<TokenWithSpan>) -> Result<Expr, CompileError> {
+fn parse_tokens(text: &str, tokens: Vec<TokenWithSpan>) -> Result<Expr, CompileError> {
     #[cfg(test)]
     PARSED.set(PARSED.get() + 1);
     check_bytes(text)?;
@@ -40,7 +87,16 @@ pub(crate) fn parse_tokens(text: &str, tokens: Vec<TokenWithSpan>) -> Result<Exp
         .with_tokens_with_locations(respell::respelled(tokens));
     let parsed = parser.parse_expr().map_err(syntax_error)?;
     match parser.peek_token() {
-        next if next.token == Token::EOF => Ok(parsed),
+        next if next.token == Token::EOF => {
+            let tree = convert::expression(&parsed);
+            #[cfg(test)]
+            assert_eq!(
+                tree.to_string(),
+                parsed.to_string(),
+                "released names have this text"
+            );
+            Ok(tree)
+        }
         TokenWithSpan { token, span } => Err(CompileError {
             line: span.start.line as usize,
             column: span.start.column as usize,
@@ -53,17 +109,14 @@ pub(crate) fn parse_tokens(text: &str, tokens: Vec<TokenWithSpan>) -> Result<Exp
 pub(crate) fn is_bare_name(word: &str) -> bool {
     let tokens = Tokenizer::new(&GenericDialect {}, word).tokenize_with_location();
     match tokens.map(|tokens| parse_tokens(word, tokens)) {
-        Ok(Ok(Expr::Identifier(name))) => name.value == word,
-        Ok(Ok(Expr::Function(call))) => {
-            bare_name(&call).is_some()
-                && !super::CLOCKS.iter().any(|it| it.eq_ignore_ascii_case(word))
-        }
+        Ok(Ok(Expr::Column(column))) if column.is_keyword => !column.is_clock(),
+        Ok(Ok(tree)) => tree.as_name() == Some(word),
         _ => false,
     }
 }
 
 /// The literals after the first in an IN list add no depth, and do not count.
-pub(crate) fn word_count(tokens: &[TokenWithSpan]) -> usize {
+fn word_count(tokens: &[TokenWithSpan]) -> usize {
     let words = tokens
         .iter()
         .map(|it| &it.token)

@@ -3,7 +3,7 @@
 use sqlparser::dialect::GenericDialect;
 use sqlparser::tokenizer::{Token, Tokenizer};
 
-use crate::parser::with_dashes;
+use super::with_dashes;
 
 /// The beginnings of the names of functions that nobody applies to a whole line.
 const FUNCTIONS: &str = "sum avg min max median stddev var percentile approx_percentile increase \
@@ -13,7 +13,7 @@ const TEXT_FUNCTIONS: &str = "split regexp substr json_";
 
 /// True if the statement computes with `value`, or compares it with a number. If it also takes
 /// `value` apart, that number is a column of its own making.
-pub(super) fn is_number(sql: &str) -> bool {
+pub(crate) fn computes_with_value(sql: &str) -> bool {
     let mut tokens = Tokenizer::new(&GenericDialect {}, &with_dashes(sql))
         .tokenize()
         .unwrap_or_default();

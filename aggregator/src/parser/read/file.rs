@@ -1,0 +1,173 @@
+//! Reads the documents of a file.
+
+use std::ops::RangeInclusive;
+
+use super::{Kind, Meaning, Reader, dashboard, documents, plain_topic, typing};
+use crate::query::declaration::bindings::Bindings;
+use crate::query::declaration::planner::{self, Semantics};
+use crate::query::declaration::{
+    DECLARATION_BYTES_MAX, Dashboard, Declaration, PlainTopic, Text, legacy,
+};
+use crate::types::diagnostic::Diagnostic;
+use crate::types::required::Required;
+
+/// The documents of a file before their expressions are compiled, and the errors so far.
+pub(crate) struct File {
+    pub jobs: Vec<Draft>,
+    pub dashboards: Vec<Dashboard>,
+    pub mistakes: Vec<Diagnostic>,
+    advice_on_sql: Vec<(RangeInclusive<usize>, String)>,
+}
+
+pub(crate) struct Draft {
+    pub declaration: Declaration,
+    /// False if placeholders stand for invalid fields. It then serves only to find further errors.
+    pub is_complete: bool,
+}
+
+impl File {
+    /// Plain topics are accepted only with `topics`, which receives them.
+    pub fn read(
+        written: &str,
+        file: &str,
+        mut topics: Option<&mut Vec<PlainTopic>>,
+    ) -> Result<File, Vec<Diagnostic>> {
+        let mut reader = Reader::new(file);
+        let text = written.strip_prefix('\u{feff}').unwrap_or(written);
+        if planner::unmarked(text).len() > DECLARATION_BYTES_MAX {
+            reader.mistake(
+                &Text::default(),
+                "",
+                format!("is longer than {DECLARATION_BYTES_MAX} bytes"),
+                None,
+            );
+            return Err(reader.mistakes);
+        }
+        let lines: Vec<&str> = text.split_inclusive('\n').collect();
+        let line = |number: usize| lines.get(number.checked_sub(1)?).copied();
+        let documents = match documents(text) {
+            Ok(documents) => documents,
+            Err(error) => {
+                let advice = line(error.place.line).and_then(typing::advice_on_yaml);
+                // A key without its plain space shows only where the next one begins.
+                let before = line(error.place.line.saturating_sub(1));
+                let advice =
+                    advice.or_else(|| typing::advice_on_characters(before?, "the line before"));
+                reader.mistake(&error.place, "", error.reason, advice);
+                return Err(reader.mistakes);
+            }
+        };
+        let mut declarations: Vec<Draft> = Vec::new();
+        let mut dashboards: Vec<Dashboard> = Vec::new();
+        for (at, document) in documents.iter().enumerate() {
+            if matches!(document.root.kind, Kind::Null) {
+                continue;
+            }
+            let from = if at == 0 {
+                0
+            } else {
+                document.first_line.saturating_sub(1)
+            };
+            let to = documents
+                .get(at + 1)
+                .map_or(lines.len(), |next| next.first_line.saturating_sub(1));
+            let own_text = lines.get(from..to.max(from)).unwrap_or_default().concat();
+            if dashboard::is_dashboard(&document.root) {
+                if let Some(read) = reader.dashboard(&document.root, own_text) {
+                    if dashboards.iter().any(|other| other.name == read.name) {
+                        let reason = format!("'{}' is declared twice in this file", read.name);
+                        reader.mistake(&document.root.place, "dashboard", reason, None);
+                    }
+                    dashboards.push(read);
+                }
+                continue;
+            }
+            if let Some(topics) = &mut topics
+                && plain_topic::is_plain_topic(&document.root)
+            {
+                topics.extend(reader.plain_topic(&document.root));
+                continue;
+            }
+            // After a last `---`, the comment with the bindings is outside of the document.
+            let own_text = match Bindings::of(text) {
+                bindings if bindings == Bindings::default() => own_text,
+                bindings => bindings.apply_to(&own_text),
+            };
+            reader.required = Required::Level31.when(written.len() != text.len());
+            reader.is_legacy = legacy::is_marked(&own_text);
+            reader.meaning = Meaning::new(Semantics::of(&own_text));
+            if reader.meaning.semantics > Semantics::CURRENT {
+                let reason = "is stored for the planner of a later release; upgrade this broker";
+                reader.mistake(&document.root.place, "", reason, None);
+            }
+            let Some(mut draft) = reader.declaration(&document.root, own_text) else {
+                continue;
+            };
+            reader.settle_level(&mut draft.declaration);
+            let declaration = &draft.declaration;
+            if draft.is_complete
+                && declarations
+                    .iter()
+                    .any(|other| other.is_complete && other.declaration.topic == declaration.topic)
+            {
+                reader.mistake(
+                    &document.root.place,
+                    "topic",
+                    format!("'{}' is declared twice in this file", declaration.topic),
+                    None,
+                );
+            }
+            declarations.push(draft);
+        }
+        let has_topics = topics.is_some_and(|topics| !topics.is_empty());
+        if declarations.is_empty()
+            && dashboards.is_empty()
+            && !has_topics
+            && reader.mistakes.is_empty()
+        {
+            reader.mistake(
+                &Text {
+                    line: 1,
+                    column: 1,
+                    ..Text::default()
+                },
+                "",
+                "holds no declaration",
+                None,
+            );
+        }
+        Ok(reader.into_file(declarations, dashboards))
+    }
+
+    /// The errors in their order, with advice on the characters of their lines.
+    pub fn into_mistakes(mut self, text: &str) -> Vec<Diagnostic> {
+        let lines = Vec::from_iter(text.strip_prefix('\u{feff}').unwrap_or(text).lines());
+        for mistake in &mut self.mistakes {
+            let line = mistake.line.checked_sub(1).and_then(|at| lines.get(at));
+            let advice = line.and_then(|it| typing::advice_on_characters(it, "the line"));
+            let on_sql = self
+                .advice_on_sql
+                .iter()
+                .find(|it| it.0.contains(&mistake.line));
+            if let Some(advice) = advice.or_else(|| Some(on_sql?.1.clone())) {
+                mistake.suggestion = Some(match mistake.suggestion.take() {
+                    Some(other) => format!("{other}; {advice}"),
+                    None => advice,
+                });
+            }
+        }
+        self.mistakes.sort_by_key(|it| (it.line, it.column));
+        self.mistakes
+    }
+}
+
+impl Reader<'_> {
+    pub(super) fn into_file(self, jobs: Vec<Draft>, dashboards: Vec<Dashboard>) -> File {
+        File {
+            jobs,
+            dashboards,
+            mistakes: self.mistakes,
+            advice_on_sql: self.advice_on_sql,
+        }
+    }
+}

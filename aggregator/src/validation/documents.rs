@@ -1,0 +1,167 @@
+//! Parses and compiles declarations, and reports all their validation errors at once.
+
+use std::sync::Arc;
+
+use crate::compiled::alert::check_alone;
+use crate::compiled::plan::Plan;
+use crate::compiled::plan::alerts::check_rules_among;
+use crate::parser::{AdHocJob, Draft, File, SCRIPT_MARGIN, declarations_of_script, name_statement};
+use crate::query::declaration::planner::Semantics;
+use crate::query::declaration::{Dashboard, Declaration, PlainTopic, Redeclare};
+use crate::query::expression::over_any_results;
+use crate::types::compilation::Compilation;
+use crate::types::diagnostic::Diagnostic;
+use crate::types::required::Required;
+
+/// Everything that a file declares.
+#[derive(Clone, Debug, Default)]
+pub struct Documents {
+    pub declarations: Vec<Declaration>,
+    pub dashboards: Vec<Dashboard>,
+}
+
+impl Documents {
+    /// Like [`Declaration::parse_all`], for files that may have dashboards too.
+    pub fn parse(text: &str, file_name: &str) -> Result<Documents, Vec<Diagnostic>> {
+        validated(File::read(text, file_name, None)?, text)
+    }
+
+    /// Like [`Documents::parse`], for files that may have plain topics too.
+    pub fn parse_with_topics(
+        text: &str,
+        file_name: &str,
+    ) -> Result<(Documents, Vec<PlainTopic>), Vec<Diagnostic>> {
+        let mut topics = Vec::new();
+        Ok((
+            validated(File::read(text, file_name, Some(&mut topics))?, text)?,
+            topics,
+        ))
+    }
+
+    /// Reads an SQL script. Each topic that it inserts into gets a declaration. If it ends with a
+    /// SELECT, `topic` gets the results.
+    pub fn parse_script(
+        text: &str,
+        file_name: &str,
+        topic: &str,
+    ) -> Result<Documents, Vec<Diagnostic>> {
+        let (mut documents, mut errors) = (Documents::default(), Vec::new());
+        for declaration in declarations_of_script(text, topic) {
+            match Documents::parse(&declaration, file_name) {
+                Ok(parsed) => documents.declarations.extend(parsed.declarations),
+                Err(mut found) => {
+                    found.retain(|error| !errors.contains(error));
+                    errors.extend(found);
+                }
+            }
+        }
+        for job in &mut documents.declarations {
+            job.set_sql_margin(SCRIPT_MARGIN.0, SCRIPT_MARGIN.1);
+        }
+        for error in &mut errors {
+            error.remove_margin(SCRIPT_MARGIN);
+        }
+        errors.is_empty().then_some(documents).ok_or(errors)
+    }
+}
+
+impl Declaration {
+    /// Reads a file of one or several documents. Returns either all declarations, with valid
+    /// expressions, or every mistake.
+    pub fn parse_all(text: &str, file_name: &str) -> Result<Vec<Declaration>, Vec<Diagnostic>> {
+        Documents::parse(text, file_name).map(|documents| documents.declarations)
+    }
+
+    /// The lowest metadata.version at which a cluster takes this text.
+    pub fn required_level(&self) -> i16 {
+        if self.has_legacy_planner() {
+            return self.required as i16;
+        }
+        let required_by = |semantics: Semantics| {
+            let jobs = Declaration::parse_all(&semantics.apply_to(&self.text), &self.file);
+            Some(jobs.ok()?.first()?.required)
+        };
+        let of_level_32 = || required_by(Semantics::LEVEL_32).and(Some(Required::Level32));
+        let required = required_by(Semantics::LEGACY).or_else(of_level_32);
+        required.unwrap_or(Required::Level33).max(self.required) as i16
+    }
+
+    /// True if the text has a field, format, function or spelling that brokers below
+    /// metadata.version 31 refuse.
+    #[deprecated(note = "use required_level")]
+    pub fn needs_level_31(&self) -> bool {
+        self.required_level() >= 31
+    }
+}
+
+impl Redeclare for AdHocJob {
+    fn declare(self: Arc<Self>, text: String) -> Result<Declaration, Vec<Diagnostic>> {
+        let place = |mut error: Diagnostic| {
+            match error.line {
+                0 => (error.line, error.column) = (1, 1),
+                _ => error.field.clear(),
+            }
+            error
+        };
+        let declared = validated(self.read(text), &self.written().text);
+        let mut declared =
+            declared.map_err(|errors| Vec::from_iter(errors.into_iter().map(place)))?;
+        let job = declared.declarations.pop().ok_or_else(Vec::new)?;
+        Ok(Declaration {
+            ad_hoc: Some(self),
+            ..job
+        })
+    }
+}
+
+fn validated(mut file: File, text: &str) -> Result<Documents, Vec<Diagnostic>> {
+    let mut declarations = Vec::new();
+    for Draft {
+        mut declaration,
+        is_complete,
+    } in file.jobs.drain(..)
+    {
+        match required_by_expressions(&declaration) {
+            Ok(required) => declaration.required.raise(required),
+            Err(mut errors) => {
+                if declaration.sql.is_some() {
+                    name_statement(&mut errors);
+                }
+                file.mistakes.extend(errors);
+            }
+        }
+        declarations.extend(is_complete.then_some(declaration));
+    }
+    for declaration in &declarations {
+        let declared = |topic: &str| declarations.iter().find(|other| other.topic == topic);
+        if let Err(mut errors) = check_rules_among(declaration, declared) {
+            // Some errors show without the source as well.
+            errors.retain(|error| !file.mistakes.contains(error));
+            file.mistakes.extend(errors);
+        }
+    }
+    match file.mistakes.is_empty() {
+        true => Ok(Documents {
+            declarations,
+            dashboards: file.dashboards,
+        }),
+        false => Err(file.into_mistakes(text)),
+    }
+}
+
+/// Compiles the expressions of a job, and returns the level that they need.
+fn required_by_expressions(job: &Declaration) -> Result<Required, Vec<Diagnostic>> {
+    if job.rules.is_empty() {
+        return Plan::compile(job).map(|plan| plan.required());
+    }
+    check_alone(job)?;
+    let compilation = Compilation::begin();
+    let of_rules = job.rules.iter().flat_map(|rule| {
+        let measured = rule.anomaly.as_ref().map(|anomaly| &anomaly.of);
+        [rule.expr.as_ref(), rule.recover.as_ref(), measured]
+    });
+    let compiled = of_rules
+        .flatten()
+        .flat_map(|it| over_any_results(&it.text, &compilation));
+    Ok(compiled.map(|it| it.required).max().unwrap_or_default())
+}
