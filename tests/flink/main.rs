@@ -112,6 +112,18 @@ fn exported_jobs_read_csv_avro_and_protobuf_in_apache_flink() {
     assert!(runtime.block_on(formats::compare(&broker, &mut flink)));
 }
 
+#[test]
+fn exported_jobs_order_undeclared_iso_times() {
+    let Some((broker, mut flink)) = start("flink-times") else {
+        return;
+    };
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    runtime.block_on(trees::check_undeclared_times(
+        &broker.bootstrap(),
+        &mut flink,
+    ));
+}
+
 /// The origin of the SQL that Flink runs.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Sql {

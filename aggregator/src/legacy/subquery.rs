@@ -249,6 +249,7 @@ impl Outer<'_> {
             on,
             bound: JoinBound::None,
             time_of: None,
+            is_open: [false; 2],
         };
         self.relation = self.relation.then(Operator::Join(join), &word.place());
         self.relation.inputs.push(right);

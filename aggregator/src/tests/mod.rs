@@ -11,6 +11,7 @@ mod dialects;
 mod digests;
 mod emission;
 pub mod epochs;
+mod exact_times;
 mod exactly_once;
 mod flows;
 mod histograms;

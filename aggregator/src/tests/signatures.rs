@@ -1,5 +1,5 @@
 //! The [signatures](Plan::signature) of jobs are those in `aggregator/signatures`, under the mark
-//! of each released planner.
+//! of each planner.
 //!
 //! ```text
 //! 0f3a61c2d4e5b697/2 testdata/queries/joins.txt      the declaration's hash, the mark and a name
@@ -25,7 +25,7 @@ use crate::validation::changelog::upserts_of;
 use crate::validation::check::{SourceTopic, compile_over, parse};
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
-const MARKS: [u8; 2] = [1, 2];
+const MARKS: [u8; 3] = [1, 2, 4];
 /// These seeds give more than 2,000 different jobs.
 const SEEDS: u64 = 4_000;
 /// Stands for the signature of an invalid declaration. A later planner may accept it.
@@ -102,9 +102,9 @@ fn an_update_adds_jobs_and_changes_no_signature() {
         pins.failures.len()
     };
     for pinned in [None, Some(REFUSED)] {
-        assert_eq!([failures(pinned, false), failures(pinned, true)], [2, 0]);
+        assert_eq!([failures(pinned, false), failures(pinned, true)], [3, 0]);
     }
-    assert_eq!(failures(Some("another"), true), 2);
+    assert_eq!(failures(Some("another"), true), 3);
 }
 
 /// Plans a job as a broker does that has stored it with this mark, beside the `others`.
@@ -185,16 +185,18 @@ impl Pins {
                      behind a new planner mark\n{text}\npinned: {pinned}\nnow: {printed}"
                 )),
             }
-            earlier = lines;
+            if mark <= 2 {
+                earlier = lines;
+            }
         }
-        // A stored job moves to the current planner in place, unless it was misread.
+        // Mark 3 has the plan of mark 2, unless that has misread the job.
         let is_misread = name.is_some_and(|it| it.contains("queries/names.txt"));
         if !is_misread
             && !earlier.is_empty()
             && stored_plan(text, 3, others).map(|it| it.signature()) != Some(earlier)
         {
             self.failures
-                .push(format!("the current planner makes another plan\n{text}"));
+                .push(format!("bound names give another plan\n{text}"));
         }
     }
 

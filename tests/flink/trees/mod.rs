@@ -147,6 +147,53 @@ pub async fn compare(
     failed
 }
 
+/// Runs the exports of `max(t)` and of a deduplication, over a topic without declared types.
+pub async fn check_undeclared_times(bootstrap: &str, flink: &mut Flink) {
+    records::create_topics(
+        &["seen", "greatest", "latest"].map(str::to_owned),
+        bootstrap,
+    )
+    .await;
+    let times = [
+        "2026-01-05T09:00:00Z",
+        "2026-01-05T11:00:00Z",
+        "2026-01-05T10:00:00Z",
+    ];
+    let lines = times
+        .map(|t| json!({ "host": "a", "t": t }).to_string())
+        .join("\n");
+    let mut produce = crate::streamgauge();
+    produce.args(["produce", "seen", "-b", bootstrap]);
+    crate::run_with_input(produce, lines.as_bytes(), crate::APPLY_TIME_MAX)
+        .expect_success("produce");
+    let jobs = [
+        (
+            "greatest",
+            "sql: SELECT host, max(t) AS t FROM seen GROUP BY host",
+        ),
+        (
+            "latest",
+            "sql: SELECT host, t FROM seen \
+             QUALIFY row_number() OVER (PARTITION BY host ORDER BY t DESC) = 1",
+        ),
+    ];
+    flink.start_job(
+        &jobs
+            .map(|(topic, sql)| export(topic, sql, bootstrap))
+            .concat(),
+    );
+    flink.wait();
+    for (topic, _) in jobs {
+        let mut table = Table::open(topic, bootstrap).await;
+        table.read().await;
+        assert_eq!(
+            Vec::from_iter(table.keyed.values().map(|it| &it["t"])),
+            [times[1]],
+            "{topic}"
+        );
+    }
+}
+
 /// The statements of an export. They must leave the settings of Flink's session as they were.
 fn export(topic: &str, script: &str, bootstrap: &str) -> Vec<String> {
     let mut statements = crate::export(&declaration(topic, script), &[""; 0], bootstrap);
@@ -266,8 +313,8 @@ impl Table {
         }
     }
 
-    /// Reads to the present end, and returns the rows in order.
-    async fn rows(&mut self, query: &Query) -> Vec<Row> {
+    /// Reads to the present end.
+    async fn read(&mut self) {
         let end = self
             .consumer
             .end_offset(&self.partition)
@@ -278,6 +325,11 @@ impl Table {
                 self.take(&record);
             }
         }
+    }
+
+    /// Reads to the present end, and returns the rows in order.
+    async fn rows(&mut self, query: &Query) -> Vec<Row> {
+        self.read().await;
         let row = |value: &Value| {
             let cells = (0..query.columns).map(|at| &value[format!("c{at}")]);
             cells.map(canonical).collect()

@@ -57,7 +57,7 @@ fn from_column(mut part: &[u8], column: usize) -> Option<&[u8]> {
 }
 
 #[inline(always)]
-fn field_at(row: &[u8], column: usize) -> Option<Field<'_>> {
+pub(crate) fn field_at(row: &[u8], column: usize) -> Option<Field<'_>> {
     let mut field = Field::Value(Value::Null);
     load_column(&mut from_column(row, column)?, &mut field)?;
     Some(field)

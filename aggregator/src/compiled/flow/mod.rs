@@ -27,7 +27,7 @@ pub(crate) use columns::Events;
 pub(crate) use compiler::{FlowCompiler, is_record_key, naming};
 pub use input::Input;
 pub(crate) use input::{Scratch, is_in_key, may_have_time, put_result};
-pub(crate) use keys::{KeyColumns, ShuffleKey};
+pub(crate) use keys::{KeyColumns, ShuffleKey, field_at};
 pub(crate) use revise::with_numbered_key;
 pub use selection::Written;
 pub(crate) use selection::{Selection, write_object};

@@ -116,6 +116,9 @@ impl Plan {
         if !tree.has_legacy_planner && !is_plain {
             lines.push("planner 2".to_owned());
         }
+        if tree.nodes.iter().any(|it| it.has_exact_times()) {
+            lines.push("planner 4".to_owned());
+        }
         if Bindings::of(&declaration.text).changed {
             lines.push("changed in place".to_owned());
         }

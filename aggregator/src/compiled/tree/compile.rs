@@ -14,6 +14,7 @@ use crate::formats::decode::naming::{FlowColumn, Naming, Origin, TimeField};
 use crate::formats::decode::{Projection, Schemas, path_text};
 use crate::formats::source::BadValues;
 use crate::query::declaration::bindings::Bindings;
+use crate::query::declaration::planner::Semantics;
 use crate::query::declaration::{Declaration, Text, Window};
 use crate::query::expression::{CompileError, Expression};
 use crate::query::logical::{ColumnRef, LogicalPlan, NamedScalar, Operator, Relation, Scalar};
@@ -27,6 +28,7 @@ pub(super) struct Compiler<'c> {
     pub declaration: &'c Declaration,
     pub schemas: &'c Schemas,
     pub mistakes: Vec<Diagnostic>,
+    pub semantics: Semantics,
     pub compilation: Compilation,
     pub tree: Tree,
 }
@@ -55,6 +57,10 @@ pub(super) struct Need {
     pub is_ordered: bool,
     /// Set between an aggregate and the scan that pre-aggregates for it.
     pub partials: Option<Request>,
+    /// True between an outer join and a scan whose rows it keeps even without a time.
+    pub has_nullable_time: bool,
+    /// True if a sort is to go by all digits of the times.
+    pub is_exact: bool,
     /// Set between a filter and the scan of change events right below it.
     pub later_filter: Option<Scalar>,
 }
@@ -119,6 +125,7 @@ impl<'c> Compiler<'c> {
             schemas,
             mistakes: Vec::new(),
             compilation: Compilation::default(),
+            semantics: Semantics::of(&declaration.text),
             tree: Tree {
                 inputs: Vec::new(),
                 logical: None,
@@ -256,6 +263,7 @@ impl<'c> Compiler<'c> {
             functions: kind.functions(),
             is_over_results,
             place: None,
+            time_columns: [None; 2],
             kind,
             parent: None,
             slots,
@@ -275,6 +283,7 @@ impl<'c> Compiler<'c> {
         naming.has_legacy_planner = self.tree.has_legacy_planner;
         naming.compilation = self.compilation.clone();
         naming.time_fields = self.time_fields(relation, 0);
+        naming.zones = self.zones(relation, &naming);
         naming.has_union = (relation.all().iter()).any(|it| matches!(it.operator, Operator::Union));
         Slots(Projection::with_naming(naming))
     }

@@ -71,6 +71,14 @@ impl Compiler<'_> {
             self.refuse(&relation.place, "from.unnest", reason);
         }
         let adds_key = is_changelog && needs_key;
+        let time_column = need
+            .has_nullable_time
+            .then(|| self.time_column(relation))
+            .flatten();
+        let nullable_time = slots
+            .wanted()
+            .iter()
+            .position(|it| Some(it) == time_column.as_ref());
         let mut all = Stream::default();
         let discovered = scan
             .discovered
@@ -165,6 +173,7 @@ impl Compiler<'_> {
                     .then(|| KeyDecoder::new(source, self.schemas))
                     .flatten(),
                 adds_key,
+                nullable_time,
                 ends_with_window,
                 waits: ends_with_window || need.waits && is_waited_for,
                 lateness: match ends_with_window {

@@ -21,6 +21,7 @@ impl Compiler<'_> {
         need: Need,
     ) -> Stream {
         let [left, right] = [&relation.inputs[0], &relation.inputs[1]];
+        self.check_versions(relation, join);
         let (mut slots, width) = (self.slots_over(relation), left.scope().len());
         // Dead letters show the columns in the order of their slots, and so the keys first.
         let condition =
@@ -57,7 +58,25 @@ impl Compiler<'_> {
         let is_interleaved = is_new
             && matches!(join.bound, JoinBound::Interval { .. })
             && (need.is_ordered && !need.waits && !relation.updates());
-        let ([of_left, of_right], kept_ms, delay_ms) = self.join_timing(join, need.clone());
+        let compares_times =
+            matches!(join.bound, JoinBound::Interval { .. }) || shape == Some(Shape::Latest);
+        let time_slot = |(side, first)| {
+            let (input, origin) = compares_times.then(|| self.time_column(side))??;
+            Some(slots.slot((first + input, origin)))
+        };
+        let times = [(left, 0), (right, width)].map(time_slot);
+        let is_open = Some(join.is_open).filter(|_| times != [None; 2] && shape.is_none());
+        let join = &logical::Join {
+            bound: join.bound.closed(is_open.unwrap_or_default()),
+            ..join.clone()
+        };
+        let ([mut of_left, mut of_right], kept_ms, delay_ms) = self.join_timing(join, need.clone());
+        // YAML's `time` requires the field, and so does an operator above that goes by time.
+        let pads = self.declaration.sql.is_some() && need.lateness.is_none() && !need.waits;
+        of_left.has_nullable_time =
+            pads && times[0].is_some() && join.kind.keeps_left() && left.has_plain_records();
+        of_right.has_nullable_time =
+            pads && times[1].is_some() && join.kind.keeps_right() && right.has_plain_records();
         let has_key = join.bound.is_temporal() && shape.is_none_or(|it| it == Shape::Changes);
         let right_key_slot = has_key.then(|| slots.slot((width, Origin::RowKey)));
         let (mut of_sides, mut columns) = ([Vec::new(), Vec::new()], [Vec::new(), Vec::new()]);
@@ -93,6 +112,7 @@ impl Compiler<'_> {
             residual,
             nearest,
             time_of: join.time_of,
+            is_open,
             updates: relation.updates(),
             is_interleaved,
             lookup,
@@ -103,6 +123,7 @@ impl Compiler<'_> {
             kept_ms,
         }));
         let mut rows = self.add_node(kind, slots.names(), of_sides.clone(), inputs);
+        self.set_time_slots(&rows, times);
         rows.delay_ms = rows.delay_ms.saturating_add(delay_ms);
         // The projection puts the columns of the two sides back into their slots.
         let joined = [of_sides.concat(), Vec::new()];

@@ -10,9 +10,11 @@ use super::compile::{Compiler, Need, Stream, Wanted};
 use super::{Calc, Kind, Lateness, Node, Output, Rank};
 use crate::compiled::flow::may_have_time;
 use crate::formats::decode::Projection;
+use crate::formats::decode::naming::{FlowColumn, Origin as Place};
 use crate::formats::source::Source;
 use crate::query::event_time::EventTime;
 use crate::query::event_time::TimeSource;
+use crate::query::logical::Scalar;
 use crate::query::logical::{
     self, ChangelogMode, JoinBound, Operator, RankFunction, Relation, ScanTime, TimeUse,
 };
@@ -185,6 +187,51 @@ impl Compiler<'_> {
             kept_ms: kept_ms.unwrap_or(0),
         };
         (lookup, rows)
+    }
+
+    /// Refuses a view that chooses rows by the time of the lookup, but has no versions by that time.
+    pub(super) fn check_versions(&mut self, relation: &Relation, join: &logical::Join) {
+        let table = &relation.inputs[1];
+        if join.bound != JoinBound::AsOfEventTime
+            || !self.semantics.has_exact_times()
+            || table.scans().any(|it| it.time.is_some())
+        {
+            return;
+        }
+        let times = self.time_fields(&relation.inputs[0], 0);
+        for below in table.all() {
+            let is_time = |key: &Scalar| match key.as_column() {
+                Some(FlowColumn::Of(input, Place::Path(path))) => {
+                    times.iter().any(|it| it.path == path)
+                        || !times.is_empty()
+                            && below.inputs[0]
+                                .typed_scope(false)
+                                .get(input)
+                                .is_some_and(|it| it.schema.type_at(&path).is_time())
+                }
+                _ => false,
+            };
+            let keys = match &below.operator {
+                Operator::Rank(rank) if rank.limit > Some(1) => {
+                    Vec::from_iter(rank.order_by.first().map(|it| it.expression.clone()))
+                }
+                Operator::Aggregate(it) => it
+                    .columns
+                    .iter()
+                    .filter_map(|it| it.expression.choosing_key())
+                    .collect(),
+                _ => Vec::new(),
+            };
+            if let Some(key) = keys.into_iter().find(is_time) {
+                let reason = format!(
+                    "FOR SYSTEM_TIME AS OF cannot find the versions of this view by '{0}'; keep \
+                     one row of each key, with QUALIFY ROW_NUMBER() OVER (PARTITION BY … ORDER BY \
+                     {0} DESC) = 1",
+                    key.text
+                );
+                self.refuse(&key, "sql", reason);
+            }
+        }
     }
 
     fn table_need(&self, join: &Relation, bound: JoinBound, shape: Shape) -> Need {

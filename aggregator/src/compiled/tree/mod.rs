@@ -16,6 +16,7 @@ mod changes;
 mod compile;
 #[path = "../../legacy/debezium.rs"]
 mod debezium;
+mod exact_time;
 mod fill;
 mod in_place;
 mod inputs;
@@ -131,6 +132,8 @@ pub(crate) struct Node {
     pub parent: Option<Edge>,
     /// For each side: the slot of each column of its rows.
     pub slots: [Vec<usize>; 2],
+    /// The position of the event time among the columns of each side; see `exact_time.rs`.
+    pub time_columns: [Option<usize>; 2],
     /// By slot, for dead letters. Empty for columns that have no name.
     pub names: Vec<String>,
     /// The delay of its inputs.
@@ -271,6 +274,8 @@ pub(crate) struct Join {
     /// right row last.
     pub nearest: Vec<SortKey>,
     pub time_of: Option<usize>,
+    /// True if an interval with exact times excludes its lower end, and its upper end.
+    pub is_open: Option<[bool; 2]>,
     /// True if the join may take back a row that it has emitted without a partner.
     pub updates: bool,
     /// True if the rows of a report come in the order of their times.

@@ -112,13 +112,23 @@ impl Compiler<'_> {
             time_to_live_ms: self.time_to_live_ms().filter(|_| expires),
         };
         let is_sorted = over.order_by.is_some() || matches!(input.operator, Operator::Sort(_));
+        let is_exact = over.order_by.is_none() && is_sorted;
+        let times = if is_exact {
+            self.time_slot(input, &mut slots)
+        } else {
+            [None; 2]
+        };
         let need = match over.firing {
             Some(firing) => need.unless_per_window(firing),
-            None if is_sorted => Need::default(),
+            None if is_sorted => Need {
+                is_exact,
+                ..Need::default()
+            },
             None => need,
         };
         let rows = self.relation(input, &slots.wanted(), need);
         let rows = self.add(Kind::Over(Arc::new(compiled)), slots.names(), rows);
+        self.set_time_slots(&rows, times);
         self.calc(rows, &slots, over.calls.len(), outputs)
     }
 

@@ -68,6 +68,8 @@ pub(crate) struct Scan {
     pub order_error: Option<String>,
     /// True if a record whose time field holds no time goes by its timestamp.
     pub has_optional_time: bool,
+    /// The column of the time in its events, if that may be NULL; see [`Tree::lacks_time`].
+    pub nullable_time: Option<usize>,
     pub outer_names: Option<OuterNames>,
     /// See [`crate::query::logical::Scan::absent_fields`].
     pub absent_fields: Vec<String>,
@@ -375,8 +377,16 @@ impl Reader<'_> {
 
     fn event_time(&self, row: &Row<'_>) -> Result<i64, Unread> {
         let read = |time: &EventTime| time.read(row, self.earliest_ms);
+        let is_null = || match &self.input.event_time {
+            EventTime::Field { expression, .. } if self.scan.nullable_time.is_some() => {
+                expression.is_present(row).is_ok_and(|it| !it)
+            }
+            _ => false,
+        };
         match (read(&self.input.event_time), &self.scan.order_error) {
-            (Err(_), _) if self.scan.has_optional_time => Ok(read(&EventTime::Record)?),
+            (Err(_), _) if self.scan.has_optional_time || is_null() => {
+                Ok(read(&EventTime::Record)?)
+            }
             (Err(reason), Some(cause)) if self.passes(row).unwrap_or(true) => {
                 Err(format!("{cause} ({reason})").into())
             }

@@ -64,6 +64,10 @@ impl Node {
         record(&[
             ("slots", &Vec::from_iter(names)),
             ("sides", &(!is_in_order).then_some(&self.slots)),
+            (
+                "times",
+                &self.has_exact_times().then_some(&self.time_columns),
+            ),
             ("accumulators", &self.functions),
             ("delay_ms", &(self.delay_ms != 0).then_some(self.delay_ms)),
             ("is_over_results", &self.is_over_results),
@@ -104,7 +108,7 @@ canonical! { struct Tree {
 } }
 canonical! { struct Scan {
     filter, ends_at_null, partials, changes, adds_key, ends_with_window, waits, lateness, view,
-    has_join_key, has_table_watermark, has_optional_time, keys, parent, discovered,
+    has_join_key, has_table_watermark, has_optional_time, keys, parent, discovered, nullable_time,
 } }
 canonical! { enum Changes {
     None, Upserts, OrderedUpserts, Events(events), LegacyDebezium { primary_key },
@@ -146,7 +150,7 @@ canonical! { struct Fill { groups, bucket_slot, bucket_of, bounds, blanks } }
 canonical! { struct FillBound<Output> { side, time, is_written } }
 canonical! { struct Join {
     kind, bound, keys, residual, nearest, time_of, updates, is_interleaved, lookup, right_key_slot,
-    has_substitute_times, kept_ms,
+    has_substitute_times, kept_ms, is_open,
 } }
 canonical! { struct Lookup { origin, is_by_key, kept_ms, optional_time } }
 canonical! { enum TableOrigin { Records, Latest(rank, slots, view), Changes } }

@@ -282,6 +282,10 @@ impl Compiler<'_> {
             by: self.key(&mut slots, &distinct.by),
             within_ms: distinct.within_ms.or(time_to_live_ms),
         };
+        let need = Need {
+            is_exact: matches!(input.operator, logical::Operator::Sort(_)),
+            ..need
+        };
         let rows = self.relation(input, &slots.wanted(), need);
         let rows = self.add(Kind::FirstSeen(Arc::new(compiled)), slots.names(), rows);
         self.calc(rows, &slots, 0, outputs)
@@ -300,14 +304,23 @@ impl Compiler<'_> {
             .map(|column| slots.column(column.clone()))
             .collect();
         let keys = self.sort_keys(&mut slots, keys);
+        let times = if need.is_exact {
+            self.time_slot(input, &mut slots)
+        } else {
+            [None; 2]
+        };
         // Below a temporal join, the operator above that says what is late.
         let need = if need.waits {
-            need
+            Need {
+                is_exact: false,
+                ..need
+            }
         } else {
             Need::of(Lateness::After(0))
         };
         let rows = self.at_record_time(input, &slots.wanted(), need);
         let rows = self.add(Kind::Sort(Arc::new(keys)), slots.names(), rows);
+        self.set_time_slots(&rows, times);
         self.calc(rows, &slots, 0, outputs)
     }
 
@@ -321,6 +334,7 @@ impl Compiler<'_> {
         let mut compiler = FlowCompiler::new(self.declaration, &mut slots.0, &mut self.mistakes);
         let pattern = Arc::new(Pattern::compile(found, &mut compiler));
         let lines = compiler.lines;
+        let times = self.time_slot(input, &mut slots);
         self.tree.required.raise(slots.0.required);
         if self.tree.is_flat {
             self.tree.columns = pattern.columns();
@@ -349,6 +363,7 @@ impl Compiler<'_> {
             paths,
         };
         let rows = self.add(Kind::Match(Arc::new(compiled)), slots.names(), rows);
+        self.set_time_slots(&rows, times);
         self.calc_over(rows, names, outputs)
     }
 

@@ -3,10 +3,13 @@
 use super::Output;
 use super::compile::{Compiler, Slots, Wanted, position_among};
 use crate::compiled::plan::Aggregation;
+use crate::formats::decode::naming::{FlowColumn, Naming};
 use crate::formats::decode::naming::{Origin, TimeField};
 use crate::formats::decode::{PathStep, Projection};
 use crate::query::expression::{Expression, NamedScalar, Scalar, TimeForm};
+use crate::query::logical::{ColumnRef, ColumnSource};
 use crate::query::logical::{Operator, Relation};
+use crate::types::declared::DeclaredType;
 use crate::types::required::Required;
 use crate::types::value::Value;
 
@@ -14,6 +17,28 @@ use crate::types::value::Value;
 type Forms = Vec<(String, Option<TimeForm>)>;
 
 impl Compiler<'_> {
+    /// See [`Naming::zones`].
+    pub(super) fn zones(&self, relation: &Relation, scope: &Naming) -> Vec<(FlowColumn, String)> {
+        let mut zones = Vec::new();
+        for (at, input) in scope
+            .inputs
+            .iter()
+            .enumerate()
+            .filter(|_| self.semantics.binds_names())
+        {
+            for (name, _) in input
+                .schema
+                .types
+                .iter()
+                .filter(|it| matches!(it.1, DeclaredType::Instant { .. }))
+            {
+                let zone = zone_of(relation, &ColumnRef::Of(at, Origin::named(name)));
+                zones.extend(zone.map(|zone| (FlowColumn::Of(at, Origin::named(name)), zone)));
+            }
+        }
+        zones
+    }
+
     /// Empty if no column is converted.
     pub(super) fn time_forms(&self, parts: &[Slots]) -> Forms {
         let schemas = || {
@@ -152,5 +177,18 @@ impl Compiler<'_> {
         }));
         fields.iter_mut().for_each(|field| field.input = number);
         fields
+    }
+}
+
+/// The time zone in which the query has computed a column.
+fn zone_of(relation: &Relation, column: &ColumnRef) -> Option<String> {
+    if let ColumnRef::Expression(computed) = column {
+        let compiled = computed.compile(&mut relation.naming().for_types()).ok()?;
+        return compiled.node.zone().map(str::to_owned);
+    }
+    match relation.source_of(column) {
+        ColumnSource::Here => None,
+        ColumnSource::Input(input, below) => zone_of(relation.inputs.get(input)?, &below),
+        ColumnSource::Inputs => zone_of(relation.inputs.first()?, column),
     }
 }

@@ -14,7 +14,8 @@ use crate::types::value::Value;
 pub(super) fn misordered(plan: &Plan, observed: &Observed) -> Option<Warning> {
     let tree = plan.tree.as_ref()?;
     let is_joined = tree.nodes.iter().any(|node| {
-        matches!(&node.kind, Kind::Join(it)
+        !node.has_exact_times()
+            && matches!(&node.kind, Kind::Join(it)
         if matches!(it.bound, JoinBound::Interval { .. } | JoinBound::AsOfEventTime))
     });
     let mut compared = Vec::new();
@@ -31,7 +32,8 @@ pub(super) fn misordered(plan: &Plan, observed: &Observed) -> Option<Warning> {
         }
         compared.extend(values);
     }
-    within_millisecond(&compared, is_joined)
+    let is_exact = !is_joined && tree.nodes.iter().any(|it| it.has_exact_times());
+    within_millisecond(&compared, is_joined).filter(|_| !is_exact)
 }
 
 /// Amounts look like epoch times whose unit goes by their size.
@@ -55,18 +57,12 @@ fn mixed_units(column: &str, values: &[Value<'_>]) -> Option<Warning> {
 fn within_millisecond(values: &[Value<'_>], is_joined: bool) -> Option<Warning> {
     let mut latest = BTreeMap::new();
     let (one, other) = values.iter().find_map(|value| {
-        let epoch = || Epoch::of(value).map(|it| (it.milliseconds, it.nanos));
-        let (milliseconds, nanos) = value.exact_instant().or_else(epoch)?;
+        let (milliseconds, nanos) = value.exact_time()?;
         let (nanos_before, before) = latest.insert(milliseconds, (nanos, value))?;
         (nanos < nanos_before || is_joined && nanos != nanos_before).then_some((before, value))
     })?;
-    let remedy = match is_joined {
-        true => {
-            "to compare all digits, give the join inclusive bounds, and add a condition such as \
-             b.t - a.t > 0"
-        }
-        false => "to sort by all digits, send the records of a key in their order",
-    };
+    let remedy = "interval joins, ASOF JOIN and OVER compare all digits in a job that is created or \
+                  reset at metadata.version 33";
     let advice = format!(
         "{} and {} count as equal: {remedy}",
         one.to_json(),

@@ -52,12 +52,21 @@ impl Migration {
         find: &impl Fn(&str) -> SourceTopic,
     ) -> Option<Migration> {
         let text = &version.declaration;
-        if Semantics::of(text) == Semantics::LEVEL_32 {
-            return Some(if is_misread(topic, text, find)? {
-                Migration::Impossible(MISREAD)
-            } else {
-                Migration::InPlace
-            });
+        let signature = |semantics: Semantics| {
+            Some(
+                compile_skipping_rules(topic, &semantics.apply_to(text), find)
+                    .ok()?
+                    .signature(),
+            )
+        };
+        if let own @ (Semantics::LEVEL_32 | Semantics::BOUND_NAMES) = Semantics::of(text) {
+            let own = Some(signature(own)?);
+            if own == signature(Semantics::CURRENT) {
+                return Some(Migration::InPlace);
+            }
+            // A job that only lacks exact times stays as it is, and warns if its records need them.
+            return (own != signature(Semantics::BOUND_NAMES))
+                .then_some(Migration::Impossible(MISREAD));
         }
         if !planner::is_legacy(text) || legacy::is_marked(text) {
             return None;
@@ -71,7 +80,7 @@ impl Migration {
         let Some(new) = new.filter(has_its_sources) else {
             return Some(Migration::Impossible("the query is now read otherwise"));
         };
-        if is_misread(topic, text, find) != Some(false) {
+        if signature(Semantics::LEVEL_32) != signature(Semantics::BOUND_NAMES) {
             return Some(Migration::Impossible(MISREAD));
         }
         if old.omitted_bounds != new.omitted_bounds {
@@ -103,18 +112,6 @@ impl Migration {
         let obstacle = obstacle(version, &old).or_else(|| obstacle(version, &new));
         Some(obstacle.map_or(Migration::Cutover, Migration::Impossible))
     }
-}
-
-/// True if the current planner makes another plan than that of level 32. `None` if that makes none.
-fn is_misread(topic: &str, text: &str, find: &impl Fn(&str) -> SourceTopic) -> Option<bool> {
-    let signature = |semantics: Semantics| {
-        Some(
-            compile_skipping_rules(topic, &semantics.apply_to(text), find)
-                .ok()?
-                .signature(),
-        )
-    };
-    Some(Some(signature(Semantics::LEVEL_32)?) != signature(Semantics::CURRENT))
 }
 
 /// Why the current planner can make other rows of the same records.

@@ -39,6 +39,8 @@ pub(crate) struct Naming {
     /// The slots of the columns into which functions look. The inputs must keep their JSON.
     pub nested: BTreeSet<usize>,
     pub time_fields: Vec<TimeField>,
+    /// The timestamps that a subquery has computed in a time zone, each with that zone.
+    pub zones: Vec<(FlowColumn, String)>,
     /// The groups and aggregates that have the values of a time field, by name.
     pub time_results: Vec<(String, TimeField)>,
     /// True if a computed column is taken for a column, and its expression is not compiled.

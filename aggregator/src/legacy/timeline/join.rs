@@ -213,7 +213,7 @@ impl Table<Setting> {
         let mut is_alone = stage.kind.keeps_left();
         if encode_key(flow, stage, Side::Left, tuple, value)? {
             is_found = Some(false);
-            for columns in self.rows_at(value, tuple.time()) {
+            for columns in self.rows_at(value, tuple.time().into()) {
                 is_found = Some(true);
                 let pair = tuple.clone().with_part(input, columns.clone());
                 if is_pair(flow, stage, &pair)? {

@@ -309,6 +309,7 @@ impl Reader<'_> {
             tree: None,
             ad_hoc: None,
             margin: None,
+            open_intervals: take(&mut query.open_intervals),
             expressions: take(&mut query.expressions),
         };
         let is_whole = query.is_complete;

@@ -19,6 +19,7 @@ pub(super) struct Query {
     pub alias: Option<String>,
     pub time: Option<Time>,
     pub join: Vec<Join>,
+    pub open_intervals: Vec<[bool; 2]>,
     pub predicate: Option<Text>,
     pub pattern: Option<Pattern>,
     /// See [`crate::query::declaration::Declaration::select`].

@@ -154,6 +154,7 @@ impl Reader<'_> {
             tree: None,
             ad_hoc: None,
             margin: None,
+            open_intervals: Vec::new(),
             wording: Default::default(),
             expressions: Vec::new(),
         };

@@ -88,6 +88,7 @@ impl Reader<'_> {
             (None, None) => Some(Time::default()),
         };
         let field = time.as_ref().and_then(|time| time.field.as_ref());
+        let open_intervals = flat.joins.iter().map(|it| it.is_open).collect();
         let mut join: Vec<Join> = flat
             .joins
             .into_iter()
@@ -106,6 +107,7 @@ impl Reader<'_> {
             time,
             join,
             alias: Some(flat.from.alias),
+            open_intervals,
             predicate: flat.predicate,
             expressions: flat.expressions,
             pattern,

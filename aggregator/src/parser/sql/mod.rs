@@ -22,6 +22,7 @@ use crate::query::declaration::Text;
 use crate::query::declaration::planner::Semantics;
 pub(crate) use adhoc::{AdHocStatement, OrderKey};
 pub use adhoc::{Environment, ScanBounds};
+pub(crate) use binder::SampledFields;
 use binder::bind;
 use lower::Lowering;
 pub(super) use lower::Read;

@@ -180,7 +180,7 @@ fn the_forms_that_the_earlier_planners_refuse_require_level_33() {
 
 #[test]
 fn a_saved_query_says_what_its_samples_have_decided() {
-    let fields = [(
+    let fields: std::collections::BTreeMap<_, _> = [(
         "s".to_owned(),
         ["k", "userId", "t"].map(str::to_owned).to_vec(),
     )]
@@ -198,7 +198,17 @@ fn a_saved_query_says_what_its_samples_have_decided() {
         let query =
             super::AdHocStatement::read(written, "sql", &super::Environment::job()).unwrap();
         assert_eq!(
-            query.with_fields(&fields, "sql").unwrap().job_sql.text,
+            query
+                .with_fields(
+                    &super::SampledFields {
+                        names: fields.clone(),
+                        ..Default::default()
+                    },
+                    "sql"
+                )
+                .unwrap()
+                .job_sql
+                .text,
             saved
         );
         plan(&declaration(saved, ""));

@@ -228,6 +228,9 @@ pub struct Declaration {
     pub(crate) tree: Option<Arc<LogicalPlan>>,
     #[schemars(skip)]
     pub(crate) wording: wording::Wording,
+    /// For each of `join`, the ends of its interval that a statement has excluded.
+    #[schemars(skip)]
+    pub(crate) open_intervals: Vec<[bool; 2]>,
     /// See [`Declaration::scalar`].
     #[schemars(skip)]
     pub(crate) expressions: Vec<Scalar>,

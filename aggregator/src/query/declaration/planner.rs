@@ -9,7 +9,8 @@
 //! |---|---|---|
 //! | legacy planner | `"planner":1` | no mark |
 //! | planner of level 32 | `"planner":2` | the same |
-//! | current planner | no mark | `"planner":3` |
+//! | the same with bound names | `"planner":3` | the same |
+//! | current planner, with exact times | no mark | `"planner":4` |
 //!
 //! Every serialized field with a declaration converts by [`as_stored`] or [`if_any_as_stored`]. So
 //! a text means the same to every broker, whatever that knows of the cluster's level.
@@ -26,7 +27,8 @@ pub(crate) struct Semantics(u8);
 impl Semantics {
     pub const LEGACY: Semantics = Semantics(1);
     pub const LEVEL_32: Semantics = Semantics(2);
-    pub const CURRENT: Semantics = Semantics(3);
+    pub const BOUND_NAMES: Semantics = Semantics(3);
+    pub const CURRENT: Semantics = Semantics(4);
 
     /// Later than [`Semantics::CURRENT`] if a later release has stored the text.
     pub fn of(text: &str) -> Semantics {
@@ -45,6 +47,11 @@ impl Semantics {
     /// False if names and expressions are matched by their spelling.
     pub fn binds_names(self) -> bool {
         self > Semantics::LEVEL_32
+    }
+
+    /// False if operators compare event times in whole milliseconds, and need one in each row.
+    pub fn has_exact_times(self) -> bool {
+        self > Semantics::BOUND_NAMES
     }
 
     /// The same declaration with these semantics, unless it is of the first release.
@@ -157,7 +164,7 @@ mod tests {
             assert_eq!(loaded(&stored(current)), current);
             assert_eq!(unbound(&marked(current)), unbound(current));
         }
-        for mark in [2, 4] {
+        for mark in [2, 3, 5] {
             let text = with(Some(mark), "a");
             assert_eq!(Semantics::of(&loaded(&text)), Semantics(mark));
             assert_eq!(stored(&loaded(&text)), text);

@@ -332,6 +332,20 @@ impl Project {
 }
 
 impl JoinBound {
+    /// The interval with the milliseconds in which its open ends lie.
+    pub fn closed(self, [lower, upper]: [bool; 2]) -> JoinBound {
+        match self {
+            JoinBound::Interval {
+                before_ms,
+                after_ms,
+            } => JoinBound::Interval {
+                before_ms: before_ms + i64::from(lower),
+                after_ms: after_ms + i64::from(upper),
+            },
+            other => other,
+        }
+    }
+
     pub fn is_temporal(self) -> bool {
         matches!(
             self,

@@ -341,6 +341,7 @@ impl Relation {
             on: Scalar::all(on).unwrap_or_else(|| Scalar::truth(place)),
             bound: JoinBound::None,
             time_of: None,
+            is_open: [false; 2],
         };
         let mut joined = right.then(Operator::Join(join), place);
         joined.name.clone_from(&self.name);

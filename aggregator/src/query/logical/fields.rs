@@ -360,6 +360,7 @@ fn joined(job: &Declaration, additions: &Additions) -> Relation {
             on: job.scalar(&join.on),
             bound,
             time_of: None,
+            is_open: job.open_intervals.get(at).copied().unwrap_or_default(),
         });
         relation = relation.then(operator, &join.on);
         relation.inputs.push(read(right, &join.source, &join.on));

@@ -42,6 +42,8 @@ pub(crate) struct Joined {
     pub on: Text,
     pub kind: JoinKind,
     pub within: Within,
+    /// See [`super::Join::is_open`].
+    pub is_open: [bool; 2],
 }
 
 impl Flat {
@@ -107,6 +109,7 @@ impl Flat {
             input: right.from,
             on: join.on.to_text(),
             kind: join.kind,
+            is_open: join.is_open,
             within,
         });
         Some(flat)

@@ -200,6 +200,9 @@ pub(crate) struct Join {
     pub bound: JoinBound,
     /// The input whose time a joined row has. By default it has the later one.
     pub time_of: Option<usize>,
+    /// True if the lower end of an interval, and its upper end, is a strict comparison. `bound`
+    /// then has the last whole millisecond within it.
+    pub is_open: [bool; 2],
 }
 
 /// The rows of the right input that a left row can meet.

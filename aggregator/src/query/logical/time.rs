@@ -228,6 +228,17 @@ impl Relation {
         }
     }
 
+    /// True if each row is one record of a topic that has no WATERMARK and no retractions.
+    pub fn has_plain_records(&self) -> bool {
+        self.all().iter().all(|it| match &it.operator {
+            Operator::Scan(scan) => scan.watermark_column.is_none() && !it.updates(),
+            other => matches!(
+                other,
+                Operator::Filter(_) | Operator::Project(_) | Operator::Sort(_)
+            ),
+        })
+    }
+
     /// True if these columns include the window of the rows.
     pub fn is_per_window<'t>(&self, columns: impl Iterator<Item = &'t Scalar>) -> bool {
         let mut roles = columns.filter_map(|column| self.role_of(column));

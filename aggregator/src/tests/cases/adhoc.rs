@@ -29,7 +29,7 @@ pub fn answer(sql: &str, topics: &Topics) -> Result<(Vec<String>, Run), String> 
     let query =
         AdHoc::parse_in(sql, &Environment::bounded(NOW_MS)).map_err(|error| error.to_string())?;
     let query = query
-        .with_fields(&fields(&query, topics))
+        .with_nested_fields(&fields(&query, topics), &nested(topics))
         .map_err(|error| error.to_string())?;
     let declaration = query.declaration(&Settings::default()).map_err(listed)?;
     let plan = Plan::compile(&declaration).map_err(listed)?;
@@ -115,4 +115,22 @@ pub fn printed(sql: &str, topics: &Topics) -> Result<String, String> {
     let warnings = run.warnings().into_iter();
     lines.extend(warnings.map(|it| format!("warning: {}", it.summary)));
     Ok(lines.join("\n"))
+}
+
+/// The topic and the name of each field that holds an object or an array in the first record.
+fn nested(topics: &Topics) -> Vec<(String, String)> {
+    let mut all = Vec::new();
+    for (topic, records) in topics {
+        let members = records
+            .first()
+            .and_then(|json| children(json))
+            .into_iter()
+            .flatten();
+        all.extend(
+            members
+                .filter(|it| it.1.starts_with(['{', '[']))
+                .map(|it| (topic.clone(), unescaped(it.0).into_owned())),
+        );
+    }
+    all
 }

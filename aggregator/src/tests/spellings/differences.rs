@@ -28,7 +28,12 @@ const MEANT: &[Rule] = &[
          job declares a bound; ad hoc, none is",
         |it| {
             let has_stragglers = it.outcomes.iter().any(|outcome| outcome.has_stragglers);
-            let may_differ = it.case.has_stragglers || has_stragglers && !it.case.is_random;
+            // A record that misses its only window is counted as late.
+            let is_counted =
+                it.outcomes[0].late != it.outcomes[1].late || !it.has_only_tumbling_windows();
+            let may_differ = has_stragglers
+                && (it.case.has_stragglers || !it.case.is_random)
+                && (it.aspect != Rows || is_counted);
             let has_late =
                 it.spelling == Backlog || it.spelling == AdHoc && !it.plan.holds_history();
             has_late && it.aspect != Refusal && may_differ
@@ -130,6 +135,7 @@ const MEANT: &[Rule] = &[
                 "queries/failures.txt",
                 "queries/epochs.txt",
                 "queries/names.txt",
+                "queries/durations.txt",
             ];
             let types = [
                 "ARRAY_MAX(a) / 2",
@@ -224,8 +230,8 @@ const MEANT: &[Rule] = &[
         it.spelling == Subquery && it.has_only("gap filling before further steps")
     }),
     (
-        "a job fills gaps up to its TTL, and a query that ends up to its last row",
-        |it| it.spelling == AdHoc && it.text.contains("time_bucket_gapfill"),
+        "a job fills gaps from a group's first row up to its TTL, and a query all of its period",
+        |it| it.spelling == AdHoc && it.text.contains("time_bucket_gapfill") && it.has_only_gaps(),
     ),
     (
         "an ad hoc query fails if a subquery's records lack an unqualified name, and a job warns",
@@ -251,13 +257,10 @@ const MEANT: &[Rule] = &[
                 && !it.case.is_random
         },
     ),
-    (
-        "the key of a nested query names selected columns, and its expressions no aliases",
-        |it| {
-            let is_unknown = it.has_only("no column 'n'") || it.has_only("'fits' is neither");
-            it.aspect == Refusal && !it.case.is_random && is_unknown
-        },
-    ),
+    ("the key of a nested query names selected columns", |it| {
+        let is_unknown = it.has_only("no column 'n'");
+        it.aspect == Refusal && !it.case.is_random && is_unknown
+    }),
     (
         "a view has no unreadable metadata, and no time that an expression over it computes",
         |it| {
@@ -268,6 +271,10 @@ const MEANT: &[Rule] = &[
     ("the watermark of a row depends on when it is read", |it| {
         it.aspect != Refusal && it.text.contains("CURRENT_WATERMARK")
     }),
+    (
+        "a value of the outermost aggregation has a lower bound on its size than a row",
+        |it| it.spelling == Subquery && it.aspect != Refusal && it.text.contains("90000 * n"),
+    ),
     ("an ad hoc query has one result", |it| {
         it.spelling == AdHoc && it.has_only("the script writes several")
     }),
@@ -289,6 +296,31 @@ impl Difference<'_> {
         let mut scans = self.plan.tree.iter().flat_map(|tree| &tree.scans);
         self.outcomes[0].unreadable > self.outcomes[1].unreadable
             && scans.any(|scan| scan.order_error.is_some())
+    }
+
+    fn has_only_tumbling_windows(&self) -> bool {
+        let is_plain = self
+            .plan
+            .tree
+            .as_ref()
+            .is_some_and(|tree| tree.is_plain_window());
+        is_plain && self.text.to_lowercase().contains("tumbl")
+    }
+
+    /// True if rows differ, and none of them has a number other than 0.
+    fn has_only_gaps(&self) -> bool {
+        let mut cells = self
+            .only
+            .iter()
+            .flatten()
+            .flat_map(|row| row.trim_matches(['{', '}']).split(", "));
+        self.aspect == Rows
+            && cells.all(|cell| {
+                cell.rsplit([' ', '='])
+                    .next()
+                    .and_then(|it| it.parse::<f64>().ok())
+                    .is_none_or(|it| it == 0.0)
+            })
     }
 
     fn has_total(&self) -> bool {

@@ -23,7 +23,7 @@ use serde_json::json;
 use crate::compiled::plan::Plan;
 use crate::engine::combine::CombinerCounters;
 use crate::engine::health::{missing_outer_name, misused_bound, unexpected_field};
-use crate::parser::{AdHocJob, AdHocStatement};
+use crate::parser::{AdHocJob, AdHocStatement, SampledFields};
 pub use crate::parser::{Environment, Inspection, ScanBounds};
 use crate::query::declaration::{Declaration, Redeclare};
 pub use crate::query::logical::ONE_ROW_TOPIC;
@@ -91,7 +91,20 @@ impl AdHoc {
     /// The same query, with a table before each name that only one table has, by these top-level
     /// fields of each topic in their order. A job that it is saved as has those tables in its text.
     pub fn with_fields(&self, fields: &BTreeMap<String, Vec<String>>) -> Result<AdHoc, Diagnostic> {
-        let read = self.0.with_fields(fields, FILE)?;
+        self.with_nested_fields(fields, &[])
+    }
+
+    /// Like [`AdHoc::with_fields`], with the topic and the name of each that holds objects or arrays.
+    pub fn with_nested_fields(
+        &self,
+        fields: &BTreeMap<String, Vec<String>>,
+        nested: &[(String, String)],
+    ) -> Result<AdHoc, Diagnostic> {
+        let samples = SampledFields {
+            names: fields.clone(),
+            nested: nested.iter().cloned().collect(),
+        };
+        let read = self.0.with_fields(&samples, FILE)?;
         Ok(AdHoc(Arc::new(read), self.1.clone()))
     }
 

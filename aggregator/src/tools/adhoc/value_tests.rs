@@ -63,13 +63,6 @@ fn the_unit_of_a_time_changes_no_result() {
     };
     // The test's JSON keeps the digits of texts and of whole numbers.
     for sql in OVER_TIMES {
-        let answer = |sql: &str, records: &[Value]| {
-            let (rows, mut warnings) = answer(sql, records);
-            if sql.contains("b.t BETWEEN") {
-                assert!(warnings.pop().unwrap().contains("in whole milliseconds"));
-            }
-            (rows, warnings)
-        };
         let expected = answer(sql, &records(0));
         assert!(
             !expected.0.is_empty() && expected.1.is_empty(),

@@ -70,6 +70,8 @@ pub(super) struct Translator<'d> {
     pub fields: BTreeMap<FieldName, Type>,
     /// The fields whose use says nothing certain about their types.
     pub guessed: BTreeSet<FieldName>,
+    /// The guessed fields that may be numbers or times, each with its type.
+    pub ordered: BTreeSet<String>,
     pub viewed: Viewed,
     /// The columns of views that are time fields with a unit.
     pub time_numbers: BTreeMap<String, Unit>,
@@ -113,6 +115,7 @@ impl<'d> Translator<'d> {
             scope: Scope::Record,
             fields: BTreeMap::new(),
             guessed: BTreeSet::new(),
+            ordered: BTreeSet::new(),
             viewed: Viewed::default(),
             time_numbers: BTreeMap::new(),
             local_times: BTreeMap::new(),
@@ -243,7 +246,9 @@ impl<'d> Translator<'d> {
                 Some((_, time)) => (literal(&timestamp_text(time)), Type::Text),
                 None => return Err(format!("'{expr}' is not exported")),
             },
-            Expr::Column(name) if !name.has_subscripts => self.name(name, wanted)?,
+            Expr::Column(name) if !name.has_subscripts && !name.path.is_empty() => {
+                self.name(name, wanted)?
+            }
             Expr::Binary(left, BinaryOperator::Concat, right) => {
                 self.concatenation(left, right, wanted)?
             }

@@ -128,7 +128,12 @@ impl Translator<'_> {
             .any(|(open, guess)| {
                 let before = self.guessed.len();
                 for (name, known) in self.fields.iter_mut().filter(|(_, known)| **known == open) {
-                    *known = guess;
+                    let is_time = name.1.last().is_some_and(|it| is_name_of_time(it));
+                    *known = if is_time { Type::Text } else { guess };
+                    self.ordered.extend(
+                        (open == Type::Ordered)
+                            .then(|| format!("{} {}", name.1.join("."), known.of_fields())),
+                    );
                     self.guessed.insert(name.clone());
                 }
                 self.guessed.len() > before
@@ -154,6 +159,10 @@ impl Translator<'_> {
             (!assumed.is_empty())
                 .then(|| format!("Assumed types: {assumed}. To change one: --type FIELD=TYPE.")),
         );
+        if !self.ordered.is_empty() {
+            notes.push(format!("The query only orders {}. Check with --type: as DECIMAL, texts become NULL; as STRING, \
+                 numbers are ordered as texts.", Vec::from_iter(self.ordered.iter().cloned()).join(", ")));
+        }
         if self
             .fields
             .values()
@@ -170,4 +179,13 @@ impl Translator<'_> {
         notes.extend(BTreeSet::from_iter(of_formats));
         notes
     }
+}
+
+/// Leaves out names such as `response_time`, which are durations as often as times.
+fn is_name_of_time(field: &str) -> bool {
+    let name = field.trim_start_matches('@').to_ascii_lowercase();
+    let last_word = name.rsplit('_').next().unwrap_or_default();
+    ["t", "time", "event_time"].contains(&&*name)
+        || ["at", "ts", "timestamp", "date", "datetime"].contains(&last_word)
+        || field.ends_with("At")
 }

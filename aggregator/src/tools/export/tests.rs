@@ -482,3 +482,16 @@ fn calls_that_repeat_their_arguments_are_refused_before_they_grow_too_long() {
         assert!(reason.contains("is not exported"), "{reason}");
     }
 }
+
+#[test]
+fn a_field_that_is_only_ordered_is_a_text_if_its_name_is_that_of_a_time() {
+    let sql = export("aggregate: { a: max(t), b: min(paid_at), c: max(response_time) }").unwrap();
+    for part in [
+        "`t` STRING",
+        "`paid_at` STRING",
+        "`response_time` DECIMAL",
+        "only orders paid_at STRING",
+    ] {
+        assert!(sql.contains(part), "{part} in {sql}");
+    }
+}

@@ -73,6 +73,14 @@ fn nanos_in(unit: Unit) -> i64 {
     }
 }
 
+impl Value<'_> {
+    /// The milliseconds and the further nanoseconds of a timestamp or an epoch time.
+    pub(crate) fn exact_time(&self) -> Option<(i64, u32)> {
+        self.exact_instant()
+            .or_else(|| Epoch::of(self).map(|it| (it.milliseconds, it.nanos)))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

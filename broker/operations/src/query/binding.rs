@@ -4,7 +4,7 @@ use std::pin::Pin;
 
 use streamgauge_aggregator::adhoc::{AdHoc, Watermarks};
 
-use super::preview::field_names;
+use super::preview::{FieldNames, field_names};
 use super::{Query, QueryOptions, Session};
 use crate::error::{OperationError, blocking};
 
@@ -19,21 +19,21 @@ pub(super) async fn bound(
         options.format.clone(),
     )
     .await;
-    if fields.is_empty() {
+    if fields.by_topic.is_empty() {
         return Ok(statement);
     }
-    let bind = |fields| {
+    let bind = |fields: FieldNames| {
         let statement = statement.clone();
         blocking(move || {
             statement
-                .with_fields(&fields)
+                .with_nested_fields(&fields.by_topic, &fields.nested)
                 .map_err(|it| OperationError::Invalid(vec![it]))
         })
     };
     let (by_sample, mut has_more) = (bind(fields.clone()).await?, false);
     for (topic, name) in by_sample.substituted_fields() {
         if may_have(session, &topic, &name, options).await {
-            fields.entry(topic).or_default().push(name);
+            fields.by_topic.entry(topic).or_default().push(name);
             has_more = true;
         }
     }
@@ -44,7 +44,7 @@ pub(super) async fn bound(
     }
 }
 
-/// False only if no record within the query's period and limits has the field. The future is boxed
+/// False only if no record within the query's period has the field. The future is boxed
 /// because the search is a query too.
 fn may_have<'s>(
     session: &'s mut Session,
@@ -62,7 +62,10 @@ fn may_have<'s>(
     };
     Box::pin(async move {
         match Query::start(session, &sql, options).await {
-            Ok(mut query) => !query.collect().await.is_ok_and(|rows| rows.is_empty()),
+            Ok(mut query) => {
+                !query.collect().await.is_ok_and(|rows| rows.is_empty())
+                    || query.summary().limit.is_some()
+            }
             // A format with fixed fields refuses any other.
             Err(error) => !matches!(error, OperationError::Invalid(_)),
         }

@@ -135,7 +135,12 @@ pub async fn describe(
     Ok(Description { sample, notes })
 }
 
-type FieldNames = BTreeMap<String, Vec<String>>;
+#[derive(Clone, Default)]
+pub(super) struct FieldNames {
+    pub by_topic: BTreeMap<String, Vec<String>>,
+    /// The topic and the name of each field that holds objects or arrays.
+    pub nested: Vec<(String, String)>,
+}
 
 /// The top-level fields of the newest records of each topic that has any. The query that asks
 /// reports why a topic cannot be read. The future is boxed because a sample is a query too.
@@ -145,7 +150,7 @@ pub(super) fn field_names(
     format: Option<String>,
 ) -> Pin<Box<dyn Future<Output = FieldNames> + Send + '_>> {
     Box::pin(async move {
-        let mut found = FieldNames::new();
+        let mut found = FieldNames::default();
         for topic in topics {
             let sql = format!("SELECT * FROM `{}`", topic.replace('`', "``"));
             let Ok(mut query) = Query::start(session, &sql, sampling(format.clone())).await else {
@@ -156,10 +161,21 @@ pub(super) fn field_names(
                 let mut seen = BTreeSet::new();
                 let names = rows.iter().flat_map(Row::cells).map(|(name, _)| name);
                 let names = names.filter(|name| seen.insert(name.clone()));
-                Ok(Vec::from_iter(names.map(String::from)))
+                let nested = rows
+                    .iter()
+                    .flat_map(Row::cells)
+                    .filter(|(_, json)| json.starts_with(['{', '[']));
+                let nested = BTreeSet::from_iter(nested.map(|(name, _)| String::from(name)));
+                Ok((Vec::from_iter(names.map(String::from)), nested))
             });
-            let names = names.await.ok().filter(|names| !names.is_empty());
-            found.extend(names.map(|names| (topic, names)));
+            if let Ok((names, nested)) = names.await
+                && !names.is_empty()
+            {
+                found
+                    .nested
+                    .extend(nested.into_iter().map(|name| (topic.clone(), name)));
+                found.by_topic.insert(topic, names);
+            }
         }
         found
     })

@@ -78,7 +78,11 @@ impl<J: Job> Combiner<J> {
         payload: &[u8],
     ) {
         let is_table = fold.job.is_table(fold.source_partition);
-        let waits = fold.waits();
+        let lacks_time = fold
+            .job
+            .tree()
+            .is_some_and(|it| it.lacks_time(fold.source_partition, payload));
+        let waits = fold.waits() && !lacks_time;
         let partition = self.partition_of_event(fold, Some(record.offset), key, payload);
         if !EVENT_TIMES.contains(&event_time) {
             return self.add_dead_letter(
@@ -93,7 +97,7 @@ impl<J: Job> Combiner<J> {
             return self.add_dead_letter(fold, record, partition, Cow::Borrowed(FROM_THE_FUTURE));
         }
         let watermark = self.watermark;
-        if !is_table && !is_ahead {
+        if !is_table && !is_ahead && !lacks_time {
             self.observe(fold, event_time);
             fold.meter.advance(event_time, || record.offset);
             if waits {

@@ -600,6 +600,8 @@ fn a_window_function_warns_if_event_time_changes_the_order_of_its_column() {
     let amounts = [r#"{"x":400000000000}"#, r#"{"x":1500000000}"#];
     check_text(text, &[&amounts], &["as times in several units"]);
     let [early, late] = [r#"{"x":1767268800000100}"#, r#"{"x":1767268800000900}"#];
+    check_text(text, &[&[late, early]], &[]);
+    let text = &crate::declaration::planner::for_level(text, 32);
     check_text(text, &[&[late, early]], &["in whole milliseconds"]);
     check_text(text, &[&[early, late]], &[]);
 }

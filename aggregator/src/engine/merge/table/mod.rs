@@ -44,6 +44,23 @@ pub(super) struct Table<X> {
     written_from: Option<i64>,
 }
 
+/// The time of a lookup or of a new version.
+#[derive(Clone, Copy)]
+pub(super) struct At {
+    pub time: i64,
+    /// The nanoseconds after `time`, and the function that reads those of a stored version. Without
+    /// them, this is after all versions of its millisecond.
+    pub exact: Option<(u32, NanosOf)>,
+}
+
+type NanosOf = fn(&[u8]) -> u32;
+
+impl From<i64> for At {
+    fn from(time: i64) -> At {
+        At { time, exact: None }
+    }
+}
+
 /// A new version of a key's row.
 pub(super) struct Change<'a> {
     pub key: &'a [u8],
@@ -101,6 +118,11 @@ impl<X: Clone + Debug + Send + 'static> Table<X> {
     }
 
     pub fn put(&mut self, change: Change<'_>) {
+        self.put_at(change.time.into(), change);
+    }
+
+    /// `at` has the time of the change.
+    pub fn put_at(&mut self, at: At, change: Change<'_>) {
         let Change { key, time, .. } = change;
         self.has_gaps |= change.follows_gap;
         if change.has_substitute_time {
@@ -129,7 +151,7 @@ impl<X: Clone + Debug + Send + 'static> Table<X> {
             while let Some(deletion) = row.versions.pop_back_if(is_outdated) {
                 row.bytes -= deletion.bytes();
             }
-            row.add(version);
+            row.add_at(at, version);
         });
     }
 
@@ -139,9 +161,12 @@ impl<X: Clone + Debug + Send + 'static> Table<X> {
     }
 
     /// The columns of a key's last version up to this time.
-    pub fn version_of(&self, key: &[u8], time: i64) -> Option<&[u8]> {
+    pub fn version_of(&self, key: &[u8], time: At) -> Option<&[u8]> {
         let version = self.version(self.rows.get(key)?, time)?;
-        version.columns.as_deref().filter(|_| version.time <= time)
+        version
+            .columns
+            .as_deref()
+            .filter(|_| version.is_up_to(time))
     }
 
     /// True if a key's last version is no deletion.
@@ -160,11 +185,11 @@ impl<X: Clone + Debug + Send + 'static> Table<X> {
     }
 
     /// Drops a key's versions after a time, up to the first whose columns are not beaten.
-    pub fn drop_after(&mut self, key: &[u8], time: i64, is_beaten: impl Fn(&[u8]) -> bool) {
+    pub fn drop_after(&mut self, key: &[u8], time: At, is_beaten: impl Fn(&[u8]) -> bool) {
         let Some(versions) = self.rows.get(key).map(|row| &row.versions) else {
             return;
         };
-        let first = versions.partition_point(|version| version.time <= time);
+        let first = versions.partition_point(|version| version.is_up_to(time));
         let is_dropped = |it: &&Version| it.columns.as_deref().is_some_and(&is_beaten);
         let count = versions.range(first..).take_while(is_dropped).count();
         if count > 0 {
@@ -178,11 +203,7 @@ impl<X: Clone + Debug + Send + 'static> Table<X> {
     }
 
     /// The rows that a value finds as of a time, in the order of their keys.
-    pub fn rows_at<'t>(
-        &'t self,
-        value: &'t [u8],
-        time: i64,
-    ) -> impl Iterator<Item = &'t Arc<[u8]>> {
+    pub fn rows_at<'t>(&'t self, value: &'t [u8], time: At) -> impl Iterator<Item = &'t Arc<[u8]>> {
         let indexed = (!self.is_by_key).then(|| self.index.get(value)).flatten();
         let indexed = indexed.into_iter().flat_map(Keys::iter).map(|(key, _)| key);
         let keys = self.is_by_key.then_some(value).into_iter().chain(indexed);
@@ -191,7 +212,7 @@ impl<X: Clone + Debug + Send + 'static> Table<X> {
 
     /// Looks up each value as of its time. Each step is a short loop over all values, so the
     /// processor waits for many cache misses together.
-    pub fn find_all(&self, values: &[&[u8]], times: &[i64]) -> Vec<Found<'_>> {
+    pub fn find_all(&self, values: &[&[u8]], times: &[At]) -> Vec<Found<'_>> {
         let entries = match self.is_by_key {
             true => Vec::new(),
             false => self.index.get_all(values),
@@ -221,17 +242,20 @@ impl<X: Clone + Debug + Send + 'static> Table<X> {
 
     /// The columns of a row as of a time, if `value` finds them.
     #[inline]
-    fn columns<'t>(&self, row: &'t Versions<X>, value: &[u8], time: i64) -> Option<&'t Arc<[u8]>> {
+    fn columns<'t>(&self, row: &'t Versions<X>, value: &[u8], time: At) -> Option<&'t Arc<[u8]>> {
         let version = self.version(row, time)?;
         let is_found = version.indexed.as_deref() == (!self.is_by_key).then_some(value);
         version.columns.as_ref().filter(|_| is_found)
     }
 
     #[inline]
-    fn version<'t>(&self, row: &'t Versions<X>, time: i64) -> Option<&'t Version> {
-        let later = row.versions.partition_point(|version| version.time <= time);
-        let is_known =
-            later > 0 || row.lacks_earlier || self.written_from.is_some_and(|from| time < from);
+    fn version<'t>(&self, row: &'t Versions<X>, time: At) -> Option<&'t Version> {
+        let later = row
+            .versions
+            .partition_point(|version| version.is_up_to(time));
+        let is_known = later > 0
+            || row.lacks_earlier
+            || self.written_from.is_some_and(|from| time.time < from);
         row.versions
             .get(later.saturating_sub(1))
             .filter(|_| is_known)
@@ -316,6 +340,16 @@ impl<X: Clone + Debug + Send + 'static> AnyStore<X> for Table<X> {
 }
 
 impl Version {
+    #[inline]
+    fn is_up_to(&self, at: At) -> bool {
+        match at.exact {
+            Some((nanos, nanos_of)) if self.time == at.time => {
+                self.columns.as_deref().map_or(0, nanos_of) <= nanos
+            }
+            _ => self.time <= at.time,
+        }
+    }
+
     /// Takes this version of a key out of the index.
     fn leave(self, index: &mut Store<Keys>, key: &[u8]) {
         if let Some(value) = self.indexed {
@@ -346,13 +380,15 @@ impl<X> Default for Versions<X> {
 
 impl<X> Versions<X> {
     fn add(&mut self, version: Version) {
+        self.add_at(version.time.into(), version);
+    }
+
+    fn add_at(&mut self, time: At, version: Version) {
         self.bytes += version.bytes();
         if self.versions.is_empty() {
             self.versions.reserve_exact(1);
         }
-        let at = self
-            .versions
-            .partition_point(|other| other.time <= version.time);
+        let at = self.versions.partition_point(|other| other.is_up_to(time));
         self.versions.insert(at, version);
     }
 }

@@ -14,7 +14,7 @@ use crate::compiled::flow::{KeyColumns, split_source};
 use crate::compiled::tree::{
     Join, Loaded, Lookup, Node, Output, Rank, Route, Stages, TableOrigin, Upsert, View,
 };
-use crate::engine::merge::table::{Change, Found, Table};
+use crate::engine::merge::table::{At, Change, Found, Table};
 use crate::query::logical::{Firing, JoinBound};
 use crate::types::bounds::{ROW_BYTES_MAX, check_row};
 use crate::types::codec::{CodecError, Reader, put_bytes, put_written};
@@ -80,9 +80,11 @@ impl LookupStage {
         lookup: &Lookup,
         share: Option<Share>,
     ) -> LookupStage {
+        // A lookup may need the version before another of its millisecond.
+        let kept_ms = lookup.kept_ms.max(node.has_exact_times().into());
         LookupStage {
             join: Arc::clone(join),
-            state: Spooled::new(Table::new(lookup.is_by_key, lookup.kept_ms)),
+            state: Spooled::new(Table::new(lookup.is_by_key, kept_ms)),
             left_key: KeyColumns::of(&join.keys[0], &node.slots[0]),
             takes_rows: !matches!(lookup.origin, TableOrigin::Records),
             has_ties: matches!(lookup.origin, TableOrigin::Latest(..)),
@@ -128,19 +130,23 @@ impl LookupStage {
         });
         let is_timed = join.bound == JoinBound::AsOfEventTime;
         let is_kept = is_found || is_timed && !matches!(version.content, Content::Deleted);
-        self.state.table.put(Change {
-            key: version.key,
-            time: if is_timed {
-                position.event_time
-            } else {
-                i64::MIN
+        let time = if is_timed {
+            position.event_time
+        } else {
+            i64::MIN
+        };
+        self.state.table.put_at(
+            exact(context.node, time, || nanos_of(version.tie)),
+            Change {
+                key: version.key,
+                time,
+                columns: columns.or(is_kept.then_some(&stored[..])),
+                found_by: is_found.then_some(&self.keys[..]),
+                follows_gap: version.follows_gap,
+                may_lack_earlier: version.may_lack_earlier,
+                has_substitute_time: version.has_substitute_time,
             },
-            columns: columns.or(is_kept.then_some(&stored[..])),
-            found_by: is_found.then_some(&self.keys[..]),
-            follows_gap: version.follows_gap,
-            may_lack_earlier: version.may_lack_earlier,
-            has_substitute_time: version.has_substitute_time,
-        });
+        );
     }
 
     /// Takes a row of which `rank` would keep one for each key. The version at a time is the row
@@ -162,15 +168,10 @@ impl LookupStage {
         if has_substitute_time {
             self.state.table.note_substitute_time(position.event_time);
         }
-        let beats = |stored: &[u8]| {
-            let tie = Reader::new("version", stored).bytes().ok();
-            let rival = tie.and_then(|tie| Ordered::decode(&mut Reader::new("tie", tie)).ok());
-            rival.is_none_or(|rival| ordered <= rival)
-        };
-        if (self.state.table.version_of(&key, position.event_time)).is_none_or(beats) {
-            self.state
-                .table
-                .drop_after(&key, position.event_time, beats);
+        let beats = |stored: &[u8]| tie_of(stored).is_none_or(|rival| ordered <= rival);
+        let at = exact(context.node, position.event_time, || ordered.first_nanos());
+        if self.state.table.version_of(&key, at).is_none_or(beats) {
+            self.state.table.drop_after(&key, at, beats);
             put_written(&mut tie, |out| ordered.encode(out));
             let version = Version {
                 key: &key,
@@ -190,6 +191,9 @@ impl LookupStage {
     fn look_up_run(&mut self, inbox: &mut Changes, context: &mut Context<'_>) {
         let (mut ranges, mut times) =
             (Vec::with_capacity(STEP_ROWS), Vec::with_capacity(STEP_ROWS));
+        let node = context.node;
+        let time_of =
+            |head: Head, row: &[u8]| exact(node, head.time(), || node.nanos(0, head.time(), row));
         self.keys.clear();
         let rows = self
             .left_key
@@ -204,7 +208,7 @@ impl LookupStage {
                 key.encode(row, &mut self.keys)
                     .map(|()| start..self.keys.len()),
             );
-            times.push(head.time());
+            times.push(time_of(head, row));
             if self.keys.len() > ROW_BYTES_MAX {
                 break;
             }
@@ -217,7 +221,12 @@ impl LookupStage {
         context.feed(inbox, false, |head, left, context| {
             let (left, has_ties) = (left.bytes, self.has_ties);
             let columns = |stored| columns_of(stored, has_ties);
-            if let Some((Found::Row(right), Some(_))) = found.next() {
+            let found = found.next();
+            if join.kind.keeps_left() && node.lacks_time(0, left) {
+                pad(node, 0, head, left, context.out);
+                return Ok(());
+            }
+            if let Some((Found::Row(right), Some(_))) = found {
                 let rights = right.into_iter().map(columns);
                 return pair(join, head, left, Some(rights), &mut progress, context);
             }
@@ -225,7 +234,7 @@ impl LookupStage {
             row.load(&context.node.slots[0], left);
             let has_key = join.keys[0].encode(&row.row, &mut key)?;
             context.count_bad_values(&row);
-            let rights = self.state.table.rows_at(&key, head.time());
+            let rights = self.state.table.rows_at(&key, time_of(head, left));
             let rights = has_key.then(|| rights.map(|stored| columns_of(stored, has_ties)));
             pair(join, head, left, rights, &mut progress, context)
         });
@@ -271,6 +280,24 @@ impl Ranked {
             ordered,
         })
     }
+}
+
+#[inline]
+fn exact(node: &Node, time: i64, nanos: impl FnOnce() -> u32) -> At {
+    At {
+        time,
+        exact: node.has_exact_times().then(|| (nanos(), nanos_of as _)),
+    }
+}
+
+/// See [`LookupStage::has_ties`].
+fn tie_of(stored: &[u8]) -> Option<Ordered> {
+    let tie = Reader::new("version", stored).bytes().ok()?;
+    Ordered::decode(&mut Reader::new("tie", tie)).ok()
+}
+
+fn nanos_of(stored: &[u8]) -> u32 {
+    tie_of(stored).map_or(0, |it| it.first_nanos())
 }
 
 /// The time of the version that a row of a view makes.

@@ -9,6 +9,7 @@
 use std::sync::Arc;
 
 use super::changes::{Changes, Head};
+use super::order::by_exact_time;
 use super::{Context, Functions, STEP_PAIRS, Stage, State, StateMut};
 use crate::compiled::flow::pattern::Pattern;
 use crate::compiled::flow::{split_source, write_object};
@@ -153,7 +154,7 @@ impl Stage for MatchStage {
             while is_due(self.rows.deadline()) && self.released.bytes() < RUN_BYTES {
                 let take =
                     |position, row: &[u8]| self.released.push(Head::insert(position), &[row]);
-                self.rows.pop_rows(take);
+                by_exact_time(context.node, |it| self.rows.pop_rows(it), take);
             }
         }
         let is_due = is_due(self.searches.deadline());

@@ -5,6 +5,7 @@ use std::hint::black_box;
 
 use smallvec::SmallVec;
 
+use crate::compiled::tree::Node;
 use crate::compiled::tree::{Loaded, SortKey};
 use crate::types::codec::{CodecError, Reader, put_bool, put_bytes, put_unsigned};
 use crate::types::declared::DeclaredType;
@@ -252,4 +253,26 @@ impl PartialOrd for Key {
     fn partial_cmp(&self, other: &Key) -> Option<Ordering> {
         Some(self.cmp(other))
     }
+}
+
+/// Passes on the rows of one millisecond, which `pop` gives in the order of their positions, in the
+/// order of their exact times.
+#[inline]
+pub(super) fn by_exact_time<T>(
+    node: &Node,
+    pop: impl FnOnce(&mut dyn FnMut(Position, &[u8])) -> T,
+    mut emit: impl FnMut(Position, &[u8]),
+) -> T {
+    let mut later = Vec::new();
+    let rest = pop(
+        &mut |position, row| match node.nanos(0, position.event_time, row) {
+            0 => emit(position, row),
+            nanos => later.push((nanos, position, SmallVec::<[u8; 64]>::from_slice(row))),
+        },
+    );
+    later.sort_by_key(|it| it.0);
+    later
+        .iter()
+        .for_each(|(_, position, row)| emit(*position, row));
+    rest
 }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use super::changes::Head;
-use super::order::Ordered;
+use super::order::{Ordered, by_exact_time};
 use super::{Context, Functions, Stage, state_in};
 use crate::compiled::tree::{Loaded, SortKey};
 use crate::engine::merge::queue::{Moment, Queue};
@@ -78,7 +78,7 @@ impl Stage for SortStage {
         {
             return false;
         }
-        let has_sides = self.sided.is_some();
+        let (node, has_sides) = (context.node, self.sided.is_some());
         let mut emit = |head, row: &[u8]| match row.split_first().filter(|_| has_sides) {
             Some((side, row)) => {
                 context.out.turn_to(usize::from(*side != 0));
@@ -87,13 +87,15 @@ impl Stage for SortStage {
             None => context.out.push(head, &[row]),
         };
         let plain = |position, row: &[u8]| emit(Head::insert(position), row);
-        let Some(Waiting { mut rows, .. }) = self.moments.pop(plain) else {
+        let Some(Waiting { mut rows, .. }) = by_exact_time(node, |it| self.moments.pop(it), plain)
+        else {
             return true;
         };
         // The sort is stable, so the rows of one record, and the revisions of one row, keep their
         // order.
+        let nanos = |it: &Ordered| node.nanos(0, it.position.event_time, &it.row);
         rows.sort_by(|(one, _), (other, _)| {
-            (&one.keys, one.position).cmp(&(&other.keys, other.position))
+            (nanos(one), &one.keys, one.position).cmp(&(nanos(other), &other.keys, other.position))
         });
         for (row, retracted_at) in rows {
             let head = Head {

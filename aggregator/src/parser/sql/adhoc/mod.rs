@@ -81,7 +81,7 @@ impl AdHocStatement {
     ) -> Result<AdHocStatement, Diagnostic> {
         let mut text = Text::at_top().with_text(sql.to_owned());
         text.find_parts(sql.chars());
-        let read = AdHocStatement::resolved(&text, environment, &SampledFields::new());
+        let read = AdHocStatement::resolved(&text, environment, &SampledFields::default());
         read.map_err(|refusal| diagnostic(refusal, &text, file))
     }
 
@@ -172,7 +172,7 @@ impl AdHocStatement {
         }
         // The fields of a topic count in the order in which its records have them.
         if let Some(topic) = findings.topic_of_star.filter(|_| read.has_positions()) {
-            columns = fields.get(&topic).cloned();
+            columns = fields.names.get(&topic).cloned();
             read.topics_to_sample.insert(topic);
         }
         read.lowered = Some(lowered.and_then(|it| read.resolve_positions(columns).map(|()| it)));

@@ -21,8 +21,14 @@ use super::syntax::{
 use aliases::{Aliases, Clause, Position};
 use scope::{Input, Scope};
 
-/// The names at the top level of the sampled records of each topic, in their order there.
-pub(crate) type SampledFields = BTreeMap<String, Vec<String>>;
+/// The fields at the top level of the sampled records.
+#[derive(Default)]
+pub(crate) struct SampledFields {
+    /// The names in each topic, in their order there.
+    pub names: BTreeMap<String, Vec<String>>,
+    /// The topic and the name of each field that holds an object or an array.
+    pub nested: BTreeSet<(String, String)>,
+}
 
 /// The findings of the binder, beside the bindings in the tree.
 #[derive(Default)]
@@ -34,7 +40,7 @@ pub(crate) struct Findings {
     /// The topic and the field of each name that has another meaning because the sample of this
     /// topic lacks it.
     pub absent: BTreeSet<(String, String)>,
-    /// Those of them that stand for an alias, or for a field in another letter case.
+    /// The absent fields that stand for an alias, or for a field in another letter case.
     pub substituted: BTreeSet<(String, String)>,
     /// The topic without a schema whose fields are all the columns of the last query.
     pub topic_of_star: Option<String>,
@@ -177,6 +183,7 @@ impl Binder<'_> {
         }
         self.find_shared_fields(select);
         let aliases = self.clauses(select);
+        self.group_by_nested(select);
         let differences = select
             .items()
             .filter_map(|it| Some((it.name(), aliases.differences.get(&it.position)?.clone())));

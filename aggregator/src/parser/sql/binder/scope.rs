@@ -261,7 +261,7 @@ impl Binder<'_> {
             .topics
             .as_ref()?
             .iter()
-            .map(|it| self.samples?.get(it));
+            .map(|it| self.samples?.names.get(it));
         Some(
             samples
                 .collect::<Option<Vec<_>>>()?

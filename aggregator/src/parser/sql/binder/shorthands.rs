@@ -1,12 +1,13 @@
-//! Writes out `ORDER BY ALL` and `DISTINCT ON`, before the names in them are bound.
+//! Writes out `ORDER BY ALL`, `DISTINCT ON`, and GROUP BY a sampled object.
 //!
 //! `DISTINCT ON (k) … ORDER BY k, t` becomes `QUALIFY ROW_NUMBER() OVER (PARTITION BY k ORDER BY t)
 //! = 1`.
 
 use super::Binder;
 use super::scope::Presence;
+use crate::formats::decode::PathStep;
 use crate::parser::sql::refusal::Refusal;
-use crate::parser::sql::syntax::{Expr, Select, Word};
+use crate::parser::sql::syntax::{Binding, Expr, Kind, Select, Word};
 use crate::query::declaration::COLUMNS_MAX;
 
 /// The most nodes that the keys of DISTINCT ON may add to a SELECT.
@@ -45,6 +46,48 @@ impl Binder<'_> {
             }
         }
         Ok(())
+    }
+
+    /// A key of GROUP BY is a single value, unless its expression can give an object or an array.
+    /// So a field that holds those is written `ARRAY[field][1]`, which a job reads in the same way.
+    pub(super) fn group_by_nested(&mut self, select: &mut Select) {
+        let Some(grouping) = &mut select.grouping else {
+            return;
+        };
+        for key in &mut grouping.by {
+            self.take_whole(key);
+        }
+        for item in select.items_mut() {
+            let name = item.name();
+            if self.take_whole(&mut item.expr) && item.alias.is_none() {
+                self.findings.edits.add_alias(&item.expr, &name);
+                item.alias = Some(item.expr.word().named(&name));
+            }
+        }
+    }
+
+    /// Returns false, and changes nothing, unless the samples have an object or an array here.
+    fn take_whole(&mut self, field: &mut Expr) -> bool {
+        let (Binding::Input { column, .. }, Some(samples)) = (field.binding(), self.samples) else {
+            return false;
+        };
+        let inputs = self.scopes.last().into_iter().flat_map(|it| &it.inputs);
+        let mut topics = inputs
+            .filter(|it| column.table.as_ref() == Some(&it.alias))
+            .flat_map(|it| it.topics.iter().flatten());
+        let [PathStep::Field(name)] = &column.path[..] else {
+            return false;
+        };
+        if !topics.any(|topic| samples.nested.contains(&(topic.clone(), name.clone()))) {
+            return false;
+        }
+        let operands = [field.clone(), field.word().number(1)];
+        *field = field
+            .word()
+            .node(Kind::Access, "ARRAY [ ? ] [ ? ]", &operands)
+            .with_span(field.span());
+        self.findings.edits.respell(field);
+        true
     }
 }
 

@@ -181,6 +181,22 @@ impl Binder<'_> {
                  name the columns, or declare the tables",
             ));
         }
+        if let ([only], None) = (&starred[..], self.samples)
+            && only.is_open()
+        {
+            let is_of_other = |it: &&Item| matches!(it.expr.names()[..], [table, name] if table != only.alias && !scope.merged.iter().any(|it| it == name));
+            let others = select
+                .items()
+                .filter(|it| it.alias.is_none())
+                .filter(is_of_other);
+            self.warnings.extend(others.take(1).map(|it| {
+                it.expr.refuse(format!(
+                    "this column replaces a field '{}' of {}.*, if there is one; name it with AS",
+                    it.name(),
+                    only.alias
+                ))
+            }));
+        }
         let is_shared = |name: &&String| {
             let owners = starred
                 .iter()

@@ -44,6 +44,7 @@ pub(super) struct TimeRange<'e> {
     pub right: &'e Expr,
     pub before_ms: i64,
     pub after_ms: i64,
+    pub is_open: [bool; 2],
     /// The rest of the condition.
     pub rest: Option<Expr>,
 }
@@ -53,6 +54,7 @@ struct Bound<'e> {
     low: &'e Expr,
     high: &'e Expr,
     gap_ms: i64,
+    is_strict: bool,
     /// True if an INTERVAL shows that they are.
     has_interval: bool,
     /// The same as a condition of its own.
@@ -86,7 +88,7 @@ impl Lowering<'_> {
             all.iter()
                 .flatten()
                 .filter(|bound| is(bound, low, high))
-                .map(|bound| -bound.gap_ms)
+                .map(|bound| (-bound.gap_ms, bound.is_strict))
                 .min()
         };
         let mut rest = Vec::new();
@@ -99,11 +101,13 @@ impl Lowering<'_> {
                 false => rest.extend(others.map(|bound| bound.condition.clone())),
             }
         }
+        let (before, after) = (slack_ms(left, right)?, slack_ms(right, left)?);
         Some(TimeRange {
             left,
             right,
-            before_ms: slack_ms(left, right)?,
-            after_ms: slack_ms(right, left)?,
+            before_ms: before.0,
+            after_ms: after.0,
+            is_open: [before.1, after.1],
             rest: conjunction(&rest),
         })
     }
@@ -127,6 +131,7 @@ impl Lowering<'_> {
                 low,
                 high,
                 gap_ms: low_ms.unwrap_or(0) - high_ms.unwrap_or(0) + i64::from(is_strict),
+                is_strict,
                 has_interval: low_ms.or(high_ms).is_some(),
                 condition: lower.word().infix(
                     if is_strict { "<" } else { "<=" },

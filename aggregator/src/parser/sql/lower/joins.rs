@@ -157,6 +157,7 @@ impl Lowering<'_> {
                 on,
                 bound,
                 time_of: None,
+                is_open: [false; 2],
             }),
             &place,
         );
@@ -203,6 +204,7 @@ impl Lowering<'_> {
             join.on = range
                 .rest
                 .map_or_else(|| Scalar::truth(&join.on), |it| self.scalar(&it));
+            join.is_open = range.is_open;
             relation.inputs = timed;
         }
         relation

@@ -4,6 +4,8 @@ use super::Lowering;
 use crate::parser::sql::refusal::Refusal;
 use crate::parser::sql::syntax::{Body, Query, Tail, Word};
 use crate::query::declaration::Text;
+use crate::query::logical::NamedScalar;
+use crate::query::logical::Scalar;
 use crate::query::logical::{Aggregate, Distinct, Operator, Relation};
 
 /// The use of a query's rows.
@@ -75,7 +77,8 @@ impl Lowering<'_> {
         let place = word.place();
         relation.settle()?;
         let all = self.all_of(&relation, &place);
-        if !all.rest.is_empty() {
+        let is_open = !all.rest.is_empty();
+        if is_open && (relation.updates() || !self.meaning.semantics.binds_names()) {
             let refusal =
                 word.refuse("rows are compared by their columns, and a topic has no fixed ones");
             return Err(refusal.suggest("name the columns in place of *"));
@@ -87,7 +90,10 @@ impl Lowering<'_> {
                 ..Aggregate::default()
             }),
             false => Operator::FirstSeen(Distinct {
-                by: all.columns.clone(),
+                by: match is_open {
+                    true => vec![NamedScalar::new("*", Scalar::whole_row(&place))],
+                    false => all.columns.clone(),
+                },
                 within_ms: None,
                 column: None,
             }),

@@ -158,7 +158,9 @@ impl Word {
     }
 
     fn parts(&self, template: &str, operands: &[Expr]) -> Vec<Piece> {
-        const SIGNS: [TokenKind; 9] = [
+        const SIGNS: [TokenKind; 11] = [
+            TokenKind::LBracket,
+            TokenKind::RBracket,
             TokenKind::Div,
             TokenKind::LParen,
             TokenKind::RParen,

@@ -317,7 +317,7 @@ impl Compiler<'_, '_> {
     }
 
     fn convert_as(&mut self, node: &mut Node, declared: DeclaredType) {
-        let value = self.as_declared(std::mem::replace(node, NULL).on_its_clock());
+        let value = self.as_declared(self.on_its_clock(std::mem::replace(node, NULL)));
         *node = Call::text_of(self.as_time(value), declared);
         if let Node::Call(call) = node {
             call.declared = Some(DeclaredType::String);

@@ -3,6 +3,7 @@
 //! A computed timestamp is an instant. But `AT TIME ZONE` must know a wall-clock time as such, so
 //! the functions directly below and above it keep one as it is.
 
+use super::Scope;
 use super::operands::time_literal;
 use super::{CompileError, Compiler, NULL, refuse};
 use crate::formats::decode::Row;
@@ -92,6 +93,30 @@ impl Compiler<'_, '_> {
         node
     }
 
+    /// The wall-clock time of a timestamp that was computed in a zone. Any other node stays.
+    pub(super) fn on_its_clock(&self, node: Node) -> Node {
+        let of_column = || {
+            let (Node::Field { slot, .. }, Scope::Record(projection)) = (&node, &self.scope) else {
+                return None;
+            };
+            let column = projection.naming.columns.as_ref()?.get(*slot)?;
+            projection
+                .naming
+                .zones
+                .iter()
+                .find(|it| it.0 == *column)
+                .map(|it| it.1.as_str())
+        };
+        match node
+            .zone()
+            .or_else(of_column)
+            .map(|name| Node::Literal(Value::String(name.to_owned().into())))
+        {
+            Some(zone) => Call::node(&AT_TIME_ZONE, vec![node, zone], Vec::new()),
+            None => node,
+        }
+    }
+
     /// Computes a compared time once, if it is the same for all rows.
     pub(super) fn folded(&self, node: Node) -> Node {
         let is_time = node.is_timestamp()
@@ -128,15 +153,11 @@ impl Node {
         value.map(Value::into_owned).ok()
     }
 
-    /// The wall-clock time of a timestamp that was computed in a zone. Any other node stays.
-    pub(super) fn on_its_clock(self) -> Node {
-        let zone = match &self {
-            Node::Call(call) if self.is_timestamp() => call.zone().and_then(|it| it.iana_name()),
+    /// The zone in which a timestamp is computed.
+    pub(crate) fn zone(&self) -> Option<&str> {
+        match self {
+            Node::Call(call) if self.is_timestamp() => call.zone()?.iana_name(),
             _ => None,
-        };
-        match zone.map(|name| Node::Literal(Value::String(name.to_owned().into()))) {
-            Some(zone) => Call::node(&AT_TIME_ZONE, vec![self, zone], Vec::new()),
-            None => self,
         }
     }
 }

@@ -22,6 +22,15 @@ impl Scalar {
         Scalar::of_names(place, table.into_iter().chain([Name::bare(word)]).collect())
     }
 
+    /// All fields of a row as one value, for the key of an operator.
+    pub fn whole_row(place: &Text) -> Scalar {
+        let row = ColumnName {
+            spelling: "*".to_owned(),
+            ..ColumnName::of(&[], position(place))
+        };
+        Scalar::of_tree(place, 1, Ok(row.into()))
+    }
+
     /// A field of the record's key.
     pub fn of_key(place: &Text, field: &str) -> Scalar {
         Scalar::of_names(place, vec![Name::bare("_key"), identifier(field)])

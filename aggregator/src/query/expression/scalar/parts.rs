@@ -2,7 +2,7 @@
 
 use super::Scalar;
 use crate::query::declaration::Text;
-use crate::query::expression::dialect::is_synonym;
+use crate::query::expression::dialect::{is_synonym, standard_aggregate};
 use crate::query::expression::{Invocation, Parameter, is_aggregate};
 use crate::types::expr::{BinaryOperator, Expr, Matching, Test};
 
@@ -87,6 +87,17 @@ impl Scalar {
         };
         let is_leaf = |it: &&mut Expr| is_column(it) || matches!(**it, Expr::Literal(..));
         is_strict && operands(&mut tree).is_some_and(|all| all.iter().all(is_leaf))
+    }
+
+    /// The `key` of `max_by(value, key)` or `min_by(value, key)`, in any dialect.
+    pub fn choosing_key(&self) -> Option<Scalar> {
+        let Expr::Call(written) = self.tree().ok()? else {
+            return None;
+        };
+        let standard = standard_aggregate(written);
+        let call = standard.as_ref().unwrap_or(written);
+        let key = *call.values().get(1)?;
+        (call.is_named("max_by") || call.is_named("min_by")).then(|| self.part(key))
     }
 
     /// True for `histogram_increase(*)`, which reads columns that it does not name.

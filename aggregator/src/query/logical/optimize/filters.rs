@@ -7,7 +7,9 @@ use crate::formats::decode::Projection;
 use crate::formats::decode::naming::Naming;
 use crate::formats::source::BadValues;
 use crate::query::expression::Node;
-use crate::query::logical::{ChangelogMode, Firing, JoinBound, Operator, Relation, Scalar};
+use crate::query::logical::{
+    ChangelogMode, ColumnRef, Firing, JoinBound, Operator, Relation, Scalar,
+};
 use crate::types::declared::DeclaredType;
 use crate::types::value::Value;
 
@@ -53,9 +55,12 @@ impl Relation {
                 let mut parts = self.inputs.clone();
                 let is_absorbed = !overtakes
                     && parts.iter_mut().all(|part| {
+                        // Released plans push only a condition whose names are valid in each part.
                         self.evaluates_like(part)
-                            && self.types_in(condition) == part.types_in(condition)
-                            && part.absorb(condition, false)
+                            && self.types_in(condition) == part.types_in(&condition.unbound())
+                            && part
+                                .respelled(condition)
+                                .is_some_and(|it| part.absorb(&it, false))
                     });
                 is_absorbed.then(|| self.inputs = parts).is_some()
             }
@@ -73,6 +78,18 @@ impl Relation {
                 true
             }
         }
+    }
+
+    /// A condition over a union, with the names that this part has for the same columns.
+    fn respelled(&self, condition: &Scalar) -> Option<Scalar> {
+        let is_same = |name: &Scalar| name.bound(&self.naming()).as_column() == name.as_column();
+        if condition.columns().iter().all(is_same) {
+            return Some(condition.clone());
+        }
+        condition.with_columns(&mut |name| match ColumnRef::of(name) {
+            ColumnRef::Of(input, origin) if !is_same(name) => self.name_of(input, &origin, name),
+            _ => Some(name.clone()),
+        })
     }
 
     /// True if a condition over the columns of one input may be applied to that input.

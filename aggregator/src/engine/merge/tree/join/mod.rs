@@ -76,6 +76,10 @@ impl JoinStage {
         row: &[u8],
         context: &mut Context<'_>,
     ) -> Result<(), String> {
+        if self.join.is_outer(head.side) && context.node.lacks_time(head.side, row) {
+            pad(context.node, head.side, head, row, context.out);
+            return Ok(());
+        }
         self.partners.update(key, |partners| {
             let outcome = partners.change(&self.join, head, row, &mut self.progress, context);
             if !context.is_row_unfinished {
@@ -149,6 +153,20 @@ impl Join {
         }
     }
 
+    /// False if the exact times of a left and a right row lie just outside the interval.
+    #[cold]
+    fn has_within(&self, node: &Node, [left, right]: [(i64, &[u8]); 2]) -> bool {
+        let Some([lower, upper]) = self.is_open else {
+            return true;
+        };
+        let (earliest, latest) = self.partner_times(0, left.0);
+        let (nanos, right) = (
+            node.nanos(0, left.0, left.1),
+            (right.0, node.nanos(1, right.0, right.1)),
+        );
+        (earliest, nanos + u32::from(lower)) <= right && right < (latest, nanos + u32::from(!upper))
+    }
+
     /// When a row without a partner is padded, and when a row is dropped.
     fn timers(&self, side: usize, time: i64) -> (i64, Option<i64>) {
         let (deadline, needed_to) = match self.bound {
@@ -186,9 +204,11 @@ impl Stage for JoinStage {
             return Ok(());
         }
         let (join, side) = (&*self.join, head.side);
-        let grace = join
-            .kept_ms
-            .filter(|_| join.bound != JoinBound::None && !head.is_retraction());
+        let grace = join.kept_ms.filter(|_| {
+            join.bound != JoinBound::None
+                && !head.is_retraction()
+                && !context.node.lacks_time(side, row.bytes)
+        });
         if let Some(span) = grace.and_then(|grace_ms| {
             Lateness::After(grace_ms).closed_span(head.time(), context.clock.closed_at)
         }) {

@@ -146,6 +146,13 @@ impl Partners {
                 partners,
                 is_padded,
             } = other;
+            if position.event_time == earliest || position.event_time == latest {
+                let mut rows = [(head.time(), row), (position.event_time, &**other_row)];
+                rows.swap(0, side);
+                if !join.has_within(node, rows) {
+                    continue;
+                }
+            }
             if let Some(pair) = &mut pair {
                 pair.load(&node.slots[other_side], other_row);
                 let holds = join.residual.hold(&pair.row, "on");

@@ -199,6 +199,7 @@ impl Cell for Partition {
             };
             for _ in functions {
                 row.arguments.push(Arguments {
+                    nanos: 0,
                     value: read_value(reader)?,
                     by: read_value(reader)?,
                     position,

@@ -39,6 +39,8 @@ struct Arguments {
     /// For LAG and LEAD, this is the default.
     by: Value<'static>,
     position: Position,
+    /// See [`crate::compiled::tree::Node::nanos`]. Only the frames of a stream go by it.
+    nanos: u32,
 }
 
 /// The results that have not been reported to the job's warnings yet.
@@ -95,6 +97,7 @@ impl Arguments {
             value,
             by,
             position,
+            nanos: 0,
         })
     }
 
@@ -102,7 +105,14 @@ impl Arguments {
         Operands {
             value: &self.value,
             by: &self.by,
-            position: self.position,
+            // Accumulators order the rows of a millisecond by partition, and no real one is so high.
+            position: match self.nanos {
+                0 => self.position,
+                nanos => Position {
+                    partition: i32::MAX - 1_000_000 + nanos as i32,
+                    ..self.position
+                },
+            },
         }
     }
 

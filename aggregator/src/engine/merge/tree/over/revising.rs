@@ -315,6 +315,7 @@ impl Cell for Rows {
             let (position, mut arguments) = (ordered.position, Vec::new());
             for _ in functions {
                 arguments.push(Arguments {
+                    nanos: 0,
                     value: read_value(reader)?,
                     by: read_value(reader)?,
                     position,

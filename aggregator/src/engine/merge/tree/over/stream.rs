@@ -2,10 +2,12 @@
 //!
 //! ```text
 //! partition   latest signed | expiry | each call
-//! call        flags u8 (1 running, 2 sliding) | accumulator, if running | retractable |
-//!             count signed | rank signed | rows: count, each: value | second value | position
+//! call        flags u8 (1 running, 2 sliding, 4 exact) | accumulator, if running | retractable |
+//!             count signed | rank signed | rows: count, each: value | second value | position |
+//!             if exact: the nanoseconds of the latest row, and then of each row, unsigned
 //! ```
 
+use std::cmp::Ordering::Equal;
 use std::collections::VecDeque;
 use std::hint::black_box;
 use std::sync::Arc;
@@ -24,6 +26,7 @@ use crate::windowing::accumulator::{AggregateFunction, Position};
 
 const IS_RUNNING: u8 = 1;
 const IS_SLIDING: u8 = 2;
+const IS_EXACT: u8 = 4;
 
 #[derive(Debug)]
 pub(super) struct StreamStage {
@@ -32,6 +35,7 @@ pub(super) struct StreamStage {
     /// The rows of the latest time, whose RANGE frames may still grow. Each has its key, its
     /// columns, and the results that it has so far, all length-prefixed.
     peers: Changes,
+    nanos_of_peers: u32,
     /// How long a partition is needed after its latest row; `None` for ever.
     kept_ms: Option<i64>,
     key: Vec<u8>,
@@ -62,6 +66,8 @@ struct CallState {
     /// For a rank, the rows so far. For an aggregate, the last `rows` not yet in its frame.
     count: i64,
     rank: i64,
+    /// The nanoseconds of the latest row.
+    nanos: u32,
     bytes: usize,
 }
 
@@ -72,6 +78,7 @@ impl StreamStage {
             over: Arc::clone(over),
             partitions: Store::default(),
             peers: Changes::default(),
+            nanos_of_peers: 0,
             key: Vec::new(),
             arguments: Vec::new(),
             doubts: Doubts::default(),
@@ -111,15 +118,21 @@ impl Stage for StreamStage {
         row: &Loaded<'_>,
         context: &mut Context<'_>,
     ) -> Result<(), String> {
-        if (self.peers.iter().next()).is_some_and(|(peer, _)| peer.time() != head.time()) {
+        let nanos = context.node.nanos(0, head.time(), row.bytes);
+        let has_same_nanos = std::mem::replace(&mut self.nanos_of_peers, nanos) == nanos;
+        if (self.peers.iter().next())
+            .is_some_and(|(peer, _)| peer.time() != head.time() || !has_same_nanos)
+        {
             self.emit_peers(context.out);
         }
         let over = &*self.over;
         Output::encode_key(&over.partition_by, row, head.position, &mut self.key)?;
         self.arguments.clear();
         for call in &over.calls {
-            self.arguments
-                .push(Arguments::of(call, row, head.position)?);
+            self.arguments.push(Arguments {
+                nanos,
+                ..Arguments::of(call, row, head.position)?
+            });
         }
         self.partitions.update(&self.key, |partition| {
             // The watermark may not have come between the two rows.
@@ -140,6 +153,7 @@ impl Stage for StreamStage {
                 put_bytes(out, row.bytes);
                 let states = over.calls.iter().zip(&mut partition.calls);
                 for ((call, state), arguments) in states.zip(self.arguments.drain(..)) {
+                    let is_peer = std::mem::replace(&mut state.nanos, nanos) == nanos && is_peer;
                     state.add(call, arguments, is_peer, &mut self.doubts, out);
                 }
             });
@@ -247,19 +261,25 @@ impl CallState {
         if let (Some(running), 0) = (&mut self.running, frame.to) {
             return running.add(row.operands());
         }
-        let now = row.position.event_time;
+        let (now, nanos) = (row.position.event_time, row.nanos);
         self.push(row);
         self.count += 1;
-        // The distance of a row from the current one.
+        // The distance of a row from the current one, and the sign of what is below a millisecond.
         let age = |rows: &VecDeque<Arguments>, at: usize| match frame.is_range {
-            true => now.saturating_sub(rows[at].position.event_time),
-            false => (rows.len() - 1 - at) as i64,
+            true => (
+                now.saturating_sub(rows[at].position.event_time),
+                nanos.cmp(&rows[at].nanos),
+            ),
+            false => ((rows.len() - 1 - at) as i64, Equal),
         };
-        while self.count > 0 && (frame.to == 0 || age(&self.rows, self.entered()) >= frame.to) {
+        while self.count > 0
+            && (frame.to == 0 || age(&self.rows, self.entered()) >= (frame.to, Equal))
+        {
             self.change(function, self.entered(), false);
             self.count -= 1;
         }
-        let has_left = |rows: &VecDeque<Arguments>| frame.from.is_none_or(|it| age(rows, 0) > it);
+        let has_left =
+            |rows: &VecDeque<Arguments>| frame.from.is_none_or(|it| age(rows, 0) > (it, Equal));
         while self.entered() > 0 && has_left(&self.rows) {
             self.change(function, 0, true);
             self.pop();
@@ -299,11 +319,14 @@ impl CallState {
     }
 
     fn encode(&self, out: &mut Vec<u8>) {
-        out.push(match (&self.running, &self.sliding) {
+        let nanos = || std::iter::once(self.nanos).chain(self.rows.iter().map(|it| it.nanos));
+        let is_exact = nanos().any(|it| it > 0);
+        let kind = match (&self.running, &self.sliding) {
             (Some(_), _) => IS_RUNNING,
             (_, Some(_)) => IS_SLIDING,
             _ => 0,
-        });
+        };
+        out.push(kind | (u8::from(is_exact) * IS_EXACT));
         self.running.iter().for_each(|running| running.encode(out));
         self.retractable.encode(out);
         put_signed(out, self.count);
@@ -314,6 +337,9 @@ impl CallState {
             row.by.encode_typed(out);
             row.position.encode(out);
         }
+        if is_exact {
+            nanos().for_each(|it| put_unsigned(out, it.into()));
+        }
     }
 
     fn decode(
@@ -321,7 +347,8 @@ impl CallState {
         reader: &mut Reader<'_>,
     ) -> Result<CallState, CodecError> {
         let mut call = CallState::default();
-        match reader.byte()? {
+        let flags = reader.byte()?;
+        match flags & !IS_EXACT {
             0 => {}
             IS_RUNNING => call.running = Some(Running::decode(function, reader)?),
             IS_SLIDING => call.sliding = Some(Box::new(Sliding::new(function))),
@@ -334,7 +361,15 @@ impl CallState {
                 value: read_value(reader)?,
                 by: read_value(reader)?,
                 position: Position::decode(reader)?,
+                nanos: 0,
             });
+        }
+        if flags & IS_EXACT != 0 {
+            for nanos in
+                std::iter::once(&mut call.nanos).chain(call.rows.iter_mut().map(|it| &mut it.nanos))
+            {
+                *nanos = (reader.unsigned()? % 1_000_000) as u32;
+            }
         }
         if call.sliding.is_some() {
             (0..call.entered()).for_each(|at| call.change(function, at, false));
