@@ -1,16 +1,20 @@
 //! Builds the format `regex`, for YAML and for the options of a table.
 
 use crate::formats::format::{Csv, CsvType, Format};
+use crate::types::compilation::Compilation;
 use crate::types::diagnostic::did_you_mean;
-use crate::types::regexp::RegexBudget;
 
 /// Groups that `types` does not name are texts. `Err` is the reason why the pattern is refused.
-pub(super) fn regex_format(pattern: &str, types: &[(String, CsvType)]) -> Result<Format, String> {
+pub(super) fn regex_format(
+    pattern: &str,
+    types: &[(String, CsvType)],
+    budget: &mut Compilation,
+) -> Result<Format, String> {
     const EXAMPLE: &str = r"write each field as a group such as (?<status>\d+)";
     // A block of YAML ends with a line break, which no line has.
     let pattern = pattern.trim_end_matches('\n');
-    let regex = RegexBudget::for_declaration()
-        .compile(pattern)
+    let regex = budget
+        .regex(pattern)
         .map_err(|reason| match pattern.contains("%{") {
             true => format!("Grok patterns are not supported; {EXAMPLE}"),
             false => reason,

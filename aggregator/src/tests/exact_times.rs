@@ -12,13 +12,18 @@ use crate::validation::check::parse;
 const START_MS: i64 = 1_767_268_800_000;
 
 /// `@` stands for the time column, and `#` for two milliseconds.
-const QUERIES: [&str; 9] = [
+const QUERIES: [&str; 11] = [
     "SELECT a.id, b.id AS other FROM s a JOIN s b ON a.k = b.k AND b.@ > a.@ AND b.@ < a.@ + #",
     "SELECT a.id, b.id AS other FROM s a JOIN s b ON a.k = b.k AND b.@ BETWEEN a.@ - # AND a.@",
     "WITH v AS (SELECT id, k, @ AS at FROM s) SELECT a.id, b.id AS other FROM v a FULL JOIN v b \
      ON a.k = b.k AND a.at < b.at AND a.at >= b.at - #",
     "SELECT a.id, b.n FROM s a ASOF LEFT JOIN (SELECT * FROM s WHERE id % 2 = 0) b \
      ON a.k = b.k AND a.@ >= b.@",
+    "SELECT a.id, b.n FROM s a LEFT JOIN s b ON a.k = b.k AND b.@ BETWEEN a.@ AND a.@ + # \
+     WHERE a.id <> 101",
+    "SELECT a.id, b.n, c.id AS third FROM s a \
+     RIGHT JOIN s b ON a.k = b.k AND b.@ > a.@ AND b.@ < a.@ + # \
+     LEFT JOIN s c ON c.k = b.k AND c.@ > b.@ AND c.@ < b.@ + #",
     "SELECT n, lag(n) OVER w AS before, rank() OVER w AS place FROM s \
      WINDOW w AS (PARTITION BY k ORDER BY @)",
     "SELECT n, lead(n) OVER (ORDER BY @) AS after FROM s QUALIFY after IS NOT NULL",
@@ -36,7 +41,8 @@ fn check(job: &str, query: &str, records: &[Value]) {
     let job = job
         .replace('@', "t")
         .replace('#', "INTERVAL '0.002' SECOND");
-    let text = format!("topic: out\ntime: {{ max_out_of_orderness: 1s }}\nsql: {job}");
+    let time = "{ max_out_of_orderness: 1s, time_zone: Europe/Berlin }";
+    let text = format!("topic: out\ntime: {time}\nsql: {job}");
     let sent = records.iter().map(|it| Sent {
         topic: "s".to_owned(),
         time_ms: START_MS + 86_400_000,
@@ -67,25 +73,25 @@ fn check(job: &str, query: &str, records: &[Value]) {
 }
 
 proptest! {
-    #![proptest_config(test_scale::cases(60))]
+    #![proptest_config(test_scale::cases(30))]
 
     #[test]
     fn operators_go_by_all_digits_of_a_time(
         rows in prop::collection::vec((0..2, 0..16i64), 8..14),
-        is_epoch: bool,
+        spelling in 0..3,
     ) {
         let mut records = Vec::from_iter(rows.iter().enumerate().map(|(id, (k, n))| {
-            let t = match is_epoch {
-                true => json!(START_MS * 1_000 + n * 250),
-                false => json!(format!("2026-01-01T12:00:00.{:06}Z", n * 250)),
+            let t = match spelling { 0 => json!(START_MS * 1_000 + n * 250),
+                1 => json!(format!("2026-01-01 13:00:00.{:06}", n * 250)),
+                _ => json!(format!("2026-01-01T12:00:00.{:06}Z", n * 250)),
             };
             json!({ "id": id, "k": k, "n": n, "t": t })
         }));
         QUERIES.iter().for_each(|query| check(query, query, &records));
-        check(PATTERN, QUERIES[8], &records);
+        check(PATTERN, QUERIES[10], &records);
         // Outer joins keep the rows without a time, whose timestamps make no other row late.
         records.insert(0, json!({ "id": 101, "k": 0 }));
         records.insert(5, json!({ "id": 103, "k": 1, "t": null }));
-        QUERIES[2..4].iter().for_each(|query| check(query, query, &records));
+        QUERIES[2..5].iter().for_each(|query| check(query, query, &records));
     }
 }

@@ -16,7 +16,7 @@ fn declaration(sql: &str) -> Declaration {
 /// The operators of the plan that runs, each before its inputs.
 fn operators(sql: &str) -> String {
     let written = declaration(sql).logical_plan();
-    let optimized = written.optimized(None);
+    let optimized = written.optimized(None, Default::default());
     let lines = optimized.as_ref().unwrap_or(&written).root.lines();
     let shortened = lines.iter().map(|line| match line.trim() {
         join if join.contains("join on") => "join",

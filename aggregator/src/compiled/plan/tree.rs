@@ -9,6 +9,7 @@ use crate::formats::decode::{Projection, Schemas};
 use crate::query::declaration::Declaration;
 use crate::query::declaration::bindings::Bindings;
 use crate::query::declaration::legacy::NEVER_MS;
+use crate::query::declaration::planner::Semantics;
 use crate::query::logical::{Firing, LogicalPlan, Operator, Relation};
 use crate::types::compilation::Compilation;
 use crate::types::declared::DeclaredType;
@@ -29,13 +30,15 @@ impl Plan {
             return Ok(written);
         }
         let time_field = declaration.time_source().field;
-        let optimized = logical.optimized(time_field.as_ref()).and_then(|logical| {
-            // An inlined expression may be too deep, or have a type that its column had not.
-            let rewritten = Plan::of_tree(declaration, &logical);
-            #[cfg(test)]
-            crate::tests::rewrites::check_errors(declaration, rewritten.as_ref().err());
-            rewritten.ok()
-        });
+        let optimized = logical
+            .optimized(time_field.as_ref(), Semantics::of(&declaration.text))
+            .and_then(|logical| {
+                // An inlined expression may be too deep, or have a type that its column had not.
+                let rewritten = Plan::of_tree(declaration, &logical);
+                #[cfg(test)]
+                crate::tests::rewrites::check_errors(declaration, rewritten.as_ref().err());
+                rewritten.ok()
+            });
         Ok(match optimized {
             Some(optimized) => Plan {
                 avro: written.avro,

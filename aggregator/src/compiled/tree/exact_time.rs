@@ -8,36 +8,60 @@ use super::{Node, Tree};
 use crate::compiled::flow::{field_at, split_source};
 use crate::formats::decode::Field;
 use crate::formats::decode::naming::Origin;
-use crate::query::logical::{Relation, TimeUse};
+use crate::query::logical::{ColumnRef, ColumnSource, Operator, Relation};
 use crate::types::declared::DeclaredType;
 use crate::types::value::Value;
 
 impl Compiler<'_> {
-    /// The column that has the times of a relation's rows, unless its type has no further digits.
+    /// The column that has the times of a relation's rows. `None` if that is not known, or if its
+    /// type has no further digits.
     pub(super) fn time_column(&self, relation: &Relation) -> Option<Wanted> {
         self.semantics.has_exact_times().then_some(())?;
-        let mut fields = self.time_fields(relation, 0);
-        if fields.len() > 1 {
-            fields.retain(|it| {
-                let name =
-                    relation.name_of(it.input, &Origin::Path(it.path.clone()), &relation.place);
-                name.is_some_and(|name| {
-                    matches!(relation.clone().go_by(&name, TimeUse::Exact), Ok(0))
-                })
-            });
+        let named = self
+            .time_fields(relation, 0)
+            .into_iter()
+            .map(|it| (it.input, it.path));
+        // `*` passes a field on without naming it.
+        let scans = relation.all().into_iter().filter(|it| it.inputs.is_empty());
+        let unnamed = scans
+            .flat_map(|it| self.time_fields(it, 0))
+            .flat_map(|it| (0..relation.scope().len()).map(move |input| (input, it.path.clone())));
+        let mut columns = named
+            .chain(unnamed)
+            .map(|(input, path)| (input, Origin::Path(path)));
+        columns
+            .find(|(input, origin)| self.is_time(relation, &ColumnRef::Of(*input, origin.clone())))
+    }
+
+    /// True if each row has the time that its scan has read from this column.
+    fn is_time(&self, relation: &Relation, column: &ColumnRef) -> bool {
+        match (&relation.operator, relation.source_of(column), column) {
+            (Operator::Scan(scan), _, ColumnRef::Of(_, Origin::Path(path))) => {
+                let has_digits = match scan.schema.type_at(path) {
+                    DeclaredType::Timestamp { digits, .. } => digits > 3,
+                    other => !other.is_time(),
+                };
+                has_digits
+                    && self
+                        .time_fields(relation, 0)
+                        .iter()
+                        .any(|it| it.path == *path)
+                    && !scan.has_optional_time
+                    && self.time_of(scan).format.is_none()
+            }
+            (Operator::Aggregate(_) | Operator::Windows(_) | Operator::Timed(_), ..)
+            | (_, ColumnSource::Here, _) => false,
+            (Operator::Over(over), ..) if over.waits_for_successors() => false,
+            (Operator::Join(join), ColumnSource::Input(side, _), _) if !join.has_time_of(side) => {
+                false
+            }
+            (_, ColumnSource::Input(input, below), _) => {
+                self.is_time(&relation.inputs[input], &below)
+            }
+            (_, ColumnSource::Inputs, _) => {
+                relation.inputs.iter().all(|it| self.is_time(it, column))
+            }
         }
-        let field = fields.into_iter().next()?;
-        let declared = relation
-            .typed_scope(false)
-            .get(field.input)?
-            .schema
-            .type_at(&field.path);
-        let has_digits = match declared {
-            DeclaredType::Timestamp { digits, .. } => digits > 3,
-            DeclaredType::Instant { .. } | DeclaredType::Date => false,
-            _ => true,
-        };
-        has_digits.then_some((field.input, Origin::Path(field.path)))
     }
 
     /// Gives the [`Compiler::time_column`] of an only input a slot.
@@ -68,9 +92,10 @@ impl Node {
     pub fn nanos(&self, side: usize, event_time: i64, row: &[u8]) -> u32 {
         match self.time_columns[side].and_then(|column| field_at(row, column)) {
             Some(Field::Value(Value::Int(same))) if same == event_time => 0,
+            // A time zone shifts a wall-clock time by whole seconds.
             Some(Field::Value(value)) => value
                 .exact_time()
-                .filter(|it| it.0 == event_time)
+                .filter(|it| it.0.abs_diff(event_time) % 1_000 == 0)
                 .map_or(0, |it| it.1),
             _ => 0,
         }
@@ -84,8 +109,7 @@ impl Node {
 }
 
 impl Tree {
-    /// Like [`Node::lacks_time`] for an event. It has its record's timestamp, which moves no
-    /// watermark and is never late.
+    /// Like [`Node::lacks_time`] for an event. It moves no watermark, and is never late.
     pub(crate) fn lacks_time(&self, source: i32, event: &[u8]) -> bool {
         is_null(
             event,

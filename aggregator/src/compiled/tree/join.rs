@@ -60,11 +60,13 @@ impl Compiler<'_> {
             && (need.is_ordered && !need.waits && !relation.updates());
         let compares_times =
             matches!(join.bound, JoinBound::Interval { .. }) || shape == Some(Shape::Latest);
-        let time_slot = |(side, first)| {
-            let (input, origin) = compares_times.then(|| self.time_column(side))??;
-            Some(slots.slot((first + input, origin)))
-        };
-        let times = [(left, 0), (right, width)].map(time_slot);
+        let times =
+            match compares_times.then(|| self.time_column(left).zip(self.time_column(right))) {
+                Some(Some((left, (input, origin)))) => {
+                    [left, (width + input, origin)].map(|it| Some(slots.slot(it)))
+                }
+                _ => [None; 2],
+            };
         let is_open = Some(join.is_open).filter(|_| times != [None; 2] && shape.is_none());
         let join = &logical::Join {
             bound: join.bound.closed(is_open.unwrap_or_default()),

@@ -197,7 +197,9 @@ impl Tree {
                 scratch.decoded = Some(number);
                 let (event_time, passes) = (reader.event_time(row), reader.passes(row));
                 if matches!(passes, Ok(false)) {
-                    return Ok(Reading::left_out(event_time.ok()));
+                    return Ok(Reading::left_out(
+                        event_time.ok().filter(|_| !reader.lacks_time(row)),
+                    ));
                 }
                 let event_time = event_time?;
                 passes?;
@@ -375,16 +377,16 @@ impl Reader<'_> {
         Ok(passes.transpose().map_err(failed_in("where"))? != Some(false))
     }
 
+    /// See [`Scan::nullable_time`].
+    fn lacks_time(&self, row: &Row<'_>) -> bool {
+        self.scan.nullable_time.is_some()
+            && matches!(&self.input.event_time, EventTime::Field { expression, .. } if expression.is_present(row).is_ok_and(|it| !it))
+    }
+
     fn event_time(&self, row: &Row<'_>) -> Result<i64, Unread> {
         let read = |time: &EventTime| time.read(row, self.earliest_ms);
-        let is_null = || match &self.input.event_time {
-            EventTime::Field { expression, .. } if self.scan.nullable_time.is_some() => {
-                expression.is_present(row).is_ok_and(|it| !it)
-            }
-            _ => false,
-        };
         match (read(&self.input.event_time), &self.scan.order_error) {
-            (Err(_), _) if self.scan.has_optional_time || is_null() => {
+            (Err(_), _) if self.scan.has_optional_time || self.lacks_time(row) => {
                 Ok(read(&EventTime::Record)?)
             }
             (Err(reason), Some(cause)) if self.passes(row).unwrap_or(true) => {

@@ -122,6 +122,12 @@ impl Stretch {
         let (mut scratch, mut group) = (Default::default(), Vec::new());
         Plan::begin_batch(&mut scratch, records.as_bytes());
         let (source, may_split) = (self.source, plan.may_split(self.source));
+        let timed = |reading, event: &[u8]| match (reading, plan.tree()) {
+            (Reading::Event { .. }, Some(tree)) if tree.lacks_time(source, event) => {
+                Reading::Skipped
+            }
+            (reading, _) => reading,
+        };
         for record in records.iter().map_while(Result::ok) {
             if !self.offsets.contains(&record.offset) {
                 continue;
@@ -129,7 +135,10 @@ impl Stretch {
             match may_split.then(|| plan.split(source, &record)) {
                 None | Some(Split::Whole) => {
                     group.clear();
-                    let reading = plan.read(source, &record, i64::MIN, &mut scratch, &mut group);
+                    let reading = timed(
+                        plan.read(source, &record, i64::MIN, &mut scratch, &mut group),
+                        &group,
+                    );
                     self.add_reading(record.offset, &reading);
                 }
                 Some(Split::Unread(reading)) => self.add_reading(record.offset, &reading),
@@ -141,7 +150,10 @@ impl Stretch {
                             ..record
                         };
                         group.clear();
-                        let reading = plan.read(source, &row, i64::MIN, &mut own, &mut group);
+                        let reading = timed(
+                            plan.read(source, &row, i64::MIN, &mut own, &mut group),
+                            &group,
+                        );
                         self.add_reading(record.offset, &reading);
                     }
                     scratch = Plan::next_scratch(own);

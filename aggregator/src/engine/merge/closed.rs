@@ -83,6 +83,9 @@ impl ClosedPanes {
     pub fn get(&self, end: i64, group: &[u8]) -> Entry {
         let hash = hash_bytes(group);
         let read = |block: &Block| (!block.is_split).then(|| block.read(group, &self.layout));
+        if let Some(Some(entry)) = self.blocks.peek(&key(self.depth, end, hash), read) {
+            return entry;
+        }
         let mut blocks =
             (0..=DEPTH_MAX).map_while(|depth| self.blocks.peek(&key(depth, end, hash), read));
         blocks.find_map(|entry| entry).unwrap_or_default()
@@ -168,6 +171,13 @@ impl ClosedPanes {
 
     /// The depth of the block that has, or would get, the entries with this hash.
     fn leaf_depth(&self, end: i64, hash: u64) -> u8 {
+        if self
+            .blocks
+            .get(&key(self.depth, end, hash))
+            .is_some_and(|it| !it.is_split)
+        {
+            return self.depth;
+        }
         let is_leaf = |depth: &u8| {
             self.blocks
                 .get(&key(*depth, end, hash))
@@ -220,19 +230,29 @@ fn key(depth: u8, end: i64, hash: u64) -> [u8; 13] {
 }
 
 /// The group, the value and all bytes of each entry.
+#[inline]
 fn entries(mut bytes: &[u8]) -> impl Iterator<Item = (&[u8], &[u8], &[u8])> {
-    std::iter::from_fn(move || {
-        let mut reader = Reader::new("closed pane", bytes);
-        let (group, value) = (reader.bytes().ok()?, reader.bytes().ok()?);
-        let whole = bytes.split_off(..bytes.len() - reader.remaining())?;
-        Some((group, value, whole))
-    })
+    std::iter::from_fn(
+        #[inline(always)]
+        move || {
+            let mut reader = Reader::new("closed pane", bytes);
+            let (group, value) = (reader.bytes().ok()?, reader.bytes().ok()?);
+            let whole = bytes.split_off(..bytes.len() - reader.remaining())?;
+            Some((group, value, whole))
+        },
+    )
+}
+
+/// Groups mostly differ at their ends, which saves the call of `memcmp`.
+#[inline]
+fn is_same(group: &[u8], other: &[u8]) -> bool {
+    group.last_chunk::<4>() == other.last_chunk() && group == other
 }
 
 impl Block {
     fn read(&self, group: &[u8], layout: &RowLayout) -> Entry {
         let mut entry = Entry::default();
-        for (_, value, _) in entries(&self.entries).filter(|it| it.0 == group) {
+        for (_, value, _) in entries(&self.entries).filter(|it| is_same(it.0, group)) {
             entry.apply(value, layout);
         }
         entry
@@ -243,7 +263,7 @@ impl Block {
         loop {
             let found = entries(&self.entries[at..]).find(|(name, _, whole)| {
                 at += whole.len();
-                *name == group
+                is_same(name, group)
             });
             let Some((_, value, whole)) = found else {
                 return entry;

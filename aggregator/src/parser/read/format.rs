@@ -69,9 +69,13 @@ impl Reader<'_> {
         let pattern = self.text(&mapping, "regex", true)?;
         let types = self.find(&mapping, "types");
         let types = types.and_then(|node| self.group_types(node, &mapping.path("types")));
-        regex_format(&pattern.text, &types.unwrap_or_default())
-            .map_err(|reason| self.mistake(&pattern, &mapping.path("regex"), reason, None))
-            .ok()
+        regex_format(
+            &pattern.text,
+            &types.unwrap_or_default(),
+            &mut self.regex_budget,
+        )
+        .map_err(|reason| self.mistake(&pattern, &mapping.path("regex"), reason, None))
+        .ok()
     }
 
     fn group_types(&mut self, node: &Node, path: &str) -> Option<Vec<(String, CsvType)>> {

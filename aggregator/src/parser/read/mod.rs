@@ -33,6 +33,7 @@ use crate::query::declaration::{
 };
 use crate::query::logical::Additions;
 use crate::query::logical::WINDOW_COLUMNS;
+use crate::types::compilation::Compilation;
 use crate::types::diagnostic::{Diagnostic, did_you_mean};
 use crate::types::required::Required;
 use crate::windowing::emission::Emission;
@@ -90,6 +91,7 @@ struct Reader<'f> {
     required: Required,
     is_legacy: bool,
     meaning: Meaning,
+    regex_budget: Compilation,
     additions: Additions,
 }
 
@@ -153,7 +155,7 @@ impl Reader<'_> {
     fn declaration(&mut self, root: &Node, text: String) -> Option<Draft> {
         let mapping = self.mapping(root, "", FIELDS)?;
         self.note_newer_fields(&mapping, &["blind_alert", "distinct", "top"]);
-        self.additions = Additions::default();
+        (self.additions, self.regex_budget) = Default::default();
         let has_sql =
             self.find(&mapping, "sql").is_some() && self.find(&mapping, "rules").is_none();
         let topic = self.topic(&mapping, "topic", !has_sql);

@@ -282,7 +282,8 @@ impl TableDefinition {
             ("regex", _) => {
                 let missing = || Refusal::at(place, "the format 'regex' needs 'regex.pattern'");
                 let pattern = self.value_option("regex.pattern").ok_or_else(missing)?;
-                regex_format(&pattern.text, &columns).map_err(|it| Refusal::at(pattern, it))?
+                regex_format(&pattern.text, &columns, &mut self.regex_budget.clone())
+                    .map_err(|it| Refusal::at(pattern, it))?
             }
             ("raw", [(column, kind)]) => {
                 let value = Scalar::column(place, &["value"]).to_computed();

@@ -247,6 +247,13 @@ impl Relation {
 }
 
 impl Join {
+    pub fn has_time_of(&self, side: usize) -> bool {
+        match self.time_of {
+            Some(chosen) => chosen == side,
+            None => self.has_later_time_in(side) || self.bound.is_temporal() && side == 0,
+        }
+    }
+
     /// True if every joined row has a row of this side, and that of the other side is not later.
     fn has_later_time_in(&self, side: usize) -> bool {
         match (self.bound, side) {

@@ -83,6 +83,12 @@ impl<J: Job> Combiner<J> {
             .tree()
             .is_some_and(|it| it.lacks_time(fold.source_partition, payload));
         let waits = fold.waits() && !lacks_time;
+        // Such a row is due next, so its result is in order and belongs to the current version.
+        let next = || self.watermark.max(fold.state.watermark).saturating_add(1);
+        let event_time = lacks_time
+            .then(next)
+            .filter(|it| EVENT_TIMES.contains(it))
+            .unwrap_or(event_time);
         let partition = self.partition_of_event(fold, Some(record.offset), key, payload);
         if !EVENT_TIMES.contains(&event_time) {
             return self.add_dead_letter(

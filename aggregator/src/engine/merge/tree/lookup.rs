@@ -32,6 +32,8 @@ pub(super) struct LookupStage {
     takes_rows: bool,
     /// True if each stored row begins with the length-prefixed values by which it is ranked.
     has_ties: bool,
+    /// The slot of the exact time in ranked rows. A sort key in a time zone has only milliseconds.
+    time_slot: Option<usize>,
     share: Option<Share>,
     progress: Progress,
     /// Memory for keys.
@@ -88,6 +90,13 @@ impl LookupStage {
             left_key: KeyColumns::of(&join.keys[0], &node.slots[0]),
             takes_rows: !matches!(lookup.origin, TableOrigin::Records),
             has_ties: matches!(lookup.origin, TableOrigin::Latest(..)),
+            time_slot: match &lookup.origin {
+                TableOrigin::Latest(rank, ..) if node.has_exact_times() => rank
+                    .order_by
+                    .first()
+                    .and_then(|key| key.expression.as_ref()?.slots().into_iter().next()),
+                _ => None,
+            },
             share,
             progress: Progress::default(),
             keys: Vec::new(),
@@ -161,9 +170,12 @@ impl LookupStage {
         let (row, mut tie) = (loaded(width, bytes, context), Vec::new());
         let Ranked {
             key,
-            ordered,
+            mut ordered,
             has_substitute_time,
         } = Ranked::of(&self.join, rank, position, &row)?;
+        if let Some(time) = self.time_slot.and_then(|slot| row.value(slot).exact_time()) {
+            ordered.set_first_nanos(time.1);
+        }
         context.count_bad_values(&row);
         if has_substitute_time {
             self.state.table.note_substitute_time(position.event_time);

@@ -79,6 +79,12 @@ impl Ordered {
         self.keys.first().map_or(0, |key| key.nanos)
     }
 
+    pub fn set_first_nanos(&mut self, nanos: u32) {
+        if let Some(first) = self.keys.first_mut() {
+            first.nanos = nanos;
+        }
+    }
+
     /// True if the row comes first by its keys. Rows without keys go by their positions.
     #[inline]
     pub fn precedes(&self, other: &Ordered) -> bool {

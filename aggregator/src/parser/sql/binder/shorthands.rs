@@ -51,23 +51,51 @@ impl Binder<'_> {
     /// A key of GROUP BY is a single value, unless its expression can give an object or an array.
     /// So a field that holds those is written `ARRAY[field][1]`, which a job reads in the same way.
     pub(super) fn group_by_nested(&mut self, select: &mut Select) {
-        let Some(grouping) = &mut select.grouping else {
+        let whole = select
+            .keys()
+            .iter()
+            .chain(select.items().map(|it| &it.expr));
+        let fields = Vec::from_iter(whole.filter(|it| self.holds_nested(it)).cloned());
+        if fields.is_empty() || select.keys().is_empty() {
             return;
+        }
+        let (edits, is_field) = (&mut self.findings.edits, |expr: &Expr| {
+            expr.is_column() && fields.iter().any(|it| it.is_equivalent(expr))
+        });
+        for item in select
+            .items_mut()
+            .filter(|it| it.alias.is_none() && is_field(&it.expr))
+        {
+            edits.add_alias(&item.expr, &item.name());
+            item.alias = Some(item.expr.word().named(&item.name()));
+        }
+        let mut rewrite = |expr: &mut Expr| {
+            *expr = expr.replaced(|it| {
+                if it.is_aggregate() {
+                    return Some(it.clone());
+                }
+                let operands = is_field(it).then(|| [it.clone(), it.word().number(1)])?;
+                let whole = it
+                    .word()
+                    .node(Kind::Access, "ARRAY [ ? ] [ ? ]", &operands)
+                    .with_span(it.span());
+                edits.respell(&whole);
+                Some(whole)
+            })
         };
-        for key in &mut grouping.by {
-            self.take_whole(key);
-        }
-        for item in select.items_mut() {
-            let name = item.name();
-            if self.take_whole(&mut item.expr) && item.alias.is_none() {
-                self.findings.edits.add_alias(&item.expr, &name);
-                item.alias = Some(item.expr.word().named(&name));
-            }
-        }
+        select.items_mut().for_each(|it| rewrite(&mut it.expr));
+        let grouping = select
+            .grouping
+            .iter_mut()
+            .flat_map(|it| it.by.iter_mut().chain(&mut it.having));
+        grouping
+            .chain(&mut select.qualify)
+            .chain(&mut select.tail.order_by)
+            .for_each(rewrite);
     }
 
-    /// Returns false, and changes nothing, unless the samples have an object or an array here.
-    fn take_whole(&mut self, field: &mut Expr) -> bool {
+    /// True for a field in which the samples have an object or an array.
+    fn holds_nested(&self, field: &Expr) -> bool {
         let (Binding::Input { column, .. }, Some(samples)) = (field.binding(), self.samples) else {
             return false;
         };
@@ -78,16 +106,7 @@ impl Binder<'_> {
         let [PathStep::Field(name)] = &column.path[..] else {
             return false;
         };
-        if !topics.any(|topic| samples.nested.contains(&(topic.clone(), name.clone()))) {
-            return false;
-        }
-        let operands = [field.clone(), field.word().number(1)];
-        *field = field
-            .word()
-            .node(Kind::Access, "ARRAY [ ? ] [ ? ]", &operands)
-            .with_span(field.span());
-        self.findings.edits.respell(field);
-        true
+        topics.any(|topic| samples.nested.contains(&(topic.clone(), name.clone())))
     }
 }
 

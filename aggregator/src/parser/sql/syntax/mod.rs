@@ -40,6 +40,7 @@ use std::ops::Range;
 use super::refusal::Refusal;
 use crate::query::declaration::Text;
 use crate::query::declaration::planner::Semantics;
+use crate::types::compilation::Compilation;
 pub(crate) use build::Word;
 pub(crate) use catalog::{Definition, Named, find_definition};
 use clock::at_time;
@@ -82,6 +83,7 @@ pub(crate) struct SqlText {
 
 /// The state of the recursive descent. Its methods are in the file of each construct.
 struct Parser {
+    regex_budget: Compilation,
     semantics: Semantics,
     zone: Option<String>,
     /// The numbers of queries and of operands around the current place.
@@ -142,6 +144,7 @@ impl SqlText {
 
     pub fn parse(&self) -> Result<Script, Refusal> {
         let mut parser = Parser {
+            regex_budget: Compilation::begin(),
             semantics: self.semantics,
             zone: self.zone.clone(),
             queries: 0,

@@ -13,6 +13,7 @@ use crate::formats::decode::naming::{Computed, UNREADABLE_METADATA};
 use crate::parser::sql::refusal::Refusal;
 use crate::query::declaration::Text;
 use crate::query::logical::Scalar;
+use crate::types::compilation::Compilation;
 use crate::types::declared::DeclaredType;
 
 /// The most columns of a table.
@@ -24,6 +25,8 @@ pub(crate) struct TableDefinition {
     pub name: Text,
     pub columns: Vec<TableColumn>,
     pub primary_key: Vec<String>,
+    /// The budget that the formats of all tables of the script share.
+    pub regex_budget: Compilation,
     /// The column, and its delay in milliseconds.
     pub watermark: Option<(Text, i64)>,
     /// The names and the values after WITH. Each text is what stands between its quotes.
@@ -64,6 +67,7 @@ impl TableDefinition {
     ) -> Result<TableDefinition, Refusal> {
         let mut table = TableDefinition {
             name: name(cursor)?,
+            regex_budget: parser.regex_budget.clone(),
             ..TableDefinition::default()
         };
         if cursor.is_at("(") {

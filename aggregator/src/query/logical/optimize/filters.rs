@@ -6,6 +6,7 @@
 use crate::formats::decode::Projection;
 use crate::formats::decode::naming::Naming;
 use crate::formats::source::BadValues;
+use crate::query::declaration::planner::Semantics;
 use crate::query::expression::Node;
 use crate::query::logical::{
     ChangelogMode, ColumnRef, Firing, JoinBound, Operator, Relation, Scalar,
@@ -15,7 +16,7 @@ use crate::types::value::Value;
 
 impl Relation {
     /// Moves what it can of this filter into its input, and removes the filter if nothing is left.
-    pub(super) fn push_filter(&mut self) {
+    pub(super) fn push_filter(&mut self, semantics: Semantics) {
         let (Operator::Filter(condition), [input]) = (&mut self.operator, &mut self.inputs[..])
         else {
             return;
@@ -26,7 +27,7 @@ impl Relation {
         }
         let (parts, mut moved, mut left) = (condition.conjuncts(), input.clone(), Vec::new());
         for part in &parts {
-            if !moved.absorb(part, !left.is_empty()) {
+            if !moved.absorb(part, !left.is_empty(), semantics) {
                 left.push(part.clone());
             }
         }
@@ -41,10 +42,10 @@ impl Relation {
 
     /// Applies a condition over this relation within it. Returns false, and changes nothing, if it
     /// cannot. `overtakes` says that an earlier conjunct stays above.
-    fn absorb(&mut self, condition: &Scalar, overtakes: bool) -> bool {
+    fn absorb(&mut self, condition: &Scalar, overtakes: bool, semantics: Semantics) -> bool {
         match &mut self.operator {
             Operator::Filter(own) => {
-                if self.inputs[0].absorb(condition, true) {
+                if self.inputs[0].absorb(condition, true, semantics) {
                     return true;
                 }
                 let both = Scalar::all(&[own.clone(), condition.clone()]);
@@ -59,8 +60,8 @@ impl Relation {
                         self.evaluates_like(part)
                             && self.types_in(condition) == part.types_in(&condition.unbound())
                             && part
-                                .respelled(condition)
-                                .is_some_and(|it| part.absorb(&it, false))
+                                .respelled(condition, semantics)
+                                .is_some_and(|it| part.absorb(&it, false, semantics))
                     });
                 is_absorbed.then(|| self.inputs = parts).is_some()
             }
@@ -71,7 +72,7 @@ impl Relation {
                 else {
                     return false;
                 };
-                if !self.inputs[side].absorb(&below, false) {
+                if !self.inputs[side].absorb(&below, false, semantics) {
                     let input = self.inputs.remove(side);
                     self.inputs.insert(side, input.filtered(Some(below)));
                 }
@@ -81,10 +82,11 @@ impl Relation {
     }
 
     /// A condition over a union, with the names that this part has for the same columns.
-    fn respelled(&self, condition: &Scalar) -> Option<Scalar> {
+    fn respelled(&self, condition: &Scalar, semantics: Semantics) -> Option<Scalar> {
         let is_same = |name: &Scalar| name.bound(&self.naming()).as_column() == name.as_column();
-        if condition.columns().iter().all(is_same) {
-            return Some(condition.clone());
+        // The earlier planner takes the name of the union for a field of the part.
+        if !semantics.binds_names() || condition.columns().iter().all(is_same) {
+            return Some(condition.bound(&self.naming()));
         }
         condition.with_columns(&mut |name| match ColumnRef::of(name) {
             ColumnRef::Of(input, origin) if !is_same(name) => self.name_of(input, &origin, name),
