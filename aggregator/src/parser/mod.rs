@@ -8,8 +8,8 @@ pub mod yaml;
 pub(crate) use read::{
     AdHocJob, Draft, File, SCRIPT_MARGIN, declarations_of_script, name_statement,
 };
-pub(crate) use sql::{AdHocStatement, OrderKey, SampledFields, computes_with_value};
-pub use sql::{Environment, Inspection, ScanBounds};
+pub(crate) use sql::{AdHocStatement, OrderKey, computes_with_value};
+pub use sql::{Environment, Inspection, Samples, ScanBounds};
 
 #[cfg(test)]
 mod source_tests;

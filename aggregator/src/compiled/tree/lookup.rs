@@ -189,7 +189,7 @@ impl Compiler<'_> {
         (lookup, rows)
     }
 
-    /// Refuses a view that chooses rows by the time of the lookup, but has no versions by that time.
+    /// Refuses a view that chooses rows by the time of the lookup, but has no such versions.
     pub(super) fn check_versions(&mut self, relation: &Relation, join: &logical::Join) {
         let table = &relation.inputs[1];
         if join.bound != JoinBound::AsOfEventTime
@@ -225,8 +225,8 @@ impl Compiler<'_> {
             if let Some(key) = keys.into_iter().find(is_time) {
                 let reason = format!(
                     "FOR SYSTEM_TIME AS OF cannot find the versions of this view by '{0}'; keep \
-                     one row of each key, with QUALIFY ROW_NUMBER() OVER (PARTITION BY … ORDER BY \
-                     {0} DESC) = 1",
+                     one row of each key, with QUALIFY ROW_NUMBER() OVER (PARTITION BY … \
+                     ORDER BY {0} DESC) = 1",
                     key.text
                 );
                 self.refuse(&key, "sql", reason);

@@ -379,8 +379,12 @@ impl Reader<'_> {
 
     /// See [`Scan::nullable_time`].
     fn lacks_time(&self, row: &Row<'_>) -> bool {
-        self.scan.nullable_time.is_some()
-            && matches!(&self.input.event_time, EventTime::Field { expression, .. } if expression.is_present(row).is_ok_and(|it| !it))
+        match (&self.input.event_time, self.scan.nullable_time) {
+            (EventTime::Field { expression, .. }, Some(_)) => {
+                expression.is_present(row).is_ok_and(|it| !it)
+            }
+            _ => false,
+        }
     }
 
     fn event_time(&self, row: &Row<'_>) -> Result<i64, Unread> {

@@ -61,8 +61,8 @@ fn within_millisecond(values: &[Value<'_>], is_joined: bool) -> Option<Warning> 
         let (nanos_before, before) = latest.insert(milliseconds, (nanos, value))?;
         (nanos < nanos_before || is_joined && nanos != nanos_before).then_some((before, value))
     })?;
-    let remedy = "interval joins, ASOF JOIN and OVER compare all digits in a job that is created or \
-                  reset at metadata.version 33";
+    let remedy = "interval joins, ASOF JOIN and OVER compare all digits of plain fields, in a job \
+                  that is created or reset at metadata.version 33";
     let advice = format!(
         "{} and {} count as equal: {remedy}",
         one.to_json(),

@@ -22,7 +22,7 @@ use crate::query::declaration::Text;
 use crate::query::declaration::planner::Semantics;
 pub(crate) use adhoc::{AdHocStatement, OrderKey};
 pub use adhoc::{Environment, ScanBounds};
-pub(crate) use binder::SampledFields;
+pub use binder::Samples;
 use binder::bind;
 use lower::Lowering;
 pub(super) use lower::Read;

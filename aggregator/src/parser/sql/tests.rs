@@ -180,7 +180,7 @@ fn the_forms_that_the_earlier_planners_refuse_require_level_33() {
 
 #[test]
 fn a_saved_query_says_what_its_samples_have_decided() {
-    let fields: std::collections::BTreeMap<_, _> = [(
+    let fields = [(
         "s".to_owned(),
         ["k", "userId", "t"].map(str::to_owned).to_vec(),
     )]
@@ -199,13 +199,7 @@ fn a_saved_query_says_what_its_samples_have_decided() {
             super::AdHocStatement::read(written, "sql", &super::Environment::job()).unwrap();
         assert_eq!(
             query
-                .with_fields(
-                    &super::SampledFields {
-                        names: fields.clone(),
-                        ..Default::default()
-                    },
-                    "sql"
-                )
+                .with_fields(&super::Samples::of_names(&fields), "sql")
                 .unwrap()
                 .job_sql
                 .text,
@@ -236,5 +230,34 @@ fn no_nesting_or_chain_exhausts_the_stack() {
             after.repeat(count)
         );
         assert!(Declaration::parse_all(&declaration(&sql, ""), "t.yaml").is_err());
+    }
+}
+
+#[test]
+fn a_saved_job_is_told_of_sampled_amounts_and_objects() {
+    let mut samples = super::Samples::default();
+    samples.add_record("s", r#"{"bytes":1500000000,"ts":1767268800,"labels":{}}"#);
+    samples.add_record("s", r#"{"bytes":400000000000,"ts":1767268801}"#);
+    for (sql, part) in [
+        (
+            "SELECT rank() OVER (ORDER BY bytes) AS r FROM s",
+            "BY+bytes",
+        ),
+        ("SELECT rank() OVER (ORDER BY ts) AS r FROM s", "BYts"),
+        (
+            "SELECT labels, count(*) AS n FROM s GROUP BY labels",
+            "ARRAY[labels][1]ASlabels",
+        ),
+    ] {
+        let query = crate::adhoc::AdHoc::parse(sql)
+            .unwrap()
+            .with_samples(&samples)
+            .unwrap();
+        let settings = crate::adhoc::Settings {
+            job: Some("out".to_owned()),
+            ..Default::default()
+        };
+        let text = query.declaration(&settings).unwrap().text;
+        assert!(text.replace(' ', "").contains(part), "{text}");
     }
 }

@@ -7,10 +7,8 @@ use streamgauge_protocol::batch::{BatchBuilder, BatchHeader};
 use super::session::{NOON_MS, bytes};
 use crate::compiled::flow::{source_id, split_source};
 use crate::compiled::plan::Plan;
-use crate::formats::decode::children;
-use crate::query::expression::unescaped;
 use crate::tools::adhoc::{
-    AdHoc, Environment, PartitionScan, Run, RunOptions, Settings, Step, Watermarks,
+    AdHoc, Environment, PartitionScan, Run, RunOptions, Samples, Settings, Step, Watermarks,
 };
 use crate::types::diagnostic::Diagnostic;
 
@@ -29,7 +27,7 @@ pub fn answer(sql: &str, topics: &Topics) -> Result<(Vec<String>, Run), String> 
     let query =
         AdHoc::parse_in(sql, &Environment::bounded(NOW_MS)).map_err(|error| error.to_string())?;
     let query = query
-        .with_nested_fields(&fields(&query, topics), &nested(topics))
+        .with_samples(&samples(&query, topics))
         .map_err(|error| error.to_string())?;
     let declaration = query.declaration(&Settings::default()).map_err(listed)?;
     let plan = Plan::compile(&declaration).map_err(listed)?;
@@ -84,27 +82,19 @@ pub fn answer(sql: &str, topics: &Topics) -> Result<(Vec<String>, Run), String> 
 }
 
 /// The fields in the first records of the topics that the query asks for.
-fn fields(query: &AdHoc, topics: &Topics) -> BTreeMap<String, Vec<String>> {
-    let sample = |topic: String| {
-        let records = topics
+fn samples(query: &AdHoc, topics: &Topics) -> Samples {
+    let mut samples = Samples::default();
+    for topic in query.topics_to_sample() {
+        for json in topics
             .get(&topic)
-            .filter(|it| !it.is_empty())?
-            .iter()
-            .take(SAMPLED_RECORDS);
-        let members = records.flat_map(|json| children(json).into_iter().flatten());
-        let mut names = Vec::new();
-        for name in members.map(|(name, _)| unescaped(name).into_owned()) {
-            if !names.contains(&name) {
-                names.push(name);
-            }
+            .into_iter()
+            .flatten()
+            .take(SAMPLED_RECORDS)
+        {
+            samples.add_record(&topic, json);
         }
-        Some((topic, names))
-    };
-    query
-        .topics_to_sample()
-        .into_iter()
-        .filter_map(sample)
-        .collect()
+    }
+    samples
 }
 
 /// The rows, the reasons why records are unreadable, and the summaries of the warnings.
@@ -115,22 +105,4 @@ pub fn printed(sql: &str, topics: &Topics) -> Result<String, String> {
     let warnings = run.warnings().into_iter();
     lines.extend(warnings.map(|it| format!("warning: {}", it.summary)));
     Ok(lines.join("\n"))
-}
-
-/// The topic and the name of each field that holds an object or an array in the first record.
-fn nested(topics: &Topics) -> Vec<(String, String)> {
-    let mut all = Vec::new();
-    for (topic, records) in topics {
-        let members = records
-            .first()
-            .and_then(|json| children(json))
-            .into_iter()
-            .flatten();
-        all.extend(
-            members
-                .filter(|it| it.1.starts_with(['{', '[']))
-                .map(|it| (topic.clone(), unescaped(it.0).into_owned())),
-        );
-    }
-    all
 }

@@ -23,8 +23,8 @@ use serde_json::json;
 use crate::compiled::plan::Plan;
 use crate::engine::combine::CombinerCounters;
 use crate::engine::health::{missing_outer_name, misused_bound, unexpected_field};
-use crate::parser::{AdHocJob, AdHocStatement, SampledFields};
-pub use crate::parser::{Environment, Inspection, ScanBounds};
+use crate::parser::{AdHocJob, AdHocStatement};
+pub use crate::parser::{Environment, Inspection, Samples, ScanBounds};
 use crate::query::declaration::{Declaration, Redeclare};
 pub use crate::query::logical::ONE_ROW_TOPIC;
 use crate::tools::remedy::ORDER_BY_TIME;
@@ -91,20 +91,12 @@ impl AdHoc {
     /// The same query, with a table before each name that only one table has, by these top-level
     /// fields of each topic in their order. A job that it is saved as has those tables in its text.
     pub fn with_fields(&self, fields: &BTreeMap<String, Vec<String>>) -> Result<AdHoc, Diagnostic> {
-        self.with_nested_fields(fields, &[])
+        self.with_samples(&Samples::of_names(fields))
     }
 
-    /// Like [`AdHoc::with_fields`], with the topic and the name of each that holds objects or arrays.
-    pub fn with_nested_fields(
-        &self,
-        fields: &BTreeMap<String, Vec<String>>,
-        nested: &[(String, String)],
-    ) -> Result<AdHoc, Diagnostic> {
-        let samples = SampledFields {
-            names: fields.clone(),
-            nested: nested.iter().cloned().collect(),
-        };
-        let read = self.0.with_fields(&samples, FILE)?;
+    /// Like [`AdHoc::with_fields`], with the kinds of their values.
+    pub fn with_samples(&self, samples: &Samples) -> Result<AdHoc, Diagnostic> {
+        let read = self.0.with_fields(samples, FILE)?;
         Ok(AdHoc(Arc::new(read), self.1.clone()))
     }
 

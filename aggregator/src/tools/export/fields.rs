@@ -160,8 +160,11 @@ impl Translator<'_> {
                 .then(|| format!("Assumed types: {assumed}. To change one: --type FIELD=TYPE.")),
         );
         if !self.ordered.is_empty() {
-            notes.push(format!("The query only orders {}. Check with --type: as DECIMAL, texts become NULL; as STRING, \
-                 numbers are ordered as texts.", Vec::from_iter(self.ordered.iter().cloned()).join(", ")));
+            let fields = Vec::from_iter(self.ordered.iter().cloned()).join(", ");
+            notes.push(format!(
+                "The query only orders {fields}. Check these types: as DECIMAL, texts become \
+                 NULL; as STRING, numbers are ordered as texts."
+            ));
         }
         if self
             .fields

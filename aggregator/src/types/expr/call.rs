@@ -16,7 +16,7 @@ pub(crate) struct FunctionCall {
     pub clauses: Vec<Clause>,
     pub within_group: Vec<OrderKey>,
     pub filter: Option<Expr>,
-    /// The text of IGNORE NULLS or RESPECT NULLS. This and `over` remain only where they are errors.
+    /// The text of IGNORE NULLS or RESPECT NULLS. The compiler refuses this and `over`.
     pub nulls: Option<String>,
     pub over: Option<String>,
     /// True for `{fn name(…)}`.

@@ -2,9 +2,9 @@
 
 use std::pin::Pin;
 
-use streamgauge_aggregator::adhoc::{AdHoc, Watermarks};
+use streamgauge_aggregator::adhoc::{AdHoc, Samples, Watermarks};
 
-use super::preview::{FieldNames, field_names};
+use super::preview::samples;
 use super::{Query, QueryOptions, Session};
 use crate::error::{OperationError, blocking};
 
@@ -13,27 +13,27 @@ pub(super) async fn bound(
     statement: AdHoc,
     options: &QueryOptions,
 ) -> Result<AdHoc, OperationError> {
-    let mut fields = field_names(
+    let mut fields = samples(
         session,
         statement.topics_to_sample(),
         options.format.clone(),
     )
     .await;
-    if fields.by_topic.is_empty() {
+    if fields.is_empty() {
         return Ok(statement);
     }
-    let bind = |fields: FieldNames| {
+    let bind = |fields: Samples| {
         let statement = statement.clone();
         blocking(move || {
             statement
-                .with_nested_fields(&fields.by_topic, &fields.nested)
+                .with_samples(&fields)
                 .map_err(|it| OperationError::Invalid(vec![it]))
         })
     };
     let (by_sample, mut has_more) = (bind(fields.clone()).await?, false);
     for (topic, name) in by_sample.substituted_fields() {
         if may_have(session, &topic, &name, options).await {
-            fields.by_topic.entry(topic).or_default().push(name);
+            fields.add_field(&topic, &name);
             has_more = true;
         }
     }

@@ -1,12 +1,12 @@
 //! Looks ahead: the fields of a topic, the likely mistakes of a statement, and the job that it would
 //! become.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::pin::Pin;
 use std::time::Duration;
 
 use serde::Serialize;
-use streamgauge_aggregator::adhoc::{Fields, Inspection, Row, Watermarks};
+use streamgauge_aggregator::adhoc::{Fields, Inspection, Row, Samples, Watermarks};
 use streamgauge_aggregator::declaration::{Format, Start};
 use streamgauge_aggregator::health::{Warning, WarningKind};
 use streamgauge_aggregator::plan::Plan;
@@ -135,47 +135,27 @@ pub async fn describe(
     Ok(Description { sample, notes })
 }
 
-#[derive(Clone, Default)]
-pub(super) struct FieldNames {
-    pub by_topic: BTreeMap<String, Vec<String>>,
-    /// The topic and the name of each field that holds objects or arrays.
-    pub nested: Vec<(String, String)>,
-}
-
 /// The top-level fields of the newest records of each topic that has any. The query that asks
 /// reports why a topic cannot be read. The future is boxed because a sample is a query too.
-pub(super) fn field_names(
+pub(super) fn samples(
     session: &mut Session,
     topics: Vec<String>,
     format: Option<String>,
-) -> Pin<Box<dyn Future<Output = FieldNames> + Send + '_>> {
+) -> Pin<Box<dyn Future<Output = Samples> + Send + '_>> {
     Box::pin(async move {
-        let mut found = FieldNames::default();
+        let mut found = Samples::default();
         for topic in topics {
             let sql = format!("SELECT * FROM `{}`", topic.replace('`', "``"));
             let Ok(mut query) = Query::start(session, &sql, sampling(format.clone())).await else {
                 continue;
             };
             let rows = query.collect().await.unwrap_or_default();
-            let names = blocking(move || {
-                let mut seen = BTreeSet::new();
-                let names = rows.iter().flat_map(Row::cells).map(|(name, _)| name);
-                let names = names.filter(|name| seen.insert(name.clone()));
-                let nested = rows
-                    .iter()
-                    .flat_map(Row::cells)
-                    .filter(|(_, json)| json.starts_with(['{', '[']));
-                let nested = BTreeSet::from_iter(nested.map(|(name, _)| String::from(name)));
-                Ok((Vec::from_iter(names.map(String::from)), nested))
+            let added = blocking(move || {
+                rows.iter()
+                    .for_each(|row| found.add_record(&topic, &row.json));
+                Ok(found)
             });
-            if let Ok((names, nested)) = names.await
-                && !names.is_empty()
-            {
-                found
-                    .nested
-                    .extend(nested.into_iter().map(|name| (topic.clone(), name)));
-                found.by_topic.insert(topic, names);
-            }
+            found = added.await.unwrap_or_default();
         }
         found
     })

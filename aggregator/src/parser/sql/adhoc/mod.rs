@@ -9,7 +9,7 @@ mod pushdown;
 
 use std::collections::BTreeSet;
 
-use super::binder::{SampledFields, bind};
+use super::binder::{Samples, bind};
 use super::lower::{Lowering, NO_POSITIONS, Read, whole_number, window_column};
 use super::meaning::Meaning;
 use super::refusal::Refusal;
@@ -81,16 +81,12 @@ impl AdHocStatement {
     ) -> Result<AdHocStatement, Diagnostic> {
         let mut text = Text::at_top().with_text(sql.to_owned());
         text.find_parts(sql.chars());
-        let read = AdHocStatement::resolved(&text, environment, &SampledFields::default());
+        let read = AdHocStatement::resolved(&text, environment, &Samples::default());
         read.map_err(|refusal| diagnostic(refusal, &text, file))
     }
 
     /// Reads the statement again, now that the fields of its topics are known.
-    pub fn with_fields(
-        &self,
-        fields: &SampledFields,
-        file: &str,
-    ) -> Result<AdHocStatement, Diagnostic> {
+    pub fn with_fields(&self, fields: &Samples, file: &str) -> Result<AdHocStatement, Diagnostic> {
         let read = AdHocStatement::resolved(&self.written, &self.environment, fields);
         read.map_err(|refusal| diagnostic(refusal, &self.written, file))
     }
@@ -115,7 +111,7 @@ impl AdHocStatement {
     fn resolved(
         written: &Text,
         environment: &Environment,
-        fields: &SampledFields,
+        fields: &Samples,
     ) -> Result<AdHocStatement, Refusal> {
         let (text, dropped_filter) = environment.read(written)?;
         let mut script = text.parse()?;
@@ -172,7 +168,7 @@ impl AdHocStatement {
         }
         // The fields of a topic count in the order in which its records have them.
         if let Some(topic) = findings.topic_of_star.filter(|_| read.has_positions()) {
-            columns = fields.names.get(&topic).cloned();
+            columns = fields.names(&topic).map(|it| it.cloned().collect());
             read.topics_to_sample.insert(topic);
         }
         read.lowered = Some(lowered.and_then(|it| read.resolve_positions(columns).map(|()| it)));

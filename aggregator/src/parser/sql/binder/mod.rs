@@ -6,6 +6,7 @@
 
 mod aliases;
 mod durations;
+mod samples;
 mod scope;
 mod shorthands;
 mod tables;
@@ -19,16 +20,8 @@ use super::syntax::{
     Binding, Body, Definition, Edits, Expr, Kind, Named, Query, Script, Select, Subquery, View,
 };
 use aliases::{Aliases, Clause, Position};
+pub use samples::Samples;
 use scope::{Input, Scope};
-
-/// The fields at the top level of the sampled records.
-#[derive(Default)]
-pub(crate) struct SampledFields {
-    /// The names in each topic, in their order there.
-    pub names: BTreeMap<String, Vec<String>>,
-    /// The topic and the name of each field that holds an object or an array.
-    pub nested: BTreeSet<(String, String)>,
-}
 
 /// The findings of the binder, beside the bindings in the tree.
 #[derive(Default)]
@@ -49,7 +42,7 @@ pub(crate) struct Findings {
 struct Binder<'b> {
     meaning: &'b Meaning,
     /// `None` in a job.
-    samples: Option<&'b SampledFields>,
+    samples: Option<&'b Samples>,
     known: Vec<Definition>,
     views: Vec<View>,
     /// The columns of each view that has been bound.
@@ -63,11 +56,7 @@ struct Binder<'b> {
 }
 
 /// `samples` is `None` for a job.
-pub(super) fn bind(
-    script: &mut Script,
-    meaning: &Meaning,
-    samples: Option<&SampledFields>,
-) -> Findings {
+pub(super) fn bind(script: &mut Script, meaning: &Meaning, samples: Option<&Samples>) -> Findings {
     let mut binder = Binder {
         meaning,
         samples,
@@ -184,6 +173,9 @@ impl Binder<'_> {
         self.find_shared_fields(select);
         let aliases = self.clauses(select);
         self.group_by_nested(select);
+        if is_shown {
+            self.order_by_amounts(select);
+        }
         let differences = select
             .items()
             .filter_map(|it| Some((it.name(), aliases.differences.get(&it.position)?.clone())));

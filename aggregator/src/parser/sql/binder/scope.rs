@@ -261,7 +261,7 @@ impl Binder<'_> {
             .topics
             .as_ref()?
             .iter()
-            .map(|it| self.samples?.names.get(it));
+            .map(|it| self.samples?.names(it));
         Some(
             samples
                 .collect::<Option<Vec<_>>>()?

@@ -1,13 +1,12 @@
-//! Writes out `ORDER BY ALL`, `DISTINCT ON`, and GROUP BY a sampled object.
+//! Writes out `ORDER BY ALL` and `DISTINCT ON`, before the names in them are bound.
 //!
 //! `DISTINCT ON (k) … ORDER BY k, t` becomes `QUALIFY ROW_NUMBER() OVER (PARTITION BY k ORDER BY t)
 //! = 1`.
 
 use super::Binder;
 use super::scope::Presence;
-use crate::formats::decode::PathStep;
 use crate::parser::sql::refusal::Refusal;
-use crate::parser::sql::syntax::{Binding, Expr, Kind, Select, Word};
+use crate::parser::sql::syntax::{Expr, Select, Word};
 use crate::query::declaration::COLUMNS_MAX;
 
 /// The most nodes that the keys of DISTINCT ON may add to a SELECT.
@@ -46,67 +45,6 @@ impl Binder<'_> {
             }
         }
         Ok(())
-    }
-
-    /// A key of GROUP BY is a single value, unless its expression can give an object or an array.
-    /// So a field that holds those is written `ARRAY[field][1]`, which a job reads in the same way.
-    pub(super) fn group_by_nested(&mut self, select: &mut Select) {
-        let whole = select
-            .keys()
-            .iter()
-            .chain(select.items().map(|it| &it.expr));
-        let fields = Vec::from_iter(whole.filter(|it| self.holds_nested(it)).cloned());
-        if fields.is_empty() || select.keys().is_empty() {
-            return;
-        }
-        let (edits, is_field) = (&mut self.findings.edits, |expr: &Expr| {
-            expr.is_column() && fields.iter().any(|it| it.is_equivalent(expr))
-        });
-        for item in select
-            .items_mut()
-            .filter(|it| it.alias.is_none() && is_field(&it.expr))
-        {
-            edits.add_alias(&item.expr, &item.name());
-            item.alias = Some(item.expr.word().named(&item.name()));
-        }
-        let mut rewrite = |expr: &mut Expr| {
-            *expr = expr.replaced(|it| {
-                if it.is_aggregate() {
-                    return Some(it.clone());
-                }
-                let operands = is_field(it).then(|| [it.clone(), it.word().number(1)])?;
-                let whole = it
-                    .word()
-                    .node(Kind::Access, "ARRAY [ ? ] [ ? ]", &operands)
-                    .with_span(it.span());
-                edits.respell(&whole);
-                Some(whole)
-            })
-        };
-        select.items_mut().for_each(|it| rewrite(&mut it.expr));
-        let grouping = select
-            .grouping
-            .iter_mut()
-            .flat_map(|it| it.by.iter_mut().chain(&mut it.having));
-        grouping
-            .chain(&mut select.qualify)
-            .chain(&mut select.tail.order_by)
-            .for_each(rewrite);
-    }
-
-    /// True for a field in which the samples have an object or an array.
-    fn holds_nested(&self, field: &Expr) -> bool {
-        let (Binding::Input { column, .. }, Some(samples)) = (field.binding(), self.samples) else {
-            return false;
-        };
-        let inputs = self.scopes.last().into_iter().flat_map(|it| &it.inputs);
-        let mut topics = inputs
-            .filter(|it| column.table.as_ref() == Some(&it.alias))
-            .flat_map(|it| it.topics.iter().flatten());
-        let [PathStep::Field(name)] = &column.path[..] else {
-            return false;
-        };
-        topics.any(|topic| samples.nested.contains(&(topic.clone(), name.clone())))
     }
 }
 

@@ -184,7 +184,10 @@ impl Binder<'_> {
         if let ([only], None) = (&starred[..], self.samples)
             && only.is_open()
         {
-            let is_of_other = |it: &&Item| matches!(it.expr.names()[..], [table, name] if table != only.alias && !scope.merged.iter().any(|it| it == name));
+            let is_of_other = |it: &&Item| match it.expr.names()[..] {
+                [table, name] => table != only.alias && !scope.merged.iter().any(|it| it == name),
+                _ => false,
+            };
             let others = select
                 .items()
                 .filter(|it| it.alias.is_none())

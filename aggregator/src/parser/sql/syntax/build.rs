@@ -158,7 +158,8 @@ impl Word {
     }
 
     fn parts(&self, template: &str, operands: &[Expr]) -> Vec<Piece> {
-        const SIGNS: [TokenKind; 11] = [
+        const SIGNS: [TokenKind; 12] = [
+            TokenKind::Plus,
             TokenKind::LBracket,
             TokenKind::RBracket,
             TokenKind::Div,

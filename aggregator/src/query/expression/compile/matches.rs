@@ -114,7 +114,9 @@ impl MatchScope<'_> {
                     "last" => self.navigation(expr, call, RegisterKind::Last)?,
                     "header" => self.value(expr, RegisterKind::Last(0))?,
                     // Flink, too, takes them only where they lead to no other event.
-                    "prev" | "next" if matches!(call.values()[..], [_, offset] if offset.as_number() == Some("0")) => {
+                    "prev" | "next"
+                        if call.values().get(1).and_then(|it| it.as_number()) == Some("0") =>
+                    {
                         self.navigation(expr, call, RegisterKind::Last)?
                     }
                     "prev" | "next" => {

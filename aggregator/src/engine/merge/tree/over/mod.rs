@@ -105,7 +105,7 @@ impl Arguments {
         Operands {
             value: &self.value,
             by: &self.by,
-            // Accumulators order the rows of a millisecond by partition, and no real one is so high.
+            // Accumulators order the rows of a millisecond by partition; no real one is so high.
             position: match self.nanos {
                 0 => self.position,
                 nanos => Position {
