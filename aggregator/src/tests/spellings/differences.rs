@@ -84,6 +84,23 @@ const MEANT: &[Rule] = &[
         },
     ),
     (
+        "an outer interval join in SQL keeps a row whose time is NULL; YAML's join requires a time",
+        |it| {
+            let is_outer = ["LEFT JOIN", "RIGHT JOIN", "FULL JOIN"]
+                .iter()
+                .any(|kind| it.text.contains(kind));
+            let values = it.case.records.iter().filter_map(|it| it.value.as_deref());
+            let nulls = values.filter(|it| String::from_utf8_lossy(it).contains(r#""t":null"#));
+            let kept = (it.outcomes[0].unreadable).saturating_sub(it.outcomes[1].unreadable);
+            let has_only_those = it.aspect == Unreadable
+                || it.aspect == Rows && it.only[0].is_empty() && it.only[1].len() <= kept as usize;
+            it.spelling == Sql
+                && is_outer
+                && (1..=nulls.count()).contains(&(kept as usize))
+                && has_only_those
+        },
+    ),
+    (
         "in SQL, a window's bound hides the field of its name",
         |it| it.spelling == Sql && it.text.contains("c.window_start AS `own`"),
     ),

@@ -209,7 +209,7 @@ fn check_uses_of_time(selection: &Selection<'_>, time: &TimeSource) -> Result<()
     for used in keys.chain(&selection.conditions).chain(&selection.filters) {
         let has_zone = |tree: &Expr| tree.to_string().contains("with_time_zone(");
         let has_zone = time.format.is_none() && used.tree().is_ok_and(has_zone);
-        if !has_zone && used.columns().iter().any(|it| column(it) == column(&field)) {
+        if !has_zone && used.columns().iter().any(|it| column(it) == column(field)) {
             return Err(format!(
                 "`{}` reads the time field in the job's time.format or time.time_zone, which a \
                  query does not have",

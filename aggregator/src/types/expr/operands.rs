@@ -4,8 +4,8 @@
 use super::{Access, Argument, Clause, Expr};
 
 macro_rules! operands {
-    ($name:ident $(, $mut:tt)?) => {
-        pub fn $name(&$($mut)? self) -> Vec<&$($mut)? Expr> {
+    ($visibility:vis $name:ident $(, $mut:tt)?) => {
+        $visibility fn $name(&$($mut)? self) -> Vec<&$($mut)? Expr> {
             let mut all: Vec<&$($mut)? Expr> = Vec::new();
             match self {
                 Expr::Column(_)
@@ -69,6 +69,6 @@ macro_rules! operands {
 }
 
 impl Expr {
-    operands!(operands);
-    operands!(operands_mut, mut);
+    operands!(pub operands);
+    operands!(pub operands_mut, mut);
 }

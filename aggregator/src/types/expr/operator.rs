@@ -3,9 +3,9 @@
 use std::fmt;
 
 macro_rules! operators {
-    ($name:ident { $($variant:ident $sign:literal)* }) => {
+    ($visibility:vis $name:ident { $($variant:ident $sign:literal)* }) => {
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub(crate) enum $name {
+        $visibility enum $name {
             $($variant,)*
         }
 
@@ -21,7 +21,7 @@ macro_rules! operators {
     };
 }
 
-operators! { BinaryOperator {
+operators! { pub(crate) BinaryOperator {
     Plus "+" Minus "-" Multiply "*" Divide "/" Modulo "%" IntegerDivide "//" Concat "||"
     Eq "=" NotEq "<>" Lt "<" LtEq "<=" Gt ">" GtEq ">="
     DistinctFrom "IS DISTINCT FROM" NotDistinctFrom "IS NOT DISTINCT FROM"
@@ -32,13 +32,13 @@ operators! { BinaryOperator {
     Contains "@>" ContainedIn "<@" Overlaps "&&"
     AtTimeZone "AT TIME ZONE"
 } }
-operators! { UnaryOperator { Not "NOT " Minus "-" Plus "+" BitNot "~" } }
-operators! { Test { Null "NULL" True "TRUE" False "FALSE" Unknown "UNKNOWN" } }
-operators! { Matching {
+operators! { pub(crate) UnaryOperator { Not "NOT " Minus "-" Plus "+" BitNot "~" } }
+operators! { pub(crate) Test { Null "NULL" True "TRUE" False "FALSE" Unknown "UNKNOWN" } }
+operators! { pub(crate) Matching {
     Like "LIKE" ILike "ILIKE" SimilarTo "SIMILAR TO" Regexp "REGEXP" RLike "RLIKE"
 } }
-operators! { Quantifier { Any "ANY" Some "SOME" All "ALL" } }
-operators! { CastKind { Cast "CAST" TryCast "TRY_CAST" SafeCast "SAFE_CAST" DoubleColon "::" } }
+operators! { pub(crate) Quantifier { Any "ANY" Some "SOME" All "ALL" } }
+operators! { pub(crate) CastKind { Cast "CAST" TryCast "TRY_CAST" SafeCast "SAFE_CAST" DoubleColon "::" } }
 
 impl BinaryOperator {
     pub fn of_sign(sign: &str) -> Option<BinaryOperator> {

@@ -68,7 +68,7 @@ pub(crate) struct OrderKey {
     pub column: String,
     pub is_descending: bool,
     pub nulls_first: bool,
-    /// A number in ORDER BY whose column only the plan shows.
+    /// A number in ORDER BY, or ALL, whose columns only the plan shows.
     position: Option<Text>,
 }
 
@@ -180,6 +180,19 @@ impl AdHocStatement {
     }
 
     fn resolve_positions(&mut self, columns: Option<Vec<String>>) -> Result<(), Refusal> {
+        if let ([key], Some(names)) = (&self.order[..], &columns)
+            && key
+                .position
+                .as_ref()
+                .is_some_and(|it| it.text.eq_ignore_ascii_case("ALL"))
+        {
+            let keys = names.iter().cloned().map(|column| OrderKey {
+                column,
+                position: None,
+                ..key.clone()
+            });
+            self.order = keys.collect();
+        }
         for key in &mut self.order {
             let Some(number) = &key.position else {
                 continue;
@@ -255,6 +268,7 @@ impl AdHocStatement {
                 .as_ref()
                 .map_or(Some(0), |it| it.star().map(|it| it.0));
             let (column, position) = match position.zip(star) {
+                _ if *value.binding() == Binding::AllOutputs => (String::new(), Some(value.text())),
                 Some((position, star)) if position > star => (String::new(), Some(value.text())),
                 _ => (
                     self.order_column(value, select.as_deref_mut(), is_single, &taken)?,

@@ -6,6 +6,7 @@
 use super::Binder;
 use super::scope::Presence;
 use crate::parser::sql::refusal::Refusal;
+use crate::parser::sql::syntax::Binding;
 use crate::parser::sql::syntax::{Expr, Select, Word};
 use crate::query::declaration::COLUMNS_MAX;
 
@@ -24,14 +25,22 @@ impl Binder<'_> {
             && self.find(key.operand()).presence > Presence::Sampled
             && self.meaning.corrects(key)
         {
-            if select.star().is_some() {
-                return Err(key
-                    .refuse("ORDER BY ALL cannot stand beside *")
-                    .suggest("name the columns"));
-            }
             let positions =
                 (1..=select.selected.len()).map(|it| key.with_operand(key.word().number(it)));
-            select.tail.order_by = positions.collect();
+            select.tail.order_by = match select.star() {
+                None => positions.collect(),
+                // Only the plan has the columns of `*`.
+                Some(_) if is_shown => {
+                    let mut all = key.operand().clone();
+                    all.bind(Binding::AllOutputs);
+                    vec![key.with_operand(all)]
+                }
+                Some(_) if select.tail.count().is_none() => Vec::new(),
+                Some(_) => {
+                    let refusal = key.refuse("ORDER BY ALL cannot stand beside * here");
+                    return Err(refusal.suggest("name the columns"));
+                }
+            };
         }
         if let Some((word, keys)) = &select.distinct_on {
             // A job stores the outer values of a subquery in text order, with these last.

@@ -346,7 +346,7 @@ impl Lowering<'_> {
         )];
         values.extend((functions.iter()).map(|it| Scalar::call(&call.place, it, &call.columns)));
         let summary = self.partner(&correlation, rows, values, Reduction::Aggregation);
-        let compare = |extreme: &Scalar| call.operand[0].binary(operator.clone(), extreme);
+        let compare = |extreme: &Scalar| call.operand[0].binary(*operator, extreme);
         let others = summary.columns[2..].iter().map(compare);
         let is_true = others.fold(compare(&summary.columns[1]), |a, b| a.binary(Or, &b));
         Ok((summary, is_true))

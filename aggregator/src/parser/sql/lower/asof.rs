@@ -57,7 +57,7 @@ impl Lowering<'_> {
             self.require_bounded(&place, construct, remedy)?;
         }
         let parts = keys.iter().chain(self.is_bounded.then_some(nearest));
-        let parts = Vec::from_iter(parts.map(|it| it.left.binary(it.operator.clone(), &it.right)));
+        let parts = Vec::from_iter(parts.map(|it| it.left.binary(it.operator, &it.right)));
         if let (Operator::Join(join), Some(on)) = (&mut both.operator, Scalar::all(&parts)) {
             join.on = on;
             if !self.is_bounded {

@@ -78,7 +78,9 @@ impl Lowering<'_> {
         relation.settle()?;
         let all = self.all_of(&relation, &place);
         let is_open = !all.rest.is_empty();
-        if is_open && (relation.updates() || !self.meaning.semantics.binds_names()) {
+        // UNION pairs columns by position, which the fields of a record lack.
+        let compares_fields = self.meaning.semantics.binds_names() && !word.is("UNION");
+        if is_open && (relation.updates() || !compares_fields) {
             let refusal =
                 word.refuse("rows are compared by their columns, and a topic has no fixed ones");
             return Err(refusal.suggest("name the columns in place of *"));

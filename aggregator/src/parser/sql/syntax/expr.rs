@@ -96,6 +96,8 @@ pub(crate) enum Binding {
     Result(usize),
     /// A column of the result of SELECT DISTINCT.
     Output,
+    /// The ALL of `SELECT * … ORDER BY ALL`.
+    AllOutputs,
 }
 
 /// A column of a table in FROM, or a member of one.

@@ -411,7 +411,6 @@ impl Writer {
             line: first.map_or(0, |part| part.line),
             column: first.map_or(0, |part| part.column),
             parts: self.parts,
-            ..Text::default()
         }
     }
 }

@@ -365,10 +365,10 @@ pub(super) fn compile_call(
         (Arguments::One(AggregateFunction::Count), [Argument::Value(first), _, ..])
             if call.is_distinct()
                 && arguments.len() <= ARGUMENTS_MAX
-                && expressions(&arguments).count() == arguments.len() =>
+                && expressions(arguments).count() == arguments.len() =>
         {
             compiler.require(Required::Level31);
-            tuple.extend(expressions(&arguments));
+            tuple.extend(expressions(arguments));
             (AggregateFunction::Count, Some(first), None)
         }
         (Arguments::Array, [Argument::Value(element)]) => {

@@ -163,7 +163,17 @@ pub(super) fn of_level_33(written: &FunctionCall) -> Option<FunctionCall> {
             let is_least = (name == "first_value") != key.is_descending;
             call.name = if is_least { "arg_min" } else { "arg_max" }.to_owned();
             call.clauses.clear();
-            vec![value.clone(), key.expr.clone()]
+            // These aggregates skip a row whose key is NULL, unless the key says where it belongs.
+            let by = key.nulls_first.map_or_else(
+                || key.expr.clone(),
+                |is_first| {
+                    array(vec![
+                        operand(&key.expr).null_test(is_first != key.is_descending),
+                        key.expr.clone(),
+                    ])
+                },
+            );
+            vec![value.clone(), by]
         }
         _ => return None,
     };

@@ -18,7 +18,7 @@ impl Scalar {
 
     /// A name without quotes, such as `_timestamp`, after the name of its table.
     pub fn word(place: &Text, table: Option<&str>, word: &str) -> Scalar {
-        let table = table.map(|name| identifier(name));
+        let table = table.map(identifier);
         Scalar::of_names(place, table.into_iter().chain([Name::bare(word)]).collect())
     }
 
