@@ -305,17 +305,19 @@ fn a_row_that_moves_out_of_a_closed_window_revises_it_or_marks_it() {
 }
 
 #[test]
-fn a_lookup_in_a_view_without_versions_gets_a_warning() {
+fn a_lookup_in_a_view_without_versions_is_refused_or_gets_a_warning() {
     let Some(broker) = start("lookup-view", &[]) else {
         return;
     };
     sell(&broker, "02T10:00:00", 10);
     let ranked = "* FROM sales QUALIFY row_number() OVER (PARTITION BY shop ORDER BY t DESC) <=";
-    let grouped = "shop, max_by(x, t) AS x FROM sales GROUP BY shop".to_owned();
-    for (view, warns) in [
-        (format!("{ranked} 1"), false),
-        (format!("{ranked} 2"), true),
-        (grouped, true),
+    let grouped = |call| format!("shop, {call} AS x FROM sales GROUP BY shop");
+    let (refusal, warning) = ("cannot find the versions", "rows from the future");
+    for (view, expected) in [
+        (format!("{ranked} 1"), None),
+        (format!("{ranked} 2"), Some(refusal)),
+        (grouped("max_by(x, t)"), Some(refusal)),
+        (grouped("max(x)"), Some(warning)),
     ] {
         let sql = format!(
             "WITH l AS (SELECT {view}) \
@@ -323,8 +325,8 @@ fn a_lookup_in_a_view_without_versions_gets_a_warning() {
         );
         let said = on(&broker, &format!("sql {}", sql.replace(' ', "\t")), "").stderr;
         assert_eq!(
-            said.contains("rows from the future"),
-            warns,
+            [refusal, warning].into_iter().find(|it| said.contains(it)),
+            expected,
             "{view}: {said}"
         );
     }
