@@ -7,7 +7,7 @@ use streamgauge_aggregator::job::Job;
 use streamgauge_aggregator::version::{Begin, Duty, Position};
 use streamgauge_cluster::controller::job_gaps::JobGapChange;
 use streamgauge_process::logging;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use crate::spec::{JobContext, JobSpec};
 use crate::state::internal::StartMark;
@@ -27,35 +27,54 @@ pub(super) struct Gaps<'v> {
 }
 
 impl Gaps<'_> {
-    /// Stores each new gap. Never returns.
+    /// Stores each new gap and mark. Neither waits for the other's interval. Never returns.
     pub async fn keep_stored(self) {
-        let (mut mark_at, mut interval) = (Instant::now(), STORE_INTERVAL);
+        tokio::join!(self.keep_missed_stored(), self.keep_marks_stored());
+    }
+
+    async fn keep_missed_stored(&self) {
         loop {
             self.status.missed_more().await;
-            if mark_at.elapsed() > MARK_INTERVAL_MAX {
+            // The level may be raised while the job runs.
+            while !self.job.cluster.may_store_gaps() {
+                sleep(STORE_INTERVAL).await;
+            }
+            if self.retried(|| self.store_missed()).await {
+                sleep(STORE_INTERVAL).await;
+            }
+        }
+    }
+
+    async fn keep_marks_stored(&self) {
+        let mut interval = STORE_INTERVAL;
+        loop {
+            let quiet_since = Instant::now();
+            self.status.marked_more().await;
+            if quiet_since.elapsed() > MARK_INTERVAL_MAX {
                 interval = STORE_INTERVAL;
             }
-            loop {
-                // The level may be raised while the job runs.
-                let may_mark = self.job.cluster.has_level_33() && Instant::now() >= mark_at;
-                let mut stored = self.store_missed().await;
-                if may_mark && stored.is_ok() {
-                    stored = self.store_marks().await;
-                    if stored == Ok(true) {
-                        (mark_at, interval) = (
-                            Instant::now() + interval,
-                            MARK_INTERVAL_MAX.min(2 * interval),
-                        );
-                    }
-                }
-                if let Err(reason) = &stored {
+            while !self.job.cluster.has_level_33() {
+                sleep(STORE_INTERVAL).await;
+            }
+            if self.retried(|| self.store_marks()).await {
+                sleep(interval).await;
+                interval = MARK_INTERVAL_MAX.min(2 * interval);
+            }
+        }
+    }
+
+    async fn retried<F: Future<Output = Result<bool, String>>>(
+        &self,
+        store: impl Fn() -> F,
+    ) -> bool {
+        loop {
+            match store().await {
+                Ok(has_written) => return has_written,
+                Err(reason) => {
                     logging::debug!(topic = self.spec.name, reason, "a gap is not stored yet");
                 }
-                tokio::time::sleep(STORE_INTERVAL).await;
-                if may_mark && stored.is_ok() {
-                    break;
-                }
             }
+            sleep(STORE_INTERVAL).await;
         }
     }
 

@@ -456,6 +456,7 @@ pub(super) struct Askable {
 pub struct StatusCell {
     kept: Mutex<Kept>,
     missed_more: Notify,
+    marked_more: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -560,7 +561,7 @@ impl StatusCell {
 
     pub(super) fn set_losses(&self, internal_partition: i32, losses: Losses) {
         if self.books(|books| books.set_losses(internal_partition, losses)) {
-            self.missed_more.notify_one();
+            self.marked_more.notify_one();
         }
     }
 
@@ -583,7 +584,12 @@ impl StatusCell {
         self.change(|kept| kept.fallbacks = fallbacks);
     }
 
-    /// Resolves once a merge task has lost more since the last call.
+    /// Resolves once a merge task has marked other windows since the last call.
+    pub(super) async fn marked_more(&self) {
+        self.marked_more.notified().await;
+    }
+
+    /// Resolves once a merge task has missed more records since the last call.
     pub(super) async fn missed_more(&self) {
         self.missed_more.notified().await;
     }

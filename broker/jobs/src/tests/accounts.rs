@@ -454,6 +454,38 @@ fn a_gap_outlives_a_change_and_shows_while_the_job_is_paused() {
 }
 
 #[test]
+fn a_marked_window_does_not_delay_the_storing_of_a_gap() {
+    let mut world = counting_world("", "emit: { every: 100ms }", 1);
+    world.live(|cluster, statuses| async move {
+        let account = || {
+            statuses
+                .job("out")
+                .and_then(|it| it.account)
+                .unwrap_or_default()
+        };
+        let topic_id = cluster.topic("out").unwrap().topic_id;
+        let source = cluster.partition("in", 0);
+        send(&cluster, [1]);
+        wait_until(|| account().processed == 1, &statuses).await;
+        let mut unreadable = BatchBuilder::new();
+        unreadable.push(BASE_MS, None, Some(b"{"), &[]);
+        source.append_committed(unreadable.build().unwrap());
+        wait_until(
+            || !cluster.job_gaps(topic_id).incomplete().is_empty(),
+            &statuses,
+        )
+        .await;
+        send(&cluster, 0..100);
+        drop(source.delete_records(102));
+        send(&cluster, [1]);
+        wait_until(|| account().missed > 0, &statuses).await;
+        // The clock of this runtime advances once all tasks are idle.
+        tokio::time::sleep(Duration::from_millis(10)).await;
+        assert_eq!(cluster.job_gaps(topic_id).records(), 100);
+    });
+}
+
+#[test]
 fn a_changelog_misses_tombstones_only_if_the_job_was_away_for_their_retention() {
     for (away_s, missed) in [(40, 0), (70, 8)] {
         let mut world = counting_world(", changelog: upsert", "", 1);
