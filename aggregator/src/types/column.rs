@@ -39,7 +39,7 @@ pub(crate) enum Origin {
     EventTime,
     /// The bytes of the record's key, whatever its format.
     RawKey,
-    /// What tells a row from all others of its relation, and stays the same when it is revised.
+    /// The identity of a row in its relation, which stays the same when the row is revised.
     RowKey,
 }
 
@@ -50,7 +50,7 @@ impl Origin {
     }
 }
 
-/// What a record has beside its value.
+/// The parts of a record beside its value.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Metadata {
     Key,

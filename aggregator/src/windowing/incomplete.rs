@@ -22,12 +22,12 @@ pub enum Loss {
     /// A reset has not replaced all results of the earlier versions.
     Reset,
     /// State, such as a counter's previous reading, links the window to one that lacks records.
-    /// Readers derive this cause; it is never stored.
+    /// Or the window was open to missed records, whose event times are unknown.
     Indirect,
 }
 
 impl Loss {
-    /// In the order of their stored numbers.
+    /// The causes that a batch can carry, in the order of their numbers.
     const ALL: [Loss; 4] = [Loss::Late, Loss::Unreadable, Loss::Missed, Loss::Reset];
 
     fn text(self) -> &'static str {
@@ -36,7 +36,7 @@ impl Loss {
             Loss::Unreadable => "lack unreadable records",
             Loss::Missed => "lack records that were deleted unread",
             Loss::Reset => "may include those from before a reset",
-            Loss::Indirect => "may depend on records that earlier ones lack",
+            Loss::Indirect => "may depend on lost records",
         }
     }
 }

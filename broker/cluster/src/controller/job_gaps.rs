@@ -36,6 +36,9 @@ pub struct JobGaps {
     /// By version. The first entry also has those of earlier versions.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     incomplete: Vec<(u32, Incomplete)>,
+    /// See [`JobGapChange::Moved`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    moved: Option<(u32, i64)>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -76,6 +79,12 @@ pub enum JobGapChange {
         /// The version has replaced all earlier results from this time on.
         recomputed_from_ms: Option<i64>,
     },
+    /// A reset has moved keys to other partitions. Its results up to this timestamp may have a copy
+    /// in the old partition, which no revision reaches. This needs `metadata.version` 33.
+    Moved {
+        version: u32,
+        to_ms: i64,
+    },
 }
 
 impl MissedInput {
@@ -104,6 +113,7 @@ impl JobGaps {
     pub fn reset(&self, version: u32) -> JobGaps {
         JobGaps {
             incomplete: self.incomplete.clone(),
+            moved: self.moved,
             ..JobGaps::after_reset(version)
         }
     }
@@ -113,6 +123,12 @@ impl JobGaps {
         let mut all = Incomplete::default();
         self.incomplete.iter().for_each(|(_, it)| all.add_all(it));
         all
+    }
+
+    /// See [`JobGapChange::Moved`].
+    pub fn moved_to_ms(&self, version: u32) -> Option<i64> {
+        let (_, to_ms) = self.moved.filter(|(of, _)| *of == version)?;
+        Some(to_ms)
     }
 
     fn mark(&mut self, version: u32, windows: &Incomplete, recomputed_from_ms: Option<i64>) {
@@ -156,6 +172,9 @@ impl JobGaps {
                 windows,
                 recomputed_from_ms,
             } => gaps.mark(*version, windows, *recomputed_from_ms),
+            JobGapChange::Moved { version, to_ms } => {
+                gaps.moved = gaps.moved.max(Some((*version, *to_ms)));
+            }
             JobGapChange::Accept => {
                 for source in &mut gaps.sources {
                     source.open.missed = Missed::default();

@@ -15,6 +15,9 @@ use streamgauge_aggregator::plan::Plan;
 
 use super::{LateShare, Losses};
 
+/// Without a bound, one missed record would mark all future windows of a job without `max_ahead`.
+const MARKED_AHEAD_MS_MAX: i64 = 3_600_000;
+
 /// By source partition.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ledger(pub(super) BTreeMap<i32, Entry>);
@@ -83,6 +86,8 @@ struct Batch {
     troubles: BTreeMap<(i32, i64), Trouble>,
     /// The event times of what the batch has lost.
     lost: Incomplete,
+    /// Before the batch, the windows after this time took records.
+    late_at_ms: i64,
 }
 
 #[derive(Clone, Copy)]
@@ -103,7 +108,7 @@ impl Bookkeeper {
             losses: Losses::default(),
             has_changed: true,
         };
-        bookkeeper.begin(None);
+        bookkeeper.begin(None, i64::MIN);
         bookkeeper
     }
 
@@ -117,13 +122,14 @@ impl Bookkeeper {
     }
 
     /// Begins a batch that merge has accepted.
-    pub fn begin(&mut self, tallies: Option<Tallies>) {
+    pub fn begin(&mut self, tallies: Option<Tallies>, late_at_ms: i64) {
         let counted = tallies.iter().flat_map(|tallies| &tallies.counted);
         let troubles = counted.map(|place| (*place, Trouble::Counted)).collect();
         self.batch = Some(Batch {
             tallies,
             troubles,
             lost: Incomplete::default(),
+            late_at_ms,
         });
     }
 
@@ -151,12 +157,24 @@ impl Bookkeeper {
         }
     }
 
+    /// Marks the windows of the results that have a copy in another partition, which is now stale.
+    pub fn note_moved(&mut self, outputs: &Outputs, moved_to_ms: i64) {
+        let Some(batch) = &mut self.batch else {
+            return;
+        };
+        let timestamps = outputs.results.iter().map(|it| it.timestamp);
+        for timestamp in timestamps.filter(|it| *it <= moved_to_ms) {
+            batch.lost.add_instant(Loss::Reset, timestamp);
+        }
+    }
+
     /// Enters the losses of the batch that was written at `at_ms`. [`Bookkeeper::finish`] is next.
     pub fn enter_losses(&mut self, plan: &Plan, dropped: &Dropped, at_ms: i64) {
         let Some(Batch {
             tallies: Some(tallies),
             troubles,
             lost,
+            late_at_ms,
         }) = &mut self.batch
         else {
             return;
@@ -185,6 +203,11 @@ impl Bookkeeper {
                 from_ms,
                 next_ms.unwrap_or(at_ms).saturating_add(disorder_ms + 1),
             );
+            // Nobody has seen their event times, so any window that was open to them may lack one.
+            if !plan.writes_table() && !plan.event_time.follows_clock() {
+                let to_ms = at_ms.saturating_add(plan.max_ahead_ms.min(MARKED_AHEAD_MS_MAX));
+                lost.add(Loss::Indirect, late_at_ms.saturating_add(1).max(0), to_ms);
+            }
         }
         self.losses.windows.add_all(&plan.affected_windows(lost));
         self.losses.dropped += dropped.count;
@@ -275,9 +298,9 @@ mod tests {
         };
         let mut books = Bookkeeper::new(Ledger::default());
         books.finish(covers(30), |_| 10);
-        books.begin(Some(Tallies::default()));
+        books.begin(Some(Tallies::default()), i64::MIN);
         books.finish(covers(35), |_| 10);
-        books.begin(None);
+        books.begin(None, i64::MIN);
         books.finish(covers(37), |_| 10);
         let entry = books.ledger().0[&0];
         assert_eq!((entry.to_offset, entry.tally.uncounted), (37, 22));

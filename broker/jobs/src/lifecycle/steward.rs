@@ -28,6 +28,7 @@ use crate::status::{JobState, JobStatus};
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 const STEP_RETRY: Duration = Duration::from_millis(500);
+const LAST_STORE_TIMEOUT: Duration = Duration::from_secs(1);
 /// A reset replaces earlier versions at once if they do not say for this long how far they are.
 const EARLIER_PATIENCE: Duration = Duration::from_secs(10);
 
@@ -52,10 +53,13 @@ impl Steward {
     pub async fn run(self, mut stop: watch::Receiver<bool>) -> Result<(), JobError> {
         tokio::select! {
             biased;
-            _ = stop.wait_for(|stop| *stop) => Ok(()),
-            failed = self.report() => failed,
-            () = self.gaps().keep_stored() => Ok(()),
+            _ = stop.wait_for(|stop| *stop) => {}
+            failed = self.report() => failed?,
+            () = self.gaps().keep_stored() => {}
         }
+        // A paused job must show its marks. If this fails, its next start stores them.
+        drop(tokio::time::timeout(LAST_STORE_TIMEOUT, self.gaps().store()).await);
+        Ok(())
     }
 
     fn gaps(&self) -> gaps::Gaps<'_> {
@@ -102,7 +106,7 @@ impl Steward {
             }
             Duty::Wait if self.spec.version.is_sweeping() => {
                 self.states(|_| true).await?;
-                self.sweep().await?.delete().await?;
+                self.sweep().await?.delete(&self.job, &self.spec).await?;
             }
             Duty::Run | Duty::Wait => std::future::pending().await,
             Duty::NameCut(next) => {

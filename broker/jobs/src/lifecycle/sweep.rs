@@ -4,6 +4,9 @@
 //! identify a result by less than its key, so the new result with the same identity is then written
 //! again, in the same batch. As in `clear.rs`, these are the records of one idempotent producer.
 //!
+//! If the topic has grown, that copy may lie in another partition than the new result. The metadata
+//! learns of it first, so that a later revision of such a window marks it.
+//!
 //! The topic is read once for the timestamps of its blocks. Each further pass takes as many windows
 //! as fit into memory, and reads only their blocks.
 
@@ -14,6 +17,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use streamgauge_aggregator::plan::{RECOMPUTED_HEADER, StoredKey};
 use streamgauge_aggregator::version::{Begin, Position};
+use streamgauge_cluster::controller::job_gaps::JobGapChange;
 use streamgauge_protocol::batch::{BatchBuilder, Header, RecordRef};
 
 use super::clear::{BATCH_BYTES_MAX, LATE, next_sequence, visit_records};
@@ -58,6 +62,8 @@ struct Results {
     stale: Vec<(usize, Bytes, i64)>,
     /// The key, value and timestamp of the new version's.
     current: Option<(Bytes, Bytes, i64)>,
+    /// The partition to which the new version writes them.
+    partition: Option<usize>,
 }
 
 #[derive(Default)]
@@ -150,19 +156,25 @@ impl Sweep {
         let (mut next, mut newest_ms) = (Some((self.first_ms, String::new())), None);
         while let Some(from) = next {
             let pass = self.read(from).await?;
-            let stale = pass.results.values().flat_map(|it| &it.stale);
-            newest_ms = newest_ms.max(stale.map(|(.., timestamp)| *timestamp).max());
+            newest_ms = newest_ms.max(pass.newest_stale_ms());
             next = pass.until;
         }
         Ok(newest_ms)
     }
 
     /// Deletes the stale results. The new version must write nothing meanwhile.
-    pub async fn delete(mut self) -> Result<(), JobError> {
+    pub async fn delete(mut self, job: &JobContext, spec: &JobSpec) -> Result<(), JobError> {
         let producer_id = producer_id(self.first_producer_id, 0, LATE);
-        let mut next = Some((self.first_ms, String::new()));
+        let (mut next, mut has_moved) = (Some((self.first_ms, String::new())), false);
         while let Some(from) = next {
             let pass = self.read(from).await?;
+            has_moved |= pass.results.values().any(Results::has_moved);
+            if let Some(to_ms) = pass.newest_stale_ms().filter(|_| has_moved) {
+                let version = spec.version.number;
+                let moved = JobGapChange::Moved { version, to_ms };
+                let storing = job.cluster.change_gaps(spec.derived.topic_id, moved);
+                storing.await.map_err(JobError::Retry)?;
+            }
             for (index, partition) in self.partitions.iter_mut().enumerate() {
                 partition.delete(index, producer_id, &pass).await?;
             }
@@ -225,6 +237,7 @@ impl Sweep {
                 results.stale.push((partition, key, timestamp));
             }
         } else if writer >= 0 && writer != producer_id(self.first_producer_id, 0, LATE) {
+            results.partition = Some(partition);
             match record.value {
                 Some(value) => {
                     results.current = Some((key, Bytes::copy_from_slice(value), timestamp))
@@ -251,7 +264,7 @@ impl Partition {
         while !left.is_empty() {
             let mut batch = BatchBuilder::new().producer(producer_id, 0, self.next_sequence);
             while batch.size_in_bytes() < BATCH_BYTES_MAX
-                && let Some(Results { stale, current }) = left.pop()
+                && let Some(Results { stale, current, .. }) = left.pop()
             {
                 let deleted = stale
                     .iter()
@@ -275,6 +288,10 @@ impl Partition {
 }
 
 impl Results {
+    fn has_moved(&self) -> bool {
+        (self.partition).is_some_and(|new| self.stale.iter().any(|it| it.0 != new))
+    }
+
     fn bytes(&self) -> usize {
         let stale = self.stale.iter().map(|it| 2 * it.1.len());
         let current = self.current.iter().map(|it| 2 * it.0.len() + it.1.len());
@@ -286,6 +303,11 @@ impl Results {
 }
 
 impl Pass {
+    fn newest_stale_ms(&self) -> Option<i64> {
+        let stale = self.results.values().flat_map(|it| &it.stale);
+        stale.map(|(.., timestamp)| *timestamp).max()
+    }
+
     fn time_max(&self) -> i64 {
         self.until.as_ref().map_or(i64::MAX, |until| until.0)
     }

@@ -55,6 +55,7 @@ pub async fn replaced(
             first_ms,
             whole_from_ms: None,
             missing_to_ms: None,
+            moved_to_ms: None,
         });
     }
     let found = state_of(spec, job, earlier).await;
@@ -105,6 +106,7 @@ pub async fn replaced(
         first_ms,
         whole_from_ms,
         missing_to_ms,
+        moved_to_ms: None,
     })
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use streamgauge_aggregator::changelog::Changelog;
 use streamgauge_aggregator::check::{SourceTopic, compile};
-use streamgauge_aggregator::incomplete::Incomplete;
+use streamgauge_aggregator::incomplete::{Incomplete, Loss};
 use streamgauge_aggregator::plan::read_timestamp;
 use streamgauge_aggregator::version::{Begin, Position};
 use streamgauge_protocol::batch::BatchBuilder;
@@ -227,7 +227,7 @@ fn each_window_equals_its_query_or_is_marked_until_a_reset_repairs_it() {
         );
         cluster.delete("totals");
         let has_expiry = seed % 4 == 2;
-        // Records that expire unread are in order, since no job can know their event times.
+        // Records that expire unread are in order, so the marks between their neighbours suffice.
         for delay in [6, 25].into_iter().filter(|_| !has_expiry) {
             let from = 25 + world.random.below(45) as usize;
             events[from..from + delay].rotate_left(1);
@@ -256,7 +256,14 @@ fn each_window_equals_its_query_or_is_marked_until_a_reset_repairs_it() {
             let plan = compile("sums", &declaration(query, "")).unwrap();
             let is_marked = |result: &Value| {
                 let end = read_timestamp(result["window_end"].as_str().unwrap()).unwrap();
-                let mut marked = marked(&cluster);
+                let (stored, mut marked) = (marked(&cluster), Incomplete::default());
+                for it in stored
+                    .ranges()
+                    .iter()
+                    .filter(|it| it.cause != Loss::Indirect)
+                {
+                    marked.add(it.cause, it.from, it.to);
+                }
                 marked.add_all(&plan.dependent_windows(&marked));
                 !marked.within(end - 1, end).is_empty()
             };
@@ -406,4 +413,83 @@ fn a_recomputation_deletes_no_result_whose_records_have_expired() {
             converges(cluster, "sums", &before).await;
         });
     }
+}
+
+/// Waits until these causes mark the window of a time.
+async fn is_marked_with(cluster: &MemoryCluster, time_ms: i64, causes: &[Loss]) {
+    let found = || {
+        let marks = marked(cluster).within(time_ms, time_ms + 1);
+        Vec::from_iter(marks.ranges().iter().map(|it| it.cause))
+    };
+    for _ in 0..60 {
+        if found() != causes {
+            sleep(Duration::from_secs(1)).await;
+        }
+    }
+    assert_eq!(found(), causes, "{:?}", marked(cluster));
+}
+
+#[test]
+fn a_revision_that_misses_the_copy_in_an_old_partition_is_marked_until_a_reset() {
+    let mut world = world(1, (1, 1), SUMS, AUTO);
+    let (events, cluster) = (events(&mut world.random), &world.cluster);
+    cluster.delete("totals");
+    send(cluster, 0, &events);
+    let values = || BTreeSet::from_iter(current(cluster, "sums").iter().map(Value::to_string));
+    world.live(|_, _, _| async {
+        sleep(Duration::from_secs(5)).await;
+        let before = values();
+        assert!(cluster.add_version("sums", &declaration(SUMS, AUTO), 3, Begin::Pending));
+        sleep(Duration::from_secs(5)).await;
+        cluster.recompute("sums", &declaration(SUMS, AUTO));
+        sleep(Duration::from_secs(20)).await;
+        assert_eq!(
+            (&values(), marked(cluster)),
+            (&before, Incomplete::default())
+        );
+
+        send(cluster, 0, &events[..5]);
+        is_marked_with(cluster, FIRST_MS, &[Loss::Reset]).await;
+        is_marked_with(cluster, FIRST_MS + 1_000, &[]).await;
+        assert!(values().len() > before.len());
+
+        cluster.recompute("sums", &declaration(SUMS, AUTO));
+        is_marked_with(cluster, FIRST_MS, &[]).await;
+        assert_eq!(values().len(), before.len());
+    });
+}
+
+#[test]
+fn a_missed_record_marks_every_window_that_was_open_to_it() {
+    for (lateness, causes) in [(AUTO, &[Loss::Indirect][..]), ("", &[])] {
+        let mut world = world(1, (1, 1), SUMS, lateness);
+        let (events, cluster) = (events(&mut world.random), &world.cluster);
+        cluster.delete("totals");
+        send(cluster, 0, &events[1..50]);
+        world.live(|_, _, _| async {
+            sleep(Duration::from_secs(5)).await;
+            send(cluster, 0, &events[..1]);
+            let source = cluster.partition("events", 0);
+            source.delete_records(50).await.unwrap();
+            is_marked_with(cluster, BASE_MS + 60_000, &[Loss::Indirect]).await;
+            is_marked_with(cluster, FIRST_MS, causes).await;
+        });
+    }
+}
+
+#[test]
+fn a_paused_job_shows_its_latest_marks() {
+    let mut world = world(1, (1, 1), SUMS, "");
+    let (events, cluster) = (events(&mut world.random), &world.cluster);
+    cluster.delete("totals");
+    send(cluster, 0, &events);
+    world.live(|_, _, _| async {
+        // The interval between the writes of marks grows.
+        for late in events[..50].chunks(5) {
+            send(cluster, 0, late);
+            sleep(Duration::from_secs(1)).await;
+        }
+        cluster.set_paused("sums", true);
+        is_marked_with(cluster, FIRST_MS + 9_000, &[Loss::Late]).await;
+    });
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use streamgauge_aggregator::combine::BadRecord;
 use streamgauge_aggregator::combine::tally::Tallies;
+use streamgauge_aggregator::job::Job;
 use streamgauge_aggregator::merge::{MergeError, Merger, Outputs};
 use streamgauge_aggregator::plan::Plan;
 use streamgauge_process::logging;
@@ -211,6 +212,8 @@ impl Running {
     ) -> Result<bool, JobError> {
         let refused_before = self.merger.counters().batches_refused;
         let is_new = header.last_offset() >= self.merger.next_offset();
+        let by_lateness = self.task.plan.late_at(self.merger.watermark());
+        let late_at_ms = self.merger.floor().unwrap_or(by_lateness);
         let outputs = match self.work(|merger| merger.apply_batch(batch)) {
             Ok(outputs) => outputs,
             Err(MergeError::StateFull { .. }) => return Ok(false),
@@ -223,7 +226,7 @@ impl Running {
         if is_new && outputs.refused.is_none() {
             // An exchange has no tallies, but its rows may turn out late or unreadable.
             let of_exchange = self.task.is_later_stage.then(Tallies::default);
-            self.bookkeeper.begin(tallies.or(of_exchange));
+            self.bookkeeper.begin(tallies.or(of_exchange), late_at_ms);
             self.batch_at_ms = header.max_timestamp;
         }
         if self.merger.counters().batches_refused > refused_before
@@ -252,6 +255,9 @@ impl Running {
     fn send(&mut self, outputs: Outputs) -> Result<(), JobError> {
         (self.checkpoints).note_work(self.disk.bytes as u64, (self.task.clock)());
         self.bookkeeper.note(&outputs);
+        if let Some(to_ms) = self.task.start.replaced.and_then(|it| it.moved_to_ms) {
+            self.bookkeeper.note_moved(&outputs, to_ms);
+        }
         if self.merger.is_done() {
             let dropped = self.merger.take_dropped();
             self.bookkeeper
