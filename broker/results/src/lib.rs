@@ -8,8 +8,9 @@
 //! ([`watched`]), and only what is new is read. Everything else reads the log ([`list`],
 //! [`follow`]).
 //!
-//! Charts of long time ranges read packed tables, which are compressed and have a memory budget of
-//! their own. Those of dashboards are loaded before anybody asks (`preload`).
+//! Charts and PromQL read long time ranges from packed tables, which are compressed and have a memory
+//! budget of their own. Those of dashboards are loaded before anybody asks (`preload`), and a `cache`
+//! on disk keeps them through a restart.
 //!
 //! A table has no windows, and its timestamps are not ordered. Its whole log is replayed into
 //! memory, where its current [`rows`] are listed as well.
@@ -29,6 +30,7 @@ pub mod list;
 
 pub mod watched;
 
+mod cache;
 mod revisions;
 
 mod compiled;
@@ -44,6 +46,7 @@ pub mod topic;
 mod tests;
 
 use std::collections::HashMap;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -148,6 +151,8 @@ enum Reader {
     Rows,
     /// Takes a packed table if the range is long, or if one has the range already.
     Chart,
+    /// Takes a packed table only if one has the range. A search for labels reads all topics.
+    Labels,
     /// Fills a packed table.
     Preload,
 }
@@ -201,10 +206,21 @@ impl Results {
             plain_windows_max: PLAIN_WINDOWS_MAX,
             packing: Packing {
                 block_rows: BLOCK_ROWS,
+                cache: Arc::default(),
                 budget: Arc::new(Budget::new(PACKED_BYTES_MAX.min(BUDGET.limit() / 4))),
             },
             preloads: Semaphore::new(1),
         }
+    }
+
+    /// Keeps packed tables in this directory from now on. The future deletes those of deleted
+    /// topics, until it is dropped.
+    pub fn cache_in(&self, directory: PathBuf) -> impl Future<Output = ()> + use<> {
+        let cache = self
+            .packing
+            .cache
+            .get_or_init(|| Arc::new(cache::Cache::new(directory, PACKED_BYTES_MAX)));
+        Arc::clone(cache).follow_topics(Arc::clone(&self.cluster))
     }
 
     /// The topic for listing and following its results.
@@ -267,8 +283,8 @@ impl Results {
         now_ms: i64,
         take: impl FnOnce(&Contents) -> T,
     ) -> Result<T, ResultsError> {
-        let refreshed = self.refresh(topic, after_ms, until_ms, now_ms).await?;
-        Ok(refreshed.take(take))
+        let refreshing = self.refresh_for(Reader::Rows, topic, after_ms, until_ms, now_ms);
+        Ok(refreshing.await?.take(take))
     }
 
     /// Like [`Results::read`], for a chart. `take` runs on a blocking thread, and may get a packed
@@ -286,6 +302,8 @@ impl Results {
         Ok(blocking(move || refreshed.take(take)).await)
     }
 
+    /// The results for PromQL. If they do not fit into the table of a chart, the other kind of table
+    /// is tried, since each kind has its own memory.
     async fn refresh(
         &self,
         topic: &Arc<ResultTopic>,
@@ -293,7 +311,25 @@ impl Results {
         until_ms: i64,
         now_ms: i64,
     ) -> Result<Refreshed, ResultsError> {
-        (self.refresh_for(Reader::Rows, topic, after_ms, until_ms, now_ms)).await
+        let refresh = |reader| self.refresh_for(reader, topic, after_ms, until_ms, now_ms);
+        let first = refresh(Reader::Chart).await?;
+        let reach_ms = first.reach_ms();
+        if reach_ms <= after_ms || topic.is_table() {
+            return Ok(first);
+        }
+        let other = if first.is_packed() {
+            Reader::Rows
+        } else {
+            Reader::Preload
+        };
+        // Holding both could deadlock.
+        drop(first);
+        if let Ok(second) = refresh(other).await
+            && second.reach_ms() < reach_ms
+        {
+            return Ok(second);
+        }
+        refresh(Reader::Chart).await
     }
 
     async fn refresh_for(
@@ -341,6 +377,7 @@ impl Results {
                 let is_long = length_ms / distance_ms.max(1) > self.plain_windows_max;
                 is_long || reaches(Key::live(topic, true))
             }
+            Reader::Labels => reaches(Key::live(topic, true)),
             reader => reader == Reader::Preload,
         };
         let mut key = Key::live(topic, is_packed);

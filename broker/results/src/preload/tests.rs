@@ -1,5 +1,6 @@
 //! Packed tables that follow their topic, against plain tables that read all of it anew.
 
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +14,8 @@ use streamgauge_protocol::batch::BatchBuilder;
 use crate::chart::{Chart, ChartQuestion};
 use crate::filter::GroupFilter;
 use crate::panel::{Panel, PanelOptions, VariableValues};
+use crate::promql::metrics::Times;
+use crate::promql::{Query, Request};
 use crate::watched::{Budget, Packing};
 use crate::{Results, lock};
 
@@ -67,8 +70,22 @@ fn packing(cluster: &Arc<MemoryCluster>, block_rows: usize, bytes_max: usize) ->
     results.packing = Packing {
         block_rows,
         budget: Arc::new(Budget::new(bytes_max)),
+        cache: Arc::default(),
     };
     results
+}
+
+fn caching(cluster: &Arc<MemoryCluster>, block_rows: usize, directory: &Path) -> Results {
+    let results = packing(cluster, block_rows, usize::MAX);
+    drop(results.cache_in(directory.to_owned()));
+    results
+}
+
+fn files(directory: &Path) -> Vec<PathBuf> {
+    std::fs::read_dir(directory)
+        .unwrap()
+        .map(|it| it.unwrap().path())
+        .collect()
 }
 
 fn question(from: i64, to: i64, now: i64) -> ChartQuestion {
@@ -90,6 +107,8 @@ enum Step {
     /// Deletes this many records of a partition.
     Delete(usize, i64),
     Recreate,
+    /// Restarts, after flipping this bit of the cache's files, or cutting them there.
+    Restart(Option<(usize, bool)>),
     Ask(PanelOptions, ChartQuestion),
 }
 
@@ -131,12 +150,13 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
             .prop_map(|(group, minute, values)| Step::Write(group, minute, values)),
         2 => (0..2usize, 1..30i64).prop_map(|(partition, count)| Step::Delete(partition, count)),
         1 => Just(Step::Recreate),
+        4 => prop::option::weighted(0.3, any::<(usize, bool)>()).prop_map(Step::Restart),
         8 => asks(),
     ];
     prop::collection::vec(step, 10..40)
 }
 
-/// The panel, the chart and the values of a variable.
+/// The panel, the chart, the values of a variable, and PromQL.
 async fn answers(results: &Results, options: &PanelOptions, question: &ChartQuestion) -> String {
     let topic = results.topic("t").unwrap();
     let panel = match Panel::new(Arc::clone(&topic), options) {
@@ -148,13 +168,35 @@ async fn answers(results: &Results, options: &PanelOptions, question: &ChartQues
     let mut values = VariableValues::default();
     let collecting = results.collect_values(&topic, 1, question, &mut values);
     collecting.await.unwrap();
-    serde_json::to_string(&(panel, chart, values)).unwrap()
+    let mut promql = Vec::new();
+    for (query, count) in [
+        ("t_total", 9),
+        ("avg_over_time(t_low{shop='1'}[7m])", 9),
+        ("absent_over_time(t_mean[2m])", 9),
+        ("t_newest[20m]", 1),
+    ] {
+        let times = Times {
+            start_ms: question.from,
+            step_ms: 3 * MINUTE,
+            count,
+        };
+        let (query, request) = (
+            Query::parse(query).unwrap(),
+            Request::new(times, question.now_ms),
+        );
+        promql.push(format!(
+            "{:?}",
+            results.execute(&query, request).await.unwrap()
+        ));
+    }
+    serde_json::to_string(&(panel, chart, values, promql)).unwrap()
 }
 
 async fn compare(window: &str, block_rows: usize, steps: Vec<Step>) {
     let cluster = MemoryCluster::new();
     create(&cluster, "t", window);
-    let packed = packing(&cluster, block_rows, usize::MAX);
+    let directory = tempfile::tempdir().unwrap();
+    let mut packed = caching(&cluster, block_rows, directory.path());
     for step in steps {
         match step {
             Step::Write(group, first, values) => {
@@ -166,6 +208,19 @@ async fn compare(window: &str, block_rows: usize, steps: Vec<Step>) {
                 let log = cluster.partition("t", partition);
                 let start = log.stable_offset().min(log.start_offset() + count);
                 log.delete_records(start).await.unwrap();
+            }
+            Step::Restart(damage) => {
+                for (path, (bit, cuts)) in files(directory.path()).iter().zip(damage.iter().cycle())
+                {
+                    let mut bytes = std::fs::read(path).unwrap();
+                    let at = bit / 8 % bytes.len();
+                    match cuts {
+                        true => bytes.truncate(at + 1),
+                        false => bytes[at] ^= 1 << (bit % 8),
+                    }
+                    std::fs::write(path, bytes).unwrap();
+                }
+                packed = caching(&cluster, block_rows, directory.path());
             }
             Step::Recreate => {
                 cluster.delete("t");
@@ -298,4 +353,37 @@ async fn a_request_completes_a_load_that_was_cancelled_at_any_point() {
             break;
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restart_reads_on_from_the_cache_only_if_the_log_ends_as_it_did() {
+    let directory = tempfile::tempdir().unwrap();
+    // Each cluster has the same topic id. Only a scan would see the counts before the last.
+    let total = async |count: i32, last: i32| {
+        let cluster = cluster_with(&[]);
+        create(&cluster, "t", TUMBLING);
+        for minute in 1..=50 {
+            write(
+                &cluster,
+                "t",
+                [0, 0],
+                minute,
+                Some(if minute < 50 { count } else { last }),
+            );
+        }
+        let chart = whole_chart(&caching(&cluster, 16, directory.path()), "t").await;
+        let steps = chart.groups[0].values.iter().chain(&chart.groups[0].open);
+        steps.map(|it| it.0 as i64).sum::<i64>()
+    };
+    assert_eq!(
+        [total(1, 1).await, total(2, 1).await, total(2, 2).await],
+        [50, 50, 100]
+    );
+
+    assert_eq!(files(directory.path()).len(), 1);
+    let cleaning = Results::new(cluster_with(&[])).cache_in(directory.path().to_owned());
+    tokio::time::timeout(Duration::from_secs(40), cleaning)
+        .await
+        .unwrap_err();
+    assert!(files(directory.path()).is_empty());
 }

@@ -13,7 +13,7 @@ use super::plan::{Read, Shape};
 use super::select::{Selected, Validity};
 use super::selector::Selector;
 use super::tree::Query;
-use super::value::{Labels, METRIC_NAME, RangeSeries};
+use super::value::{Labels, LazySeries, METRIC_NAME, RangeSeries};
 
 /// No column has this name as a metric, because all of those contain an underscore.
 pub const ALERTS: &str = "ALERTS";
@@ -102,7 +102,7 @@ pub(super) fn select(
         if !samples.is_empty() {
             budget.hold(labels)?;
             let series = RangeSeries::new(labels.clone(), samples.into_iter());
-            selected.range.push(series);
+            selected.range.push(LazySeries::Decoded(series));
         }
     }
     Ok(selected)

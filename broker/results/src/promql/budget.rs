@@ -10,7 +10,7 @@ use super::PromqlError;
 use super::memory::{Memory, TEXT_OVERHEAD_BYTES, bytes_of};
 use super::value::Labels;
 
-/// The most samples that the selectors of a query may return.
+/// The most samples that the selectors of a query may return uncompressed.
 const SELECTED_MAX: usize = 2_000_000;
 /// The most samples that its functions and operators may add. Also the most steps of a subquery.
 pub(super) const COMPUTED_MAX: usize = 2_000_000;
@@ -26,6 +26,8 @@ pub(super) struct Budget {
     selected: AtomicUsize,
     computed: AtomicUsize,
     label_bytes: AtomicUsize,
+    /// The samples of the longest series that is decoded.
+    decoded: AtomicUsize,
     is_cancelled: AtomicBool,
     memory: Arc<Memory>,
 }
@@ -46,6 +48,12 @@ impl Budget {
     pub fn select(&self, samples: usize) -> Result<(), PromqlError> {
         charge(&self.selected, samples, SELECTED_MAX, "selects")?;
         self.memory.charge(samples * SAMPLE_BYTES)
+    }
+
+    /// Charges compressed samples, and the room to decode them. One series is decoded at a time.
+    pub fn select_packed(&self, samples: usize, bytes: usize) -> Result<(), PromqlError> {
+        let more = samples.saturating_sub(self.decoded.fetch_max(samples, Relaxed));
+        self.memory.charge(bytes + more * SAMPLE_BYTES)
     }
 
     pub fn compute(&self, samples: usize) -> Result<(), PromqlError> {

@@ -9,7 +9,7 @@ use super::plan::{Bounds, shifted};
 use super::select::Selected;
 use super::tree::{Aggregate, Binary, Node, Subquery, Tree};
 use super::value::{
-    Data, Labels, Operand, RangeSeries, RangeVector, Scalar, Series, Value, map_values,
+    Data, Labels, LazySeries, Operand, RangeSeries, RangeVector, Scalar, Series, Value, map_values,
     without_names,
 };
 
@@ -43,7 +43,10 @@ pub(super) fn evaluate(
             }
             Data::Instant(Value::Vector(vector))
         }
-        Operand::Range(RangeVector { mut series, .. }) => {
+        Operand::Range(RangeVector { series, .. }) => {
+            budget.select(series.iter().map(LazySeries::packed_rows).sum())?;
+            let mut series = Vec::from_iter(series.into_iter().map(LazySeries::decode));
+            series.retain(|it| !it.values.is_empty());
             series.sort_by(|left, right| left.labels.cmp(&right.labels));
             Data::Range(series)
         }
@@ -107,7 +110,7 @@ impl<'q> Evaluator<'q> {
         let series = vector.into_iter().map(|Series { labels, values }| {
             let samples = steps.iter().zip(values);
             let samples = samples.filter_map(|(time_ms, value)| Some((time_ms, value?)));
-            RangeSeries::new(labels, samples)
+            LazySeries::Decoded(RangeSeries::new(labels, samples))
         });
         Ok(Operand::Range(RangeVector {
             series: series.collect(),

@@ -9,7 +9,7 @@ use super::{Labels, PromqlError, Selector};
 use crate::blocking::blocking;
 use crate::table::Group;
 use crate::watched::Contents;
-use crate::{Results, ResultsError};
+use crate::{Reader, Results, ResultsError};
 
 /// The series that one of the selectors takes, and that have a value between two times.
 #[derive(Clone)]
@@ -66,7 +66,13 @@ impl Lookup {
             }
             let after_ms = self.from_ms.saturating_sub(metric.holds_ms(self.from_ms));
             let refreshed = match results
-                .refresh(&metric.topic, after_ms, self.to_ms, self.now_ms)
+                .refresh_for(
+                    Reader::Labels,
+                    &metric.topic,
+                    after_ms,
+                    self.to_ms,
+                    self.now_ms,
+                )
                 .await
             {
                 Ok(refreshed) => refreshed,

@@ -182,7 +182,7 @@ impl Metric {
     pub(super) fn has_values(&self, group: &Group, from_ms: i64, to_ms: i64) -> bool {
         if !self.topic.is_table() {
             let after_ms = from_ms.saturating_sub(self.holds_ms(from_ms));
-            return group.rows(after_ms, to_ms).next().is_some();
+            return group.has_rows(after_ms, to_ms);
         }
         let changes = group.rows(from_ms, to_ms).map(|(change, _)| change.end);
         let mut times = std::iter::once(from_ms).chain(changes);

@@ -13,9 +13,10 @@ use super::function::Property;
 use super::metrics::Metric;
 use super::plan::{Read, Shape};
 use super::selector::Selector;
-use super::value::{Labels, RangeSeries, Series};
+use super::value::{Labels, LazySeries, RangeSeries, Series};
 use crate::ResultsError;
 use crate::chart::closed_until;
+use crate::table::PackedSamples;
 use crate::topic::Merge;
 use crate::watched::Contents;
 
@@ -23,7 +24,7 @@ use crate::watched::Contents;
 #[derive(Debug, Default)]
 pub(super) struct Selected {
     pub instant: Vec<Series>,
-    pub range: Vec<RangeSeries>,
+    pub range: Vec<LazySeries>,
     pub warnings: BTreeSet<String>,
 }
 
@@ -64,7 +65,7 @@ impl Selected {
             budget.select(series.values.len())?;
             if !series.values.is_empty() {
                 budget.hold(&series.labels)?;
-                self.range.push(series);
+                self.range.push(LazySeries::Decoded(series));
             }
             return Ok(());
         }
@@ -92,9 +93,41 @@ impl Selected {
         Ok(())
     }
 
+    /// Like [`Selected::add`], for the samples in the time of the read.
+    fn add_packed(
+        &mut self,
+        labels: Labels,
+        samples: PackedSamples,
+        validity: Validity,
+        read: &Read,
+        budget: &Budget,
+    ) -> Result<(), PromqlError> {
+        if !matches!(read.shape, Shape::RangeMs(_)) {
+            budget.select_packed(samples.rows(), 0)?;
+            let samples = samples.decode();
+            let values = samples
+                .values
+                .into_iter()
+                .map(|it| Some(it).filter(|it| !it.is_nan()));
+            return self.add(
+                labels,
+                samples.ends.into_iter().zip(values),
+                validity,
+                read,
+                budget,
+            );
+        }
+        if samples.rows() > 0 {
+            budget.select_packed(samples.rows(), samples.bytes())?;
+            budget.hold(&labels)?;
+            self.range.push(LazySeries::Packed(labels, samples));
+        }
+        Ok(())
+    }
+
     pub fn sort(&mut self) {
         (self.instant).sort_by(|left, right| left.labels.cmp(&right.labels));
-        (self.range).sort_by(|left, right| left.labels.cmp(&right.labels));
+        (self.range).sort_by(|left, right| left.labels().cmp(right.labels()));
     }
 }
 
@@ -149,7 +182,12 @@ impl Metric {
             if !self.matches(selector, group) {
                 continue;
             }
-            let rows = group.rows(after_ms, closed.saturating_add(1));
+            let until_ms = closed.saturating_add(1).min(read.times.last_ms());
+            if let Some(samples) = group.packed_samples(after_ms, until_ms, self.column) {
+                selected.add_packed(self.labels_of(group), samples, validity, read, budget)?;
+                continue;
+            }
+            let rows = group.rows(after_ms, until_ms);
             let samples = rows.map(|(window, columns)| {
                 let value = columns.get(self.column).copied();
                 (window.end, value.filter(|value| !value.is_nan()))

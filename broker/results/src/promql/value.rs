@@ -7,6 +7,7 @@ use indexmap::map::Entry;
 
 use super::PromqlError;
 use super::metrics::Times;
+use crate::table::{PackedSamples, Samples};
 
 /// The label that holds a metric's name.
 pub const METRIC_NAME: &str = "__name__";
@@ -63,10 +64,57 @@ pub(super) enum Scalar {
 
 /// The samples of the ranges of all steps.
 pub(super) struct RangeVector {
-    pub series: Vec<RangeSeries>,
+    pub series: Vec<LazySeries>,
     /// Where the range of each step ends.
     pub ends: Times,
     pub range_ms: i64,
+}
+
+/// A series of a range vector. A function decodes one at a time, so long ranges stay compressed.
+#[derive(Debug)]
+pub(super) enum LazySeries {
+    Decoded(RangeSeries),
+    Packed(Labels, PackedSamples),
+}
+
+impl LazySeries {
+    pub fn labels(&self) -> &Labels {
+        match self {
+            LazySeries::Decoded(RangeSeries { labels, .. }) | LazySeries::Packed(labels, _) => {
+                labels
+            }
+        }
+    }
+
+    /// The number of samples that decoding adds to the query's memory.
+    pub fn packed_rows(&self) -> usize {
+        match self {
+            LazySeries::Decoded(_) => 0,
+            LazySeries::Packed(_, samples) => samples.rows(),
+        }
+    }
+
+    /// The series has no samples if none of its results had a number.
+    pub fn decode(self) -> RangeSeries {
+        let (
+            labels,
+            Samples {
+                ends: mut times_ms,
+                mut values,
+            },
+        ) = match self {
+            LazySeries::Decoded(series) => return series,
+            LazySeries::Packed(labels, samples) => (labels, samples.decode()),
+        };
+        let mut are_numbers = values.iter().map(|it| !it.is_nan());
+        times_ms.retain(|_| are_numbers.next() == Some(true));
+        values.retain(|it| !it.is_nan());
+        RangeSeries {
+            labels,
+            times_ms,
+            values,
+        }
+    }
 }
 
 impl Scalar {

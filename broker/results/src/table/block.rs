@@ -3,17 +3,19 @@
 
 use std::ops::Range;
 
+use serde::{Deserialize, Serialize};
+
 use super::codec::{Integers, Numbers};
 use super::totals::Totals;
 
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Block {
     Open(Rows),
     Sealed(Sealed),
 }
 
 /// In the order of their ends.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Rows {
     pub ends: Vec<i64>,
     /// The record that each row comes from; see [`super::Origin`].
@@ -22,7 +24,7 @@ pub(super) struct Rows {
     pub values: Vec<f64>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Sealed {
     extent: (i64, i64),
     heap_bytes: usize,
@@ -172,6 +174,20 @@ impl Block {
                 None => out.extend(rows.map(|_| f64::NAN)),
             },
         }
+    }
+
+    /// The ends and one column of some rows, compressed.
+    pub fn copy_column(&self, rows: Range<usize>, column: usize) -> (Integers, Numbers) {
+        if let Block::Sealed(sealed) = self
+            && rows.len() == self.len()
+            && let Some((numbers, _)) = sealed.columns.get(column)
+        {
+            return (sealed.ends.clone(), numbers.clone());
+        }
+        let (mut ends, mut values) = (Vec::new(), Vec::new());
+        self.read_ends(rows.clone(), &mut ends);
+        self.read_column(rows, column, &mut values);
+        (Integers::new(&ends), Numbers::new(&values))
     }
 
     /// The totals of each column. An open block has none.

@@ -1,4 +1,4 @@
-//! Lossless compression of a block's columns, for memory only.
+//! Lossless compression of a block's columns. A change needs a new `FORMAT` in `cache.rs`.
 //!
 //! Integers are delta-encoded. Each delta is stored as a multiple of a common unit above the
 //! smallest delta, in as many bytes as the largest needs. So regular window ends take no bytes, and
@@ -7,10 +7,12 @@
 
 use std::ops::Range;
 
+use serde::{Deserialize, Serialize};
+
 const DIVISORS: [f64; 7] = [1.0, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6];
 
 /// All arithmetic wraps, so any values can be stored.
-#[derive(Debug)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Integers {
     len: usize,
     /// The value that the first delta is added to.
@@ -106,7 +108,7 @@ impl Integers {
 }
 
 /// NaN stands for no number, and loses its payload. All other values keep their bits.
-#[derive(Debug)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) enum Numbers {
     Decimals {
         scaled: Integers,

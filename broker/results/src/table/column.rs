@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use super::Group;
 use super::block::Block;
+use super::codec::{Integers, Numbers};
 use super::totals::Totals;
 
 /// A column's values with the ends of their windows, in order.
@@ -21,7 +22,56 @@ impl Samples {
     }
 }
 
+/// A compressed copy of such samples, for use after the table is unlocked.
+#[derive(Debug)]
+pub(crate) struct PackedSamples(Vec<(Integers, Numbers)>);
+
+impl PackedSamples {
+    pub fn rows(&self) -> usize {
+        self.0.iter().map(|(ends, _)| ends.len()).sum()
+    }
+
+    pub fn bytes(&self) -> usize {
+        let parts = self
+            .0
+            .iter()
+            .map(|(ends, values)| ends.heap_bytes() + values.heap_bytes());
+        parts.sum::<usize>() + self.0.capacity() * size_of::<(Integers, Numbers)>()
+    }
+
+    pub fn decode(&self) -> Samples {
+        let (mut ends, mut values) = (
+            Vec::with_capacity(self.rows()),
+            Vec::with_capacity(self.rows()),
+        );
+        for (of_ends, of_values) in &self.0 {
+            of_ends.read(0..of_ends.len(), &mut ends);
+            of_values.read(0..of_ends.len(), &mut values);
+        }
+        Samples { ends, values }
+    }
+}
+
 impl Group {
+    /// `None` unless the table is packed.
+    pub(crate) fn packed_samples(
+        &self,
+        after: i64,
+        until: i64,
+        column: usize,
+    ) -> Option<PackedSamples> {
+        let blocks = self
+            .packed
+            .as_ref()?
+            .within(after, until)
+            .filter(|(_, rows)| !rows.is_empty());
+        Some(PackedSamples(
+            blocks
+                .map(|(block, rows)| block.copy_column(rows, column))
+                .collect(),
+        ))
+    }
+
     pub(crate) fn has_rows(&self, after: i64, until: i64) -> bool {
         let mut blocks = self.blocks(after, until);
         self.rows(after, until).next().is_some() || blocks.any(|(_, rows)| !rows.is_empty())

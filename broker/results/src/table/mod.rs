@@ -5,7 +5,7 @@
 //! the JSON of its current row. A change holds until the next one. A deletion has only NaN.
 //!
 //! A packed table has the same results in compressed blocks (`packed`), without the starts of
-//! their windows. Only charts read it, through `column`, and it never leaves this crate.
+//! their windows. It is read through `column`, and never leaves this crate.
 
 mod combinations;
 
@@ -24,7 +24,7 @@ mod tests;
 use std::collections::HashMap;
 use std::sync::Mutex;
 
-pub(super) use column::Samples;
+pub(super) use column::{PackedSamples, Samples};
 use combinations::Combinations;
 use packed::{Layout, Packed};
 
@@ -261,6 +261,21 @@ impl Table {
         self.change_packed(group, window.end, |it| {
             it.put(layout, window.end, origin.0, values)
         });
+    }
+
+    /// The groups of a packed table, each encoded for [`Table::restore_group`].
+    pub(super) fn encoded_groups(&self) -> impl Iterator<Item = postcard::Result<Vec<u8>>> {
+        self.groups.iter().map(|(name, group)| {
+            let blocks = group.packed.as_ref().map_or(&[][..], |it| it.blocks());
+            postcard::to_stdvec(&(name, &group.labels, blocks))
+        })
+    }
+
+    pub(super) fn restore_group(&mut self, encoded: &[u8]) -> postcard::Result<()> {
+        let (name, labels, blocks): (&str, _, _) = postcard::from_bytes(encoded)?;
+        self.add_group(name, || labels);
+        self.change_packed(name, i64::MIN, |it| it.restore(blocks));
+        Ok(())
     }
 
     fn add_group(&mut self, group: &str, labels: impl FnOnce() -> Box<[Box<str>]>) {

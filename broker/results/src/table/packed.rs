@@ -39,6 +39,16 @@ impl Packed {
         }
     }
 
+    pub fn blocks(&self) -> &[Block] {
+        &self.blocks
+    }
+
+    /// Takes the [`Packed::blocks`] of an earlier process.
+    pub fn restore(&mut self, blocks: Vec<Block>) {
+        self.blocks = blocks;
+        self.count();
+    }
+
     pub fn rows(&self) -> usize {
         self.rows
     }

@@ -1,7 +1,9 @@
 //! What a column's values in consecutive windows add up to.
 
+use serde::{Deserialize, Serialize};
+
 /// Each number is NaN if the windows have none.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct Totals {
     /// Includes the windows without a number.
     pub rows: usize,

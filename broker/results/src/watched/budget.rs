@@ -35,6 +35,10 @@ impl Budget {
         self.sizes().iter().map(|(bytes, _)| bytes).sum()
     }
 
+    pub(super) fn could_hold(&self, bytes: u64) -> bool {
+        bytes <= self.bytes_max as u64
+    }
+
     /// Whether the free memory covers what a table has lost. Half of all memory always counts as
     /// enough, because the losses add up for as long as a table does not fit.
     pub(super) fn has_room_for(&self, lost_bytes: usize) -> bool {

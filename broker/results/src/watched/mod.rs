@@ -7,12 +7,13 @@
 //! changed on blocking threads, follows deletions from the log, and shares a [`Budget`].
 
 mod budget;
+mod saving;
 mod state;
 
 mod contents;
 
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -24,6 +25,7 @@ use tokio::time::Instant;
 
 use super::ResultsError;
 use super::blocking::blocking;
+use super::cache::Cache;
 use super::revisions::RevisionIndex;
 use super::topic::ResultTopic;
 pub(super) use budget::Budget;
@@ -52,6 +54,7 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(600);
 pub(super) struct Packing {
     pub block_rows: usize,
     pub budget: Arc<Budget>,
+    pub cache: Arc<OnceLock<Arc<Cache>>>,
 }
 
 /// What a request needs of a table.
@@ -151,7 +154,9 @@ impl Watched {
         if self.must_begin(wanted.after_ms) {
             self.reach_ms.store(i64::MAX, Ordering::Relaxed);
             let after_ms = wanted.after_ms.saturating_sub(wanted.spare_ms);
-            self.begin(&turn, after_ms).await?;
+            if !self.restore(&turn, cluster, wanted).await {
+                self.begin(&turn, after_ms).await?;
+            }
         }
         let refreshed_at = self.lock().refreshed_at;
         if refreshed_at.is_none_or(|at| at.elapsed() >= REFRESH_INTERVAL) {
@@ -159,6 +164,7 @@ impl Watched {
             let progress = progress(&self.topic, cluster).await;
             self.read_on(&turn, wanted).await?;
             self.follow_deletions(&turn).await?;
+            self.save_if_due(&turn, cluster, wanted.now_ms).await;
             let mut state = self.lock();
             state.contents.progress = progress;
             state.refreshed_at = Some(Instant::now());
@@ -259,14 +265,14 @@ impl Watched {
             }
         }
         let beginning = self.change(turn, move |watched, state| {
-            state.places = places.into_iter().map(|(place, _)| place).collect();
-            (state.refreshed_at, state.shrunk_at) = (None, None);
-            state.overfull_end = None;
-            state.trimmed_at = Instant::now();
-            state.contents = Contents {
+            let contents = Contents {
                 is_cut,
                 ..Contents::new(&watched.topic, after_ms, block_rows)
             };
+            state.begin(
+                places.into_iter().map(|(place, _)| place).collect(),
+                contents,
+            );
         });
         beginning.await;
         Ok(())
@@ -349,7 +355,9 @@ impl Watched {
     /// Removes the results from a packed table that retention or a client has deleted.
     async fn follow_deletions(self: &Arc<Self>, turn: &Turn) -> Result<(), ResultsError> {
         let checked_at = self.lock().deletions_checked_at;
-        if self.packing.is_none() || checked_at.elapsed() < DELETION_CHECK_INTERVAL {
+        if self.packing.is_none()
+            || checked_at.is_some_and(|it| it.elapsed() < DELETION_CHECK_INTERVAL)
+        {
             return Ok(());
         }
         let starts = join_all(self.logs.iter().map(|log| log.offset_at(i64::MIN))).await;
@@ -366,7 +374,7 @@ impl Watched {
             }
         });
         forgetting.await;
-        self.lock().deletions_checked_at = Instant::now();
+        self.lock().deletions_checked_at = Some(Instant::now());
         Ok(())
     }
 
@@ -380,6 +388,20 @@ impl Watched {
 }
 
 impl Refreshed {
+    pub(super) fn is_packed(&self) -> bool {
+        self.watched.packing.is_some()
+    }
+
+    /// The time after which the contents have every result.
+    pub(super) fn reach_ms(&self) -> i64 {
+        let contents = &self.watched.lock().contents;
+        if contents.lacks_groups {
+            i64::MAX
+        } else {
+            contents.complete_after
+        }
+    }
+
     /// A history must be newer than this to know of all deletions that the contents reflect.
     pub(super) fn trimmed_at(&self) -> Instant {
         self.watched.lock().trimmed_at

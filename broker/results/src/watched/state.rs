@@ -7,6 +7,7 @@ use streamgauge_jobs::log::{Chunk, LogError};
 use streamgauge_protocol::memory::{BUDGET, CacheCharge, Shortage};
 use tokio::time::Instant;
 
+use super::saving::Saved;
 use super::{Contents, Watched};
 use crate::batches::read_results;
 use crate::table::Origin;
@@ -28,7 +29,8 @@ pub(super) struct State {
     wishes: Wishes,
     /// The end of the window whose groups did not all fit.
     pub overfull_end: Option<i64>,
-    pub deletions_checked_at: Instant,
+    pub deletions_checked_at: Option<Instant>,
+    pub saved: Saved,
     /// When a packed table last had to shrink.
     pub shrunk_at: Option<Instant>,
     /// What a packed table has given up since it last fitted. A reload that does not fit adds to
@@ -89,11 +91,19 @@ impl State {
                 before_ms: 0,
             },
             overfull_end: None,
-            deletions_checked_at: Instant::now(),
+            deletions_checked_at: Some(Instant::now()),
+            saved: Saved::default(),
             shrunk_at: None,
             lost_bytes: 0,
             trimmed_at: Instant::now(),
         }
+    }
+
+    /// Starts anew.
+    pub fn begin(&mut self, places: Vec<Place>, contents: Contents) {
+        (self.places, self.contents, self.saved) = (places, contents, Saved::default());
+        (self.refreshed_at, self.shrunk_at, self.overfull_end) = (None, None, None);
+        self.trimmed_at = Instant::now();
     }
 
     pub fn begin_request(&mut self, now_ms: i64) {
@@ -124,7 +134,7 @@ impl State {
     }
 
     /// The size of a table leaves out the spare capacity of its vectors, and its cached totals.
-    fn charge(&mut self) -> Result<(), Shortage> {
+    pub fn charge(&mut self) -> Result<(), Shortage> {
         self.memory.set(self.contents.table.bytes() / 2 * 3)
     }
 

@@ -5,7 +5,7 @@ use super::Property::{AddsSamples, ExpectsCounter, KeepsName, ReadsEvaluationTim
 use super::{Arguments, Body, Function, Property, seconds};
 use crate::promql::PromqlError;
 use crate::promql::statistics::{self, compensated_sum, quantile};
-use crate::promql::value::{Scalar, Series};
+use crate::promql::value::{LazySeries, Scalar, Series};
 
 /// A series continues to the edge of a range if its nearest sample is within so many mean
 /// intervals of that edge.
@@ -97,7 +97,7 @@ pub(super) fn apply(
         && property != ReadsEvaluationTime
         && arguments.scalars.iter().all(is_constant);
     let mut vector = Vec::new();
-    for series in range.series {
+    for series in range.series.into_iter().map(LazySeries::decode) {
         let mut values: Vec<Option<f64>> = Vec::with_capacity(range.ends.count);
         for (step, end_ms) in range.ends.iter().enumerate() {
             if are_steps_equal && let Some(&first) = values.first() {

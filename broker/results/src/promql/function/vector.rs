@@ -63,14 +63,20 @@ fn absent(arguments: Arguments<'_>) -> Result<Operand, PromqlError> {
     })
 }
 
-fn absent_over_time(arguments: Arguments<'_>) -> Result<Operand, PromqlError> {
+fn absent_over_time(mut arguments: Arguments<'_>) -> Result<Operand, PromqlError> {
+    let mut are_absent = vec![true; arguments.times.count];
+    if let Some(range) = arguments.range.take() {
+        for series in range.series {
+            arguments.budget.check_cancelled()?;
+            let series = series.decode();
+            for (is_absent, end_ms) in are_absent.iter_mut().zip(range.ends.iter()) {
+                let start_ms = end_ms.saturating_sub(range.range_ms);
+                *is_absent = *is_absent && series.within(start_ms, end_ms).is_empty();
+            }
+        }
+    }
     one_series(&arguments, absent_labels(arguments.selector), |step| {
-        let range = arguments.range.as_ref()?;
-        let end_ms = range.ends.at_ms(step);
-        let start_ms = end_ms.saturating_sub(range.range_ms);
-        let mut series = range.series.iter();
-        let is_absent = series.all(|series| series.within(start_ms, end_ms).is_empty());
-        is_absent.then_some(1.0)
+        are_absent.get(step)?.then_some(1.0)
     })
 }
 

@@ -124,6 +124,12 @@ async fn a_range_fails_if_its_results_do_not_fit() {
     for minute in 1..=NOW {
         world.write("amber", minute, Some(1));
     }
+    let (packed, _) = world
+        .query("sum_over_time(sales_revenue[9h])", NOW, 1)
+        .await;
+    assert_eq!(packed, "amber: 540");
+    crate::lock(&world.results.tables).known.clear();
+    world.results.packing.budget = Arc::new(crate::watched::Budget::new(0));
     for range in ["[9h]", "[9h:1m]"] {
         let query = format!("max_over_time(sales_revenue{range})");
         let (refusal, _) = world.query(&query, NOW, 1).await;
@@ -154,6 +160,7 @@ async fn a_range_fails_if_its_results_do_not_fit() {
 async fn overfull(minute: i64) -> World {
     let mut world = World::new(TUMBLING);
     world.results.bytes_max = 4_000 * crate::TABLES_MIN;
+    world.results.packing.budget = Arc::new(crate::watched::Budget::new(0));
     for shop in 0..100 {
         world.write(&format!("shop-{shop}"), minute, Some(1));
     }

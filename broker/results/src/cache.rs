@@ -1,0 +1,157 @@
+//! The files in which packed tables outlast a restart. Any of them may be deleted or damaged: the
+//! table is then read from its topic.
+//!
+//! ```text
+//! <topic id>   frames, each: length u32 | CRC-32 of all payloads so far u32 | payload
+//!              the first has the format, and the last is empty
+//! ```
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io::{self, BufReader, BufWriter, Read, Write};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use streamgauge_jobs::cluster::JobCluster;
+use uuid::Uuid;
+
+use crate::blocking::blocking;
+use crate::lock;
+
+/// A file of another format counts as damaged.
+const FORMAT: &[u8] = b"streamgauge results 1";
+const CLEANUP_INTERVAL: Duration = Duration::from_secs(30);
+
+/// All methods but [`Cache::follow_topics`] block.
+pub(crate) struct Cache {
+    directory: PathBuf,
+    /// Beyond this size of all files, the oldest are deleted.
+    bytes_max: u64,
+    /// Held while files are written or deleted.
+    changing: Mutex<()>,
+}
+
+/// The payloads of a file.
+pub(crate) struct Frames {
+    file: BufReader<File>,
+    checksum: crc32fast::Hasher,
+    pub file_bytes: u64,
+}
+
+impl Cache {
+    pub fn new(directory: PathBuf, bytes_max: usize) -> Cache {
+        Cache {
+            directory,
+            bytes_max: bytes_max as u64,
+            changing: Mutex::default(),
+        }
+    }
+
+    pub fn open(&self, topic_id: Uuid) -> io::Result<Frames> {
+        let file = File::open(self.path(topic_id))?;
+        let mut frames = Frames {
+            file_bytes: file.metadata()?.len(),
+            file: BufReader::new(file),
+            checksum: crc32fast::Hasher::new(),
+        };
+        match frames.read()?.as_deref() {
+            Some(FORMAT) => Ok(frames),
+            _ => Err(io::Error::other("it has another format")),
+        }
+    }
+
+    /// Replaces a topic's file. No payload may be empty. Nothing is synced.
+    pub fn write(
+        &self,
+        topic_id: Uuid,
+        payloads: impl Iterator<Item = postcard::Result<Vec<u8>>>,
+    ) -> io::Result<()> {
+        let _changing = lock(&self.changing);
+        let unfinished = self.directory.join("unfinished");
+        let write = || {
+            fs::create_dir_all(&self.directory)?;
+            let (mut file, mut checksum) = (
+                BufWriter::new(File::create(&unfinished)?),
+                crc32fast::Hasher::new(),
+            );
+            for payload in [Ok(FORMAT.to_vec())]
+                .into_iter()
+                .chain(payloads)
+                .chain([Ok(Vec::new())])
+            {
+                let payload = payload.map_err(io::Error::other)?;
+                let length = u32::try_from(payload.len()).map_err(io::Error::other)?;
+                checksum.update(&payload);
+                file.write_all(
+                    [length, checksum.clone().finalize()]
+                        .map(u32::to_le_bytes)
+                        .as_flattened(),
+                )?;
+                file.write_all(&payload)?;
+            }
+            file.flush()?;
+            fs::rename(&unfinished, self.path(topic_id))
+        };
+        let written = write();
+        self.retain(|path| *path != unfinished);
+        written
+    }
+
+    /// Deletes the files of deleted topics, and all of them while the disk is low on space.
+    pub async fn follow_topics(self: Arc<Self>, cluster: Arc<dyn JobCluster>) {
+        loop {
+            tokio::time::sleep(CLEANUP_INTERVAL).await;
+            let (cache, cluster) = (Arc::clone(&self), Arc::clone(&cluster));
+            blocking(move || {
+                let _changing = lock(&cache.changing);
+                let topics = cluster.derived_topics().into_iter();
+                let paths = BTreeSet::from_iter(topics.map(|it| cache.path(it.topic_id)));
+                cache.retain(|path| paths.contains(path) && !cluster.is_low_on_space());
+            })
+            .await;
+        }
+    }
+
+    /// Keeps the newest of these files that fit. The next call retries a failed deletion.
+    fn retain(&self, is_wanted: impl Fn(&PathBuf) -> bool) {
+        let entries = fs::read_dir(&self.directory)
+            .into_iter()
+            .flatten()
+            .flatten();
+        let mut files = Vec::from_iter(entries.filter_map(|entry| {
+            let metadata = entry.metadata().ok()?;
+            Some((metadata.modified().ok(), metadata.len(), entry.path()))
+        }));
+        files.sort_unstable();
+        let mut bytes_left = self.bytes_max;
+        for (_, bytes, path) in files.into_iter().rev() {
+            match bytes_left.checked_sub(bytes).filter(|_| is_wanted(&path)) {
+                Some(left) => bytes_left = left,
+                None => drop(fs::remove_file(path)),
+            }
+        }
+    }
+
+    fn path(&self, topic_id: Uuid) -> PathBuf {
+        self.directory.join(topic_id.simple().to_string())
+    }
+}
+
+impl Frames {
+    /// `None` after the last payload.
+    pub fn read(&mut self) -> io::Result<Option<Vec<u8>>> {
+        let mut head = [[0; 4]; 2];
+        self.file.read_exact(head.as_flattened_mut())?;
+        let ([length, checksum], mut payload) = (head.map(u32::from_le_bytes), Vec::new());
+        self.file
+            .by_ref()
+            .take(length.into())
+            .read_to_end(&mut payload)?;
+        self.checksum.update(&payload);
+        if self.checksum.clone().finalize() != checksum {
+            return Err(io::Error::other("its checksum is wrong"));
+        }
+        Ok(Some(payload).filter(|it| !it.is_empty()))
+    }
+}
