@@ -6,6 +6,7 @@ import org.apache.flink.table.api.TableEnvironment;
 
 /**
  * Runs each line of standard input in Apache Flink, waits for its end, and prints "done".
+ * A statement set is left running.
  * The arguments are pairs of a setting and its value.
  */
 class Statements {
@@ -19,7 +20,10 @@ class Statements {
     }
     try (BufferedReader lines = new BufferedReader(new InputStreamReader(System.in))) {
       for (String line = lines.readLine(); line != null; line = lines.readLine()) {
-        tables.executeSql(line).await(20, TimeUnit.MINUTES);
+        var result = tables.executeSql(line);
+        if (!line.startsWith("EXECUTE STATEMENT SET")) {
+          result.await(20, TimeUnit.MINUTES);
+        }
         System.out.println("done");
       }
     } catch (Exception error) {

@@ -12,12 +12,8 @@ use crate::server::{KEEP_JIT_THREADS, Server, cpu_seconds_without_jit};
 pub const MEASURABLE_SECONDS_MIN: f64 = 0.3;
 
 /// These replace the options with which tests make Java start fast.
-const JVM_OPTIONS: [&str; 4] = [
-    "-XX:TieredStopAtLevel=4",
-    KEEP_JIT_THREADS,
-    "-Xms3g",
-    "-Xmx3g",
-];
+const JVM_OPTIONS: [&str; 2] = ["-XX:TieredStopAtLevel=4", KEEP_JIT_THREADS];
+const LARGE_HEAP: [&str; 2] = ["-Xms3g", "-Xmx3g"];
 
 pub struct Flink {
     process: Child,
@@ -27,30 +23,34 @@ pub struct Flink {
 impl Flink {
     /// `None` if there is no Java.
     pub fn start() -> Option<Flink> {
-        Flink::start_with(&[])
+        Flink::start_with(&LARGE_HEAP, &[])
     }
 
     /// The same with state in RocksDB, which gets this much memory.
     pub fn with_rocksdb(memory_bytes: u64) -> Option<Flink> {
         let [memory, memtable] = [memory_bytes, memory_bytes / 4].map(|it| format!("{it}b"));
-        Flink::start_with(&[
-            ["state.backend.type", "rocksdb"],
-            ["taskmanager.memory.managed.size", &memory],
-            // A memtable of the default size exceeds a small budget at its first write, so RocksDB
-            // would flush after every record.
-            ["state.backend.rocksdb.writebuffer.size", &memtable],
-            // These two spare it most reads for keys that a file lacks.
-            ["state.backend.rocksdb.use-bloom-filter", "true"],
-            [
-                "state.backend.rocksdb.memory.partitioned-index-filters",
-                "true",
+        Flink::start_with(
+            &LARGE_HEAP,
+            &[
+                ["state.backend.type", "rocksdb"],
+                ["taskmanager.memory.managed.size", &memory],
+                // A memtable of the default size exceeds a small budget at its first write, so RocksDB
+                // would flush after every record.
+                ["state.backend.rocksdb.writebuffer.size", &memtable],
+                // These two spare it most reads for keys that a file lacks.
+                ["state.backend.rocksdb.use-bloom-filter", "true"],
+                [
+                    "state.backend.rocksdb.memory.partitioned-index-filters",
+                    "true",
+                ],
             ],
-        ])
+        )
     }
 
-    fn start_with(settings: &[[&str; 2]]) -> Option<Flink> {
+    pub fn start_with(heap: &[&str], settings: &[[&str; 2]]) -> Option<Flink> {
         let mut java = fetch::flink()?;
         java.args(JVM_OPTIONS)
+            .args(heap)
             .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/src/Statements.java"));
         java.args(settings.as_flattened());
         java.stdin(Stdio::piped()).stdout(Stdio::piped());
@@ -118,6 +118,10 @@ impl Flink {
             said.any(|line| line == "done"),
             "Flink has not run {statement}"
         );
+    }
+
+    pub fn process_id(&self) -> u32 {
+        self.process.id()
     }
 
     /// The time of all threads but Java's compilers, which a job that runs for long hardly needs.
