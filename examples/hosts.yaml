@@ -31,6 +31,7 @@ where: >
   or (name = 'up' and service in ('node', 'node-exporter', 'node_exporter'))
 group_by: [host: attributes.instance]
 window: { hopping: 2m, every: 1m }
+configs: { compression.type: zstd }
 aggregate:
   up: least(count(value) filter (where name <> 'up'), 1)
 ---
@@ -56,6 +57,7 @@ where: >
   ('node_cpu_seconds_total', 'node_memory_MemAvailable_bytes', 'node_memory_MemTotal_bytes')
 group_by: [host: attributes.instance]
 window: { hopping: 5m, every: 1m }
+configs: { compression.type: zstd }
 aggregate:
   # A share of all modes stays right if the host was off for a part of the window.
   cpu_ratio: >
@@ -92,6 +94,7 @@ where: >
   and attributes.fstype not in ('tmpfs', 'ramfs', 'squashfs', 'erofs', 'iso9660')
 group_by: [host: attributes.instance, mountpoint: attributes.mountpoint]
 window: { hopping: 2m, every: 1m }
+configs: { compression.type: zstd }
 aggregate:
   used_ratio: >
     1 - free_bytes / nullif(last_value(value) filter (where name = 'node_filesystem_size_bytes'), 0)
@@ -128,6 +131,7 @@ where: >
 distinct: { by: [_key, time], within: 75m }  # a copy of a sample would tilt the line
 group_by: [host: attributes.instance, mountpoint: attributes.mountpoint]
 window: { hopping: 1h, every: 1m }
+configs: { compression.type: zstd }
 aggregate:
   free_in_4h_bytes: >
     regr_intercept(value, epoch(time)) + bytes_per_second * (epoch(window_end) + 4 * 3600)
@@ -154,6 +158,7 @@ where: >
   ('node_disk_read_bytes_total', 'node_disk_written_bytes_total', 'node_disk_io_time_seconds_total')
 group_by: [host: attributes.instance, device: attributes.device]
 window: { hopping: 5m, every: 1m }
+configs: { compression.type: zstd }
 aggregate:
   read_bytes_per_second: rate(value, _key) filter (where name = 'node_disk_read_bytes_total')
   written_bytes_per_second: rate(value, _key) filter (where name = 'node_disk_written_bytes_total')
@@ -169,6 +174,7 @@ where: >
   and attributes.device <> 'lo' and attributes.device not like 'veth%'
 group_by: [host: attributes.instance, device: attributes.device]
 window: { hopping: 5m, every: 1m }
+configs: { compression.type: zstd }
 aggregate:
   received_bytes_per_second: >
     rate(value, _key) filter (where name = 'node_network_receive_bytes_total')

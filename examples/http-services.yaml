@@ -33,6 +33,7 @@ group_by:
   metric: name
   convention: if(name like '%request%', 'stable', 'old')   # in seconds, and in milliseconds
 window: { tumbling: 1m }
+configs: { compression.type: zstd }
 aggregate:
   reports: count(*)
   latency: histogram_increase(*)          # for rollups: histogram_merge(latency)

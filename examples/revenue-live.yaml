@@ -20,6 +20,7 @@ allowed_lateness: auto
 where: status = 'paid'
 group_by: [shop]
 window: { tumbling: 5s }
+configs: { compression.type: zstd }
 aggregate:
   orders: count(*)
   revenue: sum(amount)

@@ -3,6 +3,8 @@
 use std::fs;
 use std::time::Duration;
 
+use streamgauge_protocol::batch::BatchIter;
+use streamgauge_protocol::compression::Compression;
 use streamgauge_tests::broker::{Broker, only_streamgauge};
 use streamgauge_tests::process::poll;
 
@@ -106,4 +108,35 @@ fn dead_letters_of_old_records_stay_and_a_changed_job_keeps_its_retention() {
     apply(&broker, &windows("n: count(*), bytes: sum(bytes)"));
     let described = run(&broker, "topic describe counts");
     assert!(!described.contains(DAYS_35), "{described}");
+}
+
+#[test]
+fn results_are_stored_with_the_current_codec_of_their_topic() {
+    if only_streamgauge("derived topics") {
+        return;
+    }
+    let broker = Broker::start("compressed-results");
+    run(&broker, "topic create orders -p 1");
+    let produce = "produce orders < examples/data/orders.jsonl";
+    for (name, codec) in [
+        ("zstd", Compression::Zstd),
+        ("gzip", Compression::Gzip),
+        ("producer", Compression::None),
+    ] {
+        apply(
+            &broker,
+            &format!(
+                "topic: shops\nsql: SELECT shop FROM orders\nconfigs: {{ compression.type: {name} }}"
+            ),
+        );
+        run(&broker, produce);
+        let orders = count(&broker, "orders");
+        await_count(&broker, "shops", |count| count == orders);
+        let log = fs::read(broker.data_dir().join("shops-0/00000000000000000000.log")).unwrap();
+        let headers = BatchIter::new(log.into())
+            .map_while(Result::ok)
+            .map(|(header, _)| header);
+        let last = headers.filter(|it| it.has_producer_id()).last().unwrap();
+        assert_eq!(last.compression().unwrap(), codec);
+    }
 }

@@ -43,6 +43,8 @@ for bug in "${bugs[@]}"; do
     jobs/lookup-*) target=(-p streamgauge-jobs --lib) filter=tests::lookups ;;
     jobs/in-place-*) target=(-p streamgauge-jobs --lib) filter=tests::in_place ;;
     jobs/convergence-*) target=(-p streamgauge-jobs --lib) filter=tests::convergence ;;
+    jobs/wake-*) target=(-p streamgauge-jobs --lib) filter=tests::wake_ups ;;
+    jobs/covers-*) target=(-p streamgauge-jobs --lib) filter=tests::brokers ;;
     jobs/*) target=(-p streamgauge-jobs --lib) filter=tests::trees ;;
     groups/*) target=(-p streamgauge-coordinators --lib) filter=consumer::simulation ;;
     alerts/*) target=(--workspace --test simulation-brokers) filter=receivers_hear ;;

@@ -336,6 +336,7 @@ impl<J: Job> World<J> {
             ..CombinerConfig::new(self.internals.len() as i32, self.sources.len() as i32)
         };
         let mut combiner = Combiner::new(self.job.clone(), config);
+        combiner.omit_unchanged_covers();
         for (index, internal) in self.internals.iter_mut().enumerate() {
             internal.merge();
             let merger = &internal.merger;

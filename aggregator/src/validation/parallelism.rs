@@ -24,12 +24,29 @@ pub fn lay_out_over(
     targets: i32,
     partitions_of: impl Fn(&str) -> Option<i32>,
 ) -> String {
+    // So every broker arrives at the layout that the controller has chosen.
+    let cores = Bindings::of(text).layout.and_then(|it| it.cores);
+    lay_out_on(cores, text, upserts, targets, partitions_of)
+}
+
+/// [`lay_out_over`] in a cluster with so many cores. More tasks would only cost more appends.
+pub fn lay_out_on(
+    cores: Option<i32>,
+    text: &str,
+    upserts: Option<Upserts>,
+    targets: i32,
+    partitions_of: impl Fn(&str) -> Option<i32>,
+) -> String {
+    // With at least two tasks, it does not depend on the cores whether a job has a layout.
+    let tasks_max = cores.map_or(DEFAULT_MAX, |it| it.max(2));
+    let partitions_of = |source: &str| Some(partitions_of(source)?.min(tasks_max));
     let layout = choose(text, upserts, targets, partitions_of).map(|layout| BoundLayout {
         parallelism: layout.parallelism,
         is_declared: layout.is_declared,
         targets: layout.targets,
         stages: layout.stages,
         is_rollup: layout.is_rollup,
+        cores: cores.filter(|_| !layout.is_declared),
     });
     with(layout, text)
 }
@@ -194,6 +211,15 @@ mod tests {
         let windows = format!("{TOTALS}window: {{ tumbling: 1m }}\n");
         assert_eq!(partitions(&windows, 1, Some(6)), None);
         assert_eq!(partitions(&planner::marked(TOTALS), 1, Some(6)), None);
+    }
+
+    #[test]
+    fn the_default_is_bounded_by_the_cores_on_which_all_brokers_agree() {
+        for (cores, targets, expected) in [(1, 1, 2), (4, 1, 4), (4, 6, 6), (64, 1, 16)] {
+            let bound = lay_out_on(Some(cores), TOTALS, None, targets, |_| Some(200));
+            assert_eq!(layout_of(&bound).unwrap().parallelism, expected);
+            assert_eq!(lay_out(&bound, targets, |_| Some(200)), bound);
+        }
     }
 
     #[test]

@@ -30,7 +30,7 @@ use super::reader::{Mailbox, Resigned, ask};
 use super::records::Place;
 use super::refresh::Refresher;
 use super::state::Event;
-use super::topics::{AlertTopic, alert_topics};
+use super::topics::{AlertTopic, AlertTopics};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a partition of an alert topic may take to answer.
@@ -62,6 +62,7 @@ struct Writer {
     refresher: Arc<Refresher>,
     monitor: Monitor,
     plans: Plans,
+    topics: AlertTopics,
     /// The declarations of the alert topics, by name.
     declarations: BTreeMap<String, Arc<Declaration>>,
     /// What the last poll asked for: since when, and the offset that the notifier is to reach.
@@ -84,6 +85,7 @@ pub(super) async fn run(
         refresher,
         monitor: Monitor::default(),
         plans: Plans::default(),
+        topics: AlertTopics::default(),
         declarations: BTreeMap::new(),
         wished: BTreeMap::new(),
         written: BTreeMap::new(),
@@ -162,7 +164,7 @@ impl Writer {
     /// The topics with rules. A declaration is parsed only when it has changed.
     fn declared_topics(&mut self) -> Vec<(AlertTopic, Arc<Declaration>)> {
         let mut known = std::mem::take(&mut self.declarations);
-        let topics = alert_topics(&self.node, &[]).into_iter();
+        let topics = self.topics.list(&self.node, &[]).into_iter();
         let declared = topics.filter_map(|topic| {
             let config = self.node.topics.by_name(&topic.name)?.config();
             let text = config.aggregation.as_deref()?;

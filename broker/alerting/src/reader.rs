@@ -24,7 +24,7 @@ use super::machine::{NotifierMachine, Reply, Request};
 use super::receivers::Receivers;
 use super::records::Place;
 use super::state::Event;
-use super::topics::{AlertTopic, alert_topics};
+use super::topics::{AlertTopic, AlertTopics};
 
 const READ_BYTES_MAX: usize = 1 << 20;
 /// Bounds the records of one read after decompression. The rest is read again.
@@ -39,12 +39,6 @@ pub struct Surroundings {
     pub node: Arc<Node>,
     pub cluster: BrokerCluster,
     pub receivers: watch::Receiver<Arc<Receivers>>,
-}
-
-impl Surroundings {
-    fn alert_topics(&self) -> Vec<AlertTopic> {
-        alert_topics(&self.node, &self.receivers.borrow().topics)
-    }
 }
 
 /// The mailbox of the notifier. It does not keep the notifier alive.
@@ -95,6 +89,7 @@ pub async fn read(
         positions,
         sources: BTreeMap::new(),
         topics: None,
+        declared: AlertTopics::default(),
     };
     let changed = Arc::new(Notify::new());
     let mut has_caught_up = false;
@@ -128,13 +123,21 @@ struct Reader {
     sources: BTreeMap<Place, Source>,
     /// The topics that the notifier was told of.
     topics: Option<BTreeSet<Uuid>>,
+    declared: AlertTopics,
 }
 
 impl Reader {
+    fn alert_topics(&mut self) -> Vec<AlertTopic> {
+        let Surroundings {
+            node, receivers, ..
+        } = &self.surroundings;
+        self.declared.list(node, &receivers.borrow().topics)
+    }
+
     /// Opens the partitions of new alert topics, and closes those of deleted ones. Returns whether
     /// all partitions are open.
     async fn follow_topics(&mut self) -> Result<bool, Resigned> {
-        let mut topics = self.surroundings.alert_topics();
+        let mut topics = self.alert_topics();
         let ids = |topics: &[AlertTopic]| -> BTreeSet<Uuid> {
             topics.iter().map(|topic| topic.topic_id).collect()
         };
@@ -143,7 +146,7 @@ impl Reader {
             // A broker that lags may not know yet of a topic that its predecessor has read. Its
             // alerts must not be taken for resolved.
             if self.surroundings.node.catch_up().await.is_ok() {
-                topics = self.surroundings.alert_topics();
+                topics = self.alert_topics();
                 there = ids(&topics);
                 ask(&self.mailbox, || {
                     Request::Event(Event::Topics(there.clone()))

@@ -1,5 +1,6 @@
 //! Finds the alert topics of the cluster, and reads the names of their rules.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use streamgauge_aggregator::declaration::yaml::{self, Kind, Node as Yaml};
@@ -20,26 +21,51 @@ pub struct AlertTopic {
 
 /// The topics that declare alert rules, that of links, and those of `others` that exist.
 pub fn alert_topics(node: &Arc<Node>, others: &[String]) -> Vec<AlertTopic> {
-    node.controller.read(|image| {
-        let topics = image.topics().filter_map(|topic| {
-            let declaration = topic.configs.get(AGGREGATION);
-            let rules = declaration.and_then(|text| rules(text));
-            let rules = match rules {
-                Some(rules) => rules,
-                None if others.contains(&topic.name) || topic.name == LINK_ALERTS_TOPIC => {
-                    Vec::new()
-                }
-                None => return None,
-            };
-            Some(AlertTopic {
-                name: topic.name.clone(),
-                topic_id: topic.topic_id,
-                partitions: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
-                rules,
-            })
-        });
-        topics.collect()
-    })
+    AlertTopics::default().list(node, others)
+}
+
+/// For a caller that asks repeatedly: parses only the declarations that have changed.
+#[derive(Default)]
+pub(crate) struct AlertTopics {
+    /// The declaration of each job at the last call, with its rules.
+    parsed: BTreeMap<Uuid, (String, Option<Vec<String>>)>,
+}
+
+impl AlertTopics {
+    /// See [`alert_topics`].
+    pub fn list(&mut self, node: &Arc<Node>, others: &[String]) -> Vec<AlertTopic> {
+        let mut before = std::mem::take(&mut self.parsed);
+        node.controller.read(|image| {
+            let topics = image.topics().filter_map(|topic| {
+                let declaration = topic.configs.get(AGGREGATION);
+                let rules = declaration.and_then(|text| {
+                    let known = before
+                        .remove(&topic.topic_id)
+                        .filter(|(known, _)| known == text);
+                    let parsed = known.unwrap_or_else(|| (text.clone(), rules(text)));
+                    self.parsed
+                        .entry(topic.topic_id)
+                        .or_insert(parsed)
+                        .1
+                        .clone()
+                });
+                let rules = match rules {
+                    Some(rules) => rules,
+                    None if others.contains(&topic.name) || topic.name == LINK_ALERTS_TOPIC => {
+                        Vec::new()
+                    }
+                    None => return None,
+                };
+                Some(AlertTopic {
+                    name: topic.name.clone(),
+                    topic_id: topic.topic_id,
+                    partitions: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
+                    rules,
+                })
+            });
+            topics.collect()
+        })
+    }
 }
 
 /// The names of a declaration's alerts; `None` if it declares no rules.

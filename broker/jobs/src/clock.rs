@@ -1,6 +1,7 @@
 //! The clocks, which tests replace.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Milliseconds since the epoch.
 pub type Clock = Arc<dyn Fn() -> i64 + Send + Sync>;
@@ -13,4 +14,11 @@ pub fn progress_ms() -> i64 {
     }
     let paused = tokio::time::Instant::now().into_std();
     now_ms + paused.duration_since(std::time::Instant::now()).as_millis() as i64
+}
+
+/// Sleeps until the next multiple of an interval, so that the timers of all jobs wake a thread once.
+pub(crate) async fn next_tick(interval: Duration) {
+    let interval_ms = interval.as_millis() as i64;
+    let left_ms = interval_ms - progress_ms().rem_euclid(interval_ms);
+    tokio::time::sleep(Duration::from_millis(left_ms.unsigned_abs())).await;
 }

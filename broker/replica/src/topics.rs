@@ -6,8 +6,10 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use arc_swap::ArcSwap;
+use streamgauge_config::CompressionType;
 use streamgauge_config::topic::TopicConfig;
 use streamgauge_process::meters::{Served, Traffic};
+use streamgauge_protocol::compression::Compression;
 use streamgauge_protocol::error::ErrorCode;
 use uuid::Uuid;
 
@@ -53,6 +55,22 @@ pub fn aggregation_topic(derived_topic: &str, version: u32) -> String {
     match version {
         1 => format!("{AGGREGATION_TOPIC_PREFIX}-{derived_topic}"),
         _ => format!("{AGGREGATION_TOPIC_PREFIX}{version}-{derived_topic}"),
+    }
+}
+
+/// The codec that a topic's batches are stored in, and its level. `None` keeps the producer's.
+pub fn compression_of(config: &TopicConfig) -> (Option<Compression>, Option<i32>) {
+    match config.compression_type {
+        CompressionType::Producer => (None, None),
+        CompressionType::Uncompressed => (Some(Compression::None), None),
+        CompressionType::Gzip => {
+            // Kafka's -1 is the codec's own level.
+            let level = Some(config.compression_gzip_level).filter(|level| *level > 0);
+            (Some(Compression::Gzip), level)
+        }
+        CompressionType::Snappy => (Some(Compression::Snappy), None),
+        CompressionType::Lz4 => (Some(Compression::Lz4), None),
+        CompressionType::Zstd => (Some(Compression::Zstd), Some(config.compression_zstd_level)),
     }
 }
 

@@ -7,12 +7,17 @@ use crate::compiled::alert::hash::{HASH_START, hash_text};
 use crate::compiled::job::Job;
 use crate::windowing::emission::Emission;
 use crate::windowing::partial::{
-    Cover, FloorMark, Flush, Marks, PartialBatch, PartialHeader, RuleMark,
+    Cover, FloorMark, Flush, Marks, PartialBatch, PartialHeader, RuleMark, checksum_of_covers,
 };
 use crate::windowing::watermark::{SourceWatermark, WATERMARK_MIN, job_watermark};
 use crate::windowing::window::WindowAssigner;
 
 impl<J: Job> Combiner<J> {
+    /// Lets batches omit the covers that have not changed. This needs `metadata.version` 33.
+    pub fn omit_unchanged_covers(&mut self) {
+        self.omits_covers = true;
+    }
+
     /// A later stage waits for the barriers of all its senders. So in a job with several stages,
     /// all internal partitions get a batch with the same requests, or none does. So do those of a
     /// rollup, where an upsert and its removal elsewhere must meet the same watermark.
@@ -130,7 +135,7 @@ impl<J: Job> Combiner<J> {
                 false => news || report_to.is_some() || is_early_due || raises_floor,
             };
             has_news |= is_needed;
-            // Unchanged covers are repeated, because an earlier batch may be lost or refused.
+            // Unchanged covers count too, because an earlier batch may be lost or refused.
             // Without them merge would take this one, and close windows that lack those records.
             // Barriers are compared by the sum of all covers, so that none may be missing.
             let is_unknown = internal.unreported.contains(partition) && !has_stages;
@@ -168,6 +173,16 @@ impl<J: Job> Combiner<J> {
         if !internal.has_data && !due && !has_results && !is_forced {
             return None;
         }
+        // The first batch of a combiner has all covers, so that merge knows who sends them.
+        let may_omit = self.omits_covers && sole && internal.sent_at_ms.is_some();
+        for cover in covers.iter().filter(|cover| cover.idle) {
+            if let Some(source) = self.sources.get_mut(&cover.source_partition) {
+                source.unconfirmed = true;
+            }
+        }
+        let omitted_covers = may_omit
+            .then(|| internal.omit_unchanged(&mut covers, self.config.combiner_id))
+            .flatten();
         for cover in &covers {
             let state = SourceWatermark {
                 watermark: cover.watermark,
@@ -232,12 +247,8 @@ impl<J: Job> Combiner<J> {
             floor,
             rules,
             losses: self.lost.mark.clone(),
+            omitted_covers,
         };
-        for cover in covers.iter().filter(|cover| cover.idle) {
-            if let Some(source) = self.sources.get_mut(&cover.source_partition) {
-                source.unconfirmed = true;
-            }
-        }
         let header = PartialHeader {
             combiner_id: self.config.combiner_id,
             source_partition_count: self.config.source_partition_count,
@@ -252,6 +263,36 @@ impl<J: Job> Combiner<J> {
 }
 
 impl Internal {
+    /// Removes the covers that repeat what merge has, and returns their checksum. The first one
+    /// stays, since a refusal names a cover.
+    fn omit_unchanged(&self, covers: &mut Vec<Cover>, combiner_id: i32) -> Option<u64> {
+        if covers.len() != self.sent.len() || covers.is_empty() {
+            return None;
+        }
+        let (mut sent, mut omitted) = (self.sent.values().enumerate(), Vec::new());
+        covers.retain(|it| {
+            let state = SourceWatermark {
+                watermark: it.watermark,
+                idle: it.idle,
+            };
+            let next = SourceCover {
+                leader_epoch: it.leader_epoch,
+                to_offset: it.to_offset,
+                state,
+                combiner_id,
+            };
+            let is_same = sent
+                .next()
+                .is_some_and(|(at, last)| at > 0 && *last == next)
+                && !it.initial;
+            if is_same {
+                omitted.push((it.source_partition, it.leader_epoch, it.to_offset, state));
+            }
+            !is_same
+        });
+        (!omitted.is_empty()).then(|| checksum_of_covers(omitted.into_iter()))
+    }
+
     /// Notes that the next batch has a record which has arrived behind this watermark.
     pub(super) fn note_judged(&mut self, watermark: i64) {
         self.judged_at = self.judged_at.max(watermark);

@@ -222,14 +222,37 @@ impl<J: Job> Combiner<J> {
     /// Call this again and again while all records of the partition have been read. After the idle
     /// timeout, each call lets the watermark pass what the others had a grace period ago.
     pub fn caught_up(&mut self, source_partition: i32, now_ms: i64) -> Result<(), CombineError> {
-        self.grace.update(self.counters.records_in, now_ms);
+        self.all_caught_up(&[source_partition], now_ms)
+    }
+
+    /// [`Combiner::caught_up`] for several partitions, with one pass over all of them.
+    pub fn all_caught_up(&mut self, partitions: &[i32], now_ms: i64) -> Result<(), CombineError> {
+        if !partitions.is_empty() {
+            self.grace.update(self.counters.records_in, now_ms);
+        }
+        let mut has_idle = false;
+        for partition in partitions {
+            has_idle |= self.update_idleness(*partition, now_ms)?;
+        }
+        if has_idle {
+            self.advance_watermark_of_job();
+        }
+        Ok(())
+    }
+
+    /// Returns true if the partition is idle.
+    fn update_idleness(
+        &mut self,
+        source_partition: i32,
+        now_ms: i64,
+    ) -> Result<bool, CombineError> {
         let is_table = self.job.is_table(source_partition);
         let source = self
             .sources
             .get_mut(&source_partition)
             .ok_or(CombineError::NotAssigned(source_partition))?;
         if source.hold.is_some() {
-            return Ok(());
+            return Ok(false);
         }
         let quiet_ms = now_ms
             .min(source.complete_at_ms)
@@ -241,9 +264,8 @@ impl<J: Job> Combiner<J> {
             source.state.idle = true;
             source.is_quiet = !source.expects_versions;
             source.release(self.grace.released.watermark, now_ms);
-            self.advance_watermark_of_job();
         }
-        Ok(())
+        Ok(is_table || has_timed_out)
     }
 
     /// For a mirror: its log has all records that the source had at this time. `i64::MAX` says that

@@ -78,6 +78,7 @@ mod lanes;
 mod lost_groups;
 mod open_panes;
 pub mod pending;
+mod rest;
 pub mod survey;
 pub mod tally;
 
@@ -246,6 +247,8 @@ pub struct Combiner<J: Job> {
     scope: Scope,
     /// See [`Combiner::report_only_by_watermark`].
     reports_early: bool,
+    /// See [`Combiner::omit_unchanged_covers`].
+    omits_covers: bool,
     /// Set in a [`digest::Digester`].
     leftovers: Option<Vec<digest::Leftover>>,
     counters: CombinerCounters,
@@ -374,6 +377,7 @@ impl<J: Job> Combiner<J> {
             missing_schema: None,
             scope: Scope::default(),
             reports_early: true,
+            omits_covers: false,
             leftovers: None,
             counters: CombinerCounters::default(),
             counting: Counting::default(),
@@ -545,6 +549,12 @@ impl<J: Job> Combiner<J> {
             ))
         });
         known.min().map(|(.., partition)| partition)
+    }
+
+    /// In a job without tables, [`Combiner::pick`] chooses the partition with the least of these.
+    pub fn reading_order(&self, source_partition: i32) -> Option<(i64, i64)> {
+        let source = self.sources.get(&source_partition)?;
+        Some((source.state.watermark, source.own_watermark()))
     }
 
     /// Folds a committed batch of a source partition. Records below the partition's next offset are

@@ -102,7 +102,7 @@ use crate::windowing::accumulator::row::RowLayout;
 use crate::windowing::accumulator::{AggregateFunction, empty_row, encode_all};
 use crate::windowing::partial::{
     Cover, DeadLetter, Marks, Partial, PartialHeader, RowBytes, RowTime, SourceRecord,
-    decode_marked_header, decode_partial,
+    checksum_of_covers, decode_marked_header, decode_partial,
 };
 use crate::windowing::watermark::{SourceWatermark, WATERMARK_MIN, job_watermark, least_active};
 use crate::windowing::window::{Window, WindowAssigner};
@@ -237,7 +237,7 @@ pub struct Refusal {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RefusalReason {
     /// A cover does not continue what the merger has of that source partition. This is the first
-    /// such cover.
+    /// such cover, or the batch's first if it omits that one.
     Cover {
         cover: Cover,
         known: Option<SourceCover>,
@@ -429,8 +429,9 @@ impl<J: Job> Merger<J> {
             return self.apply_legacy(base_offset, end_offset, values);
         }
         let (header, mut marks, partials) = decode_batch(values).map_err(corrupt)?;
-        if let Some(refusal) =
-            (self.refusal(&header)).or_else(|| self.floor_refusal(header.combiner_id, marks.floor))
+        if let Some(refusal) = (self.refusal(&header))
+            .or_else(|| self.omitted_refusal(&header, marks.omitted_covers?))
+            .or_else(|| self.floor_refusal(header.combiner_id, marks.floor))
         {
             self.next_offset = end_offset;
             self.counters.batches_refused += 1;
@@ -731,6 +732,27 @@ impl<J: Job> Merger<J> {
         Some(Refusal {
             combiner_id: header.combiner_id,
             reason: of_cover.or_else(of_watermark)?,
+        })
+    }
+
+    /// Refuses a batch unless this merger has the covers that it omits.
+    fn omitted_refusal(&self, header: &PartialHeader, checksum: u64) -> Option<Refusal> {
+        let mut listed = header
+            .covers
+            .iter()
+            .map(|it| it.source_partition)
+            .peekable();
+        let omitted = self.sources.iter().filter(|(source, _)| {
+            while listed.next_if(|it| it < *source).is_some() {}
+            listed.peek() != Some(*source)
+        });
+        let omitted =
+            omitted.map(|(source, it)| (*source, it.leader_epoch, it.to_offset, it.state));
+        let cover = *header.covers.first()?;
+        let known = self.sources.get(&cover.source_partition).copied();
+        (checksum_of_covers(omitted) != checksum).then_some(Refusal {
+            combiner_id: header.combiner_id,
+            reason: RefusalReason::Cover { cover, known },
         })
     }
 

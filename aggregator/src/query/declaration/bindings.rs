@@ -59,6 +59,9 @@ pub(crate) struct BoundLayout {
     pub stages: Vec<i32>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_rollup: bool,
+    /// The cluster's cores when a default parallelism was chosen, from `metadata.version` 33 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cores: Option<i32>,
 }
 
 impl Bindings {

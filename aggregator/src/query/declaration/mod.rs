@@ -97,7 +97,7 @@ pub struct Declaration {
     pub partitions: Option<i32>,
     /// The number of tasks among which each stage of the job divides its keys. A change takes
     /// effect with the job's next version. Default: the greatest partition count among the sources
-    /// and the derived topic, at most 16.
+    /// up to the cluster's cores, or that of the derived topic if it is greater; at most 16.
     #[schemars(range(min = 1, max = 64))]
     pub parallelism: Option<i32>,
     /// The format of result values: `json` (default), or `avro` with a schema in the registry.

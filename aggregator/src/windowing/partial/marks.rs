@@ -25,6 +25,8 @@ pub(crate) struct Marks {
     pub rules: Option<RuleMark>,
     /// Set for rules from `metadata.version` 33 on.
     pub losses: Option<LossMark>,
+    /// The checksum of the unchanged covers, if the batch omits them. It has at least one other.
+    pub omitted_covers: Option<u64>,
 }
 
 /// What rules need to tell a blind group from a silent one; see `alert/visibility.rs`.

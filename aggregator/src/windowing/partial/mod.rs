@@ -8,12 +8,13 @@
 //! record 0   header:  level u8 | combiner signed32 | source partition count signed32
 //!                     | watermark limit signed | report to signed
 //!                     | flags u8 (1 reports open, 2 backlog, 4 names its flush, 8 has a floor,
-//!                       16 has the times for rules, 32 has losses)
+//!                       16 has the times for rules, 32 has losses, 64 omits covers)
 //!                     | records that follow unsigned
 //!                     | covers: count, then each
 //!                       source signed32 | leader epoch signed32 | from signed
 //!                       | to - from unsigned | watermark signed | flags u8 (1 idle, 2 initial)
 //!                     | the marks that the flags name: as in `marks.rs`
+//!                     | if it omits covers: their checksum unsigned
 //! record 1…  u8 = 1   rows until the record's end, each
 //!                       pane start signed | pane length unsigned | group bytes
 //!                       | accumulators bytes (see accumulator)
@@ -38,7 +39,8 @@
 //! A [`Cover`] is a range of offsets of a source partition that the batch accounts for, including
 //! offsets that hold no records. In each internal partition, the covers of one source follow one
 //! another without gaps or overlaps. Merge takes a batch only if all its covers continue what merge
-//! has.
+//! has. A batch may omit the covers that have not changed. Its checksum of them then shows merge
+//! whether an earlier batch was lost.
 
 mod event;
 #[path = "../../legacy/first_release/partial.rs"]
@@ -49,6 +51,7 @@ mod upsert;
 use bytes::Bytes;
 
 use super::accumulator::Position;
+use super::watermark::SourceWatermark;
 use super::window::Window;
 use crate::types::codec::{
     CodecError, Prefix, Reader, put_bytes, put_optional_bytes, put_signed, put_unsigned,
@@ -302,7 +305,8 @@ fn encode_header(header: &PartialHeader, marks: &Marks, records: usize) -> Vec<u
             | u8::from(marks.flush.is_some()) << 2
             | u8::from(marks.floor.is_some()) << 3
             | u8::from(marks.rules.is_some()) << 4
-            | u8::from(marks.losses.is_some()) << 5,
+            | u8::from(marks.losses.is_some()) << 5
+            | u8::from(marks.omitted_covers.is_some()) << 6,
     );
     put_unsigned(&mut out, records as u64);
     put_unsigned(&mut out, header.covers.len() as u64);
@@ -313,7 +317,30 @@ fn encode_header(header: &PartialHeader, marks: &Marks, records: usize) -> Vec<u
     marks.floor.iter().for_each(|floor| floor.encode(&mut out));
     marks.rules.iter().for_each(|rules| rules.encode(&mut out));
     marks.losses.iter().for_each(|it| it.encode(&mut out));
+    if let Some(checksum) = marks.omitted_covers {
+        put_unsigned(&mut out, checksum);
+    }
     out
+}
+
+/// The [checksum](Marks::omitted_covers) of covers, each as its source, leader epoch, end offset and
+/// state. Each step is a bijection, so a difference in one value always shows.
+pub(crate) fn checksum_of_covers(
+    covers: impl Iterator<Item = (i32, i32, i64, SourceWatermark)>,
+) -> u64 {
+    let words = covers.flat_map(|(source, epoch, offset, state)| {
+        [
+            source.into(),
+            epoch.into(),
+            offset,
+            state.watermark,
+            state.idle.into(),
+        ]
+    });
+    words.fold(1, |sum: u64, word: i64| {
+        let mixed = (sum ^ word as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        mixed ^ (mixed >> 29)
+    })
 }
 
 pub(crate) fn put_cover(out: &mut Vec<u8>, cover: &Cover) {
@@ -482,6 +509,7 @@ pub(crate) fn decode_marked_header(bytes: &[u8]) -> Result<(PartialHeader, Marks
         has_floor,
         has_rules,
         has_losses,
+        omits_covers,
     ] = read_flags(&mut reader)?;
     let records = reader.unsigned32()?;
     let mut covers = Vec::new();
@@ -498,6 +526,7 @@ pub(crate) fn decode_marked_header(bytes: &[u8]) -> Result<(PartialHeader, Marks
     let losses = has_losses
         .then(|| LossMark::decode(&mut reader))
         .transpose()?;
+    let omitted_covers = omits_covers.then(|| reader.unsigned()).transpose()?;
     reader.finish()?;
     let header = PartialHeader {
         combiner_id,
@@ -516,6 +545,7 @@ pub(crate) fn decode_marked_header(bytes: &[u8]) -> Result<(PartialHeader, Marks
             floor,
             rules,
             losses,
+            omitted_covers,
         },
     ))
 }

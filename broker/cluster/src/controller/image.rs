@@ -109,6 +109,8 @@ impl BrokerInfo {
 /// The state that is built from the metadata log.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Image {
+    /// The shards of this broker. It is no metadata: it only enters this broker's decisions.
+    pub(super) own_cores: Option<i32>,
     cluster_id: String,
     /// `None` until the cluster has set one.
     level: Option<i16>,
@@ -452,6 +454,7 @@ impl Image {
             store_claim,
             topics,
             names: _,
+            own_cores: _,
             brokers,
             former,
             rejoins,
@@ -630,6 +633,14 @@ impl Image {
     /// The level of the formats that brokers write; see [`levels`].
     pub fn level(&self) -> i16 {
         self.level.unwrap_or(levels::FIRST)
+    }
+
+    /// The cores that bound the parallelism of new jobs. All brokers count like this one.
+    pub fn cores(&self) -> Option<i32> {
+        let own = self
+            .own_cores
+            .filter(|_| self.level() >= super::levels::CONVERGENCE)?;
+        Some(own.saturating_mul(i32::try_from(self.brokers.len()).ok()?))
     }
 
     /// The cluster's id; empty before the first record of a new log.

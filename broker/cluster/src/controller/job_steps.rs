@@ -6,7 +6,7 @@ use streamgauge_aggregator::check::{SourceTopic, compile, parse};
 use streamgauge_aggregator::cycle::fed_by;
 use streamgauge_aggregator::declaration::planner;
 use streamgauge_aggregator::parallelism::{
-    lay_out_in_order, lay_out_over, layout_of, with_layout_of,
+    lay_out_in_order, lay_out_on, layout_of, with_layout_of,
 };
 use streamgauge_aggregator::version::{
     Begin, Migration, Position, Revisions, Step, Version, Versions,
@@ -43,7 +43,9 @@ pub(crate) fn with_new_layout(
     partitions: i32,
 ) -> String {
     match image.may_write(Format::Stages) {
-        true => lay_out_over(text, upserts, partitions, |it| partitions_of(image, it)),
+        true => lay_out_on(image.cores(), text, upserts, partitions, |it| {
+            partitions_of(image, it)
+        }),
         false => text.to_owned(),
     }
 }

@@ -159,6 +159,12 @@ impl Controller {
         self.image.read(look)
     }
 
+    /// See [`Image::cores`].
+    pub fn set_own_cores(&self, cores: usize) {
+        self.image
+            .change(|image| image.own_cores = i32::try_from(cores).ok());
+    }
+
     /// Receives a change whenever the image changes.
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.changes.clone()

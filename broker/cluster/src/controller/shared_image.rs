@@ -20,7 +20,7 @@ impl SharedImage {
         look(&self.0.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Changes the image. Only the applier may do so.
+    /// Changes the image. Only the applier may change its metadata.
     pub(super) fn change<T>(&self, change: impl FnOnce(&mut Image) -> T) -> T {
         change(&mut self.0.write().unwrap_or_else(PoisonError::into_inner))
     }

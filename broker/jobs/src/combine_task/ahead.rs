@@ -55,6 +55,10 @@ impl Partition {
 }
 
 impl ReadAhead {
+    pub fn has_backlog(&self, source: i32) -> bool {
+        self.partitions.contains_key(&source)
+    }
+
     /// Call this now and then.
     pub fn expire(&mut self) {
         let is_old = |at: &Instant| at.elapsed() >= UNUSED_TIME_MAX;

@@ -8,11 +8,8 @@ use super::Running;
 use crate::partitions::cluster::JobCluster;
 
 impl Running<'_> {
-    /// Call this before a flush.
+    /// Call this before a flush, from `metadata.version` 33 on.
     pub(super) async fn collect_losses(&mut self, now_ms: i64) {
-        if !self.task.job.cluster.has_level_33() {
-            return;
-        }
         self.combiner.track_losses(now_ms);
         if self.dirty {
             self.task.times.fetch_lost_groups(&mut self.combiner).await;

@@ -7,6 +7,7 @@ mod floor;
 mod history;
 mod lookups;
 mod lost_groups;
+mod pacing;
 mod progress;
 mod read_ahead;
 mod reading;
@@ -57,8 +58,7 @@ const PACED_PENDING_BYTES_MAX: usize = 1 << 20;
 /// A table holds back its rows only while its state could double, and grow by this much.
 const HEADROOM_BYTES: usize = 64 << 20;
 const HEADROOM_GROUPS: usize = 1_000_000;
-/// How often a job without new records flushes, to mark idle sources and to send covers without
-/// rows.
+/// How often a job without new records flushes, unless it knows when it has something due.
 const QUIET_TICK_MS: i64 = 250;
 /// The longest wait for the clock.
 const WAIT_MS_MAX: i64 = 1_000;
@@ -115,6 +115,9 @@ struct Running<'a> {
     delegation: Delegation,
     ahead: ahead::ReadAhead,
     mirrors: Mirrors,
+    pacing: pacing::Pacing,
+    /// False if a table, a mirror or an earlier version decides anew after each chunk what is read.
+    reads_blocks: bool,
     losses: Losses,
     /// Set if the job has broadcast joins.
     lookups: Option<lookups::Lookups>,
@@ -272,6 +275,7 @@ impl<'a> Running<'a> {
                 Emission::Every(..1_000) => PACED_PENDING_BYTES_MAX,
                 _ => usual.pending_bytes_max,
             },
+            empty_cover_interval_ms: WAIT_MS_MAX - WAIT_MS_MAX / pacing::PHASES,
             ..usual
         };
         let mut combiner = Combiner::new(Arc::clone(&task.plan), config);
@@ -307,7 +311,11 @@ impl<'a> Running<'a> {
         let mut settings = task.job.cluster.changes();
         settings.mark_changed();
         task.pauses.set_of_store(None);
+        let mirrors = Mirrors::new(&task.plan, &task.job.cluster, &task.sources);
+        let has_tables = task.sources.keys().any(|it| task.plan.is_table(*it));
         Ok(Running {
+            pacing: pacing::Pacing::new(task, &combiner, !mirrors.is_empty(), now_ms),
+            reads_blocks: !has_tables && mirrors.is_empty() && task.spec.gate == Gate::Open,
             activity: task
                 .job
                 .cluster
@@ -317,7 +325,7 @@ impl<'a> Running<'a> {
             settings,
             delegation: Delegation::new(task.job.clone(), Arc::clone(&task.spec)),
             ahead: ahead::ReadAhead::default(),
-            mirrors: Mirrors::new(&task.plan, &task.job.cluster, &task.sources),
+            mirrors,
             losses,
             lookups: None,
             ends: vec![0; epochs.len()],
@@ -342,7 +350,7 @@ impl<'a> Running<'a> {
     }
 
     async fn run(&mut self) -> Result<End, JobError> {
-        let notify = Arc::new(Notify::new());
+        let (notify, woken) = (Arc::new(Notify::new()), self.pacing.woken());
         let mut stop = self.task.stop.clone();
         let derived_times = Arc::clone(&self.task.derived_times);
         let mut read_at_ms = i64::MIN;
@@ -360,8 +368,8 @@ impl<'a> Running<'a> {
             if self.is_outgrown {
                 return Ok(End::Outgrown);
             }
-            for source in self.task.sources.values() {
-                source.wake(&notify);
+            if !self.pacing.is_asleep {
+                self.task.sources.values().for_each(|it| it.wake(&notify));
             }
             if let Some(reason) = self.lost_leadership().or_else(|| self.receded_end()) {
                 return Ok(End::StartAnew(reason));
@@ -383,6 +391,10 @@ impl<'a> Running<'a> {
                 // Let other tasks run between two chunks.
                 tokio::task::yield_now().await;
             }
+            if !progressed && self.pace(held_back, now_ms) {
+                continue;
+            }
+            let is_asleep = self.pacing.is_asleep;
             let flush_at_ms = match held_back {
                 true => now_ms.saturating_add(RESULT_INTERVAL_MS),
                 false => self.flush_at_ms(progressed),
@@ -390,11 +402,12 @@ impl<'a> Running<'a> {
             let grace_ends_at_ms = self
                 .combiner
                 .grace_ends_at_ms()
-                .filter(|at_ms| *at_ms > now_ms);
+                .filter(|at_ms| *at_ms > now_ms && !is_asleep);
             let lookups = self.lookups.as_ref().filter(|_| !held_back);
             let due_ms = [
                 self.time_due_ms,
                 grace_ends_at_ms,
+                Some(self.pacing.closes_at_ms).filter(|it| *it > now_ms),
                 lookups.and_then(|it| it.due_ms),
             ];
             let wake_at_ms = due_ms.into_iter().flatten().fold(flush_at_ms, i64::min);
@@ -417,7 +430,8 @@ impl<'a> Running<'a> {
                 () = self.mirrors.follow() => {}
                 () = std::future::ready(()), if progressed => {}
                 Ok(()) = self.task.awaited.changed() => {}
-                () = shared_reads::more_records(&notify, read_at_ms, now_ms), if !held_back => {}
+                () = shared_reads::more_records(&notify, read_at_ms, now_ms), if !held_back && !is_asleep => {}
+                () = woken.notified(), if is_asleep => {}
                 () = derived_times.wanted.notified(), if !held_back => {}
                 () = tokio::time::sleep(Duration::from_millis(wait_ms.unsigned_abs())) => {}
             }
@@ -437,9 +451,11 @@ impl<'a> Running<'a> {
             }
             Due::Result | Due::Refinement if self.dirty => RESULT_INTERVAL_MS.min(hold_ms),
             _ if self.dirty => hold_ms,
-            _ => QUIET_TICK_MS,
+            _ => return self.tick_at_ms(),
         };
-        self.flushed_at_ms.saturating_add(after_ms)
+        self.flushed_at_ms
+            .saturating_add(after_ms)
+            .min(self.tick_at_ms())
     }
 
     /// Call this before a flush after which reading goes on.

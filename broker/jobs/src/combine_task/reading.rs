@@ -1,6 +1,8 @@
-//! Chooses the source partition to read next, and folds a chunk of it.
+//! Chooses the source partitions to read next, and folds a chunk of each.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use streamgauge_aggregator::combine::{Added, CombineError, Combiner};
@@ -12,6 +14,7 @@ use streamgauge_process::logging;
 use streamgauge_protocol::batch::BatchIter;
 use streamgauge_protocol::batch::pieces::Pieces;
 use streamgauge_protocol::memory::{BUDGET, Shortage};
+use tokio::time::Instant;
 
 use super::{Running, combine_error};
 use crate::error::JobError;
@@ -21,16 +24,20 @@ use crate::source::losses::Lost;
 use crate::source::schemas;
 use crate::source::shared_reads::JobColumns;
 
+/// A block across partitions ends after so many records or this time, so that no flush is delayed.
+const BLOCK_RECORDS_MAX: i64 = 2_048;
+const BLOCK_TIME_MAX: Duration = Duration::from_millis(5);
+
 impl Running<'_> {
-    /// Reads a chunk of the partition with the lowest watermark. Returns false if all partitions
-    /// have been read to their ends, or have to wait.
+    /// Reads the partitions in the order of their watermarks. Returns false if all have been read
+    /// to their ends, or have to wait.
     pub(super) async fn read_next(&mut self) -> Result<bool, JobError> {
         let now_ms = (self.task.clock)();
         let lagging = self.mirrors.update(&mut self.combiner, now_ms);
         self.task.pauses.set_of_link(lagging);
         self.look_ahead(now_ms).await;
         self.admit_records(now_ms).map_err(combine_error)?;
-        let (mut available, mut short) = (Vec::new(), None);
+        let (mut available, mut caught_up, mut short) = (Vec::new(), Vec::new(), None);
         for (&partition, source) in &self.task.sources {
             let next_offset = self.combiner.next_offset(partition).unwrap_or(0);
             if self.delegation.turn(partition) != Turn::Read
@@ -50,11 +57,12 @@ impl Running<'_> {
             } else if self.combiner.unread_history(partition).is_some() {
                 short = Some((partition, Arc::clone(source)));
             } else if self.task.times.may_be_idle(partition) {
-                self.combiner
-                    .caught_up(partition, now_ms)
-                    .map_err(combine_error)?;
+                caught_up.push(partition);
             }
         }
+        self.combiner
+            .all_caught_up(&caught_up, now_ms)
+            .map_err(combine_error)?;
         if let Some((partition, source)) = short {
             self.confirm_end_of_history(partition, &*source).await;
         }
@@ -93,19 +101,54 @@ impl Running<'_> {
                 return Ok(true);
             }
         }
-        let end_offset = self
-            .task
-            .sources
-            .get(&partition)
-            .map(|source| source.high_watermark());
-        self.read_from(partition, now_ms).await?;
-        // A busy table would otherwise hold back the time in every flush that its records cause.
-        if self.is_table(partition) && self.combiner.next_offset(partition) >= end_offset {
-            self.combiner
-                .caught_up(partition, now_ms)
-                .map_err(combine_error)?;
-        }
+        self.read_block(partition, available, now_ms).await?;
         Ok(true)
+    }
+
+    /// Reads a chunk of a partition. The other available ones follow, until one has a backlog.
+    async fn read_block(
+        &mut self,
+        mut partition: i32,
+        available: Vec<i32>,
+        now_ms: i64,
+    ) -> Result<(), JobError> {
+        let others = available.into_iter().filter(|it| *it != partition);
+        let mut queue = BTreeSet::from_iter(others.map(|it| (self.combiner.reading_order(it), it)));
+        let (mut records, began) = (0, Instant::now());
+        while let Some(log) = self.task.sources.get(&partition) {
+            let end_offset = log.high_watermark();
+            let readable_to = log.stable_offset().min(self.combiner.end_offset(partition));
+            let from = self.combiner.next_offset(partition).unwrap_or(0);
+            self.read_from(partition, now_ms).await?;
+            let to = self.combiner.next_offset(partition).unwrap_or(0);
+            self.note_read(partition, from..to, now_ms);
+            // A busy table would otherwise hold back the time in every flush that its records cause.
+            if self.is_table(partition) && to >= end_offset {
+                self.combiner
+                    .caught_up(partition, now_ms)
+                    .map_err(combine_error)?;
+            }
+            records += to - from;
+            if to == from
+                || self.ahead.has_backlog(partition)
+                || records >= BLOCK_RECORDS_MAX
+                || began.elapsed() >= BLOCK_TIME_MAX
+                || *self.task.stop.borrow()
+                || !self.reads_blocks
+                || self.delegation.is_active()
+            {
+                break;
+            }
+            // A shared chunk may end before the log does.
+            if to < readable_to {
+                queue.insert((self.combiner.reading_order(partition), partition));
+            }
+            match queue.pop_first() {
+                Some((_, next)) => partition = next,
+                None => break,
+            }
+        }
+        Ok(())
     }
 
     fn is_table(&self, partition: i32) -> bool {

@@ -75,7 +75,10 @@ impl Running<'_> {
     /// producers knew of.
     async fn take_batches(&mut self, now_ms: i64) -> Vec<PartialBatch> {
         self.follow_floor();
-        self.collect_losses(now_ms).await;
+        if self.task.job.cluster.has_level_33() {
+            self.combiner.omit_unchanged_covers();
+            self.collect_losses(now_ms).await;
+        }
         let batches = self.combiner.flush(now_ms);
         self.publish_lost_groups(now_ms);
         if !batches.is_empty() && !self.is_outgrown {

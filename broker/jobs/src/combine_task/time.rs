@@ -17,6 +17,9 @@ impl Running<'_> {
         let wanted_ms = wanted_ms.map(|time| time.saturating_add(self.task.plan.result_delay_ms()));
         if let Some(wanted_ms) = wanted_ms {
             self.combiner.want_report(wanted_ms);
+            if self.pacing.wanted_ms.replace(wanted_ms) != Some(wanted_ms) {
+                self.pacing.active_at_ms = now_ms;
+            }
         }
         if !self.task.times.are_known() {
             return Ok(());
@@ -83,6 +86,7 @@ impl Running<'_> {
 
     pub(super) fn take_time(&mut self, answer: Answer) -> Result<(), JobError> {
         let now_ms = (self.task.clock)();
+        self.pacing.active_at_ms = now_ms;
         let times = &mut self.task.times;
         times
             .take(answer, &mut self.combiner, now_ms)

@@ -19,7 +19,7 @@ use tokio::task::JoinSet;
 use super::clear::clear;
 use super::start_mark::start_mark;
 use super::steward::Steward;
-use crate::clock::progress_ms;
+use crate::clock::{next_tick, progress_ms};
 use crate::combine_task::CombineTask;
 use crate::error::JobError;
 use crate::merge::merge_links::{MergeHandle, MergeLinks, MergeSetup, written_states};
@@ -120,7 +120,7 @@ async fn run(
                 Ok(()) => break Err(JobError::Retry("a task has ended by itself".to_owned())),
                 failed => break failed,
             },
-            () = tokio::time::sleep(REMIND_INTERVAL) => status.remind((config.clock)()),
+            () = next_tick(REMIND_INTERVAL) => status.remind((config.clock)()),
         }
     };
     stop_tasks.send_replace(true);
@@ -206,6 +206,7 @@ async fn start(
     let (text, targets) = (&version.declaration, version.partitions);
     let unused = || {
         let widest = spec.inputs.iter().map(|it| it.topic.partitions).max();
+        let widest = widest.min(cluster.cores().map(|it| it.max(2)).or(widest));
         (cluster.may_lay_out())
             .then(|| plan.unused_parallelism(text, targets, widest, partitions))?
     };
@@ -469,7 +470,7 @@ async fn confirm_sources(
             if are_confirmed {
                 status.note_sources_confirmed(asked_at_ms);
             }
-            tokio::time::sleep(match are_confirmed {
+            next_tick(match are_confirmed {
                 true => CONFIRM_INTERVAL,
                 false => CHECK_INTERVAL,
             })
@@ -497,7 +498,7 @@ async fn check_logs(
         tokio::select! {
             biased;
             _ = stop.wait_for(|stop| *stop) => return Ok(()),
-            () = tokio::time::sleep(CHECK_INTERVAL) => {}
+            () = next_tick(CHECK_INTERVAL) => {}
         }
     }
 }

@@ -37,6 +37,7 @@ use streamgauge_aggregator::partial::SourceRecord;
 use streamgauge_aggregator::plan::Plan;
 use streamgauge_cluster::cluster::job_versions::OUTPUT_KINDS;
 use streamgauge_protocol::batch::{BatchBuilder, BatchIter, Header};
+use streamgauge_protocol::compression::Compression;
 use tokio::time::Instant;
 
 use super::exchange::{Exchange, ExchangeLogs};
@@ -47,6 +48,8 @@ use crate::state::internal::CheckpointMeta;
 
 /// A batch of outputs is closed at this size.
 const BATCH_BYTES_MAX: usize = 512 * 1024;
+/// The same before compression. Readers decompress such a batch without reserving memory.
+const COMPRESSED_BATCH_BYTES_MAX: usize = 120 * 1024;
 /// The merger pauses while more bytes of outputs than this are unanswered.
 const IN_FLIGHT_BYTES_MAX: usize = 8 << 20;
 const READ_BYTES_MAX: usize = 1 << 20;
@@ -108,6 +111,10 @@ pub fn output_counts(merger: &Merger<Plan>) -> Vec<u64> {
     counts
 }
 
+fn kind_of(place: usize) -> usize {
+    if place < OUTPUT_KINDS { place } else { 0 }
+}
+
 fn place_of_result(target: usize) -> usize {
     if target == 0 {
         0
@@ -129,6 +136,8 @@ pub struct OutputWriter {
     answered: i64,
     schema: Option<ResultSchema>,
     exchange: Exchange,
+    /// The codec and the level of each kind of output.
+    pub(super) compression: [(Compression, Option<i32>); OUTPUT_KINDS],
 }
 
 struct Target {
@@ -182,7 +191,7 @@ impl OutputWriter {
             else {
                 continue;
             };
-            let kind = if place < OUTPUT_KINDS { place } else { 0 };
+            let kind = kind_of(place);
             let may_have_gaps = kind > 0;
             let mut sent_before = count;
             if may_have_gaps {
@@ -233,6 +242,7 @@ impl OutputWriter {
             answered: 0,
             schema: None,
             exchange: Exchange::default(),
+            compression: [(Compression::None, None); OUTPUT_KINDS],
         })
     }
 
@@ -407,7 +417,11 @@ impl OutputWriter {
             target.builder = builder.producer(target.producer_id, 0, sequence_of(sequence));
         }
         push(&mut target.builder);
-        if target.builder.size_in_bytes() >= BATCH_BYTES_MAX {
+        let bytes_max = match self.compression[kind_of(place)] {
+            (Compression::None, _) => BATCH_BYTES_MAX,
+            _ => COMPRESSED_BATCH_BYTES_MAX,
+        };
+        if target.builder.size_in_bytes() >= bytes_max {
             self.close_batch(place)?;
         }
         Ok(())
@@ -421,7 +435,10 @@ impl OutputWriter {
         if records == 0 {
             return Ok(());
         }
+        let (codec, level) = self.compression[kind_of(place)];
         let batch = std::mem::take(&mut target.builder)
+            .compression(codec)
+            .compression_level(level)
             .build()
             .map_err(|error| JobError::retry("a batch of outputs cannot be written", error))?;
         target.sent += records as u64;

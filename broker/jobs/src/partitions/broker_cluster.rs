@@ -23,6 +23,7 @@ use streamgauge_config::{
     TopicConfig, dynamic_long,
 };
 use streamgauge_process::logging;
+use streamgauge_protocol::compression::Compression;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_replica::shard::derived_times::{DerivedTime, DerivedTimes};
 use streamgauge_replica::shard::event::{
@@ -32,6 +33,7 @@ use streamgauge_replica::shard::handle::PartitionHandle;
 use streamgauge_replica::shard::mirror::SourceEnd;
 use streamgauge_replica::shard::tiers::{self, Wanted};
 use streamgauge_replica::shard::view::PartitionKey;
+use streamgauge_replica::topics::compression_of;
 use streamgauge_storage::log::ReadError;
 use tokio::sync::{Mutex, Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::Instant;
@@ -561,6 +563,10 @@ impl JobCluster for BrokerCluster {
         self.may_write(Format::Stages)
     }
 
+    fn cores(&self) -> Option<i32> {
+        self.node.controller.read(|image| image.cores())
+    }
+
     fn is_compacted(&self, topic: &str) -> bool {
         self.topic_config(topic)
             .is_some_and(|config| config.cleanup_policy.compact)
@@ -623,6 +629,12 @@ impl JobCluster for BrokerCluster {
             .topic_config(topic)
             .filter(|_| self.may_write(Format::JobLimits))?;
         config.max_message_bytes.try_into().ok()
+    }
+
+    fn compression(&self, topic: &str) -> (Compression, Option<i32>) {
+        let config = self.node.topics.by_name(topic).map(|it| it.config());
+        let (codec, level) = config.map(|it| compression_of(&it)).unwrap_or_default();
+        (codec.unwrap_or(Compression::None), level)
     }
 
     fn is_paused(&self, topic: &str) -> bool {

@@ -13,6 +13,7 @@ use streamgauge_aggregator::merge::MergerConfig;
 use streamgauge_aggregator::plan::Plan;
 use streamgauge_aggregator::version::{Step, Version, Versions};
 use streamgauge_cluster::controller::job_gaps::{JobGapChange, JobGaps};
+use streamgauge_protocol::compression::Compression;
 use streamgauge_replica::topics::aggregation_topic;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use uuid::Uuid;
@@ -136,6 +137,11 @@ pub trait JobCluster: Send + Sync + 'static {
         None
     }
 
+    /// The codec of a topic's `compression.type`, and its level.
+    fn compression(&self, _topic: &str) -> (Compression, Option<i32>) {
+        (Compression::None, None)
+    }
+
     /// True if all brokers can run jobs that take the revisions of their source.
     fn may_write_upserts(&self) -> bool {
         false
@@ -165,6 +171,11 @@ pub trait JobCluster: Send + Sync + 'static {
     /// True if all brokers can run a job in stages.
     fn may_lay_out(&self) -> bool {
         false
+    }
+
+    /// The cores that bound the default parallelism of a new version.
+    fn cores(&self) -> Option<i32> {
+        None
     }
 
     /// True if the topic's `cleanup.policy` has `compact`.

@@ -9,7 +9,7 @@
 //! with everything that has gathered, so they arrive in order. After an error it is unknown what
 //! was appended: the caller must look.
 
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -66,8 +66,6 @@ struct Shared {
     waiters: Mutex<Vec<Arc<Notify>>>,
     /// Notified when somebody begins to wait.
     is_waited_for: Notify,
-    /// True once somebody has read the log.
-    has_reader: AtomicBool,
 }
 
 /// See the file's head.
@@ -94,7 +92,6 @@ impl ClusterLog {
             appended_end: AtomicI64::new(0),
             waiters: Mutex::default(),
             is_waited_for: Notify::new(),
-            has_reader: AtomicBool::new(false),
         });
         shared.tell(shared.positions());
         let (queue, queued) = mpsc::unbounded_channel();
@@ -220,14 +217,7 @@ async fn follow(shared: Arc<Shared>) {
         if let Some(replica) = shared.local() {
             // Remember the positions for when the replica has been moved away.
             shared.tell(Some(Positions::of(&*replica)));
-            // A job has many logs that it only appends to.
-            let has_reader = shared.has_reader.load(Ordering::Relaxed);
-            let interval = if has_reader {
-                RETRY_DELAY
-            } else {
-                LOOK_INTERVAL
-            };
-            tokio::time::sleep(interval).await;
+            tokio::time::sleep(LOOK_INTERVAL).await;
             continue;
         }
         let known = shared.told();
@@ -267,7 +257,6 @@ impl JobLog for ClusterLog {
 
     fn read(&self, offset: i64, bytes_max: usize) -> BoxFuture<'static, Result<Chunk, LogError>> {
         let shared = Arc::clone(&self.shared);
-        shared.has_reader.store(true, Ordering::Relaxed);
         Box::pin(async move { shared.reader.read(offset, bytes_max).await })
     }
 

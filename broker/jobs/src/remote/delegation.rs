@@ -96,6 +96,11 @@ impl Delegation {
         }
     }
 
+    /// True while another broker reads some partitions for the job.
+    pub fn is_active(&self) -> bool {
+        self.workers.values().any(|it| it.asked.is_some())
+    }
+
     /// True if another broker would be asked for a backlog of this partition.
     pub fn has_worker(&self, partition: i32) -> bool {
         let mut workers = self.workers.values();

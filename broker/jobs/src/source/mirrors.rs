@@ -170,6 +170,10 @@ impl Mirrors {
         reason
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.partitions.is_empty()
+    }
+
     /// How long ago all mirrors were complete; `None` if one has not been yet.
     pub fn age(&self) -> Option<Duration> {
         self.oldest(|mirrored| mirrored.complete.at())

@@ -1,6 +1,7 @@
 //! What combine needs of source topics: shared reads, event time bounds, schemas and a check for
 //! rewinds.
 
+pub(crate) mod arrivals;
 mod holes;
 pub(crate) mod losses;
 pub(crate) mod mirrors;

@@ -7,7 +7,7 @@
 //!
 //! Only committed and decided records are read, so a kept chunk cannot become wrong.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -18,6 +18,7 @@ use streamgauge_aggregator::plan::Plan;
 use tokio::sync::{Notify, OnceCell};
 use uuid::Uuid;
 
+use super::arrivals::{Arrivals, Topics};
 use crate::partitions::log::{Chunk, JobLog, LogError};
 
 /// The most to read at once. Combining a chunk of this size takes about a millisecond, which is
@@ -36,6 +37,9 @@ const KEPT_MS_MAX: u64 = 10_000;
 const BACKLOG_RECORDS_MIN: i64 = 100_000;
 const COMPANY_INTERVAL: Duration = Duration::from_millis(100);
 const COMPANY_INTERVALS_MAX: usize = 10;
+/// So many consecutive chunks of a trickle are read again as one, for the jobs that were asleep.
+const MERGED_CHUNKS_MIN: usize = 4;
+const TRICKLE_BYTES_MAX: usize = 16 << 10;
 const ENTRY_BYTES: usize = 512;
 
 /// A job reads ahead on at most so many threads, and has two stretches under way for each.
@@ -167,6 +171,9 @@ struct Kept {
     /// Gives out the numbers of sources, readers and entries.
     last_number: u64,
     sources: BTreeMap<u64, Source>,
+    /// The next offset of each reader in each partition, with the reader's number.
+    positions: BTreeSet<(Place, u64)>,
+    watched: Topics,
     entries: BTreeMap<Place, Entry>,
     /// The entries by their numbers, so the oldest first, each with its time.
     ages: BTreeMap<u64, (Place, i64)>,
@@ -241,6 +248,12 @@ impl SharedReads {
         shared
     }
 
+    pub(crate) fn arrivals(&self, topic_id: Uuid, event_time: String) -> Arrivals {
+        let mut kept = self.lock();
+        let number = kept.next_number();
+        kept.watched.subscribe(topic_id, event_time, number)
+    }
+
     /// Keeps fewer chunks on a broker with little memory.
     pub(crate) fn limit_to(&self, bytes: usize) {
         self.lock().bytes_max = bytes.min(KEPT_BYTES_MAX);
@@ -280,13 +293,21 @@ impl SharedReads {
         let last = joined
             .lingering
             .extract_if(.., |_, topic| *topic == plan.topic)
-            .next();
+            .next()
+            .map(|(last, _)| last);
         let (_, positions) = last
-            .and_then(|(last, _)| joined.readers.remove(&last))
+            .and_then(|last| joined.readers.remove(&last))
             .unwrap_or_default();
         let is_new = positions.is_empty();
-        joined.readers.insert(number, (wanted.clone(), positions));
+        joined
+            .readers
+            .insert(number, (wanted.clone(), positions.clone()));
         joined.unite();
+        for (partition, offset) in positions {
+            let place = (source, partition, offset);
+            kept.positions.remove(&(place, last.unwrap_or_default()));
+            kept.positions.insert((place, number));
+        }
         let member = Arc::new(Member {
             shared: self.clone(),
             source,
@@ -503,7 +524,9 @@ impl Drop for Member {
         if source.readers.is_empty() {
             kept.sources.remove(&self.source);
         }
-        for partition in positions.into_keys() {
+        for (partition, offset) in positions {
+            kept.positions
+                .remove(&((self.source, partition, offset), self.number));
             kept.remove_passed(self.source, partition);
         }
     }
@@ -535,6 +558,7 @@ impl Kept {
     ) -> Option<(Entry, Vec<usize>)> {
         self.note_position(reader, partition, offset);
         let place = (reader.source, partition, offset);
+        self.forget_trickle(place);
         let mut before = self
             .entries
             .range((reader.source, partition, i64::MIN)..=place);
@@ -561,6 +585,18 @@ impl Kept {
         Some((entry, places))
     }
 
+    /// Drops a run of small chunks from this place on. Each costs a reader more than its records.
+    fn forget_trickle(&mut self, place @ (source, partition, _): Place) {
+        let bytes_max = TRICKLE_BYTES_MAX.min(self.sizes.chunk_bytes / MERGED_CHUNKS_MIN);
+        let later = self.entries.range(place..=(source, partition, i64::MAX));
+        let small = later.take_while(|(_, it)| (1..bytes_max).contains(&it.bytes));
+        if small.clone().nth(MERGED_CHUNKS_MIN - 1).is_some() {
+            for number in Vec::from_iter(small.map(|(_, it)| it.number)) {
+                self.remove(number);
+            }
+        }
+    }
+
     /// Notes the size of an entry, which grows when it is decoded.
     fn weigh(&mut self, number: u64, end_offset: i64, bytes: usize) {
         if let Some((place, _)) = self.ages.get(&number)
@@ -575,22 +611,22 @@ impl Kept {
     fn note_position(&mut self, reader: &Member, partition: i32, offset: i64) {
         if let Some(source) = self.sources.get_mut(&reader.source)
             && let Some((_, positions)) = source.readers.get_mut(&reader.number)
-            && positions.insert(partition, offset) != Some(offset)
+            && let before = positions.insert(partition, offset)
+            && before != Some(offset)
         {
+            let key = |offset| ((reader.source, partition, offset), reader.number);
+            self.positions.remove(&key(before.unwrap_or(offset)));
+            self.positions.insert(key(offset));
             self.remove_passed(reader.source, partition);
         }
     }
 
     fn remove_passed(&mut self, source: u64, partition: i32) {
-        let readers = self
-            .sources
-            .get(&source)
-            .into_iter()
-            .flat_map(|source| source.readers.values());
-        let least = readers
-            .filter_map(|(_, positions)| positions.get(&partition).copied())
-            .min();
         let places = (source, partition, i64::MIN)..=(source, partition, i64::MAX);
+        let mut readers = self
+            .positions
+            .range((*places.start(), 0)..=(*places.end(), u64::MAX));
+        let least = readers.next().map(|((.., offset), _)| *offset);
         while let Some((_, first)) = self.entries.range(places.clone()).next()
             && least.is_none_or(|least| first.end_offset <= least)
         {

@@ -20,6 +20,9 @@ use super::{JobStatus, progress};
 
 /// How often the sample records are examined while records arrive.
 const EXAMINE_INTERVAL_MS: i64 = 1_000;
+/// The same after so many examinations in a row have found nothing. The samples reach back further.
+const HEALTHY_INTERVAL_MS: i64 = 5_000;
+const HEALTHY_EXAMINATIONS: u32 = 10;
 /// A rule error is recent until the job has read so many more results.
 const RULE_ERROR_RESULTS: u64 = 1_000;
 
@@ -80,6 +83,7 @@ pub(super) struct Health {
     rule_error_at: Option<u64>,
     /// When the samples were last examined, and at how many rows.
     examined: Option<(i64, u64)>,
+    healthy_examinations: u32,
     /// Merge's conditions at that time. They may change after the last record.
     conditions: Conditions,
     of_records: Vec<Warning>,
@@ -112,7 +116,14 @@ impl Health {
     ) -> bool {
         let (at_ms, examined) = self.examined.unwrap_or((now_ms, 0));
         let rows = health::rows_in(counters);
-        let is_time = now_ms - at_ms >= EXAMINE_INTERVAL_MS;
+        let is_healthy = self.healthy_examinations >= HEALTHY_EXAMINATIONS
+            && self.vanished.sights().all(|(_, it)| it == Sight::Sees);
+        let is_time = now_ms - at_ms
+            >= if is_healthy {
+                HEALTHY_INTERVAL_MS
+            } else {
+                EXAMINE_INTERVAL_MS
+            };
         let has_news = rows != examined || conditions != self.conditions;
         rows > 0 && has_news && (is_time || rows / 2 >= examined)
     }
@@ -124,6 +135,11 @@ impl Health {
         conditions: Conditions,
         now_ms: i64,
     ) {
+        self.healthy_examinations = if warnings.is_empty() {
+            self.healthy_examinations.saturating_add(1)
+        } else {
+            0
+        };
         (self.of_records, self.conditions) = (warnings, conditions);
         self.examined = Some((now_ms, rows));
     }

@@ -25,6 +25,7 @@ mod store;
 mod times;
 mod trees;
 mod versions;
+mod wake_ups;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -72,6 +73,7 @@ pub(super) struct World {
     pub(super) random: Random,
     pub(super) time_ms: i64,
     pub(super) policy: CheckpointPolicy,
+    flush_interval_ms: i64,
     /// True if a second broker runs the job as well.
     has_rival: bool,
     /// The statuses of the last such broker.
@@ -102,6 +104,7 @@ impl World {
                 state_bytes_max: 0,
                 interval_ms: 5000,
             },
+            flush_interval_ms: 20,
             has_rival: false,
             rival: Mutex::default(),
             registry: Arc::default(),
@@ -176,7 +179,7 @@ impl World {
             let config = JobsConfig {
                 reads: crate::SharedReads::in_small_chunks(),
                 broker_id: 1,
-                flush_interval_ms: 20,
+                flush_interval_ms: self.flush_interval_ms,
                 delegated_records_min: 3,
                 checkpoints: self.policy,
                 merger: MergerConfig::default(),

@@ -7,18 +7,17 @@ use std::time::Duration;
 
 use streamgauge_cluster::cluster::ClusterRequest;
 use streamgauge_cluster::cluster::node::Node;
-use streamgauge_config::{CompressionType, TimestampType, TopicConfig};
+use streamgauge_config::{TimestampType, TopicConfig};
 use streamgauge_ingest::Batch;
 use streamgauge_jobs::log::LogError;
 use streamgauge_jobs::partition_request::{self, Operation};
 use streamgauge_process::ids;
 use streamgauge_protocol::batch::TimestampType as BatchTimestampType;
 use streamgauge_protocol::batch::validate::ValidationRules;
-use streamgauge_protocol::compression::Compression;
 use streamgauge_replica::shard::event::{Acks, AppendError, Held};
 use streamgauge_replica::shard::handle::PartitionHandle;
 use streamgauge_replica::shard::view::PartitionKey;
-use streamgauge_replica::topics::TopicHandle;
+use streamgauge_replica::topics::{TopicHandle, compression_of};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
@@ -31,22 +30,11 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
 /// The checks that a topic's settings demand of a batch.
 pub fn validation_rules(config: &TopicConfig, produce_version: i16) -> ValidationRules {
+    let (compression, compression_level) = compression_of(config);
     ValidationRules {
         batch_bytes_max: usize::try_from(config.max_message_bytes).unwrap_or(0),
-        compression: match config.compression_type {
-            CompressionType::Producer => None,
-            CompressionType::Uncompressed => Some(Compression::None),
-            CompressionType::Gzip => Some(Compression::Gzip),
-            CompressionType::Snappy => Some(Compression::Snappy),
-            CompressionType::Lz4 => Some(Compression::Lz4),
-            CompressionType::Zstd => Some(Compression::Zstd),
-        },
-        compression_level: match config.compression_type {
-            // Kafka's -1 is the codec's own level.
-            CompressionType::Gzip => Some(config.compression_gzip_level).filter(|level| *level > 0),
-            CompressionType::Zstd => Some(config.compression_zstd_level),
-            _ => None,
-        },
+        compression,
+        compression_level,
         timestamp_type: match config.message_timestamp_type {
             TimestampType::CreateTime => BatchTimestampType::CreateTime,
             TimestampType::LogAppendTime => BatchTimestampType::LogAppendTime,

@@ -307,6 +307,7 @@ async fn start_guarded(
         stop,
         mut tasks,
     } = core::start(ground, connect).await?;
+    broker.node.controller.set_own_cores(shards.len());
     let checked = streamgauge_tiering::restore::check_is_drill(&broker.node).await;
     checked.map_err(|reason| ServeError::Security {
         part: DRILL_DIR.to_owned(),
@@ -338,6 +339,8 @@ async fn start_guarded(
     )));
     // The lookup searches logs on blocking threads, which the simulator of the core cannot order.
     broker.connect_alert_values();
+    let caching = broker.results.cache_in(directory.join("results.cache"));
+    tasks.push(tokio::spawn(caching));
     tasks.push(tokio::spawn(sampler::run(Arc::clone(&broker))));
     tasks.push(tokio::spawn(recorder::run(Arc::clone(&broker))));
     let here = Arc::clone(&broker);

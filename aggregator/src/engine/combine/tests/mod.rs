@@ -632,3 +632,27 @@ fn the_clock_reports_windows_only_when_all_sources_are_quiet_and_once() {
     assert_eq!(reports(2100, &[1]), [2094]);
     assert_eq!(reports(4000, &[0, 1]), [0; 0], "nothing has changed");
 }
+
+#[test]
+fn a_batch_omits_unchanged_covers_and_is_refused_after_a_lost_one() {
+    use crate::engine::merge::{Merger, MergerConfig};
+    for lost in [None, Some(1), Some(2)] {
+        let mut combiner = combiner(1, &Vec::from_iter(0..50));
+        combiner.omit_unchanged_covers();
+        let mut merger = Merger::new(Arc::clone(&combiner.job), 0, 50, MergerConfig::default());
+        for at in 0..5 {
+            // One batch changes only a watermark.
+            match at {
+                2 => combiner.advance_watermark(30, 3).unwrap(),
+                _ => combiner.skip_to(10 + at as i32, 1).unwrap(),
+            }
+            let records = combiner.flush(FIRST_FLUSH_MS * (at + 1)).remove(0).records;
+            let covers = decode_header(&records[0]).unwrap().covers;
+            assert_eq!(covers.len(), if at == 0 { 50 } else { 2 });
+            if lost != Some(at) {
+                let refused = merger.apply(at, at + 1, &[&records[0]]).unwrap().refused;
+                assert_eq!(refused.is_some(), lost.is_some_and(|it| it < at));
+            }
+        }
+    }
+}

@@ -122,7 +122,10 @@ impl Applier {
                 for step in steps {
                     match step {
                         Step::Apply(record) => image.apply(record),
-                        Step::Replace(snapshot) => *image = snapshot,
+                        Step::Replace(mut snapshot) => {
+                            snapshot.own_cores = image.own_cores;
+                            *image = snapshot;
+                        }
                         Step::Confirm(_) | Step::Pass => {}
                     }
                 }

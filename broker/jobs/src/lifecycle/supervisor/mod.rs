@@ -97,8 +97,15 @@ async fn supervise_own(
 
 /// Returns once a job has become this broker's to run, or has stopped being so.
 async fn places_changed(cluster: Arc<dyn JobCluster>, places: Vec<(String, bool)>) {
+    let are_all_here = places.iter().all(|(_, here)| *here);
     loop {
-        tokio::time::sleep(PLACES_INTERVAL).await;
+        let is_settled = are_all_here && cluster.has_one_broker();
+        tokio::time::sleep(if is_settled {
+            SWEEP_INTERVAL
+        } else {
+            PLACES_INTERVAL
+        })
+        .await;
         let mut places = places.iter();
         if places.any(|(internal, here)| cluster.runs_here(internal) != *here) {
             return;

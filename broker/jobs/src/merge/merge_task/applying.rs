@@ -254,6 +254,9 @@ impl Running {
     /// Sends outputs, and notes the records among them that are in no result.
     fn send(&mut self, outputs: Outputs) -> Result<(), JobError> {
         (self.checkpoints).note_work(self.disk.bytes as u64, (self.task.clock)());
+        if outputs.results.len() + outputs.late.len() + outputs.dead_letters.len() > 0 {
+            self.follow_compression();
+        }
         self.bookkeeper.note(&outputs);
         if let Some(to_ms) = self.task.start.replaced.and_then(|it| it.moved_to_ms) {
             self.bookkeeper.note_moved(&outputs, to_ms);

@@ -44,6 +44,9 @@ use relief::Pause;
 /// How often a task that waits for memory checks whether other jobs have freed some.
 const BUDGET_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The metadata wakes a task at most this often, since each new job changes it for all others.
+const SETTINGS_INTERVAL: Duration = Duration::from_millis(500);
+
 /// Everything that a merge task is given.
 pub struct MergeTask {
     pub plan: Arc<Plan>,
@@ -170,10 +173,21 @@ impl MergeTask {
 }
 
 impl Running {
+    fn follow_compression(&mut self) {
+        let (plan, cluster) = (&self.task.plan, &self.task.cluster);
+        let topics = [
+            Some(&plan.topic),
+            plan.late_topic.as_ref(),
+            plan.dead_letter_topic.as_ref(),
+        ];
+        self.outputs.compression = topics.map(|it| cluster.compression(it.unwrap_or(&plan.topic)));
+    }
+
     async fn run(&mut self) -> Result<(), JobError> {
         let notify = Arc::new(Notify::new());
         let mut stop = self.task.stop.clone();
         let mut settings = self.task.cluster.changes();
+        let mut settings_due_at = Instant::now();
         let mut held_below = self.task.links.held_below.subscribe();
         loop {
             if *stop.borrow_and_update() {
@@ -247,13 +261,23 @@ impl Running {
                 written = self.runs.writer.next() => self.take_run(written?)?,
                 () = std::future::ready(()), if progressed => {}
                 () = notify.notified() => {}
-                Ok(()) = settings.changed() => {}
+                Ok(()) = changed_from(&mut settings, settings_due_at) => settings_due_at = Instant::now() + SETTINGS_INTERVAL,
                 Ok(()) = held_below.changed() => {}
                 () = tokio::time::sleep(BUDGET_INTERVAL), if follows_others => {}
                 () = tokio::time::sleep(due), if self.checkpoints.is_wanted() && !self.checkpoints.is_writing() => {}
             }
         }
     }
+}
+
+async fn changed_from(
+    settings: &mut watch::Receiver<u64>,
+    at: Instant,
+) -> Result<(), watch::error::RecvError> {
+    if Instant::now() < at {
+        tokio::time::sleep_until(at).await;
+    }
+    settings.changed().await
 }
 
 /// Waits for an append, if there is one.
