@@ -30,6 +30,8 @@ const LIMIT_BYTES_MIN: usize = 64 << 20;
 const UNCHECKED_BYTES_MAX: usize = 24 << 20;
 /// The real memory that stays free for work without a reservation.
 const HEADROOM_BYTES_MIN: usize = 64 << 20;
+/// The same while a large reservation grows, and no others are in its way.
+const LAST_HEADROOM_BYTES: usize = 16 << 20;
 /// See [`Wait::Bounded`].
 const WAIT_TIME_MAX: Duration = Duration::from_secs(30);
 const WAITING_MAX: usize = 32;
@@ -288,7 +290,10 @@ impl Ledger {
                 self.wants_eviction |= !must_wait && others <= limit - bytes;
                 return Err(Shortage::Busy { bytes, limit });
             }
-            if self.lacks_headroom(bytes - own.bytes, others + self.cached) {
+            let growth = bytes - own.bytes;
+            if self.lacks_headroom(growth, others + self.cached)
+                || own.is_large && (self.headroom)() < growth + LAST_HEADROOM_BYTES
+            {
                 return Err(Shortage::Busy { bytes, limit });
             }
         } else {
@@ -540,5 +545,15 @@ mod tests {
         assert!(OWN.try_reserve(20 << 20).unwrap_err().is_temporary());
         drop(first);
         assert!(OWN.try_reserve(20 << 20).is_ok());
+    }
+
+    #[test]
+    fn the_only_reservation_does_not_grow_past_the_real_limit() {
+        static OWN: Budget = Budget::new();
+        OWN.set_limit(80 << 20);
+        OWN.set_headroom(|| LAST_HEADROOM_BYTES + (1 << 20));
+        let mut only = OWN.try_reserve(20 << 20).unwrap();
+        assert!(only.try_resize(22 << 20).unwrap_err().is_temporary());
+        assert!(only.try_resize(21 << 20).is_ok());
     }
 }
