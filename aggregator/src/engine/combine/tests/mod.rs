@@ -643,8 +643,9 @@ fn a_batch_omits_unchanged_covers_and_is_refused_after_a_lost_one() {
         for at in 0..5 {
             // One batch changes only a watermark.
             match at {
+                0 => (0..50).for_each(|source| combiner.skip_to(source, 1).unwrap()),
                 2 => combiner.advance_watermark(30, 3).unwrap(),
-                _ => combiner.skip_to(10 + at as i32, 1).unwrap(),
+                _ => combiner.skip_to(10 + at as i32, 2).unwrap(),
             }
             let records = combiner.flush(FIRST_FLUSH_MS * (at + 1)).remove(0).records;
             let covers = decode_header(&records[0]).unwrap().covers;
