@@ -1,12 +1,14 @@
-//! Finds columns whose values are in another order as event times, which are whole milliseconds.
+//! Finds columns whose values are in another order as event times, which are whole milliseconds,
+//! and computations that lose the further digits.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::sites::sample_values;
+use super::sites::{sample_values, sites};
 use super::{Warning, WarningKind};
 use crate::compiled::observed::{Observed, Place};
 use crate::compiled::plan::{EventTime, Plan};
 use crate::compiled::tree::Kind;
+use crate::query::expression::Node;
 use crate::query::logical::JoinBound;
 use crate::types::timestamp::Epoch;
 use crate::types::value::Value;
@@ -34,6 +36,72 @@ pub(super) fn misordered(plan: &Plan, observed: &Observed) -> Option<Warning> {
     }
     let is_exact = !is_joined && tree.nodes.iter().any(|it| it.has_exact_times());
     within_millisecond(&compared, is_joined).filter(|_| !is_exact)
+}
+
+/// Computed times have whole milliseconds, while comparisons and `a - b` go by all digits.
+pub(super) fn truncated(plan: &Plan, observed: &Observed) -> Option<Warning> {
+    sites(plan).iter().find_map(|site| {
+        site.expressions.iter().find_map(|(_, expression)| {
+            let sampled = |node: &Node| sample_values(plan, observed, site.place, node);
+            let mut times = Vec::new();
+            expression
+                .node
+                .visit(&mut |node| times.extend(truncated_operands(node, &sampled)));
+            let mut values = times.into_iter().flat_map(sampled);
+            let value = values.find(|it| it.exact_time().is_some_and(|(_, nanos)| nanos > 0))?;
+            let summary = format!(
+                "`{}` computed with times in whole milliseconds",
+                expression.text()
+            );
+            let advice = format!(
+                "{} has more digits; `a - b` alone gives milliseconds with all of them",
+                value.to_json()
+            );
+            Some(Warning::new(WarningKind::Other, summary, &advice))
+        })
+    })
+}
+
+/// The arguments of `extract(EPOCH FROM a - b)`, and of a shifted or cast time that is compared with
+/// another one in the same millisecond.
+fn truncated_operands<'n>(
+    node: &'n Node,
+    sampled: &dyn Fn(&Node) -> Vec<Value<'static>>,
+) -> Vec<&'n Node> {
+    let comparisons = match node {
+        Node::Compare(_, left, right, _) => vec![[left, right]],
+        Node::Between {
+            value, low, high, ..
+        } => vec![[value, low], [value, high]],
+        Node::Arithmetic(_, duration, unit) => match (&**duration, &**unit) {
+            (Node::Call(call), Node::Literal(unit))
+                if call.function.name() == "date_diff" && unit.to_json() == "1000" =>
+            {
+                return call.arguments.iter().map(Node::as_written).collect();
+            }
+            _ => Vec::new(),
+        },
+        _ => Vec::new(),
+    };
+    let milliseconds = |side: &Node| {
+        BTreeSet::from_iter(
+            sampled(side)
+                .iter()
+                .filter_map(|it| Some(it.exact_time()?.0)),
+        )
+    };
+    let mut operands = Vec::new();
+    for sides @ [left, right] in comparisons {
+        for side in sides {
+            if let Node::Call(call) = side.as_written()
+                && call.function.truncates_times()
+                && !milliseconds(left).is_disjoint(&milliseconds(right))
+            {
+                operands.extend(call.arguments.iter().map(Node::as_written));
+            }
+        }
+    }
+    operands
 }
 
 /// Amounts look like epoch times whose unit goes by their size.

@@ -148,7 +148,9 @@ pub fn of_records(plan: &Plan, counters: &CombinerCounters) -> Vec<Warning> {
     warnings.extend(filter::all_left_out(plan, counters));
     warnings.extend(dates::in_short_windows(plan, observed));
     warnings.extend(texts::numbers_as_join_keys(plan, observed));
-    warnings.extend(event_times::misordered(plan, observed));
+    warnings.extend(
+        event_times::misordered(plan, observed).or_else(|| event_times::truncated(plan, observed)),
+    );
     warnings.extend(counters::missing_steps(plan));
     warnings.extend(counters::without_time(plan, observed));
     warnings

@@ -100,6 +100,7 @@ pub struct Run {
     /// The partitions that have been read to the end that they had at the start.
     ended: Vec<PartitionScan>,
     rows: Rows,
+    statement_warnings: Vec<Warning>,
     /// The counts of merge.
     tally: Tally,
     results: u64,
@@ -165,6 +166,14 @@ impl Run {
         Run {
             decoders: decoders.collect(),
             rows: Rows::new(&query.0, &plan, options.rows_max),
+            statement_warnings: Vec::from_iter(
+                query
+                    .0
+                    .warnings
+                    .iter()
+                    .cloned()
+                    .map(Warning::of_declaration),
+            ),
             plan,
             options,
             combiner,
@@ -477,6 +486,7 @@ impl Run {
         );
         let mut warnings = health::of_run(&self.plan, &counters, &merge, self.results);
         warnings.extend(self.rows.order_warnings(&self.plan));
+        warnings.extend(self.statement_warnings.iter().cloned());
         warnings.extend(self.rows.missing_keys().map(|column| {
             Warning::of_declaration(format!(
                 "ORDER BY has no effect for `{column}`, which no row has; add it to SELECT"

@@ -60,6 +60,8 @@ pub(crate) struct AdHocStatement {
     pub topics_to_sample: BTreeSet<String>,
     /// The topic and the name of each field whose absence has given that name another meaning.
     pub substituted: BTreeSet<(String, String)>,
+    /// Those of the binder. The others are about settings that only a job has.
+    pub warnings: BTreeSet<String>,
     environment: Environment,
 }
 
@@ -136,7 +138,10 @@ impl AdHocStatement {
             .map(|it| name_columns(it, &text))
             .transpose()?;
         let meaning = Meaning::default();
+        let before = script.settings.warnings.len();
         let mut findings = bind(&mut script, &meaning, Some(fields));
+        let warnings = script.settings.warnings.iter().skip(before);
+        read.warnings = warnings.map(|it| it.reason.clone()).collect();
         for item in named.iter().flatten() {
             findings.edits.add_alias(&item.expr, &item.name());
         }

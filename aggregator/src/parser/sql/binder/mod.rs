@@ -145,6 +145,7 @@ impl Binder<'_> {
 
     fn select(&mut self, select: &mut Select, is_shown: bool) -> Result<Input, Refusal> {
         let inputs = self.from(&mut select.from)?;
+        self.keep_distinct_names(select);
         let mut result = self.result_of(select, &inputs)?;
         let (merged, has_joins) = (
             select
@@ -285,7 +286,8 @@ impl Binder<'_> {
         if let Some(rewritten) = self.with_durations(expr, aliases) {
             *expr = rewritten.with_span(expr.span());
         }
-        self.warnings.extend(format_of_other_dialect(expr));
+        self.warnings
+            .extend(format_of_other_dialect(expr).or_else(|| truncated_literal(expr)));
     }
 
     /// Binds a query, and then the values that it takes from the current SELECT.
@@ -333,5 +335,20 @@ fn format_of_other_dialect(call: &Expr) -> Option<Refusal> {
         .any(|it| it.starts_with(char::is_alphabetic));
     has_conversion.then(|| {
         format.refuse("date_format takes a pattern such as 'HH:mm'; for one with %, call strftime")
+    })
+}
+
+/// The warning for `TIMESTAMP '… 10:00:00.000250'`, whose value has whole milliseconds.
+fn truncated_literal(literal: &Expr) -> Option<Refusal> {
+    let is_time = matches!(literal.kind(), Kind::Literal)
+        && literal.word().is_any(&["TIMESTAMP", "TIMESTAMPTZ"]);
+    let text = is_time.then(|| literal.text().text)?;
+    let digits = text
+        .rsplit_once('.')?
+        .1
+        .bytes()
+        .take_while(u8::is_ascii_digit);
+    digits.skip(3).any(|it| it != b'0').then(|| {
+        literal.refuse("a TIMESTAMP literal is cut to milliseconds; to compare all digits, write only the string")
     })
 }

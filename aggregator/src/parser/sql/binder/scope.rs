@@ -45,6 +45,8 @@ pub(super) struct Input {
     pub topics: Option<Vec<String>>,
     /// See [`Binder::difference_in`], by column.
     pub differences: BTreeMap<String, Range<usize>>,
+    /// The selected fields whose columns have another name, as `os` for `"$os"`, with that name.
+    pub simplified: BTreeMap<String, String>,
 }
 
 /// The evidence that a table has a column, from the strongest.
@@ -281,7 +283,8 @@ impl Binder<'_> {
                 .extend(inputs.flat_map(|it| it.topics.iter().flatten()).cloned());
         }
         let mut column = self
-            .in_other_case(written)
+            .simplified(written)
+            .or_else(|| self.in_other_case(written))
             .unwrap_or_else(|| written.clone());
         let found = self.find(&column);
         if let Some(at) = found.input.filter(|_| self.samples.is_some()) {
@@ -310,6 +313,31 @@ impl Binder<'_> {
             self.findings.edits.respell(&column);
         }
         column
+    }
+
+    /// A field that a subquery selects also goes by its own name; see [`Input::simplified`].
+    fn simplified(&self, column: &Expr) -> Option<Expr> {
+        let found = self.find(column);
+        (found.presence == Presence::Absent && self.meaning.semantics.binds_names())
+            .then_some(())?;
+        let (at, inputs) = (
+            usize::from(found.is_qualified),
+            &self.scopes[found.level].inputs,
+        );
+        let field = *column.names().get(at)?;
+        let meant = inputs
+            .iter()
+            .enumerate()
+            .filter(|it| found.input.is_none_or(|own| own == it.0));
+        let mut owners = meant.filter_map(|(_, it)| Some((it, it.simplified.get(field)?)));
+        let (input, name) = owners.next().filter(|_| owners.next().is_none())?;
+        let respelled = column.with_name(at, name);
+        let needs_table = !found.is_qualified && inputs.len() > 1 && !input.alias.is_empty();
+        Some(if needs_table {
+            respelled.qualified_by(&input.alias)
+        } else {
+            respelled
+        })
     }
 
     /// A name without quotes that no table has stands for the only one that differs in case.

@@ -1,6 +1,6 @@
 //! Binds FROM, and derives the columns of its tables and of a SELECT.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use super::Binder;
@@ -235,9 +235,34 @@ impl Binder<'_> {
         }
     }
 
+    /// Lets a field keep its own name where the simplified one is that of another column.
+    pub(super) fn keep_distinct_names(&self, select: &mut Select) {
+        let mut counts = BTreeMap::<_, usize>::new();
+        select
+            .items()
+            .for_each(|it| *counts.entry(it.name()).or_default() += 1);
+        for item in select.items_mut() {
+            let Some(field) = item.simplified_field() else {
+                continue;
+            };
+            if counts[&item.name()] > 1
+                && !counts.contains_key(&field)
+                && self.meaning.corrects(&item.expr)
+            {
+                item.alias = Some(item.expr.word().named(&field));
+                counts.insert(field, 1);
+            }
+        }
+    }
+
     /// The columns of a SELECT over these tables.
     pub(super) fn result_of(&self, select: &Select, inputs: &[Input]) -> Result<Input, Refusal> {
         let mut result = Input::closed(select.items().map(Item::name));
+        result.simplified.extend(
+            select
+                .items()
+                .filter_map(|it| Some((it.simplified_field()?, it.name()))),
+        );
         // A name that the stars repeat gets a number.
         let mut seen = BTreeSet::new();
         let is_merged = |name: &String| {
@@ -295,6 +320,9 @@ impl Binder<'_> {
                     }
                 }
                 result.differences.extend(input.differences.clone());
+                if inputs.len() == 1 {
+                    result.simplified.extend(input.simplified.clone());
+                }
                 // A sample would still have the excluded names.
                 let topics = input
                     .topics

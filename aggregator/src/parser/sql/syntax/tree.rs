@@ -376,6 +376,13 @@ impl Item {
         name.unwrap_or_else(|| format!("EXPR${}", self.position))
     }
 
+    /// The field, if the column's name lacks some of its characters, as `os` does for `"$os"`.
+    pub fn simplified_field(&self) -> Option<String> {
+        let is_unnamed = self.alias.is_none() && self.expr.is_column() && self.expr.is_path();
+        let field = is_unnamed.then(|| self.expr.names().pop())??;
+        (field != self.name() && field != "$rowtime").then(|| field.to_owned())
+    }
+
     /// Replaces the expression. The column keeps its name.
     pub fn replace(&mut self, expr: Expr) {
         let name = self.name();

@@ -314,6 +314,13 @@ fn similar_to(text: &Expr, is_negated: bool, pattern: &Expr, escape: Option<&Exp
     )
 }
 
+impl Function {
+    /// True for `t + INTERVAL …` and `CAST(t AS TIMESTAMP)`, which drop digits without saying so.
+    pub fn truncates_times(&self) -> bool {
+        *self == table::ADD_INTERVAL || *self == table::CAST_TO_TIMESTAMP
+    }
+}
+
 fn cast_to_time(expr: &Expr, kind: CastKind, time: &Expr, target: &SqlType) -> Found {
     let is_lenient = kind.is_lenient();
     let precision = match target.kind {
