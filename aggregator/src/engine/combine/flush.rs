@@ -84,11 +84,13 @@ impl<J: Job> Combiner<J> {
         let reports_early = self.reports_early && !self.defers_reports();
         let unheld = self.unheld_watermark(self.internals.get(index)?);
         let internal = self.internals.get_mut(index)?;
+        internal.needs_report |= internal.has_data && revises_later_windows(&*self.job);
         let report_to = over_by_clock.filter(|time| {
             let panes = &internal.open_panes;
             let is_wanted =
                 wanted <= *time && wanted > internal.watermark.max(internal.told_to_report);
             is_wanted
+                || internal.needs_report && *time > internal.watermark
                 || internal.awaited.is_some_and(|awaited| awaited <= *time)
                 || panes.have_due(&self.assigner, internal.watermark, *time)
         });
@@ -184,16 +186,7 @@ impl<J: Job> Combiner<J> {
             .then(|| internal.omit_unchanged(&mut covers, self.config.combiner_id))
             .flatten();
         for cover in &covers {
-            let state = SourceWatermark {
-                watermark: cover.watermark,
-                idle: cover.idle,
-            };
-            let sent = SourceCover {
-                leader_epoch: cover.leader_epoch,
-                to_offset: cover.to_offset,
-                state,
-                combiner_id: self.config.combiner_id,
-            };
+            let sent = as_sent(cover, self.config.combiner_id);
             internal.unreported.remove(&cover.source_partition);
             internal.sent.insert(cover.source_partition, sent);
         }
@@ -223,6 +216,7 @@ impl<J: Job> Combiner<J> {
         internal.open_panes.close(internal.watermark);
         if let Some(time) = report_to {
             internal.open_panes.report(time);
+            internal.needs_report = false;
             internal.told_to_report = internal.told_to_report.max(time);
         }
         if is_early_due {
@@ -271,22 +265,18 @@ impl Internal {
         }
         let (mut sent, mut omitted) = (self.sent.values().enumerate(), Vec::new());
         covers.retain(|it| {
-            let state = SourceWatermark {
-                watermark: it.watermark,
-                idle: it.idle,
-            };
-            let next = SourceCover {
-                leader_epoch: it.leader_epoch,
-                to_offset: it.to_offset,
-                state,
-                combiner_id,
-            };
+            let next = as_sent(it, combiner_id);
             let is_same = sent
                 .next()
                 .is_some_and(|(at, last)| at > 0 && *last == next)
                 && !it.initial;
             if is_same {
-                omitted.push((it.source_partition, it.leader_epoch, it.to_offset, state));
+                omitted.push((
+                    it.source_partition,
+                    it.leader_epoch,
+                    it.to_offset,
+                    next.state,
+                ));
             }
             !is_same
         });
@@ -309,6 +299,25 @@ impl Internal {
             id: hash_text(HASH_START, &format!("{} {ends:?}", name())),
             judged_at,
         })
+    }
+}
+
+/// True if a row of a closed pane can change open windows: the next step of a counter, or the zeros
+/// of a new group. The open panes do not show that.
+fn revises_later_windows(job: &impl Job) -> bool {
+    (job.has_floor() || job.allowed_lateness_ms() > 0)
+        && (job.forget_after_ms().is_some() || job.functions().iter().any(|it| it.is_counter()))
+}
+
+fn as_sent(cover: &Cover, combiner_id: i32) -> SourceCover {
+    SourceCover {
+        leader_epoch: cover.leader_epoch,
+        to_offset: cover.to_offset,
+        state: SourceWatermark {
+            watermark: cover.watermark,
+            idle: cover.idle,
+        },
+        combiner_id,
     }
 }
 

@@ -322,6 +322,8 @@ struct Internal {
     judged_times: Option<BTreeSet<i64>>,
     /// Merge was told to report the windows that are over at this time.
     told_to_report: i64,
+    /// True if rows since then may have changed the windows of other panes than their own.
+    needs_report: bool,
     /// See [`Combiner::note_awaited`].
     awaited: Option<i64>,
     /// The tallies of the next batch, and those of the last one.

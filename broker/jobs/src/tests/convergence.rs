@@ -208,6 +208,26 @@ fn results_and_rollups_converge_in_any_order_through_kills_and_resets() {
     }
 }
 
+#[test]
+fn a_late_record_revises_the_later_windows_that_the_clock_has_emitted() {
+    let event = |at: i64, k: u8| json!({ "t": FIRST_MS + at, "k": k, "c": at });
+    for (query, k) in [(QUERIES[2], 0), (QUERIES[5], 1)] {
+        let sorted = [event(100, 0), event(1_100, k), event(3_100, 0)];
+        let expected = current(&oracle(query, &sorted), "sums");
+        for lateness in [AUTO, "allowed_lateness: 1m\n"] {
+            let world = world(1, (1, 1), query, lateness);
+            let cluster = &world.cluster;
+            cluster.delete("totals");
+            send(cluster, 0, &[event(100, 0), event(3_100, 0)]);
+            world.live(|_, _, _| async {
+                sleep(Duration::from_secs(5)).await;
+                send(cluster, 0, &sorted[1..2]);
+                converges(cluster, "sums", &expected).await;
+            });
+        }
+    }
+}
+
 fn marked(cluster: &MemoryCluster) -> Incomplete {
     cluster
         .job_gaps(cluster.topic("sums").unwrap().topic_id)
