@@ -111,3 +111,31 @@ fn a_missing_topic_raises_an_alert_and_gets_later_letters_once_it_exists() {
     assert!(alerts.contains(cause), "{alerts}");
     assert!(page("/metrics").contains(dropped));
 }
+
+#[test]
+fn pending_letters_are_written_after_a_restart_without_a_fetch() {
+    if only_streamgauge("the commands") {
+        return;
+    }
+    let mut broker = start("share-dead-letters-restart");
+    let create = "topic create dlq.t -p 1 -c errors.deadletterqueue.group.enable=true";
+    command(&broker, &format!("{create} -c min.insync.replicas=2"), "").unwrap();
+    let wire = &mut Wire::connect_for(broker.address(), TIME_MAX);
+    set_dead_letter_topic(wire, "dlq.t");
+    let assigned = poll(TIME_MAX, || {
+        heartbeat(wire, 0).assignment?.topic_partitions.pop()
+    });
+    let topic_id = assigned.unwrap().topic_id;
+    acquire(wire, topic_id);
+    reject(wire, topic_id, 1, 1);
+
+    broker.kill_and_restart();
+    command(&broker, "topic alter dlq.t -c min.insync.replicas=1", "").unwrap();
+    let letter = command(
+        &broker,
+        "consume dlq.t --from-beginning -n 1 --format json",
+        "",
+    )
+    .unwrap();
+    assert!(letter.contains(r#"errors.offset","value":"1""#), "{letter}");
+}

@@ -23,8 +23,8 @@ use crate::session::{Connection, Session, SessionRequest};
 use crate::snapshot::{NO_START_OFFSET, ShareKey};
 use crate::store::messages::{Operation, Reply, Request};
 
-/// How long a reset waits for the partition's leader to hear of it.
-const INVALIDATE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a request to a partition's leader may take.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The share-partitions of the cluster, as one broker reaches them.
 pub struct SharePartitions {
@@ -153,7 +153,14 @@ impl SharePartitions {
 
     /// Call this at each change of leadership.
     pub fn follow_leadership(&self) {
-        self.leader.store.follow_leadership();
+        let leader = Arc::downgrade(&self.leader);
+        self.leader.store.follow_leadership(move |key| {
+            if let Some(leader) = leader.upgrade() {
+                tokio::spawn(
+                    async move { Self { leader }.tell_leader(key, Operation::Resume).await },
+                );
+            }
+        });
     }
 
     /// Stops the share-partitions and the share coordinators on this broker.
@@ -167,12 +174,9 @@ impl SharePartitions {
         let Ok(request) = Request::decode(request) else {
             return ClusterAnswer::not_done();
         };
-        let reply = match request.operation {
-            Operation::Invalidate { state_epoch } => {
-                self.unload(&request.key, state_epoch);
-                Some(Reply::Done(state_epoch))
-            }
-            _ => self.leader.store.ask_here(request).await,
+        let reply = match self.serve_as_leader(&request) {
+            None => self.leader.store.ask_here(request).await,
+            reply => reply,
         };
         match reply {
             Some(reply) => ClusterAnswer::done(0, &reply.encode()),
@@ -210,7 +214,10 @@ impl SharePartitions {
             match self.ask(&key, operation(state_epoch)).await? {
                 Reply::Fenced(current) => state_epoch = current,
                 Reply::Done(new) => {
-                    self.invalidate(key, new).await;
+                    // A leader that is not reached finds out at its next write or check, and has no
+                    // acknowledgement committed before that.
+                    self.tell_leader(key, Operation::Invalidate { state_epoch: new })
+                        .await;
                     return Ok(());
                 }
                 other => {
@@ -221,22 +228,33 @@ impl SharePartitions {
         }
     }
 
-    /// Has the partition's leader drop an older state. A leader that is not reached finds out at
-    /// its next write or check, and has no acknowledgement committed before that.
-    async fn invalidate(&self, key: ShareKey, state_epoch: i64) {
-        self.unload(&key, state_epoch);
+    /// Carries out an operation here, and on the partition's leader if that can be reached.
+    async fn tell_leader(&self, key: ShareKey, operation: Operation) {
         let (node, store) = (&self.leader.node, &self.leader.store);
         let led = node.leadership(key.partition.topic_id, key.partition.index);
+        let request = Request { key, operation };
+        self.serve_as_leader(&request);
         if let Some(led) = led.filter(|led| led.leader != node.id()) {
-            let operation = Operation::Invalidate { state_epoch };
-            let request = Request { key, operation };
-            let _ = timeout(INVALIDATE_TIMEOUT, store.ask_broker(led.leader, &request)).await;
+            let _ = timeout(LEADER_TIMEOUT, store.ask_broker(led.leader, &request)).await;
         }
     }
 
-    fn unload(&self, key: &ShareKey, state_epoch: i64) {
-        if let Some(slot) = self.leader.find(&key.group, key.partition) {
-            slot.unload_if_older_than(state_epoch);
+    /// `None` if the request is for a coordinator.
+    fn serve_as_leader(&self, Request { key, operation }: &Request) -> Option<Reply> {
+        match *operation {
+            Operation::Invalidate { state_epoch } => {
+                if let Some(slot) = self.leader.find(&key.group, key.partition) {
+                    slot.unload_if_older_than(state_epoch);
+                }
+                Some(Reply::Done(state_epoch))
+            }
+            Operation::Resume => {
+                let topic = self.leader.node.topics.by_id(key.partition.topic_id);
+                let partition = topic.and_then(|it| it.partition(key.partition.index));
+                let slot = partition.and_then(|it| self.leader.find_or_load(&key.group, &it).ok());
+                Some(slot.map_or(Reply::Missing, |_| Reply::Done(0)))
+            }
+            _ => None,
         }
     }
 

@@ -10,9 +10,9 @@ use streamgauge_coordinators::coordinator::machine::{Decision, DecisionOf, Entry
 use streamgauge_coordinators::group::topics::TopicLookup;
 
 use super::messages::{Fence, Operation, Record, Reply, Request, State};
-use crate::snapshot::{NO_START_OFFSET, ShareKey, Snapshot};
+use crate::snapshot::{NO_START_OFFSET, RunState, ShareKey, Snapshot};
 
-/// How often the states of deleted topics are removed.
+/// How often the states of deleted topics are removed, and pending dead letters resumed.
 pub const CLEANUP_INTERVAL_MS: i64 = 10_000;
 
 pub struct ShareCoordinator {
@@ -68,7 +68,9 @@ impl ShareCoordinator {
             (Operation::Initialize { metadata_offset }, None) => {
                 create(metadata_offset, NO_START_OFFSET)
             }
-            (Operation::Invalidate { .. }, _) | (_, None) => (Change::None, Reply::Missing),
+            (Operation::Invalidate { .. } | Operation::Resume, _) | (_, None) => {
+                (Change::None, Reply::Missing)
+            }
             (Operation::Read, Some(state)) => (Change::None, Reply::State(state.clone())),
             (Operation::Load(writer), Some(state)) => load(state, writer),
             (
@@ -136,7 +138,8 @@ impl Machine for ShareCoordinator {
     type Request = Request;
     type Reply = Reply;
     type Record = Record;
-    type Effect = ();
+    /// A share-partition with dead letters to write. A new leader would not load it before a fetch.
+    type Effect = ShareKey;
 
     fn new(topics: Self::Settings, now_ms: i64) -> Self {
         Self {
@@ -177,7 +180,19 @@ impl Machine for ShareCoordinator {
                 && self.topics.topic_name(key.partition.topic_id).is_none()
         });
         let tombstones = deleted.map(|(key, _)| Record(key.clone(), None)).collect();
-        self.append(tombstones)
+        let mut decision = self.append(tombstones);
+        let is_archiving = |state: &State| {
+            state
+                .snapshot
+                .runs
+                .iter()
+                .any(|it| matches!(it.state, RunState::Archiving(_)))
+        };
+        let archiving = self.states.iter().filter(|(_, state)| is_archiving(state));
+        decision
+            .effects
+            .extend(archiving.map(|(key, _)| key.clone()));
+        decision
     }
 
     fn next_deadline(&self) -> i64 {

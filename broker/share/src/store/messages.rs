@@ -83,6 +83,9 @@ pub enum Operation {
     Invalidate {
         state_epoch: i64,
     },
+    /// For the partition's leader: load the state, which has dead letters to write. Earlier
+    /// releases ignore this.
+    Resume,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -209,6 +212,7 @@ impl Request {
                 snapshot.write(&mut out);
             }
             Operation::Invalidate { state_epoch } => put(&mut out, 6, &[state_epoch]),
+            Operation::Resume => put(&mut out, 7, &[]),
         }
         out.finish()
     }
@@ -239,6 +243,7 @@ impl Request {
             6 => Operation::Invalidate {
                 state_epoch: input.int64()?,
             },
+            7 => Operation::Resume,
             _ => return Err(WireError::Length),
         };
         Ok(Self { key, operation })

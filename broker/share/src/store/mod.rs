@@ -28,6 +28,7 @@ use streamgauge_protocol::error::ErrorCode;
 use streamgauge_replica::topics::{SHARE_STATE_TOPIC, TopicHandle};
 use tokio::sync::Semaphore;
 
+use crate::snapshot::ShareKey;
 use machine::ShareCoordinator;
 use messages::{Reply, Request};
 
@@ -131,14 +132,15 @@ impl Store {
     }
 
     /// Starts and stops coordinators, as this broker gains and loses their partitions.
-    pub fn follow_leadership(&self) {
+    /// `resume` gets the share-partitions that have dead letters to write.
+    pub fn follow_leadership(&self, resume: impl Fn(ShareKey) + Clone + Send + Sync + 'static) {
         self.taken.follow(
             || self.topic().map_or_else(Vec::new, |topic| topic.handles()),
             |index, epoch, partition| {
                 let log = Arc::new(PartitionLog::new(partition, epoch));
                 let topics = Arc::clone(&self.topics);
                 self.coordinators
-                    .become_leader(index, log, topics, |_| Box::new(|()| {}));
+                    .become_leader(index, log, topics, |_| Box::new(resume.clone()));
             },
             |index| self.coordinators.resign(index),
         );
