@@ -7,9 +7,29 @@ use rustix::process::{Resource, getrlimit};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
+/// Rust allocates before `main`. With the default options, that takes an arena of 128 MiB or more,
+/// which counts against the limit for ever and holds no large buffer.
+#[cfg(target_os = "linux")]
+#[used]
+// SAFETY: the section takes pointers to C functions, and this one needs no Rust runtime.
+#[unsafe(link_section = ".init_array")]
+static BEFORE_MAIN: extern "C" fn() = {
+    extern "C" fn set_options() {
+        if is_memory_limited() {
+            streamgauge_process::heap::use_small_arenas();
+        }
+    }
+    set_options
+};
+
+fn is_memory_limited() -> bool {
+    [Resource::Data, Resource::As]
+        .into_iter()
+        .any(|it| getrlimit(it).current.is_some())
+}
+
 fn main() -> ExitCode {
-    let is_limited = |resource| getrlimit(resource).current.is_some();
-    if is_limited(Resource::Data) || is_limited(Resource::As) {
+    if is_memory_limited() {
         streamgauge::heap::save_address_space();
     }
     streamgauge::cli::main_with_commit(streamgauge_commit::commit!())

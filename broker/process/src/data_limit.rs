@@ -50,6 +50,7 @@ pub(crate) fn reserve_arena() {
         );
     }
     mimalloc::option_set(sys::mi_option_purge_delay, PURGE_DELAY_MS);
+    mimalloc::option_set(sys::mi_option_page_commit_on_demand, 1);
 }
 
 /// Makes pages writable, or discards them. Returns whether that has succeeded.

@@ -27,6 +27,12 @@ pub fn trim() {
 /// For a process with `ulimit -d` or `-v`. These limits count address space, and mimalloc never
 /// unmaps an arena. So further arenas become small, and large objects get mappings of their own.
 pub fn save_address_space() {
+    use_small_arenas();
+    crate::data_limit::reserve_arena();
+}
+
+/// The part of [`save_address_space`] that only sets options, and so may run before `main`.
+pub fn use_small_arenas() {
     const ARENA_KIB: std::ffi::c_long = 32 << 10;
     const OBJECT_KIB_MAX: std::ffi::c_long = 4 << 10;
     mimalloc::option_set(mimalloc::sys::mi_option_arena_reserve, ARENA_KIB);
@@ -34,7 +40,6 @@ pub fn save_address_space() {
         mimalloc::sys::mi_option_arena_max_object_size,
         OBJECT_KIB_MAX,
     );
-    crate::data_limit::reserve_arena();
 }
 
 /// The bytes of all objects, as far as each thread had counted them at its last [`trim`].
