@@ -3,6 +3,7 @@
 
 mod cold_reads;
 mod growth;
+mod save_points;
 mod uploads;
 
 use std::path::PathBuf;
@@ -76,13 +77,19 @@ fn main() {
         return;
     };
     let repeats = number("BENCH_REPEATS", 3);
-    let parts = std::env::var("BENCH_PART").unwrap_or_else(|_| "uploads,reads,growth".to_owned());
+    let parts =
+        std::env::var("BENCH_PART").unwrap_or_else(|_| "uploads,reads,growth,points".to_owned());
     for part in parts.split(',') {
         match part {
             "uploads" => uploads::measure(&minio, repeats).print("tiered", "not tiered"),
             "reads" => cold_reads::measure(&minio, repeats).print("through Fetch", "with curl"),
             "growth" => growth::measure(&minio, repeats).print("ten times the data", "once"),
-            other => panic!("BENCH_PART has {other}; the parts are uploads, reads and growth"),
+            "points" => {
+                save_points::measure(&minio, repeats).print("jobs saved", "only their source")
+            }
+            other => {
+                panic!("BENCH_PART has {other}; the parts are uploads, reads, growth and points")
+            }
         }
     }
 }
@@ -93,7 +100,10 @@ fn number(variable: &str, default: usize) -> usize {
 
 /// A broker whose store is a prefix of the bucket, and which looks for uploads at this interval.
 fn start(minio: &Minio, prefix: &str, interval_ms: u32) -> Server {
-    let mut settings = minio.settings(prefix);
+    start_with(minio.settings(prefix), interval_ms)
+}
+
+fn start_with(mut settings: Vec<String>, interval_ms: u32) -> Server {
     settings.extend([
         "remote.log.storage.system.enable=true".to_owned(),
         format!("remote.log.manager.task.interval.ms={interval_ms}"),

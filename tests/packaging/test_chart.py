@@ -135,6 +135,15 @@ class Chart(ContainerTest):
         self.assertIn(reason, pod.log())
         self.assertEqual(pod.stop(), 0)
 
+    def test_pods_get_a_service_account_on_request(self):
+        name = "demo-streamgauge"
+        created = render("--set=serviceAccount.create=true,serviceAccount.annotations.role=r")
+        self.assertEqual(created["ServiceAccount", name]["metadata"]["annotations"], {"role": "r"})
+        named = render("--set=serviceAccount.name=ours")
+        for objects, account in [(created, name), (named, "ours"), (render(), None)]:
+            pod = objects["StatefulSet", name]["spec"]["template"]["spec"]
+            self.assertEqual(pod.get("serviceAccountName"), account)
+
     def test_an_update_waits_for_a_pod_that_is_down_or_goes_down(self):
         self.apply()
         pods = self.start_cluster(3)

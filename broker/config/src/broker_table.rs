@@ -334,6 +334,9 @@ pub static BROKER_DEFINITIONS: &[Definition] = &[
     setting("remote.log.manager.copy.max.bytes.per.second", Long, "9223372036854775807", AtLeast(1),
         "The maximum average rate of this broker's uploads to the remote store. The backups of \
          internal topics and schemas are exempt."),
+    setting("remote.log.manager.fetch.max.bytes.per.second", Long, "9223372036854775807", AtLeast(1),
+        "The maximum average rate at which this broker reads records from the remote store. A \
+         restore is exempt."),
     setting("remote.log.manager.task.interval.ms", Long, "30000", AtLeast(1),
         "How often the leader of a tiered partition looks for records to upload or to expire."),
     setting("remote.log.storage.system.enable", Boolean, "false", Any,
@@ -543,11 +546,19 @@ pub static BROKER_DEFINITIONS: &[Definition] = &[
          Only these commands set it."),
     unset("streamgauge.remote.access.key.id", String, NotEmpty,
         "The access key for the S3 store."),
+    setting("streamgauge.remote.backup", Boolean, "false", Any,
+        "Whether the remote store has a copy of every topic and job, unless a topic says \
+         otherwise. Give all brokers the same value."),
     setting("streamgauge.remote.cache.bytes", Long, "268435456", AtLeast(16_777_216),
         "The memory for records and indexes that were read from the remote store."),
-    setting("streamgauge.remote.credentials", String, "keys", OneOf(&["keys", "instance"]),
-        "How the broker logs in to the S3 store: with the configured keys, or with the role that \
-         the metadata service of its EC2 instance provides."),
+    setting("streamgauge.remote.credentials", String, "keys",
+        OneOf(&["keys", "instance", "web-identity", "container"]),
+        "How the broker logs in to the S3 store: with the configured keys, with the role of its \
+         EC2 instance, with a web identity token (IRSA), or with the role of its ECS task or EKS \
+         Pod Identity. Only the last two read AWS_ variables."),
+    unset("streamgauge.remote.credentials.file", String, NotEmpty,
+        "A file with the keys for the S3 store, as the default profile of an AWS credentials \
+         file. A change takes effect within a second."),
     unset("streamgauge.remote.drill.dir", String, NotEmpty,
         "Makes a new cluster a drill: it is restored from the remote store, but only reads that, \
          and writes to this empty directory instead. A drill has no links and no alert receivers."),
@@ -561,20 +572,29 @@ pub static BROKER_DEFINITIONS: &[Definition] = &[
     setting("streamgauge.remote.restore", Boolean, "false", Any,
         "Whether brokers that form a cluster on empty data directories restore it from the remote \
          store. It has no effect on a cluster that exists."),
+    setting("streamgauge.remote.restore.accept.gaps", Boolean, "false", Any,
+        "Whether a restore goes on after a missing object, and gives up its records. Otherwise \
+         the partition ends before that object, and the store is put on hold."),
     setting("streamgauge.remote.restore.force", Boolean, "false", Any,
         "Whether a restore takes over the remote store without checking that its cluster has \
          stopped. That cluster then uploads nothing, and can lose its remote records."),
     unset("streamgauge.remote.secret.access.key", Password, Any,
         "The secret of streamgauge.remote.access.key.id."),
+    unset("streamgauge.remote.session.token", Password, Any,
+        "The session token of a temporary streamgauge.remote.access.key.id."),
+    unset("streamgauge.remote.sse.kms.key.id", String, NotEmpty,
+        "The KMS key with which S3 encrypts new objects. By default, the bucket decides."),
     unset("streamgauge.remote.ssl.truststore.location", String, NotEmpty,
         "A PEM file with the authorities that may certify the S3 server. By default, those that \
          the machine trusts."),
     setting("streamgauge.remote.upload.interval.ms", Long, "300000", AtLeast(1),
         "How often the new records of tiered and backed-up topics are uploaded, however few they \
-         are. A restore can lose the records of this long."),
+         are, and a save point is taken. A restore can lose the records of this long."),
     unset("streamgauge.remote.url", String, NotEmpty,
         "The store for tiered storage: s3://BUCKET/PREFIX, or file:///FOLDER for a folder that \
          all brokers share."),
+    setting("streamgauge.remote.virtual.hosted.enable", Boolean, "false", Any,
+        "Whether the name of the S3 bucket goes into the host name instead of the path."),
     unset("streamgauge.schema.registry.basic.auth.user.info", Password, Any,
         "The credentials for the external schema registry, as user:password."),
     unset("streamgauge.schema.registry.bearer.auth.token", Password, Any,
@@ -704,6 +724,7 @@ pub fn is_dynamic(name: &str) -> bool {
             "max.connections",
             "max.connections.per.ip",
             "remote.log.manager.copy.max.bytes.per.second",
+            "remote.log.manager.fetch.max.bytes.per.second",
         ]
         .contains(&name)
 }
@@ -715,6 +736,7 @@ fn is_topic_default(name: &str) -> bool {
         // Only the finest unit of a setting can be changed at run time, as in Kafka.
         .any(|synonym| synonym.name == name && synonym.factor == 1)
         && name != "log.flush.scheduler.interval.ms"
+        && name != "streamgauge.remote.backup"
         && name != "unclean.leader.election.enable"
 }
 

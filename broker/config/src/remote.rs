@@ -13,10 +13,14 @@ pub const URL: &str = "streamgauge.remote.url";
 pub const RESTORE: &str = "streamgauge.remote.restore";
 pub const RESTORE_FORCE: &str = "streamgauge.remote.restore.force";
 pub const DRILL_DIR: &str = "streamgauge.remote.drill.dir";
-/// A setting of topics.
+/// A setting of topics, and the default for them.
 pub const BACKUP: &str = "streamgauge.remote.backup";
 const ENDPOINT: &str = "streamgauge.remote.endpoint";
-const CREDENTIALS: &str = "streamgauge.remote.credentials";
+pub const CREDENTIALS: &str = "streamgauge.remote.credentials";
+pub const CREDENTIALS_FILE: &str = "streamgauge.remote.credentials.file";
+const SESSION_TOKEN: &str = "streamgauge.remote.session.token";
+const KMS_KEY: &str = "streamgauge.remote.sse.kms.key.id";
+const VIRTUAL_HOSTED: &str = "streamgauge.remote.virtual.hosted.enable";
 const KEY_ID: &str = "streamgauge.remote.access.key.id";
 const SECRET_KEY: &str = "streamgauge.remote.secret.access.key";
 const TRUST_STORE: &str = "streamgauge.remote.ssl.truststore.location";
@@ -59,21 +63,81 @@ pub enum Credentials {
         id: String,
         secret: Secret,
     },
-    /// From the metadata service of the cloud.
+    /// The settings have no keys: they come from the cloud, or from a file.
     Instance,
+}
+
+/// The settings of an S3 store beside [`S3Config`].
+#[derive(Clone, Debug, Default)]
+pub struct S3Options {
+    /// Takes the place of [`S3Config::credentials`].
+    pub provider: Option<CredentialsProvider>,
+    pub session_token: Option<Secret>,
+    pub kms_key_id: Option<String>,
+    pub is_virtual_hosted: bool,
+}
+
+#[derive(Clone, Debug)]
+pub enum CredentialsProvider {
+    File(PathBuf),
+    WebIdentity,
+    Container,
+}
+
+impl S3Options {
+    pub fn of(settings: &StaticSettings) -> Self {
+        let text = |name| settings.get(name).map(|it| it.text.trim().to_owned());
+        Self {
+            provider: match text(CREDENTIALS).as_deref() {
+                Some("web-identity") => Some(CredentialsProvider::WebIdentity),
+                Some("container") => Some(CredentialsProvider::Container),
+                _ => text(CREDENTIALS_FILE).map(|it| CredentialsProvider::File(it.into())),
+            },
+            session_token: text(SESSION_TOKEN)
+                .filter(|it| !it.is_empty())
+                .map(Secret::new),
+            kms_key_id: text(KMS_KEY),
+            is_virtual_hosted: is_on(settings, VIRTUAL_HOSTED),
+        }
+    }
 }
 
 /// The limit of a broker's uploads in bytes per second, if it has one. It can change at run time.
 pub fn copy_rate(image: &dyn ConfigImage, node_id: i32, settings: &StaticSettings) -> Option<u64> {
     let layers = BrokerLayers::new(image, node_id, settings);
-    let rate = layers.value("remote.log.manager.copy.max.bytes.per.second")?;
-    let rate = rate.as_integer().filter(|rate| *rate < i64::MAX)?;
+    rate(&layers, "remote.log.manager.copy.max.bytes.per.second")
+}
+
+/// The same for its reads of remote records.
+pub fn fetch_rate(image: &dyn ConfigImage, node_id: i32, settings: &StaticSettings) -> Option<u64> {
+    let layers = BrokerLayers::new(image, node_id, settings);
+    rate(&layers, "remote.log.manager.fetch.max.bytes.per.second")
+}
+
+fn rate(layers: &BrokerLayers<'_>, name: &'static str) -> Option<u64> {
+    let rate = layers
+        .value(name)?
+        .as_integer()
+        .filter(|rate| *rate < i64::MAX)?;
     Some(rate.unsigned_abs())
 }
 
 /// Whether a restore may take over the store of a running cluster.
 pub fn is_restore_forced(settings: &StaticSettings) -> bool {
-    settings.value(RESTORE_FORCE).and_then(|it| it.as_bool()) == Some(true)
+    is_on(settings, RESTORE_FORCE)
+}
+
+/// Whether a restore keeps the objects after a missing one.
+pub fn accepts_gaps(settings: &StaticSettings) -> bool {
+    is_on(settings, "streamgauge.remote.restore.accept.gaps")
+}
+
+pub fn backs_up_all(settings: &StaticSettings) -> bool {
+    is_on(settings, BACKUP)
+}
+
+fn is_on(settings: &StaticSettings, name: &str) -> bool {
+    settings.value(name).and_then(|it| it.as_bool()) == Some(true)
 }
 
 /// The directory that takes the writes of a drill in place of the store.
@@ -112,8 +176,11 @@ impl Reader<'_> {
         if url.is_some() && !self.bool(SYSTEM_ENABLE) {
             return Err((URL, format!("needs {SYSTEM_ENABLE}=true")));
         }
-        if url.is_none() && self.bool(RESTORE) {
-            return Err((RESTORE, format!("needs {URL}")));
+        if let Some(name) = [RESTORE, BACKUP]
+            .into_iter()
+            .find(|it| url.is_none() && self.bool(it))
+        {
+            return Err((name, format!("needs {URL}")));
         }
         if url.is_none() && self.text(DRILL_DIR).is_some() {
             return Err((DRILL_DIR, format!("needs {URL}")));
@@ -121,7 +188,14 @@ impl Reader<'_> {
         if let Some(place) = url.as_ref().and_then(|url| url.strip_prefix("s3://")) {
             return self.s3(place).map(|s3| Some(StoreConfig::S3(s3)));
         }
-        let mut of_s3 = [ENDPOINT, CREDENTIALS, KEY_ID, SECRET_KEY, TRUST_STORE].into_iter();
+        let login = [
+            CREDENTIALS,
+            CREDENTIALS_FILE,
+            KEY_ID,
+            SECRET_KEY,
+            SESSION_TOKEN,
+        ];
+        let mut of_s3 = [ENDPOINT, TRUST_STORE, KMS_KEY].into_iter().chain(login);
         if let Some(name) = of_s3.find(|name| self.settings.get(name).is_some()) {
             return Err((name, format!("needs a {URL} that begins with s3://")));
         }
@@ -162,23 +236,35 @@ impl Reader<'_> {
     }
 
     fn credentials(&self) -> Result<Credentials, Problem> {
-        let is_instance = self.text(CREDENTIALS).as_deref() == Some("instance");
-        let secret = self.text(SECRET_KEY).filter(|it| !it.is_empty());
-        match (is_instance, self.text(KEY_ID), secret) {
-            (true, None, None) => Ok(Credentials::Instance),
-            (true, ..) => Err((CREDENTIALS, "is instance, so no key may be set".into())),
-            // The id becomes part of a header.
-            (false, Some(id), _) if !id.bytes().all(|byte| byte.is_ascii_graphic()) => {
-                Err((KEY_ID, "must have only visible ASCII characters".into()))
+        let given = |name| self.text(name).filter(|it| !it.is_empty());
+        // These become parts of headers.
+        for name in [KEY_ID, SESSION_TOKEN, KMS_KEY] {
+            if given(name).is_some_and(|it| !it.bytes().all(|byte| byte.is_ascii_graphic())) {
+                return Err((name, "must have only visible ASCII characters".into()));
             }
-            (false, Some(id), Some(secret)) => Ok(Credentials::Keys {
+        }
+        let has_keys = [KEY_ID, SECRET_KEY, SESSION_TOKEN]
+            .map(given)
+            .iter()
+            .any(Option::is_some);
+        let has_file = given(CREDENTIALS_FILE).is_some();
+        match (
+            given(CREDENTIALS).filter(|it| it != "keys"),
+            given(KEY_ID).zip(given(SECRET_KEY)),
+        ) {
+            (Some(kind), _) if has_keys || has_file => {
+                Err((CREDENTIALS, format!("is {kind}, so no key may be set")))
+            }
+            _ if has_file && has_keys => Err((CREDENTIALS_FILE, "is set, so no key may be".into())),
+            (_, Some((id, secret))) => Ok(Credentials::Keys {
                 id,
                 secret: Secret::new(secret),
             }),
-            (false, ..) => Err((
+            (None, None) if !has_file => Err((
                 URL,
-                format!("needs {KEY_ID} and {SECRET_KEY}, or {CREDENTIALS}=instance"),
+                format!("needs {KEY_ID} and {SECRET_KEY}, or {CREDENTIALS_FILE}, or {CREDENTIALS}"),
             )),
+            (_, None) => Ok(Credentials::Instance),
         }
     }
 }

@@ -205,7 +205,8 @@ pub static TOPIC_DEFINITIONS: &[TopicDefinition] = &[
         "The age at which a new segment is rolled even if the active segment is not full."), &[same("log.roll.ms"), hours("log.roll.hours")]),
     topic(Definition::new("streamgauge.remote.backup", Boolean, Some("false"), Any,
         "Whether the remote store has a copy of the topic, from which a lost cluster can be \
-         restored. The topic may be compacted. A tiered topic needs no such copy."), &[]),
+         restored. The topic may be compacted. A tiered topic needs no such copy. A job is saved \
+         with its sources, unless it sets this to false."), &[same("streamgauge.remote.backup")]),
     topic(Definition::new("unclean.leader.election.enable", Boolean, Some("false"), Only("false",
         "A leader needs a majority of the replicas; unclean election is not supported"),
         "Whether a replica that lacks acknowledged records can be elected leader. This is not \

@@ -3,14 +3,16 @@
 use std::fmt::Write;
 
 use clap::{Args, Subcommand};
+use streamgauge_aggregator::plan::timestamp_text;
 use streamgauge_client::admin::NewTopic;
 use streamgauge_client::{Client, TopicMetadata};
+use streamgauge_config::remote::BACKUP;
 use streamgauge_operations::dependents::Dependents;
 use streamgauge_operations::topics::{StoredTopic, losses, retained_offsets};
 
 use super::error::CommandError;
 use super::terminal::{print, table};
-use super::{ConnectArgs, life, notes, rows, sql, window};
+use super::{ConnectArgs, ask, life, notes, rows, sql, window};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum TopicCommand {
@@ -151,6 +153,27 @@ async fn create(args: CreateArgs) -> Result<(), CommandError> {
     }
 }
 
+/// `None` if the cluster has no remote store, or does not tell.
+async fn saved_times(client: &mut Client, topic: &str) -> Option<String> {
+    let target = format!("/api/topics/{}", ask::encoded(topic));
+    let answer = ask::call_with(client, "GET", &target, None).await.ok()?;
+    let answer: serde_json::Value = ask::parse(&answer).ok()?;
+    let backup = answer.get("backup")?;
+    let time = |name: &str| match backup[name].as_i64() {
+        Some(time_ms) => format!("up to {}", timestamp_text(time_ms)),
+        None => "not yet".to_owned(),
+    };
+    let own = if backup["is_enabled"] == true {
+        time("saved_ms")
+    } else {
+        "no".to_owned()
+    };
+    Some(format!(
+        "saved: {own}\ncluster saved: {}\n",
+        time("cluster_saved_ms")
+    ))
+}
+
 async fn describe(args: &DescribeArgs) -> Result<(), CommandError> {
     let mut client = args.connect.connect_briefly().await?;
     let topic = client.describe_topic(&args.topic).await?;
@@ -160,6 +183,10 @@ async fn describe(args: &DescribeArgs) -> Result<(), CommandError> {
         topic.name,
         topic.partitions.len()
     );
+    // Apache Kafka has neither this config nor the request.
+    if configs.iter().any(|it| it.name == BACKUP) {
+        text.extend(saved_times(&mut client, &topic.name).await);
+    }
     let mut shown: Vec<_> = configs
         .iter()
         .filter(|config| args.all_configs || config.is_own)

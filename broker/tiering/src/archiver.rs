@@ -4,7 +4,7 @@
 //! An object is in the store before the entry that names it is proposed. Every step starts from the
 //! committed state, so after a failure at any point, this leader or another simply takes it again.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,8 +13,9 @@ use streamgauge_config::TopicConfig;
 use streamgauge_process::{blocking, logging};
 use streamgauge_storage::log::remote::{Extent, Phase, RemoteLog};
 use streamgauge_storage::log::{LogReader, ReadError};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
+use uuid::Uuid;
 
 use crate::backoff::Backoff;
 use crate::cache::Access;
@@ -24,6 +25,7 @@ use crate::names::{Folder, random_id};
 use crate::object::{Object, Sizes};
 use crate::phases::{self, Wanted};
 use crate::publisher::{Publisher, UNCHECKED};
+use crate::reaches::Reaches;
 use crate::reader::Reader;
 use crate::replica::Replica;
 use crate::retention::Retention;
@@ -44,9 +46,12 @@ const CLEANUPS_MAX: usize = 64;
 pub struct Shared {
     pub access: Access,
     pub reader: Arc<Reader>,
-    sizes: Sizes,
-    throttle: Throttle,
-    uploads: Semaphore,
+    pub sizes: Sizes,
+    pub throttle: Throttle,
+    pub uploads: Semaphore,
+    pub reaches: Reaches,
+    /// On the controller: the topics of the image in the store.
+    pub published_topics: watch::Sender<BTreeSet<Uuid>>,
     sweeps: Semaphore,
 }
 
@@ -58,6 +63,8 @@ impl Shared {
             sizes,
             throttle,
             uploads: Semaphore::new(UPLOADS_MAX),
+            reaches: Reaches::default(),
+            published_topics: watch::Sender::default(),
             sweeps: Semaphore::new(SWEEPS_MAX),
         })
     }
@@ -171,6 +178,7 @@ impl<R: Replica + Sync> Archiver<R> {
             now_ms,
         );
         self.next_sweep_ms = 0;
+        self.publisher.forget();
         self.commit(&old, next, now_ms).await
     }
 
@@ -214,6 +222,8 @@ impl<R: Replica + Sync> Archiver<R> {
         if next == *old {
             return Ok(false);
         }
+        // A copy of this cluster may need the objects.
+        self.publisher.forget();
         let position = next.start_position;
         let is_committed = self.commit(&old, next, now_ms).await;
         match is_committed {
@@ -237,7 +247,8 @@ impl<R: Replica + Sync> Archiver<R> {
         let settled = log.settled_offset(oldest_local_ms(&config, now_ms));
         let settled = settled.min(stable);
         let age_ms = now_ms.saturating_sub(remote.synced_ms);
-        let is_late = !(0..self.settings.upload_interval_ms).contains(&age_ms);
+        let is_late = !(0..self.settings.upload_interval_ms).contains(&age_ms)
+            || remote.reach() < self.shared.reaches.wanted(self.replica.key());
         let may_upload = remote.phase == Phase::Backup || config.tiering.uploads();
         let end = phases::upload_end(&remote, settled, stable, is_late);
         let Some(end) = end.filter(|_| may_upload) else {
@@ -264,6 +275,7 @@ impl<R: Replica + Sync> Archiver<R> {
         turn.charge(object.batch_bytes + object.index_bytes);
         // Nothing waits for a small object, so it is replaced until it has the size of a block.
         let is_tail = settled <= remote.end_offset
+            && phases::may_be_tail(&remote)
             && object.end_offset == end
             && (1..sizes.block_bytes).contains(&object.batch_bytes);
         if object.end_offset >= stable {
@@ -288,7 +300,7 @@ impl<R: Replica + Sync> Archiver<R> {
         if self.settings.is_always_backed_up {
             return Some(Turn::default());
         }
-        let turn = shared.throttle.turn(&shared.access.status);
+        let turn = shared.throttle.turn(&shared.access.status.throttled_ms);
         timeout(THROTTLE_WAIT_MAX, turn).await.ok()
     }
 
@@ -367,7 +379,7 @@ impl<R: Replica + Sync> Archiver<R> {
         self.cleanups.push_back((due_ms, cleanup));
     }
 
-    /// Nothing is deleted while the store has an earlier manifest, which may name it.
+    /// Nothing is deleted while the newest manifest in the store may name it.
     async fn publish_and_clean_up(&mut self, now_ms: i64) -> Result<bool, String> {
         let Some(remote) = self.replica.log().remote() else {
             return Ok(false);
@@ -390,9 +402,19 @@ impl<R: Replica + Sync> Archiver<R> {
         if !publishing.await? {
             return Ok(false);
         }
+        let key = self.replica.key();
         if remote.is_live() {
+            shared
+                .reaches
+                .note_published(key, remote.reach().max(remote.start_offset));
+            let delay_ms = self.replica.config().tiering.delete_delay_ms;
+            self.publisher
+                .delete_replaced(fence, delay_ms, now_ms)
+                .await?;
             return Ok(self.clean_up(&shared, now_ms).await);
         }
+        shared.reaches.note_published(key, 0);
+        self.publisher.delete_replaced(fence, 0, now_ms).await?;
         if remote.lineage.author == UNCHECKED {
             // The publisher has committed a later state.
             return Ok(true);

@@ -11,7 +11,7 @@ use streamgauge_cluster::controller::store_claim::Epoch;
 use crate::names::random_id;
 use crate::store::Store;
 
-const FOLDER: &str = "epochs";
+pub const FOLDER: &str = "epochs";
 const CONFIRM_ATTEMPTS: usize = 3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

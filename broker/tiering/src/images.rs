@@ -4,6 +4,7 @@
 //! body    the image's pieces in JSON, one a line
 //! ```
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,12 +13,16 @@ use streamgauge_cluster::controller::image::{Image, Piece};
 use streamgauge_cluster::controller::levels::{Format, KNOWN, METADATA_VERSION};
 use streamgauge_cluster::controller::record::MetadataRecord;
 use streamgauge_cluster::controller::store_claim::{Epoch, StoreClaim};
-use streamgauge_process::logging;
+use streamgauge_config::{BrokerLayers, ConfigMap, TopicConfig};
+use streamgauge_process::{clock, logging};
+use tokio::sync::watch;
 use tokio::time::sleep;
+use uuid::Uuid;
 
 use crate::cache::Access;
 use crate::document;
 use crate::epochs::{Fence, Marker, Markers};
+use crate::replaced::Replaced;
 use crate::store::Store;
 
 const SUBJECT: &str = "the metadata";
@@ -25,13 +30,26 @@ const FOLDER: &str = "metadata";
 /// A new cluster raises [`StoreClaim::image_base`] to this once its marker is in the store.
 const MARKED_BASE: u64 = 1;
 
-pub async fn run(node: Arc<Node>, access: Access, interval: Duration) {
-    // The offset of the image that this broker has published last.
-    let mut published_at = None;
+/// What this broker has done as the controller.
+#[derive(Default)]
+struct Published {
+    /// The offset of its last image.
+    offset: Option<i64>,
+    replaced: Replaced,
+}
+
+/// `topics` gets those of each image that is in the store.
+pub async fn run(
+    node: Arc<Node>,
+    access: Access,
+    interval: Duration,
+    topics: &watch::Sender<BTreeSet<Uuid>>,
+) {
+    let mut published = Published::default();
     loop {
         let may_write = (node.controller).read(|image| image.may_write(Format::TieredStorage));
         let outcome = match may_write && node.controller.is_active() {
-            true => maintain(&node, &*access.store, &mut published_at).await,
+            true => maintain(&node, &*access.store, &mut published, topics).await,
             false => Ok(()),
         };
         match outcome {
@@ -40,6 +58,17 @@ pub async fn run(node: Arc<Node>, access: Access, interval: Duration) {
         }
         sleep(interval).await;
     }
+}
+
+/// How long a replaced image or save point stays: the default of `file.delete.delay.ms`.
+pub fn delete_delay_ms(node: &Node) -> i64 {
+    node.controller.read(|image| {
+        let layers = BrokerLayers::new(image, node.id(), &node.config.settings);
+        TopicConfig::resolve_valid(&ConfigMap::new(), &layers)
+            .0
+            .tiering
+            .delete_delay_ms
+    })
 }
 
 /// `None` until the store has had a marker of the cluster's epoch. From then on, a store without
@@ -71,7 +100,8 @@ async fn begin_epoch(node: &Node, store: &dyn Store) -> Result<(), String> {
 async fn maintain(
     node: &Node,
     store: &dyn Store,
-    published_at: &mut Option<i64>,
+    published: &mut Published,
+    topics: &watch::Sender<BTreeSet<Uuid>>,
 ) -> Result<(), String> {
     if epoch_of(node).is_none() {
         begin_epoch(node, store).await?;
@@ -80,11 +110,24 @@ async fn maintain(
         return Ok(());
     };
     let (fence, offset) = (Fence { store, epoch }, node.controller.applied_offset());
-    let is_there = *published_at == Some(offset) && fence.may_publish().await?;
+    let ids = node
+        .controller
+        .read(|image| image.topics().map(|it| it.topic_id).collect());
+    let is_there = published.offset == Some(offset) && fence.may_publish().await?;
     if !is_there && publish(node, fence).await? {
-        *published_at = Some(offset);
+        published.offset = Some(offset);
+        topics.send_replace(ids);
+    } else if !is_there || published.replaced.is_empty() {
+        return Ok(());
     }
-    Ok(())
+    // This takes the files of the restore too.
+    let mut listed = store.list(FOLDER).await?;
+    let newest = (epoch, newest_of(&listed, epoch).map(|it| it.0));
+    listed.retain(|name| parse(name).is_some_and(|it| it < newest));
+    let due = published
+        .replaced
+        .due(listed.into_iter(), delete_delay_ms(node), clock::now_ms());
+    fence.delete(due).await
 }
 
 /// Commits the epoch, unless the cluster has one. Returns false if this is not the controller.
@@ -118,7 +161,7 @@ pub async fn publish(node: &Node, fence: Fence<'_>) -> Result<bool, String> {
     let Ok((number, image)) = node.controller.write(look).await else {
         return Ok(false);
     };
-    let mut listed = fence.store.list(FOLDER).await?;
+    let listed = fence.store.list(FOLDER).await?;
     let newest = newest_of(&listed, fence.epoch).map(|(number, _)| number);
     if let Some(later) = newest.filter(|newest| *newest > number) {
         overtake(node, fence, later).await?;
@@ -133,9 +176,6 @@ pub async fn publish(node: &Node, fence: Fence<'_>) -> Result<bool, String> {
     if !markers.has(fence.epoch, Marker::Active) {
         fence.mark(Marker::Active).await?;
     }
-    // This takes the files of the restore too.
-    listed.retain(|name| parse(name).is_some_and(|it| it < (fence.epoch, Some(number))));
-    fence.delete(listed).await?;
     Ok(true)
 }
 

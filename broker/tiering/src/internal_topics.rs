@@ -1,6 +1,7 @@
 //! The topics that are always backed up, and how a restore adapts their records to the other logs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error;
 
 use bytes::Bytes;
 use serde_json::Value;
@@ -9,6 +10,8 @@ use streamgauge_coordinators::coordinator::machine::LogRecord;
 use streamgauge_coordinators::group::records::CoordinatorRecord;
 use streamgauge_coordinators::group::share::restored_value;
 use streamgauge_process::ids::from_base64;
+use streamgauge_protocol::batch::Pieces;
+use streamgauge_protocol::memory::Wait;
 use streamgauge_replica::shard::view::PartitionKey;
 use streamgauge_replica::topics::{
     ALERT_STATE_TOPIC, GROUP_METADATA_TOPIC, SCHEMAS_TOPIC, SHARE_STATE_TOPIC, is_internal_topic,
@@ -33,6 +36,8 @@ pub struct Restored {
     pub image: Image,
     /// Of the partitions that are not empty.
     pub end_offsets: BTreeMap<PartitionKey, i64>,
+    /// The partitions that have lost all records, and begin at their end offsets.
+    pub emptied: BTreeSet<PartitionKey>,
     /// The time of the restore, which is the same on all brokers.
     pub now_ms: i64,
 }
@@ -70,9 +75,10 @@ fn rewrite_group(key: &[u8], value: Bytes, restored: &Restored) -> Option<Bytes>
         } => {
             let topic_id = restored.image.topic(&key.topic)?.topic_id;
             let end = restored.end_offset(topic_id, key.partition);
-            commit.offset = commit
-                .offset
-                .min(end.filter(|_| commit.may_be_of(topic_id))?);
+            let (end, index) = (end.filter(|_| commit.may_be_of(topic_id))?, key.partition);
+            if commit.offset > end || restored.emptied.contains(&PartitionKey { topic_id, index }) {
+                commit.offset = end;
+            }
             commit.leader_epoch = -1;
             commit.commit_timestamp_ms = restored.now_ms;
         }
@@ -104,15 +110,17 @@ fn rewrite_share_state(key: &[u8], value: Bytes, restored: &Restored) -> Option<
     restored_state(key, value, |it| restored.end_offset(it.topic_id, it.index))
 }
 
-/// See `records.rs` in `broker/alerting` for the format. Rules come back without their state, so
-/// they would never resolve the alerts that they had raised. Built-in alerts have the nil topic id.
+/// See `records.rs` in `broker/alerting` for the format. Rules that come back without their state
+/// have no producer id, and would never resolve their alerts. Built-in alerts have the nil topic id.
 fn rewrite_alert_state(key: &[u8], value: Bytes, restored: &Restored) -> Option<Bytes> {
     let parse = |bytes: &[u8]| serde_json::from_slice::<Value>(bytes).unwrap_or_default();
     let id_of = |id: &Value| from_base64(id.as_str()?);
     let key = parse(key);
     if key.get("alert").is_some() {
         let topic_id = id_of(parse(&value[..]).get("topic_id")?)?;
-        return topic_id.is_nil().then_some(value);
+        let rules = restored.image.topic_by_id(topic_id);
+        let has_state = rules.is_some_and(|it| it.aggregation_producer_id.is_some());
+        return (topic_id.is_nil() || has_state).then_some(value);
     }
     let Some(place) = key.get("position") else {
         return Some(value);
@@ -121,6 +129,16 @@ fn rewrite_alert_state(key: &[u8], value: Bytes, restored: &Restored) -> Option<
     let end = restored.end_offset(id_of(place.get("topic")?)?, index)?;
     let offset = parse(&value[..]).as_i64()?.min(end);
     Some(offset.to_string().into())
+}
+
+/// Whether a batch of a job's internal topic begins or continues a checkpoint. See
+/// `state/internal.rs` in `broker/jobs` for the format.
+pub fn is_checkpoint(batch: &Bytes) -> Result<bool, Box<dyn Error + Send + Sync>> {
+    let Some(piece) = Pieces::open(batch, Wait::Forever)?.next().transpose()? else {
+        return Ok(false);
+    };
+    let key = piece.iter().next().transpose()?.and_then(|it| it.key);
+    Ok(key.is_some_and(|it| it == b"checkpoint" || it.starts_with(b"chunk")))
 }
 
 #[cfg(test)]
@@ -148,6 +166,7 @@ mod tests {
         });
         Restored {
             image,
+            emptied: BTreeSet::new(),
             end_offsets: BTreeMap::from([(PartitionKey { topic_id, index: 0 }, 50)]),
             now_ms: 900,
         }

@@ -12,6 +12,7 @@ mod deleted_topics;
 pub mod restore;
 
 mod heartbeat;
+mod points;
 
 mod archiver;
 mod images;
@@ -25,18 +26,21 @@ mod manifest;
 mod phases;
 mod reader;
 
-mod backoff;
 mod cache;
 mod document;
 mod epochs;
 mod object;
 mod survey;
-mod throttle;
 
 mod names;
+mod reaches;
+mod replaced;
 mod replica;
 mod store;
 mod tree;
+
+mod backoff;
+mod throttle;
 
 #[cfg(test)]
 mod tests;

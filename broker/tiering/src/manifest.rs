@@ -66,18 +66,19 @@ impl Manifest {
         Self::decode(&body).ok_or_else(|| document::damaged(name))
     }
 
+    /// Returns the name.
     pub async fn put(
         &self,
         store: &dyn Store,
         epoch: Epoch,
         key: PartitionKey,
-    ) -> Result<(), String> {
+    ) -> Result<String, String> {
         let (remote, folder) = (&self.remote, folder_of(key));
         let (sequence, author) = (remote.lineage.sequence, remote.lineage.author);
         // The end is for the operator.
         let (start, end) = (remote.start_offset, remote.reach());
         let prefix = format!("{folder}/{epoch}/{sequence:020}-{start}-{end}-{author:016x}");
-        document::put(store, &prefix, self.encode()).await.map(drop)
+        document::put(store, &prefix, self.encode()).await
     }
 }
 
@@ -91,7 +92,7 @@ fn folder_of(key: PartitionKey) -> String {
     format!("{}/manifests", partition_path(key))
 }
 
-fn parse(name: String) -> Option<Listed> {
+pub fn parse(name: String) -> Option<Listed> {
     let mut folders = name.rsplit('/');
     let mut fields = folders.next()?.split('-');
     let epoch = Epoch::parse(folders.next()?)?;

@@ -9,6 +9,7 @@
 //! metadata/EPOCH/image-NUMBER-ID-BYTES
 //! metadata/EPOCH/plan-ID-BYTES, ready-DIRECTORY-ID            during a restore
 //! heartbeats/EPOCH/DIRECTORY-ID/SESSION-SEQUENCE-ID-BYTES
+//! points/…                                                    see points/point.rs
 //! epochs/EPOCH.claimed, .active, .held
 //! ```
 //!

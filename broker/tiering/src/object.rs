@@ -73,7 +73,6 @@ impl Object {
     pub fn read(log: &LogReader, offsets: Range<i64>, sizes: Sizes) -> Result<Self, ReadError> {
         let (log, mut slices, mut batch_bytes) = (log.checking(), Vec::<Bytes>::new(), 0_usize);
         let mut end_offset = offsets.start;
-        let mut blocks: Vec<BlockPlace> = Vec::new();
         while end_offset < offsets.end {
             let room = sizes.object_bytes.saturating_sub(batch_bytes);
             let read = log.read(end_offset, room, offsets.end, batch_bytes == 0)?;
@@ -81,33 +80,8 @@ impl Object {
                 break;
             }
             end_offset = read.next_offset;
-            for batch in read.slices.iter().cloned().flat_map(BatchIter::new) {
-                let (header, batch) = batch.map_err(io::Error::other)?;
-                let position = batch_bytes as u64;
-                batch_bytes += batch.len();
-                let mut block = BlockPlace {
-                    end_offset: header.next_offset(),
-                    bytes: position..batch_bytes as u64,
-                    max_timestamp: header.largest_timestamp(),
-                    crc: 0,
-                };
-                let end = block.bytes.end;
-                let has_room =
-                    |it: &mut BlockPlace| end - it.bytes.start <= sizes.block_bytes as u64;
-                if let Some(last) = blocks.pop_if(has_room) {
-                    block.bytes.start = last.bytes.start;
-                    block.max_timestamp = block.max_timestamp.max(last.max_timestamp);
-                    block.crc = last.crc;
-                }
-                let mut crc = crc32fast::Hasher::new_with_initial(block.crc);
-                crc.update(&batch);
-                block.crc = crc.finalize();
-                blocks.push(block);
-            }
+            batch_bytes += read.bytes;
             slices.extend(read.slices);
-        }
-        if let Some(last) = blocks.last_mut() {
-            last.end_offset = end_offset;
         }
         let aborted = log.aborted_transactions(offsets.start, end_offset)?;
         if log.log_start_offset() > offsets.start {
@@ -118,7 +92,42 @@ impl Object {
                 log_end_offset: log.log_end_offset(),
             });
         }
-        let index = encode_index(&blocks, &aborted);
+        Ok(Self::of_batches(slices, end_offset, &aborted, sizes)?)
+    }
+
+    pub fn of_batches(
+        mut slices: Vec<Bytes>,
+        end_offset: i64,
+        aborted: &[AbortedTransaction],
+        sizes: Sizes,
+    ) -> io::Result<Self> {
+        let (mut blocks, mut batch_bytes) = (Vec::<BlockPlace>::new(), 0);
+        for batch in slices.iter().cloned().flat_map(BatchIter::new) {
+            let (header, batch) = batch.map_err(io::Error::other)?;
+            let position = batch_bytes as u64;
+            batch_bytes += batch.len();
+            let mut block = BlockPlace {
+                end_offset: header.next_offset(),
+                bytes: position..batch_bytes as u64,
+                max_timestamp: header.largest_timestamp(),
+                crc: 0,
+            };
+            let end = block.bytes.end;
+            let has_room = |it: &mut BlockPlace| end - it.bytes.start <= sizes.block_bytes as u64;
+            if let Some(last) = blocks.pop_if(has_room) {
+                block.bytes.start = last.bytes.start;
+                block.max_timestamp = block.max_timestamp.max(last.max_timestamp);
+                block.crc = last.crc;
+            }
+            let mut crc = crc32fast::Hasher::new_with_initial(block.crc);
+            crc.update(&batch);
+            block.crc = crc.finalize();
+            blocks.push(block);
+        }
+        if let Some(last) = blocks.last_mut() {
+            last.end_offset = end_offset;
+        }
+        let index = encode_index(&blocks, aborted);
         let index_bytes = index.len();
         slices.push(index.into());
         Ok(Self {

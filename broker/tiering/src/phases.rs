@@ -3,6 +3,8 @@
 use streamgauge_config::Tiering;
 use streamgauge_storage::log::remote::{Phase, RemoteLog};
 
+const TAIL_STATES_MAX: u64 = 15;
+
 /// What the settings ask for.
 #[derive(Debug, Clone, Copy)]
 pub struct Wanted {
@@ -64,4 +66,16 @@ pub fn upload_end(remote: &RemoteLog, settled: i64, stable: i64, is_late: bool) 
     }
     // The tail is replaced whole.
     (settled > remote.end_offset).then_some(settled.max(reach).min(stable))
+}
+
+/// Whether new records go to the store.
+pub fn is_uploaded(tiering: Tiering) -> bool {
+    tiering.uploads() || tiering.is_backed_up && !tiering.is_enabled
+}
+
+/// Whether the next small upload may be a tail. A tail is written again with each upload, so it is
+/// made final after [`TAIL_STATES_MAX`] of them.
+pub fn may_be_tail(remote: &RemoteLog) -> bool {
+    let since = remote.extents.last().map_or(0, |it| it.sequence);
+    remote.tail.is_none() || remote.lineage.sequence.saturating_sub(since) < TAIL_STATES_MAX
 }

@@ -9,6 +9,7 @@ use crate::backoff::Backoff;
 use crate::epochs::{Fence, Marker};
 use crate::manifest::{self, Manifest, Version};
 use crate::phases::is_incomplete;
+use crate::replaced::Replaced;
 use crate::replica::Replica;
 
 const HOLD_BACKOFF_MAX_MS: i64 = 300_000;
@@ -23,7 +24,10 @@ pub struct Publisher {
     author: u64,
     /// A listing has shown only predecessors of the log's state.
     is_checked: bool,
+    /// While this is set, `listed` has the partition's manifests, and the store is not asked.
     published: Option<Version>,
+    listed: Vec<manifest::Listed>,
+    replaced: Replaced,
     /// The error of the last attempt, if it found the store on hold.
     hold: Option<String>,
     /// The times at which that error is repeated without a request.
@@ -37,6 +41,8 @@ impl Publisher {
             author,
             is_checked: false,
             published: None,
+            listed: Vec::new(),
+            replaced: Replaced::default(),
             hold: None,
             pause_ms: 0..0,
             backoff: Backoff::default(),
@@ -84,7 +90,10 @@ impl Publisher {
         if remote.phase == Phase::Off || is_incomplete(remote, replica.last_stable_offset()) {
             return Ok(false);
         }
-        let mut listed = manifest::list(fence.store, key).await?;
+        let mut listed = match self.published.take() {
+            Some(_) => std::mem::take(&mut self.listed),
+            None => manifest::list(fence.store, key).await?,
+        };
         let (mut foreign, mut newest) = (None, None);
         for other in listed.iter().filter(|it| it.epoch == fence.epoch) {
             if remote
@@ -117,20 +126,39 @@ impl Publisher {
                 leader_epoch: replica.leader_epoch(),
                 remote,
             };
-            manifest.put(fence.store, fence.epoch, key).await?;
+            let name = manifest.put(fence.store, fence.epoch, key).await?;
+            listed.extend(manifest::parse(name));
         }
         self.published = Some(version);
-        listed.retain(|it| (it.epoch, it.version) < (fence.epoch, version));
-        if let Some(replaced) = listed.iter().max().filter(|_| newest.is_none()) {
+        let earlier = listed.iter().filter(|it| it.epoch < fence.epoch);
+        if let Some(replaced) = earlier.max().filter(|_| newest.is_none()) {
             logging::warn!(
                 manifest = replaced.name,
                 "a new partition replaces the manifest of one that was not restored; the objects \
                  of that one stay until the topic is deleted"
             );
         }
-        let older = Vec::from_iter(listed.into_iter().map(|it| it.name));
-        fence.delete(older).await?;
+        self.listed = listed;
         Ok(true)
+    }
+
+    /// Deletes the manifests that were replaced at least `delay_ms` ago.
+    pub async fn delete_replaced(
+        &mut self,
+        fence: Fence<'_>,
+        delay_ms: i64,
+        now_ms: i64,
+    ) -> Result<(), String> {
+        let older = self
+            .listed
+            .iter()
+            .filter(|it| (it.epoch, Some(it.version)) < (fence.epoch, self.published));
+        let due = self
+            .replaced
+            .due(older.map(|it| it.name.clone()), delay_ms, now_ms);
+        fence.delete(due.clone()).await?;
+        self.listed.retain(|it| !due.contains(&it.name));
+        Ok(())
     }
 
     /// The state to publish. One of [`UNCHECKED`] is first committed again with this author.

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use streamgauge_cluster::cluster::node::Node;
+use streamgauge_cluster::cluster::tiered_topics::takes_backup;
 use streamgauge_config::TopicConfig;
-use streamgauge_config::remote::copy_rate;
+use streamgauge_config::remote::{copy_rate, fetch_rate};
 use streamgauge_process::clock;
 use streamgauge_replica::shard::handle::{PartitionHandle, ShardHandle};
 use streamgauge_replica::shard::view::PartitionKey;
@@ -16,18 +17,20 @@ use streamgauge_storage::log::LogReader;
 use streamgauge_storage::log::remote::{Phase, RemoteLog};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
-use tokio::time::sleep;
+use tokio::task::{JoinHandle, JoinSet};
+use tokio::time::{sleep, timeout};
 
 use crate::archiver::{Archiver, Settings, Shared};
 use crate::cache::Access;
 use crate::internal_topics::is_always_backed_up;
 use crate::object::Sizes;
+use crate::points::{coordinator, participant, progress};
 use crate::replica::Replica;
 use crate::store::gated::{Gate, Gated};
+use crate::store::paced::Paced;
 use crate::store::{self, Store};
 use crate::throttle::Throttle;
-use crate::{deleted_topics, heartbeat, images, restore};
+use crate::{deleted_topics, epochs, heartbeat, images, restore};
 
 const THREADS: usize = 2;
 /// Every request to a folder that hangs takes one of these.
@@ -81,8 +84,18 @@ pub fn start_with(
     runtime: Handle,
 ) -> impl Future<Output = ()> + use<> {
     let config = node.config.remote();
+    let downloads = Throttle::new({
+        let node = Arc::clone(&node);
+        move || (node.controller).read(|image| fetch_rate(image, node.id(), &node.config.settings))
+    });
     let access = Access {
-        store,
+        store: Arc::new(Paced::start(
+            store,
+            epochs::FOLDER,
+            downloads,
+            config.task_interval,
+            &runtime,
+        )),
         status: Arc::clone(node.topics.remote_status()),
         runtime,
     };
@@ -96,8 +109,28 @@ pub fn start_with(
     }
     let (interval, has_store) = (config.task_interval, config.store.is_some());
     async move {
+        let (mut points, runtime) = (JoinSet::new(), &shared.access.runtime);
+        points.spawn_on(
+            participant::run(Arc::clone(&node), Arc::clone(&shared)),
+            runtime,
+        );
+        points.spawn_on(
+            progress::run(Arc::clone(&node), Arc::clone(&shared)),
+            runtime,
+        );
+        if has_store {
+            points.spawn_on(
+                coordinator::run(Arc::clone(&node), Arc::clone(&shared)),
+                runtime,
+            );
+        }
         let deleting = futures_util::future::join(
-            images::run(Arc::clone(&node), access.clone(), interval),
+            images::run(
+                Arc::clone(&node),
+                access.clone(),
+                interval,
+                &shared.published_topics,
+            ),
             deleted_topics::run(Arc::clone(&node), access, interval),
         );
         tokio::select! {
@@ -135,8 +168,18 @@ async fn supervise(node: &Arc<Node>, shared: &Arc<Shared>, interval: Duration) {
     let mut tasks: HashMap<PartitionKey, JoinHandle<()>> = HashMap::new();
     let config = node.config.remote();
     let has_store = config.store.is_some();
+    // Archivers that work at the same time share their listings and deletions.
+    let tick = watch::Sender::new(());
     loop {
+        tick.send_replace(());
         tasks.retain(|_, task| !task.is_finished());
+        shared.reaches.retain(|key| {
+            let partition = node
+                .topics
+                .by_id(key.topic_id)
+                .and_then(|it| it.partition(key.index));
+            partition.is_some_and(|it| it.view().is_serving())
+        });
         // The controller claims the store only once the cluster's level allows remote logs.
         let Some(epoch) = images::epoch_of(node) else {
             sleep(interval).await;
@@ -150,7 +193,7 @@ async fn supervise(node: &Arc<Node>, shared: &Arc<Shared>, interval: Duration) {
                 is_always_backed_up: has_store && is_always_backed_up(&topic.name),
             };
             for partition in topic.handles() {
-                if !needs_archiver(&topic, &partition, settings) {
+                if !needs_archiver(node, &topic, &partition, settings) {
                     continue;
                 }
                 tasks.entry(partition.view().key()).or_insert_with(|| {
@@ -160,21 +203,30 @@ async fn supervise(node: &Arc<Node>, shared: &Arc<Shared>, interval: Duration) {
                         partition,
                     };
                     let archiver = Archiver::new(Arc::clone(shared), led, settings);
-                    let archiving = archive(archiver, settings, interval);
+                    let archiving = archive(archiver, settings, tick.subscribe());
                     shared.access.runtime.spawn(archiving)
                 });
             }
             tokio::task::coop::consume_budget().await;
         }
-        sleep(interval).await;
+        let _ = timeout(interval, shared.reaches.is_wanted.notified()).await;
     }
 }
 
-fn needs_archiver(topic: &TopicHandle, partition: &PartitionHandle, settings: Settings) -> bool {
+fn needs_archiver(
+    node: &Node,
+    topic: &TopicHandle,
+    partition: &PartitionHandle,
+    settings: Settings,
+) -> bool {
     let (view, tiering) = (partition.view(), topic.config().tiering);
+    let is_backed_up = tiering.is_backed_up
+        && node
+            .controller
+            .read(|image| takes_backup(image, &topic.name));
     // Most partitions of the groups' topic never have a record.
     let needs_backup =
-        (tiering.is_backed_up || settings.is_always_backed_up) && view.last_stable_offset() > 0;
+        (is_backed_up || settings.is_always_backed_up) && view.last_stable_offset() > 0;
     let has_objects = || {
         view.reader()
             .remote()
@@ -183,14 +235,14 @@ fn needs_archiver(topic: &TopicHandle, partition: &PartitionHandle, settings: Se
     view.is_serving() && (tiering.uploads() || needs_backup || has_objects())
 }
 
-async fn archive(mut archiver: Archiver<Led>, settings: Settings, interval: Duration) {
+async fn archive(mut archiver: Archiver<Led>, settings: Settings, mut tick: watch::Receiver<()>) {
     let led = &archiver.replica;
     let subject = format!("partition {}-{}", led.topic.name, led.key().index);
     let (node, leader_epoch) = (Arc::clone(&led.node), led.partition.view().leader_epoch());
     let status = node.topics.remote_status();
     // Another leader may have deleted objects, so the cleanups of an earlier term are outdated.
     let is_needed = |led: &Led| {
-        needs_archiver(&led.topic, &led.partition, settings)
+        needs_archiver(&led.node, &led.topic, &led.partition, settings)
             && led.partition.view().leader_epoch() == leader_epoch
     };
     while is_needed(&archiver.replica) {
@@ -203,7 +255,7 @@ async fn archive(mut archiver: Archiver<Led>, settings: Settings, interval: Dura
             tokio::select! {
                 biased;
                 () = node.stopping() => break,
-                () = sleep(interval) => {}
+                Ok(()) = tick.changed() => {}
             }
         }
     }

@@ -1,11 +1,11 @@
-//! Limits the rate of a broker's uploads (KIP-956).
+//! Limits the rate of a broker's uploads or downloads (KIP-956).
 //!
 //! An object is sent at full speed, and the next one waits until the rate has paid for it. Idle
 //! time earns no credit, so in any period the uploads exceed the rate by at most one object.
 
 use std::time::Duration;
 
-use streamgauge_replica::remote_status::RemoteStatus;
+use streamgauge_process::meters::Counter;
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep};
 
@@ -38,7 +38,7 @@ impl Throttle {
     }
 
     /// Callers are served in order. A wait can be cancelled.
-    pub async fn turn(&self, status: &RemoteStatus) -> Turn<'_> {
+    pub async fn turn(&self, waited_ms: &Counter) -> Turn<'_> {
         if (self.rate)().is_none() {
             return Turn(None);
         }
@@ -52,7 +52,7 @@ impl Throttle {
             }
             let wait = Duration::from_secs_f64(debt.bytes / rate).min(RECHECK_INTERVAL);
             sleep(wait).await;
-            status.throttled_ms.add(now.elapsed().as_millis() as u64);
+            waited_ms.add(now.elapsed().as_millis() as u64);
         }
         debt.bytes = 0.0;
         Turn(None)
@@ -91,14 +91,14 @@ mod tests {
         ) {
             let mut runtime = tokio::runtime::Builder::new_current_thread();
             let runtime = runtime.enable_time().start_paused(true).build().unwrap();
-            let (status, sent) = (RemoteStatus::default(), std::sync::Mutex::new(Vec::new()));
+            let (waited_ms, sent) = (Counter::default(), std::sync::Mutex::new(Vec::new()));
             runtime.block_on(async {
                 let throttle = Throttle::new(move || Some(rate));
                 join_all(partitions.iter().map(|uploads| async {
                     for (pause_ms, bytes) in uploads.iter() {
                         sleep(Duration::from_millis(*pause_ms)).await;
                         let asked = Instant::now();
-                        throttle.turn(&status).await.charge(*bytes);
+                        throttle.turn(&waited_ms).await.charge(*bytes);
                         sent.lock().unwrap().push((asked, Instant::now(), *bytes));
                     }
                 }))
@@ -117,18 +117,18 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_waiting_upload_follows_a_new_rate() {
         for new_rate in [0, 1 << 30] {
-            let (rate, status) = (Arc::new(AtomicU64::new(1)), RemoteStatus::default());
+            let (rate, waited_ms) = (Arc::new(AtomicU64::new(1)), Counter::default());
             let read = Arc::clone(&rate);
             let throttle =
                 Throttle::new(move || Some(read.load(Ordering::Relaxed)).filter(|it| *it > 0));
-            throttle.turn(&status).await.charge(1 << 20);
+            throttle.turn(&waited_ms).await.charge(1 << 20);
             let began = Instant::now();
-            tokio::join!(throttle.turn(&status), async {
+            tokio::join!(throttle.turn(&waited_ms), async {
                 sleep(Duration::from_millis(9_500)).await;
                 rate.store(new_rate, Ordering::Relaxed);
             });
             assert_eq!(began.elapsed().as_secs(), 10);
-            assert_eq!(status.throttled_ms.get() / 1_000, 10);
+            assert_eq!(waited_ms.get() / 1_000, 10);
         }
     }
 }

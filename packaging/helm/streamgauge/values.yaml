@@ -35,6 +35,14 @@ secretName: ""
 # Further environment variables, in the format of a container's `env`.
 env: []
 
+# The brokers need no rights in Kubernetes. An account of their own can give them a role for the
+# remote store, such as by the annotation eks.amazonaws.com/role-arn.
+serviceAccount:
+  create: false
+  # Defaults to the name of the StatefulSet. Without `create`, it names an existing account.
+  name: ""
+  annotations: {}
+
 # Each broker has a volume claim. A broker that loses it copies its replicas from the others.
 storage:
   size: 10Gi

@@ -278,8 +278,21 @@ impl Disk for SimDisk {
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let mut state = self.lock();
         state.change()?;
-        let inode = state.names.remove(from).ok_or_else(|| not_found(from))?;
-        state.names.insert(to.to_owned(), inode);
+        if let Some(inode) = state.names.remove(from) {
+            state.names.insert(to.to_owned(), inode);
+            return Ok(());
+        }
+        if !state.names.keys().any(|name| name.starts_with(from)) {
+            return Err(not_found(from));
+        }
+        // A directory has no name of its own here, so its new one is durable at once.
+        let state = &mut *state;
+        for names in [&mut state.names, &mut state.durable_names] {
+            for (name, inode) in std::mem::take(names) {
+                let moved = name.strip_prefix(from).map(|rest| to.join(rest));
+                names.insert(moved.unwrap_or(name), inode);
+            }
+        }
         Ok(())
     }
 

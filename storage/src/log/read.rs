@@ -79,6 +79,14 @@ impl LogReader {
         }
     }
 
+    /// A reader of the segments that the log has now. It sees appends until the next roll, but
+    /// neither retention nor compaction: removed files keep their disk space until it is dropped.
+    #[doc(hidden)]
+    pub fn snapshot(&self) -> Self {
+        let segments = Vec::clone(&self.shared.segments.load());
+        Self::new(Arc::new(Shared::new(segments, self.log_start_offset())))
+    }
+
     /// Runs [`Self::read`] and [`Self::aborted_transactions`] without waiting for the disk. `None`
     /// if they need it; then they belong on a thread that may block.
     pub fn without_waiting<T>(

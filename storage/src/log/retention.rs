@@ -180,6 +180,10 @@ impl Log {
         self.publish_segments(kept.to_vec());
         self.dirty_directories.push(self.directory.clone());
         for segment in removed {
+            if Arc::strong_count(segment) > 1 {
+                // A snapshot may have it. If this fails, so do the reads of that snapshot.
+                drop(segment.pin(""));
+            }
             segment
                 .remove_files()
                 .map_err(|error| self.io_error("remove a segment of", error))?;

@@ -269,3 +269,41 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_future_timestamp_does_not_keep_uploaded_records_on_the_disk() {
+    let mut world = World::new();
+    world.log.age_by_write_time(false);
+    world.log.await_uploads(true);
+    world.append("a", FUTURE_MS);
+    assert_eq!(world.log.reader().settled_offset(START_MS + 1), 1);
+    let uploaded = remote::RemoteLog {
+        phase: remote::Phase::Active,
+        end_offset: 1,
+        ..Default::default()
+    };
+    world.log.set_remote(uploaded).unwrap();
+    world.check_after(RETENTION_MS + 1);
+    assert_eq!(world.log.log_start_offset(), 1);
+}
+
+#[test]
+fn a_snapshot_outlasts_compaction_and_retention() {
+    for is_compacted in [false, true] {
+        let mut world = World::new();
+        (0..30).for_each(|_| world.append("a", START_MS));
+        world.reopen();
+        let snapshot = world.log.reader().snapshot();
+        if is_compacted {
+            world.compact();
+        }
+        world.check_after(RETENTION_MS + 1);
+        assert_eq!(world.log.log_start_offset(), 30);
+        for offset in 0..30 {
+            assert_eq!(
+                snapshot.read(offset, 1, 30, true).unwrap().next_offset,
+                offset + 1
+            );
+        }
+    }
+}

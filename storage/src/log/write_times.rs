@@ -30,9 +30,12 @@ impl Shared {
 
     /// The time from which a segment's age counts, or [`NO_TIMESTAMP`].
     pub(super) fn newest_time(&self, segment: &Segment) -> i64 {
+        let (written_ms, (timestamp, _)) = (segment.write_times().1, segment.max_timestamp());
         match self.ages_by_write_time() {
-            true => segment.write_times().1,
-            false => segment.max_timestamp().0,
+            true => written_ms,
+            // The store keeps the records, so a timestamp in the future need not keep them here.
+            false if self.awaits_uploads.load(Ordering::Relaxed) => timestamp.min(written_ms),
+            false => timestamp,
         }
     }
 }

@@ -6,6 +6,7 @@ mod readers;
 mod restore;
 mod restore_guards;
 mod s3;
+mod save_points;
 mod transactions;
 
 use std::fs;

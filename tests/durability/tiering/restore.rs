@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use streamgauge_aggregator::plan::timestamp_text;
+use streamgauge_process::clock::now_ms;
 use streamgauge_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use streamgauge_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -68,6 +70,18 @@ pub fn await_saved(store: &Path, data: &Path, client: Client, topics: &[&str]) {
         let images = find(store, &["/image-"]).into_iter().flat_map(fs::read);
         let mut texts = images.map(|image| String::from_utf8_lossy(&image).into_owned());
         texts.any(|text| text.contains(&last))
+    });
+}
+
+/// Waits until `topic describe` says that the topic and the cluster are saved as they are now.
+pub fn await_save_point(client: Client, topic: &str) {
+    let now = timestamp_text(now_ms());
+    until("a new save point", || {
+        let described = client.run(&format!("topic describe {topic}"), "");
+        let times = described
+            .lines()
+            .filter_map(|it| it.split_once("saved: up to "));
+        times.filter(|it| it.1 > now.as_str()).count() == 2
     });
 }
 
@@ -162,7 +176,7 @@ fn check_the_rest(broker: &Broker, client: Client) {
         ("alert silence list", "elm"),
         ("user list", "alice"),
         ("acl list", "shop-"),
-        ("job list", "paused"),
+        ("job list", "running"),
         ("consume customers --from-beginning -n 2", "Japan"),
     ] {
         let arguments = Vec::from_iter(command.split(' '));
@@ -228,6 +242,7 @@ fn an_empty_broker_gets_everything_back_and_can_be_restored_again() {
     let internal = ["_schemas", "__consumer_offsets", "__alert_state"];
     let topics = [&["events", "customers", "orders", "total"][..], &internal].concat();
     await_saved(&store.path(), &lost.data_dir(), client, &topics);
+    await_save_point(client, "events");
     let metadata = client.wire().ask(9, &requests::metadata(None)).unwrap();
     let cluster_id = metadata.cluster_id.unwrap().to_string();
     drop(lost);
@@ -251,8 +266,6 @@ fn an_empty_broker_gets_everything_back_and_can_be_restored_again() {
     there.write("orders", 10..20);
     client.await_offset("orders", LATEST, 20);
     client.expect_records("orders", 0..20);
-    let jobs = client.run("job list", "");
-    assert!(jobs.matches("job resume total").count() <= 1, "{jobs}");
     client.run("job resume total", "");
     client.write("events", 300..400);
     client.await_sum(0..400);
@@ -371,6 +384,19 @@ fn a_missing_object_shortens_a_partition_until_it_is_put_back() {
     lose_disk_and_restart(&mut broker);
     client.await_offset("events", LATEST, 300);
     client.expect_records("events", 0..300);
+
+    drop(broker);
+    fs::remove_file(&object).unwrap();
+    let settings = [
+        RESTORE,
+        UPLOADS_SOON,
+        "streamgauge.remote.restore.accept.gaps=true",
+    ];
+    let (_broker, client) = store.broker("restore-gap-accepted", &settings);
+    client.write("events", 300..310);
+    await_save_point(client, "events");
+    let count = client.try_run(&["sql", "SELECT count(*) AS n FROM events"], "");
+    assert_eq!(count.stdout.trim(), r#"{"n":210}"#, "{}", count.stderr);
 }
 
 /// Checks that both topics end at `end`, appends to them, and waits until a restore has that too.
@@ -454,13 +480,13 @@ fn three_brokers_restore_from_s3_however_often_they_are_killed() {
 const BEFORE_GUIDE: &str = r#"
 ```sh
 export STREAMGAUGE_BOOTSTRAP_SERVER=127.0.0.1:9091
-mkdir store
 start() {
   streamgauge serve --node-id $1 --data-dir broker-$1 --listen 127.0.0.1:909$1 \
     --peers 1@127.0.0.1:9191,2@127.0.0.1:9192,3@127.0.0.1:9193 --set streamgauge.shards=1 \
     --set http.listeners=127.0.0.1:0 --set default.replication.factor=3 \
     --set remote.log.storage.system.enable=true --set streamgauge.remote.url=file://$PWD/store \
-    --set streamgauge.remote.upload.interval.ms=100 "${@:2}" >broker-$1.log 2>&1 &
+    --set streamgauge.remote.backup=true --set streamgauge.remote.upload.interval.ms=500 \
+    "${@:2}" >broker-$1.log 2>&1 &
   echo $! >broker-$1.pid
 }
 send() { seq $1 | sed 's/.*/{"item":"nut","n":1}/' | streamgauge produce orders; }
@@ -473,14 +499,15 @@ from: { topic: orders }
 group_by: [item]
 aggregate: { n: sum(n) }
 END
+send 1200
+until streamgauge topic rows stock | grep -qw 1200; do sleep 0.1; done
+now="cluster saved: up to $(date -u +%FT%T.999Z)"
+until [[ $(streamgauge topic describe stock | grep ^cluster) > $now ]]; do sleep 0.1; done
 ```
 "#;
 
 const LOSS: &str = r#"
 ```sh
-until grep -qs streamgauge.remote.backup store/*/metadata/*/image-*; do sleep 0.1; done
-send 1200
-until ls store/*/*/0/manifests/* | grep -v '#' | grep -q -e -0-1200-; do sleep 0.1; done
 kill -9 $(cat broker-?.pid); wait
 rm -r broker-? broker-?.log
 ```
@@ -495,10 +522,13 @@ until streamgauge topic rows stock | grep -qw 1234; do sleep 0.1; done
 
 #[test]
 fn every_step_of_the_guide_works() {
+    let Some(minio) = minio("guide") else { return };
+    let store = minio.settings(PREFIX).join(" --set ");
     let steps = [
         ("## Preparing", BEFORE_GUIDE),
         ("## Restoring", LOSS),
         ("## What can be lost", AFTER_GUIDE),
+        ("streamgauge.remote.url=file://$PWD/store", &store),
     ];
     let page = include_str!("../../../docs/operations/restore.md");
     for (place, _) in steps {

@@ -141,7 +141,7 @@ fn a_copy_of_a_broker_deletes_nothing_of_the_original() {
 }
 
 #[test]
-fn a_job_resumes_only_if_its_results_stay_right() {
+fn a_job_without_a_save_point_resumes_only_if_its_results_stay_right() {
     const TOTAL: &str = "group_by: [kind]\naggregate: { n: count(*) }\n";
     const MINUTES: &str = "time: record\nwindow: { tumbling: 1m }\naggregate: { n: count(*) }\n";
     let Some((store, lost, client)) = original("resume-lost", TIERED, &[]) else {
@@ -239,6 +239,10 @@ fn a_job_resumes_only_if_its_results_stay_right() {
     let topics = [&jobs.map(|it| it.0)[..], &["events", "prices"]].concat();
     await_saved(&store.path(), &lost.data_dir(), client, &topics);
     drop(lost);
+    // As in a store of metadata.version 32.
+    find(&store.path(), &["/points"])
+        .first()
+        .map(fs::remove_dir_all);
 
     let (_broker, client) = store.broker("resume", &[RESTORE]);
     for (topic, _, _, reason) in jobs {

@@ -20,6 +20,7 @@ mod host;
 mod links;
 mod network;
 mod node;
+mod restored;
 mod rollup;
 mod shares;
 mod tally;
@@ -88,6 +89,13 @@ const TIERS: Scenario = Scenario {
     variable: "TIERS_SEED",
     seeds: tiers::SEEDS,
     full_seeds: 30,
+};
+
+const RESTORES: Scenario = Scenario {
+    test: "restored_jobs_equal_a_recomputation",
+    variable: "RESTORES_SEED",
+    seeds: 1,
+    full_seeds: 16,
 };
 
 const SHARES: Scenario = Scenario {
@@ -269,6 +277,16 @@ fn tiered_records_stay_readable() {
         (sum.local_copies, "replica copied only the local part"),
     ] {
         assert!(count > 0, "no {what}");
+    }
+}
+
+#[test]
+fn restored_jobs_equal_a_recomputation() {
+    if let Some((_, sum)) = run_all(RESTORES, restored::run) {
+        assert!(
+            sum.transactions_committed > 0,
+            "no transaction was committed"
+        );
     }
 }
 

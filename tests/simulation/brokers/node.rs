@@ -15,7 +15,7 @@ use streamgauge::config::{BrokerConfig, ConfigLoader};
 use streamgauge::controller::image::Endpoint;
 use streamgauge::fatal::Failures;
 use streamgauge::jobs::status::JobStatus;
-use streamgauge::jobs::{BrokerCluster, JobsConfig, SharedReads, supervise};
+use streamgauge::jobs::{BrokerCluster, CheckpointPolicy, JobsConfig, SharedReads, supervise};
 use streamgauge::notifier::receivers::Receivers;
 use streamgauge::peers::{GroupMessage, Inbox};
 use streamgauge::server::core::{self, Ground, jobs_config, shard_directory};
@@ -23,6 +23,7 @@ use streamgauge::services::Broker;
 use streamgauge::shard::core::{Shard, ShardSettings};
 use streamgauge::shard::event::{Effect, Event};
 use streamgauge::shard::handle::ShardHandle;
+use streamgauge_server::server::core::start_with_store;
 use streamgauge_storage::StorageError;
 use streamgauge_storage::checkpoint::MetaProperties;
 use streamgauge_storage::disk::Disk;
@@ -95,6 +96,9 @@ pub struct Node {
     pub source: Option<Source>,
     /// The store of the cluster's tiered topics, if it has one.
     pub store: Option<SimulatedStore>,
+    /// Whether the cluster saves all its topics, and whether it begins with a restore.
+    pub backs_up_all: bool,
+    pub restores: bool,
     /// Share sessions end with their connection, so connections then outlast a request.
     pub has_share_groups: bool,
     pub receivers: Receivers,
@@ -112,6 +116,8 @@ impl Node {
             skew_ms,
             source: None,
             store: None,
+            backs_up_all: false,
+            restores: false,
             has_share_groups: false,
             receivers: Receivers::default(),
             network,
@@ -283,6 +289,8 @@ impl Node {
         let settings = [
             ("node.id", broker_id(self.index).to_string()),
             ("streamgauge.shards", "1".into()),
+            ("streamgauge.remote.backup", self.backs_up_all.to_string()),
+            ("streamgauge.remote.restore", self.restores.to_string()),
             // Messages are small here. The default would keep the windows of backlogs wide open.
             ("streamgauge.catch.up.min.rate", "200000".into()),
             ("default.replication.factor", replicas),
@@ -319,6 +327,9 @@ impl Node {
             for (name, value) in tiers::SETTINGS {
                 loader.program(name, value);
             }
+        }
+        if self.backs_up_all {
+            loader.program("log.segment.delete.delay.ms", "1000");
         }
         if self.has_share_groups {
             for (name, value) in shares::settings() {
@@ -508,12 +519,15 @@ async fn run(
         network.rise(index);
         Ok(wire)
     };
-    let started = core::start(ground, connect).await;
+    let started = start_with_store(ground, store.as_ref().map(|it| it as _), connect).await;
     let mut start = start.lock().unwrap_or_else(PoisonError::into_inner);
     match started {
         Ok(started) => {
             let broker = started.broker;
+            let mut checkpoints = CheckpointPolicy::default();
             if let Some(store) = store {
+                // Checkpoints then fall between the rounds of a save point.
+                checkpoints.interval_ms = 150;
                 tiers::start(&broker, store);
             }
             let (stop_jobs, stopped) = watch::channel(false);
@@ -522,6 +536,7 @@ async fn run(
                 // Simulated clients send few records.
                 JobsConfig {
                     delegated_records_min: 3,
+                    checkpoints,
                     reads: SharedReads::in_small_chunks(),
                     ..jobs_config(&broker)
                 },

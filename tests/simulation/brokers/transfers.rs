@@ -233,17 +233,7 @@ struct Producer {
 
 /// Writes transactions until told to stop, then reads the group's committed offset.
 pub async fn transfer(client: Client, transfers: Arc<Transfers>, number: u32) {
-    let mut producer = Producer {
-        client,
-        number,
-        bumps: number % 2 == 1,
-        id: -1,
-        last_id: -1,
-        epoch: -1,
-        zombie: None,
-        sequences: Vec::new(),
-        coordinator: 0,
-    };
+    let mut producer = Producer::new(client, number);
     producer.begin().await;
     let mut next = 0;
     while !producer.client.is_to_stop() {
@@ -262,7 +252,48 @@ pub async fn transfer(client: Client, transfers: Arc<Transfers>, number: u32) {
     transfers.history().offsets.insert(number, offset);
 }
 
+/// Checks that a producer's group skips nothing after a restore: every transaction up to its offset
+/// must be among the `values` of each partition.
+pub async fn check_restored(
+    client: Client,
+    transfers: Arc<Transfers>,
+    number: u32,
+    values: Vec<Vec<(String, i64)>>,
+) {
+    let mut producer = Producer::new(client, number);
+    let offset = producer.committed_offset().await;
+    for ((_, transaction), outcome) in transfers
+        .history()
+        .outcomes
+        .range((number, -1)..=(number, offset))
+    {
+        let (value, is_done) = (
+            value(number, *transaction),
+            *outcome == Outcome::Committed || *transaction == offset,
+        );
+        if is_done && !values.iter().all(|all| all.iter().any(|it| it.0 == value)) {
+            producer
+                .client
+                .violation(format!("{value} is lost, and its group is at {offset}"));
+        }
+    }
+}
+
 impl Producer {
+    fn new(client: Client, number: u32) -> Producer {
+        Producer {
+            client,
+            number,
+            bumps: number % 2 == 1,
+            id: -1,
+            last_id: -1,
+            epoch: -1,
+            zombie: None,
+            sequences: Vec::new(),
+            coordinator: 0,
+        }
+    }
+
     fn transactional_id(&self) -> TransactionalId {
         TransactionalId(text(&format!("mover-{}", self.number)))
     }

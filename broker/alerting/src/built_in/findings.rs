@@ -169,6 +169,13 @@ impl Findings {
         self.check_disk(id, machine);
         self.check_certificates(id, machine, now_ms);
         self.check_dead_letters(id, machine);
+        if let Some(summary) = &machine.overdue_save_point {
+            self.add(
+                Key::new(Kind::BackupBehind, "remote"),
+                self.delay_ms,
+                summary,
+            );
+        }
         if let Some(failure) = &machine.remote_failure {
             let summary = format!(
                 "The remote store fails on broker {id}, so tiered topics may fill its disk, \

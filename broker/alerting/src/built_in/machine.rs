@@ -16,6 +16,8 @@ pub struct Machine {
     pub certificates: Vec<Certificate>,
     /// What fails between this broker and the store of tiered topics.
     pub(crate) remote_failure: Option<String>,
+    /// Describes the last save point, if it is overdue.
+    pub(crate) overdue_save_point: Option<String>,
     /// What has lately happened to the dead letters of each share group that has a failure.
     pub(crate) dead_letter_failures: BTreeMap<String, String>,
     pub(crate) disk_percent_max: u64,

@@ -42,11 +42,12 @@ pub(crate) enum Kind {
     RemoteStoreFailing,
     DeadLettersFailing,
     ReceiverFailing,
+    BackupBehind,
 }
 
 /// Each kind with its name, its severity, and the label that names its subject.
 #[rustfmt::skip]
-const KINDS: [(Kind, &str, &str, &str); 11] = [
+const KINDS: [(Kind, &str, &str, &str); 12] = [
     (Kind::BrokerDown, "BrokerDown", "critical", "broker"),
     (Kind::PartitionsOffline, "PartitionsOffline", "critical", "broker"),
     (Kind::PartitionsUnderReplicated, "PartitionsUnderReplicated", "warning", "broker"),
@@ -58,6 +59,7 @@ const KINDS: [(Kind, &str, &str, &str); 11] = [
     (Kind::RemoteStoreFailing, "RemoteStoreFailing", "critical", "broker"),
     (Kind::DeadLettersFailing, "DeadLettersFailing", "critical", "broker"),
     (Kind::ReceiverFailing, "ReceiverFailing", "critical", "receiver"),
+    (Kind::BackupBehind, "BackupBehind", "critical", "store"),
 ];
 
 impl Kind {

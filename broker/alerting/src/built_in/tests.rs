@@ -55,6 +55,7 @@ fn machine(used_bytes: u64) -> Machine {
         }),
         certificates: Vec::new(),
         remote_failure: None,
+        overdue_save_point: None,
         dead_letter_failures: Default::default(),
         disk_percent_max: 85,
         certificate_days_min: 14,

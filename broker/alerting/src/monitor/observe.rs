@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use streamgauge_cluster::cluster::node::Node;
+use streamgauge_cluster::cluster::save_points;
 use streamgauge_cluster::controller::image::Topic;
 use streamgauge_config::AGGREGATION_PAUSED_REASON;
 use streamgauge_jobs::{StatusRegistry, overview};
@@ -31,6 +32,7 @@ pub async fn machine(node: &Node, listeners: &[(String, Acceptor)]) -> Machine {
         disk: disk.ok().flatten(),
         certificates,
         remote_failure: node.topics.remote_status().failure(),
+        overdue_save_point: save_points::overdue(node, clock::now_ms()),
         dead_letter_failures: (node.cluster.dead_letter_failures).by_group(clock::steady_ms()),
         disk_percent_max: config.alert_disk_percent,
         certificate_days_min: config.alert_certificate_days,

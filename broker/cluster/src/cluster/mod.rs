@@ -30,6 +30,8 @@ mod request;
 #[doc(hidden)]
 pub mod restored_jobs;
 pub mod restored_metadata;
+pub mod save_points;
+pub mod saved_jobs;
 pub mod throttle;
 pub mod tiered_topics;
 pub mod topic_changes;
@@ -122,6 +124,7 @@ impl Transport for Peers {
 
 /// The other brokers, as this one reaches them.
 pub struct Cluster {
+    save_points: save_points::SavePoints,
     node_id: i32,
     peers: OnceLock<Arc<dyn Transport>>,
     /// This broker's table, which the others copy.
@@ -157,6 +160,7 @@ impl Cluster {
             backlogs: Arc::default(),
             may_journal: Arc::default(),
             space: OnceLock::new(),
+            save_points: Default::default(),
             dead_letter_failures: DeadLetterFailures::default(),
             disowned: watch::Sender::new(None),
             generations: OnceLock::new(),
@@ -231,6 +235,15 @@ impl Cluster {
         request: &ClusterRequest,
         time_max: Duration,
     ) -> Result<Bytes, PeerError> {
+        self.ask_encoded(broker, request.encode(), time_max).await
+    }
+
+    async fn ask_encoded(
+        &self,
+        broker: i32,
+        request: Bytes,
+        time_max: Duration,
+    ) -> Result<Bytes, PeerError> {
         let Some(peers) = self.peers.get() else {
             return Err(PeerError::Unknown { peer: broker });
         };
@@ -239,9 +252,9 @@ impl Cluster {
             false => self.way_to(broker),
         };
         let Some(by) = by else {
-            return peers.request(broker, request.encode(), time_max).await;
+            return peers.request(broker, request, time_max).await;
         };
-        let relayed = relay::request(broker, time_max, &request.encode());
+        let relayed = relay::request(broker, time_max, &request);
         let answer = peers.request(by, relayed, time_max).await?;
         relay::answer(answer).ok_or(PeerError::Failed { peer: broker })
     }

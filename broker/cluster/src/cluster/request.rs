@@ -22,6 +22,7 @@
 //!          17 │ nothing                    to any broker, about its part of the links: `links`
 //!          18 │ a question, JSON           to any broker, about its health: `alerting::built_in`
 //!          19 │ about a share-partition    to its coordinator or its leader: `share`
+//!          20 │ a step, JSON               from the controller: `save_points`
 //!          30 │ a generation, JSON         to any broker, even one that starts: `generations`
 //!          31 │ a node id, JSON            from a broker without data, to a founder: `rejoin`
 //! answer    status u8 │ metadata offset i64 │ the command's answer, JSON, or the Kafka response
@@ -59,6 +60,7 @@ const JOB_WORK: u8 = 16;
 const LINKS: u8 = 17;
 const HEALTH: u8 = 18;
 const SHARE: u8 = 19;
+pub(super) const SAVE_POINT: u8 = 20;
 pub(super) const GENERATION: u8 = 30;
 pub(super) const REJOIN: u8 = 31;
 

@@ -1,7 +1,7 @@
 //! Decides the metadata records that give a new cluster the contents of a lost one.
 //!
-//! Topics keep their ids, and get replicas on the new brokers. Jobs lose their state: one that is
-//! ahead of a restored source would skip new records.
+//! Topics keep their ids, and get replicas on the new brokers. The jobs of a save point go on
+//! from there. Any other job has no state, and is paused.
 
 use std::collections::BTreeSet;
 
@@ -15,6 +15,7 @@ use streamgauge_replica::topics::job_of;
 use uuid::Uuid;
 
 use super::job_versions::{revisions_of, text_for};
+use super::saved_jobs::SavedJob;
 use super::tiered_topics::{TIERING_KEPT, keep_tiering};
 use crate::controller::decide::{NewTopic, Placement, create_topic};
 use crate::controller::image::{Image, Piece, Topic};
@@ -25,6 +26,8 @@ use crate::controller::record::MetadataRecord;
 const SKIPPED_PRODUCER_IDS: i64 = 1 << 32;
 /// The version that recomputes a restored job.
 const RECOMPUTING_VERSION: u32 = 2;
+const CHANGE_LOST: &str = "the job was changed or reset after the save point, and goes on as it \
+                           was before; repeat that change";
 
 #[derive(Debug, Default)]
 pub struct RestoredMetadata {
@@ -38,48 +41,111 @@ pub struct RestoredMetadata {
 /// topics that begin with remote records.
 pub fn decide(
     lost: &Image,
-    mut cluster: Image,
+    cluster: Image,
     placement: &Placement,
     tiered: &BTreeSet<Uuid>,
 ) -> Result<RestoredMetadata, String> {
-    let mut restored = RestoredMetadata::default();
-    let kept = lost.pieces().filter_map(|piece| record_of(piece, &cluster));
-    restored.records.extend(kept);
+    decide_with_jobs(lost, cluster, placement, tiered, &[])
+}
+
+/// Like [`decide`], with the jobs whose state is restored.
+pub fn decide_with_jobs(
+    lost: &Image,
+    cluster: Image,
+    placement: &Placement,
+    tiered: &BTreeSet<Uuid>,
+    jobs: &[SavedJob],
+) -> Result<RestoredMetadata, String> {
+    let mut records = Vec::from_iter(lost.pieces().filter_map(|piece| record_of(piece, &cluster)));
     let mut next_producer_id = lost.next_producer_id().saturating_add(SKIPPED_PRODUCER_IDS);
-    let mut topics = Vec::new();
+    let mut topics = Topics {
+        cluster,
+        placement,
+        tiered,
+        decided: RestoredMetadata::default(),
+    };
     for topic in lost.topics().filter(|topic| job_of(&topic.name).is_none()) {
-        let (topic_id, mut configs) = (topic.topic_id, topic.configs.clone());
-        configs.retain(|name, _| !name.ends_with(".throttled.replicas"));
-        let mut warn = |text: String| restored.warnings.push((topic.name.clone(), text));
-        let versions = pause_job(lost, topic, &mut configs, &mut next_producer_id);
-        if tiered.contains(&topic_id) && keep_tiering(&mut configs) {
-            warn(TIERING_KEPT.to_owned());
+        let (topic_id, mut restored) = (topic.topic_id, Topic::clone(topic));
+        if let Some(job) = jobs.iter().find(|it| it.topic.topic_id == topic_id) {
+            if job.was_changed(lost, topic) {
+                topics.warn(topic, CHANGE_LOST.to_owned());
+            }
+            topics.add_job(job, topic)?;
+            continue;
+        }
+        let versions = pause_job(lost, topic, &mut restored.configs, &mut next_producer_id);
+        topics.add(restored, versions)?;
+    }
+    records.push(MetadataRecord::ProducerIds { next_producer_id });
+    records.append(&mut topics.decided.records);
+    Ok(RestoredMetadata {
+        records,
+        ..topics.decided
+    })
+}
+
+/// Places topics on the new brokers.
+struct Topics<'a> {
+    cluster: Image,
+    placement: &'a Placement,
+    tiered: &'a BTreeSet<Uuid>,
+    decided: RestoredMetadata,
+}
+
+impl Topics<'_> {
+    fn add_job(&mut self, job: &SavedJob, latest: &Topic) -> Result<(), String> {
+        self.add(job.with_configs_of(latest), job.versions.clone())?;
+        let (topic_id, gaps, records) =
+            (latest.topic_id, job.gaps.clone(), &mut self.decided.records);
+        records.push(MetadataRecord::JobGaps { topic_id, gaps });
+        if let Some(producer_id) = job.topic.aggregation_producer_id {
+            records.push(MetadataRecord::AggregationProducer {
+                topic_id,
+                producer_id,
+            });
+        }
+        job.internal_topics
+            .iter()
+            .try_for_each(|it| self.add(it.clone(), None))
+    }
+
+    fn add(&mut self, mut topic: Topic, versions: Option<Versions>) -> Result<(), String> {
+        let topic_id = topic.topic_id;
+        topic
+            .configs
+            .retain(|name, _| !name.ends_with(".throttled.replicas"));
+        if self.tiered.contains(&topic_id) && keep_tiering(&mut topic.configs) {
+            self.warn(&topic, TIERING_KEPT.to_owned());
         }
         let wanted = topic.replication_factor();
-        let factor = wanted.min(placement.brokers.len());
+        let factor = wanted.min(self.placement.brokers.len());
         if factor < wanted {
-            warn(format!(
+            let text = format!(
                 "the replication factor is {factor} instead of {wanted}, for lack of brokers"
-            ));
+            );
+            self.warn(&topic, text);
         }
         let new = NewTopic {
-            name: topic.name.clone(),
+            name: topic.name,
             partitions: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
             replication_factor: i16::try_from(factor).unwrap_or(i16::MAX),
             assignments: Vec::new(),
-            configs,
+            configs: topic.configs,
             internal: true,
         };
-        let record = create_topic(&cluster, placement, &new, topic_id);
+        let record = create_topic(&self.cluster, self.placement, &new, topic_id);
         let record = record.map_err(|refusal| refusal.message)?;
-        cluster.apply(record.clone());
-        topics.extend(versions.map(|versions| MetadataRecord::JobVersions { topic_id, versions }));
-        topics.push(record);
+        self.cluster.apply(record.clone());
+        let versions = versions.map(|versions| MetadataRecord::JobVersions { topic_id, versions });
+        self.decided
+            .records
+            .extend(versions.into_iter().chain([record]));
+        Ok(())
     }
-    let producer_ids = MetadataRecord::ProducerIds { next_producer_id };
-    restored.records.push(producer_ids);
-    restored.records.append(&mut topics);
-    Ok(restored)
+
+    fn warn(&mut self, topic: &Topic, text: String) {
+        self.decided.warnings.push((topic.name.clone(), text));
+    }
 }
 
 /// The record for a piece that a restore takes as it is.

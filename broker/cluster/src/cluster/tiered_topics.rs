@@ -1,6 +1,7 @@
 //! Decides which topics may be tiered or backed up, and how tiering may end (KIP-405, KIP-950).
 
 use streamgauge_config::remote::{BACKUP, SYSTEM_ENABLE, URL};
+use streamgauge_config::topic::{is_true, job_in};
 use streamgauge_config::{BrokerConfig, BrokerLayers, ConfigMap, TopicConfig};
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_replica::topics::{SCHEMAS_TOPIC, TRANSACTION_STATE_TOPIC, is_internal, job_of};
@@ -8,7 +9,7 @@ use streamgauge_replica::topics::{SCHEMAS_TOPIC, TRANSACTION_STATE_TOPIC, is_int
 use crate::controller::decide::Refusal;
 use crate::controller::image::Image;
 use crate::controller::job_cleanup::default_cleanup_policy;
-use crate::controller::levels::{Format, METADATA_VERSION};
+use crate::controller::levels::{Format, METADATA_VERSION, SAVE_POINTS};
 use crate::controller::record::MetadataRecord;
 
 const ENABLE: &str = "remote.storage.enable";
@@ -23,6 +24,22 @@ pub fn check_tiering(
 ) -> Result<(), String> {
     let tiered = check_change(image, config, topic, old, new)?;
     tiered.map_or(Ok(()), |resolved| check_limits(&resolved))
+}
+
+/// Whether a backup of the topic begins if its resolved configs ask for one. The brokers' default
+/// does not apply to the results of jobs, since save points have a copy of those.
+pub fn takes_backup(image: &Image, name: &str) -> bool {
+    let is_in_points = |it: &ConfigMap| {
+        image.level() >= SAVE_POINTS && job_in(it).is_some() && !is_true(it, BACKUP)
+    };
+    !is_never_backed_up(name)
+        && image
+            .topic(name)
+            .is_some_and(|it| !is_in_points(&it.configs))
+}
+
+fn is_never_backed_up(topic: &str) -> bool {
+    topic == TRANSACTION_STATE_TOPIC || job_of(topic).is_some()
 }
 
 /// Switches tiering on for a topic that has remote records, but whose metadata is from before. Its
@@ -92,7 +109,7 @@ fn check_change(
     if new.contains_key(BACKUP) {
         check_level(image, BACKUP)?;
     }
-    if resolved.tiering.is_backed_up && !old.is_some_and(|old| resolve(old).tiering.is_backed_up) {
+    if is_true(new, BACKUP) && !old.is_some_and(|old| is_true(old, BACKUP)) {
         check_backup(config, topic)?;
     }
     if !resolved.tiering.is_enabled {
@@ -135,10 +152,10 @@ fn check_start(image: &Image, config: &BrokerConfig, topic: &str) -> Result<(), 
 
 fn check_backup(config: &BrokerConfig, topic: &str) -> Result<(), String> {
     check_store(config, BACKUP)?;
-    match topic == TRANSACTION_STATE_TOPIC || job_of(topic).is_some() {
+    match is_never_backed_up(topic) {
         true => Err(format!(
-            "A restore keeps neither transactions nor the state of jobs, so topic '{topic}' cannot \
-             have {BACKUP}=true."
+            "A restore keeps no transactions, and the state of a job is saved with its results, so \
+             topic '{topic}' cannot have {BACKUP}=true."
         )),
         false => Ok(()),
     }

@@ -13,7 +13,7 @@
 //! | 30 | 4.3-IV0 | metadata snapshots, compaction, client metrics, security, witnesses, journals |
 //! | 31 | 4.4-IV0 | revised results, more formats and functions, result limits; KIP-848; links |
 //! | 32 | 4.4-IV1 | one planner; gaps, mirror prefixes, the metrics topic, tiering, share groups |
-//! | 33 | | `//` in SQL, job guards, past producer ids, `auto` lateness, recomputations |
+//! | 33 | | `//` in SQL, job guards and producer ids, `auto` lateness, resets, save points |
 
 use std::collections::BTreeMap;
 
@@ -43,6 +43,9 @@ pub const JOB_GUARDS: i16 = 33;
 /// The first level at which jobs revise windows by default, mark their losses, and delete the stale
 /// results of a reset.
 pub const CONVERGENCE: i16 = 33;
+
+/// The first level with save points in the remote store, and the requests that take them.
+pub const SAVE_POINTS: i16 = 33;
 
 /// The level of clusters that have never set one.
 pub const FIRST: i16 = 29;

@@ -44,6 +44,7 @@ use streamgauge_security::throttle::Throttles;
 use streamgauge_share::SharePartitions;
 use streamgauge_storage::checkpoint::MetaProperties;
 use streamgauge_storage::disk::Disk;
+use streamgauge_tiering::{Store, restore};
 use streamgauge_web::metrics::SCRAPES_MAX;
 use tokio::sync::{Semaphore, oneshot, watch};
 use tokio::task::JoinHandle;
@@ -94,6 +95,15 @@ pub struct Core {
 /// called on a tokio runtime.
 pub async fn start(
     ground: Ground,
+    connect: impl FnOnce(&Identity, Arc<dyn Inbox>) -> Result<Option<Arc<dyn Transport>>, ServeError>,
+) -> Result<Core, ServeError> {
+    start_with_store(ground, None, connect).await
+}
+
+/// Like [`start`]. A restore reads `store` in place of the configured one, as in the simulator.
+pub async fn start_with_store(
+    ground: Ground,
+    store: Option<&dyn Store>,
     connect: impl FnOnce(&Identity, Arc<dyn Inbox>) -> Result<Option<Arc<dyn Transport>>, ServeError>,
 ) -> Result<Core, ServeError> {
     let Ground {
@@ -340,7 +350,7 @@ pub async fn start(
     }
     tokio::select! {
         biased;
-        () = streamgauge_tiering::restore::run(&node, &disk) => {}
+        () = restore::run(&node, &disk, store) => {}
         reason = node.cluster.disowned() => return Err(refused(reason)),
     }
     broker.follow_coordinators();

@@ -4,7 +4,7 @@ use std::pin::Pin;
 use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
-use streamgauge_cluster::cluster::{Cluster, ClusterAnswer, rejoin};
+use streamgauge_cluster::cluster::{Cluster, ClusterAnswer, rejoin, save_points};
 use streamgauge_cluster::controller::{Controller, Placed};
 use streamgauge_node::services::Broker;
 use streamgauge_process::logging;
@@ -95,6 +95,9 @@ impl Inbox for ClusterInbox {
         let (cluster, controller) = (Arc::clone(&self.cluster), self.controller.clone());
         Box::pin(async move {
             if let Some(answer) = cluster.serve_generation(from, &payload) {
+                return answer;
+            }
+            if let Some(answer) = save_points::serve(&cluster, &payload).await {
                 return answer;
             }
             let node = broker.as_ref().map(|broker| &broker.node);

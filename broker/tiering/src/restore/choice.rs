@@ -1,6 +1,7 @@
 //! What a restore takes from a cluster's folder. This only reads.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use futures_util::future::try_join_all;
 use streamgauge_cluster::controller::image::Image;
@@ -17,6 +18,7 @@ use crate::store::Store;
 use crate::survey::{Survey, load_page};
 
 pub const PARTITIONS_AT_ONCE: usize = 16;
+const EARLIER_MANIFESTS_MAX: usize = 64;
 
 pub struct Choice {
     pub image: Image,
@@ -32,6 +34,10 @@ pub struct Chosen {
     pub manifest: Manifest,
     /// The objects that the store has lost. The manifest was shortened so as not to need them.
     pub missing: Vec<String>,
+    /// All objects that exist. Readers skip the offsets of the others, as in a compacted log.
+    pub with_gaps: RemoteLog,
+    /// The newest manifest, if the store lacks its last objects and has all of an earlier one.
+    pub skipped: Option<String>,
 }
 
 /// Takes the newest image and manifests of the last active epoch. `None` if there is no such epoch.
@@ -96,11 +102,46 @@ pub async fn choose_partition(
     epoch: Epoch,
     key: PartitionKey,
 ) -> Result<Option<Chosen>, String> {
-    let listed = manifest::list(store, key).await?;
-    let Some(newest) = listed.into_iter().filter(|it| it.epoch == epoch).max() else {
+    let mut listed = manifest::list(store, key).await?;
+    listed.retain(|it| it.epoch == epoch);
+    listed.sort();
+    let Some(newest) = listed.pop() else {
         return Ok(None);
     };
-    let mut manifest = Manifest::get(store, &newest.name).await?;
+    let Some(chosen) = examine(store, key, &newest.name).await? else {
+        return Ok(None);
+    };
+    // A copy of a live store may have manifests that are newer than its objects.
+    let has_to = chosen
+        .with_gaps
+        .extents
+        .last()
+        .map_or(0, |it| it.end_offset);
+    let attempts = if chosen.missing.is_empty() {
+        0
+    } else {
+        EARLIER_MANIFESTS_MAX
+    };
+    for earlier in listed.into_iter().rev().take(attempts) {
+        let earlier = examine(store, key, &earlier.name).await?;
+        let is_whole =
+            |it: &Chosen| it.missing.is_empty() && it.manifest.remote.end_offset >= has_to;
+        if let Some(earlier) = earlier.filter(is_whole) {
+            return Ok(Some(Chosen {
+                skipped: Some(newest.name),
+                ..earlier
+            }));
+        }
+    }
+    Ok(Some(chosen))
+}
+
+async fn examine(
+    store: &dyn Store,
+    key: PartitionKey,
+    name: &str,
+) -> Result<Option<Chosen>, String> {
+    let mut manifest = Manifest::get(store, name).await?;
     let remote = &mut manifest.remote;
     if !remote.is_live() {
         return Ok(None);
@@ -114,36 +155,66 @@ pub async fn choose_partition(
     }
     remote.end_offset = remote.end_offset.max(remote.start_offset);
     remote.complete_at = 0;
-    // A log has no holes, so it is the first run of objects that exist.
     let lost_first = objects.iter().take_while(|(_, exists)| !exists).count();
     let (before, after) = objects.split_at(lost_first);
     if let Some((last, _)) = before.last() {
         (remote.start_offset, remote.start_position) = (last.end_offset, last.end_position());
     }
-    let first_hole = after.iter().find(|(_, exists)| !exists).map(|it| it.0);
-    if let Some(hole) = first_hole {
-        cut_before(store, folder, remote, hole).await?;
-    }
     let start = remote.start_position;
     remote.extents.retain(|it| it.end_position() > start);
+    let holes = Vec::from_iter(after.iter().filter(|(_, exists)| !exists).map(|it| it.0));
+    let mut with_gaps = remote.clone();
+    for hole in &holes {
+        remove(
+            store,
+            folder,
+            &mut with_gaps,
+            hole.base_offset..hole.end_offset,
+        )
+        .await?;
+    }
+    if let Some(hole) = holes.first() {
+        cut_before(store, folder, remote, *hole).await?;
+    }
     let missing = objects.iter().filter(|(_, exists)| !exists);
     let missing = missing.map(|(object, _)| folder.name(object)).collect();
-    Ok(Some(Chosen { manifest, missing }))
+    Ok(Some(Chosen {
+        manifest,
+        missing,
+        with_gaps,
+        skipped: None,
+    }))
 }
 
-async fn cut_before(
+/// Removes an object and all later ones.
+pub async fn cut_before(
     store: &dyn Store,
     folder: Folder,
     remote: &mut RemoteLog,
-    hole: Extent,
+    first: Extent,
 ) -> Result<(), String> {
-    while let Some(last) = remote.extents.pop_if(|it| it.end_offset > hole.base_offset) {
-        if last.level > 0 && last.base_offset < hole.base_offset {
-            let children = load_page(store, folder, &last).await?;
-            remote.extents.extend_from_slice(&children);
+    (remote.end_offset, remote.end_position) = (first.base_offset, first.position);
+    remove(store, folder, remote, first.base_offset..i64::MAX).await
+}
+
+/// Removes the extents within these offsets. A page that has some of them gives way to its others.
+async fn remove(
+    store: &dyn Store,
+    folder: Folder,
+    remote: &mut RemoteLog,
+    offsets: Range<i64>,
+) -> Result<(), String> {
+    let mut stack = Vec::from_iter(remote.extents.drain(..).rev());
+    while let Some(it) = stack.pop() {
+        if it.end_position() <= remote.start_position {
+            continue;
+        }
+        if it.end_offset <= offsets.start || it.base_offset >= offsets.end {
+            remote.extents.push(it);
+        } else if it.level > 0 && (it.base_offset < offsets.start || it.end_offset > offsets.end) {
+            stack.extend(load_page(store, folder, &it).await?.iter().rev());
         }
     }
-    (remote.end_offset, remote.end_position) = (hole.base_offset, hole.position);
     Ok(())
 }
 

@@ -23,7 +23,7 @@ const NAMED_CLUSTERS_MAX: usize = 10;
 /// Returns the id of the cluster that `cluster.id` names, or else of the only one in the store.
 /// Fails if a restore would take the store away from a running cluster.
 pub async fn find_cluster(config: &BrokerConfig) -> Result<String, String> {
-    let store_of = |id: &str| ConfiguredStore::new(config.remote().store, id.to_owned());
+    let store_of = |id: &str| ConfiguredStore::of(config, id);
     let folders = match &config.cluster_id {
         Some(id) => vec![id.clone()],
         None => store_of("").top_folders().await?,
@@ -119,7 +119,7 @@ pub(crate) fn warn_of_other_clusters(node: Arc<Node>) -> impl Future<Output = ()
 }
 
 async fn other_clusters(node: &Node, own: &str) -> Result<Vec<String>, String> {
-    let store_of = |id: &str| ConfiguredStore::new(node.config.remote().store, id.to_owned());
+    let store_of = |id: &str| ConfiguredStore::of(&node.config, id);
     let (folders, mut others) = (store_of("").top_folders().await?, Vec::new());
     for id in folders {
         if id == own || others.len() == NAMED_CLUSTERS_MAX {

@@ -47,18 +47,34 @@ impl<'a> Download<'a> {
                 continue;
             }
             let name = self.folder.name(&extent);
-            let bytes = extent.bytes + u64::from(extent.index_bytes);
-            let content = Bytes::from(document::read(self.store, &name, bytes).await?);
-            let batches = batches_of(&content, &extent, self.start_offset);
-            return batches.map(Some).ok_or_else(|| document::damaged(&name));
+            let batches = read_object(
+                self.store,
+                &name,
+                extent.bytes,
+                extent.index_bytes,
+                self.start_offset,
+            );
+            return batches.await.map(Some);
         }
         Ok(None)
     }
 }
 
+/// The batches of an object that end after `start_offset`.
+pub async fn read_object(
+    store: &dyn Store,
+    name: &str,
+    batch_bytes: u64,
+    index_bytes: u32,
+    start_offset: i64,
+) -> Result<Vec<Bytes>, String> {
+    let content = document::read(store, name, batch_bytes + u64::from(index_bytes)).await?;
+    batches_of(&content.into(), batch_bytes, start_offset).ok_or_else(|| document::damaged(name))
+}
+
 /// `None` if the object is damaged.
-fn batches_of(content: &Bytes, object: &Extent, start_offset: i64) -> Option<Vec<Bytes>> {
-    let index = Index::decode(content.get(usize::try_from(object.bytes).ok()?..)?)?;
+fn batches_of(content: &Bytes, batch_bytes: u64, start_offset: i64) -> Option<Vec<Bytes>> {
+    let index = Index::decode(content.get(usize::try_from(batch_bytes).ok()?..)?)?;
     let aborted = index.aborted.iter();
     let aborted: BTreeMap<(i64, i64), i64> = aborted
         .map(|it| ((it.producer_id, it.last_offset), it.first_offset))

@@ -15,6 +15,7 @@ use crate::document;
 use crate::epochs::{Marker, Markers};
 use crate::names::Folder;
 use crate::object::Sizes;
+use crate::points::point::{self, SavePoint};
 use crate::store::{Store, drill_store};
 
 const CHOICE_ATTEMPTS: usize = 10;
@@ -96,4 +97,18 @@ async fn copy_tail(store: &dyn Store, key: PartitionKey, chosen: &Chosen) -> Res
     let name = Folder::of(key, remote).name(tail);
     let content = document::read(store, &name, tail.bytes + u64::from(tail.index_bytes)).await?;
     store.put(&name, content.into()).await
+}
+
+/// Copies the objects of a save point, beginning with the newest, which the original deletes first.
+pub(super) async fn copy_point(store: &dyn Store, point: &SavePoint) -> Result<(), String> {
+    let existing = point::list_all(store).await?;
+    let mut objects = Vec::from_iter(point.objects().filter(|it| existing.contains(&it.name())));
+    objects.sort_by_key(|it| it.number);
+    while let Some(object) = objects.pop() {
+        let (name, bytes) = (object.name(), object.bytes + u64::from(object.index_bytes));
+        store
+            .put(&name, document::read(store, &name, bytes).await?.into())
+            .await?;
+    }
+    Ok(())
 }

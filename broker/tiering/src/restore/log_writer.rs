@@ -5,11 +5,13 @@
 
 use std::collections::BTreeMap;
 use std::error::Error;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use streamgauge_process::ids::to_base64;
+use streamgauge_protocol::batch::retain::emptied;
 use streamgauge_protocol::batch::{BatchBuilder, BatchHeader, Pieces, StampedBatch};
 use streamgauge_protocol::memory::Wait;
 use streamgauge_replica::replication::log_storage::InternalKind;
@@ -20,10 +22,11 @@ use streamgauge_storage::log::remote::{Phase, RemoteLog};
 use streamgauge_storage::log::{Entry, Log, LogConfig, LogStart};
 use streamgauge_storage::producer_state::ProducerState;
 
-use super::download::Download;
-use crate::internal_topics::{Restored, Rewrite};
+use super::download::{Download, read_object};
+use crate::internal_topics::{Restored, Rewrite, is_checkpoint};
 use crate::manifest::Manifest;
 use crate::phases;
+use crate::points::point::SavedLog;
 use crate::store::Store;
 
 /// Clients ignore a leader with a lower epoch than they have seen, and the lost cluster may have
@@ -37,6 +40,8 @@ type Failure = Box<dyn Error + Send + Sync>;
 pub struct Seed {
     pub key: PartitionKey,
     pub manifest: Manifest,
+    /// The log at a save point. It takes the place of the manifest's records.
+    pub saved: Option<SavedLog>,
     pub rewrite: Option<(Rewrite, Arc<Restored>)>,
     pub disk: Arc<dyn Disk>,
     /// Must not exist.
@@ -50,20 +55,43 @@ impl Seed {
     pub async fn write(self, store: &dyn Store) -> Result<(), String> {
         let is_backup = self.manifest.remote.phase == Phase::Backup;
         let mut download = Download::new(store, self.key, &self.manifest.remote);
+        let saved = self.saved.clone();
         let mut writer = Writer::new(self);
-        if is_backup {
+        if let Some(saved) = saved {
+            for it in Vec::from_iter(saved.objects()) {
+                let batches = read_object(
+                    store,
+                    &it.name(),
+                    it.bytes,
+                    it.index_bytes,
+                    saved.start_offset(),
+                )
+                .await?;
+                writer = blocking(move || writer.take(batches).map(|()| writer)).await?;
+            }
+        } else if is_backup {
             while let Some(batches) = download.next_object().await? {
                 writer = blocking(move || writer.take(batches).map(|()| writer)).await?;
             }
         }
         blocking(move || writer.finish()).await
     }
+
+    /// The offsets whose records are downloaded.
+    fn local_offsets(&self) -> Range<i64> {
+        let remote = &self.manifest.remote;
+        match &self.saved {
+            Some(saved) => saved.start_offset()..saved.end_offset,
+            None if remote.phase == Phase::Backup => remote.start_offset..remote.end_offset,
+            None => remote.end_offset..remote.end_offset,
+        }
+    }
 }
 
 pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
 ) -> Result<T, String> {
-    let done = tokio::task::spawn_blocking(work).await;
+    let done = streamgauge_process::blocking::run(work).await;
     let done = done.map_err(|error| error.to_string())?;
     done.map_err(|error| error.to_string())
 }
@@ -88,13 +116,17 @@ impl Writer {
     }
 
     fn take(&mut self, batches: Vec<Bytes>) -> Result<(), Failure> {
-        for batch in batches {
+        let checkpoints_to = self.seed.saved.as_ref().and_then(|it| it.checkpoints_to);
+        for mut batch in batches {
             let header = BatchHeader::parse(&batch)?;
             if self.seed.rewrite.is_some() {
                 self.note_values(&header, &batch)?;
                 continue;
             }
-            let start_offset = self.seed.manifest.remote.start_offset;
+            if checkpoints_to.is_some_and(|it| header.base_offset >= it) && is_checkpoint(&batch)? {
+                batch = emptied(&header)?;
+            }
+            let start_offset = self.seed.local_offsets().start;
             self.open(start_offset.min(header.base_offset))?;
             self.skip_to(header.base_offset)?;
             self.raise_term(header.partition_leader_epoch);
@@ -125,21 +157,23 @@ impl Writer {
     fn finish(mut self) -> Result<(), Failure> {
         let (old, now_ms) = (self.seed.manifest.remote.clone(), self.seed.now_ms);
         let rewrite = self.seed.rewrite.take();
-        let rewrite = rewrite.filter(|_| old.phase == Phase::Backup);
-        self.open(match old.phase == Phase::Backup && rewrite.is_none() {
-            true => old.start_offset,
-            false => old.end_offset,
-        })?;
-        self.skip_to(old.end_offset)?;
-        let last_epoch = self.seed.manifest.leader_epoch;
+        let (rewrite, offsets) = (
+            rewrite.filter(|_| old.phase != Phase::Active),
+            self.seed.local_offsets(),
+        );
+        let start = rewrite.as_ref().map_or(offsets.start, |_| offsets.end);
+        self.open(start)?;
+        self.skip_to(offsets.end)?;
+        let last_epoch = self.seed.saved.as_ref().map_or(0, |it| it.leader_epoch);
+        let last_epoch = last_epoch.max(self.seed.manifest.leader_epoch);
         self.raise_term(last_epoch.saturating_add(SKIPPED_EPOCHS));
-        let remote = match rewrite {
-            Some((rewrite, restored)) => {
-                self.append_values(rewrite, &restored)?;
-                let end = self.log()?.next_offset();
-                phases::begin(&old, Phase::Backup, old.end_offset, end, now_ms)
-            }
-            None => old,
+        if let Some((rewrite, restored)) = &rewrite {
+            self.append_values(*rewrite, restored)?;
+        }
+        // A backup with other records than the log is uploaded anew.
+        let remote = match rewrite.is_some() || self.seed.saved.is_some() {
+            true => phases::begin(&old, old.phase, start, self.log()?.next_offset(), now_ms),
+            false => old,
         };
         let (end, epoch) = (self.log()?.next_offset(), self.term.leader_epoch());
         let no_op = StampedBatch::internal(InternalKind::NoOp as u8, &[], end, epoch);

@@ -1,7 +1,7 @@
 //! Gives a new cluster the metadata and the records that a lost one has left in the store.
 //!
 //! 1. The controller claims a new epoch, which fences the lost cluster.
-//! 2. It [`choose`]s what to restore, and commits the name of a plan.
+//! 2. It [`choose`]s what to restore, rewinds that to a save point, and commits the name of a plan.
 //! 3. Every founder writes the logs of its replicas from that plan, and reports that it is ready.
 //! 4. The controller creates the topics, whose replicas find their logs in place.
 //!
@@ -14,6 +14,7 @@ mod plan;
 
 mod clusters;
 mod drill;
+pub(crate) mod rewind;
 mod saved_retention;
 
 mod choice;

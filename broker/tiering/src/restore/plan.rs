@@ -7,6 +7,7 @@
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use bytes::{Buf, BufMut};
 use serde::{Deserialize, Serialize};
@@ -18,18 +19,22 @@ use streamgauge_cluster::controller::image::{Image, Topic};
 use streamgauge_cluster::controller::mirrors::MirrorState;
 use streamgauge_cluster::controller::record::MetadataRecord;
 use streamgauge_config::StaticSettings;
+use streamgauge_config::remote::{BACKUP, accepts_gaps, backs_up_all};
 use streamgauge_process::ids::to_base64;
 use streamgauge_process::logging;
 use streamgauge_replica::shard::view::PartitionKey;
+use streamgauge_replica::topics::job_of;
 use streamgauge_storage::log::remote::{Phase, RemoteLog};
 use uuid::Uuid;
 
 use super::choice::{Choice, Chosen};
+use super::rewind::Rewound;
 use super::saved_retention::SavedRetention;
 use crate::heartbeat::Heartbeat;
 use crate::internal_topics::{Restored, is_always_backed_up};
 use crate::manifest::Manifest;
-use crate::names::partition_path;
+use crate::names::{partition_path, random_id};
+use crate::points::point::{SavePoint, SavedLog};
 
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
@@ -40,6 +45,12 @@ pub struct Plan {
     /// Each with the name of its topic.
     warnings: Vec<(String, String)>,
     pub lacks_objects: bool,
+    #[serde(default)]
+    pub point: Option<SavePoint>,
+    /// The logs that are restored from the point, by their folders.
+    #[serde(default)]
+    logs: BTreeMap<String, SavedLog>,
+    /// Each partition whose replicas get a log has one.
     #[serde(skip)]
     pub manifests: BTreeMap<PartitionKey, Manifest>,
 }
@@ -48,6 +59,7 @@ impl Plan {
     /// `cluster` is the image of the new cluster.
     pub fn new(
         choice: Choice,
+        rewound: Rewound,
         heartbeats: &[Heartbeat],
         settings: &StaticSettings,
         cluster: Image,
@@ -64,19 +76,23 @@ impl Plan {
             .filter(|(_, chosen)| chosen.manifest.remote.phase == Phase::Active)
             .map(|(key, _)| key.topic_id)
             .collect();
+        let jobs = rewound.point.as_ref().map_or(&[][..], |it| &it.jobs);
         let RestoredMetadata { records, warnings } =
-            restored_metadata::decide(&image, cluster, placement, &tiered)?;
+            restored_metadata::decide_with_jobs(&image, cluster, placement, &tiered, jobs)?;
+        let retention = SavedRetention::new(&image, heartbeats, settings);
+        let restored = restored_topics(&image, &partitions, &rewound, heartbeats, &retention);
         let mut plan = Self {
             created_ms: now_ms,
             brokers: placement.brokers.clone(),
             records,
-            warnings,
-            lacks_objects: false,
+            warnings: [warnings, rewound.warnings].concat(),
+            lacks_objects: rewound.lacks_objects,
+            point: rewound.point,
+            logs: BTreeMap::new(),
             manifests: BTreeMap::new(),
         };
-        let retention = SavedRetention::new(&image, heartbeats, settings);
-        let restored = restored_topics(&image, &partitions, heartbeats, &retention);
         plan.protect_records(&image, &restored, &retention);
+        plan.keep_backups(&partitions, settings);
         for key in unknown {
             let topic = image.topic_by_id(key.topic_id);
             let topic = topic.map_or_else(|| to_base64(key.topic_id), |it| it.name.clone());
@@ -88,18 +104,18 @@ impl Plan {
             plan.warnings.push((topic, warning));
         }
         for (key, chosen) in partitions {
-            if let Some(first) = chosen.missing.first()
-                && let Some(topic) = image.topic_by_id(key.topic_id)
-            {
-                let (index, count) = (key.index, chosen.missing.len());
-                let warning = format!(
-                    "partition {index} is incomplete: {count} of its objects are missing, the \
-                     first of them {first}"
-                );
-                plan.warnings.push((topic.name.clone(), warning));
-                plan.lacks_objects = true;
-            }
-            plan.manifests.insert(key, chosen.manifest);
+            plan.add_manifest(&image, key, chosen);
+        }
+        plan.lacks_objects &= !accepts_gaps(settings);
+        for (key, log) in rewound.logs {
+            plan.logs.insert(partition_path(key), log);
+            plan.manifests.entry(key).or_insert_with(|| Manifest {
+                leader_epoch: 0,
+                remote: RemoteLog {
+                    generation: random_id(),
+                    ..RemoteLog::default()
+                },
+            });
         }
         for record in &mut plan.records {
             if let MetadataRecord::Mirror { topic_id, mirror } = record {
@@ -113,6 +129,65 @@ impl Plan {
         Ok(plan)
     }
 
+    fn add_manifest(&mut self, lost: &Image, key: PartitionKey, chosen: Chosen) {
+        let (index, count) = (key.index, chosen.missing.len());
+        let incomplete = chosen.missing.first().map(|first| {
+            format!(
+                "partition {index} is incomplete: {count} of its objects are missing, the first of \
+                 them {first}"
+            )
+        });
+        let skipped = chosen.skipped.map(|name| {
+            format!(
+                "partition {index} has an earlier state, since the store lacks objects of {name}"
+            )
+        });
+        let topic = lost.topic_by_id(key.topic_id).map(|it| it.name.clone());
+        self.warnings.extend(topic.zip(incomplete.or(skipped)));
+        self.lacks_objects |= count > 0;
+        self.manifests.insert(key, chosen.manifest);
+    }
+
+    /// Brokers without the lost ones' default would delete the backups.
+    fn keep_backups(
+        &mut self,
+        partitions: &BTreeMap<PartitionKey, Chosen>,
+        settings: &StaticSettings,
+    ) {
+        let backups = partitions
+            .iter()
+            .filter(|it| it.1.manifest.remote.phase == Phase::Backup);
+        let backups = BTreeSet::from_iter(backups.map(|it| it.0.topic_id));
+        for record in &mut self.records {
+            if let MetadataRecord::Topic {
+                name,
+                topic_id,
+                configs,
+                ..
+            } = record
+                && backups.contains(topic_id)
+                && !is_always_backed_up(name)
+                && !backs_up_all(settings)
+            {
+                configs
+                    .entry(BACKUP.to_owned())
+                    .or_insert_with(|| "true".to_owned());
+            }
+        }
+    }
+
+    pub fn saved_log(&self, key: PartitionKey) -> Option<&SavedLog> {
+        self.logs.get(&partition_path(key))
+    }
+
+    fn offsets(&self, key: PartitionKey) -> Option<Range<i64>> {
+        let remote = &self.manifests.get(&key)?.remote;
+        let saved = self
+            .saved_log(key)
+            .map(|it| it.start_offset()..it.end_offset);
+        Some(saved.unwrap_or(remote.start_offset..remote.end_offset))
+    }
+
     /// Keeps retention and resumed jobs from destroying what is restored.
     fn protect_records(
         &mut self,
@@ -124,14 +199,20 @@ impl Plan {
             let MetadataRecord::Topic { name, configs, .. } = record else {
                 continue;
             };
-            let Some(topic) = lost.topic(name).filter(|_| !is_always_backed_up(name)) else {
+            let Some(topic) = lost
+                .topic(name)
+                .filter(|_| !is_always_backed_up(name) && job_of(name).is_none())
+            else {
                 continue;
             };
             let mut warnings = Vec::from_iter(retention.keep(configs));
             if restored.contains_key(name) {
                 warnings.extend(retention.suspend_unknown(name, configs));
             }
-            warnings.extend(restored_jobs::guard(lost, topic, restored, configs));
+            let mut jobs = self.point.iter().flat_map(|it| &it.jobs);
+            if !jobs.any(|it| it.topic.topic_id == topic.topic_id) {
+                warnings.extend(restored_jobs::guard(lost, topic, restored, configs));
+            }
             self.warnings
                 .extend(warnings.into_iter().map(|it| (name.clone(), it)));
         }
@@ -172,18 +253,33 @@ impl Plan {
         for record in &self.records {
             image.apply(record.clone());
         }
-        let manifests = self.manifests.iter();
-        let end_offsets = manifests.map(|(key, manifest)| (*key, manifest.remote.end_offset));
+        let all = self
+            .manifests
+            .keys()
+            .filter_map(|key| Some((*key, self.offsets(*key)?)));
         Restored {
             image,
-            end_offsets: end_offsets.collect(),
+            emptied: all
+                .clone()
+                .filter(|it| it.1.is_empty())
+                .map(|it| it.0)
+                .collect(),
+            end_offsets: all.map(|(key, offsets)| (key, offsets.end)).collect(),
             now_ms: self.created_ms,
         }
     }
 
     /// Logs what each partition reaches to.
     pub fn report(&self, restored: &Restored) {
-        for topic in restored.image.topics() {
+        if let Some(point) = &self.point {
+            let (time, jobs) = (timestamp_text(point.time_ms), point.jobs.len());
+            logging::info!(%time, jobs, "the save point is restored");
+        }
+        for topic in restored
+            .image
+            .topics()
+            .filter(|it| job_of(&it.name).is_none())
+        {
             self.report_topic(topic);
         }
         for (topic, warning) in &self.warnings {
@@ -194,14 +290,21 @@ impl Plan {
     fn report_topic(&self, topic: &Topic) {
         let (name, topic_id) = (&topic.name, topic.topic_id);
         let indexes = (0..).take(topic.partitions.len());
-        let manifests = indexes.map(|index| self.manifests.get(&PartitionKey { topic_id, index }));
+        let manifests = indexes.map(|index| {
+            let key = PartitionKey { topic_id, index };
+            let is_saved = self.saved_log(key).is_none_or(|it| it.copy.is_some());
+            self.manifests
+                .get(&key)
+                .filter(|_| is_saved)
+                .zip(self.offsets(key))
+        });
         let manifests = Vec::from_iter(manifests);
         if manifests.iter().all(Option::is_none) {
             logging::warn!(topic = %name, "the topic comes back empty");
             return;
         }
         for (partition, manifest) in manifests.into_iter().enumerate() {
-            let Some(Manifest { remote, .. }) = manifest else {
+            let Some((Manifest { remote, .. }, offsets)) = manifest else {
                 // Most partitions of the groups' topic never have a record.
                 if !is_always_backed_up(name) {
                     logging::warn!(topic = %name, partition, "the partition comes back empty");
@@ -214,8 +317,8 @@ impl Plan {
             logging::info!(
                 topic = %name,
                 partition,
-                start_offset = remote.start_offset,
-                end_offset = remote.end_offset,
+                start_offset = offsets.start,
+                end_offset = offsets.end,
                 %last_time,
                 "the partition is restored"
             );
@@ -226,6 +329,7 @@ impl Plan {
 fn restored_topics(
     lost: &Image,
     partitions: &BTreeMap<PartitionKey, Chosen>,
+    rewound: &Rewound,
     heartbeats: &[Heartbeat],
     retention: &SavedRetention,
 ) -> RestoredTopics {
@@ -233,13 +337,19 @@ fn restored_topics(
     for topic in lost.topics() {
         let (topic_id, mut had_records) = (topic.topic_id, false);
         let mut found = RestoredTopic {
-            lacks_records: false,
+            lacks_records: rewound.incomplete.contains(&topic_id),
             is_compacted: retention.was_compacted(topic),
             saved_ms: 0,
             complete_to_ms: i64::MAX,
         };
         for index in (0..).take(topic.partitions.len()) {
             let key = PartitionKey { topic_id, index };
+            if let Some(copy) = rewound.logs.get(&key).and_then(|it| it.copy.as_ref()) {
+                had_records = true;
+                found.lacks_records |= copy.start_offset > 0;
+                found.saved_ms = found.saved_ms.max(copy.taken_ms);
+                continue;
+            }
             let (chosen, folder) = (partitions.get(&key), partition_path(key));
             let remote = chosen.map_or(&unsaved, |it| &it.manifest.remote);
             let lacks_objects = chosen.is_some_and(|it| !it.missing.is_empty());

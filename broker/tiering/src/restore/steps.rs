@@ -11,7 +11,7 @@ use streamgauge_cluster::controller::decide::Placement;
 use streamgauge_cluster::controller::image::{Image, Topic};
 use streamgauge_cluster::controller::record::MetadataRecord;
 use streamgauge_cluster::controller::store_claim::{Epoch, Restore, StoreClaim};
-use streamgauge_config::remote::drill_dir;
+use streamgauge_config::remote::{accepts_gaps, drill_dir};
 use streamgauge_config::{BrokerLayers, TopicConfig};
 use streamgauge_process::ids::to_base64;
 use streamgauge_process::{clock, logging};
@@ -21,15 +21,17 @@ use streamgauge_storage::disk::Disk;
 use streamgauge_storage::log::{Log, LogConfig};
 use tokio::time::sleep;
 
-use super::choice::{PARTITIONS_AT_ONCE, choose};
+use super::choice::{Choice, PARTITIONS_AT_ONCE, choose};
 use super::drill;
 use super::log_writer::{Seed, blocking};
 use super::plan::Plan;
+use super::rewind::{Rewound, candidates, rewind};
 use crate::epochs::{Fence, Marker, Markers};
 use crate::internal_topics::{Restored, rewrite_of};
 use crate::store::{self, Store};
 use crate::{document, heartbeat, images};
 
+const NO_METADATA: &str = "the store has no metadata of this cluster";
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 /// The metadata records are written in batches of about this size.
@@ -38,14 +40,16 @@ const BATCH_BYTES: usize = 512 << 10;
 const TEMPORARY_DIRECTORY: &str = "restore.tmp";
 
 /// Returns once the cluster is not being restored. This broker must have registered.
-pub async fn run(node: &Node, disk: &Arc<dyn Disk>) {
+/// `store` takes the place of the configured one.
+pub async fn run(node: &Node, disk: &Arc<dyn Disk>, store: Option<&dyn Store>) {
     let claim_of = || node.controller.read(|image| image.store_claim().clone());
     if claim_of().restore.is_none() {
         return;
     }
     let cluster_id = node.controller.read(|image| image.cluster_id().to_owned());
     logging::info!(%cluster_id, "restoring the cluster from the remote store");
-    let store = &*store::open(&node.config, &cluster_id);
+    let configured = store::open(&node.config, &cluster_id);
+    let store = store.unwrap_or(&*configured);
     let restorer = Restorer { node, disk, store };
     let (mut progress, mut changes) = (Progress::default(), node.controller.changes());
     let (mut pause, mut logged) = (PAUSE_MIN, None);
@@ -133,15 +137,13 @@ impl Restorer<'_> {
         let fence = Fence { store, epoch };
         fence.mark(Marker::Claimed).await?;
         let lost = fence.check().await?.last_active();
-        let chosen = lost.zip(choose(store).await?);
-        let (lost, mut choice) = chosen.ok_or("the store has no metadata of this cluster")?;
-        if drill_dir(&node.config.settings).is_some() {
-            drill::copy_tails(store, &mut choice).await?;
-        }
+        let lost = lost.ok_or(NO_METADATA)?;
+        let (choice, rewound) = self.choose(lost).await?;
         let heartbeats = heartbeat::read(store, &heartbeat::folder_of(lost)).await?;
         let cluster = node.controller.read(Image::clone);
         let body = Plan::new(
             choice,
+            rewound,
             &heartbeats,
             &node.config.settings,
             cluster,
@@ -159,6 +161,29 @@ impl Restorer<'_> {
         };
         images::change_claim(node, name_plan).await;
         Ok(())
+    }
+
+    async fn choose(&self, lost: Epoch) -> Result<(Choice, Rewound), String> {
+        let (store, settings) = (self.store, &self.node.config.settings);
+        let (mut points, is_drill) = (
+            candidates(store, lost).await?,
+            drill_dir(settings).is_some(),
+        );
+        if let Some(newest) = points.first().filter(|_| is_drill) {
+            drill::copy_point(store, newest).await?;
+            points.truncate(1);
+        }
+        let mut choice = choose(store).await?.ok_or(NO_METADATA)?;
+        if is_drill {
+            drill::copy_tails(store, &mut choice).await?;
+        }
+        if accepts_gaps(settings) {
+            for chosen in choice.partitions.values_mut() {
+                chosen.manifest.remote = chosen.with_gaps.clone();
+            }
+        }
+        let rewound = rewind(store, &mut choice, points).await?;
+        Ok((choice, rewound))
     }
 
     /// Replicas go to all founders, however many brokers have started so far.
@@ -230,6 +255,7 @@ impl Restorer<'_> {
             let seed = Seed {
                 key,
                 manifest: manifest.clone(),
+                saved: plan.saved_log(key).cloned(),
                 rewrite: rewrite_of(&topic.name, key.topic_id)
                     .map(|rewrite| (rewrite, Arc::clone(restored))),
                 disk: Arc::clone(self.disk),
@@ -294,12 +320,15 @@ impl Restorer<'_> {
     }
 }
 
-/// Gives the new epoch its manifests before it becomes active, so that a later restore finds them.
+/// Gives the new epoch its manifests and save point before it becomes active, for a later restore.
 async fn adopt(fence: Fence<'_>, plan: &Plan) -> Result<(), String> {
     if plan.lacks_objects {
         fence.hold().await?;
     }
-    let manifests = Vec::from_iter(&plan.manifests);
+    if let Some(point) = &plan.point {
+        point.put(fence).await?;
+    }
+    let manifests = Vec::from_iter(plan.manifests.iter().filter(|it| it.1.remote.is_live()));
     for manifests in manifests.chunks(PARTITIONS_AT_ONCE) {
         let mut putting = Vec::new();
         for &(key, manifest) in manifests {

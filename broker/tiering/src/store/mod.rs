@@ -1,8 +1,14 @@
 //! The object store: S3, a compatible server, or a folder. Errors are texts for the operator.
 
+mod credentials;
 pub mod gated;
+mod http;
 pub mod overlay;
+pub mod paced;
 mod s3;
+
+#[cfg(test)]
+mod s3_tests;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -16,12 +22,16 @@ use object_store::path::Path;
 use object_store::prefix::PrefixStore;
 use object_store::{Error, ObjectStore, ObjectStoreExt};
 use streamgauge_config::BrokerConfig;
-use streamgauge_config::remote::{StoreConfig, URL, drill_dir};
+use streamgauge_config::remote::{S3Options, StoreConfig, URL, drill_dir};
 use tokio::sync::OnceCell;
 
-/// For a download, and for each further part of a listing or a deletion.
+/// For each part of a download, a listing or a deletion.
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(30);
 const UPLOAD_TIME_MAX: Duration = Duration::from_secs(120);
+/// An upload to S3 fails if it stalls, or if it is slower than so many bytes a second.
+const UPLOAD_RATE_MIN: u64 = 4 << 10;
+const REDIRECTED: &str = "the store redirects to another address; check streamgauge.remote.region \
+                          and streamgauge.remote.endpoint";
 const NO_BUCKET: &str = "NoSuchBucket";
 
 pub type Reply<'a, T> = BoxFuture<'a, Result<T, String>>;
@@ -55,7 +65,7 @@ pub trait Store: Send + Sync {
 
 /// The folder of a cluster as this broker may use it.
 pub fn open(config: &BrokerConfig, cluster_id: &str) -> Arc<dyn Store> {
-    let store = ConfiguredStore::new(config.remote().store, cluster_id.to_owned());
+    let store = ConfiguredStore::of(config, cluster_id);
     match drill_store(config, cluster_id) {
         Some(upper) => Arc::new(overlay::Overlay {
             lower: store,
@@ -68,7 +78,11 @@ pub fn open(config: &BrokerConfig, cluster_id: &str) -> Arc<dyn Store> {
 /// What a drill has written.
 pub fn drill_store(config: &BrokerConfig, cluster_id: &str) -> Option<ConfiguredStore> {
     let folder = StoreConfig::Folder(drill_dir(&config.settings)?);
-    Some(ConfiguredStore::new(Some(folder), cluster_id.to_owned()))
+    Some(ConfiguredStore::new(
+        Some(folder),
+        S3Options::default(),
+        cluster_id,
+    ))
 }
 
 /// This cluster's part of the store in the broker's settings. It is opened by the first request, so
@@ -76,16 +90,38 @@ pub fn drill_store(config: &BrokerConfig, cluster_id: &str) -> Option<Configured
 pub struct ConfiguredStore {
     config: Option<StoreConfig>,
     cluster_id: String,
-    opened: OnceCell<Arc<dyn ObjectStore>>,
+    options: S3Options,
+    variables: credentials::Variables,
+    opened: OnceCell<Opened>,
+}
+
+struct Opened {
+    store: Arc<dyn ObjectStore>,
+    /// The same with DeleteObjects.
+    bulk: Option<Arc<dyn ObjectStore>>,
 }
 
 impl ConfiguredStore {
-    pub fn new(config: Option<StoreConfig>, cluster_id: String) -> Self {
+    pub fn of(config: &BrokerConfig, cluster_id: &str) -> Self {
+        Self::new(
+            config.remote().store,
+            S3Options::of(&config.settings),
+            cluster_id,
+        )
+    }
+
+    fn new(config: Option<StoreConfig>, options: S3Options, cluster_id: &str) -> Self {
         Self {
             config,
-            cluster_id,
+            cluster_id: cluster_id.to_owned(),
+            options,
+            variables: Box::new(|name| std::env::var(name).ok()),
             opened: OnceCell::new(),
         }
+    }
+
+    fn is_s3(&self) -> bool {
+        matches!(self.config, Some(StoreConfig::S3(_)))
     }
 
     async fn open(&self) -> Result<&Arc<dyn ObjectStore>, String> {
@@ -102,10 +138,14 @@ impl ConfiguredStore {
                 ));
             }
         }
-        self.opened.get_or_try_init(|| self.connect(config)).await
+        Ok(&self
+            .opened
+            .get_or_try_init(|| self.connect(config))
+            .await?
+            .store)
     }
 
-    async fn connect(&self, config: &StoreConfig) -> Result<Arc<dyn ObjectStore>, String> {
+    async fn connect(&self, config: &StoreConfig) -> Result<Opened, String> {
         let cluster_id = [self.cluster_id.as_str()];
         Ok(match config {
             StoreConfig::Folder(folder) => {
@@ -113,11 +153,22 @@ impl ConfiguredStore {
                 let files = blocking(move || LocalFileSystem::new_with_prefix(folder)).await?;
                 let files = files.map_err(describe)?;
                 let files = files.with_fsync(true).with_automatic_cleanup(true);
-                Arc::new(PrefixStore::new(files, Path::from_iter(cluster_id)))
+                let store = Arc::new(PrefixStore::new(files, Path::from_iter(cluster_id)));
+                Opened { store, bulk: None }
             }
             StoreConfig::S3(s3) => {
                 let prefix = Path::from_iter(s3.prefix.split('/').chain(cluster_id));
-                Arc::new(PrefixStore::new(s3::open(s3).await?, prefix))
+                let builder = s3::builder(s3, &self.options, &self.variables).await?;
+                let bulk = builder.clone().build().map_err(describe)?;
+                let builder = builder.with_credentials(Arc::clone(bulk.credentials()));
+                let store = builder
+                    .with_disable_bulk_delete(true)
+                    .build()
+                    .map_err(describe)?;
+                Opened {
+                    store: Arc::new(PrefixStore::new(store, prefix.clone())),
+                    bulk: Some(Arc::new(PrefixStore::new(bulk, prefix))),
+                }
             }
         })
     }
@@ -131,8 +182,14 @@ impl Store for ConfiguredStore {
     fn put_parts<'a>(&'a self, name: &'a str, parts: Vec<Bytes>) -> Reply<'a, ()> {
         Box::pin(async move {
             let (store, path) = (self.open().await?, Path::from(name));
+            let bytes: u64 = parts.iter().map(|it| it.len() as u64).sum();
+            let seconds = if self.is_s3() {
+                bytes / UPLOAD_RATE_MIN
+            } else {
+                0
+            };
             let put = within(
-                UPLOAD_TIME_MAX,
+                UPLOAD_TIME_MAX + Duration::from_secs(seconds),
                 store.put(&path, parts.into_iter().collect()),
             );
             put.await?.map(drop).map_err(describe)
@@ -141,6 +198,13 @@ impl Store for ConfiguredStore {
 
     fn get<'a>(&'a self, name: &'a str, bytes: Range<u64>) -> Reply<'a, Bytes> {
         Box::pin(async move {
+            if self.is_s3() {
+                return Ok(self
+                    .get_run(name, &[bytes])
+                    .await?
+                    .pop()
+                    .unwrap_or_default());
+            }
             let (store, path) = (self.open().await?, Path::from(name));
             let get = within(REQUEST_TIME_MAX, store.get_range(&path, bytes));
             get.await?.map_err(|error| describe_get(name, error))
@@ -148,14 +212,10 @@ impl Store for ConfiguredStore {
     }
 
     fn get_run<'a>(&'a self, name: &'a str, ranges: &'a [Range<u64>]) -> Reply<'a, Vec<Bytes>> {
-        if !matches!(self.config, Some(StoreConfig::S3(_))) {
-            return Box::pin(get_each(self, name, ranges));
+        match self.is_s3() {
+            true => Box::pin(async move { s3::get_run(&**self.open().await?, name, ranges).await }),
+            false => Box::pin(get_each(self, name, ranges)),
         }
-        Box::pin(async move {
-            let (store, path) = (self.open().await?, Path::from(name));
-            let get = within(REQUEST_TIME_MAX, s3::get_run(&**store, &path, ranges));
-            get.await?.map_err(|error| describe_get(name, error))
-        })
     }
 
     fn list<'a>(&'a self, folder: &'a str) -> Reply<'a, Vec<String>> {
@@ -183,20 +243,27 @@ impl Store for ConfiguredStore {
 
     fn delete(&self, names: Vec<String>) -> Reply<'_, ()> {
         Box::pin(async move {
-            let paths: Vec<_> = names.iter().map(|it| Ok(Path::parse(it)?)).collect();
-            let mut deleted = self
-                .open()
-                .await?
-                .delete_stream(stream::iter(paths).boxed());
-            while let Some(outcome) = within(REQUEST_TIME_MAX, deleted.next()).await? {
-                match outcome {
-                    Ok(_) | Err(Error::NotFound { .. }) => {}
-                    Err(error) => return Err(describe(error)),
-                }
+            let store = self.open().await?;
+            let bulk = self.opened.get().and_then(|it| it.bulk.as_ref());
+            match bulk.filter(|_| names.len() > 1) {
+                Some(bulk) if delete_all(&**bulk, &names).await.is_ok() => Ok(()),
+                // Not every compatible server has DeleteObjects.
+                _ => delete_all(&**store, &names).await,
             }
-            Ok(())
         })
     }
+}
+
+async fn delete_all(store: &dyn ObjectStore, names: &[String]) -> Result<(), String> {
+    let paths: Vec<_> = names.iter().map(|it| Ok(Path::parse(it)?)).collect();
+    let mut deleted = store.delete_stream(stream::iter(paths).boxed());
+    while let Some(outcome) = within(REQUEST_TIME_MAX, deleted.next()).await? {
+        match outcome {
+            Ok(_) | Err(Error::NotFound { .. }) => {}
+            Err(error) => return Err(describe(error)),
+        }
+    }
+    Ok(())
 }
 
 async fn get_each<S: Store + ?Sized>(
@@ -242,6 +309,9 @@ fn explain(error: &str) -> String {
         let (_, rest) = error.split_once(&format!("<{name}>"))?;
         Some(rest.split_once('<')?.0)
     };
+    if error.to_lowercase().contains(" redirect") {
+        return REDIRECTED.to_owned();
+    }
     let Some(code) = element("Code") else {
         return error.to_owned();
     };
@@ -249,9 +319,10 @@ fn explain(error: &str) -> String {
         "InvalidAccessKeyId" => "; check streamgauge.remote.access.key.id",
         "SignatureDoesNotMatch" => "; check streamgauge.remote.secret.access.key",
         "AccessDenied" => {
-            "; streamgauge.remote.access.key.id or the instance's role needs the rights to get, \
+            "; streamgauge.remote.access.key.id or the broker's role needs the rights to get, \
              put, list and delete below streamgauge.remote.url"
         }
+        "ExpiredToken" => "; renew the session token, or use streamgauge.remote.credentials.file",
         NO_BUCKET => "; create the bucket, or correct streamgauge.remote.url",
         "AuthorizationHeaderMalformed" | "PermanentRedirect" => "; check streamgauge.remote.region",
         _ => "",

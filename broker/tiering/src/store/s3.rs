@@ -5,25 +5,28 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, StreamExt};
-use http_body_util::BodyExt;
-use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum};
+use object_store::aws::{AmazonS3Builder, Checksum};
 use object_store::client::{
-    CryptoProvider, DigestAlgorithm, DigestContext, HmacContext, HttpClient, HttpConnector,
-    HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody, HttpService, Signer,
-    SigningAlgorithm,
+    CryptoProvider, DigestAlgorithm, DigestContext, HmacContext, Signer, SigningAlgorithm,
 };
 use object_store::path::Path;
-use object_store::{ClientOptions, Error, GetOptions, ObjectStore, RetryConfig};
+use object_store::{Error, GetOptions, ObjectStore, RetryConfig};
 use ring::{digest, hmac};
-use streamgauge_config::remote::{Credentials, S3Config};
+use streamgauge_config::remote::{CredentialsProvider, S3Config, S3Options};
 use streamgauge_config::security::{Store, Stores};
 use streamgauge_transport::tls::Trust;
-use streamgauge_transport::tls::http::{Client, Proxy, cause};
+use streamgauge_transport::tls::http::{Client, Proxy};
 
-/// Reads no variable of the environment: only the settings name an address or a key.
-pub async fn open(config: &S3Config) -> Result<AmazonS3, String> {
+use super::credentials::{Variables, with_credentials};
+use super::http::Pool;
+use super::{REQUEST_TIME_MAX, describe, describe_get, within};
+
+pub async fn builder(
+    config: &S3Config,
+    options: &S3Options,
+    variables: &Variables,
+) -> Result<AmazonS3Builder, String> {
     let trust = match config.trust_store.clone() {
         None => Trust::System,
         Some(file) => {
@@ -36,7 +39,10 @@ pub async fn open(config: &S3Config) -> Result<AmazonS3, String> {
     };
     let is_plain = (config.endpoint.as_ref()).is_some_and(|url| url.starts_with("http://"));
     let proxy = Proxy::None;
-    let client = Client { trust, proxy }.pooled(!is_plain).await?;
+    let asks_sts = matches!(options.provider, Some(CredentialsProvider::WebIdentity));
+    let client = Client { trust, proxy }
+        .pooled(!is_plain || asks_sts)
+        .await?;
     // The callers try again themselves, and report a failure meanwhile.
     let retry = RetryConfig {
         max_retries: 2,
@@ -47,13 +53,18 @@ pub async fn open(config: &S3Config) -> Result<AmazonS3, String> {
         .with_bucket_name(&config.bucket)
         .with_region(&config.region)
         .with_allow_http(is_plain)
-        // Not every compatible server has DeleteObjects.
-        .with_disable_bulk_delete(true)
+        .with_virtual_hosted_style_request(options.is_virtual_hosted)
         .with_retry(retry)
         .with_crypto_provider(Arc::new(Ring))
         .with_http_connector(Pool(client));
     if let Some(endpoint) = &config.endpoint {
-        builder = builder.with_endpoint(endpoint);
+        builder = builder.with_endpoint(match options.is_virtual_hosted {
+            true => endpoint.replacen("://", &format!("://{}.", config.bucket), 1),
+            false => endpoint.clone(),
+        });
+    }
+    if let Some(key_id) = &options.kms_key_id {
+        builder = builder.with_sse_kms_encryption(key_id);
     }
     if !config.signs_payload {
         // SHA-256 of all records takes far more CPU than a CRC, here and on the server.
@@ -61,27 +72,23 @@ pub async fn open(config: &S3Config) -> Result<AmazonS3, String> {
             .with_unsigned_payload(true)
             .with_checksum_algorithm(Checksum::CRC64NVME);
     }
-    let builder = match &config.credentials {
-        Credentials::Keys { id, secret } => builder
-            .with_access_key_id(id)
-            .with_secret_access_key(secret.expose()),
-        // Without keys, the library asks the metadata service.
-        Credentials::Instance => builder,
-    };
-    builder.build().map_err(super::describe)
+    with_credentials(builder, config, options, variables)
 }
 
 /// See [`super::Store::get_run`].
 pub async fn get_run(
     store: &dyn ObjectStore,
-    path: &Path,
+    name: &str,
     ranges: &[Range<u64>],
-) -> Result<Vec<Bytes>, Error> {
+) -> Result<Vec<Bytes>, String> {
     let Some((first, last)) = ranges.first().zip(ranges.last()) else {
         return Ok(Vec::new());
     };
     let options = GetOptions::new().with_range(Some(first.start..last.end));
-    let body = store.get_opts(path, options).await?.into_stream();
+    let response = within(REQUEST_TIME_MAX, store.get_opts(&Path::from(name), options)).await?;
+    let body = response
+        .map_err(|error| describe_get(name, error))?
+        .into_stream();
     split(body, ranges).await
 }
 
@@ -89,7 +96,7 @@ pub async fn get_run(
 async fn split(
     body: BoxStream<'static, Result<Bytes, Error>>,
     ranges: &[Range<u64>],
-) -> Result<Vec<Bytes>, Error> {
+) -> Result<Vec<Bytes>, String> {
     let mut body = body.fuse();
     let (mut parts, mut unread) = (Vec::with_capacity(ranges.len()), Bytes::new());
     for range in ranges {
@@ -97,8 +104,10 @@ async fn split(
         let mut part = Vec::with_capacity(size);
         while part.len() < size {
             if unread.is_empty() {
-                let Some(next) = body.next().await else { break };
-                unread = next?;
+                let Some(next) = within(REQUEST_TIME_MAX, body.next()).await? else {
+                    break;
+                };
+                unread = next.map_err(describe)?;
             }
             let count = unread.len().min(size - part.len());
             part.extend_from_slice(&unread.split_to(count));
@@ -106,44 +115,8 @@ async fn split(
         parts.push(Bytes::from(part));
     }
     // Only a body that was read to its end leaves its connection in the pool.
-    drop(body.next().await);
+    drop(within(REQUEST_TIME_MAX, body.next()).await);
     Ok(parts)
-}
-
-#[derive(Debug, Clone)]
-struct Pool(reqwest::Client);
-
-impl HttpConnector for Pool {
-    fn connect(&self, _: &ClientOptions) -> Result<HttpClient, Error> {
-        Ok(HttpClient::new(self.clone()))
-    }
-}
-
-impl HttpService for Pool {
-    fn call<'a, 'future>(
-        &'a self,
-        request: HttpRequest,
-    ) -> BoxFuture<'future, Result<HttpResponse, HttpError>>
-    where
-        'a: 'future,
-        Self: 'future,
-    {
-        Box::pin(async move {
-            let request = reqwest::Request::try_from(request.map(reqwest::Body::wrap));
-            let response = self.0.execute(request.map_err(http_error)?).await;
-            let response = hyper::Response::<reqwest::Body>::from(response.map_err(http_error)?);
-            Ok(response.map(|body| HttpResponseBody::new(body.map_err(http_error))))
-        })
-    }
-}
-
-/// Every request of ours can be repeated, so the library may retry each of these.
-fn http_error(error: reqwest::Error) -> HttpError {
-    let kind = match error.is_connect() {
-        true => HttpErrorKind::Connect,
-        false => HttpErrorKind::Request,
-    };
-    HttpError::new_boxed(kind, cause(error).into())
 }
 
 #[derive(Debug)]

@@ -170,7 +170,16 @@ impl World {
             has_store: true,
             is_always_backed_up,
         };
-        Archiver::new(shared, Member { group, id, log }, settings)
+        Archiver::new(
+            shared,
+            Member {
+                key: KEY,
+                group,
+                id,
+                log,
+            },
+            settings,
+        )
     }
 
     fn append(&mut self, batch: Bytes) {

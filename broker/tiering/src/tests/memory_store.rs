@@ -21,6 +21,7 @@ pub enum Fault {
     #[default]
     None,
     Down,
+    Distant,
     Slow,
     /// Requests take effect, and fail. Listings work, since one precedes every other request.
     LosesAnswers,
@@ -45,6 +46,8 @@ struct State {
     runs: Vec<usize>,
     delayed_deletions: Vec<String>,
     listings: usize,
+    requests: usize,
+    written_bytes: usize,
 }
 
 impl MemoryStore {
@@ -99,6 +102,15 @@ impl MemoryStore {
         self.0.lock().unwrap().listings
     }
 
+    /// The number of requests and the bytes that were put, since the last call.
+    pub fn take_traffic(&self) -> (usize, usize) {
+        let state = &mut *self.0.lock().unwrap();
+        (
+            std::mem::take(&mut state.requests),
+            std::mem::take(&mut state.written_bytes),
+        )
+    }
+
     pub fn runs(&self) -> Vec<usize> {
         self.0.lock().unwrap().runs.clone()
     }
@@ -116,7 +128,9 @@ impl MemoryStore {
         effect: impl FnOnce() -> Result<T, String> + Send + 'a,
     ) -> Reply<'a, T> {
         Box::pin(async move {
+            self.0.lock().unwrap().requests += 1;
             match self.fault() {
+                Fault::Distant => tokio::time::sleep(Duration::from_millis(20)).await,
                 Fault::Down => return Err("down".to_owned()),
                 Fault::Slow => tokio::time::sleep(Duration::from_secs(7)).await,
                 Fault::LosesAnswers => return effect().and(Err("no answer".to_owned())),
@@ -134,6 +148,7 @@ impl Store for MemoryStore {
                 self.0.lock().unwrap().delayed.push((name.into(), content));
                 return Err("timed out".to_owned());
             }
+            self.0.lock().unwrap().written_bytes += content.len();
             self.insert(name, content);
             Ok(())
         })

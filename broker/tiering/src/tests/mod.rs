@@ -1,5 +1,6 @@
 //! Archivers and readers over real logs, with a store in memory that fails.
 
+mod costs;
 mod histories;
 pub(crate) mod memory_store;
 mod replicas;

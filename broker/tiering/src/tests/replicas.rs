@@ -82,6 +82,7 @@ impl Group {
             let seed = Seed {
                 key: KEY,
                 manifest: manifest.clone(),
+                saved: None,
                 rewrite: None,
                 disk: Arc::new(disk.clone()),
                 directory: DIRECTORY.into(),
@@ -216,6 +217,7 @@ impl Group {
 }
 
 pub struct Member {
+    pub key: PartitionKey,
     pub group: Arc<Mutex<Group>>,
     pub id: usize,
     pub log: LogReader,
@@ -223,7 +225,7 @@ pub struct Member {
 
 impl Replica for Member {
     fn key(&self) -> PartitionKey {
-        KEY
+        self.key
     }
 
     fn log(&self) -> &LogReader {

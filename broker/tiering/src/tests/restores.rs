@@ -14,6 +14,7 @@ use super::memory_store::Fault;
 use super::replicas::{Group, KEY};
 use crate::epochs::{Fence, Marker, Markers, name_of};
 use crate::manifest::Manifest;
+use crate::restore::rewind::cut;
 use crate::restore::{Chosen, Download, choose_partition};
 
 const APPEND: Step = Step::Append {
@@ -43,6 +44,7 @@ impl World {
     async fn chosen(&self) -> Option<Chosen> {
         let chosen = choose_partition(&*self.store, self.epoch, KEY).await;
         let chosen = chosen.unwrap()?;
+        assert_eq!(chosen.skipped, None);
         let remote = &chosen.manifest.remote;
         let (mut download, mut found) = (Download::new(&*self.store, KEY, remote), Vec::new());
         while let Some(batches) = download.next_object().await.unwrap() {
@@ -64,7 +66,10 @@ impl World {
         let end = chosen.as_ref().map(|it| it.manifest.remote.end_offset);
         assert!(end >= self.saved_to, "{end:?} after {:?}", self.saved_to);
         self.saved_to = end;
-        if let Some(Chosen { manifest, missing }) = chosen {
+        if let Some(Chosen {
+            manifest, missing, ..
+        }) = chosen
+        {
             assert_eq!(missing, [""; 0]);
             let group = self.group();
             let start = group.logs[group.leader].reader().earliest_offset();
@@ -197,7 +202,9 @@ fn a_restore_takes_the_first_run_of_objects_that_exist() {
             let content = world.store.remove(&name);
             let mut offsets = name.rsplit('/').next().unwrap().split('-');
             let [base, end] = [(); 2].map(|()| offsets.next().unwrap().parse::<i64>().unwrap());
-            let Chosen { manifest, missing } = world.chosen().await.unwrap();
+            let Chosen {
+                manifest, missing, ..
+            } = world.chosen().await.unwrap();
             let kept = manifest.remote.start_offset..manifest.remote.end_offset;
             assert_eq!(kept, if base == 0 { end..60 } else { 0..base }, "{name}");
             assert_eq!(missing, [name.as_str()]);
@@ -401,5 +408,62 @@ fn a_missing_object_and_a_hold_are_reported_in_each_step_but_seldom_looked_for()
             let step = world.archivers[0].step(world.now_ms + 300_000).await;
             assert_eq!(step.failure, None);
         }
+    });
+}
+
+#[test]
+fn a_tiered_log_goes_on_from_a_cut_or_with_a_gap() {
+    run(async {
+        for offset in test_scale::sample(6, (0..60).step_by(2)) {
+            for has_gap in [false, true] {
+                let mut world = archived().await;
+                let mut manifest = world.chosen().await.unwrap().manifest;
+                if has_gap {
+                    let name = &world.store.objects()[offset as usize / 4];
+                    world.store.remove(name);
+                    manifest.remote = world.chosen().await.unwrap().with_gaps;
+                    let mut offsets = name
+                        .rsplit('/')
+                        .next()
+                        .unwrap()
+                        .split('-')
+                        .flat_map(str::parse::<i64>);
+                    let gap = offsets.next().unwrap()..offsets.next().unwrap();
+                    world
+                        .appended
+                        .retain(|it| !gap.contains(&it.header.base_offset));
+                } else {
+                    cut(&*world.store, KEY, &mut manifest.remote, offset)
+                        .await
+                        .unwrap();
+                }
+                world.start_from(&manifest).await;
+                world.append_batches(10).await;
+                world.settle().await;
+                world.check(0).await;
+                world.saved_to = None;
+                world.check_all_restorable().await;
+                assert_eq!(world.saved_to, Some(if has_gap { 80 } else { offset + 20 }));
+            }
+        }
+    });
+}
+
+#[test]
+fn a_copy_of_the_store_that_lacks_the_newest_tail_has_the_one_before() {
+    run(async {
+        let mut world = backed_up();
+        for _ in 0..2 {
+            world.append_batches(1).await;
+            world.now_ms += UPLOAD_INTERVAL_MS;
+            world.archive().await;
+        }
+        world.store.remove(world.store.objects().last().unwrap());
+        let chosen = choose_partition(&*world.store, world.epoch, KEY)
+            .await
+            .unwrap()
+            .unwrap();
+        assert!(chosen.missing.is_empty() && chosen.skipped.is_some());
+        assert_eq!(chosen.manifest.remote.end_offset, 2);
     });
 }

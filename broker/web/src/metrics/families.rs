@@ -161,6 +161,8 @@ families! {
     remote {
         REMOTE_BYTES: Gauge "streamgauge_remote_bytes" ["topic"] "The size of the records in the remote store, of the partitions that this broker leads.";
         REMOTE_UPLOAD_LAG: Gauge "streamgauge_remote_upload_lag_bytes" ["topic"] "The size of the records that are due for upload, partly estimated, of the partitions that this broker leads.";
+        REMOTE_SAVED: Gauge "streamgauge_remote_saved_timestamp_seconds" ["topic"] "The time up to which a restore would have all records of the topic; 0 if there is none yet.";
+        REMOTE_SAVE_POINT: Gauge "streamgauge_remote_save_point_timestamp_seconds" [] "The time of the last save point, up to which the whole cluster is saved; 0 if there is none.";
         REMOTE_UPLOADED: Counter "streamgauge_remote_uploaded_bytes" [] "Bytes written to the remote store.";
         REMOTE_THROTTLED: Counter "streamgauge_remote_upload_throttle_seconds" [] "The time in which remote.log.manager.copy.max.bytes.per.second has held back an upload.";
         REMOTE_DOWNLOADED: Counter "streamgauge_remote_downloaded_bytes" [] "Bytes read from the remote store.";

@@ -1,10 +1,12 @@
 //! Tiered storage: what this broker's partitions have in the store, and how the store serves it.
 
 use streamgauge_cluster::cluster::node::Node;
+use streamgauge_cluster::cluster::save_points;
+use streamgauge_cluster::cluster::tiered_topics::takes_backup;
 use streamgauge_config::TopicConfig;
 use streamgauge_process::clock;
 use streamgauge_replica::shard::handle::PartitionHandle;
-use streamgauge_replica::topics::TopicHandle;
+use streamgauge_replica::topics::{TopicHandle, job_of};
 
 use super::families as f;
 use super::text::Text;
@@ -13,7 +15,11 @@ pub fn write(text: &mut Text<'_>, node: &Node) {
     let mut topics = node.topics.all();
     topics.retain(|topic| {
         let tiering = topic.config().tiering;
-        tiering.is_enabled || tiering.is_backed_up
+        tiering.is_enabled
+            || tiering.is_backed_up
+                && node
+                    .controller
+                    .read(|image| takes_backup(image, &topic.name))
     });
     topics.sort_by(|one, other| one.name.cmp(&other.name));
     let interval_ms = node.config.remote().upload_interval_ms;
@@ -30,6 +36,7 @@ pub fn write(text: &mut Text<'_>, node: &Node) {
     for (topic, sizes) in &sizes {
         text.value(&[(*topic).into()], sizes.waiting_bytes);
     }
+    write_saved(text, node);
     let status = node.topics.remote_status();
     for (family, value) in [
         (&f::REMOTE_UPLOADED, status.uploaded_bytes.get()),
@@ -43,6 +50,21 @@ pub fn write(text: &mut Text<'_>, node: &Node) {
     }
     text.family(&f::REMOTE_THROTTLED);
     text.value(&[], status.throttled_ms.get() as f64 / 1_000.0);
+}
+
+fn write_saved(text: &mut Text<'_>, node: &Node) {
+    let (progress, mut topics) = (save_points::progress(node).clone(), node.topics.all());
+    let seconds = |time_ms: Option<i64>| time_ms.unwrap_or(0) as f64 / 1_000.0;
+    topics.retain(|topic| job_of(&topic.name).is_none());
+    topics.sort_by(|one, other| one.name.cmp(&other.name));
+    text.family(&f::REMOTE_SAVED);
+    for topic in topics {
+        if let Some(saved_ms) = progress.of_topic(topic.topic_id) {
+            text.value(&[(&*topic.name).into()], seconds(saved_ms));
+        }
+    }
+    text.family(&f::REMOTE_SAVE_POINT);
+    text.value(&[], seconds(progress.cluster_ms));
 }
 
 #[derive(Default)]

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use streamgauge_cluster::cluster::save_points;
 use streamgauge_node::services::Broker;
 use streamgauge_replica::topics::{TopicHandle, is_internal};
 use streamgauge_security::{Operation, Resource, Rights};
@@ -49,6 +50,16 @@ struct TopicLine {
     /// True if the last result of each key is a current row, which `results` lists.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     has_rows: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    backup: Option<Backup>,
+}
+
+/// What a restore from the remote store would have.
+#[derive(Debug, Serialize)]
+struct Backup {
+    is_enabled: bool,
+    saved_ms: Option<i64>,
+    cluster_saved_ms: Option<i64>,
 }
 
 /// `GET /api/topics?filter=&limit=`: the topics with the most records a second first. Internal
@@ -114,7 +125,17 @@ fn line(broker: &Broker, topic: &TopicHandle, led: &HashMap<String, Led>) -> Top
         let configs = &image.topic_by_id(topic.topic_id)?.configs;
         configs.get("retention.ms")?.trim().parse().ok()
     });
+    let backup = save_points::are_expected(&broker.node).then(|| {
+        let progress = save_points::progress(&broker.node);
+        let saved = progress.of_topic(topic.topic_id);
+        Backup {
+            is_enabled: saved.is_some() || config.tiering.uploads() || config.tiering.is_backed_up,
+            saved_ms: saved.flatten(),
+            cluster_saved_ms: progress.cluster_ms,
+        }
+    });
     TopicLine {
+        backup,
         name: topic.name.to_string(),
         partitions: topic.partition_count(),
         replicas: declared.unwrap_or_default(),

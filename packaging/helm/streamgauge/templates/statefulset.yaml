@@ -30,6 +30,9 @@ spec:
     spec:
       enableServiceLinks: false
       automountServiceAccountToken: false
+      {{- if or (.Values.serviceAccount).create (.Values.serviceAccount).name }}
+      serviceAccountName: {{ .Values.serviceAccount.name | default $name | quote }}
+      {{- end }}
       {{- /* `helm upgrade --reuse-values` does not read new defaults from values.yaml. */}}
       terminationGracePeriodSeconds: {{ int .Values.gracePeriodSeconds | default 604800 }}
       imagePullSecrets: {{ toJson .Values.imagePullSecrets }}

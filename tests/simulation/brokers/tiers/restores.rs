@@ -101,7 +101,7 @@ impl Restored {
 }
 
 fn check_is_whole(chosen: &Chosen) -> Result<(), String> {
-    match chosen.missing.first() {
+    match chosen.missing.first().or(chosen.skipped.as_ref()) {
         Some(name) => Err(format!("a restore does not find {name}")),
         None => Ok(()),
     }

@@ -137,7 +137,7 @@ impl World {
     }
 
     /// The values of a partition, with their timestamps.
-    pub(super) fn read(&self, topic: &str, index: i32) -> Vec<(String, i64)> {
+    pub fn read(&self, topic: &str, index: i32) -> Vec<(String, i64)> {
         let mut values = Vec::new();
         for batch in self.batches(topic, index) {
             let records = BatchRecords::open(&batch, 1 << 20).expect("records");

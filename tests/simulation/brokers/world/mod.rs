@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use streamgauge::notifier::receivers::Receivers;
+use streamgauge_storage::disk::sim::SimDisk;
 use streamgauge_tests::random::Random;
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
@@ -161,6 +162,26 @@ impl World {
             node.store = Some(store.clone());
         }
         self.form_with(&Receivers::default(), skew_ms_max);
+    }
+
+    /// Like [`Self::form_with_store`], for a cluster that saves all topics and jobs.
+    pub fn form_with_backups(&mut self, store: &SimulatedStore) {
+        self.nodes
+            .iter_mut()
+            .for_each(|node| node.backs_up_all = true);
+        self.form_with_store(store, 500);
+    }
+
+    /// All brokers lose their disks at this moment. They start later, and restore from the store.
+    pub fn lose_cluster(&mut self) {
+        for (node, around) in self.nodes.iter_mut().zip(&mut self.around) {
+            node.stop();
+            (node.disk, node.trouble, node.restores) = (SimDisk::new(), Trouble::None, true);
+            around.down_until = Some(self.now_ms + 3_000);
+        }
+        self.until("a broker starts", |world| {
+            world.nodes.iter().any(Node::is_up)
+        });
     }
 
     /// Starts a cluster for share groups. Its logs are not damaged, since the model copies them.

@@ -107,6 +107,7 @@ function head(node, chart, rows, context) {
       replicas: t.replicas,
       size: bytes(t.bytes),
       kept: kept(t),
+      ...(t.backup && savedTimes(t.backup)),
     };
     figures.replaceChildren(
       ...Object.entries(values).map(([key, value]) => figure(key, String(value))),
@@ -125,6 +126,15 @@ function head(node, chart, rows, context) {
 }
 
 const figure = (name, value) => h('div', {}, h('dt', {}, name), h('dd', {}, value));
+
+/**
+ * @param {{ is_enabled: boolean, saved_ms: ?number, cluster_saved_ms: ?number }} backup
+ * @returns {Record<string, string>}
+ */
+function savedTimes({ is_enabled, saved_ms, cluster_saved_ms }) {
+  const [own, cluster] = [saved_ms, cluster_saved_ms].map((time) => (time ? `up to ${moment(time)}` : 'not yet'));
+  return { saved: is_enabled ? own : 'no', 'cluster saved': cluster };
+}
 
 function kept({ retention_ms, is_compacted }) {
   if (is_compacted) return retention_ms < 0 ? 'newest of each key' : `newest of each key, ${duration(retention_ms)}`;

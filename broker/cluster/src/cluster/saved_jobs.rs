@@ -1,0 +1,120 @@
+//! The metadata that belongs to a job's state, as a save point holds it.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use streamgauge_aggregator::check::parse;
+use streamgauge_aggregator::version::Versions;
+use streamgauge_config::topic::job_in;
+use streamgauge_config::{AGGREGATION, AGGREGATION_RESET};
+use streamgauge_replica::topics::job_of;
+
+use crate::controller::image::{Image, Topic};
+use crate::controller::job_gaps::JobGaps;
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct SavedJob {
+    /// The derived topic.
+    pub topic: Topic,
+    /// One for each version that has begun.
+    pub internal_topics: Vec<Topic>,
+    pub(super) versions: Option<Versions>,
+    pub(super) gaps: JobGaps,
+}
+
+/// The names of the topics that any version of a job uses.
+#[derive(Debug, Default)]
+pub struct JobTopics {
+    pub sources: Vec<String>,
+    /// The derived topic, and those for late records and dead letters.
+    pub outputs: Vec<String>,
+}
+
+impl SavedJob {
+    pub fn all(image: &Image) -> Vec<SavedJob> {
+        let mut internal: BTreeMap<&str, Vec<Topic>> = BTreeMap::new();
+        for topic in image.topics() {
+            if let Some((derived, _)) = job_of(&topic.name) {
+                internal
+                    .entry(derived)
+                    .or_default()
+                    .push(Topic::clone(topic));
+            }
+        }
+        let derived = image.topics().filter(|it| job_in(&it.configs).is_some());
+        Vec::from_iter(derived.map(|topic| {
+            SavedJob {
+                topic: Topic::clone(topic),
+                internal_topics: internal.remove(topic.name.as_str()).unwrap_or_default(),
+                versions: image
+                    .versions_of(topic.topic_id)
+                    .map(|it| Versions::clone(it)),
+                gaps: JobGaps::clone(&image.job_gaps(topic.topic_id)),
+            }
+        }))
+    }
+
+    /// Whether a state of one can go on with the metadata of the other.
+    pub fn is_same(&self, other: &SavedJob) -> bool {
+        let ids = |job: &SavedJob| {
+            let topics = job.internal_topics.iter().chain([&job.topic]);
+            Vec::from_iter(topics.map(|it| (it.topic_id, it.aggregation_producer_id)))
+        };
+        job_in(&self.topic.configs) == job_in(&other.topic.configs)
+            && self.versions == other.versions
+            && ids(self) == ids(other)
+    }
+
+    /// True during a change or a reset, when versions wait for each other's results.
+    pub fn is_changing(&self) -> bool {
+        let is_settled = |it: &Versions| matches!(it.all(), [only] if !only.is_replacing_results());
+        !self.versions.as_ref().is_none_or(is_settled)
+    }
+
+    /// The declaration of the version with this internal topic.
+    pub fn declaration_of(&self, internal: &Topic) -> Option<&str> {
+        match &self.versions {
+            Some(versions) => Some(&versions.get(job_of(&internal.name)?.1)?.declaration),
+            None => job_in(&self.topic.configs).map(String::as_str),
+        }
+    }
+
+    /// Parses the declarations.
+    pub fn topics(&self) -> JobTopics {
+        let versions = self.versions.iter().flat_map(Versions::all);
+        let texts = versions.map(|it| &it.declaration);
+        let mut texts = Vec::from_iter(texts.chain(job_in(&self.topic.configs)));
+        texts.dedup();
+        let mut topics = JobTopics::default();
+        topics.outputs.push(self.topic.name.clone());
+        for job in texts.into_iter().flat_map(|it| parse(it)) {
+            topics
+                .sources
+                .extend(job.sources().map(|it| it.topic.clone()));
+            let sides = job.late.iter().chain(&job.dead_letter);
+            topics.outputs.extend(sides.map(|it| it.topic.clone()));
+        }
+        topics
+    }
+
+    /// The derived topic with its `latest` configs, but for those on which the state depends.
+    pub(super) fn with_configs_of(&self, latest: &Topic) -> Topic {
+        let is_of_state = |name: &str| [AGGREGATION, AGGREGATION_RESET].contains(&name);
+        let mut topic = self.topic.clone();
+        topic.configs.retain(|name, _| is_of_state(name));
+        let others = latest.configs.clone().into_iter();
+        topic
+            .configs
+            .extend(others.filter(|(name, _)| !is_of_state(name)));
+        topic
+    }
+
+    /// Whether a user has changed or reset the job between the save point and this image.
+    pub(super) fn was_changed(&self, image: &Image, latest: &Topic) -> bool {
+        let newest =
+            |it: Option<&Versions>| it.and_then(|it| it.all().last()).map_or(1, |it| it.number);
+        job_in(&self.topic.configs) != job_in(&latest.configs)
+            || newest(self.versions.as_ref())
+                != newest(image.versions_of(latest.topic_id).map(|it| &**it))
+    }
+}

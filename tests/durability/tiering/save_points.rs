@@ -1,0 +1,253 @@
+//! Restored jobs go on from a save point, and the operator hears if there is no new one.
+
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+
+use serde_json::Value;
+use streamgauge_tests::broker::only_streamgauge;
+use streamgauge_tests::cluster::Cluster;
+use streamgauge_tests::fetch::{missing, on_path};
+use streamgauge_tests::process::{poll, run};
+
+use super::restore::{RESTORE, await_logged, await_save_point, find};
+use super::s3::{PREFIX, minio, with_common};
+use super::{Client, LATEST, SUM, Store, TIERED, TIME_MAX, await_alert, await_page, metric, until};
+
+const SAVES_ALL: [&str; 4] = [
+    "streamgauge.remote.backup=true",
+    "streamgauge.remote.upload.interval.ms=1000",
+    "log.retention.ms=-1",
+    "streamgauge.shards=1",
+];
+const TOTAL: &str = "group_by: [kind]\naggregate: { n: count(*) }\n";
+const MINUTES: &str = "time: record\nwindow: { tumbling: 1m }\n";
+const COUNT: &str = "aggregate: { n: count(*) }\n";
+
+fn declare(client: Client, topic: &str, source: &str, query: &str) {
+    client.run(
+        "apply -f -",
+        &format!("topic: {topic}\nfrom: {{ topic: {source} }}\n{query}"),
+    );
+}
+
+/// Waits until the column `n` of the current results adds up to this.
+fn await_figure(client: Client, topic: &str, expected: i64) {
+    let (query, mut found) = (format!("SELECT sum(n) AS n FROM {topic}"), Value::Null);
+    poll(TIME_MAX, || {
+        found = client
+            .try_run(&["sql", &query], "")
+            .stdout
+            .parse()
+            .unwrap_or_default();
+        (found["n"] == expected).then_some(())
+    });
+    assert_eq!(
+        found["n"],
+        expected,
+        "{topic}: {}",
+        client.run("job list", "")
+    );
+}
+
+#[test]
+fn jobs_on_three_brokers_keep_their_figures_and_alerts() {
+    let Some(minio) = minio("points") else { return };
+    let store = minio.settings(PREFIX);
+    let mut settings = [
+        &with_common(&store)[..],
+        &SAVES_ALL,
+        &["auto.leader.rebalance.enable=false"],
+    ]
+    .concat();
+    let leader = |cluster: &Cluster, topic| Client(cluster.address(cluster.leader(topic, 0)));
+    let lost = Cluster::start_prepared("points-lost", &settings, |_, _| ());
+    let (client, minutes) = (Client(lost.address(1)), format!("{MINUTES}{COUNT}"));
+    let unsaved = "-c streamgauge.remote.backup=false";
+    client.run(&format!("topic create events {TIERED}"), "");
+    client.run(&format!("topic create unsaved {unsaved}"), "");
+    client.run("topic create prices -c cleanup.policy=compact", "");
+    client.run(
+        &format!("topic create shops -c cleanup.policy=compact {unsaved}"),
+        "",
+    );
+    client.run("produce prices --key-separator =", "all={\"price\":1}\n");
+    client.run(
+        "produce shops --key-separator =",
+        "all={\"country\":\"NL\"}\n",
+    );
+    leader(&lost, "events").write("events", 0..500);
+    leader(&lost, "unsaved").write("unsaved", 0..600);
+    declare(client, "large", "events", "where: n >= 0");
+    let lookup = |table| {
+        format!(
+            "join: [{{ table: {table}, as: t, on: events.kind = t._key, type: left }}]\n{MINUTES}"
+        )
+    };
+    // Each with its figure before the loss, and after 60 more records.
+    let jobs = [
+        ("total", "events", TOTAL, 600, 660),
+        ("unsaved_total", "unsaved", TOTAL, 600, 660),
+        ("by_minute", "events", &minutes, 600, 660),
+        ("large_total", "large", TOTAL, 600, 660),
+        ("large_minutes", "large", &minutes, 600, 660),
+        (
+            "revenue",
+            "events",
+            &(lookup("prices") + "aggregate: { n: sum(t.price) }"),
+            600,
+            660,
+        ),
+        (
+            "countries",
+            "events",
+            &(lookup("shops") + COUNT + "group_by: [t.country]"),
+            600,
+            660,
+        ),
+        ("changed", "events", &minutes, 600, 660),
+        ("recent", "events, start: latest", TOTAL, 100, 160),
+    ];
+    jobs.iter().for_each(|it| declare(client, it.0, it.1, it.2));
+    declare(
+        client,
+        "alerts",
+        "total",
+        "rules: [{ alert: Few, expr: n < 650 }]",
+    );
+    await_figure(client, "changed", 500);
+    declare(
+        client,
+        "changed",
+        "events",
+        &format!("{minutes}group_by: [kind]"),
+    );
+    leader(&lost, "events").write("events", 500..600);
+    jobs.iter().for_each(|it| await_figure(client, it.0, it.3));
+    client.run("produce prices --key-separator =", "all={\"price\":3}\n");
+    leader(&lost, "events").delete_records("events", 450);
+    let fires = |client: Client| {
+        client
+            .try_run(&["alert", "list"], "")
+            .stdout
+            .contains("Few")
+    };
+    until("the alert", || fires(client));
+    await_save_point(client, "total");
+    assert!(
+        client
+            .run("topic describe unsaved", "")
+            .contains("\nsaved: no\n")
+    );
+    drop(lost);
+
+    settings.push(RESTORE);
+    let cluster = Cluster::start_prepared("points", &settings, |_, _| ());
+    let client = Client(cluster.address(1));
+    jobs.iter().for_each(|it| await_figure(client, it.0, it.3));
+    until("the alert", || fires(client));
+    for topic in ["events", "unsaved"] {
+        leader(&cluster, topic).write(topic, 600..660);
+    }
+    jobs.iter().for_each(|it| await_figure(client, it.0, it.4));
+    leader(&cluster, "large").await_offset("large", LATEST, 660);
+    until("the alert resolves", || !fires(client));
+}
+
+#[test]
+fn a_backup_that_falls_behind_raises_an_alert() {
+    if only_streamgauge("the folder store") {
+        return;
+    }
+    let (store, throttle) = (
+        Store::new(),
+        "remote.log.manager.copy.max.bytes.per.second=100",
+    );
+    let (broker, client) = store.broker("points-behind", &[&SAVES_ALL[..], &[throttle]].concat());
+    client.run("topic create events", "");
+    client.run("topic create quiet", "");
+    client.write("events", 0..100);
+    await_save_point(client, "events");
+    client.write("events", 100..200);
+    await_alert(&broker, "BackupBehind");
+    await_page(&broker, "/api/alerts", "events-0 is not uploaded yet");
+    let saved = |topic| {
+        metric(
+            &broker,
+            &format!("streamgauge_remote_saved_timestamp_seconds{{topic=\"{topic}"),
+        )
+    };
+    let point = metric(&broker, "streamgauge_remote_save_point_timestamp_seconds");
+    assert!(Some(0.0) < point && point <= saved("events") && saved("events") < saved("quiet"));
+}
+
+#[test]
+fn a_job_that_lacks_an_object_stays_paused() {
+    if only_streamgauge("the folder store") {
+        return;
+    }
+    let store = Store::new();
+    let (lost, client) = store.broker("points-missing-lost", &SAVES_ALL);
+    client.run("topic create events", "");
+    client.write("events", 0..100);
+    client.run("apply -f -", SUM);
+    client.await_sum(0..100);
+    (0..3).for_each(|_| await_save_point(client, "total"));
+    drop(lost);
+    for object in find(&store.path(), &["/points/objects/"]) {
+        if String::from_utf8_lossy(&std::fs::read(&object).unwrap()).contains("derived_topic_id") {
+            std::fs::remove_file(object).unwrap();
+        }
+    }
+    let (broker, client) = store.broker("points-missing", &[RESTORE]);
+    await_logged(
+        broker.scratch_dir(),
+        &["cannot go on from the save point", "total"],
+    );
+    client.await_sum(0..100);
+    until("the job is paused", || {
+        client.run("job list", "").contains("paused")
+    });
+    assert!(
+        client
+            .run("topic describe events", "")
+            .contains("remote.backup: true")
+    );
+}
+
+#[test]
+fn a_slow_copy_of_a_live_store_restores() {
+    if only_streamgauge("the folder store") {
+        return;
+    }
+    if !on_path("rclone") {
+        return missing("rclone", "the copy of a live store").unwrap_or_default();
+    }
+    let (store, copy, is_copied) = (Store::new(), Store::new(), AtomicBool::new(false));
+    let settings = [&SAVES_ALL[..], &["log.segment.delete.delay.ms=60000"]].concat();
+    let (_live, client) = store.broker("points-live", &settings);
+    client.run("topic create events", "");
+    client.run("apply -f -", SUM);
+    client.write("events", 0..5_000);
+    await_save_point(client, "total");
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            for next in (5_000..5_100).take_while(|_| !is_copied.load(Ordering::Relaxed)) {
+                client.write("events", next..next + 1);
+                await_save_point(client, "total");
+            }
+        });
+        let mut rclone = Command::new("rclone");
+        rclone.args("copy --config /dev/null --bwlimit 1M --transfers 1 --retries 1".split(' '));
+        rclone.arg(store.path()).arg(copy.path());
+        // It may report heartbeats that have gone.
+        run(rclone, TIME_MAX);
+        is_copied.store(true, Ordering::Relaxed);
+    });
+    let (_broker, client) = copy.broker("points-copy", &[&settings[..], &[RESTORE]].concat());
+    let end = poll(TIME_MAX, || client.offset("events", LATEST)).unwrap();
+    assert!(end >= 5_000, "{end}");
+    client.write("events", end..end + 10);
+    client.await_sum(0..end + 10);
+    await_save_point(client, "total");
+}
