@@ -312,7 +312,8 @@ impl<'a> Running<'a> {
         settings.mark_changed();
         task.pauses.set_of_store(None);
         let mirrors = Mirrors::new(&task.plan, &task.job.cluster, &task.sources);
-        let has_tables = task.sources.keys().any(|it| task.plan.is_table(*it));
+        let is_looked_up = |it: &i32| task.plan.is_table(*it) || task.plan.lookup_depth(*it) > 0;
+        let has_tables = task.sources.keys().any(is_looked_up);
         Ok(Running {
             pacing: pacing::Pacing::new(task, &combiner, !mirrors.is_empty(), now_ms),
             reads_blocks: !has_tables && mirrors.is_empty() && task.spec.gate == Gate::Open,

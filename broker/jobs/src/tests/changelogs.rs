@@ -53,6 +53,8 @@ fn jobs() -> impl Iterator<Item = (u64, Job)> {
     (few_seeds().map(move |seed| (seed, others[seed as usize % 3])))
         .chain(sessions.map(|seed| (seed, Job::Sessions)))
         .chain(few_seeds().map(|seed| (seed, [Job::Windows, Job::Lookups][seed as usize % 2])))
+        // Both partitions of the table have unread changes when the orders arrive.
+        .chain([(29, Job::Lookups)])
 }
 
 /// The job's source: the last result of each time and key, or the `body` of each row.
