@@ -64,7 +64,7 @@ for bug in "${bugs[@]}"; do
   code=0
   RUST_BACKTRACE=0 SIMULATION_SEEDS=$seeds JOBS_SEEDS=$seeds GROUPS_SEEDS=$seeds \
     timeout "${SECONDS_MAX:-240}" \
-    cargo test --quiet "${target[@]}" -- --nocapture "$filter" \
+    cargo test --quiet "${target[@]}" -- --nocapture --include-ignored "$filter" \
     >"$copy/run" 2>&1 || code=$?
   # The simulator of groups prints each seed before it runs it.
   if [ $code = 101 ] && seed=$(grep -Eo '(SIMULATION|ALERTS|RESTORES|ROUTING|SHARES|TIERS|JOBS|GROUPS)_SEED=[0-9]*' "$copy/run" |

@@ -573,11 +573,14 @@ pub static BROKER_DEFINITIONS: &[Definition] = &[
         "Whether brokers that form a cluster on empty data directories restore it from the remote \
          store. It has no effect on a cluster that exists."),
     setting("streamgauge.remote.restore.accept.gaps", Boolean, "false", Any,
-        "Whether a restore goes on after a missing object, and gives up its records. Otherwise \
-         the partition ends before that object, and the store is put on hold."),
+        "Whether a restore goes on after a missing object, and gives up its records, and those \
+         after an overdue save point. Otherwise the store is put on hold."),
     setting("streamgauge.remote.restore.force", Boolean, "false", Any,
         "Whether a restore takes over the remote store without checking that its cluster has \
          stopped. That cluster then uploads nothing, and can lose its remote records."),
+    setting("streamgauge.remote.restore.save.point.enable", Boolean, "true", Any,
+        "Whether a restore takes jobs and committed offsets from the last save point. Otherwise \
+         jobs lose their state, and only tiered and backed-up topics have records."),
     unset("streamgauge.remote.secret.access.key", Password, Any,
         "The secret of streamgauge.remote.access.key.id."),
     unset("streamgauge.remote.session.token", Password, Any,

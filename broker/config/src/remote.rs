@@ -12,6 +12,7 @@ pub const SYSTEM_ENABLE: &str = "remote.log.storage.system.enable";
 pub const URL: &str = "streamgauge.remote.url";
 pub const RESTORE: &str = "streamgauge.remote.restore";
 pub const RESTORE_FORCE: &str = "streamgauge.remote.restore.force";
+pub const RESTORE_SAVE_POINT: &str = "streamgauge.remote.restore.save.point.enable";
 pub const DRILL_DIR: &str = "streamgauge.remote.drill.dir";
 /// A setting of topics, and the default for them.
 pub const BACKUP: &str = "streamgauge.remote.backup";
@@ -130,6 +131,10 @@ pub fn is_restore_forced(settings: &StaticSettings) -> bool {
 /// Whether a restore keeps the objects after a missing one.
 pub fn accepts_gaps(settings: &StaticSettings) -> bool {
     is_on(settings, "streamgauge.remote.restore.accept.gaps")
+}
+
+pub fn takes_save_point(settings: &StaticSettings) -> bool {
+    is_on(settings, RESTORE_SAVE_POINT)
 }
 
 pub fn backs_up_all(settings: &StaticSettings) -> bool {

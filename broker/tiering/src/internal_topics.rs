@@ -141,6 +141,17 @@ pub fn is_checkpoint(batch: &Bytes) -> Result<bool, Box<dyn Error + Send + Sync>
     Ok(key.is_some_and(|it| it == b"checkpoint" || it.starts_with(b"chunk")))
 }
 
+/// `None` unless the record is a committed offset.
+pub fn describe_commit(key: &[u8], value: &[u8]) -> Option<String> {
+    match CoordinatorRecord::decode(key, Some(value)).ok()?? {
+        CoordinatorRecord::OffsetCommit { key, value } => Some(format!(
+            "{} was at {} in {}-{}",
+            key.group_id, value?.offset, key.topic, key.partition
+        )),
+        _ => None,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use streamgauge_cluster::controller::record::MetadataRecord;

@@ -113,7 +113,7 @@ pub fn refusal(store: &Store, more: &[&str]) -> String {
     finished.stderr
 }
 
-fn commit(client: Client, offsets: &[(&str, i64)]) {
+pub fn commit(client: Client, offsets: &[(&str, i64)]) {
     let topics = offsets.iter().map(|(topic, offset)| {
         let partition = OffsetCommitRequestPartition::default().with_committed_offset(*offset);
         let topic = OffsetCommitRequestTopic::default().with_name(text(topic));
@@ -130,7 +130,7 @@ fn commit(client: Client, offsets: &[(&str, i64)]) {
 }
 
 /// The first answer without an error.
-fn committed(client: Client) -> BTreeMap<String, i64> {
+pub fn committed(client: Client) -> BTreeMap<String, i64> {
     let request = OffsetFetchRequest::default().with_group_id(text("billing"));
     let request = request.with_topics(None);
     let ask = || client.wire().ask(5, &request);

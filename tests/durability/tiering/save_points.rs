@@ -10,7 +10,9 @@ use streamgauge_tests::cluster::Cluster;
 use streamgauge_tests::fetch::{missing, on_path};
 use streamgauge_tests::process::{poll, run};
 
-use super::restore::{RESTORE, await_logged, await_save_point, find};
+use super::restore::{
+    RESTORE, await_logged, await_save_point, await_saved, commit, committed, find,
+};
 use super::s3::{PREFIX, minio, with_common};
 use super::{Client, LATEST, SUM, Store, TIERED, TIME_MAX, await_alert, await_page, metric, until};
 
@@ -155,7 +157,7 @@ fn jobs_on_three_brokers_keep_their_figures_and_alerts() {
 }
 
 #[test]
-fn a_backup_that_falls_behind_raises_an_alert() {
+fn a_backup_that_falls_behind_raises_an_alert_and_is_not_restored_in_silence() {
     if only_streamgauge("the folder store") {
         return;
     }
@@ -163,7 +165,14 @@ fn a_backup_that_falls_behind_raises_an_alert() {
         Store::new(),
         "remote.log.manager.copy.max.bytes.per.second=100",
     );
-    let (broker, client) = store.broker("points-behind", &[&SAVES_ALL[..], &[throttle]].concat());
+    let (broker, client) = store.broker(
+        "points-behind",
+        &[
+            &SAVES_ALL[..],
+            &[throttle, "offsets.topic.num.partitions=1"],
+        ]
+        .concat(),
+    );
     client.run("topic create events", "");
     client.run("topic create quiet", "");
     client.write("events", 0..100);
@@ -179,6 +188,61 @@ fn a_backup_that_falls_behind_raises_an_alert() {
     };
     let point = metric(&broker, "streamgauge_remote_save_point_timestamp_seconds");
     assert!(Some(0.0) < point && point <= saved("events") && saved("events") < saved("quiet"));
+
+    commit(client, &[("events", 70)]);
+    await_saved(
+        &store.path(),
+        &broker.data_dir(),
+        client,
+        &["__consumer_offsets"],
+    );
+    drop(broker);
+    let (broker, client) = store.broker("points-overdue", &[&SAVES_ALL[..], &[RESTORE]].concat());
+    for warning in [
+        "billing was at 70 in events-0",
+        "the save point is overdue",
+        ".held",
+    ] {
+        await_logged(broker.scratch_dir(), &[warning]);
+    }
+    assert!(committed(client).is_empty());
+    drop(broker);
+    let without = [
+        RESTORE,
+        "streamgauge.remote.restore.save.point.enable=false",
+    ];
+    let (_broker, client) = store.broker("points-ignored", &without);
+    assert_eq!(committed(client)["events"], 70);
+}
+
+#[test]
+fn a_job_reports_the_accepted_gap_that_it_had_not_read() {
+    if only_streamgauge("the folder store") {
+        return;
+    }
+    let store = Store::new();
+    let (lost, client) = store.broker("points-gap-lost", &SAVES_ALL);
+    client.run(&format!("topic create events {TIERED}"), "");
+    client.write("events", 0..100);
+    declare(client, "total", "events", TOTAL);
+    await_figure(client, "total", 100);
+    client.run("job pause total", "");
+    for first in [100, 200] {
+        await_save_point(client, "total");
+        client.write("events", first..first + 100);
+    }
+    await_save_point(client, "total");
+    drop(lost);
+    for object in find(&store.path(), &[&format!("/{:020}-{:020}-", 100, 200)]) {
+        std::fs::remove_file(object).unwrap();
+    }
+    let settings = [RESTORE, "streamgauge.remote.restore.accept.gaps=true"];
+    let (_broker, client) = store.broker("points-gap", &settings);
+    client.run("job resume total", "");
+    await_figure(client, "total", 200);
+    until("the job reports the gap", || {
+        client.run("job list", "").contains("missed")
+    });
 }
 
 #[test]

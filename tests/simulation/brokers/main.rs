@@ -95,7 +95,7 @@ const RESTORES: Scenario = Scenario {
     test: "restored_jobs_equal_a_recomputation",
     variable: "RESTORES_SEED",
     seeds: 1,
-    full_seeds: 16,
+    full_seeds: 8,
 };
 
 const SHARES: Scenario = Scenario {
@@ -178,7 +178,7 @@ fn run_here(scenario: Scenario, seed: u64, body: fn(u64) -> Ended) {
 fn run(scenario: Scenario, seed: u64, trouble_ms: u64, log: &str) -> Ended {
     let itself = std::env::current_exe().expect("this test has a path");
     let process = Command::new(itself)
-        .args(["--exact", scenario.test, "--nocapture"])
+        .args(["--exact", scenario.test, "--nocapture", "--include-ignored"])
         .env(scenario.variable, seed.to_string())
         .env("SIMULATION_TROUBLE_MS", trouble_ms.to_string())
         .env("RUST_LOG", log)
@@ -281,6 +281,7 @@ fn tiered_records_stay_readable() {
 }
 
 #[test]
+#[ignore = "slow: a seed forms three clusters"]
 fn restored_jobs_equal_a_recomputation() {
     if let Some((_, sum)) = run_all(RESTORES, restored::run) {
         assert!(

@@ -330,6 +330,9 @@ impl Node {
         }
         if self.backs_up_all {
             loader.program("log.segment.delete.delay.ms", "1000");
+            loader.program("log.roll.ms", "30000");
+            // Faults can leave the save point overdue, and no operator would lift the hold.
+            loader.program("streamgauge.remote.restore.accept.gaps", "true");
         }
         if self.has_share_groups {
             for (name, value) in shares::settings() {
@@ -415,9 +418,14 @@ impl Node {
             }
             (Content::Request { call, payload }, Place::Broker(from)) => {
                 let Some(inbox) = inbox else { return };
+                let is_round = self.backs_up_all && payload.starts_with(b"\x14{\"Note");
                 let answer = inbox.request(broker_id(from), payload);
                 let (network, here) = (self.network.clone(), self.index);
                 life.runtime.spawn(async move {
+                    if is_round {
+                        // Jobs and clients then make progress between the rounds of a save point.
+                        host::sleep_ms(300).await;
+                    }
                     network.answer(here, Place::Broker(from), call, answer.await);
                 });
             }
@@ -527,7 +535,7 @@ async fn run(
             let mut checkpoints = CheckpointPolicy::default();
             if let Some(store) = store {
                 // Checkpoints then fall between the rounds of a save point.
-                checkpoints.interval_ms = 150;
+                checkpoints.interval_ms = 400;
                 tiers::start(&broker, store);
             }
             let (stop_jobs, stopped) = watch::channel(false);

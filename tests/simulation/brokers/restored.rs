@@ -91,10 +91,11 @@ pub fn run(seed: u64) -> Ended {
             run.await_save_point();
         }
         run.store.lock().set_troubled(seed % 2 == 1);
-        run.world.trouble((seed + round) * 1_237 % 6_000);
+        run.world.trouble((seed + round) % 2 * seed * 1_237 % 6_000);
         clients.drain(..).for_each(|it| it.abort());
         run.restore();
         if round == 1 || seed % 3 != 2 {
+            run.compare();
             run.add_orders_and_compare();
         }
     }
@@ -141,6 +142,10 @@ impl Run {
         self.world.until("the orders are sent", |_| {
             producers.iter().all(JoinHandle::is_finished)
         });
+        self.compare();
+    }
+
+    fn compare(&mut self) {
         let orders = self
             .orders
             .each_ref()
@@ -209,7 +214,10 @@ async fn declare(mut client: Client, seed: u64) {
             &mut client,
             name,
             1,
-            &[("aggregation", &format!("topic: {name}\n{query}"))],
+            &[
+                ("aggregation", &format!("topic: {name}\n{query}")),
+                ("segment.ms", "2000"),
+            ],
         )
         .await;
     }

@@ -67,14 +67,18 @@ pub fn are_expected(node: &Node) -> bool {
         && node.config.remote().store.is_some()
 }
 
+pub fn overdue_after_ms(node: &Node) -> i64 {
+    let interval_ms = node.config.remote().upload_interval_ms;
+    interval_ms.saturating_mul(3).max(OVERDUE_MS_MIN)
+}
+
 /// Describes the last save point if it is overdue. Each broker judges that by itself, so that it is
 /// noticed whatever is wrong with the controller.
 pub fn overdue(node: &Node, now_ms: i64) -> Option<String> {
     let since = are_expected(node).then_some(&node.cluster.save_points.expected_since_ms)?;
     let (since_ms, progress) = (*since.get_or_init(|| now_ms), progress(node));
     let age_ms = now_ms - progress.cluster_ms.map_or(since_ms, |it| it.max(since_ms));
-    let age_ms_max = node.config.remote().upload_interval_ms.saturating_mul(3);
-    (age_ms > age_ms_max.max(OVERDUE_MS_MIN)).then(|| {
+    (age_ms > overdue_after_ms(node)).then(|| {
         let obstacle = progress.obstacle.as_deref();
         let obstacle = obstacle.unwrap_or("the controller or the store does not respond");
         match progress.cluster_ms.map(timestamp_text) {

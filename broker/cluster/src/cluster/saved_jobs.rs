@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use streamgauge_aggregator::check::parse;
 use streamgauge_aggregator::version::Versions;
 use streamgauge_config::topic::job_in;
-use streamgauge_config::{AGGREGATION, AGGREGATION_RESET};
+use streamgauge_config::{AGGREGATION, AGGREGATION_RESET, AGGREGATION_RESUME_BLOCKED};
 use streamgauge_replica::topics::job_of;
 
 use crate::controller::image::{Image, Topic};
@@ -99,7 +99,12 @@ impl SavedJob {
 
     /// The derived topic with its `latest` configs, but for those on which the state depends.
     pub(super) fn with_configs_of(&self, latest: &Topic) -> Topic {
-        let is_of_state = |name: &str| [AGGREGATION, AGGREGATION_RESET].contains(&name);
+        // The reset that has lifted a block may be lost.
+        let is_blocked = self.topic.configs.contains_key(AGGREGATION_RESUME_BLOCKED);
+        let is_of_state = |name: &str| {
+            [AGGREGATION, AGGREGATION_RESET].contains(&name)
+                || is_blocked && name.starts_with(AGGREGATION)
+        };
         let mut topic = self.topic.clone();
         topic.configs.retain(|name, _| is_of_state(name));
         let others = latest.configs.clone().into_iter();

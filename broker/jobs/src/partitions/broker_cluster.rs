@@ -593,6 +593,12 @@ impl JobCluster for BrokerCluster {
         })
     }
 
+    fn was_restored(&self) -> bool {
+        self.node
+            .controller
+            .read(|image| image.store_claim().began_with_restore())
+    }
+
     fn mirror_gaps(&self, topic_id: Uuid, partition: i32) -> Vec<Range<i64>> {
         let controller = &self.node.controller;
         controller.read(|image| image.mirror_gaps(topic_id, partition).collect())

@@ -198,6 +198,11 @@ pub trait JobCluster: Send + Sync + 'static {
         None
     }
 
+    /// True if the cluster began with a restore, which may have left gaps in any topic.
+    fn was_restored(&self) -> bool {
+        false
+    }
+
     /// The offsets that a link's source deleted before they were copied, in order.
     fn mirror_gaps(&self, _topic_id: Uuid, _partition: i32) -> Vec<Range<i64>> {
         Vec::new()

@@ -46,6 +46,7 @@ pub struct Exposure {
     tombstones_ms: Option<i64>,
     /// True also after a promotion.
     is_mirror: bool,
+    was_restored: bool,
 }
 
 impl Exposure {
@@ -54,10 +55,11 @@ impl Exposure {
             topic_id,
             tombstones_ms: cluster.tombstone_retention_ms(topic),
             is_mirror: cluster.mirror_start(topic_id, 0).is_some(),
+            was_restored: cluster.was_restored(),
         }
     }
 
-    /// What compaction or a link has lost of a chunk, whether or not a job needs it.
+    /// What compaction, a link or a restore has lost of a chunk, whether or not a job needs it.
     pub async fn lost(
         self,
         cluster: &dyn JobCluster,
@@ -65,9 +67,11 @@ impl Exposure {
         chunk: &Chunk,
         offset: i64,
     ) -> Lost {
-        if self.tombstones_ms.is_none() && !self.is_mirror {
-            return Vec::new();
-        }
+        let cause = match self.tombstones_ms.is_some() || self.is_mirror {
+            true => Cause::Compacted,
+            false if self.was_restored => Cause::Deleted,
+            false => return Vec::new(),
+        };
         let (holes, mut gaps) = (holes(chunk, offset).await, Vec::new());
         if self.is_mirror && !holes.is_empty() {
             // A link stores its gap in the metadata before it appends the padding.
@@ -83,7 +87,7 @@ impl Exposure {
             let overlaps = overlaps.filter(|overlap| !overlap.is_empty());
             lost.extend(overlaps.map(|overlap| (overlap, Cause::NotMirrored)));
             if lost.len() == before && hole == Hole::Compacted {
-                lost.push((offsets, Cause::Compacted));
+                lost.push((offsets, cause));
             }
         }
         lost

@@ -127,6 +127,9 @@ impl Participant {
                 topic.name, key.1
             ));
         }
+        if is_leader && keeping == Keeping::Archived {
+            check_is_archived(&topic)?;
+        }
         let mut end_offset = view.high_watermark();
         if is_leader && keeping == Keeping::Copied {
             // In this order, neither compaction nor a deletion relies on records after the end.
@@ -228,15 +231,21 @@ async fn save(
         if !leads() {
             return Err(NOT_LEADER.to_owned());
         }
-        if !is_uploaded(topic.config().tiering) && !is_always_backed_up(&topic.name) {
-            return Err(format!(
-                "its leader does not upload it; give all brokers the same {BACKUP}"
-            ));
-        }
+        check_is_archived(&topic)?;
         sleep(pause).await;
         pause = RECHECK_INTERVAL_MAX.min(pause * 3 / 2);
     }
     Ok(None)
+}
+
+fn check_is_archived(topic: &TopicHandle) -> Result<(), String> {
+    match is_uploaded(topic.config().tiering) || is_always_backed_up(&topic.name) {
+        true => Ok(()),
+        false => Err(format!(
+            "{} is not uploaded; give all brokers the same {BACKUP}",
+            topic.name
+        )),
+    }
 }
 
 fn find(node: &Node, Key(topic_id, index): Key) -> Option<(Arc<TopicHandle>, PartitionHandle)> {

@@ -97,11 +97,23 @@ fn batches_of(content: &Bytes, batch_bytes: u64, start_offset: i64) -> Option<Ve
                 continue;
             }
             batches.push(match header.is_transactional() && !header.is_control() {
-                true if is_aborted(&header) => without_transaction(&emptied(&header).ok()?).ok()?,
+                true if is_aborted(&header) => padding(&header)?,
                 true => without_transaction(&batch).ok()?,
                 false => batch,
             });
         }
     }
     Some(batches)
+}
+
+/// An empty batch without a producer or a time. Jobs take any other for the work of compaction.
+pub fn padding(header: &BatchHeader) -> Option<Bytes> {
+    let header = BatchHeader {
+        producer_id: -1,
+        producer_epoch: -1,
+        base_sequence: -1,
+        max_timestamp: -1,
+        ..*header
+    };
+    without_transaction(&emptied(&header).ok()?).ok()
 }

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use streamgauge_process::ids::to_base64;
+use streamgauge_process::logging;
 use streamgauge_protocol::batch::retain::emptied;
 use streamgauge_protocol::batch::{BatchBuilder, BatchHeader, Pieces, StampedBatch};
 use streamgauge_protocol::memory::Wait;
@@ -23,7 +24,7 @@ use streamgauge_storage::log::{Entry, Log, LogConfig, LogStart};
 use streamgauge_storage::producer_state::ProducerState;
 
 use super::download::{Download, read_object};
-use crate::internal_topics::{Restored, Rewrite, is_checkpoint};
+use crate::internal_topics::{Restored, Rewrite, describe_commit, is_checkpoint};
 use crate::manifest::Manifest;
 use crate::phases;
 use crate::points::point::SavedLog;
@@ -68,6 +69,18 @@ impl Seed {
                 )
                 .await?;
                 writer = blocking(move || writer.take(batches).map(|()| writer)).await?;
+            }
+            if is_backup && writer.seed.rewrite.is_some() {
+                let later = RemoteLog {
+                    start_offset: saved.end_offset,
+                    ..writer.seed.manifest.remote.clone()
+                };
+                let mut later = Download::new(store, writer.seed.key, &later);
+                // The restore does not need these objects.
+                while let Ok(Some(batches)) = later.next_object().await {
+                    writer = blocking(move || writer.warn_of_new_groups(batches).map(|()| writer))
+                        .await?;
+                }
             }
         } else if is_backup {
             while let Some(batches) = download.next_object().await? {
@@ -131,6 +144,24 @@ impl Writer {
             self.skip_to(header.base_offset)?;
             self.raise_term(header.partition_leader_epoch);
             self.append_records(batch)?;
+        }
+        Ok(())
+    }
+
+    /// Takes batches after the save point. Their offsets may be ahead of a lost output, and where
+    /// such a group began is unknown, so the operator must decide.
+    fn warn_of_new_groups(&mut self, batches: Vec<Bytes>) -> Result<(), Failure> {
+        let restored = std::mem::take(&mut self.values);
+        self.take(batches)?;
+        let later = std::mem::replace(&mut self.values, restored);
+        for (key, (.., value)) in later.iter().filter(|it| !self.values.contains_key(it.0)) {
+            if let Some(commit) = describe_commit(key, value) {
+                logging::warn!(
+                    ?commit,
+                    "a group has no offset in the save point, so auto.offset.reset applies; set \
+                     one with streamgauge group reset-offsets before its consumers start"
+                );
+            }
         }
         Ok(())
     }

@@ -24,6 +24,8 @@ pub use choice::{Choice, Chosen, choose, choose_partition};
 pub use clusters::find_cluster;
 pub(crate) use clusters::warn_of_other_clusters;
 pub use download::Download;
+#[cfg(test)]
+pub(crate) use download::padding;
 pub use drill::check_is_drill;
 #[cfg(test)]
 pub(crate) use log_writer::Seed;

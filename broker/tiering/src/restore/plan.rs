@@ -86,7 +86,7 @@ impl Plan {
             brokers: placement.brokers.clone(),
             records,
             warnings: [warnings, rewound.warnings].concat(),
-            lacks_objects: rewound.lacks_objects,
+            lacks_objects: rewound.needs_hold,
             point: rewound.point,
             logs: BTreeMap::new(),
             manifests: BTreeMap::new(),

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use streamgauge_cluster::cluster::saved_jobs::{JobTopics, SavedJob};
 use streamgauge_cluster::controller::image::Topic;
 use streamgauge_cluster::controller::store_claim::Epoch;
+use streamgauge_config::remote::RESTORE_SAVE_POINT;
 use streamgauge_config::topic::job_in;
 use streamgauge_process::logging;
 use streamgauge_protocol::batch::BatchHeader;
@@ -26,7 +27,7 @@ use crate::survey::Survey;
 
 const CANDIDATES_MAX: usize = 16;
 const STATE_LOST: &str = "the job cannot go on from the save point, since the store lacks some of \
-                          its state or results, or those of a job that it reads";
+                          its state or results, or a job that it reads is not saved";
 
 #[derive(Default)]
 pub struct Rewound {
@@ -36,7 +37,8 @@ pub struct Rewound {
     pub logs: BTreeMap<PartitionKey, SavedLog>,
     /// The topics that lack records which they had at the point.
     pub incomplete: BTreeSet<Uuid>,
-    pub lacks_objects: bool,
+    /// Objects are missing, or the store has much later records than the restore takes.
+    pub needs_hold: bool,
     /// Each with the name of its topic.
     pub warnings: Vec<(String, String)>,
 }
@@ -71,11 +73,13 @@ pub async fn candidates(store: &dyn Store, epoch: Epoch) -> Result<Vec<SavePoint
     Ok(points)
 }
 
-/// Takes the newest of the points that lack the fewest topics.
+/// Takes the newest of the points that lack the fewest topics. It puts the store on hold if it drops
+/// records that were uploaded more than `stale_after_ms` after that point.
 pub async fn rewind(
     store: &dyn Store,
     choice: &mut Choice,
     points: Vec<SavePoint>,
+    stale_after_ms: i64,
 ) -> Result<Rewound, String> {
     let existing = point::list_all(store).await?;
     let points = points
@@ -93,7 +97,7 @@ pub async fn rewind(
     };
     let jobs = continuing_jobs(point.jobs.clone(), choice, is_whole);
     let mut rewound = Rewound {
-        lacks_objects: point
+        needs_hold: point
             .logs()
             .any(|(_, log)| log.missing(&existing).is_some()),
         incomplete,
@@ -120,6 +124,18 @@ pub async fn rewind(
                 index,
             };
             let log = saved.logs.get(&index).cloned().unwrap_or_default();
+            let last = choice
+                .partitions
+                .get(&key)
+                .and_then(|it| it.manifest.remote.extents.last());
+            let dropped = last.filter(|it| end == End::AtPoint && it.end_offset > log.end_offset);
+            if dropped.is_some_and(|it| it.uploaded_ms - point.time_ms > stale_after_ms) {
+                rewound.needs_hold = true;
+                rewound.warnings.push((topic.name.clone(), format!(
+                    "the save point is overdue, and lacks records of partition {index} that the \
+                     store has; to keep them, restore again with {RESTORE_SAVE_POINT}=false"
+                )));
+            }
             let warning = match saved.keeping {
                 Keeping::Copied => rewound.take_copy(choice, key, log, end, &existing),
                 _ => rewound.align(store, choice, key, log, end).await?,

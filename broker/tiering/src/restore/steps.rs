@@ -7,11 +7,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use streamgauge_cluster::cluster::node::Node;
+use streamgauge_cluster::cluster::save_points::overdue_after_ms;
 use streamgauge_cluster::controller::decide::Placement;
 use streamgauge_cluster::controller::image::{Image, Topic};
 use streamgauge_cluster::controller::record::MetadataRecord;
 use streamgauge_cluster::controller::store_claim::{Epoch, Restore, StoreClaim};
-use streamgauge_config::remote::{accepts_gaps, drill_dir};
+use streamgauge_config::remote::{accepts_gaps, drill_dir, takes_save_point};
 use streamgauge_config::{BrokerLayers, TopicConfig};
 use streamgauge_process::ids::to_base64;
 use streamgauge_process::{clock, logging};
@@ -169,6 +170,9 @@ impl Restorer<'_> {
             candidates(store, lost).await?,
             drill_dir(settings).is_some(),
         );
+        if !takes_save_point(settings) {
+            points.clear();
+        }
         if let Some(newest) = points.first().filter(|_| is_drill) {
             drill::copy_point(store, newest).await?;
             points.truncate(1);
@@ -182,7 +186,7 @@ impl Restorer<'_> {
                 chosen.manifest.remote = chosen.with_gaps.clone();
             }
         }
-        let rewound = rewind(store, &mut choice, points).await?;
+        let rewound = rewind(store, &mut choice, points, overdue_after_ms(self.node)).await?;
         Ok((choice, rewound))
     }
 

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use streamgauge_protocol::batch::BatchHeader;
-use streamgauge_protocol::batch::retain::{emptied, without_transaction};
+use streamgauge_protocol::batch::retain::without_transaction;
 use streamgauge_storage::log::remote::Phase;
 
 use super::histories::{
@@ -15,7 +15,7 @@ use super::replicas::{Group, KEY};
 use crate::epochs::{Fence, Marker, Markers, name_of};
 use crate::manifest::Manifest;
 use crate::restore::rewind::cut;
-use crate::restore::{Chosen, Download, choose_partition};
+use crate::restore::{Chosen, Download, choose_partition, padding};
 
 const APPEND: Step = Step::Append {
     producer: 0,
@@ -26,7 +26,7 @@ const APPEND: Step = Step::Append {
 fn decided(appended: &Appended) -> Bytes {
     let Appended { header, batch, .. } = appended;
     match header.is_transactional() && !header.is_control() {
-        true if appended.is_aborted => without_transaction(&emptied(header).unwrap()).unwrap(),
+        true if appended.is_aborted => padding(header).unwrap(),
         true => without_transaction(batch).unwrap(),
         false => batch.clone(),
     }
