@@ -5,16 +5,20 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use serde_json::Value;
+use streamgauge_protocol::batch::BatchBuilder;
 use streamgauge_tests::broker::only_streamgauge;
 use streamgauge_tests::cluster::Cluster;
 use streamgauge_tests::fetch::{missing, on_path};
 use streamgauge_tests::process::{poll, run};
+use streamgauge_tests::requests;
 
 use super::restore::{
     RESTORE, await_logged, await_save_point, await_saved, commit, committed, find,
 };
 use super::s3::{PREFIX, minio, with_common};
-use super::{Client, LATEST, SUM, Store, TIERED, TIME_MAX, await_alert, await_page, metric, until};
+use super::{
+    Client, FIRST_MS, LATEST, SUM, Store, TIERED, TIME_MAX, await_alert, await_page, metric, until,
+};
 
 const SAVES_ALL: [&str; 4] = [
     "streamgauge.remote.backup=true",
@@ -31,6 +35,19 @@ fn declare(client: Client, topic: &str, source: &str, query: &str) {
         "apply -f -",
         &format!("topic: {topic}\nfrom: {{ topic: {source} }}\n{query}"),
     );
+}
+
+/// Writes a version of the table's row, with the time of the event at `offset`.
+fn put_row(leader: Client, table: &str, offset: i64, row: &str) {
+    until("the table", || leader.offset(table, LATEST).is_some());
+    let batch = BatchBuilder::new().record(
+        FIRST_MS + offset * 1_000,
+        Some(b"all"),
+        Some(row.as_bytes()),
+    );
+    let request = requests::produce(table, 0, batch.build().unwrap());
+    let answer = leader.wire().ask(9, &request).unwrap();
+    assert_eq!(answer.responses[0].partition_responses[0].error_code, 0);
 }
 
 /// Waits until the column `n` of the current results adds up to this.
@@ -73,11 +90,8 @@ fn jobs_on_three_brokers_keep_their_figures_and_alerts() {
         &format!("topic create shops -c cleanup.policy=compact {unsaved}"),
         "",
     );
-    client.run("produce prices --key-separator =", "all={\"price\":1}\n");
-    client.run(
-        "produce shops --key-separator =",
-        "all={\"country\":\"NL\"}\n",
-    );
+    put_row(leader(&lost, "prices"), "prices", -1, r#"{"price":1}"#);
+    put_row(leader(&lost, "shops"), "shops", -1, r#"{"country":"NL"}"#);
     leader(&lost, "events").write("events", 0..500);
     leader(&lost, "unsaved").write("unsaved", 0..600);
     declare(client, "large", "events", "where: n >= 0");
@@ -98,7 +112,7 @@ fn jobs_on_three_brokers_keep_their_figures_and_alerts() {
             "events",
             &(lookup("prices") + "aggregate: { n: sum(t.price) }"),
             600,
-            660,
+            780,
         ),
         (
             "countries",
@@ -126,7 +140,7 @@ fn jobs_on_three_brokers_keep_their_figures_and_alerts() {
     );
     leader(&lost, "events").write("events", 500..600);
     jobs.iter().for_each(|it| await_figure(client, it.0, it.3));
-    client.run("produce prices --key-separator =", "all={\"price\":3}\n");
+    put_row(leader(&lost, "prices"), "prices", 600, r#"{"price":3}"#);
     leader(&lost, "events").delete_records("events", 450);
     let fires = |client: Client| {
         client
