@@ -253,9 +253,13 @@ impl<X: Clone + Debug + Send + 'static> Table<X> {
         let later = row
             .versions
             .partition_point(|version| version.is_up_to(time));
-        let is_known = later > 0
-            || row.lacks_earlier
-            || self.written_from.is_some_and(|from| time.time < from);
+        // The answer must not depend on whether a leading deletion has expired yet.
+        if self.written_from.is_some_and(|from| time.time < from)
+            && row.versions.range(..later).all(|it| it.columns.is_none())
+        {
+            return row.versions.get(later);
+        }
+        let is_known = later > 0 || row.lacks_earlier;
         row.versions
             .get(later.saturating_sub(1))
             .filter(|_| is_known)
@@ -437,5 +441,30 @@ impl<X: Clone + Debug + Send + 'static> Cell for Versions<X> {
             });
         }
         Ok(row)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Change, Table};
+
+    #[test]
+    fn the_expiry_of_a_leading_deletion_changes_no_lookup() {
+        let mut table = Table::<()>::new(true, 0);
+        for (time, columns) in [(76, None), (110, Some(&b"row"[..]))] {
+            table.put(Change {
+                key: b"a",
+                time,
+                columns,
+                found_by: Some(b"a"),
+                follows_gap: false,
+                may_lack_earlier: false,
+                has_substitute_time: columns.is_some(),
+            });
+        }
+        for watermark in [0, 100] {
+            table.forget(watermark);
+            assert_eq!(table.rows_at(b"a", 109.into()).count(), 1, "{watermark}");
+        }
     }
 }
