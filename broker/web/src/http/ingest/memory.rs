@@ -125,10 +125,24 @@ impl Upload {
     }
 
     /// Reads the rest of a rejected body. Most clients read no response until they have sent all.
-    pub async fn discard(mut self) {
-        let reading = async { while let Some(Ok(_)) = self.body.frame().await {} };
+    pub async fn discard(self) {
+        self.discard_within(DISCARD_TIME_MAX).await;
+    }
+
+    /// A sender that is to retry has as long as for an accepted body, or it would miss the response.
+    pub async fn discard_after(self, rejection: &Rejection) {
+        match rejection.status {
+            StatusCode::SERVICE_UNAVAILABLE => self.discard_within(UPLOAD_TIME_MAX).await,
+            _ => self.discard().await,
+        }
+    }
+
+    async fn discard_within(mut self, time_max: Duration) {
+        let reading = async {
+            while let Ok(Some(Ok(_))) = timeout(DISCARD_TIME_MAX, self.body.frame()).await {}
+        };
         if !self.is_withheld {
-            drop(timeout(DISCARD_TIME_MAX, reading).await);
+            drop(timeout(time_max, reading).await);
         }
     }
 }

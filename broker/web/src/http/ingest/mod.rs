@@ -95,7 +95,7 @@ impl Ingest {
         match writing.await {
             Ok(written) => route.success(written),
             Err(rejection) => {
-                upload.discard().await;
+                upload.discard_after(&rejection).await;
                 route.refusal(rejection)
             }
         }
