@@ -257,7 +257,15 @@ impl Compaction {
     /// Goes on for a bounded time. After an error, drop the compaction: the log is as it was, but
     /// for the segments that were swapped in.
     pub fn step(&mut self) -> Result<Step, StorageError> {
-        if !self.files.are_open() {
+        // Removed segments stay readable for snapshots, so no failed read tells of retention.
+        let next = self.segments.first().map(|it| it.base_offset());
+        let first = self
+            .shared
+            .segments
+            .load()
+            .first()
+            .map(|it| it.base_offset());
+        if !self.files.are_open() || next.is_some() && next < first {
             return Ok(Step::Gone);
         }
         match self.go_on() {
