@@ -267,7 +267,10 @@ impl Reader<'_> {
             }),
             (None, None) if !has_file => Err((
                 URL,
-                format!("needs {KEY_ID} and {SECRET_KEY}, or {CREDENTIALS_FILE}, or {CREDENTIALS}"),
+                format!(
+                    "needs {KEY_ID} and {SECRET_KEY}, or {CREDENTIALS_FILE}, or \
+                     {CREDENTIALS}=instance, web-identity or container"
+                ),
             )),
             (_, None) => Ok(Credentials::Instance),
         }

@@ -154,7 +154,7 @@ fn check_backup(config: &BrokerConfig, topic: &str) -> Result<(), String> {
     check_store(config, BACKUP)?;
     match is_never_backed_up(topic) {
         true => Err(format!(
-            "A restore keeps no transactions, and the state of a job is saved with its results, so \
+            "A restore keeps no transactions, and the state of jobs is saved with their results, so \
              topic '{topic}' cannot have {BACKUP}=true."
         )),
         false => Ok(()),
