@@ -30,7 +30,7 @@ const FOLDER: &str = "metadata";
 /// A new cluster raises [`StoreClaim::image_base`] to this once its marker is in the store.
 const MARKED_BASE: u64 = 1;
 
-/// What this broker has done as the controller.
+/// The state of this broker's uploads as the controller.
 #[derive(Default)]
 struct Published {
     /// The offset of its last image.

@@ -1,4 +1,4 @@
-//! What a broker knows of the cluster's save points, and the way of the controller's requests to
+//! A broker's status of save points, and the channel that takes the controller's requests to
 //! the task that takes part in them. `broker/tiering` has that task, and defines the requests.
 
 use std::collections::BTreeMap;
@@ -37,7 +37,7 @@ pub(super) struct SavePoints {
 /// The times up to which a restore would have everything. The controller sends it to all brokers.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Progress {
-    /// That of the last save point.
+    /// The time of the last save point.
     pub cluster_ms: Option<i64>,
     /// By topic id. A topic that is to be saved has `None` until it has been.
     pub topics: BTreeMap<String, Option<i64>>,

@@ -16,7 +16,7 @@ use crate::controller::job_gaps::JobGaps;
 pub struct SavedJob {
     /// The derived topic.
     pub topic: Topic,
-    /// One for each version that has begun.
+    /// The internal topic of each job version that has begun.
     pub internal_topics: Vec<Topic>,
     pub(super) versions: Option<Versions>,
     pub(super) gaps: JobGaps,

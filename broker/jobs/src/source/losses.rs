@@ -59,7 +59,7 @@ impl Exposure {
         }
     }
 
-    /// What compaction, a link or a restore has lost of a chunk, whether or not a job needs it.
+    /// A chunk's losses to compaction, a link or a restore, whether or not a job needs them.
     pub async fn lost(
         self,
         cluster: &dyn JobCluster,
