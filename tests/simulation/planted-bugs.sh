@@ -44,7 +44,7 @@ for bug in "${bugs[@]}"; do
     jobs/in-place-*) target=(-p streamgauge-jobs --lib) filter=tests::in_place ;;
     jobs/convergence-*) target=(-p streamgauge-jobs --lib) filter=tests::convergence ;;
     jobs/wake-*) target=(-p streamgauge-jobs --lib) filter=tests::wake_ups ;;
-    jobs/covers-*) target=(-p streamgauge-jobs --lib) filter=tests::brokers ;;
+    jobs/covers-*) target=(-p streamgauge-jobs --lib) filter=tests::lost_batches ;;
     jobs/*) target=(-p streamgauge-jobs --lib) filter=tests::trees ;;
     groups/*) target=(-p streamgauge-coordinators --lib) filter=consumer::simulation ;;
     alerts/*) target=(--workspace --test simulation-brokers) filter=receivers_hear ;;

@@ -15,6 +15,7 @@ mod history;
 mod in_place;
 mod limits;
 mod lookups;
+mod lost_batches;
 mod memory_brokers;
 mod runs;
 mod schemas;

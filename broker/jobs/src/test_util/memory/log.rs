@@ -57,6 +57,8 @@ struct Inner {
     reads: Option<(i64, usize)>,
     /// The error with which all appends fail.
     refusal: Option<String>,
+    /// The next append is lost, and fails only after this time.
+    loss: Option<Duration>,
     /// Gives the records their append times, if the topic has any, and the least that the next one
     /// may have.
     append_clock: Option<(Clock, i64)>,
@@ -134,6 +136,12 @@ impl MemoryLog {
     #[cfg(test)]
     pub(crate) fn set_refusal(&self, refusal: Option<&str>) {
         self.lock().refusal = refusal.map(str::to_owned);
+    }
+
+    /// Loses the next append on its way. Later ones commit before its request times out.
+    #[cfg(test)]
+    pub(crate) fn lose_next_append(&self, timeout: Duration) {
+        self.lock().loss = Some(timeout);
     }
 
     #[cfg(test)]
@@ -328,6 +336,12 @@ impl JobLog for MemoryLog {
             }
             if let Some(refusal) = inner.refusal.clone() {
                 return Box::pin(std::future::ready(Err(LogError::Failed(refusal))));
+            }
+            if let Some(timeout) = inner.loss.take() {
+                return Box::pin(async move {
+                    tokio::time::sleep(timeout).await;
+                    Err(LogError::Failed("the request timed out".to_owned()))
+                });
             }
             if let Err(error) = inner.check_sequence(&batch) {
                 return Box::pin(std::future::ready(Err(error)));
