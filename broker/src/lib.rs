@@ -874,7 +874,9 @@ pub mod operations {
         pub use streamgauge_operations::offsets::{Moved, Reset, position};
     }
     pub mod query {
-        pub use streamgauge_operations::query::{Limit, Query, QueryOptions, Session, Summary};
+        pub use streamgauge_operations::query::{
+            Limit, LocalTable, Query, QueryOptions, Session, Summary,
+        };
         pub mod preview {
             pub use streamgauge_operations::query::preview::{
                 Description, Proposal, Schema, TopicFields, describe, fields, missing_formats,

@@ -3,7 +3,7 @@
 use crate::{files, read, root};
 
 /// The files that decompress by themselves, each with what bounds their memory.
-const EXCEPTIONS: [(&str, &str); 15] = [
+const EXCEPTIONS: [(&str, &str); 16] = [
     ("aggregator/src/engine/combine/digest.rs", "uncompressed"),
     (
         "aggregator/src/engine/combine/mod.rs",
@@ -32,6 +32,7 @@ const EXCEPTIONS: [(&str, &str); 15] = [
         "broker/coordinators/src/coordinator/batch.rs",
         "an internal topic",
     ),
+    ("broker/files/src/rows/avro.rs", "256 MiB, only in commands"),
     ("broker/ingest/src/lib.rs", "the caller reserves"),
     ("broker/jobs/src/state/internal.rs", "an internal topic"),
     ("broker/links/src/alert.rs", "an internal topic"),

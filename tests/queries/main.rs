@@ -2,6 +2,7 @@
 
 mod command;
 mod detection;
+mod files;
 mod inspection;
 mod memory;
 mod route_memory;

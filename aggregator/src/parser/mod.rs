@@ -9,7 +9,7 @@ pub(crate) use read::{
     AdHocJob, Draft, File, SCRIPT_MARGIN, declarations_of_script, name_statement,
 };
 pub(crate) use sql::{AdHocStatement, OrderKey, computes_with_value};
-pub use sql::{Environment, Inspection, Samples, ScanBounds};
+pub use sql::{Environment, FileTables, Inspection, Samples, ScanBounds};
 
 #[cfg(test)]
 mod source_tests;

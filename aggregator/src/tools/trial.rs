@@ -43,6 +43,12 @@ impl Trial {
     pub fn live(mut plan: Plan, sources: &[i32], now_ms: i64) -> Trial {
         // The end of the records would otherwise give a day of empty windows.
         plan.forget_after_ms = None;
+        Trial::simulated(plan, sources, now_ms)
+    }
+
+    /// Like [`Trial::live`], for a caller that moves the clock and the watermarks. Such a trial has
+    /// empty windows too, so end its streams with [`Trial::advance_watermark`].
+    pub fn simulated(plan: Plan, sources: &[i32], now_ms: i64) -> Trial {
         let (plan, count) = (Arc::new(plan), sources.len() as i32);
         let config = CombinerConfig {
             empty_cover_interval_ms: 0,
@@ -97,9 +103,21 @@ impl Trial {
     /// Call this after the last record of each source partition.
     pub fn end(&mut self, source: i32) -> Result<(), String> {
         self.combiner.end_history(source);
+        self.advance_watermark(source, END_OF_TIME)
+    }
+
+    /// Declares that the source has no more records up to this event time.
+    pub fn advance_watermark(&mut self, source: i32, time_ms: i64) -> Result<(), String> {
         self.combiner
-            .advance_watermark(source, END_OF_TIME)
+            .advance_watermark(source, time_ms)
             .map_err(|error| error.to_string())
+    }
+
+    /// Computes the results of the records so far, and then moves the clock forward.
+    pub fn advance_clock(&mut self, now_ms: i64) -> Result<(), String> {
+        self.flush()?;
+        self.now_ms = self.now_ms.max(now_ms);
+        Ok(())
     }
 
     /// What combine has counted so far.

@@ -96,19 +96,25 @@ impl Client {
         Client::start(options, Some(transport)).await
     }
 
-    async fn start(
-        options: ClientOptions,
-        transport: Option<Arc<dyn Transport>>,
-    ) -> Result<Client, ClientError> {
-        let mut client = Client {
+    /// A client that connects with its first request.
+    pub fn unconnected(options: ClientOptions) -> Client {
+        Client {
             options,
-            transport,
+            transport: None,
             bootstrap: None,
             connections: HashMap::new(),
             brokers: HashMap::new(),
             controller: -1,
             topics: HashMap::new(),
-        };
+        }
+    }
+
+    async fn start(
+        options: ClientOptions,
+        transport: Option<Arc<dyn Transport>>,
+    ) -> Result<Client, ClientError> {
+        let mut client = Client::unconnected(options);
+        client.transport = transport;
         let mut retry = client.retry();
         while let Err(error) = client.refresh(Some(&[])).await {
             retry.after(error).await?;

@@ -166,6 +166,11 @@ pub fn detect_codec(bytes: &[u8]) -> Option<Compression> {
 
 /// If the bytes begin an archive that cannot be read, the end of a sentence that says so.
 pub fn detect_archive(bytes: &[u8]) -> Option<String> {
+    if let Some(container) = detect_container(bytes) {
+        return Some(format!(
+            "is in the {container:?} format, which has no lines; load it with streamgauge import"
+        ));
+    }
     let name = match bytes {
         [b'P', b'K', 3, 4, ..] => "zip",
         [b'B', b'Z', b'h', _, b'1', b'A', b'Y', b'&', ..] => "bzip2",
@@ -176,6 +181,22 @@ pub fn detect_archive(bytes: &[u8]) -> Option<String> {
     Some(format!(
         "is in the {name} format; unpack it first, since only gzip and zstd are read"
     ))
+}
+
+/// A file format with typed rows, which must not be split into lines.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Container {
+    Parquet,
+    Avro,
+}
+
+/// The container whose magic number begins the bytes.
+pub fn detect_container(bytes: &[u8]) -> Option<Container> {
+    match bytes {
+        [b'P', b'A', b'R', b'1', 0x15, ..] => Some(Container::Parquet),
+        [b'O', b'b', b'j', 1, ..] => Some(Container::Avro),
+        _ => None,
+    }
 }
 
 fn decompressed(

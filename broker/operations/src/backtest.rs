@@ -13,7 +13,9 @@ use streamgauge_aggregator::declaration::Declaration;
 use streamgauge_aggregator::health::{self, Warning};
 use streamgauge_aggregator::plan::Plan;
 use streamgauge_alerting::alert::{Change, State};
-use streamgauge_client::{Client, ClientError, Consumer, ConsumerOptions, StartOffset};
+use streamgauge_client::{
+    Client, ClientError, ConsumedRecord, Consumer, ConsumerOptions, StartOffset,
+};
 use streamgauge_config::AGGREGATION;
 use streamgauge_jobs::status::JobStatus;
 use streamgauge_protocol::error::ErrorCode;
@@ -69,6 +71,27 @@ pub async fn test(
         Ok(report.map_err(|shortage| ClientError::of_shortage("the test", shortage))?)
     })
     .await
+}
+
+/// Evaluates the rules of a plan on results that no topic holds. They must be complete up to the
+/// end of `period`.
+pub fn test_on(
+    plan: &Plan,
+    results: &[ConsumedRecord],
+    period: Range<i64>,
+) -> Result<Report, OperationError> {
+    let Some(rules) = &plan.rules else {
+        return Err(OperationError::Refused("there are no rules".to_owned()));
+    };
+    let until = period.end;
+    let results = results.iter().filter(|it| it.timestamp < until);
+    let results = Vec::from_iter(results.map(|it| ReadResult {
+        timestamp: it.timestamp,
+        key: it.key.clone(),
+        value: it.value.clone(),
+    }));
+    let report = evaluate(plan, rules, (&results, BUDGET.nothing()), period, until);
+    Ok(report.map_err(|shortage| ClientError::of_shortage("the test", shortage))?)
 }
 
 fn evaluate(

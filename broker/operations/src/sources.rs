@@ -36,7 +36,30 @@ struct Source {
 impl Sources {
     /// A topic whose settings the user may not see counts as a plain one.
     pub async fn look_up(client: &mut Client, declarations: &[Declaration]) -> Sources {
-        let mut sources = Sources::default();
+        Sources::default()
+            .look_up_others(client, declarations)
+            .await
+    }
+
+    /// Tables that no job makes, and that no broker needs to describe.
+    pub(crate) fn plain<'n>(names: impl Iterator<Item = &'n str>) -> Sources {
+        let source = || Source {
+            made_by: SourceTopic::Plain,
+            exists: true,
+            is_compacted: false,
+        };
+        Sources {
+            topics: names.map(|name| (name.to_owned(), source())).collect(),
+            listed: None,
+        }
+    }
+
+    pub(crate) async fn look_up_others(
+        self,
+        client: &mut Client,
+        declarations: &[Declaration],
+    ) -> Sources {
+        let mut sources = self;
         let mut jobs = declarations.to_vec();
         for _ in 0..CHAIN_JOBS_MAX {
             for job in std::mem::take(&mut jobs) {
@@ -65,6 +88,21 @@ impl Sources {
 
     /// What the declarations tell of each other, without a broker.
     pub fn declared_in(declarations: &[Declaration]) -> Sources {
+        Sources::default().with_declared(declarations)
+    }
+
+    /// The sources in a cluster that has only these plain topics and these jobs.
+    pub fn simulated(plain: &[&str], declarations: &[Declaration]) -> Sources {
+        let mut sources = Sources::plain(plain.iter().copied());
+        let names = sources
+            .topics
+            .keys()
+            .chain(declarations.iter().map(|job| &job.topic));
+        sources.listed = Some(Vec::from_iter(BTreeSet::from_iter(names.cloned())));
+        sources.with_declared(declarations)
+    }
+
+    fn with_declared(mut self, declarations: &[Declaration]) -> Sources {
         let topics = declarations.iter().map(|job| {
             let source = Source {
                 made_by: SourceTopic::Derived(job.text.clone()),
@@ -73,11 +111,8 @@ impl Sources {
             };
             (job.topic.clone(), source)
         });
-        let sources = Sources {
-            topics: topics.collect(),
-            ..Sources::default()
-        };
-        sources.with_bindings()
+        self.topics.extend(topics);
+        self.with_bindings()
     }
 
     /// Binds the jobs that make the sources. A filter over a table, for one, makes a table too.

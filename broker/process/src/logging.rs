@@ -18,6 +18,7 @@ const PREFIXES: &[(&str, &str)] = &[
     ("streamgauge_cluster", "streamgauge"),
     ("streamgauge_config", "streamgauge::config"),
     ("streamgauge_coordinators", "streamgauge"),
+    ("streamgauge_files", "streamgauge::files"),
     ("streamgauge_ingest", "streamgauge::ingest"),
     ("streamgauge_jobs::lifecycle", "streamgauge::jobs"),
     ("streamgauge_jobs::merge", "streamgauge::jobs"),

@@ -5,14 +5,14 @@ use streamgauge_security::acl::{Acl, PatternType, Permission, WILDCARD};
 use streamgauge_security::{Operation, Principal, Resource};
 
 use super::ConnectArgs;
+use super::ask::{AnswerArgs, Format, print_rows};
 use super::error::CommandError;
-use super::terminal::{print, table};
 use super::topic::row;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum AclCommand {
     /// List all ACLs.
-    List(ConnectArgs),
+    List(AnswerArgs),
     /// Add ACLs that allow or deny operations for a user.
     Add(AclArgs),
     /// Remove the ACLs that `add` creates with the same arguments.
@@ -106,8 +106,12 @@ impl AclArgs {
 }
 
 pub(super) async fn run(command: AclCommand) -> Result<(), CommandError> {
+    let format = match &command {
+        AclCommand::List(args) => args.format,
+        _ => Format::Text,
+    };
     let acls = match command {
-        AclCommand::List(connect) => connect.connect_briefly().await?.list_acls().await?,
+        AclCommand::List(args) => args.connect.connect_briefly().await?.list_acls().await?,
         AclCommand::Add(args) => {
             let acls = args.acls()?;
             args.connect
@@ -153,5 +157,5 @@ pub(super) async fn run(command: AclCommand) -> Result<(), CommandError> {
             format!("{:?}:{}{more}", acl.resource_type, acl.name),
         ]
     }));
-    print(&table(&rows))
+    print_rows(format, &rows)
 }

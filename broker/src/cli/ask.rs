@@ -7,7 +7,7 @@ pub(super) use streamgauge_operations::ask::{call_with, encoded, parse};
 
 use super::ConnectArgs;
 use super::error::CommandError;
-use super::terminal::print;
+use super::terminal::{print, table};
 
 /// How to print.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
@@ -47,4 +47,20 @@ pub(super) async fn call(
 
 pub(super) fn print_json(json: &[u8]) -> Result<(), CommandError> {
     print(&format!("{}\n", String::from_utf8_lossy(json)))
+}
+
+/// Prints a table. As JSON, each row is an object whose keys are the headings in snake case.
+pub(super) fn print_rows(format: Format, rows: &[Vec<String>]) -> Result<(), CommandError> {
+    let (Format::Json, [headings, rows @ ..]) = (format, rows) else {
+        return print(&table(rows));
+    };
+    let keys = || {
+        headings
+            .iter()
+            .map(|it| it.to_lowercase().replace(' ', "_"))
+    };
+    let objects = rows
+        .iter()
+        .map(|row| Value::from_iter(keys().zip(row.iter().cloned())));
+    print(&format!("{}\n", Value::from_iter(objects)))
 }

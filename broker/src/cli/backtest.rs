@@ -1,20 +1,28 @@
 //! `alert test -f`: judges the rules in a file on results of the past, whether they are applied or
 //! not. It reads the topic with the results and changes nothing.
 
+use std::collections::BTreeMap;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use streamgauge_aggregator::declaration::Declaration;
+use streamgauge_aggregator::flow::split_source;
 use streamgauge_aggregator::plan::read_timestamp;
 use streamgauge_operations::OperationError;
 use streamgauge_operations::backtest::{Report, Tested, test};
+use streamgauge_operations::sources::Sources;
 use streamgauge_process::clock;
 
+use super::ConnectArgs;
 use super::alert::{labels_text, value_text};
 use super::apply::read_documents;
 use super::ask::{AnswerArgs, Format};
 use super::diagnosis::warn;
 use super::error::CommandError;
+use super::sample::{self, Bounds};
+use super::simulation::Simulation;
 use super::terminal::{duration_text, print, printable, table, time_text};
 use super::topic::row;
 
@@ -22,6 +30,11 @@ use super::topic::row;
 const OPERATION_TIME_MAX: Duration = Duration::from_secs(60);
 /// The results are held in memory until all are read.
 const RESULT_BYTES_MAX: usize = 2 << 30;
+const WHOLE_TOPIC: Bounds = Bounds {
+    records: u32::MAX,
+    table_records_max: u32::MAX,
+    bytes_max: 1 << 30,
+};
 
 #[derive(Debug, Args)]
 pub(super) struct TestArgs {
@@ -53,8 +66,8 @@ pub(super) fn timestamp(text: &str) -> Result<i64, String> {
 }
 
 pub(super) async fn run(args: &TestArgs) -> Result<(), CommandError> {
-    let mut declarations = read_documents(&args.files)?.declarations;
-    declarations.retain(|declaration| !declaration.rules.is_empty());
+    let declarations = read_documents(&args.files)?.declarations.into_iter();
+    let (jobs, declarations): (Vec<_>, Vec<_>) = declarations.partition(|it| it.rules.is_empty());
     if declarations.is_empty() {
         let reason = "there are no alert rules in what -f names";
         return Err(CommandError::Refused(reason.to_owned()));
@@ -69,8 +82,19 @@ pub(super) async fn run(args: &TestArgs) -> Result<(), CommandError> {
         return Err(CommandError::Refused(reason));
     }
     for declaration in &declarations {
-        let client = args.answer.connect.connect(OPERATION_TIME_MAX).await?;
-        let report = match test(client, declaration, from..to, RESULT_BYTES_MAX).await {
+        let connect = &args.answer.connect;
+        let mut client = connect.connect(OPERATION_TIME_MAX).await?;
+        let topics = client.list_topics().await?;
+        let mut new_jobs = jobs.clone();
+        new_jobs.retain(|job| topics.iter().all(|it| it.name != job.topic));
+        let tested = match new_jobs
+            .iter()
+            .any(|job| job.topic == declaration.from.topic)
+        {
+            true => Ok(simulate(connect, declaration, &new_jobs, from..to).await?),
+            false => test(client, declaration, from..to, RESULT_BYTES_MAX).await,
+        };
+        let report = match tested {
             Err(error @ OperationError::Invalid(_)) => {
                 eprintln!("{error}");
                 return Err(CommandError::Told);
@@ -92,6 +116,42 @@ pub(super) async fn run(args: &TestArgs) -> Result<(), CommandError> {
         }
     }
     Ok(())
+}
+
+/// Computes the results of jobs that do not exist yet from their sources, and tests rules on them.
+async fn simulate(
+    connect: &ConnectArgs,
+    rules: &Declaration,
+    jobs: &[Declaration],
+    period: Range<i64>,
+) -> Result<Report, CommandError> {
+    let declared = [jobs, std::slice::from_ref(rules)].concat();
+    let mut simulation = Simulation {
+        sources: Sources::look_up(&mut connect.connect_briefly().await?, &declared).await,
+        topics: BTreeMap::new(),
+        until_ms: period.end,
+    };
+    for plan in simulation.plans_for(&rules.from.topic, jobs)? {
+        eprintln!(
+            "job {} does not exist yet, so it runs in memory",
+            plan.topic
+        );
+        let is_stored = |topic: &str| jobs.iter().all(|job| job.topic != topic);
+        let sample = sample::read_topics(connect, &plan, WHOLE_TOPIC, is_stored).await?;
+        let mut inputs = BTreeMap::<usize, Vec<_>>::new();
+        for (source, records) in sample.records {
+            inputs
+                .entry(split_source(source).0)
+                .or_default()
+                .extend(records);
+        }
+        let topics = inputs
+            .into_values()
+            .filter_map(|it| Some((it.first()?.topic.clone(), it)));
+        simulation.topics.extend(topics);
+        simulation.run(&plan)?;
+    }
+    simulation.alerts(rules, period.start)
 }
 
 /// A line for each alert, and one for each rule.

@@ -89,7 +89,7 @@ pub(super) async fn run(args: &ConsumeArgs) -> Result<(), CommandError> {
             };
             let mut client = client;
             // Report a missing topic or partition at once.
-            let topic = client.describe_topic(&args.topic).await?;
+            let topic = super::topic::find(&mut client, &args.topic).await?;
             if let Some(partition) = args.partition
                 && !topic.partitions.contains_key(&partition)
             {

@@ -4,25 +4,20 @@ use clap::{Args, Subcommand};
 use serde_json::Value;
 use streamgauge_web::monitoring::Listed;
 
+use super::ask::{AnswerArgs, print_rows};
 use super::error::CommandError;
-use super::terminal::{print, table};
+use super::terminal::print;
 use super::topic::row;
 use super::{ConnectArgs, ask};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum DashboardCommand {
     /// List all dashboards.
-    List(ListArgs),
+    List(AnswerArgs),
     /// Print the original YAML of a dashboard, for example for version control.
     Show(NameArgs),
     /// Delete a dashboard. Its jobs and their results stay.
     Delete(NameArgs),
-}
-
-#[derive(Debug, Args)]
-pub(super) struct ListArgs {
-    #[command(flatten)]
-    connect: ConnectArgs,
 }
 
 #[derive(Debug, Args)]
@@ -50,7 +45,7 @@ pub(super) async fn run(command: DashboardCommand) -> Result<(), CommandError> {
             let text = |value: &Value| value.as_str().unwrap_or("-").to_owned();
             let items = listed.items.iter();
             rows.extend(items.map(|item| vec![text(&item["name"]), text(&item["title"])]));
-            print(&table(&rows))
+            print_rows(args.format, &rows)
         }
         DashboardCommand::Show(args) => {
             let dashboard = args.call("GET").await?;

@@ -8,6 +8,7 @@ use streamgauge_client::{Client, Consumer, ConsumerOptions, TopicPartition};
 use streamgauge_protocol::error::ErrorCode;
 
 use super::ConnectArgs;
+use super::ask::{AnswerArgs, print_rows};
 use super::error::CommandError;
 use super::reset_offsets::{self, ResetArgs};
 use super::terminal::{print, printable, table};
@@ -16,19 +17,13 @@ use super::topic::row;
 #[derive(Debug, Subcommand)]
 pub(super) enum GroupCommand {
     /// List all consumer groups and share groups.
-    List(ListArgs),
+    List(AnswerArgs),
     /// Show the members, offsets and lag of a group.
     Describe(GroupArgs),
     /// Set the committed offsets, or a share group's start offsets, while the group has no members.
     ResetOffsets(ResetArgs),
     /// Delete a group that has no members, and its offsets.
     Delete(GroupArgs),
-}
-
-#[derive(Debug, Args)]
-pub(super) struct ListArgs {
-    #[command(flatten)]
-    connect: ConnectArgs,
 }
 
 #[derive(Debug, Args)]
@@ -67,13 +62,13 @@ async fn delete(args: &GroupArgs) -> Result<(), CommandError> {
     }
 }
 
-async fn list(args: &ListArgs) -> Result<(), CommandError> {
+async fn list(args: &AnswerArgs) -> Result<(), CommandError> {
     let mut client = args.connect.connect_briefly().await?;
     let mut rows = vec![row(["GROUP", "STATE", "PROTOCOL TYPE"])];
     for group in client.list_groups().await? {
         rows.push(vec![group.group, group.state, group.protocol_type]);
     }
-    print(&table(&rows))
+    print_rows(args.format, &rows)
 }
 
 async fn describe(args: &GroupArgs) -> Result<(), CommandError> {

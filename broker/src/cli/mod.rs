@@ -21,8 +21,10 @@ mod diagnosis;
 mod error;
 mod export;
 mod export_declarations;
+mod files;
 mod formats;
 mod group;
+mod import;
 mod job;
 mod late;
 mod life;
@@ -42,11 +44,13 @@ mod sample;
 mod schema;
 mod serve;
 mod silence;
+mod simulation;
 mod sql;
 mod statement;
 mod terminal;
 mod topic;
 mod trial;
+mod unit_test;
 mod user;
 mod validate;
 mod window;
@@ -66,6 +70,16 @@ use export::ExportCommand;
 const UNOPTIMISED: &str =
     "this build is not optimised; for real loads, use cargo build --release or cargo install";
 
+const BRIEF_OPERATION_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// The end of a command's help.
+fn examples(commands: &[&str]) -> String {
+    format!(
+        "Examples:\n  streamgauge {}",
+        commands.join("\n  streamgauge ")
+    )
+}
+
 /// A Kafka-compatible broker with built-in windowed aggregation.
 #[derive(Debug, Parser)]
 #[command(name = "streamgauge", version, propagate_version = true)]
@@ -77,14 +91,24 @@ struct Cli {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Run a broker in the foreground.
+    #[command(after_help = examples(&[
+        "serve --data-dir data",
+        "serve --data-dir data --listen 0.0.0.0:9092 --set num.partitions=4",
+    ]))]
     Serve(serve::ServeArgs),
     /// Run a broker with example jobs and generated traffic, and show the results.
     Demo(demo::DemoArgs),
     /// Validate declarations and report all errors.
+    #[command(after_help = examples(&["validate -f jobs/"]))]
     Validate(validate::ValidateArgs),
+    /// Test jobs and alert rules on given records, without a broker.
+    #[command(after_help = examples(&["test tests/*.yaml"]))]
+    Test(unit_test::UnitTestArgs),
     /// Create or update topics, jobs and dashboards from declarations.
+    #[command(after_help = examples(&["apply -f revenue.yaml", "apply -f jobs/ --dry-run"]))]
     Apply(apply::ApplyArgs),
     /// Show what `apply` would change. Exits with 0 for no changes, 1 for changes, 2 for an error.
+    #[command(after_help = examples(&["diff -f jobs/"]))]
     Diff(apply::DiffArgs),
     /// Write the declarations of a cluster to files, or convert declarations for another system.
     #[command(subcommand)]
@@ -93,13 +117,32 @@ enum Command {
     Schema(schema::SchemaArgs),
     /// List, create, describe, alter and delete topics.
     #[command(subcommand)]
+    #[command(after_help = examples(&[
+        "topic create orders --partitions 4",
+        "topic fields orders",
+    ]))]
     Topic(topic::TopicCommand),
-    /// Produce the lines or JSON objects of files or stdin as records to a topic.
+    /// Load CSV, JSON, logs, Parquet or Avro into a topic, as typed records with event times.
+    #[command(after_help = examples(&[
+        "import orders orders.csv --dry-run",
+        "import meters 2025-*.csv.gz --time-zone Europe/Berlin",
+    ]))]
+    Import(Box<import::ImportArgs>),
+    /// Produce the lines or JSON objects of files or stdin unchanged. To convert them, use import.
+    #[command(after_help = examples(&[
+        "produce orders orders.jsonl",
+        "produce customers customers.txt --key-separator :",
+    ]))]
     Produce(produce::ProduceArgs),
     /// Print a topic's records to stdout.
+    #[command(after_help = examples(&["consume revenue --from-beginning"]))]
     Consume(consume::ConsumeArgs),
-    /// Query topics with SQL, or start a shell for queries.
-    Sql(sql::SqlArgs),
+    /// Query topics and files with SQL, or start a shell for queries.
+    #[command(after_help = examples(&[
+        "sql \"SELECT shop, sum(amount) FROM orders GROUP BY shop\" --since 1h",
+        "sql \"SELECT count(*) FROM 'orders.csv'\"",
+    ]))]
+    Sql(Box<sql::SqlArgs>),
     /// List, remove and rebalance the brokers of the cluster.
     #[command(subcommand)]
     Broker(broker::BrokerCommand),
@@ -108,9 +151,11 @@ enum Command {
     Group(group::GroupCommand),
     /// List, describe, test, explain, pause, reset and delete jobs.
     #[command(subcommand)]
+    #[command(after_help = examples(&["job test -f revenue.yaml", "job describe revenue"]))]
     Job(job::JobCommand),
     /// List and silence alerts, and test receivers.
     #[command(subcommand)]
+    #[command(after_help = examples(&["alert list", "alert test -f jobs/ --last 30d"]))]
     Alert(alert::AlertCommand),
     /// Show the links to other Kafka clusters, and promote mirrors.
     #[command(subcommand)]
@@ -180,6 +225,20 @@ impl ConnectArgs {
         &self,
         set: impl FnOnce(&mut ClientOptions),
     ) -> Result<Client, ClientError> {
+        let mut options = self.options()?;
+        set(&mut options);
+        Client::connect(options).await
+    }
+
+    /// A client that connects only if a request needs it.
+    fn unconnected(&self) -> Result<Client, ClientError> {
+        let mut options = self.options()?;
+        options.operation_timeout = BRIEF_OPERATION_TIME_MAX;
+        Ok(Client::unconnected(options))
+    }
+
+    /// Also starts the log.
+    fn options(&self) -> Result<ClientOptions, ClientError> {
         let level = match self.verbose {
             0 => "warn",
             1 => "info",
@@ -200,13 +259,12 @@ impl ConnectArgs {
                 reason,
             })?;
         }
-        set(&mut options);
-        Client::connect(options).await
+        Ok(options)
     }
 
     /// Connects for a command that asks once, and so reports soon if no broker answers.
     async fn connect_briefly(&self) -> Result<Client, ClientError> {
-        self.connect(Duration::from_secs(10)).await
+        self.connect(BRIEF_OPERATION_TIME_MAX).await
     }
 }
 
@@ -253,6 +311,7 @@ fn run(command: Command) -> Result<(), CommandError> {
         }
         Command::Demo(args) => on_threads(None, demo::run(&args)),
         Command::Validate(args) => validate::run(&args),
+        Command::Test(args) => unit_test::run(&args),
         Command::Apply(args) => on_threads(None, apply::run(&args)),
         Command::Diff(args) => match on_threads(None, apply::diff(&args)) {
             Ok(false) => Ok(()),
@@ -265,6 +324,7 @@ fn run(command: Command) -> Result<(), CommandError> {
         Command::Export(ExportCommand::Flink(args)) => export::flink(args),
         Command::Schema(args) => schema::run(&args),
         Command::Topic(command) => on_threads(None, topic::run(command)),
+        Command::Import(args) => on_threads(None, import::run(&args)),
         Command::Produce(args) => on_threads(None, produce::run(&args)),
         Command::Consume(args) => on_threads(None, consume::run(&args)),
         Command::Sql(args) => on_threads(None, sql::run(&args)),
@@ -313,5 +373,25 @@ mod tests {
     #[test]
     fn the_commands_are_well_formed() {
         Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn the_examples_in_the_help_are_valid_commands() {
+        let command = Cli::command();
+        let helps = command
+            .get_subcommands()
+            .filter_map(|it| it.get_after_help());
+        let helps = Vec::from_iter(helps.map(ToString::to_string));
+        assert!(helps.len() > 10);
+        for line in helps.iter().flat_map(|it| it.lines().skip(1)) {
+            let words = line
+                .split('"')
+                .enumerate()
+                .flat_map(|(at, part)| match at % 2 {
+                    0 => part.split_whitespace().collect(),
+                    _ => vec![part],
+                });
+            assert!(Cli::try_parse_from(words).is_ok(), "{line}");
+        }
     }
 }

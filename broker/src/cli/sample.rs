@@ -44,8 +44,21 @@ pub(super) async fn read(
     plan: &Plan,
     bounds: Bounds,
 ) -> Result<Sample, CommandError> {
+    read_topics(connect, plan, bounds, |_| true).await
+}
+
+/// Like [`read`], for some of the sources.
+pub(super) async fn read_topics(
+    connect: &ConnectArgs,
+    plan: &Plan,
+    bounds: Bounds,
+    is_wanted: impl Fn(&str) -> bool,
+) -> Result<Sample, CommandError> {
     let mut sample = Sample::default();
     for (input, (source, time)) in plan.inputs().into_iter().enumerate() {
+        if !is_wanted(&source.topic) {
+            continue;
+        }
         let is_table = time.is_none();
         let last = match is_table {
             true => bounds.table_records_max,
@@ -176,7 +189,7 @@ pub(super) fn run(plan: &Plan, mut sources: Records) -> Result<Outcome, String> 
     trial.conclude()
 }
 
-fn batch_of(record: &ConsumedRecord) -> Result<Bytes, String> {
+pub(super) fn batch_of(record: &ConsumedRecord) -> Result<Bytes, String> {
     let headers: Vec<_> = record
         .headers
         .iter()

@@ -3,6 +3,7 @@
 use std::fmt::Write;
 
 use clap::{Args, Subcommand};
+use streamgauge_aggregator::diagnostic::did_you_mean;
 use streamgauge_aggregator::plan::timestamp_text;
 use streamgauge_client::admin::NewTopic;
 use streamgauge_client::{Client, TopicMetadata};
@@ -10,6 +11,7 @@ use streamgauge_config::remote::BACKUP;
 use streamgauge_operations::dependents::Dependents;
 use streamgauge_operations::topics::{StoredTopic, losses, retained_offsets};
 
+use super::ask::Format;
 use super::error::CommandError;
 use super::terminal::{print, table};
 use super::{ConnectArgs, ask, life, notes, rows, sql, window};
@@ -40,6 +42,9 @@ pub(super) struct ListArgs {
     /// Include internal topics, such as __consumer_offsets.
     #[arg(long)]
     internal: bool,
+    /// The output format.
+    #[arg(long, value_enum, default_value_t)]
+    format: Format,
     #[command(flatten)]
     connect: ConnectArgs,
 }
@@ -117,14 +122,30 @@ pub(super) async fn run(command: TopicCommand) -> Result<(), CommandError> {
 
 async fn list(args: &ListArgs) -> Result<(), CommandError> {
     let mut client = args.connect.connect_briefly().await?;
-    let mut text = String::new();
-    for topic in client.list_topics().await? {
-        if args.internal || !topic.is_internal {
-            text.push_str(&topic.name);
-            text.push('\n');
-        }
+    let topics = client.list_topics().await?.into_iter();
+    let topics = topics.filter(|topic| args.internal || !topic.is_internal);
+    if args.format == Format::Text {
+        return print(&String::from_iter(topics.map(|topic| topic.name + "\n")));
     }
-    print(&text)
+    let objects =
+        topics.map(|it| serde_json::json!({ "name": it.name, "partitions": it.partitions.len() }));
+    print(&format!("{}\n", serde_json::Value::from_iter(objects)))
+}
+
+/// Describes a topic. The error for an unknown one has the nearest name.
+pub(super) async fn find(client: &mut Client, name: &str) -> Result<TopicMetadata, CommandError> {
+    match client.describe_topic(name).await {
+        Err(error)
+            if error.code()
+                == Some(streamgauge_protocol::error::ErrorCode::UnknownTopicOrPartition) =>
+        {
+            let topics = client.list_topics().await?;
+            let hint = did_you_mean(name, topics.iter().map(|it| it.name.as_str()));
+            let hint = hint.map_or(String::new(), |it| format!("; {it}"));
+            Err(CommandError::Refused(format!("{error}{hint}")))
+        }
+        found => Ok(found?),
+    }
 }
 
 async fn create(args: CreateArgs) -> Result<(), CommandError> {
@@ -176,7 +197,7 @@ async fn saved_times(client: &mut Client, topic: &str) -> Option<String> {
 
 async fn describe(args: &DescribeArgs) -> Result<(), CommandError> {
     let mut client = args.connect.connect_briefly().await?;
-    let topic = client.describe_topic(&args.topic).await?;
+    let topic = find(&mut client, &args.topic).await?;
     let configs = client.describe_topic_configs(&args.topic).await?;
     let mut text = format!(
         "topic: {}\npartitions: {}\n",

@@ -8,14 +8,15 @@ use streamgauge_security::sasl::Mechanism;
 use streamgauge_security::scram::Hash;
 
 use super::ConnectArgs;
+use super::ask::{AnswerArgs, print_rows};
 use super::error::CommandError;
-use super::terminal::{print, table};
+use super::terminal::print;
 use super::topic::row;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum UserCommand {
     /// List all users.
-    List(ConnectArgs),
+    List(AnswerArgs),
     /// Create a user or change its password. The password is read from the first line of stdin.
     Set(NameArgs),
     /// Delete a user. Its ACLs are not removed.
@@ -32,7 +33,7 @@ pub(super) struct NameArgs {
 
 pub(super) async fn run(command: UserCommand) -> Result<(), CommandError> {
     match command {
-        UserCommand::List(connect) => {
+        UserCommand::List(AnswerArgs { format, connect }) => {
             let mut rows = vec![row(["USER", "MECHANISMS"])];
             for (user, hashes) in connect.connect_briefly().await?.list_users().await? {
                 let names: Vec<&str> = hashes
@@ -41,7 +42,7 @@ pub(super) async fn run(command: UserCommand) -> Result<(), CommandError> {
                     .collect();
                 rows.push(vec![user, names.join(",")]);
             }
-            print(&table(&rows))
+            print_rows(format, &rows)
         }
         UserCommand::Set(NameArgs { user, connect }) => {
             let password = password()?;

@@ -145,7 +145,7 @@ impl Decoder {
     }
 
     /// Like [`Decoder::to_json`]. The record's timestamp supplies the year that syslog omits.
-    pub(crate) fn to_json_at<'a>(
+    pub fn to_json_at<'a>(
         &self,
         value: &'a [u8],
         timestamp: i64,

@@ -49,6 +49,7 @@ use json_text::{Source, holds_json};
 use layouts::{Fields, Layouts, Notes, with_lookahead};
 
 pub use crate::types::column::PathStep;
+pub use avro::split_json as split_avro;
 pub use binary::split_schema_id;
 pub(crate) use csv::CSV_HEADER_IN_ANOTHER_ORDER;
 pub use decoder::Decoder;

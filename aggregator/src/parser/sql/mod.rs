@@ -28,8 +28,8 @@ use lower::Lowering;
 pub(super) use lower::Read;
 pub(super) use meaning::Meaning;
 pub(super) use refusal::Refusal;
-pub use syntax::Inspection;
 use syntax::SqlText;
+pub use syntax::{FileTables, Inspection};
 pub(super) use syntax::{
     Settings, advice_on_slashes, column_name, comment_warnings, quoted_names, similar_time_zone,
 };

@@ -79,6 +79,14 @@ impl Session {
         topic: &str,
         logs: &Logs,
     ) -> Result<Detected, OperationError> {
+        if self.tables.contains_key(topic) {
+            return Ok(Detected {
+                topic: topic.to_owned(),
+                detection: Detection::named("json"),
+                schema: None,
+                simpler: None,
+            });
+        }
         let filled = Vec::from_iter(logs.iter().filter(|(_, offsets)| !offsets.is_empty()));
         let (first, others) = filled.split_at(filled.len().min(PARTITIONS));
         let last = |offsets: &Range<i64>, extent: Extent| {

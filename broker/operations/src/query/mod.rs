@@ -15,11 +15,14 @@ mod detect;
 mod session;
 mod summary;
 
+mod local;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+pub use local::LocalTable;
 pub use session::Session;
 use streamgauge_aggregator::adhoc::{AdHoc, Row, Run, RunOptions, Step, Watermarks};
 use streamgauge_aggregator::plan::Plan;
@@ -270,7 +273,22 @@ impl<'s> Query<'s> {
     async fn fetch(&mut self, run: &mut Run) -> Result<(), OperationError> {
         let share = FETCH_BYTES_MAX / self.prepared.partitions.len().max(1);
         let bytes = share.clamp(16 << 10, 1 << 20);
-        let wanted = run.wanted(bytes);
+        let mut wanted = Vec::new();
+        for (source, offset) in run.wanted(bytes) {
+            let topic = &self.prepared.partition_of(source)?.topic;
+            let Some(table) = self.session.tables.get(topic).cloned() else {
+                wanted.push((source, offset));
+                continue;
+            };
+            let failed = |error| OperationError::Refused(format!("the scratch file: {error}"));
+            let (header, batch) = blocking(move || table.read(offset).map_err(failed)).await?;
+            self.summary.bytes += batch.len() as u64;
+            self.progressed = Instant::now();
+            run.push(source, vec![(header, batch)], header.last_offset() + 1);
+        }
+        if wanted.is_empty() && !self.session.tables.is_empty() {
+            return Ok(());
+        }
         // A partition that the query reads twice is fetched for the source that is behind.
         let mut offsets = BTreeMap::<&TopicPartition, i64>::new();
         for (source, offset) in &wanted {

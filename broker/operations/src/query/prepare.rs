@@ -68,7 +68,10 @@ impl Prepared {
             ..Settings::default()
         };
         let declaration = declare(&statement, &settings).await?;
-        let sources = Sources::look_up(session.client(), std::slice::from_ref(&declaration)).await;
+        let local = session.tables.keys().map(String::as_str);
+        let sources = Sources::plain(local.chain([ONE_ROW_TOPIC]));
+        let sources = sources.look_up_others(session.client(), std::slice::from_ref(&declaration));
+        let sources = sources.await;
         let (mut logs, mut detected) = (BTreeMap::<String, Logs>::new(), Vec::new());
         let bound = sources.bound(&declaration)?;
         for topic in Vec::from_iter(bound.sources().map(|it| it.topic.clone())) {
@@ -82,8 +85,13 @@ impl Prepared {
                 }
                 found => found?,
             };
-            session.check_configs(&topic).await?;
+            let is_local = session.tables.contains_key(&topic);
+            if !is_local {
+                session.check_configs(&topic).await?;
+            }
             match &options.format {
+                _ if is_local && statement.is_script() => {}
+                Some(_) if is_local => settings.formats.push((topic.clone(), "json".to_owned())),
                 Some(_) if statement.is_script() => {
                     let reason = "a script declares its formats itself, in CREATE TABLE";
                     return Err(OperationError::Refused(reason.to_owned()));
@@ -180,7 +188,7 @@ impl Prepared {
                 if !bounds.has_partition(partition.partition) {
                     continue;
                 }
-                if first_ms > 0 && start < end {
+                if first_ms > 0 && start < end && !session.tables.contains_key(&partition.topic) {
                     let first = StartOffset::Time(first_ms);
                     start = start.max(session.consumer.offset_of(partition, first).await?);
                 }

@@ -93,7 +93,9 @@ pub async fn describe(
     format: Option<String>,
 ) -> Result<Description, OperationError> {
     // This also makes sure that the name is that of a topic, before it is put into a statement.
-    session.client().describe_topic(topic).await?;
+    if !session.tables.contains_key(topic) {
+        session.client().describe_topic(topic).await?;
+    }
     let sql = format!("SELECT * FROM `{topic}`");
     let mut query = Query::start(session, &sql, sampling(format.clone())).await?;
     let (mut rows, summary) = (query.collect().await?, query.summary());

@@ -1,5 +1,6 @@
 //! The connections of queries: offsets and schemas.
 
+use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
@@ -15,6 +16,7 @@ use streamgauge_jobs::schemas::{self, SchemaRegistry};
 use streamgauge_protocol::batch::BatchHeader;
 use streamgauge_protocol::error::ErrorCode;
 
+use super::local::LocalTable;
 use crate::ask;
 use crate::error::{OperationError, blocking};
 
@@ -28,6 +30,7 @@ pub struct Session {
     pub(super) consumer: Consumer,
     registry: Option<Arc<dyn SchemaRegistry>>,
     pub(super) time_zone: String,
+    pub(super) tables: BTreeMap<String, Arc<LocalTable>>,
 }
 
 impl Session {
@@ -43,7 +46,13 @@ impl Session {
             consumer: Consumer::new(client, options),
             registry,
             time_zone: "UTC".to_owned(),
+            tables: BTreeMap::new(),
         }
+    }
+
+    /// Replaces the local tables. Each hides the topic of its name from later queries.
+    pub fn set_tables(&mut self, tables: Vec<(String, LocalTable)>) {
+        self.tables = BTreeMap::from_iter(tables.into_iter().map(|(name, it)| (name, it.into())));
     }
 
     /// Sets the zone of later queries, unless they set their own. Fails unless it is an IANA name.
@@ -69,6 +78,9 @@ impl Session {
     }
 
     pub(super) async fn logs(&mut self, topic: &str) -> Result<Logs, ClientError> {
+        if let Some(table) = self.tables.get(topic) {
+            return Ok(vec![(TopicPartition::new(topic, 0), 0..table.end_offset())]);
+        }
         let mut logs = Logs::new();
         for index in self
             .client()

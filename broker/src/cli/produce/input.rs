@@ -5,7 +5,7 @@ use std::io::{self, BufRead, BufReader};
 use std::path::{Path, PathBuf};
 
 use indicatif::{ProgressBar, ProgressStyle};
-use streamgauge_ingest::{detect_archive, detect_codec};
+use streamgauge_ingest::{detect_archive, detect_codec, detect_container};
 use streamgauge_protocol::compression::Compression;
 use tokio::sync::mpsc;
 
@@ -110,7 +110,9 @@ fn send_lines(
         Some(_) => Box::new(BufReader::new(zstd::Decoder::with_buffer(input)?)),
         None => input,
     };
-    if let Some(archive) = detect_archive(input.fill_buf()?).filter(|_| is_file) {
+    let beginning = input.fill_buf()?;
+    let is_checked = is_file || detect_container(beginning).is_some();
+    if let Some(archive) = detect_archive(beginning).filter(|_| is_checked) {
         return Err(io::Error::other(archive));
     }
     for (read, line) in Lines::new(input, splits_at_return).enumerate() {

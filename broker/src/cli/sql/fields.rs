@@ -5,7 +5,7 @@ use streamgauge_operations::query::{inspect, preview};
 
 use super::super::error::CommandError;
 use super::super::terminal::{print, printable, table};
-use super::super::topic::row;
+use super::super::topic::{find, row};
 use super::source::SourceArgs;
 
 #[derive(Debug, Args)]
@@ -18,6 +18,7 @@ pub(in crate::cli) struct FieldsArgs {
 
 pub(in crate::cli) async fn fields(args: &FieldsArgs) -> Result<(), CommandError> {
     let (mut session, format) = (args.source.session().await?, args.source.format.clone());
+    find(session.client(), &args.topic).await?;
     let description = preview::describe(&mut session, &args.topic, format).await?;
     let (remarks, sample) = (
         inspect::remarks(&args.topic, &description),

@@ -7,6 +7,7 @@ mod output;
 mod parquet;
 mod shell;
 mod source;
+mod tables;
 
 use std::io::{self, IsTerminal, Read};
 use std::sync::Arc;
@@ -22,6 +23,7 @@ use streamgauge_operations::OperationError;
 use streamgauge_operations::query::inspect::{self, Listing};
 use streamgauge_operations::query::{Limit, Query, QueryOptions, Session, Summary, preview};
 use streamgauge_process::clock;
+use tokio::task::block_in_place;
 
 use self::parquet::ParquetFile;
 use super::error::CommandError;
@@ -65,6 +67,8 @@ pub(super) struct SqlArgs {
     max_memory: u32,
     #[command(flatten)]
     source: SourceArgs,
+    #[command(flatten)]
+    reading: streamgauge_files::Options,
 }
 
 /// A statement may begin with a comment, which must not be mistaken for an option, nor the reverse.
@@ -146,7 +150,12 @@ pub(super) async fn run(args: &SqlArgs) -> Result<(), CommandError> {
             sql
         }
     };
-    query(&mut args.session().await?, &sql, args).await
+    let mut session = match tables::files_of(&sql) {
+        Some(_) => args.source.unconnected_session()?,
+        None => args.source.session().await?,
+    };
+    session.set_time_zone(&args.time_zone)?;
+    query(&mut session, &sql, args).await
 }
 
 /// Fails if the rows are incomplete, unless Ctrl-C has ended the query.
@@ -155,6 +164,20 @@ async fn query(session: &mut Session, sql: &str, args: &SqlArgs) -> Result<(), C
         let reason = format!("a query has at most {} KiB", DECLARATION_BYTES_MAX >> 10);
         return Err(CommandError::Refused(reason));
     }
+    let files = tables::files_of(sql);
+    let local = match &files {
+        Some(_) if args.follow || args.job.is_some() => {
+            let reason = "--follow and --job need topics; load the file with streamgauge import";
+            return Err(CommandError::Refused(reason.to_owned()));
+        }
+        Some(files) => {
+            let format = args.source.format.as_deref();
+            block_in_place(|| tables::load(files, &args.reading, format, &args.time_zone))?
+        }
+        None => Vec::new(),
+    };
+    session.set_tables(local);
+    let sql = files.as_ref().map_or(sql, |it| &it.sql);
     let options = QueryOptions {
         from_ms: args.since.map(Moment::milliseconds),
         to_ms: args.until.map(Moment::milliseconds),

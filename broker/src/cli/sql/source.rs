@@ -34,15 +34,27 @@ pub(super) struct SourceArgs {
 
 impl SourceArgs {
     pub async fn session(&self) -> Result<Session, CommandError> {
-        let registry = self
-            .schema_registry
-            .as_deref()
-            .map(|url| self.registry(url));
-        let registry = registry.transpose().map_err(CommandError::Refused)?;
+        let registry = self.external_registry()?;
         Ok(Session::new(
             self.connect.connect_briefly().await?,
             registry,
         ))
+    }
+
+    /// A session that connects only if a query reads a topic.
+    pub fn unconnected_session(&self) -> Result<Session, CommandError> {
+        Ok(Session::new(
+            self.connect.unconnected()?,
+            self.external_registry()?,
+        ))
+    }
+
+    fn external_registry(&self) -> Result<Option<Arc<dyn SchemaRegistry>>, CommandError> {
+        let registry = self
+            .schema_registry
+            .as_deref()
+            .map(|url| self.registry(url));
+        registry.transpose().map_err(CommandError::Refused)
     }
 
     fn registry(&self, url: &str) -> Result<Arc<dyn SchemaRegistry>, String> {

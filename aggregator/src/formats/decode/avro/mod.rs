@@ -15,6 +15,7 @@ use crate::formats::schema::avro::{self, Schema, TimeUnit, Type, TypeId};
 use crate::types::value::Value;
 use scalar::{Blocks, Budget, Scalar, bytes, choose, count, milliseconds};
 
+pub use show::split_json;
 pub(crate) use show::to_json;
 
 /// Reads the values of one schema for one projection.

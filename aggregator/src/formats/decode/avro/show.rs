@@ -8,6 +8,16 @@ use crate::types::value::write_json_string;
 
 /// `None` if the payload does not fit the schema, or if the text grows past `bytes_max`.
 pub(crate) fn to_json(schema: &Schema, payload: &[u8], bytes_max: usize) -> Option<String> {
+    let (json, rest) = split_json(schema, payload, bytes_max)?;
+    rest.is_empty().then_some(json)
+}
+
+/// Converts the first of several Avro values to JSON, and returns the bytes after it.
+pub fn split_json<'a>(
+    schema: &'a Schema,
+    payload: &'a [u8],
+    bytes_max: usize,
+) -> Option<(String, &'a [u8])> {
     let mut writer = Writer {
         schema,
         input: Input(payload),
@@ -16,7 +26,7 @@ pub(crate) fn to_json(schema: &Schema, payload: &[u8], bytes_max: usize) -> Opti
         bytes_max,
     };
     writer.value(schema.root(), 0)?;
-    writer.input.0.is_empty().then_some(writer.json)
+    Some((writer.json, writer.input.0))
 }
 
 struct Writer<'a> {

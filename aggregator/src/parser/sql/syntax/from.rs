@@ -203,6 +203,12 @@ impl Parser {
 
     /// Reads the name of a topic, or a table function over it.
     fn topic(&mut self, cursor: &mut Cursor<'_>, first: &Token) -> Result<Table, Refusal> {
+        if first.string().is_some() {
+            let refusal = first.refuse(format!("{} is a string, not a topic", first.text()));
+            return Err(refusal.suggest(
+                "quote a topic's name with backticks; load a file with streamgauge import",
+            ));
+        }
         let is_other = first.is_any(&AFTER_TABLE) || first.is_any(&CLAUSES);
         if first.name().is_none() || is_other || (first.is("TABLE") && !cursor.is_at_call()) {
             return Err(unsupported(first));

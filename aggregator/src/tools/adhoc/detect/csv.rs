@@ -7,21 +7,14 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::super::scalar;
+use super::table::{
+    COLUMNS_MAX, Cells, DELIMITERS, cells, is_boolean, is_header, is_name, is_number, is_total,
+    names_code, values,
+};
 use super::{Detection, TEXT, is_most};
-use crate::types::value::read_instant;
 
-const DELIMITERS: [char; 4] = [',', '\t', ';', '|'];
-const COLUMNS_MAX: usize = 1_000;
-const NAME_BYTES_MAX: usize = 200;
 /// So many lines may precede a header.
 const PREAMBLE_LINES_MAX: usize = 30;
-/// Words that hardly occur in a row of data.
-const USUAL_NAMES: &str = "id name type status date time city country category description \
-                           email level message title user key value code label";
-/// Columns with these words have digits, and some of their values may begin with 0.
-const CODES: &str = "zip zipcode postal postcode phone isbn";
-
-type Cells<'l> = Vec<Cow<'l, str>>;
 
 /// The sample with one delimiter.
 struct Table<'l> {
@@ -237,126 +230,10 @@ impl<'l> Table<'l> {
             values.peek().is_some() && values.all(is_of_type)
         };
         let kind = match () {
-            () if are_all(is_number) && !has_word(name, CODES) => ": number",
+            () if are_all(is_number) && !names_code(name) => ": number",
             () if are_all(is_boolean) => ": boolean",
             () => "",
         };
         scalar(name) + kind
     }
-}
-
-/// The cells of a column that are not NULL.
-fn values<'r>(rows: &'r [Cells<'_>], at: usize) -> impl Iterator<Item = &'r str> {
-    let cells = rows.iter().filter_map(move |row| Some(row.get(at)?.trim()));
-    cells.filter(|cell| !matches!(*cell, "" | "-"))
-}
-
-fn is_name(cell: &str) -> bool {
-    let is_sentence = cell.contains(' ') && cell.ends_with(['.', '!']);
-    let is_word =
-        cell.contains(char::is_alphabetic) && !is_typed(cell) && !cell.contains(['=', '"']);
-    matches!(cell, "" | "#") || is_word && !is_sentence && cell.len() <= NAME_BYTES_MAX
-}
-
-/// True if a name stands above numbers or times. Among texts, some column must show that its name
-/// is none of its values, and none the opposite.
-fn is_header(names: &Cells<'_>, rows: &[Cells<'_>]) -> bool {
-    let traits: [fn(&str) -> bool; 3] = [
-        |cell| cell.contains(|it: char| it.is_ascii_digit()),
-        |cell| cell.contains(['@', '/']),
-        |cell| cell.starts_with(char::is_uppercase),
-    ];
-    // The parts of a sentence are longer than the names of a table that has only texts.
-    let are_short = names.iter().all(|it| it.split(' ').count() <= 2);
-    let (mut has_proof, mut has_doubt) = (false, false);
-    for (at, name) in names.iter().enumerate().filter(|(_, it)| !it.is_empty()) {
-        let values = Vec::from_iter(values(rows, at));
-        let distinct = BTreeSet::from_iter(values.iter().copied());
-        let repeats = values.iter().filter(|it| **it == &**name).count();
-        has_doubt |= repeats * 20 > values.len();
-        let is_null = ["na", "n/a", "nan", "null", "none"].contains(&&*name.to_lowercase());
-        let differs = |has: &fn(&str) -> bool| !has(name) && values.iter().all(|it| has(it));
-        let is_typed = is_most(
-            values.iter().filter(|it| is_typed(it)).count(),
-            values.len(),
-        );
-        let is_unlike = values.len() > 2 && traits.iter().any(differs)
-            || values.len() >= 10 * distinct.len().max(1)
-            || is_usual_name(name) && !values.is_empty();
-        if is_typed && !is_null {
-            return true;
-        }
-        has_proof |= !is_null && are_short && is_unlike;
-    }
-    has_proof && !has_doubt
-}
-
-fn is_total(cell: &str) -> bool {
-    let mut labels = "total,totals,grand total,subtotal,sum,summe,gesamt".split(',');
-    labels.any(|it| it.eq_ignore_ascii_case(cell.trim_end_matches(':')))
-}
-
-fn is_usual_name(name: &str) -> bool {
-    !name.contains(' ') && has_word(name, USUAL_NAMES)
-}
-
-fn has_word(name: &str, list: &str) -> bool {
-    let mut words = name.split(|letter: char| !letter.is_alphanumeric());
-    words.any(|word| list.split(' ').any(|it| it.eq_ignore_ascii_case(word)))
-}
-
-/// Also true for amounts and dates in any local spelling.
-fn is_typed(cell: &str) -> bool {
-    let is_figure =
-        cell.contains(|it: char| it.is_ascii_digit()) && !cell.contains(char::is_alphabetic);
-    is_figure || is_number(cell) || is_boolean(cell) || read_instant(cell).is_some()
-}
-
-fn is_boolean(cell: &str) -> bool {
-    cell.eq_ignore_ascii_case("true") || cell.eq_ignore_ascii_case("false")
-}
-
-/// Ids such as `007`, `+4930123` and `12e45` are none.
-fn is_number(cell: &str) -> bool {
-    const DIGITS_MAX: usize = 30;
-    let are_digits = |text: &str| text.bytes().all(|it| it.is_ascii_digit());
-    let unsigned = cell.strip_prefix(['-', '−']).unwrap_or(cell);
-    let (mantissa, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "+0"));
-    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
-    let power = exponent
-        .strip_prefix(['+', '-'])
-        .or((!fraction.is_empty()).then_some(exponent));
-    (1..=DIGITS_MAX).contains(&(whole.len() + fraction.len()))
-        && are_digits(whole)
-        && are_digits(fraction)
-        && (whole == "0" || !whole.starts_with('0'))
-        && power.is_some_and(|it| (1..=2).contains(&it.len()) && are_digits(it))
-}
-
-/// The cells of a line without their quotes. Empty if a quote is out of place.
-fn cells(line: &str, delimiter: char) -> Cells<'_> {
-    let is_blank = |letter: char| letter != delimiter && matches!(letter, ' ' | '\t');
-    let (mut cells, mut rest) = (Cells::new(), line);
-    while cells.len() <= COLUMNS_MAX {
-        let text = rest.trim_start_matches(is_blank);
-        rest = text;
-        while let Some(inside) = rest.strip_prefix('"') {
-            let Some((_, after)) = inside.split_once('"') else {
-                return Cells::new();
-            };
-            rest = after;
-        }
-        let quoted = text.get(1..(text.len() - rest.len()).saturating_sub(1));
-        let (cell, after) = rest.split_once(delimiter).unzip();
-        match (quoted, cell.unwrap_or(rest).trim()) {
-            (None, cell) if !cell.contains('\n') => cells.push(cell.into()),
-            (Some(quoted), "") => cells.push(quoted.replace("\"\"", "\"").into()),
-            _ => return Cells::new(),
-        }
-        match after {
-            Some(after) => rest = after,
-            None => break,
-        }
-    }
-    cells
 }

@@ -4,6 +4,7 @@
 //! the format that most of its lines fit, which the decoders of jobs decide, or else it is text.
 
 mod csv;
+pub mod table;
 #[cfg(test)]
 mod tests;
 

@@ -1,0 +1,151 @@
+//! Chooses the columns with the event time, by the ranking that `topic fields` uses.
+
+use serde_json::{Map, Value};
+use streamgauge_aggregator::adhoc::{Fields, Row};
+
+use crate::error::Error;
+use crate::options::{Conventions, Options, Type};
+use crate::rows::{Cell, Item, Rows};
+use crate::survey::{Profile, Spelling, Survey};
+
+const SAMPLE_ROWS: usize = 200;
+const SAMPLE_BYTES: usize = 1 << 20;
+const CLOCK_WORDS: &str = "time hour clock zeit uhrzeit heure hora ora tijd tid start";
+const ZONE_NAMES: [&str; 3] = ["timezone", "tz", "zeitzone"];
+const DURATION_WORDS: &str = "duration elapsed moving total";
+/// The words for the end of an interval and for its start, which is the event time.
+const BOUNDS: [(&str, &str); 6] = [
+    ("end", "start"),
+    ("end", "begin"),
+    ("ended", "started"),
+    ("stop", "start"),
+    ("to", "from"),
+    ("bis", "von"),
+];
+
+/// The path of the event time, if the first rows have it within an object.
+pub(crate) fn nested(rows: &Rows, options: &Options) -> Result<Option<String>, Error> {
+    let (mut sample, mut bytes) = (Vec::new(), 0);
+    rows.read(options, &mut |_, item| {
+        let Item::Row(cells) = item else {
+            return Ok(());
+        };
+        sample.push(Map::from_iter(cells.iter().map(|(name, cell)| {
+            let value = match cell {
+                Cell::Json(json) if bytes + json.len() < SAMPLE_BYTES => {
+                    bytes += json.len();
+                    serde_json::from_str(json).unwrap_or_default()
+                }
+                _ => Value::Null,
+            };
+            ((*name).to_owned(), value)
+        })));
+        if sample.len() < SAMPLE_ROWS && bytes < SAMPLE_BYTES / 2 {
+            Ok(())
+        } else {
+            Err(Error::Stopped)
+        }
+    })?;
+    let path = match &options.time[..] {
+        [] => best_field(&sample).filter(|it| !it.contains(['[', '('])),
+        given => given.first().cloned(),
+    };
+    Ok(path.filter(|path| path.contains('.') && !sample.iter().any(|row| row.contains_key(path))))
+}
+
+/// No column, one, or a date with its time of day and perhaps its zone.
+pub(crate) fn choose(survey: &Survey, decided: &Conventions) -> Vec<String> {
+    // Ten rows stand for the file, with each column in its share of them.
+    let sample = Vec::from_iter((0..10).map(|row| {
+        Map::from_iter(survey.columns.iter().filter_map(|(name, profile)| {
+            let examples = || profile.examples_except(&[]);
+            let variant = row % examples().count().max(1);
+            let value = match decided.types.get(name)? {
+                _ if profile.values() * 10 <= row as u64 * survey.rows => return None,
+                Type::Time if is_date(profile) => format!("2026-01-1{variant}"),
+                Type::Time => format!("2026-01-01T00:00:0{variant}Z"),
+                _ => examples()
+                    .nth(variant)
+                    .filter(|it| it.text.parse::<f64>().is_ok())?
+                    .text
+                    .clone(),
+            };
+            Some((name.replace('"', ""), value.into()))
+        }))
+    }));
+    let best = best_field(&sample);
+    let Some(best) = survey
+        .columns
+        .keys()
+        .find(|it| Some(it.replace('"', "")) == best)
+    else {
+        return Vec::new();
+    };
+    let is_its_start = |name: &&String| {
+        let as_start = |(end, start): &(&str, &str)| best.to_lowercase().replace(end, start);
+        *name != best
+            && decided.types.get(*name) == decided.types.get(best)
+            && BOUNDS.iter().any(|it| as_start(it) == name.to_lowercase())
+    };
+    let best = survey.columns.keys().find(is_its_start).unwrap_or(best);
+    let clock = time_of_day(survey, best).filter(|_| decided.types.get(best) == Some(&Type::Time));
+    let after_clock =
+        clock.and_then(|it| survey.columns.keys().skip_while(|name| *name != it).nth(1));
+    let zone =
+        after_clock.filter(|it| ZONE_NAMES.contains(&&*it.to_lowercase().replace([' ', '_'], "")));
+    [best]
+        .into_iter()
+        .chain(clock)
+        .chain(zone)
+        .cloned()
+        .collect()
+}
+
+/// The column that completes a date: the nearest after it, or else any.
+fn time_of_day<'s>(survey: &'s Survey, date: &str) -> Option<&'s String> {
+    let (at, ..) = survey
+        .columns
+        .get_full(date)
+        .filter(|(.., it)| is_date(it))?;
+    let mut columns = survey
+        .columns
+        .iter()
+        .skip(at + 1)
+        .chain(survey.columns.iter().take(at));
+    let found = columns.find(|(name, profile)| {
+        let is_named =
+            has_word(name, CLOCK_WORDS) || !name.is_ascii() || **name == format!("c{}", at + 2);
+        profile.times_of_day * 2 > profile.values() && is_named && !has_word(name, DURATION_WORDS)
+    });
+    found.map(|(name, _)| name)
+}
+
+fn is_date(profile: &Profile) -> bool {
+    profile.count(&[Spelling::LocalTime, Spelling::Instant]) == 0
+}
+
+/// The path of the proposed field, without quotes.
+fn best_field(sample: &[Map<String, Value>]) -> Option<String> {
+    let rows = sample.iter().map(|row| Row {
+        json: serde_json::to_string(row).unwrap_or_default(),
+        window_start_ms: None,
+    });
+    Some(
+        Fields::of(&Vec::from_iter(rows))
+            .time?
+            .field
+            .replace('"', ""),
+    )
+}
+
+/// True if a name in snake case or camel case has one of these words.
+pub(crate) fn has_word(name: &str, list: &str) -> bool {
+    let (mut spaced, mut is_after_lower) = (String::new(), false);
+    for letter in name.chars() {
+        spaced.extend((is_after_lower && letter.is_uppercase()).then_some(' '));
+        spaced.extend(letter.to_lowercase());
+        is_after_lower = letter.is_lowercase();
+    }
+    let mut words = spaced.split(|it: char| !it.is_alphanumeric());
+    words.any(|word| list.split(' ').any(|it| it == word))
+}

@@ -1,0 +1,236 @@
+//! The bytes and the lines of a file, decompressed and in UTF-8, as often as they are needed.
+
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Read};
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::time::UNIX_EPOCH;
+
+use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
+use encoding_rs_io::DecodeReaderBytesBuilder;
+use streamgauge_ingest::detect_codec;
+use streamgauge_protocol::compression::Compression;
+
+use crate::error::{Error, quoted};
+
+const BUFFER_BYTES: usize = 128 << 10;
+const HEAD_BYTES: u64 = 64 << 10;
+pub(crate) const ROW_BYTES_MAX: usize = 64 << 20;
+
+/// Receives the position of the current pass, and the size of the file.
+pub type Progress = Box<dyn Fn(u64, u64) + Send + Sync>;
+
+/// A file up to the size that it had when it was opened, so that a growing log reads alike in each
+/// pass.
+pub struct Input {
+    file: File,
+    size: u64,
+    /// The file's name, in lower case.
+    pub(crate) name: String,
+    pub(crate) modified_ms: i64,
+    progress: Progress,
+}
+
+impl Input {
+    /// `-` is stdin. A pipe is copied to a scratch file.
+    pub fn open(path: &Path, progress: Progress) -> io::Result<Input> {
+        let file = match path.as_os_str() == "-" {
+            true => spooled(io::stdin().lock())?,
+            false if path.is_dir() => {
+                return Err(io::Error::other("is a directory; name the files in it"));
+            }
+            false if path.is_file() => File::open(path)?,
+            false => spooled(File::open(path)?)?,
+        };
+        let metadata = file.metadata()?;
+        let modified = metadata.modified()?.duration_since(UNIX_EPOCH);
+        let name = path.file_name().unwrap_or_default();
+        Ok(Input {
+            file,
+            size: metadata.len(),
+            name: name.to_string_lossy().to_lowercase(),
+            modified_ms: modified.map_or(0, |it| it.as_millis() as i64),
+            progress,
+        })
+    }
+
+    fn raw(&self) -> BufReader<Pass<'_>> {
+        BufReader::with_capacity(BUFFER_BYTES, Pass { input: self, at: 0 })
+    }
+
+    pub(crate) fn bytes(&self) -> io::Result<Box<dyn BufRead + '_>> {
+        let mut raw = self.raw();
+        Ok(match detect_codec(raw.fill_buf()?) {
+            Some(Compression::Gzip) => buffered(flate2::bufread::MultiGzDecoder::new(raw)),
+            Some(_) => buffered(zstd::Decoder::with_buffer(raw)?),
+            None => Box::new(raw),
+        })
+    }
+
+    /// The decompressed bytes, for random access.
+    pub(crate) fn seekable(&self) -> io::Result<File> {
+        match detect_codec(self.raw().fill_buf()?) {
+            Some(_) => spooled(self.bytes()?),
+            None => self.file.try_clone(),
+        }
+    }
+
+    pub(crate) fn report_share(&self, done: u64, total: u64) {
+        let share = done as f64 / total.max(1) as f64;
+        (self.progress)((self.size as f64 * share) as u64, self.size);
+    }
+
+    /// Invalid UTF-8 passes unchanged, so that its line can be named.
+    pub(crate) fn text(&self, encoding: &'static Encoding) -> io::Result<Box<dyn BufRead + '_>> {
+        let mut decoder = DecodeReaderBytesBuilder::new();
+        decoder.encoding((encoding != UTF_8).then_some(encoding));
+        let decoder = decoder.utf8_passthru(true).strip_bom(true);
+        Ok(buffered(decoder.build(self.bytes()?)))
+    }
+
+    pub(crate) fn lines(&self, encoding: &'static Encoding) -> io::Result<Lines<'_>> {
+        let head = head(self.text(encoding)?)?;
+        // A spreadsheet that ends its rows with CR has LF within cells.
+        let count = |end: u8| memchr::memchr_iter(end, &head).count();
+        let pairs = memchr::memmem::find_iter(&head, b"\r\n").count();
+        let ends_with_return = pairs == 0 && count(b'\r') > count(b'\n');
+        Ok(Lines {
+            text: self.text(encoding)?,
+            end: if ends_with_return { b'\r' } else { b'\n' },
+            line: Vec::new(),
+            number: 0,
+            is_converted: encoding != UTF_8,
+        })
+    }
+
+    /// The size and the CRC-32.
+    pub(crate) fn fingerprint(&self) -> io::Result<(u64, u32)> {
+        let (mut raw, mut crc) = (self.raw(), crc32fast::Hasher::new());
+        while let chunk @ [_, ..] = raw.fill_buf()? {
+            let length = chunk.len();
+            crc.update(chunk);
+            raw.consume(length);
+        }
+        Ok((self.size, crc.finalize()))
+    }
+
+    /// Also returns a warning if the encoding is a guess.
+    pub(crate) fn detect_encoding(&self) -> Result<(&'static Encoding, Option<String>), Error> {
+        let head = head(self.bytes()?)?;
+        match (Encoding::for_bom(&head), &head[..]) {
+            (Some((encoding, _)), _) => return Ok((encoding, None)),
+            (_, [1..=255, 0, 1..=255, 0, ..]) => return Ok((UTF_16LE, None)),
+            (_, [0, 1..=255, 0, 1..=255, ..]) => return Ok((UTF_16BE, None)),
+            _ if head.iter().take(1024).any(|it| *it == 0) => {
+                let reason = "is binary, and neither Parquet nor Avro; export it as CSV or JSON";
+                return Err(Error::Invalid(reason.to_owned()));
+            }
+            _ => {}
+        }
+        // Western text has few non-ASCII letters in a row, and they are rarely valid UTF-8.
+        let (mut valid, mut invalid, mut with_runs, mut example) = (0, 0, 0, None);
+        let mut foreign_max = 0;
+        let (mut bytes, mut block) = (self.bytes()?, Vec::new());
+        while bytes.by_ref().take(HEAD_BYTES).read_to_end(&mut block)? > 0 {
+            bytes
+                .by_ref()
+                .take(HEAD_BYTES)
+                .read_until(b'\n', &mut block)?;
+            let text = if block.is_ascii() { &[] } else { &block[..] };
+            let words = text.split(|it| it.is_ascii() && !it.is_ascii_alphanumeric());
+            for word in words.filter(|it| !it.is_ascii()) {
+                if str::from_utf8(word).is_ok() {
+                    valid += 1_u64;
+                    continue;
+                }
+                invalid += 1_u64;
+                let foreign = word.iter().filter(|it| !it.is_ascii()).count();
+                with_runs += u64::from(foreign > 2 && foreign * 2 >= word.len());
+                if foreign > foreign_max {
+                    (foreign_max, example) = (foreign, Some(quoted(&WINDOWS_1252.decode(word).0)));
+                }
+            }
+            block.clear();
+        }
+        match example {
+            Some(example) if with_runs * 4 > invalid + valid => Err(Error::Invalid(format!(
+                "is not UTF-8, and windows-1252 would give {example}; name its encoding, as in \
+                 --encoding windows-1251, gbk, shift_jis or euc-kr"
+            ))),
+            Some(example) if valid * 100 < invalid => {
+                let warning = format!(
+                    "the text is not UTF-8, and is read as windows-1252; if {example} is wrong, \
+                     use --encoding"
+                );
+                Ok((WINDOWS_1252, Some(warning)))
+            }
+            _ => Ok((UTF_8, None)),
+        }
+    }
+}
+
+pub(crate) fn head(input: impl Read) -> io::Result<Vec<u8>> {
+    let mut head = Vec::new();
+    input.take(HEAD_BYTES).read_to_end(&mut head)?;
+    Ok(head)
+}
+
+fn buffered<'r>(input: impl Read + 'r) -> Box<dyn BufRead + 'r> {
+    Box::new(BufReader::with_capacity(BUFFER_BYTES, input))
+}
+
+fn spooled(mut input: impl Read) -> io::Result<File> {
+    let mut file = tempfile::tempfile()?;
+    io::copy(&mut input, &mut file)?;
+    Ok(file)
+}
+
+struct Pass<'i> {
+    input: &'i Input,
+    at: u64,
+}
+
+impl Read for Pass<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let wanted = (self.input.size - self.at).min(buffer.len() as u64) as usize;
+        let read = self.input.file.read_at(&mut buffer[..wanted], self.at)?;
+        if read == 0 && wanted > 0 {
+            return Err(io::Error::other("was truncated while it was being read"));
+        }
+        self.at += read as u64;
+        (self.input.progress)(self.at, self.input.size);
+        Ok(read)
+    }
+}
+
+pub(crate) struct Lines<'i> {
+    text: Box<dyn BufRead + 'i>,
+    end: u8,
+    line: Vec<u8>,
+    number: u64,
+    is_converted: bool,
+}
+
+impl Lines<'_> {
+    /// The next line's number, and its text unless it is invalid in the encoding.
+    pub fn next(&mut self) -> Result<Option<(u64, Option<&str>)>, Error> {
+        self.line.clear();
+        self.number += 1;
+        let mut limited = self.text.by_ref().take(ROW_BYTES_MAX as u64);
+        if limited.read_until(self.end, &mut self.line)? == 0 {
+            return Ok(None);
+        }
+        if limited.limit() == 0 {
+            let reason = format!("line {} has more than 64 MiB", self.number);
+            return Err(Error::Invalid(reason));
+        }
+        let text = str::from_utf8(&self.line).ok();
+        let text = text.filter(|it| !self.is_converted || !it.contains('\u{fffd}'));
+        // Files that were joined with `cat` keep their byte order marks. DOS ends a file with 1A.
+        let text = text.map(|it| {
+            it.trim_start_matches('\u{feff}')
+                .trim_end_matches(['\r', '\n', '\x1a'])
+        });
+        Ok(Some((self.number, text)))
+    }
+}

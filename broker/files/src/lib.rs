@@ -1,0 +1,38 @@
+//! Reads a file as JSON records with event times, for `import` and for queries of files.
+//!
+//! Every decision is made from the whole file, before the first record. A file is therefore read
+//! several times, in memory that does not grow with it:
+//!
+//! 1. `input` finds the encoding, and `rows` the format, the delimiter and the header.
+//! 2. `survey` counts the spellings in each column, and `schema` derives the types from them.
+//! 3. `convert` validates all rows, and finds where the clocks went back (`repeated_hour`).
+//! 4. `convert` writes the records.
+
+mod reader;
+
+mod convert;
+
+mod schema;
+
+mod event_time;
+
+mod survey;
+
+mod rows;
+
+mod input;
+mod number;
+mod repeated_hour;
+mod time;
+
+mod error;
+mod options;
+
+#[cfg(test)]
+mod tests;
+
+pub use convert::Record;
+pub use error::Error;
+pub use input::{Input, Progress};
+pub use options::{Conventions, FileFormat, Options, Type};
+pub use reader::{Reader, Report};

@@ -1,0 +1,153 @@
+//! Resolves the local times that occur twice when the clocks go back, by the order of the rows.
+//!
+//! A run of rows within the repeated hour is split where its times step back. Hourly rows have no
+//! such step, and a run is split in the middle if it has twice the rows of the hour before it.
+
+use std::ops::Range;
+
+use jiff::Timestamp;
+use jiff::civil::{DateTime, Weekday};
+use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
+
+use crate::error::Place;
+
+/// Rows of further runs count as unresolved.
+const RUNS_MAX: usize = 100_000;
+const HOUR_MS: i64 = 3_600_000;
+
+/// The state of one column.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct RepeatedHours {
+    runs: Vec<Run>,
+    /// The rows that have the later instant, in order. Known after [`RepeatedHours::resolve`].
+    later: Vec<Range<u64>>,
+    last_ms: Option<i64>,
+    /// The number of rows in a row with that time.
+    repeats: u64,
+    is_in_run: bool,
+    /// The steps to an earlier time, and to a later one.
+    steps: [u64; 2],
+    /// The first short step in each direction at a time when clocks usually go back.
+    suspects: [Option<Place>; 2],
+    overflow: Option<Place>,
+}
+
+#[derive(Clone, Debug)]
+struct Run {
+    rows: Range<u64>,
+    place: Place,
+    repeats_before: u64,
+    /// For each direction, the number of steps, and the row after the last unless that was so
+    /// short that disorder explains it.
+    steps: [(u64, Option<u64>); 2],
+}
+
+impl RepeatedHours {
+    pub fn add(&mut self, row: u64, place: Place, local_ms: i64, zone: Option<&TimeZone>) {
+        let step_ms = self
+            .last_ms
+            .replace(local_ms)
+            .map_or(0, |last| local_ms - last);
+        let (direction, is_short) = (usize::from(step_ms > 0), step_ms.abs() < HOUR_MS);
+        let is_repeated = matches!(instants(local_ms, zone), [first, second] if first != second);
+        let is_full = self.runs.len() == RUNS_MAX;
+        match self.runs.last_mut() {
+            _ if !is_repeated => self.steps[direction] += u64::from(step_ms != 0),
+            _ if is_full => self.overflow = self.overflow.or(Some(place)),
+            Some(run) if self.is_in_run && is_short => {
+                run.rows.end = row + 1;
+                if step_ms != 0 {
+                    run.steps[direction] = (
+                        run.steps[direction].0 + 1,
+                        (step_ms.abs() >= HOUR_MS / 3).then_some(row),
+                    );
+                    self.steps[direction] += 1;
+                }
+            }
+            _ => {
+                self.steps[direction] += u64::from(step_ms != 0);
+                self.runs.push(Run {
+                    rows: row..row + 1,
+                    place,
+                    repeats_before: self.repeats,
+                    steps: Default::default(),
+                });
+            }
+        }
+        if step_ms != 0 && is_short && zone.is_none() && is_usual_change(local_ms) {
+            self.suspects[direction].get_or_insert(place);
+        }
+        self.repeats = if step_ms == 0 { self.repeats + 1 } else { 1 };
+        self.is_in_run = is_repeated;
+    }
+
+    /// Call this after the last row. Returns a warning if some times remain ambiguous.
+    pub fn resolve(&mut self) -> Option<String> {
+        let is_descending = self.steps[0] > self.steps[1];
+        let (back, forward) = (usize::from(is_descending), usize::from(!is_descending));
+        let is_sorted = self.steps[back] * 2 <= self.steps[forward];
+        let mut unresolved = self.overflow;
+        for run in std::mem::take(&mut self.runs) {
+            let Range { start, end } = run.rows;
+            let split = match (run.steps[back], run.steps[forward].0) {
+                ((1, Some(row)), _) if is_sorted => row,
+                ((0, _), 0) if is_sorted && end - start == 2 * run.repeats_before.max(1) => {
+                    start.midpoint(end)
+                }
+                _ => {
+                    unresolved.get_or_insert(run.place);
+                    continue;
+                }
+            };
+            self.later.push(if is_descending {
+                start..split
+            } else {
+                split..end
+            });
+        }
+        match (unresolved, self.suspects[back].filter(|_| is_sorted)) {
+            (Some(place), _) => Some(format!(
+                "the time of {place} occurs twice as the clocks go back, and the order of the rows \
+                 does not show which is meant; it is read as the first"
+            )),
+            (_, Some(place)) => Some(format!(
+                "the times repeat from {place}, as at the end of summer time; if they are local, \
+                 name their zone, as in --time-zone Europe/Berlin"
+            )),
+            _ => None,
+        }
+    }
+
+    pub fn instant(&self, row: u64, local_ms: i64, zone: Option<&TimeZone>) -> i64 {
+        let next = self
+            .later
+            .get(self.later.partition_point(|it| it.end <= row));
+        instants(local_ms, zone)[usize::from(next.is_some_and(|it| it.contains(&row)))]
+    }
+}
+
+/// The first and the last instant of a local time. A skipped time has the offset of before.
+fn instants(local_ms: i64, zone: Option<&TimeZone>) -> [i64; 2] {
+    let offset = zone.and_then(|zone| Some(zone.to_ambiguous_timestamp(civil(local_ms)?).offset()));
+    let offsets = match offset {
+        Some(AmbiguousOffset::Fold { before, after }) => [before, after],
+        Some(
+            AmbiguousOffset::Unambiguous { offset } | AmbiguousOffset::Gap { before: offset, .. },
+        ) => [offset; 2],
+        None => [Offset::UTC; 2],
+    };
+    offsets.map(|it| local_ms - i64::from(it.seconds()) * 1000)
+}
+
+/// True early on the Sundays on which Europe, North America and Australia end summer time.
+fn is_usual_change(local_ms: i64) -> bool {
+    (1..=3).contains(&(local_ms / HOUR_MS % 24))
+        && civil(local_ms).is_some_and(|it| {
+            it.weekday() == Weekday::Sunday
+                && matches!((it.month(), it.day()), (10, 25..) | (4 | 11, ..=7))
+        })
+}
+
+fn civil(local_ms: i64) -> Option<DateTime> {
+    Some(Offset::UTC.to_datetime(Timestamp::from_millisecond(local_ms).ok()?))
+}

@@ -1,0 +1,287 @@
+//! Finds the delimiter and the header of a CSV file, and splits its lines.
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+
+use streamgauge_aggregator::adhoc::table::{Cells, DELIMITERS, cells, is_header, is_typed};
+
+use crate::error::{Error, quoted};
+use crate::number::is_placeholder;
+use crate::options::Options;
+
+pub(super) struct CsvLayout {
+    pub delimiter: char,
+    /// The first and the last line of the header. Both are 0 without one.
+    pub header_lines: (u64, u64),
+    /// As they are written.
+    pub header: Vec<String>,
+    pub names: Vec<String>,
+    /// True for W3C's and Zeek's logs, in which comments name the columns and `-` is NULL.
+    pub has_directives: bool,
+}
+
+/// A row of the sample, with its first and last line.
+type Row = ((u64, u64), Vec<String>);
+
+impl CsvLayout {
+    /// Returns `None` for plain text, unless the file `is_csv` for certain.
+    pub fn detect(
+        lines: &[String],
+        options: &Options,
+        is_csv: bool,
+    ) -> Result<Option<CsvLayout>, Error> {
+        if options.columns.is_empty() && lines.iter().any(|it| directive(it).is_some()) {
+            let has_tabs = lines.iter().any(|it| it.contains('\t'));
+            let delimiter = options
+                .delimiter
+                .unwrap_or(if has_tabs { '\t' } else { ' ' });
+            let layout = CsvLayout::new(delimiter, Row::default(), Vec::new());
+            return Ok(Some(CsvLayout {
+                has_directives: true,
+                ..layout
+            }));
+        }
+        let declared = lines
+            .first()
+            .and_then(|it| it.trim_matches('"').strip_prefix("sep=")?.parse().ok());
+        let delimiters = options
+            .delimiter
+            .or(declared)
+            .map_or(DELIMITERS.to_vec(), |it| vec![it]);
+        let tables = delimiters
+            .into_iter()
+            .map(|it| Table::of(lines, it, options.header.unwrap_or(0)));
+        let Some(table) = tables.max_by_key(Table::rank) else {
+            return Ok(None);
+        };
+        let layout = |header: Row, names: Vec<String>| {
+            let names = if options.columns.is_empty() {
+                &names
+            } else {
+                &options.columns
+            };
+            Ok(Some(CsvLayout::new(
+                table.delimiter,
+                header,
+                unique_names(names),
+            )))
+        };
+        match (options.header, table.rows.first()) {
+            (Some(line @ 1..), Some(row)) if row.0.0 == line => {
+                return layout(row.clone(), row.1.clone());
+            }
+            (Some(line @ 1..), _) => {
+                return Err(Error::Invalid(format!(
+                    "--header {line} is no row among the first {} lines",
+                    lines.len()
+                )));
+            }
+            (None, Some(_)) if options.columns.is_empty() => {}
+            _ => return layout(Row::default(), vec![String::new(); table.width]),
+        }
+        let is_table = table.width > 1 && table.count * 2 > table.rows.len();
+        match table.header() {
+            Some((row, names)) if is_csv || is_table => layout(row.clone(), names),
+            None if is_csv || is_table && table.width > 2 => {
+                let line = table.rows.get(table.first_full()).map_or(1, |it| it.0.0);
+                let text = lines.get(line as usize - 1).map_or("", String::as_str);
+                Err(Error::Invalid(format!(
+                    "line {line} may be a header or a row: {}; decide with --header {line}, or with \
+                     --columns NAME,… or --header 0 if there is none, or read whole lines with \
+                     --format text",
+                    quoted(text)
+                )))
+            }
+            _ => Ok(None),
+        }
+    }
+
+    fn new(delimiter: char, (header_lines, header): Row, names: Vec<String>) -> CsvLayout {
+        CsvLayout {
+            delimiter,
+            header_lines,
+            header,
+            names,
+            has_directives: false,
+        }
+    }
+
+    pub fn describe(&self) -> String {
+        let header = match self.header_lines.0 {
+            _ if self.has_directives => "columns from #Fields".to_owned(),
+            0 => "no header".to_owned(),
+            line => format!("header in line {line}"),
+        };
+        format!("delimiter {:?}, {header}", self.delimiter)
+    }
+}
+
+/// The sample with one delimiter.
+struct Table {
+    delimiter: char,
+    rows: Vec<Row>,
+    /// The usual number of cells, and the number of rows that have it.
+    width: usize,
+    count: usize,
+}
+
+impl Table {
+    fn of(lines: &[String], delimiter: char, first_line: u64) -> Table {
+        let (mut rows, mut text, mut first) = (Vec::new(), String::new(), 0);
+        for (number, line) in (1..).zip(lines).filter(|(number, _)| *number >= first_line) {
+            match text.is_empty() {
+                true if number == 1 && line.trim_matches('"').starts_with("sep=") => continue,
+                true => first = number,
+                false => text.push('\n'),
+            }
+            text.push_str(line);
+            match split(&text, delimiter) {
+                Split::Open => continue,
+                Split::Cells(cells) if cells.iter().any(|it| !it.is_empty()) => {
+                    rows.push((
+                        (first, number),
+                        cells.into_iter().map(Cow::into_owned).collect(),
+                    ));
+                }
+                _ => {}
+            }
+            text.clear();
+        }
+        // Rows weigh by their cells, since a bank may put more lines above a table than into it.
+        let mut counts = BTreeMap::<usize, usize>::new();
+        rows.iter()
+            .for_each(|row: &Row| *counts.entry(row.1.len()).or_default() += 1);
+        let usual = counts
+            .into_iter()
+            .max_by_key(|(width, count)| (width * (count - 1), *width));
+        let (width, count) = usual.unwrap_or_default();
+        Table {
+            delimiter,
+            rows,
+            width,
+            count,
+        }
+    }
+
+    /// Decimal commas split rows too, but not the header.
+    fn rank(&self) -> impl Ord + use<> {
+        let is_split = self.width > 1;
+        let is_whole = |name: &String| !name.contains([';', '\t', '|']);
+        let has_header = self
+            .header()
+            .is_some_and(|(_, names)| names.iter().all(is_whole));
+        (
+            has_header && is_split,
+            is_split,
+            self.count,
+            self.width,
+            is_split != (self.delimiter == ','),
+        )
+    }
+
+    /// The position of the first row that is no title. A spreadsheet pads titles with delimiters,
+    /// and some programs end only the header with one, or only the rows.
+    fn first_full(&self) -> usize {
+        let used = |row: &Row| {
+            row.1
+                .iter()
+                .rposition(|it| !it.is_empty())
+                .map_or(0, |at| at + 1)
+        };
+        let usual = self.rows.iter().filter(|row| row.1.len() == self.width);
+        let width = usual.map(used).max().unwrap_or(0);
+        let is_full = |row: &Row| {
+            let filled = row.1.iter().filter(|it| !it.is_empty()).count();
+            let is_remark =
+                row.1.len() != self.width && row.1.first().is_some_and(|it| it.starts_with('#'));
+            row.1.len() >= width && filled >= width.div_ceil(2).max(width.min(2)) && !is_remark
+                || row.1.len() == self.width && row.1.iter().skip(1).all(|it| !it.is_empty())
+        };
+        self.rows.iter().position(is_full).unwrap_or(0)
+    }
+
+    /// The header, with its names. `None` if the first row may be data.
+    fn header(&self) -> Option<(&Row, Vec<String>)> {
+        let (row, below) = self.rows.get(self.first_full()..)?.split_first()?;
+        let mut names = row.1.clone();
+        if let Some(first) = names.first_mut().filter(|it| it.len() > 1) {
+            *first = first.trim_start_matches('#').trim().to_owned();
+        }
+        let below = below.iter().filter(|it| !is_permutation(&row.1, &it.1));
+        let below = Vec::from_iter(below.map(|it| Cells::from_iter(it.1.iter().map(Cow::from))));
+        let is_value = |(at, name): (usize, &String)| {
+            is_typed(name)
+                || is_placeholder(name)
+                || !name.is_empty()
+                    && below
+                        .iter()
+                        .any(|row| row.get(at).is_some_and(|it| it == name))
+        };
+        let has_typed_cell = names.iter().any(|it| is_typed(it));
+        let is_plain = !names.iter().enumerate().any(is_value);
+        (is_plain || !has_typed_cell && is_header(&names.iter().map(Cow::from).collect(), &below))
+            .then_some((row, names))
+    }
+}
+
+/// True if both have the same names, in any order.
+pub(super) fn is_permutation(header: &[String], cells: &[impl AsRef<str>]) -> bool {
+    let cells = || cells.iter().map(AsRef::as_ref);
+    cells().all(|cell| header.iter().any(|name| name == cell))
+        && header.iter().all(|name| cells().any(|cell| name == cell))
+}
+
+/// The names after `#Fields:` or `#fields`.
+pub(super) fn directive(line: &str) -> Option<Vec<String>> {
+    let names = line
+        .strip_prefix("#Fields:")
+        .or(line.strip_prefix("#fields\t"))?;
+    Some(names.split_whitespace().map(str::to_owned).collect())
+}
+
+/// An empty name becomes `c3`, and a repeated one `name_2`.
+pub(super) fn unique_names(header: &[String]) -> Vec<String> {
+    let mut taken = BTreeSet::new();
+    let names = (1..).zip(header).map(|(position, name)| {
+        let name = match Vec::from_iter(name.split_whitespace()).join(" ") {
+            name if name.is_empty() => format!("c{position}"),
+            name => name,
+        };
+        let numbered = (2..)
+            .map(|number| format!("{name}_{number}"))
+            .filter(|it| !header.contains(it));
+        let mut candidates = [name.clone()].into_iter().chain(numbered);
+        candidates
+            .find(|it| taken.insert(it.clone()))
+            .unwrap_or_default()
+    });
+    names.collect()
+}
+
+pub(super) enum Split<'t> {
+    Cells(Cells<'t>),
+    /// A quoted cell continues in the next line.
+    Open,
+    /// A quote is out of place.
+    Invalid,
+}
+
+pub(super) fn split(text: &str, delimiter: char) -> Split<'_> {
+    if !text.contains('"') {
+        return Split::Cells(split_unquoted(text, delimiter));
+    }
+    match cells(text, delimiter) {
+        found if !found.is_empty() => Split::Cells(found),
+        _ if cells(&format!("{text}\""), delimiter).is_empty() => Split::Invalid,
+        _ => Split::Open,
+    }
+}
+
+pub(super) fn split_unquoted(text: &str, delimiter: char) -> Cells<'_> {
+    let mut cells = Cells::with_capacity(32);
+    match delimiter {
+        ' ' => cells.extend(text.split_whitespace().map(Cow::from)),
+        _ => cells.extend(text.split([delimiter]).map(|it| Cow::from(it.trim()))),
+    }
+    cells
+}

@@ -1,0 +1,211 @@
+//! The rows of a Parquet file as JSON. Decimals and times keep all their digits.
+
+use std::fs::File;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use ::parquet::basic::{LogicalType, TimeUnit};
+use ::parquet::errors::ParquetError;
+use ::parquet::file::reader::{FileReader, SerializedFileReader};
+use ::parquet::record::{Field, Row};
+use ::parquet::schema::types::ColumnDescPtr;
+use base64::prelude::{BASE64_STANDARD, Engine};
+use num_bigint::{BigInt, Sign};
+use streamgauge_aggregator::plan::timestamp_text;
+use streamgauge_aggregator::value::write_json_string;
+
+use super::json::Objects;
+use crate::error::{Error, Place};
+use crate::input::Input;
+use crate::time::DAY_MS;
+
+const ROWS_PER_REPORT: u64 = 4096;
+
+pub(super) fn read(file: &File, input: &Input, objects: &mut Objects<'_, '_>) -> Result<(), Error> {
+    let file = file.try_clone()?;
+    let reader = guarded(0, || SerializedFileReader::new(file))?;
+    let metadata = reader.metadata().file_metadata();
+    let mut rows = guarded(0, || reader.get_row_iter(None))?;
+    let (mut json, mut count) = (String::new(), 0);
+    while let Some(row) = guarded(count, || rows.next().transpose())? {
+        json.clear();
+        write_row(
+            &row,
+            Leaves(metadata.schema_descr().columns(), 0),
+            &mut json,
+        );
+        count += 1;
+        objects.add(Place::Row(count), &json)?;
+        if count % ROWS_PER_REPORT == 0 {
+            input.report_share(count, metadata.num_rows().unsigned_abs());
+        }
+    }
+    Ok(())
+}
+
+/// The library panics on types that it lacks, such as INTERVAL, and on some damage.
+fn guarded<T>(rows: u64, read: impl FnOnce() -> Result<T, ParquetError>) -> Result<T, Error> {
+    let cause = match catch_unwind(AssertUnwindSafe(read)) {
+        Ok(Ok(value)) => return Ok(value),
+        Ok(Err(error)) if error.to_string().contains("brotli") => {
+            "its codec Brotli is not Snappy, gzip, LZ4 or zstd".to_owned()
+        }
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => "a column is damaged, or has a type that is not supported".to_owned(),
+    };
+    Err(Error::Invalid(format!(
+        "cannot be read as Parquet after row {rows}: {cause}"
+    )))
+}
+
+/// The leaf columns of a value, and the number of names that their paths have in common.
+#[derive(Clone, Copy)]
+struct Leaves<'s>(&'s [ColumnDescPtr], usize);
+
+impl<'s> Leaves<'s> {
+    /// The leaves of each member of a group or a map entry, below the levels that wrap a list.
+    fn members(self, count: usize) -> impl Iterator<Item = Leaves<'s>> {
+        let name = |leaf: &'s ColumnDescPtr, depth: usize| leaf.path().parts().get(depth);
+        let (first, last, mut depth) = (self.0.first(), self.0.last(), self.1);
+        while count > 1
+            && let Some(shared) = first.and_then(|it| name(it, depth))
+            && last.and_then(|it| name(it, depth)) == Some(shared)
+        {
+            depth += 1;
+        }
+        let members = self
+            .0
+            .chunk_by(move |a, b| a.path().parts().get(depth) == b.path().parts().get(depth));
+        members
+            .map(move |it| Leaves(it, depth + 1))
+            .chain(std::iter::repeat(Leaves(&[], 0)))
+    }
+}
+
+fn write_row(row: &Row, leaves: Leaves<'_>, json: &mut String) {
+    let members = row.get_column_iter().zip(leaves.members(row.len()));
+    write_all(
+        ['{', '}'],
+        members,
+        json,
+        |((name, field), leaves), json| {
+            write_json_string(name, json);
+            json.push(':');
+            write(field, leaves, json);
+        },
+    );
+}
+
+fn write_all<T>(
+    brackets: [char; 2],
+    items: impl IntoIterator<Item = T>,
+    json: &mut String,
+    write: impl Fn(T, &mut String),
+) {
+    json.push(brackets[0]);
+    for (at, item) in items.into_iter().enumerate() {
+        json.extend((at > 0).then_some(','));
+        write(item, json);
+    }
+    json.push(brackets[1]);
+}
+
+fn write(field: &Field, leaves: Leaves<'_>, json: &mut String) {
+    let logical = leaves.0.first().and_then(|it| it.logical_type_ref());
+    if let Some(text) = text_of(field, logical) {
+        return write_json_string(&text, json);
+    }
+    match field {
+        Field::Str(text) if logical == Some(&LogicalType::Json) => json.extend(text.lines()),
+        Field::Str(text) => write_json_string(text, json),
+        Field::Group(row) => write_row(row, leaves, json),
+        Field::ListInternal(list) => write_all(['[', ']'], list.elements(), json, |it, json| {
+            write(it, leaves, json)
+        }),
+        Field::MapInternal(map) => {
+            write_all(['{', '}'], map.entries(), json, |(key, value), json| {
+                match key {
+                    Field::Str(name) => write_json_string(name, json),
+                    other => write_json_string(
+                        &text_of(other, logical).unwrap_or_else(|| other.to_string()),
+                        json,
+                    ),
+                }
+                json.push(':');
+                write(value, leaves.members(2).nth(1).unwrap_or(leaves), json);
+            })
+        }
+        // NaN and the infinities become NULL.
+        Field::Float16(number) => json.extend(serde_json::to_string(&number.to_f32())),
+        Field::Float(number) => json.extend(serde_json::to_string(number)),
+        Field::Double(number) => json.extend(serde_json::to_string(number)),
+        Field::Decimal(number) => {
+            let (unscaled, scale) = (
+                BigInt::from_signed_bytes_be(number.data()),
+                number.scale().clamp(0, 1000) as usize,
+            );
+            let mut digits = format!(
+                "{:0>width$}",
+                unscaled.magnitude().to_string(),
+                width = scale + 1
+            );
+            if scale > 0 {
+                digits.insert(digits.len() - scale, '.');
+            }
+            json.extend([
+                if unscaled.sign() == Sign::Minus {
+                    "-"
+                } else {
+                    ""
+                },
+                &digits,
+            ]);
+        }
+        other => json.push_str(&other.to_string()),
+    }
+}
+
+/// The text of a time or of bytes.
+fn text_of(field: &Field, logical: Option<&LogicalType>) -> Option<String> {
+    let digits_of = |unit: &TimeUnit| match unit {
+        TimeUnit::MILLIS => 0,
+        TimeUnit::MICROS => 3,
+        TimeUnit::NANOS => 6,
+    };
+    // `digits` are those below a millisecond.
+    let local = |count: i64, digits: u32| {
+        let per_ms = 10_i64.pow(digits);
+        let (text, rest) = (
+            timestamp_text(count.div_euclid(per_ms)),
+            per_ms + count.rem_euclid(per_ms),
+        );
+        [
+            text.trim_end_matches('Z'),
+            rest.to_string()[1..].trim_end_matches('0'),
+        ]
+        .concat()
+    };
+    let part = |text: String, at| text.split('T').nth(at).unwrap_or(&text).to_owned();
+    Some(match (field, logical) {
+        (
+            Field::Long(count) | Field::TimestampMillis(count) | Field::TimestampMicros(count),
+            Some(LogicalType::Timestamp(it)),
+        ) => local(*count, digits_of(&it.unit)) + if it.is_adjusted_to_u_t_c { "Z" } else { "" },
+        (Field::TimestampMillis(count), _) => local(*count, 0) + "Z",
+        (Field::TimestampMicros(count), _) => local(*count, 3) + "Z",
+        (Field::Date(days), _) => part(local(i64::from(*days) * DAY_MS, 0), 0),
+        (Field::TimeMillis(count), _) | (Field::Int(count), Some(LogicalType::Time(_))) => {
+            part(local((*count).into(), 0), 1)
+        }
+        (Field::TimeMicros(count), _) => part(local(*count, 3), 1),
+        (Field::Long(count), Some(LogicalType::Time(it))) => {
+            part(local(*count, digits_of(&it.unit)), 1)
+        }
+        (Field::Bytes(bytes), _) => match (uuid::Uuid::from_slice(bytes.data()), bytes.as_utf8()) {
+            (Ok(uuid), _) if logical == Some(&LogicalType::Uuid) => uuid.to_string(),
+            // Impala and old Spark do not mark their strings.
+            (_, Ok(text)) => text.to_owned(),
+            _ => BASE64_STANDARD.encode(bytes.data()),
+        },
+        _ => return None,
+    })
+}

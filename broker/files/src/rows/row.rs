@@ -1,0 +1,59 @@
+//! The rows that all formats give.
+
+use std::borrow::Cow;
+
+use crate::error::{Error, Place};
+use crate::input::Lines;
+
+pub(crate) type Visitor<'v> = dyn FnMut(Place, Item<'_>) -> Result<(), Error> + 'v;
+
+pub(crate) enum Item<'r> {
+    Row(&'r [(&'r str, Cell<'r>)]),
+    /// A line that is no row, with a noun for it.
+    Skipped(&'static str),
+    /// A row that cannot be read, with the end of a sentence that begins with its place.
+    Bad(String),
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Cell<'r> {
+    /// A text whose type is open, as in CSV.
+    Text(&'r str),
+    /// A value that has its type.
+    Json(&'r str),
+}
+
+impl<'r> Cell<'r> {
+    /// The value without the quotes of JSON. NULL is empty.
+    pub fn text(self) -> Cow<'r, str> {
+        match self {
+            Cell::Json("null") => "".into(),
+            Cell::Json(json) if json.starts_with('"') => match json.contains('\\') {
+                true => serde_json::from_str::<String>(json).map_or(json.into(), Cow::Owned),
+                false => json.trim_matches('"').into(),
+            },
+            Cell::Json(text) | Cell::Text(text) => text.into(),
+        }
+    }
+
+    pub fn is_json_number(self) -> bool {
+        matches!(self, Cell::Json(json) if matches!(json.as_bytes(), [b'-' | b'0'..=b'9', ..]))
+    }
+}
+
+pub(super) fn invalid_text() -> Item<'static> {
+    Item::Bad("is not valid in the file's encoding (see --encoding)".to_owned())
+}
+
+/// Visits the lines that are not blank.
+pub(super) fn each_line(
+    mut lines: Lines<'_>,
+    mut visit: impl FnMut(u64, Result<&str, Item<'static>>) -> Result<(), Error>,
+) -> Result<(), Error> {
+    while let Some((number, line)) = lines.next()? {
+        if line.is_none_or(|it| !it.trim().is_empty()) {
+            visit(number, line.ok_or_else(invalid_text))?;
+        }
+    }
+    Ok(())
+}

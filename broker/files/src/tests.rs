@@ -1,0 +1,323 @@
+//! Reads whole files, and compares their records and messages.
+
+use std::io::Write;
+
+use clap::Parser;
+use proptest::prelude::*;
+use serde_json::{Value, json};
+
+use crate::{Conventions, Input, Options, Reader};
+
+#[derive(Parser)]
+struct Flags {
+    #[arg(long)]
+    zone: Option<String>,
+    #[command(flatten)]
+    options: Options,
+}
+
+#[derive(Debug, Default)]
+struct Outcome {
+    records: Vec<Value>,
+    times_ms: Vec<i64>,
+    warnings: String,
+}
+
+impl Outcome {
+    fn column(&self, name: &str) -> Value {
+        self.records.iter().map(|it| it[name].clone()).collect()
+    }
+}
+
+fn import(
+    bytes: impl AsRef<[u8]>,
+    flags: &str,
+    topic: &mut Conventions,
+) -> Result<Outcome, String> {
+    let flags = Flags::parse_from(["import"].into_iter().chain(flags.split_whitespace()));
+    let options = Options {
+        time_zone: flags.zone,
+        ..flags.options
+    };
+    let mut file = tempfile::NamedTempFile::new().unwrap();
+    file.write_all(bytes.as_ref()).unwrap();
+    let input = Input::open(file.path(), Box::new(|_, _| ())).unwrap();
+    let mut reader = Reader::new(input, &options, topic).map_err(|it| it.to_string())?;
+    let mut outcome = Outcome {
+        warnings: reader.report.warnings.join("\n"),
+        ..Outcome::default()
+    };
+    let read = reader.read(|record| {
+        outcome
+            .records
+            .push(serde_json::from_str(record.json).unwrap());
+        outcome.times_ms.extend(record.time_ms);
+        Ok(())
+    });
+    read.expect("a validated file has no error");
+    assert_eq!(outcome.records.len() as u64, reader.report.rows);
+    Ok(outcome)
+}
+
+fn read(bytes: impl AsRef<[u8]>, flags: &str) -> Result<Outcome, String> {
+    import(bytes, flags, &mut Conventions::default())
+}
+
+#[test]
+fn a_column_gets_its_type_and_spelling_from_the_whole_file() {
+    for (file, expected) in [
+        (
+            "x;y\n950;2,50\n1.200;1\n12.000;1",
+            json!([950, 1200, 12000]),
+        ),
+        (
+            "x,y\n$9.50,a\n\"$1,120.00\",b\n($35.20),c",
+            json!([9.5, 1120.0, -35.2]),
+        ),
+        ("x;y\n950,00 €;a\n1.200,50-;b", json!([950.0, -1200.5])),
+        ("x,y\nNaN,a\n9,b\n,c", json!([null, 9, null])),
+        ("x,y\n5.,a\n120.,b", json!([5, 120])),
+        ("x,y\n31.12.9999,1", json!(["9999-12-31"])),
+        ("{\"x\":\"10.11.12\"}", json!(["10.11.12"])),
+        ("x,y\nNA,1\nEU,2", json!(["NA", "EU"])),
+        ("x,y\n7,1\n007,2", json!(["7", "007"])),
+        ("x,y\n#1001,1\n{0A},2", json!(["#1001", "{0A}"])),
+        (
+            "x,y\n05/01/2025,1\n20/01/2025,2",
+            json!(["2025-01-05", "2025-01-20"]),
+        ),
+        ("x,y\n1/20/25 1:05 PM,1", json!(["2025-01-20T13:05:00.000"])),
+        (
+            "x,y\n2025-01-01 01:00:00.123456+01:00,1",
+            json!(["2025-01-01T00:00:00.123456Z"]),
+        ),
+        ("x,y\n1,2\ny,x\n3,4", json!([1, 4])),
+        (
+            "#Fields: x y\n100 1\n#Fields: z x\n7 100\n8 -",
+            json!([100, 100, null]),
+        ),
+        (
+            "[\n {\"x\": \"]\\\"\"},\n {\"x\": [1, 2]}\n]",
+            json!(["]\"", [1, 2]]),
+        ),
+        ("x=1 y=a\nx=2 y=b", json!([1, 2])),
+    ] {
+        assert_eq!(
+            read(file, "").map(|it| it.column("x")),
+            Ok(expected),
+            "{file}"
+        );
+    }
+    let late_code = format!("x,y\n{}007,1\n", "7,1\n".repeat(5000));
+    assert_eq!(read(late_code, "").unwrap().records[0]["x"], "7");
+}
+
+#[test]
+fn what_is_ambiguous_names_its_place_and_a_flag_that_decides() {
+    for (file, place, flag, expected) in [
+        (
+            "x,y\n950,a\n1.200,b",
+            "'1.200' (line 3) and '950'",
+            "--decimal comma",
+            json!([950, 1200]),
+        ),
+        (
+            "x,y\n01/02/2025,1",
+            "'01/02/2025' (line 2)",
+            "--date-order mdy",
+            json!(["2025-01-02"]),
+        ),
+        (
+            "x,y\n2.1,1\n2.10,1",
+            "'2.10' (line 3)",
+            "--type x=text",
+            json!(["2.1", "2.10"]),
+        ),
+        (
+            "x,y\n$1,1\n2 €,1",
+            "two units",
+            "--type x=number",
+            json!([1, 2]),
+        ),
+        (
+            "x,y\n1,1\noff,1\noff,1",
+            "'off' (line 3)",
+            "--null off",
+            json!([1, null, null]),
+        ),
+        ("y,x\na,1\nTotal,1", "line 3", "--totals skip", json!([1])),
+        ("x,y\n1,a\n2\n3,b", "line 3", "--pad-rows", json!([1, 2, 3])),
+        (
+            "x,y\n1,a\n2,\"b\n3,c\n4,\"d\"",
+            "line 3",
+            "--skip-bad-rows",
+            json!([1, 3, 4]),
+        ),
+        (
+            "{\"x\":1}\n{\"x\":\n{\"x\":3}",
+            "line 2",
+            "--skip-bad-rows",
+            json!([1, 3]),
+        ),
+        (
+            "a;x;1;1,5;EUR\nb;2;1;2,5;USD",
+            "line 1",
+            "--header 1",
+            json!([2]),
+        ),
+        ("x,NA,a\nb,2,c", "line 1", "--header 1", json!(["b"])),
+        ("x,2024,2025\n1,2,3", "line 1", "--header 1", json!([1])),
+    ] {
+        let error = read(file, "").unwrap_err();
+        assert!(error.contains(place) && error.contains(flag), "{error}");
+        let outcome = read(file, flag).unwrap();
+        assert_eq!(outcome.column("x"), expected, "{file}");
+        assert_eq!(outcome.warnings.contains(place), flag == "--skip-bad-rows");
+    }
+}
+
+#[test]
+fn the_event_time_is_the_start_with_its_time_of_day() {
+    for file in [
+        "Date,Time,v\n13/01/2026,08:00:00,1",
+        "order_date,order_time\n2026-01-13,8:00",
+        "Date,Time,TimeZone\n01/13/2026,00:00:00,PST",
+        "day,time\n20260113,08:00",
+        "start,end\n2026-01-13 08:00,2026-01-13 09:00",
+        "id,ts\n1700000000,1768291200",
+        "{\"event\":{\"time\":\"2026-01-13T09:00:00+01:00\"}}",
+        "2026-01-13 08:00:00,000 INFO started",
+    ] {
+        assert_eq!(
+            read(file, "").unwrap().times_ms,
+            [1_768_291_200_000],
+            "{file}"
+        );
+    }
+}
+
+#[test]
+fn a_later_file_follows_the_first() {
+    let mut topic = Conventions::default();
+    let first = "at;k;x\n01/20/2025 10:00;007;2,5";
+    import(first, "--zone Europe/Berlin", &mut topic).unwrap();
+    let second = import("x;k;at\n1.200;42;02/01/2025 10:00", "", &mut topic).unwrap();
+    assert_eq!(
+        second.records,
+        [json!({"x": 1200, "k": "42", "at": "2025-02-01T09:00:00.000Z"})]
+    );
+    assert!(
+        import(first, "", &mut topic)
+            .unwrap()
+            .warnings
+            .contains("imported before")
+    );
+    assert!(second.warnings.contains("read as thousands"));
+    let error = import("at;k;x\n01/20/2025 10:00;1;many", "", &mut topic).unwrap_err();
+    assert!(error.contains("line 2 has 'many' in column 'x'"), "{error}");
+}
+
+#[test]
+fn an_hour_that_cannot_be_resolved_gets_a_warning() {
+    let file = |times: &str| {
+        String::from_iter(
+            times
+                .split(' ')
+                .map(|it| format!("{{\"t\":\"2025-10-26 {it}\"}}\n")),
+        )
+    };
+    let unzoned = read(file("02:00 02:30 02:00 02:30"), "").unwrap();
+    assert!(unzoned.warnings.contains("--time-zone"), "{unzoned:?}");
+    let disordered = read(
+        file("01:58 01:59 02:11 02:10 02:20"),
+        "--zone Europe/Berlin",
+    );
+    assert!(disordered.unwrap().warnings.contains("line 3 occurs twice"));
+    let sorted = read(file("02:00 02:00 02:30 02:30"), "--zone Europe/Berlin").unwrap();
+    assert!(
+        sorted.warnings.contains("line 1 occurs twice"),
+        "{sorted:?}"
+    );
+}
+
+#[test]
+fn an_avro_container_is_read_whole_or_not_at_all() {
+    let sync = "0123456789abcdef";
+    let header = format!("Obj\x01\x02\x16avro.schema\x0c\"long\"\0{sync}");
+    let file = format!("{header}\x04\x04\x02\x03{sync}");
+    assert_eq!(read(&file, "").unwrap().column("value"), json!([1, -2]));
+    for length in (4..file.len()).filter(|it| *it != header.len()) {
+        assert!(read(&file[..length], "").unwrap_err().contains("cut off"));
+    }
+}
+
+proptest! {
+    #![proptest_config(test_scale::cases(1024))]
+
+    #[test]
+    fn a_table_gives_the_same_records_however_it_was_saved(
+        rows in prop::collection::vec(("[a-z]ö[a-z ,;\t\"\n]{0,6}x", -99_999_999..99_999_999_i64), 3..8),
+        delimiter in prop::sample::select(vec![",", ";", "\t", "|"]),
+        (group, decimal) in prop::sample::select(vec![("", "."), (",", "."), (".", ","), (" ", ","), ("'", ".")]),
+        date in prop::sample::select(vec!["2026-01-31", "31.01.2026", "1/31/26", "31-Jan-26"]),
+        title in prop::sample::select(vec!["", "Report\r\n\r\n"]),
+        encoding in 0..4,
+    ) {
+        let line = |cells: [&str; 3]| {
+            let quote = |cell: &str| match cell.contains(delimiter) || cell.contains(['"', '\n']) {
+                true => format!("\"{}\"", cell.replace('"', "\"\"")),
+                false => cell.to_owned(),
+            };
+            cells.map(quote).join(delimiter) + "\r\n"
+        };
+        let mut text = title.to_owned() + &line(["day", "note", "amount"]);
+        for (note, cents) in &rows {
+            let (sign, mut whole) = (if *cents < 0 { "-" } else { "" }, (cents.abs() / 100).to_string());
+            if whole.len() > 3 {
+                whole.insert_str(whole.len() - 3, group);
+            }
+            text += &line([date, note, &format!("{sign}{whole}{decimal}{:02}", cents.abs() % 100)]);
+        }
+        let bytes = match encoding {
+            0 => text.into_bytes(),
+            1 => encoding_rs::WINDOWS_1252.encode(&text).0.into_owned(),
+            2 => format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
+            _ => zstd::encode_all(format!("\u{feff}{text}").as_bytes(), 1).unwrap(),
+        };
+        let expected = rows.iter().map(|(note, cents)| {
+            json!({ "day": "2026-01-31", "note": note, "amount": *cents as f64 / 100.0 })
+        });
+        prop_assert_eq!(read(bytes, "").unwrap().records, Vec::from_iter(expected));
+    }
+
+    #[test]
+    fn local_times_get_their_instants_back_when_the_clocks_change(
+        minutes in prop::sample::select(vec![5, 15, 30, 60]),
+        (meters, passes, is_reversed) in (1..4_usize, 1..3_usize, any::<bool>()),
+    ) {
+        let times = (0..300).step_by(minutes).map(|minute| 1_761_429_600_000 + minute * 60_000);
+        let mut times = Vec::from_iter(times.flat_map(|it| vec![it; meters])).repeat(passes);
+        if is_reversed {
+            times.reverse();
+        }
+        let lines = times.iter().map(|it| {
+            let local = jiff::Timestamp::from_millisecond(*it).unwrap().in_tz("Europe/Berlin");
+            format!("{},1\n", local.unwrap().datetime())
+        });
+        let file = format!("time,kwh\n{}", String::from_iter(lines));
+        let outcome = read(file, "--zone Europe/Berlin").unwrap();
+        prop_assert_eq!((outcome.times_ms, outcome.warnings), (times, String::new()));
+    }
+
+    #[test]
+    fn each_row_becomes_valid_json_or_is_reported(
+        rows in prop::collection::vec("[-+(0-9$.€]{1,3}[-0-9.,:/ e)é−']{0,9}", 1..5),
+        kind in prop::sample::select(vec!["text", "number", "time"]),
+    ) {
+        let flags = format!("--columns x --delimiter ; --type x={kind} --skip-bad-rows");
+        if let Ok(outcome) = read(rows.join("\n"), &format!("{flags} --decimal point")) {
+            let reported = outcome.warnings.matches("\n  line").count();
+            prop_assert_eq!(outcome.records.len() + reported, rows.len());
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! Opens files for `import` and `sql`, with a progress line, and prints the decisions on them.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use streamgauge_aggregator::diagnostic::did_you_mean;
+use streamgauge_files::{Conventions, Error, Input, Options, Reader, Record};
+
+use super::error::CommandError;
+use super::terminal::{printable, printable_lines, table};
+use super::topic::row;
+
+/// A file that has been validated. Its methods block.
+pub(super) struct OpenFile {
+    pub name: String,
+    pub reader: Reader,
+    progress: ProgressBar,
+}
+
+impl OpenFile {
+    pub fn open(
+        path: &Path,
+        options: &Options,
+        topic: &mut Conventions,
+    ) -> Result<OpenFile, CommandError> {
+        let name = match path.as_os_str() == "-" {
+            true => "stdin".to_owned(),
+            false => printable(&path.to_string_lossy()),
+        };
+        let style = ProgressStyle::with_template("{msg} {wide_bar} {percent}% of {total_bytes}");
+        let progress = ProgressBar::no_length()
+            .with_style(style.expect("the template is valid"))
+            .with_message(format!("checking {name}"))
+            .with_finish(ProgressFinish::AndClear);
+        let bar = progress.clone();
+        let show = move |position, size| {
+            bar.set_length(size);
+            bar.set_position(position);
+        };
+        let input = Input::open(path, Box::new(show)).map_err(CommandError::io(&name))?;
+        let reader = Reader::new(input, options, topic).map_err(|error| failed(&name, &error))?;
+        progress.finish_and_clear();
+        Ok(OpenFile {
+            name,
+            reader,
+            progress,
+        })
+    }
+
+    pub fn read(
+        &mut self,
+        visit: impl FnMut(Record<'_>) -> Result<(), Error>,
+    ) -> Result<(), CommandError> {
+        self.progress.set_message(format!("reading {}", self.name));
+        self.progress.reset();
+        let read = self.reader.read(visit);
+        self.progress.finish_and_clear();
+        read.map_err(|error| failed(&self.name, &error))
+    }
+
+    pub fn print_decisions(&self) {
+        let report = &self.reader.report;
+        let mut rows = vec![row(["COLUMN", "TYPE", "NOTES"])];
+        rows.extend(report.columns.iter().map(|it| it.to_vec()));
+        eprintln!("{}: {}", self.name, report.summary);
+        table(&rows).lines().for_each(|line| eprintln!("  {line}"));
+        eprintln!("{}", printable(&report.event_time));
+        self.print_warnings();
+    }
+
+    pub fn print_warnings(&self) {
+        for warning in &self.reader.report.warnings {
+            eprintln!("{}: warning: {}", self.name, printable_lines(warning));
+        }
+    }
+}
+
+/// Fails if `--type` names a column that none of the files has.
+pub(super) fn check_typed_columns(
+    files: &[OpenFile],
+    options: &Options,
+) -> Result<(), CommandError> {
+    let columns = files.iter().flat_map(|it| &it.reader.report.columns);
+    let names = BTreeSet::from_iter(columns.map(|[name, ..]| name.as_str()));
+    let unknown = options
+        .types
+        .iter()
+        .find(|(name, _)| !names.contains(name.as_str()));
+    let Some((name, _)) = unknown.filter(|_| !names.is_empty()) else {
+        return Ok(());
+    };
+    let hint = did_you_mean(name, names).map_or(String::new(), |it| format!("; {it}"));
+    Err(CommandError::Refused(format!(
+        "--type: there is no column '{name}'{hint}"
+    )))
+}
+
+fn failed(name: &str, error: &Error) -> CommandError {
+    CommandError::Refused(format!("{name}: {error}"))
+}

@@ -1,0 +1,55 @@
+//! Loads the files of a statement as local tables.
+
+use std::path::Path;
+
+use clap::ValueEnum;
+use streamgauge_aggregator::adhoc::{FileTables, Inspection};
+use streamgauge_files::{Conventions, FileFormat, Options};
+use streamgauge_operations::query::LocalTable;
+use streamgauge_process::clock::now_ms;
+
+use super::super::error::CommandError;
+use super::super::files::{OpenFile, check_typed_columns};
+
+pub(super) fn files_of(sql: &str) -> Option<FileTables> {
+    let found = FileTables::find(sql)?;
+    // DESCRIBE takes a topic in single quotes too.
+    let is_topic = matches!(Inspection::parse(sql), Some(Inspection::Describe(name)) if !Path::new(&name).is_file());
+    (!is_topic).then_some(found)
+}
+
+/// Blocks. `format` and `zone` are those of the query.
+pub(super) fn load(
+    found: &FileTables,
+    options: &Options,
+    format: Option<&str>,
+    zone: &str,
+) -> Result<Vec<(String, LocalTable)>, CommandError> {
+    let options = Options {
+        format: format.and_then(|it| FileFormat::from_str(it, true).ok()),
+        time_zone: (zone != "UTC").then(|| zone.to_owned()),
+        ..options.clone()
+    };
+    let open = |(_, path): &(_, String)| {
+        OpenFile::open(Path::new(path), &options, &mut Conventions::default())
+    };
+    let mut files = found
+        .files
+        .iter()
+        .map(open)
+        .collect::<Result<Vec<_>, _>>()?;
+    check_typed_columns(&files, &options)?;
+    let (mut tables, now_ms) = (Vec::new(), now_ms());
+    let scratch = || CommandError::io("a scratch file in TMPDIR");
+    for ((name, _), file) in found.files.iter().zip(&mut files) {
+        eprintln!("{}: {}", file.name, file.reader.report.summary);
+        file.print_warnings();
+        let mut table = LocalTable::new(tempfile::tempfile().map_err(scratch())?);
+        file.read(|record| {
+            Ok(table.push(record.time_ms.map_or(now_ms, |it| it.max(0)), record.json)?)
+        })?;
+        table.flush().map_err(scratch())?;
+        tables.push((name.clone(), table));
+    }
+    Ok(tables)
+}

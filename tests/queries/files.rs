@@ -1,0 +1,85 @@
+//! `import`, files in `sql`, and `test`.
+
+use streamgauge_tests::broker::{Broker, Peer, streamgauge};
+use streamgauge_tests::guide::follow;
+
+use crate::{on, try_on};
+
+#[test]
+fn every_step_of_the_guide_on_files_works() {
+    follow("files.md");
+}
+
+#[test]
+fn every_step_of_the_guide_on_testing_works() {
+    follow("jobs/testing.md");
+}
+
+#[test]
+fn a_test_that_cannot_show_an_alert_does_not_pass() {
+    let directory = tempfile::tempdir().unwrap();
+    let jobs = "{ topic: o, from: { topic: h }, group_by: [k], aggregate: { n: sum(v) } }\n---\n\
+                { topic: a, from: { topic: o }, rules: [{ alert: High, expr: n > 5 }] }";
+    std::fs::write(directory.path().join("jobs.yaml"), jobs).unwrap();
+    for (records, cause) in [
+        (
+            r#"h: [{ value: '{"k":1,"v":9}', timestamp: 2026-01-01 }]"#,
+            r#"+ {"alert":"High""#,
+        ),
+        (r#"h: [{ value: '{"k":1,"v":9}' }]"#, "need a timestamp"),
+        (
+            "h: [{ value: x, timestamp: 2026-01-01 }]",
+            "cannot read most",
+        ),
+        (
+            "h: [{ value: '{}', timestamp: 2026-01-03 }]",
+            "before until",
+        ),
+        ("hh: []", "lacks the source 'h'"),
+    ] {
+        let test =
+            format!("name: t, records: {{ {records} }}, until: 2026-01-02, expect: {{ a: [] }}");
+        let path = directory.path().join("test.yaml");
+        std::fs::write(&path, format!("files: [jobs.yaml]\ntests: [{{ {test} }}]")).unwrap();
+        let output = streamgauge().arg("test").arg(path).output().unwrap();
+        assert_eq!(output.status.code(), Some(1), "{output:?}");
+        assert!(
+            String::from_utf8_lossy(&output.stdout).contains(cause),
+            "{output:?}"
+        );
+    }
+}
+
+#[test]
+fn an_import_writes_all_rows_or_none_and_keeps_old_ones() {
+    let broker = Broker::start_peer(Peer::Streamgauge, "queries-files", &[]);
+    let bootstrap = broker.bootstrap();
+    let run = |arguments: &[&str], input: &str| on(&bootstrap, arguments, input);
+    run(&["topic", "create", "meters", "-p", "3"], "");
+    let rows = (0..12_000).map(|n| format!("2020-01-01 10:00,m{},{n}\n", n % 7));
+    let file = format!("time,meter,n\n{}", String::from_iter(rows));
+    let import = ["import", "meters", "-", "--key", "meter"];
+    for (last, error) in [
+        ("2020-01-01 10:00,m1", "line 12002"),
+        ("2199-01-01,m1,1", "after.max.ms"),
+    ] {
+        let stderr = try_on(&bootstrap, &import, &format!("{file}{last}")).stderr;
+        assert!(stderr.contains(error), "{stderr}");
+    }
+    run(&import, &file);
+    let described = run(&["topic", "describe", "meters"], "");
+    assert!(
+        described
+            .lines()
+            .any(|it| it.contains("retention.ms") && it.contains("-1")),
+        "{described}"
+    );
+    let join = "SELECT count(*) AS n FROM meters m JOIN '-' f ON m.n = f.n \
+                WHERE m._key = f.meter AND m._timestamp = f._timestamp";
+    assert_eq!(run(&["sql", join], &file), "{\"n\":12000}\n");
+
+    let listed = run(&["topic", "list", "--format", "json"], "");
+    assert_eq!(listed, "[{\"name\":\"meters\",\"partitions\":3}]\n");
+    let stderr = try_on(&bootstrap, &["consume", "metres"], "").stderr;
+    assert!(stderr.contains("'meters'"), "{stderr}");
+}
