@@ -1,5 +1,6 @@
 //! Looks into the brokers, past the protocol: their metadata, leaders and logs.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -184,12 +185,33 @@ impl World {
     }
 
     pub(super) fn read_all(&self, topic: &str) -> Vec<(String, i64)> {
+        self.indexes(topic)
+            .flat_map(|index| self.read(topic, index))
+            .collect()
+    }
+
+    /// The last value of each key with its timestamp, unless that is a tombstone.
+    pub(super) fn read_current(&self, topic: &str) -> Vec<(String, i64)> {
+        let mut current = BTreeMap::new();
+        for index in self.indexes(topic) {
+            for batch in self.batches(topic, index) {
+                let records = BatchRecords::open(&batch, 1 << 20).expect("records");
+                for record in records.iter().map(|it| it.expect("a record")) {
+                    let value = record
+                        .value
+                        .map(|it| (String::from_utf8_lossy(it).into_owned(), record.timestamp));
+                    current.insert((index, record.key.map(<[u8]>::to_vec)), value);
+                }
+            }
+        }
+        current.into_values().flatten().collect()
+    }
+
+    fn indexes(&self, topic: &str) -> std::ops::Range<i32> {
         let count = self
             .brokers()
             .find_map(|broker| Some(broker.node.topics.by_name(topic)?.partition_count()));
-        (0..count.unwrap_or(0))
-            .flat_map(|index| self.read(topic, index))
-            .collect()
+        0..count.unwrap_or(0)
     }
 
     /// Describes the state for somebody who wants to know why something did not happen.

@@ -147,7 +147,7 @@ impl World {
                 && as_stored.len() >= expected_as_stored.len()
         });
         let rolled_up = self.has_rollup.then(|| rollup::expected(&expected));
-        let found_rolled_up = |world: &World| rollup::found(world.read_all(rollup::DERIVED));
+        let found_rolled_up = |world: &World| rollup::found(world.read_current(rollup::DERIVED));
         if let Some(rolled_up) = &rolled_up {
             self.until("the rollup has the sums of the latest results", |world| {
                 found_rolled_up(world) == *rolled_up
