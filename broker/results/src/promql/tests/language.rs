@@ -268,7 +268,7 @@ fn quantiles_interpolate_within_a_bucket() {
 
 #[test]
 fn the_manual_lists_every_function_and_aggregation() {
-    let manual = include_str!("../../../../../docs/jobs/promql.md");
+    let manual = include_str!("../../../../../docs/reference/promql.md");
     let (_, section) = manual.split_once("## The language").unwrap();
     let rows = section.lines().filter(|line| line.starts_with("| "));
     let cells = rows.skip_while(|row| !row.starts_with("| Aggregations"));
