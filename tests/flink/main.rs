@@ -1,7 +1,7 @@
 //! Random jobs on random streams, in the broker and in Apache Flink: the results must be equal.
 //!
 //! Both read the same topics. `job.rs` writes each job as a declaration, and `sql.rs` as Flink's
-//! SQL. What is different on purpose (`docs/jobs/semantics.md`) is left out here, or put right in
+//! SQL. What is different on purpose (`docs/reference/flink.md`) is left out here, or put right in
 //! the SQL. `flows/` does the same for joins and patterns.
 //!
 //! - `FLINK_SEED`: runs this seed alone;

@@ -4,6 +4,7 @@ mod command;
 mod detection;
 mod files;
 mod inspection;
+mod manual;
 mod memory;
 mod route_memory;
 mod routes;

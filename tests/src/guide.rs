@@ -14,6 +14,16 @@ use crate::broker::{free_ports, only_streamgauge, program, streamgauge};
 use crate::fetch::java;
 
 const BLOCK_TIME_MAX: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The parts of commands that must not be repeated.
+const WRITES: [&str; 6] = [
+    "streamgauge produce",
+    "streamgauge import",
+    "streamgauge apply",
+    "streamgauge serve",
+    "--data",
+    "--json",
+];
 const END: &str = "--- the end of a block ---";
 
 /// Kafka's scripts, and the classes that they start.
@@ -117,9 +127,29 @@ impl Shell {
         }
     }
 
+    /// Repeats a step that only reads until a job has written its results. Fails on an error that
+    /// the guide does not show.
+    fn run_until_shown(&mut self, step: &Step) -> Vec<String> {
+        let (began, writes) = (
+            Instant::now(),
+            WRITES.iter().any(|it| step.commands.contains(it)),
+        );
+        loop {
+            let said = self.run_once(step);
+            let is_shown = |wanted: &String| said.iter().any(|line| shows(line, wanted));
+            if writes || step.expected.iter().all(is_shown) || began.elapsed() > BLOCK_TIME_MAX {
+                for error in said.iter().filter(|it| it.starts_with("streamgauge: ")) {
+                    assert!(step.expected.iter().any(|it| shows(error, it)), "{error}");
+                }
+                return said;
+            }
+            thread::sleep(POLL_INTERVAL);
+        }
+    }
+
     /// Runs the commands, and returns their output line by line.
-    fn run(&mut self, commands: &str) -> Vec<String> {
-        writeln!(self.input, "{commands}echo '{END}'").expect("bash listens");
+    fn run_once(&mut self, Step { commands, .. }: &Step) -> Vec<String> {
+        writeln!(self.input, "{commands}echo; echo '{END}'").expect("bash listens");
         let deadline = Instant::now() + BLOCK_TIME_MAX;
         let mut said = Vec::new();
         loop {
@@ -167,13 +197,43 @@ pub fn follow(page: &str) {
 
 /// Like [`follow`], for pages that continue each other in one shell.
 pub fn follow_all(pages: &[&str]) {
-    run(pages.iter().copied().map(read).collect(), &[]);
+    run(
+        pages.iter().copied().map(read).collect(),
+        &[],
+        Shell::run_once,
+    );
 }
 
 /// Like [`follow`], after replacing texts of the page, such as the address of a server that the
 /// test has started.
 pub fn follow_with(page: &str, replacements: &[(&str, &str)]) {
-    run(read(page), replacements);
+    run(read(page), replacements, Shell::run_once);
+}
+
+/// Follows a page up to its first heading. A broker is running unless the page starts one.
+pub fn follow_example(page: &str) {
+    println!("{page}");
+    let text = read(page);
+    let example = text.split("\n## ").next().unwrap_or_default();
+    let has_output = steps(example).iter().any(|it| !it.expected.is_empty());
+    assert!(has_output, "{page} does not open with an example");
+    let start = match example.contains("streamgauge serve") {
+        true => "",
+        false => {
+            "streamgauge serve --data-dir data --listen 127.0.0.1:9092 \
+                  --set http.listeners=127.0.0.1:9644 >broker-1.log 2>&1 &
+                  echo $! >broker-1.pid; streamgauge topic list"
+        }
+    };
+    let setup = format!(
+        "ln -s '{}/../examples' .; export STREAMGAUGE_BOOTSTRAP_SERVER=127.0.0.1:9092\n{start}",
+        env!("CARGO_MANIFEST_DIR")
+    );
+    run(
+        format!("```sh\n{setup}\n```\n{example}"),
+        &[],
+        Shell::run_until_shown,
+    );
 }
 
 fn read(page: &str) -> String {
@@ -181,7 +241,11 @@ fn read(page: &str) -> String {
     guide.expect("the guide is there")
 }
 
-fn run(mut guide: String, replacements: &[(&str, &str)]) {
+fn run(
+    mut guide: String,
+    replacements: &[(&str, &str)],
+    run_step: fn(&mut Shell, &Step) -> Vec<String>,
+) {
     for (text, replacement) in replacements {
         guide = guide.replace(text, replacement);
     }
@@ -203,14 +267,14 @@ fn run(mut guide: String, replacements: &[(&str, &str)]) {
     let first = free_ports(40).next_multiple_of(10);
     let [clients, peers, http] = [0, 1, 2].map(|tens| first / 10 + tens);
     let mut shell = Shell::start(directory.path(), &scripts);
-    for step in steps(&guide) {
-        let commands = step
+    for mut step in steps(&guide) {
+        step.commands = step
             .commands
             .replace(":909", &format!(":{clients}"))
             .replace(":919", &format!(":{peers}"))
             .replace(":964", &format!(":{http}"));
         let begun = Instant::now();
-        let said = shell.run(&commands);
+        let (said, commands) = (run_step(&mut shell, &step), &step.commands);
         let what = commands.lines().next().unwrap_or_default();
         println!("{:>6} ms: {what} …", begun.elapsed().as_millis());
         for wanted in &step.expected {

@@ -45,7 +45,8 @@ fn the_examples_keep_their_signatures() {
     let mut jobs = BTreeMap::new();
     for path in files_below(&Path::new(ROOT).join("../examples")) {
         let is_of_jobs = path.extension().is_some_and(|it| it == "yaml")
-            && !path.ends_with("settings/receivers.yaml");
+            && !path.ends_with("settings/receivers.yaml")
+            && !path.ancestors().any(|it| it.ends_with("examples/tests"));
         if is_of_jobs {
             let text = fs::read_to_string(&path).unwrap();
             for job in Declaration::parse_all(&text, "example").unwrap() {

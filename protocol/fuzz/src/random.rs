@@ -1,5 +1,5 @@
 //! Seeded random numbers. Tests of other crates include this file by its path, and
-//! `docs/jobs/alerts.md` quotes figures that depend on the sequence.
+//! `docs/reference/alerts.md` quotes figures that depend on the sequence.
 
 /// SplitMix64.
 #[derive(Debug, Clone)]

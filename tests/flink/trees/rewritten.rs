@@ -6,7 +6,7 @@ use streamgauge_tests::random::Random;
 use super::queries::{L, Query, select, windows};
 
 /// No two records are exactly one gap apart: see "Aggregates that depend on order" in
-/// `docs/jobs/flink.md`.
+/// `docs/reference/flink.md`.
 const SESSIONS: &str =
     "TABLE(SESSION(TABLE {l} PARTITION BY k, DESCRIPTOR(t), INTERVAL '6.5' SECOND))";
 pub const PER_WINDOW: &str = "GROUP BY window_start, window_end, k";

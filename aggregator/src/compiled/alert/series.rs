@@ -1,5 +1,5 @@
 //! Tests what is found in made-up series, with anomalies planted in them, and how many alerts are
-//! false. `docs/jobs/alerts.md` has the figures, and the command that prints them.
+//! false. `docs/reference/alerts.md` has the figures, and the command that prints them.
 
 #[allow(dead_code)]
 #[path = "../../../../protocol/fuzz/src/random.rs"]
@@ -242,7 +242,7 @@ fn add_score(series: &Series, sensitivity: f64, seed: u64, score: &mut Score) {
     assert!(baseline.bytes() < 4096, "{}", baseline.bytes());
 }
 
-/// Prints the tables of `docs/jobs/alerts.md`.
+/// Prints the tables of `docs/reference/alerts.md`.
 #[test]
 #[ignore = "prints tables for the documentation"]
 fn precision_and_recall() {

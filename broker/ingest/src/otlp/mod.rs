@@ -9,7 +9,7 @@
 //! ```
 //!
 //! A request in JSON is first converted to protobuf, so both encodings give the same records.
-//! `docs/jobs/ingest.md` lists the fields of the records, and `rejected` says which errors cost one
+//! `docs/reference/ingest.md` lists the records' fields, and `rejected` says which errors cost one
 //! item and which the request.
 
 mod logs;

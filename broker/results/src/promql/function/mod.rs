@@ -1,5 +1,5 @@
 //! The functions. Each family has a file with its table, from which the parser takes names and
-//! signatures, and the evaluator the code. A test compares the tables with docs/jobs/promql.md.
+//! signatures, and the evaluator the code. A test compares them with docs/reference/promql.md.
 
 mod histogram;
 mod label;
