@@ -111,7 +111,8 @@ fn rewrite_share_state(key: &[u8], value: Bytes, restored: &Restored) -> Option<
 }
 
 /// See `records.rs` in `broker/alerting` for the format. Rules that come back without their state
-/// have no producer id, and would never resolve their alerts. Built-in alerts have the nil topic id.
+/// have neither a producer id nor versions, and would never resolve their alerts. Built-in alerts
+/// have the nil topic id.
 fn rewrite_alert_state(key: &[u8], value: Bytes, restored: &Restored) -> Option<Bytes> {
     let parse = |bytes: &[u8]| serde_json::from_slice::<Value>(bytes).unwrap_or_default();
     let id_of = |id: &Value| from_base64(id.as_str()?);
@@ -119,7 +120,8 @@ fn rewrite_alert_state(key: &[u8], value: Bytes, restored: &Restored) -> Option<
     if key.get("alert").is_some() {
         let topic_id = id_of(parse(&value[..]).get("topic_id")?)?;
         let rules = restored.image.topic_by_id(topic_id);
-        let has_state = rules.is_some_and(|it| it.aggregation_producer_id.is_some());
+        let has_state = rules.is_some_and(|it| it.aggregation_producer_id.is_some())
+            || restored.image.versions_of(topic_id).is_some();
         return (topic_id.is_nil() || has_state).then_some(value);
     }
     let Some(place) = key.get("position") else {
@@ -277,6 +279,17 @@ mod tests {
             rewrite(SHARE_STATE_TOPIC, &key, &state(80)),
             Some(state(50))
         );
+    }
+
+    #[test]
+    fn rules_whose_state_is_in_their_versions_keep_their_alerts() {
+        let (mut restored, topic_id) = (restored(), TOPIC_ID);
+        let versions = streamgauge_aggregator::version::Versions::first(String::new(), 2);
+        restored
+            .image
+            .apply(MetadataRecord::JobVersions { topic_id, versions });
+        let alert = format!(r#"{{"topic_id":"{}"}}"#, to_base64(topic_id));
+        assert!(rewrite_alert_state(br#"{"alert":1}"#, alert.into(), &restored).is_some());
     }
 
     #[test]

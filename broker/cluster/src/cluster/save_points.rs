@@ -80,7 +80,10 @@ pub fn overdue(node: &Node, now_ms: i64) -> Option<String> {
     let age_ms = now_ms - progress.cluster_ms.map_or(since_ms, |it| it.max(since_ms));
     (age_ms > overdue_after_ms(node)).then(|| {
         let obstacle = progress.obstacle.as_deref();
-        let obstacle = obstacle.unwrap_or("the controller or the store does not respond");
+        let obstacle = obstacle.unwrap_or(
+            "the controller or the store does not respond, or the controller has no \
+             streamgauge.remote.url",
+        );
         match progress.cluster_ms.map(timestamp_text) {
             Some(time) => format!("The cluster is saved only up to {time}: {obstacle}"),
             None => format!("The cluster has no known save point: {obstacle}"),
