@@ -89,6 +89,7 @@ impl Failures {
         let letters = example.char_indices().map(|(at, it)| at + it.len_utf8());
         let end = letters.take_while(|end| *end <= EXAMPLE_BYTES_MAX).last();
         self.example_bytes = end.unwrap_or(0);
+        self.example.fill(0);
         self.example[..self.example_bytes]
             .copy_from_slice(&example.as_bytes()[..self.example_bytes]);
         self.count = self.count.saturating_add(count);

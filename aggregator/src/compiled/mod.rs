@@ -1,6 +1,7 @@
 //! A compiled job: its plan, its joins and patterns, and its alert rules with their evaluation.
 
 pub mod alert;
+pub(crate) mod exemplars;
 pub(crate) mod failures;
 pub mod flow;
 pub mod job;

@@ -5,6 +5,8 @@
 //! in a digest   bad values, skipped unsigned
 //!               | inputs: count, each: decoded unsigned | slots: count, each: seen u8
 //!               | samples: count, each: source signed | key, value optional bytes
+//! odd values    repeated times, failed conversions unsigned | example bytes
+//!               | inputs: count, each: classes bytes | exemplars, as the samples
 //! ```
 
 use std::borrow::Cow;
@@ -14,13 +16,14 @@ use std::ops::Range;
 
 use streamgauge_protocol::batch::RecordRef;
 
+use super::exemplars::Exemplars;
 use super::failures::{ChangeFaults, Failures};
 use super::flow::split_source;
 use crate::formats::decode::Row;
 use crate::formats::decode::cell::Cell;
 use crate::formats::decode::columns::{Block, Outcome};
 use crate::types::codec::{
-    CodecError, Reader, put_bool, put_optional_bytes, put_signed, put_unsigned,
+    CodecError, Reader, put_bool, put_bytes, put_optional_bytes, put_signed, put_unsigned,
 };
 use crate::windowing::disorder::Disorder;
 
@@ -48,6 +51,11 @@ pub struct Observed {
     /// The records without a row: header lines, blank lines and empty lists. They are among the
     /// filtered ones.
     pub skipped: u64,
+    pub(crate) exemplars: Exemplars,
+    /// See [`Row::unconverted`].
+    pub(crate) unconverted: Failures,
+    /// See [`Row::repeated_times`].
+    pub(crate) repeated_times: u64,
     /// Merge's evaluation failures, in the outcome of a trial.
     pub(crate) failures: Failures,
     /// The disorder of the records, in the outcome of a trial.
@@ -116,7 +124,37 @@ impl Sample {
         split_source(self.source).0
     }
 
-    fn bytes(&self) -> usize {
+    /// `None` for a tombstone, and for a record that is too large.
+    pub(crate) fn of(source: i32, record: &RecordRef<'_>) -> Option<Sample> {
+        let value = record.value?;
+        (value.len() + record.key.map_or(0, <[u8]>::len) <= RECORD_BYTES_MAX).then(|| Sample {
+            source,
+            key: record.key.map(<[u8]>::to_vec),
+            value: Some(value.to_vec()),
+        })
+    }
+
+    pub(super) fn encode_all(samples: &[Sample], out: &mut Vec<u8>) {
+        put_unsigned(out, samples.len() as u64);
+        for sample in samples {
+            put_signed(out, sample.source.into());
+            put_optional_bytes(out, sample.key.as_deref());
+            put_optional_bytes(out, sample.value.as_deref());
+        }
+    }
+
+    pub(super) fn decode_all(reader: &mut Reader<'_>) -> Result<Vec<Sample>, CodecError> {
+        let samples = (0..reader.count()?).map(|_| {
+            Ok(Sample {
+                source: reader.signed32()?,
+                key: reader.optional_bytes()?.map(<[u8]>::to_vec),
+                value: reader.optional_bytes()?.map(<[u8]>::to_vec),
+            })
+        });
+        samples.collect()
+    }
+
+    pub(super) fn bytes(&self) -> usize {
         self.key.iter().chain(&self.value).map(Vec::len).sum()
     }
 }
@@ -126,6 +164,11 @@ impl Observed {
     #[inline]
     pub(crate) fn note_row(&mut self, input: usize, row: &Row<'_>) {
         self.bad_values += row.bad_values.take();
+        self.repeated_times += row.repeated_times.take();
+        if let Some((count, example)) = row.unconverted.take() {
+            self.unconverted.note(count, &example);
+        }
+        self.exemplars.classify_row(input, row);
         let seen = self.count(input, 1, row.fields.len());
         for (seen, field) in seen.iter_mut().zip(&row.fields) {
             *seen |= field.has_value();
@@ -186,6 +229,7 @@ impl Observed {
         records: impl Iterator<Item = RecordRef<'a>>,
         now_ms: i64,
     ) {
+        self.exemplars.expire(now_ms);
         let (input, _) = split_source(source);
         if self.replaced_at_ms.len() <= input {
             self.replaced_at_ms.resize(input + 1, None);
@@ -194,16 +238,7 @@ impl Observed {
         if self.replaced_at_ms[input].is_some_and(is_recent) {
             return;
         }
-        for record in records.filter(|record| record.value.is_some()) {
-            let parts = record.key.iter().chain(&record.value);
-            if parts.map(|part| part.len()).sum::<usize>() > RECORD_BYTES_MAX {
-                continue;
-            }
-            let sample = Sample {
-                source,
-                key: record.key.map(<[u8]>::to_vec),
-                value: record.value.map(<[u8]>::to_vec),
-            };
+        for sample in records.filter_map(|record| Sample::of(source, &record)) {
             if self.keep(sample) {
                 self.replaced_at_ms[input] = Some(now_ms);
                 return;
@@ -230,9 +265,13 @@ impl Observed {
     }
 
     /// Adds what another broker has observed.
-    pub(crate) fn add(&mut self, other: Observed) {
+    pub(crate) fn add(&mut self, other: Observed, now_ms: i64) {
         self.bad_values += other.bad_values;
         self.skipped += other.skipped;
+        self.repeated_times += other.repeated_times;
+        self.unconverted.add(&other.unconverted);
+        self.exemplars.add(other.exemplars);
+        self.exemplars.expire(now_ms);
         for (input, (rows, flags)) in other.decoded.iter().zip(&other.seen).enumerate() {
             let seen = self.count(input, *rows, flags.len());
             seen.iter_mut()
@@ -248,6 +287,7 @@ impl Observed {
     pub(crate) fn for_digest(mut self) -> Observed {
         self.samples.drain(..self.samples.len().saturating_sub(1));
         self.replaced_at_ms.clear();
+        self.exemplars = self.exemplars.for_digest();
         self
     }
 
@@ -260,12 +300,7 @@ impl Observed {
             put_unsigned(out, flags.len() as u64);
             flags.iter().for_each(|flag| put_bool(out, *flag));
         }
-        put_unsigned(out, self.samples.len() as u64);
-        for sample in &self.samples {
-            put_signed(out, sample.source.into());
-            put_optional_bytes(out, sample.key.as_deref());
-            put_optional_bytes(out, sample.value.as_deref());
-        }
+        Sample::encode_all(&self.samples, out);
     }
 
     pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Observed, CodecError> {
@@ -279,13 +314,24 @@ impl Observed {
             let flags = (0..reader.count()?).map(|_| reader.bool());
             observed.seen.push(flags.collect::<Result<_, _>>()?);
         }
-        for _ in 0..reader.count()? {
-            observed.samples.push(Sample {
-                source: reader.signed32()?,
-                key: reader.optional_bytes()?.map(<[u8]>::to_vec),
-                value: reader.optional_bytes()?.map(<[u8]>::to_vec),
-            });
-        }
+        observed.samples = Sample::decode_all(reader)?;
         Ok(observed)
+    }
+
+    pub(crate) fn encode_odd_values(&self, out: &mut Vec<u8>) {
+        put_unsigned(out, self.repeated_times);
+        put_unsigned(out, self.unconverted.count());
+        put_bytes(out, self.unconverted.example().as_bytes());
+        self.exemplars.encode(out);
+    }
+
+    pub(crate) fn decode_odd_values(&mut self, reader: &mut Reader<'_>) -> Result<(), CodecError> {
+        self.repeated_times = reader.unsigned()?;
+        (self.unconverted).note(
+            reader.unsigned()?,
+            &String::from_utf8_lossy(reader.bytes()?),
+        );
+        self.exemplars = Exemplars::decode(reader)?;
+        Ok(())
     }
 }

@@ -184,11 +184,18 @@ impl EventTime {
                 ..
             } => (expression, reading, window_end),
         };
+        let read = |value: &Value<'_>| {
+            let time = reading.read(value, timestamp)?;
+            if reading.is_repeated(value, time, timestamp) {
+                row.repeated_times.set(1);
+            }
+            Ok(time)
+        };
         match expression.field_slot().map(|slot| row.field(slot)) {
             Some(Field::Value(value)) => {
                 let time = match window_end.filter(|_| value.is_null()) {
                     Some(slot) => window_time(row.field(slot), timestamp),
-                    None => reading.read(value, timestamp),
+                    None => read(value),
                 };
                 return time.map_err(Cow::Borrowed);
             }
@@ -196,9 +203,7 @@ impl EventTime {
             _ => {}
         }
         expression
-            .look(row, |value| {
-                reading.read(value, timestamp).map_err(Cow::Borrowed)
-            })
+            .look(row, |value| read(value).map_err(Cow::Borrowed))
             .unwrap_or_else(|error| Err(Cow::Owned(format!("time: {error}"))))
     }
 
@@ -256,7 +261,9 @@ fn time_of_cell(
     reading: &TimeReading,
     sent_ms: i64,
 ) -> Option<i64> {
-    reading.read(&heaps.value(cell)?, sent_ms).ok()
+    let value = heaps.value(cell)?;
+    let time = reading.read(&value, sent_ms).ok();
+    time.filter(|time| !reading.is_repeated(&value, *time, sent_ms))
 }
 
 /// The last millisecond of a result's window.

@@ -361,7 +361,8 @@ fn combined(
     let mut counters = combiner.counters().clone();
     // Each path picks its own samples.
     let observed = std::mem::take(&mut counters.observed);
-    let observed = (observed.decoded, observed.seen, observed.bad_values);
+    let odd = (observed.unconverted.count(), observed.repeated_times);
+    let observed = (observed.decoded, observed.seen, observed.bad_values, odd);
     (format!("{counters:?} {observed:?}"), sent)
 }
 

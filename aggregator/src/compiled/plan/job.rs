@@ -206,7 +206,7 @@ impl Job for Plan {
             is_named.then_some(group)
         });
         // The record's bad values were counted when it was read.
-        row.bad_values.take();
+        row.take_counts();
         (time.ok(), group)
     }
 

@@ -206,7 +206,12 @@ impl ResultColumns {
         row.fields = fields;
         row.errors_are_null = true;
         let mut note = |row: &Row<'_>, name: &str| {
-            if let Some((count, reason)) = row.take_failures() {
+            for (count, reason) in row
+                .unconverted
+                .take()
+                .into_iter()
+                .chain(row.take_failures())
+            {
                 failed(count, format!("{name}: {reason}"));
             }
         };

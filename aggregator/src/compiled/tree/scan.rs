@@ -214,8 +214,7 @@ impl Tree {
                     let value = repaired.as_deref().map(str::as_bytes).or(record.value);
                     let record = RecordRef { value, ..*record };
                     let reading = self.select(selection, input, &record, &columns, event_time, out);
-                    row.bad_values
-                        .set(row.bad_values.get() + columns.row.bad_values.take());
+                    row.add_counts(&columns.row);
                     return reading;
                 }
                 input.put_columns(row, event_time, out)?;

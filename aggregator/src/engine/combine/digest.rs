@@ -14,6 +14,7 @@
 //!              starts of panes: count, each signed | records of partials: count, each bytes
 //!          | if the start asks for it and the broker knows of it: see `observed.rs`
 //!          | likewise, for each run: records sent unsigned | filtered unsigned
+//!          | likewise: the odd values of `observed.rs`
 //! ```
 
 use std::collections::BTreeMap;
@@ -48,6 +49,9 @@ pub struct DigestStart {
     /// True if it can also read the tallies after that.
     #[serde(default)]
     counts: bool,
+    /// The classes of values that need no exemplar, if it can also read the odd values after that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    classes: Option<Vec<Vec<u8>>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     lookups: Option<LookupStart>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -87,6 +91,7 @@ pub struct Digest {
     /// By internal partition.
     shares: Vec<Share>,
     observed: Option<Observed>,
+    has_odd_values: bool,
     /// By run, without the leftovers. Empty from a broker of an earlier release.
     tallies: Vec<Tally>,
 }
@@ -123,6 +128,7 @@ pub struct Digester<J: Job> {
     runs: Vec<Run>,
     leftovers: usize,
     observes: bool,
+    has_odd_values: bool,
     /// `None` unless the start asks for them.
     tallies: Option<Vec<Tally>>,
 }
@@ -136,6 +142,8 @@ impl<J: Job> Digester<J> {
         let mut combiner = Combiner::new(job, config);
         combiner.set_scope(start.scope);
         combiner.floor = start.floor;
+        let has_odd_values = start.observes && start.counts && start.classes.is_some();
+        combiner.counters.observed.exemplars.known = start.classes.unwrap_or_default();
         for (partition, from) in start.sources {
             combiner.assign_source(partition, 0, from.offset, 0);
             if let Some(source) = combiner.sources.get_mut(&partition) {
@@ -153,6 +161,7 @@ impl<J: Job> Digester<J> {
             runs: Vec::new(),
             leftovers: 0,
             observes: start.observes,
+            has_odd_values,
             tallies: (start.observes && start.counts).then(Vec::new),
         }
     }
@@ -237,6 +246,7 @@ impl<J: Job> Digester<J> {
             runs: self.runs,
             shares: shares.collect(),
             observed: self.observes.then(|| counters.observed.for_digest()),
+            has_odd_values: self.has_odd_values,
             tallies: self.tallies.unwrap_or_default(),
         }
     }
@@ -266,6 +276,7 @@ impl<J: Job> Combiner<J> {
             scope: self.scope.clone(),
             observes: true,
             counts: true,
+            classes: Some(self.counters.observed.exemplars.known.clone()),
             lookups: self.lookup_start(partitions),
             floor: self.floor,
         }
@@ -304,7 +315,7 @@ impl<J: Job> Combiner<J> {
         self.counters.filtered += digest.filtered;
         self.counters.rows_out += digest.rows;
         if let Some(observed) = digest.observed {
-            self.counters.observed.add(observed);
+            self.counters.observed.add(observed, now_ms);
         }
         for (internal, share) in self.internals.iter_mut().zip(digest.shares) {
             for pane in share
@@ -448,6 +459,9 @@ impl Digest {
             put_unsigned(out, tally.filtered);
             tally.disorder.encode(out);
         }
+        if let Some(observed) = self.observed.as_ref().filter(|_| self.has_odd_values) {
+            observed.encode_odd_values(out);
+        }
     }
 
     pub fn decode(bytes: &Bytes) -> Result<Digest, CodecError> {
@@ -480,6 +494,7 @@ impl Digest {
             observed: (!reader.is_empty())
                 .then(|| Observed::decode(&mut reader))
                 .transpose()?,
+            has_odd_values: false,
             tallies: Vec::new(),
         };
         while !reader.is_empty() && digest.tallies.len() < digest.runs.len() {
@@ -489,6 +504,10 @@ impl Digest {
                 disorder: Disorder::decode(&mut reader)?,
                 ..Tally::default()
             });
+        }
+        if let Some(observed) = digest.observed.as_mut().filter(|_| !reader.is_empty()) {
+            observed.decode_odd_values(&mut reader)?;
+            digest.has_odd_values = true;
         }
         reader.finish().map(|()| digest)
     }

@@ -75,16 +75,17 @@ fn has_time(plan: &Plan, sample: &Sample) -> Option<bool> {
     Some(is_there)
 }
 
-/// The warning for counters that are reset too often to be one series each.
+/// The warning for counters that fall too often or too little for restarts.
 pub fn of_mixed_series(failures: &Failures) -> Option<Warning> {
     (failures.mixed_series() > 0).then(|| {
         let results = count_text(failures.mixed_series(), "result");
         Warning::new(
             WarningKind::BadValues,
-            format!("increase, rate or histogram_increase saw frequent resets in {results}"),
+            format!("increase, rate or histogram_increase saw doubtful resets in {results}"),
             "if a group has several counters, the figure is wrong: name the series, as in \
              increase(x, host) and histogram_increase(h, host), or \
-             increase(value, _key, start => start_time) for OpenTelemetry",
+             increase(value, _key, start => start_time) for OpenTelemetry. A reading just \
+             below the one before adds its whole value: for a meter, use max(x) - min(x)",
         )
     })
 }

@@ -2,11 +2,13 @@
 
 use super::sites::{Site, sites};
 use super::{Warning, WarningKind, filter};
-use crate::compiled::observed::Place;
+use crate::compiled::observed::{Observed, Place};
 use crate::compiled::plan::{Form, Plan};
 use crate::compiled::tree::Kind;
 use crate::engine::merge::{ChangeFaults, Failures, MergeObserved};
-use crate::query::expression::TIME_AS_NUMBER;
+use crate::query::expression::{GAVE_NULL, TIME_AS_NUMBER};
+
+const EXPECTED_NULL: &str = "if that is expected, write coalesce(…, NULL) around the conversion";
 
 /// The counters of combine and merge, summed over all partitions.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -48,12 +50,13 @@ pub fn of_counts(plan: &Plan, counts: &Counts) -> Vec<Warning> {
 pub fn of_failures(failures: &Failures) -> Option<Warning> {
     let example = failures.example();
     let remedy = match example {
+        _ if example.ends_with(GAVE_NULL) => EXPECTED_NULL,
         _ if example.contains("division by zero") => "if NULL is meant, divide by NULLIF(x, 0)",
         // These reasons have their remedies.
         _ if example.contains("the histogram") || example.contains("many histograms") => "",
         _ if example.contains("too many values") => "give ARRAY_AGG a limit, or use smaller groups",
         _ if example.contains("-: needs a number") => TIME_AS_NUMBER,
-        _ => "correct the expression; TRY_CAST gives NULL without a warning",
+        _ => "correct the expression; coalesce(TRY_CAST(…), NULL) gives NULL without a warning",
     };
     (failures.count() > 0).then(|| {
         let values = count_text(failures.count(), "value");
@@ -64,6 +67,29 @@ pub fn of_failures(failures: &Failures) -> Option<Warning> {
             format!("for example {example}; {remedy}").trim_end_matches("; "),
         )
     })
+}
+
+/// The warnings for the odd values that were counted in the source records.
+pub(super) fn of_odd_values(observed: &Observed) -> impl Iterator<Item = Warning> {
+    let (failed, times) = (&observed.unconverted, observed.repeated_times);
+    let unconverted = (failed.count() > 0).then(|| {
+        let values = count_text(failed.count(), "value");
+        Warning::new(
+            WarningKind::BadValues,
+            format!("{values} could not be converted, and became NULL"),
+            &format!("for example {}; {EXPECTED_NULL}", failed.example()),
+        )
+    });
+    let repeated = (times > 0).then(|| {
+        let times = count_text(times, "local time");
+        Warning::new(
+            WarningKind::BadValues,
+            format!("{times} fell into the hour that the clocks repeat"),
+            "both hours count as the first: send times with an offset, or load the file with \
+             streamgauge import, which goes by the order of the rows",
+        )
+    });
+    unconverted.into_iter().chain(repeated)
 }
 
 /// The warnings for change events that refer to rows which the job has not read.

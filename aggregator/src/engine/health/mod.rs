@@ -13,6 +13,7 @@ mod elements;
 mod event_times;
 mod fields;
 mod filter;
+mod keys;
 mod late;
 mod recent;
 mod shape;
@@ -145,6 +146,7 @@ pub fn of_records(plan: &Plan, counters: &CombinerCounters) -> Vec<Warning> {
     warnings.extend(elements::missing(plan, observed));
     warnings.extend(shape_of_source(plan, counters));
     warnings.extend(misread(plan, observed));
+    warnings.extend(counts::of_odd_values(observed));
     warnings.extend(filter::all_left_out(plan, counters));
     warnings.extend(dates::in_short_windows(plan, observed));
     warnings.extend(texts::numbers_as_join_keys(plan, observed));
@@ -259,6 +261,7 @@ fn misread(plan: &Plan, observed: &Observed) -> Vec<Warning> {
             add_new(&mut warnings, in_expression(plan, name, it, &of_derived));
         }
     }
+    add_new(&mut warnings, keys::misread(plan, observed));
     add_new(&mut warnings, texts::times_as_keys(plan, observed));
     warnings
 }
@@ -267,6 +270,7 @@ fn in_expression(plan: &Plan, name: &str, whole: &Expression, sample: Sampler<'_
     let mut warnings = Vec::new();
     whole.node.visit(&mut |node| {
         warnings.extend(texts::in_node(name, node, sample));
+        warnings.extend(units::in_date(name, node, sample));
         warnings.extend(units::in_node(plan, name, node, sample));
     });
     warnings

@@ -4,7 +4,7 @@
 //! a join is NULL. So an expression has sample values wherever it stands, unless it needs the
 //! columns of two records, or an aggregate that is not the value of one record.
 
-use crate::compiled::observed::{Observed, Place};
+use crate::compiled::observed::{Observed, Place, Sample};
 use crate::compiled::plan::{
     Aggregate, Aggregation, GroupColumn, Plan, ResultColumns, ResultSource,
 };
@@ -295,9 +295,22 @@ pub(super) fn sample_values(
     place: Place,
     node: &Node,
 ) -> Vec<Value<'static>> {
+    let odd = observed
+        .exemplars
+        .iter()
+        .filter(|it| !observed.samples.contains(it));
+    values_in(plan, odd.chain(&observed.samples), place, node)
+}
+
+pub(super) fn values_in<'s>(
+    plan: &Plan,
+    samples: impl Iterator<Item = &'s Sample>,
+    place: Place,
+    node: &Node,
+) -> Vec<Value<'static>> {
     let (expression, mut values) = (Expression::of_node(node.clone()), Vec::new());
     let mut visit = |row: &Row<'_>| values.extend(expression.evaluate(row).map(Value::into_owned));
-    for sample in &observed.samples {
+    for sample in samples {
         plan.visit_rows(sample, |input, record| {
             match (place, &plan.flow, &plan.tree) {
                 (Place::Input(own) | Place::Changelog(own), ..) if own != input => {}

@@ -179,6 +179,7 @@ impl Order<'_> {
     fn warning(&self) -> Option<Warning> {
         let found = self.epochs_among_times();
         let found = found.or_else(|| self.times_without_format());
+        let found = found.or_else(|| self.infinity_among_words());
         let found = found.or_else(|| self.text_among_numbers());
         let found = found.or_else(|| self.numbers_that_need_reading());
         let (what, advice) = found.or_else(|| self.numbers_as_texts())?;
@@ -238,6 +239,20 @@ impl Order<'_> {
         Some(("times as texts", advice))
     }
 
+    /// A job sorts PostgreSQL's `infinity` as the last time, and times after all other texts.
+    fn infinity_among_words(&self) -> Option<(&'static str, String)> {
+        let is_sorted_by_job = self.place == "ORDER BY" && !self.is_complete;
+        let infinity = self
+            .texts()
+            .find(|it| is_sorted_by_job && *it == "infinity")?;
+        let word = shortened(self.texts().find(|it| *it > infinity)?);
+        let remedy = self.rewritten("cast(", " as string)");
+        Some((
+            "texts as times",
+            format!("\"{infinity}\" is sorted after \"{word}\": write {remedy}"),
+        ))
+    }
+
     /// Any text is greater than any number, so one placeholder is the maximum of a whole window.
     fn text_among_numbers(&self) -> Option<(&'static str, String)> {
         let has_numbers = self.values.len() == 1 && self.all().any(Value::is_number);
@@ -252,13 +267,19 @@ impl Order<'_> {
 
     /// Numbers with a unit or a comma, which `cast` does not read.
     fn numbers_that_need_reading(&self) -> Option<(&'static str, String)> {
-        let needs_reading = |text: &str| has_unit(text) || is_number_with_comma(text);
+        let needs_reading =
+            |text: &str| has_unit(text) || is_amount(text) || is_number_with_comma(text);
         let are_numbers = self.values.iter().all(|values| {
             let is_number = |text: &&str| needs_reading(text) || read_number(text).is_some();
             texts_in(values).filter(is_number).count() * 2 > values.len()
         });
         let example = self.texts().find(|it| are_numbers && needs_reading(it))?;
         let (before, after, condition) = match has_unit(example) {
+            _ if is_amount(example) => (
+                "cast(regexp_replace(",
+                ", '[^-0-9.]', '') as decimal)",
+                "all have one currency and a decimal point",
+            ),
             true => (
                 "cast(regexp_extract(",
                 ", '[-0-9.]+', 0) as double)",
@@ -283,11 +304,17 @@ impl Order<'_> {
         let examples = self.values.iter().map(|values| number_in_text(values));
         let examples: Vec<&str> = examples.collect::<Option<_>>()?;
         let example = examples.first().filter(|_| !self.has_fixed_width())?;
+        let remedy = match self.values.iter().find_map(|it| placeholder(it)) {
+            Some(word) => self.rewritten(
+                "cast(nullif(",
+                &format!(", '{}') as double)", shortened(word).replace('\'', "''")),
+            ),
+            None => self.rewritten("cast(", " as double)"),
+        };
         let advice = format!(
             "values such as \"{}\" are ordered by the alphabet, which puts \"9\" above \"30\": \
-             write {}",
-            shortened(example),
-            self.rewritten("cast(", " as double)")
+             write {remedy}",
+            shortened(example)
         );
         Some(("numbers as texts", advice))
     }
@@ -319,11 +346,29 @@ fn texts_in<'v>(values: &'v [Value<'static>]) -> impl Iterator<Item = &'v str> {
     })
 }
 
-/// An example, if two of the values, or half of them, are texts that spell numbers.
+/// An example, if an eighth of the values are texts that spell numbers, or all but placeholders.
 fn number_in_text<'v>(values: &'v [Value<'static>]) -> Option<&'v str> {
     let numbers = Vec::from_iter(texts_in(values).filter(|text| read_number(text).is_some()));
     let last = numbers.last().copied();
-    last.filter(|_| numbers.len() >= 2 || numbers.len() * 2 >= values.len())
+    let are_frequent = numbers.len() >= 2 && numbers.len() * 8 >= values.len();
+    last.filter(|_| are_frequent || values.len() <= 2 || placeholder(values).is_some())
+}
+
+/// A text that stands for a missing value, if all that spell no numbers are such.
+fn placeholder<'v>(values: &'v [Value<'static>]) -> Option<&'v str> {
+    const USUAL: &str = ",-,--,?,na,n/a,nan,null,none,unknown,unavailable";
+    let is_usual = |word: &str| USUAL.split(',').any(|it| it.eq_ignore_ascii_case(word));
+    let mut words = texts_in(values).filter(|text| read_number(text).is_none());
+    words
+        .next()
+        .filter(|first| is_usual(first) && words.all(is_usual))
+}
+
+/// True for `$1,120.00` and `9,50 €`.
+fn is_amount(text: &str) -> bool {
+    const CURRENCIES: [char; 5] = ['$', '€', '£', '¥', '₹'];
+    text.contains(CURRENCIES)
+        && read_number(&text.replace(CURRENCIES, "").replace([',', '.', ' '], "")).is_some()
 }
 
 /// The field that an operand is, perhaps under an aggregate's FILTER.

@@ -5,7 +5,7 @@ use super::sites::Sampler;
 use super::texts::name_of;
 use super::{Warning, WarningKind};
 use crate::compiled::plan::Plan;
-use crate::query::expression::{Node, Parameter};
+use crate::query::expression::{Node, Parameter, Returns};
 use crate::types::declared::DeclaredType;
 use crate::types::timestamp::{Epoch, Unit};
 
@@ -49,4 +49,30 @@ pub(super) fn in_node(
     }
     let summary = format!("`{place}` read epoch {units} as milliseconds");
     Some(Warning::new(WarningKind::BadValues, summary, &advice))
+}
+
+/// The warning for the date of a number such as 20260101, or of a spreadsheet's 46085.
+pub(super) fn in_date(place: &str, node: &Node, sample: Sampler<'_>) -> Option<Warning> {
+    const FIRST_DAY_MS: std::ops::Range<f64> = 1.0..86_400_000.0;
+    let Node::Call(call) = node else {
+        return None;
+    };
+    let is_cast = call.function.returns == Returns::Date
+        && call.function.parameters().take(2).eq([Parameter::Time]);
+    let time = call.arguments.first().filter(|_| is_cast)?.as_written();
+    let mut numbers = sample(time).into_iter().filter(|it| it.is_number());
+    let number = numbers.find(|it| it.to_f64().is_some_and(|it| FIRST_DAY_MS.contains(&it)))?;
+    let (number, name) = (number.to_json(), name_of(time).unwrap_or("…"));
+    let remedy = match number.parse() {
+        Ok(10_000_000_u32..) => format!("write to_date({name}, 'yyyyMMdd')"),
+        _ => {
+            format!("for a spreadsheet's date, write timestampadd(DAY, {name}, DATE '1899-12-30')")
+        }
+    };
+    let summary = format!("`{place}` read numbers as milliseconds since 1970");
+    Some(Warning::new(
+        WarningKind::BadValues,
+        summary,
+        &format!("{number} became 1970-01-01: {remedy}"),
+    ))
 }

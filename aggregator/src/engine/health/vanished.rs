@@ -261,7 +261,7 @@ mod tests {
             // The clock of a trial stands still, so one trial would stop taking samples.
             let mut trial = Trial::new(plan.clone(), &[0], START_MS);
             trial.add(0, &batch.build().unwrap()).unwrap();
-            counters.observed.add(trial.counters().observed.clone());
+            counters.observed.add(trial.counters().observed.clone(), 0);
             PARSED.take();
             vanished.note(SampledFields::new(&plan, &counters), second as i64 * 1_000);
             assert_eq!(

@@ -8,11 +8,12 @@
 use std::borrow::Cow;
 
 use super::Field;
+use super::classes::{self, Classes};
 use crate::types::decimal::Decimal;
 use crate::types::value::json::{needs_no_escapes, spell_number};
 use crate::types::value::{Value, nearest_double, without_trailing_zeros};
 
-const SHORT_BYTES_MAX: usize = 15;
+pub(super) const SHORT_BYTES_MAX: usize = 15;
 /// Longer texts are not kept. This bounds the memory of each cell.
 pub(crate) const TEXT_BYTES_MAX: usize = 1024;
 
@@ -124,6 +125,18 @@ impl Cell {
     #[inline]
     pub fn is_text(&self) -> bool {
         self.is_short_text() || self.kind() == LONG_TEXT
+    }
+
+    #[inline]
+    pub fn class(&self) -> Classes {
+        match self.kind() {
+            NUMBER | DOUBLE => classes::NUMBER,
+            0 | NULL => 0,
+            length @ 1..NULL => classes::of_short_text(self.0[0], self.0[usize::from(length) - 1]),
+            LONG_TEXT => classes::LONG_TEXT,
+            BOOL => classes::BOOLEAN,
+            _ => 0,
+        }
     }
 
     /// `None` if the cell does not tell.

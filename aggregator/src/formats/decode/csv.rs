@@ -74,11 +74,17 @@ impl Reader {
         value: &'a [u8],
         bad_values_are_null: bool,
         mut slots: Slots<'a, '_>,
+        padded_slots: &mut Vec<usize>,
     ) -> Result<u64, DecodeError> {
         let line = self.data_line(value)?;
         let mut bad_values = 0;
+        padded_slots.clear();
         let read = self.cells(line, |column, cell| {
             for slot in &column.slots {
+                if column.kind == CsvType::Number && matches!(cell.text, [b'0', b'0'..=b'9', _, ..])
+                {
+                    padded_slots.push(*slot);
+                }
                 match cell.field(column.kind) {
                     Some(field) => slots.set(*slot, field),
                     None if bad_values_are_null => bad_values += 1,
@@ -187,10 +193,26 @@ impl Reader {
             && !matches!(first, [_, b'0'..=b'9', ..])
             && (is_directive && (self.skips_rest || self.delimiter == b' ')
                 || self.cells(line, |_, _| Ok(())).is_err());
-        match is_comment && matches!(first, b"#Fields:" | b"#fields") && self.is_reordered(words) {
+        match is_comment
+            && matches!(first, b"#Fields:" | b"#fields")
+            && (self.has_moved(words.clone()) || self.is_reordered(words))
+        {
             true => Err(DecodeError::Unfit(CSV_HEADER_IN_ANOTHER_ORDER)),
             false => Ok(is_comment),
         }
+    }
+
+    /// True if one of these names is that of a column in another position.
+    fn has_moved<'a>(&self, names: impl Iterator<Item = &'a [u8]>) -> bool {
+        let cells = names.map(|text| Cell {
+            text,
+            is_quoted: false,
+        });
+        cells.zip(&self.columns).any(|(cell, own)| {
+            !cell.spells(&own.name)
+                && !cell.repeats(&own.name)
+                && self.named().any(|it| cell.spells(&it.name))
+        })
     }
 
     /// True if these are the names of all columns, but one is in another position.
@@ -385,10 +407,11 @@ impl<'a> Cell<'a> {
             text.iter().filter(is_letter).map(u8::to_ascii_lowercase)
         }
         let has_letter = || letters(self.text).any(|byte| !byte.is_ascii_digit());
-        let in_lower_case = || text_of(self.text).to_lowercase() == name.to_lowercase();
+        let in_lower_case =
+            || String::from_utf8_lossy(self.text).to_lowercase() == name.to_lowercase();
         let is_as_long = self.text.len() == name.len();
         letters(self.text).eq(letters(name.as_bytes())) && (is_as_long || has_letter())
-            || is_as_long && !name.is_ascii() && in_lower_case()
+            || !name.is_ascii() && (is_as_long || name.contains('\u{fffd}')) && in_lower_case()
     }
 }
 

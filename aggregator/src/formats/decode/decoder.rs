@@ -226,7 +226,8 @@ impl Decoder {
             }
             Method::Csv(reader) => {
                 let slots = Slots::cleared(projection, &mut row.fields);
-                let bad_values = reader.read(value, row.bad_values_are_null, slots)?;
+                let bad_values =
+                    reader.read(value, row.bad_values_are_null, slots, &mut row.padded_slots)?;
                 row.bad_values.set(row.bad_values.get() + bad_values);
                 Ok(())
             }

@@ -14,6 +14,7 @@ pub(crate) mod avro;
 mod binary;
 pub(crate) mod cell;
 pub(crate) mod change;
+pub(crate) mod classes;
 pub mod columns;
 mod connect;
 mod csv;
@@ -195,7 +196,13 @@ pub struct Row<'a> {
     /// computed is bad, but a result has no dead-letter topic.
     pub(crate) errors_are_null: bool,
     /// The number of values that became NULL that way, and the first reason.
-    failures: (Counter, Mutex<Option<String>>),
+    failures: Nulls,
+    /// The values that TRY_CAST or a function that parses times has made NULL.
+    pub(crate) unconverted: Nulls,
+    /// The event times that are ambiguous, since the clocks show them twice.
+    pub(crate) repeated_times: Counter,
+    /// The slots whose numbers have leading zeros in CSV.
+    padded_slots: Vec<usize>,
     /// `from.bad_values: null`: a value of the wrong type is NULL, and the record still counts.
     pub(crate) bad_values_are_null: bool,
     /// The number of values that became NULL that way since the caller last took it.
@@ -212,6 +219,36 @@ pub struct Row<'a> {
     pub(crate) batch: &'a [u8],
     layouts: Layouts,
     readers: decoder::Readers,
+}
+
+/// The number of values that have become NULL, and the reason for the first.
+#[derive(Debug, Default)]
+pub(crate) struct Nulls {
+    pub count: Counter,
+    first: Mutex<String>,
+}
+
+impl Nulls {
+    #[cold]
+    pub fn add(&self, count: u64, reason: &dyn std::fmt::Display) {
+        if self.count.get() == 0
+            && let Ok(mut first) = self.first.lock()
+        {
+            *first = reason.to_string();
+        }
+        self.count.add(count);
+    }
+
+    #[inline(always)]
+    pub fn take(&self) -> Option<(u64, String)> {
+        let count = Some(self.count.take()).filter(|count| *count > 0)?;
+        Some((count, self.take_first()?))
+    }
+
+    #[cold]
+    fn take_first(&self) -> Option<String> {
+        Some(std::mem::take(&mut *self.first.lock().ok()?))
+    }
 }
 
 /// A count that expressions raise through a shared row. Unlike a `Cell`, it keeps rows `Sync`.
@@ -259,6 +296,9 @@ impl<'a> Row<'a> {
             topic: self.topic,
             errors_are_null: self.errors_are_null,
             failures: self.failures,
+            unconverted: self.unconverted,
+            repeated_times: self.repeated_times,
+            padded_slots: self.padded_slots,
             bad_values_are_null: self.bad_values_are_null,
             bad_values: self.bad_values,
             key: None,
@@ -312,10 +352,7 @@ impl<'a> Row<'a> {
     #[cold]
     pub(crate) fn tolerate(&self, reason: &dyn std::fmt::Display) -> bool {
         if self.errors_are_null {
-            self.failures.0.add(1);
-            if let Ok(mut first) = self.failures.1.lock() {
-                first.get_or_insert_with(|| reason.to_string());
-            }
+            self.failures.add(1, reason);
         }
         self.errors_are_null || self.tolerate_bad_value()
     }
@@ -324,13 +361,23 @@ impl<'a> Row<'a> {
     /// and the reason for the first.
     #[inline(always)]
     pub(crate) fn take_failures(&self) -> Option<(u64, String)> {
-        let count = Some(self.failures.0.take()).filter(|count| *count > 0)?;
-        Some((count, self.take_first_failure()?))
+        self.failures.take()
     }
 
-    #[cold]
-    fn take_first_failure(&self) -> Option<String> {
-        self.failures.1.lock().ok()?.take()
+    /// Clears the counts of bad and odd values, and returns true if there were any.
+    #[inline]
+    pub(crate) fn take_counts(&self) -> bool {
+        self.bad_values.take() + self.repeated_times.take() + self.unconverted.count.take() > 0
+    }
+
+    /// Moves the counts of a row that was computed from this one here.
+    #[inline]
+    pub(crate) fn add_counts(&self, other: &Row<'_>) {
+        self.bad_values
+            .set(self.bad_values.get() + other.bad_values.take());
+        if let Some((count, example)) = other.unconverted.take() {
+            self.unconverted.add(count, &example);
+        }
     }
 
     /// Counts a value of the wrong type if it is to be NULL. Returns false if it is an error.

@@ -108,7 +108,10 @@ impl Expression {
                     false => heap.field(cell)?,
                 };
             }
-            Some(block.heaps.computed.put_value(&evaluate(self, &row)?))
+            // An odd value is counted when its record is read by itself.
+            let value = evaluate(self, &row);
+            let is_odd = row.take_counts();
+            Some(block.heaps.computed.put_value(&value.filter(|_| !is_odd)?))
         };
         (0..block.heads.len())
             .map(|at| cell_at(at).unwrap_or(Cell::UNDECIDED))

@@ -8,7 +8,11 @@ use super::function::{ARGUMENTS_MAX, Arguments, Body, Call, MOD, append_text};
 use super::{Arithmetic, Comparison, EvaluationError, Expression, LikePattern, LikeStep, Node};
 use crate::formats::decode::{Field, Row, text_or_bytes};
 use crate::types::bounds::ROW_BYTES_MAX;
+use crate::types::diagnostic::shortened;
 use crate::types::value::{Value, nearest_double};
+
+/// Ends the reason of a failed conversion.
+pub(crate) const GAVE_NULL: &str = "gave NULL";
 
 impl Expression {
     /// The value for a row. Text borrows from the row or the expression wherever it can.
@@ -248,10 +252,11 @@ fn try_evaluate<'r>(node: &'r Node, row: &'r Row<'_>) -> Result<Value<'r>, Evalu
         {
             Value::Null
         }
-        Node::Cast(inner, target, lenient) => match cast(evaluate(inner, row)?, *target) {
-            Err(_) if *lenient => Value::Null,
-            result => result?,
-        },
+        Node::Cast(inner, target, true) => {
+            let value = evaluate(inner, row)?;
+            cast(value.clone(), *target).unwrap_or_else(|_| unconverted("TRY_CAST", &value, row))
+        }
+        Node::Cast(inner, target, false) => cast(evaluate(inner, row)?, *target)?,
         Node::Call(call) => match call.function.body {
             Body::FirstNotNull => first_not_null(&call.arguments, row)?,
             _ if call.arguments.len() <= 3 => apply::<3>(call, row)?,
@@ -261,8 +266,22 @@ fn try_evaluate<'r>(node: &'r Node, row: &'r Row<'_>) -> Result<Value<'r>, Evalu
     })
 }
 
+/// Counts a value that a lenient conversion makes NULL. A blank text loses nothing.
+#[cold]
+fn unconverted(function: &str, value: &Value<'_>, row: &Row<'_>) -> Value<'static> {
+    if !value.to_text().trim().is_empty() {
+        let example = shortened(&value.to_json());
+        row.unconverted
+            .add(1, &format_args!("{function} of {example} {GAVE_NULL}"));
+    }
+    Value::Null
+}
+
 fn first_not_null<'r>(nodes: &'r [Node], row: &'r Row<'_>) -> Result<Value<'r>, EvaluationError> {
+    let before = row.unconverted.count.get();
     for node in nodes {
+        // A failed conversion is expected where it has a fallback.
+        row.unconverted.count.set(before);
         let value = evaluate(node, row)?;
         if !value.is_null() {
             return Ok(value);
@@ -307,10 +326,16 @@ fn apply<'r, const N: usize>(
         Body::Concat => concat(values.iter().map(|value| Ok(value.reborrow())), row),
         Body::ConcatAny => concat_any(&Arguments { call, values }, row),
         Body::Values(compute) if !strict.any(Value::is_null) => {
-            compute(&Arguments { call, values }).or_else(|error| {
+            let value = compute(&Arguments { call, values }).or_else(|error| {
                 let values = timestamps_as_text(values).ok_or_else(|| error.clone())?;
                 let values = &values;
                 compute(&Arguments { call, values }).map_err(|_| error)
+            })?;
+            Ok(match (value, values) {
+                (Value::Null, [text, ..]) if call.function.parses_time() => {
+                    unconverted(call.function.name(), text, row)
+                }
+                (value, _) => value,
             })
         }
         _ => Ok(Value::Null),
@@ -505,7 +530,11 @@ fn is_null(node: &Node, row: &Row<'_>) -> Result<bool, EvaluationError> {
         let result = chosen(operand.as_deref(), branches, otherwise, row)?;
         return is_null(result, row);
     }
-    Ok(operand(node, row)?.is_null())
+    // A query that tests a conversion expects it to fail.
+    let before = row.unconverted.count.get();
+    let is_null = operand(node, row)?.is_null();
+    row.unconverted.count.set(before);
+    Ok(is_null)
 }
 
 /// A comparison with the flag of [`Node::Compare`].

@@ -43,6 +43,7 @@ pub use compile::{
 pub(crate) use compile::{CLOCKS, TIME_AS_NUMBER, compile_rule, names_clock, over_any_results};
 pub(crate) use declared::is_integer_average;
 pub use dialect::function_synonyms;
+pub(crate) use evaluate::GAVE_NULL;
 pub(crate) use function::calendar::{find_zone, keyword_of};
 pub(crate) use function::zone::is_wall_clock;
 pub(crate) use naming::without_own_names;

@@ -5,6 +5,7 @@
 
 use serde_json::Value;
 
+use super::table::{has_word, words_of};
 use super::{TimeField, time_pattern};
 use crate::engine::health::SampleField;
 use crate::types::timestamp::{PLAUSIBLE_MS, TimeReading};
@@ -64,10 +65,12 @@ pub(super) fn propose(
             patterns,
         ))
     });
-    let (_, best, unit, patterns) = ranked.min_by_key(|(penalty, ..)| *penalty)?;
+    let (_, best, unit, mut patterns) = ranked.clone().min_by_key(|(penalty, ..)| *penalty)?;
     let mut field = best.spelling();
     if let Some(clock) = fields.iter().find(|it| is_date(best) && is_time_of_day(it)) {
         field = format!("concat({field}, ' ', {})", clock.spelling());
+        let of_clock = time_pattern::of_clock(&String::from_utf8_lossy(text_of(clock)));
+        patterns.iter_mut().for_each(|it| it.push_str(of_clock));
     }
     let in_yaml = |text: &str| match text.contains(['"', '\'', '[']) {
         true => format!("'{}'", text.replace('\'', "''")),
@@ -84,6 +87,9 @@ pub(super) fn propose(
         let field = format!("to_timestamp({field}, '{pattern}')");
         return Some((TimeField { field, unit }, Some(note)));
     }
+    let start = ranked
+        .map(|(_, it, ..)| it)
+        .find(|it| has_word(&field, "end stop") && has_word(&it.spelling(), "start begin"));
     let note = match best.within_list() {
         Some((list, name)) => Some(format!(
             "That is the time of the first element of a list. For a row of each element, a job \
@@ -91,6 +97,12 @@ pub(super) fn propose(
             in_yaml(&list),
             in_yaml(&name)
         )),
+        None if start.is_some() => start.map(|it| {
+            format!(
+                "That is the end of an interval. To count each row where it begins, use {}.",
+                it.spelling()
+            )
+        }),
         None if in_yaml(&field) == field => None,
         None => Some(format!(
             "In YAML, write time: {{ field: {} }}.",
@@ -168,21 +180,6 @@ fn is_among(word: &str, list: &str) -> bool {
     list.split(' ').any(|it| it == word)
 }
 
-/// The words of a name in snake case or camel case, in lower case.
-fn words_of(name: &str) -> Vec<String> {
-    let (mut spaced, mut previous) = (String::new(), ' ');
-    for letter in name.chars() {
-        spaced.extend((letter.is_uppercase() && previous.is_lowercase()).then_some(' '));
-        spaced.extend(letter.to_lowercase());
-        previous = letter;
-    }
-    let words = spaced.split(|letter: char| !letter.is_alphanumeric());
-    words
-        .filter(|it| !it.is_empty())
-        .map(str::to_owned)
-        .collect()
-}
-
 /// `Some` if the field's example is a time, with its unit if it is a number.
 fn time_unit(field: &SampleField) -> Option<Option<&'static str>> {
     let number = match field.example.as_ref()? {
@@ -206,12 +203,13 @@ fn is_date(field: &SampleField) -> bool {
     matches!(
         text_of(field),
         [_, _, _, _, b'-' | b'/', _, _, b'-' | b'/', _, _]
+            | [_, _, b'-'..=b'/', _, _, b'-'..=b'/', _, _, _, _]
     )
 }
 
 /// W3C logs and many exports have the time of day beside the date.
 fn is_time_of_day(field: &SampleField) -> bool {
-    matches!(field.names(), [name] if name.eq_ignore_ascii_case("time"))
+    matches!(field.names(), [name] if has_word(name, "time") && !has_word(name, DURATIONS))
         && matches!(text_of(field), [_, _, b':', _, _, ..])
 }
 
@@ -278,6 +276,14 @@ mod tests {
             ("'received':T,'records':[{'time':T}]", "records[1].time"),
             ("'_timestamp':N", "\"_timestamp\""),
             ("'date':D,'time':'12:00:01'", "concat(date, ' ', time)"),
+            (
+                "'sale_date':D,'sale_time':'12:00'",
+                "concat(sale_date, ' ', sale_time)",
+            ),
+            (
+                "'day':'2#/01/2026','time':'08:00:00'",
+                "to_timestamp(concat(day, ' ', time), 'dd/MM/yyyy HH:mm:ss')",
+            ),
             ("'day':'1#.12.2025'", "to_timestamp(day, 'dd.MM.yyyy')"),
             (
                 "'at':'12/1#/2025 9:05'",
@@ -301,6 +307,7 @@ mod tests {
         let note = |shape| proposed(shape).unwrap().1.unwrap_or_default();
         assert_eq!(note("'time':T"), "");
         assert!(note("'_timestamp':N").ends_with("time: { field: '\"_timestamp\"' }."));
+        assert!(note("'start':T,'end':T").contains("where it begins, use"));
         let guess = note("'at':'06-0#-2023'");
         assert!(guess.contains("format: 'MM-dd-yyyy' }") && guess.contains("'dd-MM-yyyy' fits"));
         let in_list = note("'a':{'b':[{'ts':N}]}");

@@ -50,3 +50,12 @@ pub(super) fn fitting(texts: &[&str]) -> Vec<String> {
     found.sort_by_key(|(period, _)| *period);
     found.into_iter().map(|(_, pattern)| pattern).collect()
 }
+
+/// The end of the pattern of a date that this time of day follows.
+pub(super) fn of_clock(text: &str) -> &'static str {
+    let fits = |clock: &&str| {
+        let reading = TimeReading::new(None, Some(&format!("yyyy-MM-dd{clock}")), None);
+        reading.is_ok_and(|it| read(&it, &format!("2026-01-01 {text}")).is_some())
+    };
+    CLOCKS.into_iter().find(fits).unwrap_or(" HH:mm:ss")
+}

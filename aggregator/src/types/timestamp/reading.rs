@@ -76,6 +76,24 @@ impl TimeReading {
         }
     }
 
+    /// True if a value that was read as `time_ms` is a local time that the clocks show twice, and
+    /// the record's timestamp does not say which one is meant.
+    #[inline]
+    pub(crate) fn is_repeated(&self, value: &Value<'_>, time_ms: i64, sent_ms: i64) -> bool {
+        const SHIFT_MS_MAX: i64 = 2 * 3_600_000;
+        let Some(zone) = &self.zone else {
+            return false;
+        };
+        let offset_ms = |at_ms| {
+            let instant = jiff::Timestamp::from_millisecond(at_ms);
+            instant.map_or(0, |it| i64::from(zone.to_offset(it).seconds()) * 1000)
+        };
+        let shift_ms = offset_ms(time_ms) - offset_ms(time_ms.saturating_add(SHIFT_MS_MAX));
+        shift_ms > 0
+            && sent_ms.abs_diff(time_ms) >= shift_ms.unsigned_abs() / 2
+            && self.read(value, time_ms + shift_ms) == Ok(time_ms + shift_ms)
+    }
+
     /// True if the format leaves the year to the record's timestamp.
     pub(crate) fn lacks_year(&self) -> bool {
         let format = self.format.as_ref();

@@ -292,7 +292,7 @@ impl Accumulator {
         matches!(self, Accumulator::List(list) if list.complete().is_none())
     }
 
-    /// True for a counter that is reset so often that its group probably has several.
+    /// True for a counter that has doubtful resets, as if its group had several.
     #[inline]
     pub(crate) fn mixes_series(&self) -> bool {
         matches!(self, Accumulator::Counter(counter) if counter.mixes_series())

@@ -94,6 +94,9 @@ pub fn remarks(topic: &str, description: &preview::Description) -> Vec<String> {
             let unit = time.unit.map_or(String::new(), |it| format!(", in {it}"));
             format!("The event time seems to be {}{unit}.", time.field)
         }
+        None if format == "text" => "If the lines begin with a time, streamgauge import finds it, \
+            and so does a regex format. Otherwise use _timestamp, the time of loading."
+            .into(),
         None => "No field looks like an event time; use _timestamp, the record's timestamp.".into(),
     };
     [&[on_sample, on_time], &description.notes[..]].concat()

@@ -301,7 +301,7 @@ fn loaded<'r>(tree: &Tree, node: &Node) -> Loaded<'r> {
     row
 }
 
-/// False if `bad_values: null` has replaced a value since the last call. Merge counts those.
+/// False if a value has become NULL since the last call. Merge counts those.
 fn has_no_bad_values(row: &Loaded<'_>) -> bool {
-    row.row.bad_values.take() == 0
+    !row.row.take_counts()
 }

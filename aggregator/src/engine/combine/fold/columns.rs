@@ -11,6 +11,7 @@ use super::known_rows::ROOT;
 use super::{EVENT_TIMES, Fold, may_meet_closed_session};
 use crate::compiled::flow::split_source;
 use crate::compiled::job::Job;
+use crate::compiled::observed::Sample;
 use crate::compiled::plan::{Folding, Plan, Readings};
 use crate::engine::combine::pending::RowIndex;
 use crate::engine::combine::{Added, CombineError, Combiner};
@@ -122,6 +123,9 @@ impl Combiner<Plan> {
             let block = columns.block(folding.topic, partition, places, records);
             let mut readings = folding.read_block(block);
             (self.counters.observed).leave_unclear(input, &mut readings.block);
+            (self.counters.observed.exemplars).classify_block(input, &readings.block, |at| {
+                Sample::of(fold.source_partition, &columns.cursor()(start + at))
+            });
             let mut at = 0;
             while let Some(head) = readings.block.heads.get(at) {
                 if self.is_full() {

@@ -7,6 +7,7 @@ use super::Fold;
 use super::columns::BLOCK_RECORDS;
 use crate::compiled::flow::{Events, split_source};
 use crate::compiled::job::Job;
+use crate::compiled::observed::Sample;
 use crate::compiled::plan::Plan;
 use crate::engine::combine::Combiner;
 use crate::formats::decode::columns::{Columns, Outcome};
@@ -36,6 +37,9 @@ impl Combiner<Plan> {
             let block = start..unread.end.min(start + BLOCK_RECORDS);
             let mut events = plan.read_events(fold.source_partition, columns, places, block);
             (self.counters.observed).leave_unclear(input, &mut events.block);
+            (self.counters.observed.exemplars).classify_block(input, &events.block, |at| {
+                Sample::of(fold.source_partition, &columns.cursor()(start + at))
+            });
             let (source, earliest_ms) = (
                 fold.source_partition,
                 fold.state.watermark.saturating_add(1),

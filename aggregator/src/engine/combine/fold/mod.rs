@@ -318,11 +318,11 @@ impl<J: Job> Combiner<J> {
         scratch: &mut J::Scratch<'a>,
         group: &mut Vec<u8>,
     ) {
-        if fold.may_split && self.add_if_split(fold, record, scratch, group) {
-            return;
+        if !(fold.may_split && self.add_if_split(fold, record, scratch, group)) {
+            let reading = self.read(fold, record, scratch, group);
+            self.add_reading(fold, record, reading, scratch, group);
         }
-        let reading = self.read(fold, record, scratch, group);
-        self.add_reading(fold, record, reading, scratch, group);
+        (self.counters.observed.exemplars).end_record(fold.source_partition, record);
     }
 
     #[inline]
@@ -338,6 +338,8 @@ impl<J: Job> Combiner<J> {
             .job
             .read(fold.source_partition, record, earliest_ms, scratch, group);
         fold.job.observe(scratch, &mut self.counters.observed);
+        let has_passed = matches!(reading, Reading::Row { .. } | Reading::Event { .. });
+        self.counters.observed.exemplars.end_row(has_passed);
         reading
     }
 

@@ -1,6 +1,7 @@
 //! Runs jobs over a few records, and checks the warnings that they get.
 
 mod advice;
+mod odd_values;
 
 use streamgauge_protocol::batch::BatchBuilder;
 
@@ -269,7 +270,7 @@ fn numbers_that_are_ordered_as_texts_are_named() {
         );
     }
     let filter = "topic: t\nfrom: { topic: s }\nwhere: a > b\n";
-    let expected = "write cast(a as double) and cast(b as double)";
+    let expected = "write cast(nullif(a, '-') as double) and cast(nullif(b, '-') as double)";
     check_text(filter, &[&records], &[expected]);
 }
 

@@ -506,7 +506,7 @@ impl<'c> Context<'c> {
                 self.reporter.unreadable(reason, self.record(head, &row));
             }
             match head.is_retraction() {
-                true => _ = row.row.take_failures(),
+                true => _ = (row.row.take_failures(), row.row.unconverted.take()),
                 false => self.count_failures(&row, &self.node.slots[head.side..=head.side]),
             }
             taken += usize::from(!std::mem::take(&mut self.is_row_unfinished));
@@ -554,6 +554,9 @@ impl<'c> Context<'c> {
     /// The example shows the columns of these sides.
     #[inline(always)]
     fn count_failures(&mut self, row: &Loaded<'_>, sides: &[Vec<usize>]) {
+        if let Some((count, reason)) = row.row.unconverted.take().filter(|_| !self.is_copy) {
+            self.reporter.failed(count, &reason);
+        }
         if let Some((count, reason)) = row.row.take_failures() {
             self.report_failures(count, &reason, row, sides);
         }

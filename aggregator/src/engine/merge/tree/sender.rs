@@ -267,7 +267,7 @@ impl Stage for Sender {
         };
         if !is_taken {
             // The receiver evaluates the row again, and counts what fails.
-            _ = row.row.take_failures();
+            _ = (row.row.take_failures(), row.row.unconverted.take());
             self.routes.send(head, row.bytes, context);
         }
         Ok(())

@@ -50,7 +50,8 @@ pub(super) fn interval(tokens: &[Token], function: &Token) -> Result<i64, Refusa
     {
         let name = singular(unit.text());
         let refusal = unit.refuse(format!("intervals in {name} are not supported"));
-        return Err(refusal.suggest("known are SECOND, MINUTE, HOUR, DAY, WEEK and MILLISECOND"));
+        return Err(refusal.suggest("known are SECOND, MINUTE, HOUR, DAY, WEEK and MILLISECOND; for calendar windows, group by \
+             date_trunc('month', t), or write tumbling: 1mo in YAML"));
     }
     milliseconds(value, from.text(), to.text())
         .ok_or_else(|| refuse(format!("'{written}' is no interval in milliseconds")))

@@ -228,6 +228,16 @@ pub fn scalar_function_reference() -> impl Iterator<Item = FunctionReference> {
 }
 
 impl Function {
+    /// True if the result is NULL for an argument that is no time.
+    pub(crate) fn parses_time(&self) -> bool {
+        self.parameters()
+            .take(2)
+            .any(|it| it == Parameter::InputFormat)
+            || ["to_timestamp", "to_date", "unix_timestamp"]
+                .iter()
+                .any(|it| self.usage.starts_with(it))
+    }
+
     fn all() -> impl Iterator<Item = &'static Function> {
         table::SECTIONS.iter().flat_map(|(_, functions)| *functions)
     }

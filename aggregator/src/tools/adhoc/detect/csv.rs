@@ -59,7 +59,10 @@ impl<'l> Table<'l> {
         let split =
             |lines: &'l Vec<String>| Vec::from_iter(lines.iter().map(|it| cells(it, delimiter)));
         let partitions = Vec::from_iter(partitions.iter().map(split));
-        let is_comment = |row: &Cells<'_>| row.first().is_some_and(|it| it.starts_with('#'));
+        let is_comment = |row: &Cells<'_>| {
+            let rest = row.first().and_then(|it| it.strip_prefix('#'));
+            rest.is_some_and(|it| !it.starts_with(char::is_numeric))
+        };
         let data = || partitions.iter().flatten().filter(|row| !is_comment(row));
         let mut counts = BTreeMap::<usize, usize>::new();
         data().for_each(|row| *counts.entry(row.len()).or_default() += 1);
@@ -167,13 +170,26 @@ impl<'l> Table<'l> {
                 ));
             }
         }
+        let may_be_grouped = |cell: &&Cow<'_, str>| {
+            matches!(cell.as_bytes(), [b'1'..=b'9', .., b'.', _, _, _])
+                && cell.len() <= 7
+                && is_number(cell)
+        };
+        if let Some(cell) = self.rows.iter().flatten().find(may_be_grouped)
+            && (self.delimiter == ';' || !remarks.is_empty())
+        {
+            remarks.push(format!(
+                "The point in {cell} is read as a decimal point. If it separates thousands, load \
+                 the file with streamgauge import."
+            ));
+        }
         if (self.rows.iter()).any(|row| row.iter().all(|cell| cell.is_empty())) {
             remarks.push("Lines with nothing but delimiters count as rows of NULL.".to_owned());
         }
         if self.rows.len() < count {
             remarks.push(
                 "Another header has other columns, or another order, so the cells of its rows get \
-                 wrong names. Produce each kind of file to a topic of its own."
+                 wrong names. Load the files with streamgauge import, which goes by name."
                     .to_owned(),
             );
         }

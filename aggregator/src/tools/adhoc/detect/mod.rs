@@ -87,7 +87,14 @@ impl Detection {
             let mut signs = value.iter().filter(|byte| !byte.is_ascii_whitespace());
             b"[{\"".iter().all(|sign| signs.next() == Some(sign))
         };
-        if ends.is_empty() || ends.iter().any(|value| value.starts_with(b"{")) {
+        // Windows writes a GUID in braces.
+        let is_object = |value: &&[u8]| match value {
+            [b'{', digits @ ..] => !digits
+                .first_chunk::<8>()
+                .is_some_and(|it| it.iter().all(u8::is_ascii_hexdigit)),
+            _ => false,
+        };
+        if ends.is_empty() || ends.iter().any(is_object) {
             return Detection::of_objects(&ends);
         }
         if is_most(ends.iter().copied().filter(is_list).count(), ends.len()) {

@@ -68,22 +68,53 @@ pub fn is_header(names: &Cells<'_>, rows: &[Cells<'_>]) -> bool {
 
 /// True for the label of a row that has the sums of other rows.
 pub fn is_total(cell: &str) -> bool {
-    let mut labels = "total,totals,grand total,subtotal,sum,summe,gesamt".split(',');
-    labels.any(|it| it.eq_ignore_ascii_case(cell.trim_end_matches(':')))
+    const LABELS: [&str; 7] = [
+        "total",
+        "totals",
+        "grand total",
+        "subtotal",
+        "sum",
+        "summe",
+        "gesamt",
+    ];
+    let label = cell.trim_end_matches(':');
+    LABELS.iter().any(|it| it.eq_ignore_ascii_case(label))
 }
 
 /// True for the name of a column whose digits are no quantity, such as a postcode.
 pub fn names_code(name: &str) -> bool {
-    has_word(name, CODES)
+    has_part(name, CODES)
 }
 
 fn is_usual_name(name: &str) -> bool {
-    !name.contains(' ') && has_word(name, USUAL_NAMES)
+    !name.contains(' ') && has_part(name, USUAL_NAMES)
 }
 
-fn has_word(name: &str, list: &str) -> bool {
-    let mut words = name.split(|letter: char| !letter.is_alphanumeric());
-    words.any(|word| list.split(' ').any(|it| it.eq_ignore_ascii_case(word)))
+/// Unlike [`has_word`], this does not find `phone` in `iPhone`.
+fn has_part(name: &str, list: &str) -> bool {
+    has_word(&name.to_lowercase(), list)
+}
+
+/// True if a name has one of the words of a list.
+pub fn has_word(name: &str, list: &str) -> bool {
+    words_of(name)
+        .iter()
+        .any(|word| list.split(' ').any(|it| it == word))
+}
+
+/// The words of a name in snake case or camel case, in lower case.
+pub(in crate::tools::adhoc) fn words_of(name: &str) -> Vec<String> {
+    let (mut spaced, mut previous) = (String::new(), ' ');
+    for letter in name.chars() {
+        spaced.extend((letter.is_uppercase() && previous.is_lowercase()).then_some(' '));
+        spaced.extend(letter.to_lowercase());
+        previous = letter;
+    }
+    let words = spaced.split(|letter: char| !letter.is_alphanumeric());
+    words
+        .filter(|it| !it.is_empty())
+        .map(str::to_owned)
+        .collect()
 }
 
 /// True for a number, a boolean or a time, in any local spelling.

@@ -278,3 +278,35 @@ proptest! {
         prop_assert_eq!(rows(&text), expected);
     }
 }
+
+#[test]
+fn rows_may_begin_like_comments_or_objects() {
+    for id in ["#1001", "{0A1B2C3D-0000}"] {
+        assert_eq!(rows(&format!("Name,Total\n{id},10\n{id},5"))[1]["Total"], 5);
+    }
+}
+
+#[test]
+fn a_point_between_semicolons_gets_a_remark() {
+    assert!(
+        detect(&["x;y\n950;1\n1.200;1"])
+            .remarks
+            .concat()
+            .contains("1.200")
+    );
+    assert!(detect(&["x,y\n950,1\n1.200,1"]).remarks.is_empty());
+}
+
+#[test]
+fn a_header_in_another_encoding_or_order_is_no_row() {
+    let decode = |lines: &[&[u8]], header: &[u8]| {
+        let query = AdHoc::parse("SELECT * FROM t").unwrap();
+        plan(&query, &Detection::of(&[lines.to_vec()]).format).decoders()[0]
+            .to_json(header)
+            .unwrap_err()
+    };
+    let header = b"W\xe4hrung;n";
+    assert_eq!(decode(&[header, b"EUR;1"], header), DecodeError::NoData);
+    let moved = decode(&[b"#Fields: a sent got", b"1 2 3"], b"#Fields: a took sent");
+    assert!(moved.to_string().contains("another order"), "{moved}");
+}

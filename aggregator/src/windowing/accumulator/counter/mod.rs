@@ -191,9 +191,13 @@ impl Counter {
         self.has_overflowed
     }
 
-    /// True if a series falls so often that it is probably several.
+    /// True if a series falls too often or too little for restarts, as several mixed ones do.
     pub(super) fn mixes_series(&self) -> bool {
-        self.times.is_some() && self.series.values().any(|series| series.falls_often())
+        self.times.is_some()
+            && self
+                .series
+                .values()
+                .any(|series| series.falls_often() || series.has_dip())
     }
 
     pub fn result(&self) -> Value<'static> {

@@ -24,6 +24,8 @@ pub(super) struct Series {
     before_resets: Sum,
     /// See [`Reading::falls_to`].
     falls: u32,
+    /// See [`Reading::dips_to`].
+    dips: u32,
     /// The reading before the window, and the steps up to it. Both are set for each report.
     pub origin: Option<Reading>,
     pub earlier: Steps,
@@ -71,8 +73,11 @@ impl Series {
             }
             self.falls += u32::from(previous.falls_to(Some(&reading)));
             self.falls -= u32::from(previous.falls_to(next));
+            self.dips += u32::from(previous.dips_to(Some(&reading)));
+            self.dips -= u32::from(previous.dips_to(next));
         }
         self.falls += u32::from(reading.falls_to(next));
+        self.dips += u32::from(reading.dips_to(next));
         if reading.precedes_reset(next) {
             self.before_resets.add(&reading.value);
         } else if reading.is_double() {
@@ -98,9 +103,9 @@ impl Series {
                 continue;
             };
             resets.change(&from.value, is_removed);
-            let falls = i32::from(from.falls_to(to));
-            self.falls =
-                (self.falls).saturating_add_signed(if is_removed { -falls } else { falls });
+            let sign = if is_removed { -1 } else { 1 };
+            self.falls = (self.falls).saturating_add_signed(sign * i32::from(from.falls_to(to)));
+            self.dips = (self.dips).saturating_add_signed(sign * i32::from(from.dips_to(to)));
         }
         if reading.is_double() {
             resets.change(&Value::Double(0.0), is_removal);
@@ -159,6 +164,10 @@ impl Series {
         own.falls > 0 && all.falls >= 3 && all.falls >= all.count.div_ceil(8)
     }
 
+    pub fn has_dip(&self) -> bool {
+        self.dips > 0 || (self.origin.as_ref()).is_some_and(|it| it.dips_to(self.readings.first()))
+    }
+
     pub fn heap_bytes(&self) -> usize {
         // Ascending insertions leave the nodes of the tree about half full.
         self.readings.len() * size_of::<Reading>() * 2 + self.before_resets.heap_bytes()
@@ -186,6 +195,12 @@ impl Reading {
     /// True for a reset that no later start explains.
     fn falls_to(&self, next: Option<&Reading>) -> bool {
         self.precedes_reset(next) && next.is_some_and(|next| self.cmp_starts(next).is_ge())
+    }
+
+    /// True for a fall by less than a tenth, which suggests rounding or disorder.
+    fn dips_to(&self, next: Option<&Reading>) -> bool {
+        self.falls_to(next)
+            && next.and_then(|it| it.value.to_f64()) > self.value.to_f64().map(|it| it * 0.9)
     }
 
     /// An unknown start is equal to any other.

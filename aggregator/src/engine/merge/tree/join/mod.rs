@@ -100,7 +100,7 @@ impl JoinStage {
         whole.load(&node.slots[head.side], row);
         let outcome = self.take(head, &whole, context);
         match head.is_retraction() {
-            true => _ = whole.row.take_failures(),
+            true => _ = (whole.row.take_failures(), whole.row.unconverted.take()),
             false => context.count_failures(&whole, &node.slots[head.side..=head.side]),
         }
         context.count_bad_values(&whole);
