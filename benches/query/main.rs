@@ -1,6 +1,7 @@
 //! Compares the CPU time of a grouped sum with `streamgauge sql` to that of DuckDB on one thread,
 //! which reads the same JSON from a file. With `BENCH_CLICKBENCH`, runs `clickbench.py` instead.
 
+mod import;
 mod joins;
 
 use std::fs::{self, File};
@@ -39,6 +40,9 @@ fn main() {
         Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/queries/requirements.txt");
     let python = python_with("queries-python", &requirements, "DuckDB").expect("Python 3");
     let server = Server::start(Peer::Streamgauge).expect("STREAMGAUGE_BIN names a broker");
+    if std::env::var("BENCH_PART").as_deref() == Ok("import") {
+        return import::measure(&python, &server, repeats);
+    }
     let command = |arguments: &[&str]| {
         let mut command = streamgauge();
         command

@@ -29,6 +29,7 @@ export async function workbench(helpers) {
   await cutAndCancelled(page);
   await resultsOutsideTheRange(page);
   await detectedCsv(page);
+  await droppedFile(page);
   // The browser logs the refusals that the test provokes.
   const others = kit.complaints.filter((words) => !/status of 4\d\d/.test(words));
   kit.complaints.splice(0, Infinity, ...others);
@@ -312,4 +313,24 @@ async function detectedCsv(page) {
   await sees(page, '.field-list', /idnumber/);
   await sees(page, '.command', /--format '\{ csv: \[id: number, /);
   await look(page, 'columns');
+}
+
+async function droppedFile(page) {
+  const dataTransfer = await page.evaluateHandle(() => {
+    const transfer = new DataTransfer();
+    const rows = 'day;<b>net sum</b>\n2026-01-30;950\n2026-01-31;1.200\n';
+    transfer.items.add(new File([rows], 'bank 1.csv'));
+    return transfer;
+  });
+  await page.goto(`${kit.address}#/jobs`);
+  await page.dispatchEvent('main', 'drop', { dataTransfer });
+  await sees(page, '.form .refusal', /'1\.200'.*--decimal comma/);
+  await page.getByLabel('Flags').fill("--decimal comma --type '<b>net sum</b>=number'");
+  await button(page, 'Check the file').click();
+  await sees(page, '.import tr', /^<b>net sum<\/b>numberdecimal comma/);
+  await look(page, 'import');
+  await button(page, 'Import 2 records').click();
+  await sees(page, '.import', /into bank_1; created topic/);
+  await button(page, 'Open the topic').click();
+  await sees(page, '.records', /1,?200/);
 }

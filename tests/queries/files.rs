@@ -2,6 +2,7 @@
 
 use streamgauge_tests::broker::{Broker, Peer, streamgauge};
 use streamgauge_tests::guide::follow;
+use streamgauge_tests::http::send;
 
 use crate::{on, try_on};
 
@@ -82,4 +83,54 @@ fn an_import_writes_all_rows_or_none_and_keeps_old_ones() {
     assert_eq!(listed, "[{\"name\":\"meters\",\"partitions\":3}]\n");
     let stderr = try_on(&bootstrap, &["consume", "metres"], "").stderr;
     assert!(stderr.contains("'meters'"), "{stderr}");
+}
+
+#[test]
+fn an_upload_inherits_the_conventions_of_an_import_that_other_records_have_followed() {
+    let broker = Broker::start_peer(Peer::Streamgauge, "queries-uploads", &[]);
+    let run = |arguments: &[&str], input: &str| on(&broker.bootstrap(), arguments, input);
+    let upload = |parameters: &str, file: &str| {
+        let path = format!("/api/topics/t/import?{parameters}");
+        // This is curl's default.
+        let form = ["Content-Type: application/x-www-form-urlencoded"];
+        let (status, answer) = send(broker.http_address(), "POST", &path, &form, file.as_bytes());
+        format!("{status} {}", answer.body)
+    };
+    run(
+        &["import", "t", "-", "--time-zone", "Asia/Tokyo"],
+        "at;n\n2026-01-01 09:00;2,5",
+    );
+    run(&["produce", "t"], &"{}\n".repeat(300));
+    let file = "at;n\n2026-01-02 09:00;1.200";
+    for (parameters, file, status, part) in [
+        ("dry_run=true", file, "200", "Asia/Tokyo"),
+        ("decimal=comma", file, "400", "arg=--decimal=comma"),
+        ("arg=--decimals", file, "400", "'--decimal'"),
+        ("arg=--key=k", file, "400", "no column 'k'"),
+        ("", "PAR1\x15\0", "400", "streamgauge import"),
+        ("", &"x".repeat(2 << 20), "400", "128 KiB"),
+        (
+            "name=a.csv",
+            &format!("at,n\n1,1\n1,\"{}\"", "a b\n".repeat(40_000)),
+            "400",
+            "128 KiB",
+        ),
+        (
+            &format!("arg=--pattern={}", "(a)".repeat(25)),
+            file,
+            "400",
+            "too large a --pattern",
+        ),
+        ("", file, "200", "\"rows\":1"),
+    ] {
+        let answer = upload(parameters, file);
+        assert!(
+            answer.starts_with(status) && answer.contains(part),
+            "{answer}"
+        );
+    }
+    let rows = run(&["sql", "SELECT * FROM t WHERE _offset > 300"], "");
+    assert_eq!(rows, "{\"at\":\"2026-01-02T00:00:00.000Z\",\"n\":1200}\n");
+    let stderr = try_on(&broker.bootstrap(), &["produce", "t"], file).stderr;
+    assert!(stderr.contains("use streamgauge import"), "{stderr}");
 }

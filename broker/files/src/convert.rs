@@ -7,7 +7,7 @@ use crate::error::{Place, quoted};
 use crate::number::{Number, boolean, is_placeholder};
 use crate::options::{DateOrder, Options, name_of};
 use crate::repeated_hour::RepeatedHours;
-use crate::rows::Cell;
+use crate::rows::{Cell, trimmed};
 use crate::schema::{Column, Conversion};
 use crate::survey::position;
 use crate::time::{Form, Moment, TimeParser};
@@ -156,7 +156,7 @@ impl Field {
         json: &mut String,
     ) -> Option<Option<i64>> {
         let whole = cell.text();
-        let (text, start) = (whole.trim(), json.len());
+        let (text, start) = (trimmed(&whole), json.len());
         match (self.column.conversion, cell) {
             (Conversion::None | Conversion::Text, Cell::Json(value)) if text.is_empty() => {
                 json.push_str(value)

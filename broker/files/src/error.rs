@@ -49,7 +49,3 @@ pub(crate) fn flag(name: &str, value: &str) -> String {
         false => format!("--{name} '{}'", value.replace('\'', r"'\''")),
     }
 }
-
-pub(crate) fn counted(count: u64, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
-}

@@ -1,38 +1,42 @@
 //! Chooses the columns with the event time, by the ranking that `topic fields` uses.
 
 use serde_json::{Map, Value};
+use streamgauge_aggregator::adhoc::table::has_word;
 use streamgauge_aggregator::adhoc::{Fields, Row};
 
-use crate::error::Error;
+use crate::error::{Error, flag, quoted};
 use crate::options::{Conventions, Options, Type};
 use crate::rows::{Cell, Item, Rows};
 use crate::survey::{Profile, Spelling, Survey};
 
 const SAMPLE_ROWS: usize = 200;
 const SAMPLE_BYTES: usize = 1 << 20;
-const CLOCK_WORDS: &str = "time hour clock zeit uhrzeit heure hora ora tijd tid start";
+const CLOCK_WORDS: &str = "time hour clock zeit uhrzeit heure hora ora tijd tijdstip tid start";
 const ZONE_NAMES: [&str; 3] = ["timezone", "tz", "zeitzone"];
 const DURATION_WORDS: &str = "duration elapsed moving total";
 /// The words for the end of an interval and for its start, which is the event time.
-const BOUNDS: [(&str, &str); 6] = [
+const BOUNDS: [(&str, &str); 7] = [
     ("end", "start"),
     ("end", "begin"),
     ("ended", "started"),
     ("stop", "start"),
     ("to", "from"),
     ("bis", "von"),
+    ("tot", "van"),
 ];
 
 /// The path of the event time, if the first rows have it within an object.
 pub(crate) fn nested(rows: &Rows, options: &Options) -> Result<Option<String>, Error> {
     let (mut sample, mut bytes) = (Vec::new(), 0);
+    let bytes_max = SAMPLE_BYTES.min(rows.input.limits.sample_bytes);
     rows.read(options, &mut |_, item| {
         let Item::Row(cells) = item else {
             return Ok(());
         };
         sample.push(Map::from_iter(cells.iter().map(|(name, cell)| {
+            bytes += name.len();
             let value = match cell {
-                Cell::Json(json) if bytes + json.len() < SAMPLE_BYTES => {
+                Cell::Json(json) if bytes + json.len() < bytes_max => {
                     bytes += json.len();
                     serde_json::from_str(json).unwrap_or_default()
                 }
@@ -40,7 +44,7 @@ pub(crate) fn nested(rows: &Rows, options: &Options) -> Result<Option<String>, E
             };
             ((*name).to_owned(), value)
         })));
-        if sample.len() < SAMPLE_ROWS && bytes < SAMPLE_BYTES / 2 {
+        if sample.len() < SAMPLE_ROWS && bytes < bytes_max / 2 {
             Ok(())
         } else {
             Err(Error::Stopped)
@@ -120,6 +124,26 @@ fn time_of_day<'s>(survey: &'s Survey, date: &str) -> Option<&'s String> {
     found.map(|(name, _)| name)
 }
 
+/// The warning for a chosen date whose time of day may be in a column that was not recognized.
+pub(crate) fn on_unused_clock(survey: &Survey, decided: &Conventions) -> Option<String> {
+    let [date] = &decided.time[..] else {
+        return None;
+    };
+    let (at, _, profile) = survey.columns.get_full(date)?;
+    (is_date(profile) && decided.types.get(date) == Some(&Type::Time)).then_some(())?;
+    let (name, next) = survey.columns.get_index(at + 1)?;
+    let may_be_clock = next.times_of_day * 2 > next.values() || has_word(name, CLOCK_WORDS);
+    (may_be_clock && !has_word(name, DURATION_WORDS)).then(|| {
+        format!(
+            "all event times are at midnight; if column {} has the time of day, use {} {}, if \
+             necessary with a --time-format such as 'yyyy-MM-dd HHmm'",
+            quoted(name),
+            flag("time", date),
+            flag("time", name)
+        )
+    })
+}
+
 fn is_date(profile: &Profile) -> bool {
     profile.count(&[Spelling::LocalTime, Spelling::Instant]) == 0
 }
@@ -136,16 +160,4 @@ fn best_field(sample: &[Map<String, Value>]) -> Option<String> {
             .field
             .replace('"', ""),
     )
-}
-
-/// True if a name in snake case or camel case has one of these words.
-pub(crate) fn has_word(name: &str, list: &str) -> bool {
-    let (mut spaced, mut is_after_lower) = (String::new(), false);
-    for letter in name.chars() {
-        spaced.extend((is_after_lower && letter.is_uppercase()).then_some(' '));
-        spaced.extend(letter.to_lowercase());
-        is_after_lower = letter.is_lowercase();
-    }
-    let mut words = spaced.split(|it: char| !it.is_alphanumeric());
-    words.any(|word| list.split(' ').any(|it| it == word))
 }

@@ -4,18 +4,19 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use bytes::Bytes;
 use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
 use encoding_rs_io::DecodeReaderBytesBuilder;
-use streamgauge_ingest::detect_codec;
+use streamgauge_ingest::{detect_codec, detect_container};
 use streamgauge_protocol::compression::Compression;
 
 use crate::error::{Error, quoted};
+use crate::limits::{Limits, not_uploadable};
 
 const BUFFER_BYTES: usize = 128 << 10;
 const HEAD_BYTES: u64 = 64 << 10;
-pub(crate) const ROW_BYTES_MAX: usize = 64 << 20;
 
 /// Receives the position of the current pass, and the size of the file.
 pub type Progress = Box<dyn Fn(u64, u64) + Send + Sync>;
@@ -23,15 +24,37 @@ pub type Progress = Box<dyn Fn(u64, u64) + Send + Sync>;
 /// A file up to the size that it had when it was opened, so that a growing log reads alike in each
 /// pass.
 pub struct Input {
-    file: File,
+    content: Content,
+    pub(crate) limits: Limits,
     size: u64,
-    /// The file's name, in lower case.
+    /// The file's name, without its directory.
     pub(crate) name: String,
     pub(crate) modified_ms: i64,
     progress: Progress,
 }
 
+enum Content {
+    File(File),
+    Upload(Bytes),
+}
+
 impl Input {
+    /// A file that a broker has received, and must validate within `time_max`.
+    pub fn of_upload(name: &str, bytes: Bytes, time_max: Duration) -> Result<Input, Error> {
+        // These decoders allocate as much as the file tells them to.
+        if detect_codec(&bytes).is_some() || detect_container(&bytes).is_some() {
+            return Err(not_uploadable("is compressed, Parquet or Avro"));
+        }
+        Ok(Input {
+            size: bytes.len() as u64,
+            content: Content::Upload(bytes),
+            limits: Limits::of_upload(time_max),
+            name: name.to_owned(),
+            modified_ms: epoch_ms(SystemTime::now()),
+            progress: Box::new(|_, _| ()),
+        })
+    }
+
     /// `-` is stdin. A pipe is copied to a scratch file.
     pub fn open(path: &Path, progress: Progress) -> io::Result<Input> {
         let file = match path.as_os_str() == "-" {
@@ -43,13 +66,13 @@ impl Input {
             false => spooled(File::open(path)?)?,
         };
         let metadata = file.metadata()?;
-        let modified = metadata.modified()?.duration_since(UNIX_EPOCH);
         let name = path.file_name().unwrap_or_default();
         Ok(Input {
-            file,
+            content: Content::File(file),
+            limits: Limits::OF_FILE,
             size: metadata.len(),
-            name: name.to_string_lossy().to_lowercase(),
-            modified_ms: modified.map_or(0, |it| it.as_millis() as i64),
+            name: name.to_string_lossy().into_owned(),
+            modified_ms: epoch_ms(metadata.modified()?),
             progress,
         })
     }
@@ -69,9 +92,10 @@ impl Input {
 
     /// The decompressed bytes, for random access.
     pub(crate) fn seekable(&self) -> io::Result<File> {
-        match detect_codec(self.raw().fill_buf()?) {
-            Some(_) => spooled(self.bytes()?),
-            None => self.file.try_clone(),
+        match (&self.content, detect_codec(self.raw().fill_buf()?)) {
+            (Content::Upload(_), _) => Err(io::Error::other("an upload must be text")),
+            (_, Some(_)) => spooled(self.bytes()?),
+            (Content::File(file), None) => file.try_clone(),
         }
     }
 
@@ -99,6 +123,7 @@ impl Input {
             end: if ends_with_return { b'\r' } else { b'\n' },
             line: Vec::new(),
             number: 0,
+            limits: self.limits,
             is_converted: encoding != UTF_8,
         })
     }
@@ -175,6 +200,11 @@ pub(crate) fn head(input: impl Read) -> io::Result<Vec<u8>> {
     Ok(head)
 }
 
+fn epoch_ms(time: SystemTime) -> i64 {
+    time.duration_since(UNIX_EPOCH)
+        .map_or(0, |it| it.as_millis() as i64)
+}
+
 fn buffered<'r>(input: impl Read + 'r) -> Box<dyn BufRead + 'r> {
     Box::new(BufReader::with_capacity(BUFFER_BYTES, input))
 }
@@ -193,7 +223,10 @@ struct Pass<'i> {
 impl Read for Pass<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let wanted = (self.input.size - self.at).min(buffer.len() as u64) as usize;
-        let read = self.input.file.read_at(&mut buffer[..wanted], self.at)?;
+        let read = match &self.input.content {
+            Content::File(file) => file.read_at(&mut buffer[..wanted], self.at)?,
+            Content::Upload(bytes) => (&bytes[self.at as usize..]).read(buffer)?,
+        };
         if read == 0 && wanted > 0 {
             return Err(io::Error::other("was truncated while it was being read"));
         }
@@ -208,6 +241,7 @@ pub(crate) struct Lines<'i> {
     end: u8,
     line: Vec<u8>,
     number: u64,
+    pub limits: Limits,
     is_converted: bool,
 }
 
@@ -216,14 +250,12 @@ impl Lines<'_> {
     pub fn next(&mut self) -> Result<Option<(u64, Option<&str>)>, Error> {
         self.line.clear();
         self.number += 1;
-        let mut limited = self.text.by_ref().take(ROW_BYTES_MAX as u64);
+        self.limits.check_deadline()?;
+        let mut limited = self.text.by_ref().take(self.limits.row_bytes as u64);
         if limited.read_until(self.end, &mut self.line)? == 0 {
             return Ok(None);
         }
-        if limited.limit() == 0 {
-            let reason = format!("line {} has more than 64 MiB", self.number);
-            return Err(Error::Invalid(reason));
-        }
+        self.limits.check_row(self.number, self.line.len())?;
         let text = str::from_utf8(&self.line).ok();
         let text = text.filter(|it| !self.is_converted || !it.contains('\u{fffd}'));
         // Files that were joined with `cat` keep their byte order marks. DOS ends a file with 1A.

@@ -8,6 +8,8 @@
 //! 3. `convert` validates all rows, and finds where the clocks went back (`repeated_hour`).
 //! 4. `convert` writes the records.
 
+mod flags;
+
 mod reader;
 
 mod convert;
@@ -25,6 +27,8 @@ mod number;
 mod repeated_hour;
 mod time;
 
+mod limits;
+
 mod error;
 mod options;
 
@@ -33,6 +37,8 @@ mod tests;
 
 pub use convert::Record;
 pub use error::Error;
+pub use flags::ImportOptions;
 pub use input::{Input, Progress};
+pub use limits::UPLOAD_MEMORY_BYTES;
 pub use options::{Conventions, FileFormat, Options, Type};
 pub use reader::{Reader, Report};

@@ -3,8 +3,11 @@
 use crate::options::Decimal;
 
 /// Longer units come before their prefixes.
-const UNITS: &str = "US$ R$ A$ C$ $ € £ ¥ ￥ ₹ ₩ ₽ ₺ ₪ % zł Kč kr USD EUR GBP CHF JPY CNY CAD AUD \
-                     NZD INR BRL MXN SEK NOK DKK PLN CZK HUF ZAR SGD HKD";
+const UNITS: [&str; 39] = [
+    "US$", "R$", "A$", "C$", "$", "€", "£", "¥", "￥", "₹", "₩", "₽", "₺", "₪", "%", "zł", "Kč",
+    "kr", "USD", "EUR", "GBP", "CHF", "JPY", "CNY", "CAD", "AUD", "NZD", "INR", "BRL", "MXN",
+    "SEK", "NOK", "DKK", "PLN", "CZK", "HUF", "ZAR", "SGD", "HKD",
+];
 const GROUPING: [char; 6] = [' ', '\u{a0}', '\u{202f}', '\u{2009}', '\'', '’'];
 /// A longer whole number is an identifier.
 const WHOLE_DIGITS_MAX: usize = 19;
@@ -58,7 +61,9 @@ impl<'c> Number<'c> {
                 (letter == ')' || self.sign.replace(letter).is_none()).then_some(())?;
             } else if !letter.is_whitespace() {
                 (self.unit.is_empty() && text.len() < 10).then_some(())?;
-                self.unit = UNITS.split(' ').find(|it| text.starts_with(it))?;
+                self.unit = UNITS.iter().find(|it| {
+                    it.bytes().next() == text.bytes().next() && text.starts_with(**it)
+                })?;
                 length = self.unit.len();
             }
             text = &text[length..];
@@ -117,6 +122,7 @@ impl<'c> Number<'c> {
         }
         match whole.trim_start_matches('0') {
             "" => json.push('0'),
+            whole if whole.bytes().all(|it| it.is_ascii_digit()) => json.push_str(whole),
             whole => json.extend(whole.chars().filter(char::is_ascii_digit)),
         }
         if !fraction.is_empty() {

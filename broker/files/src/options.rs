@@ -1,4 +1,4 @@
-//! What overrides detection: the user's flags, and the conventions of a topic's earlier files.
+//! Overrides of detection: the user's flags, and the conventions of a topic's earlier files.
 
 use clap::{Args, ValueEnum};
 use encoding_rs::Encoding;
@@ -133,7 +133,7 @@ pub struct Conventions {
     /// The currency or percent sign of a column's numbers.
     pub units: IndexMap<String, String>,
     pub nulls: Vec<String>,
-    /// These two apply only where a file is ambiguous.
+    /// The decimal separator and the date order apply only where a file is ambiguous.
     pub decimal: Option<Decimal>,
     pub date_order: Option<DateOrder>,
     pub time: Vec<String>,

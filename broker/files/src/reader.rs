@@ -5,20 +5,24 @@ use std::ops::RangeInclusive;
 
 use indexmap::IndexMap;
 use streamgauge_aggregator::diagnostic::did_you_mean;
+use streamgauge_aggregator::health::count_text;
 use streamgauge_aggregator::plan::timestamp_text;
 
 use crate::convert::{Context, Converter, Field, Pass, Record};
-use crate::error::{Error, Place, counted, flag, quoted};
+use crate::error::{Error, Place, flag, quoted};
 use crate::event_time;
 use crate::input::Input;
 use crate::options::{Conventions, DateOrder, Options, Type, name_of};
-use crate::rows::{Cell, Item, Rows};
+use crate::rows::{Item, Rows, record_bytes};
 use crate::schema::{Column, Conversion, Inference};
 use crate::survey::{Spelling, Survey};
-use crate::time::TimeParser;
+use crate::time::{DAY_MS, TimeParser};
 
 const BAD_ROWS_SHOWN_MAX: usize = 20;
+const RECORDS_SHOWN_MAX: usize = 5;
 const NAMES_SHOWN_MAX: usize = 10;
+/// Times without a year step back by at least this much when a new year begins.
+const NEW_YEAR_STEP_MS: i64 = 180 * DAY_MS;
 const FINGERPRINTS_MAX: usize = 100;
 /// The column that joins a date and a time of day.
 const JOINED: &str = "event_time";
@@ -41,6 +45,8 @@ pub struct Report {
     pub columns: Vec<[String; 3]>,
     /// A sentence on the event time.
     pub event_time: String,
+    /// True if the event times have neither an offset nor a zone.
+    pub assumes_utc: bool,
     pub warnings: Vec<String>,
     pub rows: u64,
     pub period_ms: Option<RangeInclusive<i64>>,
@@ -60,6 +66,7 @@ impl Reader {
         let (usual, of_event_time) = (parser(None)?, parser(options.time_format.as_deref())?);
         let survey = Survey::of(&rows, &options, &usual)?;
         check_names(&survey, &options)?;
+        warnings.extend(on_missing_year(&options));
         warnings.extend(
             on_changed_columns(&survey, topic)
                 .into_iter()
@@ -77,10 +84,10 @@ impl Reader {
             field.is_hidden = rows.nested.as_ref() == Some(&name);
             (name, field)
         }));
-        topic.time = match options.time.is_empty() {
-            true => event_time::choose(&survey, topic),
-            false => options.time.clone(),
-        };
+        if options.time.is_empty() {
+            topic.time = event_time::choose(&survey, topic);
+            warnings.extend(event_time::on_unused_clock(&survey, topic));
+        }
         let fingerprint = rows.input.fingerprint()?;
         if topic.files.contains(&fingerprint) && survey.rows > 0 {
             warnings.push("the same file was imported before, so its rows count twice".to_owned());
@@ -98,7 +105,24 @@ impl Reader {
         };
         reader.validate()?;
         reader.describe();
+        reader.rows.input.limits.deadline = None;
         Ok(reader)
+    }
+
+    pub fn name(&self) -> &str {
+        &self.rows.input.name
+    }
+
+    /// The records that a dry run shows.
+    pub fn first_records(&mut self) -> Result<Vec<String>, Error> {
+        let mut records = Vec::new();
+        self.read(|record| {
+            records.push(record.json.to_owned());
+            (records.len() < RECORDS_SHOWN_MAX)
+                .then_some(())
+                .ok_or(Error::Stopped)
+        })?;
+        Ok(records)
     }
 
     /// Visits the records in the order of the file. [`Error::Stopped`] ends that without an error.
@@ -138,6 +162,7 @@ impl Reader {
         let (options, report, mut json, mut row) =
             (&self.options, &mut self.report, String::new(), 0);
         let (mut bad, mut bad_count, mut timeless) = (Vec::new(), 0, None);
+        let (mut previous_ms, mut new_year) = (None::<i64>, None);
         let mut skipped = BTreeMap::<&str, (u64, Place)>::new();
         self.rows.read(options, &mut |place, item| {
             row += u64::from(matches!(item, Item::Row(_)));
@@ -151,7 +176,7 @@ impl Reader {
                 Item::Row(cells) => self
                     .converter
                     .convert(cells, context, &mut json)
-                    .map(|it| (it, size_of(cells))),
+                    .map(|it| (it, record_bytes(cells))),
                 Item::Bad(reason) => Err(reason),
                 Item::Skipped(noun) => {
                     skipped.entry(noun).or_insert((0, place)).0 += 1;
@@ -161,6 +186,12 @@ impl Reader {
             match converted {
                 Ok((time_ms, size)) => {
                     report.add_row(time_ms, size, place);
+                    if let Some((now, before)) = time_ms.zip(previous_ms)
+                        && before > now + NEW_YEAR_STEP_MS
+                    {
+                        new_year.get_or_insert(place);
+                    }
+                    previous_ms = time_ms.or(previous_ms);
                     if time_ms.is_none() {
                         timeless.get_or_insert((0, place)).0 += 1;
                     }
@@ -175,7 +206,7 @@ impl Reader {
             Ok(())
         })?;
         let (all, format) = (
-            counted(report.rows + bad_count, "row"),
+            count_text(report.rows + bad_count, "row"),
             self.rows.describe(),
         );
         let bad = bad.concat()
@@ -193,13 +224,16 @@ impl Reader {
         report
             .warnings
             .extend((bad_count > 0).then(|| format!("{bad_count} of {all} left out{bad}")));
+        report.warnings.extend(new_year.zip(options.year).map(|(place, year)| {
+            format!("a new year seems to begin in {place}, but all times are read in {year}; split the file there")
+        }));
         let has_event_time = self.converter.fields.values().any(|it| it.is_event_time);
         report.warnings.extend(timeless.filter(|_| has_event_time).map(|(count, place)| {
-            format!("the event time is missing in {}, first in {place}; the timestamp is then that of the row before", counted(count, "row"))
+            format!("the event time is missing in {}, first in {place}; the timestamp is then that of the row before", count_text(count, "row"))
         }));
-        report.summary = format!("{}, {format}", counted(report.rows, "row"));
+        report.summary = format!("{}, {format}", count_text(report.rows, "row"));
         for (noun, (count, place)) in skipped {
-            report.summary += &format!("; skipped {} from {place}", counted(count, noun));
+            report.summary += &format!("; skipped {} from {place}", count_text(count, noun));
         }
         for (name, field) in &mut self.converter.fields {
             let warning = field.repeated_hours.resolve();
@@ -212,7 +246,10 @@ impl Reader {
 
     fn describe(&mut self) {
         let report = &mut self.report;
-        report.event_time = "No event time; name its column with --time.".to_owned();
+        report.event_time = match self.rows.is_plain_text() && self.options.pattern.is_none() {
+            true => "No event time; split the lines into columns with --pattern.".to_owned(),
+            false => "No event time; name its column with --time.".to_owned(),
+        };
         for (name, field) in &self.converter.fields {
             let kind = match field.column.conversion {
                 Conversion::Time { is_date: true, .. } => "date".to_owned(),
@@ -224,6 +261,7 @@ impl Reader {
             if let Some(period) = report.period_ms.as_ref().filter(|_| field.is_event_time) {
                 let [from, to] = [period.start(), period.end()]
                     .map(|it| timestamp_text(*it).replace(".000", ""));
+                report.assumes_utc = field.has_local_times && self.options.time_zone.is_none();
                 let zone = match &self.options.time_zone {
                     _ if !field.has_local_times => String::new(),
                     Some(zone) => format!(", read in {zone}"),
@@ -250,13 +288,6 @@ impl Report {
             self.period_ms = Some(first.min(ms)..=last.max(ms));
         }
     }
-}
-
-fn size_of(cells: &[(&str, Cell<'_>)]) -> usize {
-    let sizes = cells
-        .iter()
-        .map(|(name, Cell::Text(text) | Cell::Json(text))| name.len() + text.len());
-    sizes.sum::<usize>() + cells.len() * r#""":"","#.len()
 }
 
 /// Completes the flags with those that the topic remembers, and has it remember the result.
@@ -333,6 +364,16 @@ fn check_names(survey: &Survey, options: &Options) -> Result<(), Error> {
     )))
 }
 
+fn on_missing_year(options: &Options) -> Option<String> {
+    let pattern = options
+        .time_format
+        .as_ref()
+        .filter(|_| options.year.is_none())?;
+    let warning =
+        "--time-format has no year, so that of the file's last change is used (see --year)";
+    (!pattern.contains(['y', 'Y', 'u'])).then(|| warning.to_owned())
+}
+
 /// A renamed column would be NULL for the topic's jobs.
 fn on_changed_columns(survey: &Survey, topic: &Conventions) -> Option<String> {
     let missing = listed(
@@ -345,7 +386,8 @@ fn on_changed_columns(survey: &Survey, topic: &Conventions) -> Option<String> {
         survey
             .columns
             .keys()
-            .filter(|it| !topic.types.contains_key(*it)),
+            .filter(|it| !topic.types.contains_key(*it))
+            .filter(|it| survey.columns[*it].count(&[Spelling::Nested]) == 0),
     );
     let new = if new.is_empty() {
         new

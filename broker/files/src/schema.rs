@@ -4,10 +4,9 @@
 //! other columns, and then from the topic. Whatever remains open is an error that names its flag.
 
 use indexmap::IndexMap;
-use streamgauge_aggregator::adhoc::table::names_code;
+use streamgauge_aggregator::adhoc::table::{has_word, names_code};
 
 use crate::error::{Error, flag, quoted};
-use crate::event_time::has_word;
 use crate::options::{Conventions, DateOrder, Decimal, Options, Type, name_of};
 use crate::survey::Spelling::{
     self, AmbiguousComma, AmbiguousPoint, Boolean, Code, Comma, Date, Instant, JsonBoolean,
@@ -58,7 +57,7 @@ pub(crate) struct Column {
 pub(crate) struct Inference<'i> {
     pub survey: &'i Survey,
     pub options: &'i Options,
-    /// Gets the decisions.
+    /// The topic's conventions, to which the decisions are added.
     pub topic: &'i mut Conventions,
     pub has_semicolons: bool,
     pub warnings: &'i mut Vec<String>,

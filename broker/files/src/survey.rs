@@ -6,12 +6,13 @@ use std::fmt;
 use indexmap::IndexMap;
 
 use crate::error::{Error, Place, quoted};
+use crate::limits::not_uploadable;
 use crate::number::{Number, boolean, is_placeholder};
 use crate::options::{DateOrder, Decimal, Options};
-use crate::rows::{Cell, Item, Rows};
+use crate::rows::{Cell, Item, Rows, record_bytes, trimmed};
 use crate::time::{Form, ShortDate, TimeParser, is_time_of_day};
 
-/// Further fields of JSON are copied as they are.
+/// The most fields of JSON that are surveyed. Further ones are copied as they are.
 const COLUMNS_MAX: usize = 10_000;
 const EXAMPLE_BYTES_MAX: usize = 256;
 /// A column is not searched for times once so many of its cells have failed, and none has been one.
@@ -26,10 +27,10 @@ pub(crate) enum Spelling {
     /// A number that needs a decimal point, such as `1.5` or `1,200,000`.
     Point,
     Comma,
-    /// As `1.200`.
+    /// A number such as `1.200`.
     AmbiguousPoint,
     AmbiguousComma,
-    /// As `007`.
+    /// An identifier such as `007`.
     Code,
     JsonNumber,
     Boolean,
@@ -67,7 +68,7 @@ pub(crate) struct Survey {
     pub columns: IndexMap<String, Profile>,
 }
 
-/// What one column holds.
+/// The statistics of one column.
 #[derive(Debug, Default)]
 pub(crate) struct Profile {
     /// By spelling, the number of cells and the first two that differ.
@@ -95,16 +96,23 @@ pub(crate) struct Profile {
 
 impl Survey {
     pub fn of(rows: &Rows, options: &Options, parser: &TimeParser) -> Result<Survey, Error> {
-        let mut survey = Survey::default();
+        let (mut survey, limits, mut bytes) = (Survey::default(), rows.input.limits, 0);
         rows.read(options, &mut |place, item| {
             let Item::Row(cells) = item else {
                 return Ok(());
             };
             survey.rows += 1;
+            bytes += record_bytes(cells);
+            if bytes > limits.records_bytes {
+                return Err(not_uploadable("gives more than 256 MiB of records"));
+            }
             for (at, (name, cell)) in cells.iter().enumerate() {
                 let columns = &mut survey.columns;
                 let profile = match position(columns, at, name) {
                     Some(at) => &mut columns[at],
+                    None if columns.len() >= limits.columns => {
+                        return Err(not_uploadable("has more than 1,000 columns"));
+                    }
                     None if columns.len() >= COLUMNS_MAX && matches!(cell, Cell::Json(_)) => {
                         continue;
                     }
@@ -169,7 +177,7 @@ impl Profile {
     fn add(&mut self, cell: Cell<'_>, place: Place, options: &Options, parser: &TimeParser) {
         self.is_untyped |= matches!(cell, Cell::Text(_));
         let text = cell.text();
-        let text = text.trim();
+        let text = trimmed(&text);
         let spelling = match cell {
             _ if options.is_null(text) => return,
             _ if cell.is_json_number() => Spelling::JsonNumber,

@@ -321,3 +321,33 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_doubtful_event_time_gets_a_warning() {
+    let log = "Dec 31 23:59:00 h a: x\nJan  1 00:01:00 h a: y";
+    assert!(
+        read(log, "--year 2025")
+            .unwrap()
+            .warnings
+            .contains("begin in line 2")
+    );
+    let warnings = read("a_date,a_time,v\n2022-04-03,0050,1", "")
+        .unwrap()
+        .warnings;
+    assert!(
+        warnings.contains("--time a_date --time a_time"),
+        "{warnings}"
+    );
+    let yearless = read(
+        "t,v\nDec-30T10:00,1",
+        "--time t --time-format MMM-dd'T'HH:mm",
+    )
+    .unwrap();
+    assert!(yearless.warnings.contains("--year"));
+    let meter =
+        "Van datum;Van tijdstip;Tot datum;Tot tijdstip\n13-10-2021;23:45:00;14-10-2021;00:00:00";
+    assert_eq!(
+        read(meter, "").unwrap().column("event_time"),
+        json!(["2021-10-13T23:45:00.000"])
+    );
+}

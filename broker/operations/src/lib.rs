@@ -5,6 +5,7 @@ pub mod dependents;
 pub mod export;
 
 pub mod backtest;
+pub mod import;
 pub mod jobs;
 pub mod offsets;
 pub mod query;

@@ -10,6 +10,8 @@ use thiserror::Error;
 pub(super) enum CommandError {
     #[error(transparent)]
     Client(#[from] ClientError),
+    #[error(transparent)]
+    File(#[from] streamgauge_files::Error),
     #[error("{what}: {source}")]
     Io { what: String, source: io::Error },
     #[error("{0}")]

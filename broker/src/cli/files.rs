@@ -1,10 +1,8 @@
 //! Opens files for `import` and `sql`, with a progress line, and prints the decisions on them.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
-use streamgauge_aggregator::diagnostic::did_you_mean;
 use streamgauge_files::{Conventions, Error, Input, Options, Reader, Record};
 
 use super::error::CommandError;
@@ -52,11 +50,16 @@ impl OpenFile {
         &mut self,
         visit: impl FnMut(Record<'_>) -> Result<(), Error>,
     ) -> Result<(), CommandError> {
+        let read = self.with_progress(|reader| reader.read(visit));
+        read.map_err(|error| failed(&self.name, &error))
+    }
+
+    pub fn with_progress<T>(&mut self, read: impl FnOnce(&mut Reader) -> T) -> T {
         self.progress.set_message(format!("reading {}", self.name));
         self.progress.reset();
-        let read = self.reader.read(visit);
+        let outcome = read(&mut self.reader);
         self.progress.finish_and_clear();
-        read.map_err(|error| failed(&self.name, &error))
+        outcome
     }
 
     pub fn print_decisions(&self) {
@@ -74,26 +77,6 @@ impl OpenFile {
             eprintln!("{}: warning: {}", self.name, printable_lines(warning));
         }
     }
-}
-
-/// Fails if `--type` names a column that none of the files has.
-pub(super) fn check_typed_columns(
-    files: &[OpenFile],
-    options: &Options,
-) -> Result<(), CommandError> {
-    let columns = files.iter().flat_map(|it| &it.reader.report.columns);
-    let names = BTreeSet::from_iter(columns.map(|[name, ..]| name.as_str()));
-    let unknown = options
-        .types
-        .iter()
-        .find(|(name, _)| !names.contains(name.as_str()));
-    let Some((name, _)) = unknown.filter(|_| !names.is_empty()) else {
-        return Ok(());
-    };
-    let hint = did_you_mean(name, names).map_or(String::new(), |it| format!("; {it}"));
-    Err(CommandError::Refused(format!(
-        "--type: there is no column '{name}'{hint}"
-    )))
 }
 
 fn failed(name: &str, error: &Error) -> CommandError {

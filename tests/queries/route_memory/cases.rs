@@ -48,6 +48,8 @@ pub const CASES: &[(&str, Body, u16)] = &[
     ("GET /api/topics/t", Empty, 200),
     ("GET /api/topics/t/configs", Empty, 200),
     ("POST /api/topics/large/records", Text("value"), 200),
+    ("POST /api/topics/files/import?dry_run=true", Table, 200),
+    ("POST /api/topics/files/import?name=a.csv&arg=--header=1", WideTable, 400),
     ("GET /api/topics/large/records?offset=0", Empty, 200),
     ("GET /api/topics/large/tail?filter=x", Empty, 200),
     ("GET /api/topics/large/schema?partition=0&offset=0", Empty, 200),
@@ -169,6 +171,9 @@ pub enum Body {
     Query,
     LongQuery,
     Schema,
+    /// The largest file of an import, and the one with the most cells in a row.
+    Table,
+    WideTable,
     Lines,
     CompressedLines,
     RestProxy,
@@ -192,6 +197,8 @@ impl Body {
         let declaration = |text: String| json!({ "declaration": text }).to_string();
         let text = match self {
             Empty => String::new(),
+            Table => fill(&line, 15 << 20),
+            WideTable => fill("1,", 127 << 10) + "\n" + &fill("2,", 127 << 10),
             Form => fill("a&", BODY_BYTES),
             Selectors => numbered("match[]={a=~'#b{20000}'}&", BODY_BYTES / 4 * 3),
             Tree => format!("{{\"a\":[{}0]}}", fill("[0],", 300_000)),

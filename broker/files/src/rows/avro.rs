@@ -14,7 +14,7 @@ use streamgauge_protocol::compression::{Compression, decompress};
 
 use super::json::Objects;
 use crate::error::{Error, Place, quoted};
-use crate::input::ROW_BYTES_MAX;
+use crate::limits::Limits;
 
 const BLOCK_BYTES_MAX: u64 = 256 << 20;
 const SYNC_BYTES: u64 = 16;
@@ -31,7 +31,7 @@ pub(super) fn read(mut file: impl BufRead, objects: &mut Objects<'_, '_>) -> Res
             .map_err(|error| damaged(rows, &error))?;
         let mut rest = &block[..];
         for _ in 0..count {
-            let value = split_avro(&header.schema, rest, ROW_BYTES_MAX);
+            let value = split_avro(&header.schema, rest, Limits::OF_FILE.row_bytes);
             let json;
             (json, rest) =
                 value.ok_or_else(|| damaged(rows, &"a value does not fit the schema"))?;

@@ -3,12 +3,13 @@
 use std::collections::VecDeque;
 
 use streamgauge_aggregator::adhoc::table::{Cells, is_total};
+use streamgauge_aggregator::health::count_text;
 
 use super::csv_layout::{
     CsvLayout, Split, directive, is_permutation, split, split_unquoted, unique_names,
 };
 use super::row::{Cell, Item, Visitor, invalid_text};
-use crate::error::{Error, Place, counted, quoted};
+use crate::error::{Error, Place, quoted};
 use crate::input::Lines;
 use crate::options::{Options, Totals};
 
@@ -111,7 +112,7 @@ impl Table<'_> {
             return visit(place, Item::Skipped("comment"));
         }
         if is_long || is_short && !self.options.pad_rows {
-            let (count, line) = (counted(cells.len() as u64, "cell"), quoted(line));
+            let (count, line) = (count_text(cells.len() as u64, "cell"), quoted(line));
             let remedy = if is_short { " (see --pad-rows)" } else { "" };
             return visit(
                 place,
@@ -156,6 +157,7 @@ impl Lookahead<'_> {
     fn join(&mut self, first: &str, delimiter: char) -> Result<Option<String>, Error> {
         let (mut joined, mut count, mut may_close) = (first.to_owned(), 0, true);
         while joined.len() < JOINED_BYTES_MAX {
+            self.lines.limits.check_deadline()?;
             match may_close.then(|| split(&joined, delimiter)) {
                 None | Some(Split::Open) => {}
                 Some(Split::Invalid) => break,
@@ -169,10 +171,11 @@ impl Lookahead<'_> {
                 self.ahead
                     .extend(next.map(|(number, line)| (number, line.map(str::to_owned))));
             }
-            let Some((_, Some(line))) = self.ahead.get(count) else {
+            let Some((number, Some(line))) = self.ahead.get(count) else {
                 break;
             };
             joined.extend(["\n", line]);
+            self.lines.limits.check_row(*number, joined.len())?;
             (count, may_close) = (count + 1, line.replace("\"\"", "").contains('"'));
         }
         Ok(None)

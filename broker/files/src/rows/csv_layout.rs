@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use streamgauge_aggregator::adhoc::table::{Cells, DELIMITERS, cells, is_header, is_typed};
 
+use super::row::trimmed;
 use crate::error::{Error, quoted};
 use crate::number::is_placeholder;
 use crate::options::Options;
@@ -227,8 +228,9 @@ impl Table {
 /// True if both have the same names, in any order.
 pub(super) fn is_permutation(header: &[String], cells: &[impl AsRef<str>]) -> bool {
     let cells = || cells.iter().map(AsRef::as_ref);
-    cells().all(|cell| header.iter().any(|name| name == cell))
-        && header.iter().all(|name| cells().any(|cell| name == cell))
+    let names = || header.iter().map(String::as_str);
+    cells().take(3).all(|cell| names().any(|name| name == cell))
+        && BTreeSet::from_iter(cells()) == BTreeSet::from_iter(names())
 }
 
 /// The names after `#Fields:` or `#fields`.
@@ -241,15 +243,18 @@ pub(super) fn directive(line: &str) -> Option<Vec<String>> {
 
 /// An empty name becomes `c3`, and a repeated one `name_2`.
 pub(super) fn unique_names(header: &[String]) -> Vec<String> {
-    let mut taken = BTreeSet::new();
+    let (given, mut taken) = (BTreeSet::from_iter(header), BTreeSet::new());
+    let mut numbers = BTreeMap::new();
     let names = (1..).zip(header).map(|(position, name)| {
         let name = match Vec::from_iter(name.split_whitespace()).join(" ") {
             name if name.is_empty() => format!("c{position}"),
             name => name,
         };
-        let numbered = (2..)
+        let numbered = numbers
+            .entry(name.clone())
+            .or_insert(2..)
             .map(|number| format!("{name}_{number}"))
-            .filter(|it| !header.contains(it));
+            .filter(|it| !given.contains(it));
         let mut candidates = [name.clone()].into_iter().chain(numbered);
         candidates
             .find(|it| taken.insert(it.clone()))
@@ -281,6 +286,14 @@ pub(super) fn split_unquoted(text: &str, delimiter: char) -> Cells<'_> {
     let mut cells = Cells::with_capacity(32);
     match delimiter {
         ' ' => cells.extend(text.split_whitespace().map(Cow::from)),
+        _ if delimiter.is_ascii() => {
+            let mut start = 0;
+            for end in memchr::memchr_iter(delimiter as u8, text.as_bytes()) {
+                cells.push(trimmed(&text[start..end]).into());
+                start = end + 1;
+            }
+            cells.push(trimmed(&text[start..]).into());
+        }
         _ => cells.extend(text.split([delimiter]).map(|it| Cow::from(it.trim()))),
     }
     cells

@@ -10,10 +10,10 @@ use serde_json::value::RawValue;
 
 use super::row::{Cell, Item, Visitor};
 use crate::error::{Error, Place, quoted};
-use crate::input::ROW_BYTES_MAX;
+use crate::limits::Limits;
 
 pub(super) enum Framing {
-    /// A damaged line affects no other.
+    /// One value a line, so that a damaged line affects no other.
     Lines,
     Values,
 }
@@ -100,6 +100,7 @@ fn member_at<'j>(json: &'j str, path: &str) -> Option<&'j str> {
 /// memory, also if the text is one line.
 pub(super) fn read_values(
     mut text: impl BufRead,
+    limits: Limits,
     objects: &mut Objects<'_, '_>,
 ) -> Result<(), Error> {
     let (mut value, mut line, mut first_line) = (Vec::new(), 1, 1);
@@ -141,11 +142,7 @@ pub(super) fn read_values(
                 value.clear();
             }
         }
-        if value.len() > ROW_BYTES_MAX {
-            return Err(Error::Invalid(format!(
-                "the value of line {first_line} has more than 64 MiB; convert it to JSON lines"
-            )));
-        }
+        limits.check_row(first_line, value.len())?;
         let length = chunk.len();
         text.consume(length);
     }

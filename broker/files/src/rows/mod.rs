@@ -20,11 +20,10 @@ use crate::input::{Input, head};
 use crate::options::{FileFormat, Options, name_of};
 use csv_layout::CsvLayout;
 use json::{Framing, Objects};
-pub(crate) use row::{Cell, Item, Visitor};
+pub(crate) use row::{Cell, Item, Visitor, record_bytes, trimmed};
 
 /// The format is detected from so many lines. All others are validated against it.
 const SAMPLE_LINES: usize = 1000;
-const SAMPLE_BYTES: usize = 4 << 20;
 
 pub(crate) struct Rows {
     pub input: Input,
@@ -48,10 +47,13 @@ enum Layout {
 impl Rows {
     pub fn detect(input: Input, options: &Options) -> Result<Rows, Error> {
         let beginning = head(input.bytes()?)?;
-        let (mut encoding, mut warning) = (UTF_8, None);
+        let mut encoding = UTF_8;
+        let warning;
         let layout = match (options.format, detect_container(&beginning)) {
             (Some(FileFormat::Parquet), _) | (_, Some(Container::Parquet)) => {
-                Layout::Parquet(input.seekable()?)
+                let file = input.seekable()?;
+                warning = parquet::on_times(&file);
+                Layout::Parquet(file)
             }
             (Some(FileFormat::Avro), _) | (_, Some(Container::Avro)) => {
                 warning = avro::on_times(&beginning, options.time_zone.is_some());
@@ -101,7 +103,9 @@ impl Rows {
                     Err(bad) => (objects.visit)(Place::Line(number), bad),
                 })
             }
-            Layout::Json(Framing::Values) => json::read_values(input.text(encoding)?, &mut objects),
+            Layout::Json(Framing::Values) => {
+                json::read_values(input.text(encoding)?, input.limits, &mut objects)
+            }
             Layout::Log(format) => logs::read(
                 input.lines(encoding)?,
                 *format,
@@ -116,6 +120,10 @@ impl Rows {
             Err(Error::Stopped) => Ok(()),
             other => other,
         }
+    }
+
+    pub fn is_plain_text(&self) -> bool {
+        matches!(self.layout, Layout::Log(FileFormat::Text))
     }
 
     /// Spreadsheets write semicolons where the decimal separator is a comma.
@@ -154,14 +162,17 @@ impl Layout {
         }
         let (mut lines, mut sample, mut bytes) = (input.lines(encoding)?, Vec::new(), 0);
         while sample.len() < SAMPLE_LINES
-            && bytes < SAMPLE_BYTES
+            && bytes < input.limits.sample_bytes
             && let Some((_, line)) = lines.next()?
         {
             bytes += line.map_or(0, str::len);
             sample.push(line.unwrap_or_default().to_owned());
         }
         let detection = Detection::of(&[sample.iter().map(String::as_bytes).collect()]);
-        let is_csv = format.is_some() || [".csv", ".tsv"].iter().any(|it| input.name.contains(it));
+        let is_csv = format.is_some()
+            || [".csv", ".tsv"]
+                .iter()
+                .any(|it| input.name.to_lowercase().contains(it));
         Ok(match FileFormat::from_str(&detection.format, false) {
             Ok(log) if !is_csv && !matches!(log, FileFormat::Json | FileFormat::Text) => {
                 Layout::Log(log)

@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use ::parquet::basic::{LogicalType, TimeUnit};
+use ::parquet::basic::{LogicalType, TimeUnit, Type};
 use ::parquet::errors::ParquetError;
 use ::parquet::file::reader::{FileReader, SerializedFileReader};
 use ::parquet::record::{Field, Row};
@@ -14,7 +14,7 @@ use streamgauge_aggregator::plan::timestamp_text;
 use streamgauge_aggregator::value::write_json_string;
 
 use super::json::Objects;
-use crate::error::{Error, Place};
+use crate::error::{Error, Place, quoted};
 use crate::input::Input;
 use crate::time::DAY_MS;
 
@@ -40,6 +40,19 @@ pub(super) fn read(file: &File, input: &Input, objects: &mut Objects<'_, '_>) ->
         }
     }
     Ok(())
+}
+
+/// The warning for times of which the library keeps only the milliseconds.
+pub(super) fn on_times(file: &File) -> Option<String> {
+    let reader = guarded(0, || SerializedFileReader::new(file.try_clone()?)).ok()?;
+    let columns = reader.metadata().file_metadata().schema_descr().columns();
+    let column = columns
+        .iter()
+        .find(|it| it.physical_type() == Type::INT96)?;
+    Some(format!(
+        "column {} has INT96 times, which are cut to milliseconds",
+        quoted(column.name())
+    ))
 }
 
 /// The library panics on types that it lacks, such as INTERVAL, and on some damage.
@@ -134,7 +147,7 @@ fn write(field: &Field, leaves: Leaves<'_>, json: &mut String) {
                 write(value, leaves.members(2).nth(1).unwrap_or(leaves), json);
             })
         }
-        // NaN and the infinities become NULL.
+        // NaN, which data frames write for a missing value, becomes NULL.
         Field::Float16(number) => json.extend(serde_json::to_string(&number.to_f32())),
         Field::Float(number) => json.extend(serde_json::to_string(number)),
         Field::Double(number) => json.extend(serde_json::to_string(number)),
@@ -164,7 +177,7 @@ fn write(field: &Field, leaves: Leaves<'_>, json: &mut String) {
     }
 }
 
-/// The text of a time or of bytes.
+/// The text of a time, of bytes, or of an infinity, for which JSON has no number.
 fn text_of(field: &Field, logical: Option<&LogicalType>) -> Option<String> {
     let digits_of = |unit: &TimeUnit| match unit {
         TimeUnit::MILLIS => 0,
@@ -200,6 +213,9 @@ fn text_of(field: &Field, logical: Option<&LogicalType>) -> Option<String> {
         (Field::Long(count), Some(LogicalType::Time(it))) => {
             part(local(*count, digits_of(&it.unit)), 1)
         }
+        (Field::Float16(it), _) if it.is_infinite() => it.to_f32().to_string(),
+        (Field::Float(it), _) if it.is_infinite() => it.to_string(),
+        (Field::Double(it), _) if it.is_infinite() => it.to_string(),
         (Field::Bytes(bytes), _) => match (uuid::Uuid::from_slice(bytes.data()), bytes.as_utf8()) {
             (Ok(uuid), _) if logical == Some(&LogicalType::Uuid) => uuid.to_string(),
             // Impala and old Spark do not mark their strings.

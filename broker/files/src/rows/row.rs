@@ -41,6 +41,14 @@ impl<'r> Cell<'r> {
     }
 }
 
+/// The approximate size of a row as JSON.
+pub(crate) fn record_bytes(cells: &[(&str, Cell<'_>)]) -> usize {
+    let sizes = cells
+        .iter()
+        .map(|(name, Cell::Text(text) | Cell::Json(text))| name.len() + text.len());
+    sizes.sum::<usize>() + cells.len() * r#""":"","#.len()
+}
+
 pub(super) fn invalid_text() -> Item<'static> {
     Item::Bad("is not valid in the file's encoding (see --encoding)".to_owned())
 }
@@ -56,4 +64,13 @@ pub(super) fn each_line(
         }
     }
     Ok(())
+}
+
+/// Like [`str::trim`], and faster for the usual cell without blanks around it.
+#[inline]
+pub(crate) fn trimmed(text: &str) -> &str {
+    match text.as_bytes() {
+        [] | [b'!'..=b'~'] | [b'!'..=b'~', .., b'!'..=b'~'] => text,
+        _ => text.trim(),
+    }
 }

@@ -5,6 +5,7 @@
 
 use std::io::{self, BufRead, Cursor, Read, Split};
 
+use streamgauge_aggregator::adhoc::table::{DELIMITERS, cells, is_name};
 use streamgauge_ingest::text::{Encoding, byte_order_mark};
 
 const LINE_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -103,6 +104,22 @@ pub(super) fn doubt_about(first_line: &[u8]) -> Option<&'static str> {
     line.trim().contains('\r').then_some(
         "the lines end with CR alone, so they become one record; pass them through tr '\\r' '\\n'",
     )
+}
+
+/// True if an input with this first line is a table with a header.
+pub(super) fn is_table(first_line: &[u8]) -> bool {
+    let line = String::from_utf8_lossy(first_line);
+    let has_names = |delimiter: &char| {
+        let names = cells(&line, *delimiter);
+        names.len() > 1
+            && names
+                .iter()
+                .all(|it| is_name(it) && !it.contains(['{', ':']))
+    };
+    ["#Fields:", "#Software:", "sep="]
+        .iter()
+        .any(|it| line.starts_with(it))
+        || !line.contains(", ") && DELIMITERS.iter().any(has_names)
 }
 
 #[cfg(test)]

@@ -109,10 +109,8 @@ async fn produce(args: &ProduceArgs, progress: &ProgressBar) -> Result<(), Comma
         };
         let sent = match event {
             Some(Event::Line(line)) => {
-                if output.lines == 0
-                    && let Some(doubt) = lines::doubt_about(&line)
-                {
-                    progress.suspend(|| eprintln!("{}warning: {doubt}", output.file));
+                if output.lines == 0 {
+                    progress.suspend(|| advise(&output.file, &line, is_by_line));
                 }
                 output.push(&line).await
             }
@@ -133,6 +131,17 @@ async fn produce(args: &ProduceArgs, progress: &ProgressBar) -> Result<(), Comma
     // After an error too, the records of the earlier lines are written.
     output.flush().await?;
     ended
+}
+
+fn advise(file: &str, first_line: &[u8], is_by_line: bool) {
+    if let Some(doubt) = lines::doubt_about(first_line) {
+        eprintln!("{file}warning: {doubt}");
+    } else if !is_by_line && lines::is_table(first_line) {
+        eprintln!(
+            "{file}note: the lines of this table are sent as they are; for named and typed \
+             columns, use streamgauge import"
+        );
+    }
 }
 
 pub(super) fn now_ms() -> i64 {

@@ -9,7 +9,7 @@ use streamgauge_operations::query::LocalTable;
 use streamgauge_process::clock::now_ms;
 
 use super::super::error::CommandError;
-use super::super::files::{OpenFile, check_typed_columns};
+use super::super::files::OpenFile;
 
 pub(super) fn files_of(sql: &str) -> Option<FileTables> {
     let found = FileTables::find(sql)?;
@@ -38,7 +38,7 @@ pub(super) fn load(
         .iter()
         .map(open)
         .collect::<Result<Vec<_>, _>>()?;
-    check_typed_columns(&files, &options)?;
+    options.check_columns(&Vec::from_iter(files.iter().map(|it| &it.reader.report)))?;
     let (mut tables, now_ms) = (Vec::new(), now_ms());
     let scratch = || CommandError::io("a scratch file in TMPDIR");
     for ((name, _), file) in found.files.iter().zip(&mut files) {

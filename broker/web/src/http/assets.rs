@@ -68,6 +68,7 @@ static ASSETS: &[Asset] = assets![
     "views/formats.js",
     "views/grid.js",
     "views/groups.js",
+    "views/import.js",
     "views/jobs.js",
     "views/links.js",
     "views/list.js",

@@ -59,6 +59,7 @@ const CONNECTIONS_MAX: usize = 512;
 const INGEST_CONNECTIONS_MAX: usize = 2048;
 /// The largest body of a request that writes no records.
 const BODY_BYTES_MAX: usize = 1 << 20;
+const UPLOAD_BYTES_MAX: usize = 16 << 20;
 /// A client has so long to send the head of a request, and as long again for the body.
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(15);
 /// The head of a request may take this much memory.
@@ -294,14 +295,22 @@ async fn read_question(request: Request<Incoming>) -> Result<(Question, Admitted
         .path_and_query()
         .map_or("/", |it| it.as_str())
         .to_owned();
+    let is_upload = target.contains("/import")
+        && Question::new(head.method.as_str(), head.uri.path(), Bytes::new())?.is_upload();
+    let bytes_max = if is_upload {
+        UPLOAD_BYTES_MAX
+    } else {
+        BODY_BYTES_MAX
+    };
     let content_type = head.headers.get(header::CONTENT_TYPE);
     // Grafana sends the parameters of long queries in this way.
-    let is_form = content_type.is_some_and(|value| value.as_bytes().starts_with(FORM.as_bytes()));
+    let is_form = !is_upload
+        && content_type.is_some_and(|value| value.as_bytes().starts_with(FORM.as_bytes()));
     let length = body
         .size_hint()
         .upper()
         .unwrap_or(u64::MAX)
-        .min(BODY_BYTES_MAX as u64) as usize;
+        .min(bytes_max as u64) as usize;
     let parameters = target.matches(['&', '/']).count() + if is_form { length / 2 } else { 0 };
     let memory = match admit_text(target.len() + length, parameters).await {
         Ok(memory) => memory,
@@ -310,11 +319,11 @@ async fn read_question(request: Request<Incoming>) -> Result<(Question, Admitted
             return Err(problem);
         }
     };
-    let reading = Limited::new(body, BODY_BYTES_MAX).collect();
+    let reading = Limited::new(body, bytes_max).collect();
     let body = match tokio::time::timeout(REQUEST_TIME_MAX, reading).await {
         Ok(Ok(body)) => body.to_bytes(),
         Ok(Err(_)) => {
-            let reason = format!("the request is cut off, or longer than {BODY_BYTES_MAX} bytes");
+            let reason = format!("the request is cut off, or longer than {bytes_max} bytes");
             return Err(Problem::bad_request(reason));
         }
         Err(_) => return Err(Problem::bad_request("the request took too long")),

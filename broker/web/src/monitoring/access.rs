@@ -92,10 +92,10 @@ pub(super) fn is_dry_run(question: &Question) -> Result<bool, Problem> {
         .filter(|_| is_change(question))
     {
         None | Some("false") => Ok(false),
-        Some("true") if question.path == ["api", "dashboards"] => Ok(true),
+        Some("true") if question.path == ["api", "dashboards"] || question.is_upload() => Ok(true),
         Some(_) => Err(Problem::bad_request(
-            "nothing was changed: only POST /api/dashboards takes the parameter dry_run=true; \
-             other routes, such as POST /api/mirrors/promote, take it in the body",
+            "nothing was changed: only imports and POST /api/dashboards take the parameter \
+             dry_run=true; other routes, such as POST /api/mirrors/promote, take it in the body",
         )),
     }
 }

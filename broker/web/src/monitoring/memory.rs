@@ -104,12 +104,17 @@ fn check_tree_size(body: &[u8]) -> Result<(), Shortage> {
 
 /// Waits for the memory to parse and to answer a request.
 pub(crate) async fn admit(question: &Question) -> Result<Admitted, Problem> {
-    check_tree_size(&question.body).map_err(|it| Problem::unavailable(it.to_string()))?;
+    let body = if question.is_upload() {
+        &[]
+    } else {
+        &question.body[..]
+    };
+    check_tree_size(body).map_err(|it| Problem::unavailable(it.to_string()))?;
     let values = question
         .parameters
         .iter()
         .map(|(_, value)| value.as_bytes());
-    let parsed = values.chain([&question.body[..]]).map(|text| {
+    let parsed = values.chain([body]).map(|text| {
         let repetitions = text
             .windows(2)
             .filter(|it| matches!(it, [b'{', b'0'..=b'9']));

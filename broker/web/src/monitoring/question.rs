@@ -63,6 +63,12 @@ impl Question {
         })
     }
 
+    /// True if the body is a file, rather than JSON or a form.
+    pub(crate) fn is_upload(&self) -> bool {
+        self.method == Method::POST
+            && matches!(&self.path[..], [api, topics, _, last] if [api, topics, last] == ["api", "topics", "import"])
+    }
+
     /// The first parameter of a name.
     pub fn parameter(&self, name: &str) -> Option<&str> {
         let mut parameters = self.parameters.iter();

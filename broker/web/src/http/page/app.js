@@ -14,6 +14,7 @@ import { groups } from './views/groups.js';
 import { topics } from './views/topics.js';
 import { brokers } from './views/brokers.js';
 import { query } from './views/query.js';
+import { acceptDrops } from './views/import.js';
 import { links } from './views/links.js';
 
 const views = { overview, jobs, alerts, groups, topics, brokers, query, links };
@@ -216,5 +217,6 @@ addEventListener('hashchange', () => (show(), mark(), refresh()));
 addEventListener('statechange', () => (show(), mark(), refresh()));
 // For a view whose subject is gone, although the address may be the same.
 addEventListener('viewreset', () => ((shown = ''), show(), mark()));
+acceptDrops(() => (place().view === 'topics' ? place().name : ''));
 show();
 mark();

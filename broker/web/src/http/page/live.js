@@ -106,7 +106,7 @@ export class Refusal extends Error {
  */
 async function call(method, question, body, { signal, parse = JSON.parse } = {}) {
   const json = body === undefined ? {} : { headers: { 'content-type': 'application/json' }, body: JSON.stringify(body) };
-  const response = await fetch(question.slice(1), { method, signal, ...json });
+  const response = await fetch(question.slice(1), { method, signal, ...(body instanceof Blob ? { body } : json) });
   if (response.ok) return parse((await response.text()) || '{}');
   const { error, errors = [] } = await response.json().catch(() => ({}));
   throw new Refusal(error ?? `the broker answers with status ${response.status}`, errors);

@@ -57,6 +57,16 @@ impl Call {
         }
     }
 
+    pub fn check_ingest(&self) -> Result<(), Problem> {
+        match self.broker.node.config.ingest.is_enabled {
+            true => Ok(()),
+            false => Err(Problem {
+                status: StatusCode::FORBIDDEN,
+                reason: "records over HTTP are disabled by streamgauge.ingest.enable".to_owned(),
+            }),
+        }
+    }
+
     pub async fn client(&self) -> Result<Client, ClientError> {
         let options = ClientOptions {
             client_id: CLIENT_ID.to_owned(),

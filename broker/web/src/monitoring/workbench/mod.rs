@@ -3,6 +3,7 @@
 //! Each runs the operation of a command, with a Kafka client inside this broker that has the
 //! caller's identity. So it needs the same rights as the command.
 
+mod import;
 mod jobs;
 mod queries;
 mod topics;
@@ -39,6 +40,7 @@ pub(super) enum Route {
     DeleteJob,
     CreateTopic,
     Produce,
+    Import,
     ResetOffsets,
 }
 
@@ -62,6 +64,7 @@ impl Route {
                 ("DELETE", ["jobs", _]) => Route::DeleteJob,
                 ("POST", ["topics"]) => Route::CreateTopic,
                 ("POST", ["topics", _, "records"]) => Route::Produce,
+                ("POST", ["topics", _, "import"]) => Route::Import,
                 ("POST", ["groups", _, "offsets"]) => Route::ResetOffsets,
                 _ => return None,
             },
@@ -107,6 +110,7 @@ impl Route {
             Route::DeleteJob => jobs::delete(call).await,
             Route::CreateTopic => topics::create(call).await,
             Route::Produce => topics::produce(call).await,
+            Route::Import => import::import(call).await,
             Route::ResetOffsets => topics::reset_offsets(call).await,
         }
     }

@@ -3,7 +3,6 @@
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use hyper::StatusCode;
 use serde::Deserialize;
 use serde_json::json;
 use streamgauge_client::admin::NewTopic;
@@ -113,14 +112,7 @@ struct Record {
 
 /// `POST /api/topics/TOPIC/records`
 pub(super) async fn produce(call: &Call) -> Result<Answer, Failure> {
-    if !call.broker.node.config.ingest.is_enabled {
-        let reason = "records over HTTP are disabled by streamgauge.ingest.enable".to_owned();
-        return Err(Problem {
-            status: StatusCode::FORBIDDEN,
-            reason,
-        }
-        .into());
-    }
+    call.check_ingest()?;
     let (Record { key, value }, mut client) = (call.body()?, call.client().await?);
     // A producer would wait for an unknown topic.
     client.describe_topic(call.name()).await?;

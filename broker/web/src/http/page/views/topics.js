@@ -7,6 +7,7 @@ import { command, part, quoted } from '../part.js';
 import { firstQuery } from '../sql.js';
 import { boundTo, link, onAddress, parameter, set } from '../state.js';
 import { fieldTable } from './fields.js';
+import { importFile } from './import.js';
 import { listAndDetail } from './list.js';
 import { showChart } from './panel.js';
 import { recordTable } from './records.js';
@@ -20,7 +21,7 @@ export function topics(main, context) {
   listAndDetail(main, context, {
     view: 'topics',
     title: 'Topics',
-    emptyText: 'No topic yet. Create one here, with Kafka’s tools, or with: streamgauge topic create orders',
+    emptyText: 'No topic yet. Drop a file here, or create one with Kafka’s tools or with: streamgauge topic create orders',
     figure: (t) => rate(t.per_second),
     action: h('button', { onclick: createTopic }, 'New topic'),
     detail: (node, name) => node.append(...detail(name, context)),
@@ -49,6 +50,7 @@ function detail(name, context) {
     { class: 'actions' },
     h('a', { class: 'button', href: link('query', '', { sql: firstQuery(name) }) }, 'Query this topic'),
     h('button', { onclick: () => sendRecord(name, () => set({ tab: null, ...NEWEST })) }, 'Send a record'),
+    h('button', { onclick: () => importFile(name) }, 'Import a file'),
   );
   return [
     h('header', { class: 'head' }, h('h1', {}, name), actions),

@@ -1,0 +1,156 @@
+// Imports a file into a topic. A dry run shows the decisions before anything is written.
+
+import { labelled, openForm, reasonOf } from '../dialog.js';
+import { h } from '../dom.js';
+import { plural } from '../format.js';
+import { api, post, send } from '../live.js';
+import { command, quoted } from '../part.js';
+import { link } from '../state.js';
+
+/**
+ * @typedef {object} Report
+ * @property {number} rows
+ * @property {string} summary
+ * @property {{ name: string, type: string, notes: string }[]} columns
+ * @property {string} event_time
+ * @property {string[]} records
+ * @property {string[]} warnings
+ * @property {string[]} changes
+ */
+
+const FILE_MIB_MAX = 16;
+
+/**
+ * Opens the form for a file that is dropped anywhere on the page.
+ * @param {() => string} shownTopic
+ */
+export function acceptDrops(shownTopic) {
+  addEventListener('dragover', (event) => {
+    if (event.dataTransfer?.types.includes('Files')) event.preventDefault();
+  });
+  addEventListener('drop', (event) => {
+    const files = event.dataTransfer?.files;
+    const isOnPicker = event.target instanceof HTMLInputElement && event.target.type === 'file';
+    if (!files?.length || isOnPicker) return;
+    event.preventDefault();
+    importFile(shownTopic(), files);
+  });
+}
+
+/**
+ * @param {string} shownTopic If empty, the topic is named after the file.
+ * @param {FileList} [dropped]
+ */
+export function importFile(shownTopic, dropped) {
+  const typed = { spellcheck: 'false', autocapitalize: 'off', oninput: forget };
+  const picker = h('input', { type: 'file', required: true, onchange: picked });
+  const topic = h('input', { ...typed, required: true, value: shownTopic });
+  const flags = h('input', { ...typed, placeholder: '--time-zone Europe/Berlin' });
+  const outcome = h('div', { class: 'import', 'aria-live': 'polite' });
+  let step = check;
+  let proposed = '';
+  /** Counts the edits, so that the answer for an earlier input is ignored. */
+  let version = 0;
+  const form = openForm({
+    title: 'Import a file',
+    content: [labelled('File', picker), labelled('Topic', topic), labelled('Flags', flags), outcome],
+    action: 'Check the file',
+    submit: () => step(),
+    isWide: true,
+  });
+  if (dropped) {
+    picker.files = dropped;
+    picked();
+  }
+
+  function forget() {
+    version += 1;
+    step = check;
+    form.label('Check the file');
+    outcome.replaceChildren();
+  }
+
+  function picked() {
+    forget();
+    form.refuse('');
+    if (!picker.files.length) return;
+    const name = picker.files[0].name.split('.')[0].replace(/[^\w-]+/g, '_');
+    if ([proposed, ''].includes(topic.value)) topic.value = proposed = name;
+    check().catch((error) => form.refuse(reasonOf(error)));
+  }
+
+  /** @param {boolean} isDryRun */
+  function route(isDryRun) {
+    const parameters = { name: picker.files[0].name, dry_run: isDryRun };
+    const args = words(flags.value).map((word) => `&arg=${encodeURIComponent(word)}`);
+    return api(['topics', topic.value.trim(), 'import'], parameters) + args.join('');
+  }
+
+  async function check() {
+    const [file, ...others] = picker.files;
+    const checked = ++version;
+    const names = [...picker.files].map(({ name }) => name);
+    const args = [topic.value.trim(), ...names, ...words(flags.value)];
+    outcome.replaceChildren(command(`streamgauge import ${args.map(quoted).join(' ')}`));
+    if (others.length || file.size > FILE_MIB_MAX * 2 ** 20) {
+      throw new Error(`The page takes one file of up to ${FILE_MIB_MAX} MiB. Use the command.`);
+    }
+    const report = await post(route(true), file, { signal: form.closed });
+    if (checked !== version) return false;
+    outcome.prepend(...decisions(report));
+    form.label(`Import ${plural(report.rows, 'record')}`);
+    step = write;
+    return false;
+  }
+
+  async function write() {
+    const name = topic.value.trim();
+    // After a failure, a new check warns of the rows that are written already.
+    forget();
+    form.label('Importing…');
+    /** @type {Report} */
+    const report = await send('POST', route(false), picker.files[0]).finally(forget);
+    const done = [`Imported ${plural(report.rows, 'record')} into ${name}`, ...report.changes];
+    outcome.replaceChildren(h('p', {}, `${done.join('; ')}.`), ...warnings(report));
+    form.label('Open the topic');
+    step = async () => {
+      location.hash = link('topics', name);
+      return true;
+    };
+    return false;
+  }
+}
+
+/**
+ * Splits flags at the blanks outside quotes, as a shell does.
+ * @param {string} typed
+ * @returns {string[]}
+ */
+function words(typed) {
+  const found = typed.match(/(?:'[^']*'|"[^"]*"|\\.|\S)+/g) ?? [];
+  return found.map((word) => word.replace(/'([^']*)'|"([^"]*)"|\\(.)/g, '$1$2$3'));
+}
+
+/**
+ * @param {Report} report
+ * @returns {HTMLElement[]}
+ */
+const warnings = (report) =>
+  report.warnings.map((warning) => h('p', { 'data-warn': true }, `Warning: ${warning}`));
+
+/**
+ * @param {Report} report
+ * @returns {HTMLElement[]}
+ */
+function decisions(report) {
+  /** @type {(tag: string, cells: string[]) => HTMLElement} */
+  const row = (tag, cells) => h('tr', {}, cells.map((cell) => h(tag, {}, cell)));
+  const rows = report.columns.map(({ name, type, notes }) => row('td', [name, type, notes]));
+  const head = h('thead', {}, row('th', ['Column', 'Type', 'Notes']));
+  return [
+    h('p', {}, `${report.summary}. ${report.event_time}`),
+    ...warnings(report),
+    h('div', { class: 'scroll', tabindex: 0 }, h('table', { class: 'facts' }, head, h('tbody', {}, rows))),
+    h('pre', { class: 'scroll', tabindex: 0 }, report.records.join('\n')),
+  ];
+}

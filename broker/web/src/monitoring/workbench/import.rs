@@ -1,0 +1,73 @@
+//! `POST /api/topics/TOPIC/import`: imports the file in the body, as `streamgauge import` does.
+
+use serde_json::json;
+use streamgauge_cluster::controller::decide::check_topic_name;
+use streamgauge_files::{Error, ImportOptions, Input, Reader, UPLOAD_MEMORY_BYTES};
+use streamgauge_operations::import::{Destination, Sender};
+use streamgauge_protocol::memory::BUDGET;
+use tokio::sync::Mutex;
+
+use super::super::{Answer, Problem, audit, json};
+use super::call::{Call, Failure};
+
+pub(super) async fn import(call: &Call) -> Result<Answer, Failure> {
+    static TURN: Mutex<()> = Mutex::const_new(());
+    call.check_ingest()?;
+    let (topic, question) = (call.name(), &call.question);
+    check_topic_name(topic).map_err(|refusal| Problem::bad_request(refusal.message))?;
+    let mut names = question.parameters.iter().map(|(name, _)| name.as_str());
+    if let Some(name) = names.find(|it| !["name", "dry_run", "arg"].contains(it)) {
+        let reason =
+            format!("there is no parameter '{name}'; pass flags as in arg=--decimal=comma");
+        return Err(Problem::bad_request(reason).into());
+    }
+    let time_max = call.broker.node.config.query.time_max;
+    let turn = tokio::time::timeout(time_max, TURN.lock()).await;
+    let _turn =
+        turn.map_err(|_| Problem::unavailable("other files are being imported; retry later"))?;
+    let mut destination = Destination::look_up(call.client().await?, topic).await?;
+    let mut memory = BUDGET.nothing();
+    let reserved = memory.try_grow_to(UPLOAD_MEMORY_BYTES);
+    reserved.map_err(|it| Problem::unavailable(it.to_string()))?;
+
+    let arguments = question.parameters.iter().filter(|(name, _)| name == "arg");
+    let arguments = Vec::from_iter(arguments.map(|(_, value)| value.clone()));
+    let name = question.parameter("name").unwrap_or("the file").to_owned();
+    let input = Input::of_upload(&name, question.body.clone(), time_max);
+    let opened = blocking(move || -> Result<_, Error> {
+        let options = ImportOptions::of_upload(arguments)?;
+        let mut file = Reader::new(input?, &options.reading(), &mut destination.conventions)?;
+        options.check_columns(&[&file.report])?;
+        Ok((file.first_records()?, file, options.key, destination))
+    });
+    let (records, mut file, key, mut destination) = opened
+        .await?
+        .map_err(|error| Problem::bad_request(format!("{name}: {error}")))?;
+
+    let report = file.report.clone();
+    if question.parameter("dry_run") != Some("true") {
+        let mut sender = Sender::new(call.client().await?, &mut destination, &[&file], key).await?;
+        // Readers of the audit need not be allowed to read the topic.
+        audit(&call.broker, &call.caller, question, &[]);
+        blocking(move || sender.send(&mut file, || false)).await??;
+    }
+    let columns = report.columns.iter();
+    let columns =
+        columns.map(|[name, kind, notes]| json!({ "name": name, "type": kind, "notes": notes }));
+    Ok(json(&json!({
+        "rows": report.rows,
+        "summary": report.summary,
+        "columns": Vec::from_iter(columns),
+        "event_time": report.event_time,
+        "records": records,
+        "warnings": Vec::from_iter(report.warnings.iter().chain(&destination.warnings)),
+        "changes": destination.changes,
+    }))?)
+}
+
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Problem> {
+    let done = tokio::task::spawn_blocking(work).await;
+    done.map_err(|error| Problem::unavailable(error.to_string()))
+}
