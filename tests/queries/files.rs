@@ -100,7 +100,7 @@ fn an_upload_inherits_the_conventions_of_an_import_that_other_records_have_follo
         &["import", "t", "-", "--time-zone", "Asia/Tokyo"],
         "at;n\n2026-01-01 09:00;2,5",
     );
-    run(&["produce", "t"], &"{}\n".repeat(300));
+    run(&["produce", "t", "--partition", "0"], &"{}\n".repeat(300));
     let file = "at;n\n2026-01-02 09:00;1.200";
     for (parameters, file, status, part) in [
         ("dry_run=true", file, "200", "Asia/Tokyo"),
