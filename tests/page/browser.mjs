@@ -198,7 +198,7 @@ const checks = {
 
   incident: () => incident({ address, complaints, open, shoot, check, until, looksWell, says }),
 
-  workbench: () => workbench({ address, complaints, open, shoot, check, until, looksWell, says }),
+  workbench: (scenario) => workbench({ address, complaints, open, shoot, check, until, looksWell, says }, scenario),
 
   alerts: () => alerts({ address, complaints, open, shoot, check, until, looksWell, says }),
 
@@ -346,7 +346,8 @@ async function silence(page) {
 }
 
 try {
-  await checks[what]();
+  const [name, scenario] = what.split('/');
+  await checks[name](scenario);
   check(!complaints.length, `the console complains:\n${complaints.join('\n')}`);
   console.log(`${what}: as it should be`);
 } catch (error) {

@@ -204,13 +204,27 @@ fn a_table_has_a_chart_its_current_rows_and_alerts() {
 
 #[test]
 fn a_query_becomes_a_job_with_an_alert() {
+    use_workbench("job");
+}
+
+#[test]
+fn topics_are_created_filled_and_queried() {
+    use_workbench("topics");
+}
+
+#[test]
+fn results_outside_the_range_are_found() {
+    use_workbench("ranges");
+}
+
+fn use_workbench(scenario: &str) {
     if only_streamgauge("the page") {
         return;
     }
     let (Some(browser), Some(modules)) = (chromium(), node_modules()) else {
         return;
     };
-    let broker = Broker::start_with("page-workbench", &[NO_DISK_ALERT]);
+    let broker = Broker::start_with(&format!("page-workbench-{scenario}"), &[NO_DISK_ALERT]);
     for arguments in [
         &["topic", "create", "orders", "--partitions=1"][..],
         &[
@@ -226,7 +240,7 @@ fn a_query_becomes_a_job_with_an_alert() {
         run(command, TIME_MAX).expect_success(arguments[0]);
     }
     let page = format!("http://{}/", broker.http_address());
-    visit("workbench", &page, &browser, &modules);
+    visit(&format!("workbench/{scenario}"), &page, &browser, &modules);
 }
 
 fn text(value: String) -> StrBytes {

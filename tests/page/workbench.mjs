@@ -16,20 +16,18 @@ async function look(page, name) {
   await kit.shoot(page, `workbench-${name}`);
 }
 
-export async function workbench(helpers) {
+/** Each of these runs against a broker of its own. */
+const SCENARIOS = {
+  job: [query, (page) => sharedAddress(page.url()), saveWithAlert, changeJob],
+  topics: [topicActions, resetOffsets, cutAndCancelled, detectedCsv, droppedFile],
+  ranges: [resultsOutsideTheRange],
+};
+
+export async function workbench(helpers, scenario) {
   kit = helpers;
   await produceOrders();
   const page = await kit.open([1440, 900], {}, '#/topics/orders');
-  await query(page);
-  await sharedAddress(page.url());
-  await saveWithAlert(page);
-  await changeJob(page);
-  await topicActions(page);
-  await resetOffsets(page);
-  await cutAndCancelled(page);
-  await resultsOutsideTheRange(page);
-  await detectedCsv(page);
-  await droppedFile(page);
+  for (const step of SCENARIOS[scenario]) await step(page);
   // The browser logs the refusals that the test provokes.
   const others = kit.complaints.filter((words) => !/status of 4\d\d/.test(words));
   kit.complaints.splice(0, Infinity, ...others);
