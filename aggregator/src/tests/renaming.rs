@@ -63,14 +63,14 @@ fn names_qualifiers_parentheses_and_case_change_no_row() {
         );
         let mut spelling = Spelling::drawn(random, statement);
         let (sql, found) = spelling.run(statement, is_declared);
-        // The results of windows have a column of this name.
-        if statement.contains("TUMBLE") && "12".chars().any(|it| spelling.names[&it] == "revision")
+        // The results of windows have a column of this name, unless a projection replaces it.
+        if statement.contains("TUMBLE")
+            && "12".chars().any(|it| spelling.names[&it] == "revision")
+            && found.iter().all(|it| it.contains("choose another"))
         {
-            assert!(
-                found.iter().all(|it| it.contains("choose another")),
-                "{sql}: {found:?}"
-            );
-        } else if let Some(at) = (0..2).find(|at| found[*at] != plain[*at]) {
+            continue;
+        }
+        if let Some(at) = (0..2).find(|at| found[*at] != plain[*at]) {
             let way = ["ad hoc", "as a job"][at];
             failures.push(format!(
                 "RENAMING_SEED={seed}, {way}: {sql}\n- {}\n+ {}",
