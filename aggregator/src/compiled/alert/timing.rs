@@ -12,6 +12,8 @@
 //!   empty ones wait. If the group then skips them, they change no alert.
 //! - **Outage.** If an evaluation is overdue by the broker's clock, senders may have queues to
 //!   replay. Windows from before the recovery then change no alert for a while.
+//! - **Old records on an idle source.** The clock has passed all their windows, but the source emits
+//!   the last one only when it is idle again. Empty windows wait for that report.
 //!
 //! The rules' time stops at the broker's clock. A source with `auto` by default may close windows
 //! beyond it, and their first results are evaluated at once.
@@ -222,9 +224,9 @@ impl Timing {
         (rules, judge): (&Rules, &Judge),
         group: &[u8],
         (target, result): (Target, Option<&str>),
-        (over_at, clock_ms): (i64, i64),
+        (over_at, times): (i64, BatchTimes),
     ) -> bool {
-        let window = target.window;
+        let (window, clock_ms) = (target.window, times.clock_ms);
         let verdicts = || judge.preview(rules, group, window, result);
         if judge.has_judged(window) {
             self.was_misled |=
@@ -261,6 +263,10 @@ impl Timing {
         }
         if let Some(first) = self.first.take() {
             self.was_misled = first != verdicts();
+        }
+        let behind_ms = times.over_before.saturating_sub(window.max_timestamp());
+        if is_newest && behind_ms > rules.forget_after_ms && times.over_before > times.watermark {
+            self.held_to = Some(over_at.saturating_add(RECHECK_MS));
         }
         true
     }

@@ -148,7 +148,7 @@ impl GroupWindows for AlertsOfGroup {
                 (rules, &self.judge),
                 reporter.group,
                 candidate,
-                (reporter.over_at, times.clock_ms),
+                (reporter.over_at, times),
             ) {
                 return self.find_next(rules, shared.times);
             }

@@ -190,3 +190,23 @@ fn a_sender_of_batches_is_not_silent_between_them() {
     });
     assert_eq!(alerts(&world, "batches"), [""; 0]);
 }
+
+#[test]
+fn the_last_window_of_old_records_is_not_evaluated_as_empty() {
+    const OLD_S: i64 = -300_000;
+    let files = [(0, "first", OLD_S), (2_000, "second", OLD_S + 10)];
+    let mut world = world();
+    run(&mut world, 16_000, |now_ms| {
+        let sent = files.into_iter().filter(|it| it.0 == now_ms);
+        let events = sent.flat_map(|(_, group, start_s)| {
+            (0..20).map(move |it| event(group, start_s * 1_000 + it * INTERVAL_MS, 1))
+        });
+        events.collect()
+    });
+    for (_, group, start_s) in files {
+        let alerts = alerts(&world, group);
+        assert_eq!(alerts[0], format!("{} Few firing", start_s + 5));
+        let resolved = alerts.iter().filter(|it| it.ends_with("Stopped resolved"));
+        assert_eq!(resolved.count(), 1, "{alerts:?}");
+    }
+}
