@@ -191,6 +191,7 @@ fn a_backup_that_falls_behind_raises_an_alert_and_is_not_restored_in_silence() {
     client.run("topic create quiet", "");
     client.write("events", 0..100);
     await_save_point(client, "events");
+    assert!(metric(&broker, "streamgauge_remote_bytes{topic=\"events") > Some(100_000.0));
     client.write("events", 100..200);
     await_alert(&broker, "BackupBehind");
     await_page(&broker, "/api/alerts", "events-0 is not uploaded yet");

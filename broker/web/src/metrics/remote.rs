@@ -79,8 +79,9 @@ fn sizes(topic: &TopicHandle, interval_ms: i64) -> Option<Sizes> {
     let mut sizes: Option<Sizes> = None;
     for partition in topic.handles().iter().filter(|it| it.view().is_serving()) {
         let (sizes, log) = (sizes.get_or_insert_default(), partition.view().reader());
-        let remote = log.active_remote();
-        sizes.remote_bytes += remote.as_ref().map_or(0, |it| it.size_in_bytes());
+        if let Some(remote) = log.remote().filter(|it| it.is_live()) {
+            sizes.remote_bytes += remote.size_in_bytes() + remote.tail.map_or(0, |it| it.bytes);
+        }
         if config.tiering.uploads() || (config.tiering.is_backed_up && !config.tiering.is_enabled) {
             sizes.waiting_bytes += due_bytes(partition, &config, interval_ms);
         }
