@@ -155,7 +155,7 @@ fn sum_up(plan: &Plan, outcome: &Outcome) {
     };
     let results = match plan.writes_rows() {
         true => count_text(printed_results(plan, outcome).len() as u64, "row"),
-        false => format!("{} results", outcome.outputs.results.len()),
+        false => count_text(outcome.outputs.results.len() as u64, "result"),
     };
     eprintln!(
         "{}: {results} of {} records; {} left out by where, {} late, {} unreadable{skipped}{having}",

@@ -13,7 +13,7 @@ use crate::error::{Error, Place, quoted};
 use crate::limits::Limits;
 
 pub(super) enum Framing {
-    /// One value a line, so that a damaged line affects no other.
+    /// JSON Lines. A malformed line does not affect the next one.
     Lines,
     Values,
 }

@@ -66,7 +66,7 @@ impl Detected {
         match self.simpler {
             Some(simpler) => vec![format!(
                 "This query reads '{topic}' as {simpler}. One that names other fields reads it in \
-                 the format {format}"
+                 the format {format}, and leaves out the records that do not fit it"
             )],
             None => self.detection.notes(topic),
         }
