@@ -14,8 +14,21 @@ pub struct Failures {
     example: [u8; EXAMPLE_BYTES_MAX],
     example_bytes: usize,
     mixed_series: u64,
+    /// The count of each [`Inaccuracy`].
+    inaccuracies: [u64; 3],
     /// True if the example is the reason why a query that ends has no right answer.
     is_fatal: bool,
+}
+
+/// A reason why a result that was written may differ from its query.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub enum Inaccuracy {
+    /// A row is not late, but a result that depends on it has been written and cannot be revised.
+    OutOfOrder,
+    TruncatedArray,
+    /// An insert without a key has the values and the log position of an earlier one.
+    RepeatedInsert,
 }
 
 /// The change events that refer to rows which the job has not read. These counts are part of the
@@ -43,6 +56,9 @@ struct Written {
     count: u64,
     example: String,
     mixed_series: u64,
+    out_of_order: u64,
+    truncated_arrays: u64,
+    repeated_inserts: u64,
 }
 
 impl Failures {
@@ -71,6 +87,17 @@ impl Failures {
             self.note(other.count, other.example());
         }
         self.mixed_series = self.mixed_series.saturating_add(other.mixed_series);
+        for (own, other) in self.inaccuracies.iter_mut().zip(other.inaccuracies) {
+            *own = own.saturating_add(other);
+        }
+    }
+
+    pub(crate) fn inaccuracies(&self, kind: Inaccuracy) -> u64 {
+        self.inaccuracies[kind as usize]
+    }
+
+    pub(crate) fn note_inaccuracy(&mut self, kind: Inaccuracy) {
+        self.inaccuracies[kind as usize] += 1;
     }
 
     /// The number of results with a counter that seems to be several series.
@@ -104,6 +131,7 @@ impl Default for Failures {
             example_bytes: 0,
             is_fatal: false,
             mixed_series: 0,
+            inaccuracies: [0; 3],
         }
     }
 }
@@ -112,6 +140,11 @@ impl From<Written> for Failures {
     fn from(written: Written) -> Failures {
         let mut failures = Failures {
             mixed_series: written.mixed_series,
+            inaccuracies: [
+                written.out_of_order,
+                written.truncated_arrays,
+                written.repeated_inserts,
+            ],
             ..Failures::default()
         };
         failures.note(written.count, &written.example);
@@ -121,10 +154,14 @@ impl From<Written> for Failures {
 
 impl From<Failures> for Written {
     fn from(failures: Failures) -> Written {
+        let [out_of_order, truncated_arrays, repeated_inserts] = failures.inaccuracies;
         Written {
             count: failures.count,
             example: failures.example().to_owned(),
             mixed_series: failures.mixed_series,
+            out_of_order,
+            truncated_arrays,
+            repeated_inserts,
         }
     }
 }

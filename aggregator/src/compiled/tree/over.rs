@@ -21,6 +21,8 @@ pub(crate) struct Over {
     pub firing: Option<Firing>,
     pub calls: Vec<OverCall>,
     pub time_to_live_ms: Option<i64>,
+    /// True if the input is sorted by event time. Otherwise a stream goes by arrival.
+    pub has_sorted_input: bool,
 }
 
 /// The required type of the first key of ORDER BY.
@@ -110,8 +112,9 @@ impl Compiler<'_> {
             order_by: (over.order_by.as_ref())
                 .map(|keys| (self.sort_keys(&mut slots, keys), first_key(input, over))),
             time_to_live_ms: self.time_to_live_ms().filter(|_| expires),
+            has_sorted_input: matches!(input.operator, Operator::Sort(_)),
         };
-        let is_sorted = over.order_by.is_some() || matches!(input.operator, Operator::Sort(_));
+        let is_sorted = over.order_by.is_some() || compiled.has_sorted_input;
         let is_exact = over.order_by.is_none() && is_sorted;
         let times = if is_exact {
             self.time_slot(input, &mut slots)

@@ -2,6 +2,7 @@
 
 use super::sites::{Site, sites};
 use super::{Warning, WarningKind, filter};
+use crate::compiled::failures::Inaccuracy;
 use crate::compiled::observed::{Observed, Place};
 use crate::compiled::plan::{Form, Plan};
 use crate::compiled::tree::Kind;
@@ -67,6 +68,39 @@ pub fn of_failures(failures: &Failures) -> Option<Warning> {
             format!("for example {example}; {remedy}").trim_end_matches("; "),
         )
     })
+}
+
+/// The warnings for results that were written, but may differ from their query.
+pub fn of_inaccuracies(failures: &Failures) -> Vec<Warning> {
+    let kinds = [
+        (
+            Inaccuracy::OutOfOrder,
+            "row",
+            "arrived after the results for that time were written",
+            "outer joins, OVER and patterns do not revise their results, so these may be wrong: \
+             raise max_out_of_orderness, and reset the job",
+        ),
+        (
+            Inaccuracy::TruncatedArray,
+            "result",
+            "had an array that was truncated at 256 KiB",
+            "lower the aggregate's limit, or collect shorter values",
+        ),
+        (
+            Inaccuracy::RepeatedInsert,
+            "insert",
+            "without a key had the values and the log position of an earlier one",
+            "both count, which is wrong unless the table has equal rows: give it a primary key",
+        ),
+    ];
+    let warnings = kinds
+        .into_iter()
+        .filter_map(|(kind, noun, summary, advice)| {
+            let count = Some(failures.inaccuracies(kind)).filter(|it| *it > 0)?;
+            let summary = format!("{} {summary}", count_text(count, noun));
+            Some(Warning::new(WarningKind::BadValues, summary, advice))
+        });
+    warnings.collect()
 }
 
 /// The warnings for the odd values that were counted in the source records.

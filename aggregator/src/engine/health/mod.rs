@@ -38,7 +38,9 @@ pub use bounds::aggregates_window_bounds;
 pub(crate) use bounds::misused as misused_bound;
 pub use conditions::Conditions;
 pub use counters::of_mixed_series;
-pub use counts::{Counts, count_text, of_change_faults, of_counts, of_failures, on_no_results};
+pub use counts::{
+    Counts, count_text, of_change_faults, of_counts, of_failures, of_inaccuracies, on_no_results,
+};
 pub(crate) use fields::{missing_outer_name, unexpected_field};
 pub use late::on_late_records;
 pub use recent::{Fates, Progress, Recent, Sight};
@@ -174,6 +176,7 @@ pub(crate) fn of_run(
     warnings.extend(of_counts(plan, &counts.with(merge)));
     warnings.extend(of_failures(&counters.observed.failures));
     warnings.extend(of_mixed_series(&counters.observed.failures));
+    warnings.extend(of_inaccuracies(&counters.observed.failures));
     warnings.extend(of_change_faults(counters.observed.change_faults));
     warnings
 }

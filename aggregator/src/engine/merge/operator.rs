@@ -10,6 +10,7 @@ use super::exchange::{Item, Outbox};
 use super::store::{Backing, Cache, Cached};
 use super::usage::MergeObserved;
 use crate::compiled::alert::{BatchTimes, Coverage, Rules, Usual};
+use crate::compiled::failures::Inaccuracy;
 use crate::compiled::flow::Written;
 use crate::compiled::observed::Observed;
 use crate::query::declaration::Limits;
@@ -278,6 +279,9 @@ pub trait Reporter {
     /// Tells of a result with a counter that seems to be several series.
     fn mixed_series(&mut self) {}
 
+    #[doc(hidden)]
+    fn inaccurate(&mut self, _kind: Inaccuracy) {}
+
     /// The source record of a straggler that an operator may still find late.
     #[doc(hidden)]
     fn undecided(&self, _position: Position) -> Option<SourceRecord> {
@@ -336,5 +340,16 @@ impl StateSize {
             self.groups,
             limits.groups,
         ))
+    }
+}
+
+/// Reports the aggregates of one result that need a warning.
+#[inline]
+pub(super) fn check_accuracy(accumulators: &[Accumulator], reporter: &mut dyn Reporter) {
+    if accumulators.iter().any(Accumulator::mixes_series) {
+        reporter.mixed_series();
+    }
+    if accumulators.iter().any(Accumulator::is_truncated) {
+        reporter.inaccurate(Inaccuracy::TruncatedArray);
     }
 }

@@ -5,16 +5,16 @@ use streamgauge_protocol::partitioner::partition_for_key;
 
 use super::budget::Amount;
 use super::exchange::{Exchange, Outbox};
-use super::operator::{Operator, Report, Reported, Reporter, StateSize};
+use super::operator::{Operator, Report, Reported, Reporter, StateSize, check_accuracy};
 use super::steps::Undecided;
 use super::{
     DeadLetterRecord, LateRecord, MergeObserved, Merger, MergerCounters, Outputs, ResultRecord,
 };
-use crate::compiled::failures::Failures;
+use crate::compiled::failures::{Failures, Inaccuracy};
 use crate::compiled::flow::Written;
 use crate::compiled::job::{Job, ResultText};
 use crate::engine::version::Scope;
-use crate::windowing::accumulator::{Accumulator, Position};
+use crate::windowing::accumulator::Position;
 use crate::windowing::partial::{DeadLetter, Event, SourceRecord};
 use crate::windowing::window::Window;
 
@@ -232,9 +232,7 @@ impl<J: Job> Reporter for Results<'_, J> {
         if self.text.failures.count() > 0 {
             self.failures.add(&std::mem::take(&mut self.text.failures));
         }
-        if accumulators.iter().any(Accumulator::mixes_series) {
-            self.mixed_series();
-        }
+        check_accuracy(accumulators, self);
         self.observed.left_out_by_having += u64::from(value.is_none());
         if value.is_none() && !before.is_shown {
             return before;
@@ -362,6 +360,10 @@ impl<J: Job> Reporter for Results<'_, J> {
 
     fn mixed_series(&mut self) {
         self.failures.note_mixed_series();
+    }
+
+    fn inaccurate(&mut self, kind: Inaccuracy) {
+        self.failures.note_inaccuracy(kind);
     }
 
     fn observed(&mut self) -> Option<&mut MergeObserved> {

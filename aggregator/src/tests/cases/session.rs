@@ -10,7 +10,7 @@ use streamgauge_protocol::batch::BatchBuilder;
 use super::adhoc::{self, Topics};
 use crate::compiled::flow::source_id;
 use crate::compiled::plan::Plan;
-use crate::engine::health::{of_failures, of_mixed_series};
+use crate::engine::health::{of_failures, of_inaccuracies, of_mixed_series};
 use crate::engine::merge::{Outputs, ResultRecord};
 use crate::formats::decode::{Projection, RecordInput, Row};
 use crate::query::declaration::Declaration;
@@ -133,7 +133,11 @@ impl Session {
                 let failures = self.rig().merger.failures();
                 let warnings = [of_failures(&failures), of_mixed_series(&failures)];
                 let of_changes = crate::health::of_change_faults(self.rig().merger.change_faults());
-                let warnings = warnings.into_iter().flatten().chain(of_changes);
+                let warnings = warnings
+                    .into_iter()
+                    .flatten()
+                    .chain(of_changes)
+                    .chain(of_inaccuracies(&failures));
                 output = Ok(in_lines(warnings.map(|it| it.text)));
             }
             "show" => self.shown = argument,

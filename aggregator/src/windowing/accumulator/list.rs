@@ -131,6 +131,10 @@ impl List {
         self.values.is_empty()
     }
 
+    pub(super) fn is_truncated(&self) -> bool {
+        self.cut.is_some() && self.values.len() < self.limit as usize
+    }
+
     /// Each `y` with its value. `None` if the list has been cut.
     pub(super) fn complete(
         &self,

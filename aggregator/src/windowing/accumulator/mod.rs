@@ -292,6 +292,16 @@ impl Accumulator {
         matches!(self, Accumulator::List(list) if list.complete().is_none())
     }
 
+    /// True for an array that [`LIST_BYTES_MAX`] has made shorter than its declared limit.
+    #[inline]
+    pub(crate) fn is_truncated(&self) -> bool {
+        match self {
+            Accumulator::List(list) => list.is_truncated(),
+            Accumulator::Tally(tally) => tally.is_truncated(),
+            _ => false,
+        }
+    }
+
     /// True for a counter that has doubtful resets, as if its group had several.
     #[inline]
     pub(crate) fn mixes_series(&self) -> bool {

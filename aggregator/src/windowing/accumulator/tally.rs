@@ -176,6 +176,22 @@ impl Tally {
     /// Writes the `k` most frequent values as `[{"value":"a","count":3},…]`, with at most
     /// [`LIST_BYTES_MAX`] bytes.
     pub fn write_most_frequent(&self, k: u32, out: &mut String) {
+        self.write_top(k, out);
+    }
+
+    pub(super) fn is_truncated(&self) -> bool {
+        use AggregateFunction::{ApproxTopK, TopK};
+        let (TopK { k } | ApproxTopK { k }) = self.function else {
+            return false;
+        };
+        // An escape has at most 6 bytes, and the rest of an element less than 64.
+        let is_long = |value: &[u8]| (value.len() * 6 + 64) * k as usize >= LIST_BYTES_MAX;
+        self.counts.iter().any(|(value, _)| is_long(value))
+            && !self.write_top(k, &mut String::new())
+    }
+
+    /// Returns false if some of the values did not fit.
+    fn write_top(&self, k: u32, out: &mut String) -> bool {
         let mut values = self.values();
         let order = |left: &(Value<'_>, u64), right: &(Value<'_>, u64)| {
             (right.1.cmp(&left.1)).then_with(|| left.0.total_cmp(&right.0))
@@ -201,10 +217,12 @@ impl Tally {
             out.push('}');
             if out.len() - start >= LIST_BYTES_MAX {
                 out.truncate(before);
-                break;
+                out.push(']');
+                return false;
             }
         }
         out.push(']');
+        true
     }
 
     fn percentile(&self, share: Share) -> Value<'static> {

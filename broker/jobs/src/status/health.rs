@@ -255,6 +255,7 @@ impl Health {
             }
             warnings.extend(health::of_failures(&failures));
             warnings.extend(health::of_mixed_series(&failures));
+            warnings.extend(health::of_inaccuracies(&failures));
             warnings.extend(health::of_change_faults(faults));
         }
         warnings.extend(health::of_skipped_rules(plan));

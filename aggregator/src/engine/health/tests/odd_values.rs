@@ -1,4 +1,4 @@
-//! One odd value gets its warning, wherever it is among the records.
+//! Tests that a single odd value causes a warning, at any position among the records.
 
 use proptest::prelude::*;
 
@@ -155,4 +155,16 @@ fn titles_hours_and_prices_get_no_warning() {
         &[&["09,a", "10,a", "2.50,1", "2.50,2.5"]],
         &[],
     );
+}
+
+#[test]
+fn an_array_gets_a_warning_if_its_size_truncates_it_before_its_limit() {
+    let records =
+        ["a", "b", "c", "d", "e", "f"].map(|it| format!(r#"{{"x":"{}"}}"#, it.repeat(60_000)));
+    let records = records.each_ref().map(String::as_str);
+    for function in ["array_agg", "top_k"] {
+        let body = |limit: u32| format!("aggregate:\n  m: {function}(x, {limit})");
+        check(&body(4), &records, &[]);
+        check(&body(5), &records, &["truncated at 256 KiB"]);
+    }
 }

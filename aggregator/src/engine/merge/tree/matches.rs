@@ -11,6 +11,7 @@ use std::sync::Arc;
 use super::changes::{Changes, Head};
 use super::order::by_exact_time;
 use super::{Context, Functions, STEP_PAIRS, Stage, State, StateMut};
+use crate::compiled::failures::Inaccuracy;
 use crate::compiled::flow::pattern::Pattern;
 use crate::compiled::flow::{split_source, write_object};
 use crate::compiled::tree::{Loaded, Match};
@@ -42,6 +43,9 @@ pub(super) struct MatchStage {
     matches: Matches,
     /// True while expiry is paused.
     is_expiring: bool,
+    /// The latest deadline that has ended a match of any key. It only serves a warning, and is not
+    /// saved.
+    ended_to: Option<i64>,
     /// Memory for a key.
     key: String,
 }
@@ -59,6 +63,7 @@ impl MatchStage {
             released: Changes::default(),
             matches: Matches::default(),
             is_expiring: false,
+            ended_to: None,
             key: String::new(),
         }
     }
@@ -85,6 +90,9 @@ impl MatchStage {
                 context.reporter.unreadable(reason, record);
                 true
             });
+            if is_taken && Some(head.time()) <= self.ended_to {
+                context.reporter.inaccurate(Inaccuracy::OutOfOrder);
+            }
             (offered, taken) = (offered + 1, taken + usize::from(is_taken));
             let grown_bytes = self.searches.size().bytes.saturating_sub(state_bytes);
             context.pairs_tried += 1 + grown_bytes / (STEP_BYTES / STEP_PAIRS);
@@ -164,6 +172,7 @@ impl Stage for MatchStage {
         if !is_due {
             return self.expire(context);
         }
+        self.ended_to = self.ended_to.max(self.searches.deadline());
         (self.searches).fire(|key, it| it.end_first(&self.setting, key, &mut self.matches));
         true
     }

@@ -10,6 +10,7 @@ use super::Stage;
 use super::change_table::{Output, Target, defer};
 use super::changes::{Changes, Head};
 use super::{Clock, Context, STEP_ROWS, State, StateMut, TreeOperator, has_ended};
+use crate::compiled::failures::Inaccuracy;
 use crate::compiled::flow::{Written, split_source};
 use crate::compiled::observed::{Observed, Place};
 use crate::compiled::tree::{Action, BROADCAST_COUNTS, Kind, Node, Upsert};
@@ -160,6 +161,9 @@ impl TreeOperator {
             if let Action::Inherit | Action::Await { .. } = change.action {
                 table.take_move(&change, &mut out)?;
                 continue;
+            }
+            if table.repeats_insert(&change, event.position) {
+                reporter.inaccurate(Inaccuracy::RepeatedInsert);
             }
             if let (Err(Unread(Reading::Bad { reason })), Action::Patch(patch)) = (
                 table.apply(&change, event.position, &mut out),

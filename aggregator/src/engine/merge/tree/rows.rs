@@ -5,14 +5,14 @@ use super::{Context, STEP_ROWS};
 use crate::compiled::flow::Written;
 use crate::compiled::tree::{Aggregate, Kind};
 use crate::engine::merge::MergeObserved;
-use crate::engine::merge::operator::{Report, Reported, Reporter};
+use crate::engine::merge::operator::{Report, Reported, Reporter, check_accuracy};
 use crate::formats::decode::{text_at, text_or_bytes};
 use crate::query::expression::value_of;
 use crate::query::logical::Firing;
 use crate::types::codec::put_bytes;
 use crate::types::timestamp::timestamp_text;
 use crate::types::value::Value;
-use crate::windowing::accumulator::{Accumulator, Position};
+use crate::windowing::accumulator::Position;
 use crate::windowing::partial::SourceRecord;
 use crate::windowing::window::Window;
 
@@ -79,9 +79,7 @@ impl Reporter for Context<'_> {
         };
         let key = self.key(group_key, window);
         let reporter = &mut *self.reporter;
-        if accumulators.iter().any(Accumulator::mixes_series) {
-            reporter.mixed_series();
-        }
+        check_accuracy(accumulators, reporter);
         let written = self
             .out
             .try_write(Head::insert(position_of(window)), |out| {

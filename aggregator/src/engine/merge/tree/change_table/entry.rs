@@ -102,6 +102,10 @@ impl Stamp {
         first.is_some_and(|(own, other)| own < other)
     }
 
+    fn record(&self) -> (i32, i64) {
+        (self.position.partition, self.position.offset)
+    }
+
     /// True if both have the same place in the database's log, as far as they tell.
     fn repeats(&self, other: &Stamp) -> bool {
         self.order[1..4] == other.order[1..4]
@@ -223,6 +227,13 @@ impl Bag {
         }
     }
 
+    /// True if a recent insert of another record has the same, known place in the database's log.
+    pub fn has_insert(&self, stamp: &Stamp) -> bool {
+        let mut recent = self.inserts.iter().rev().take(BAG_DELETES_MAX);
+        stamp.order[2..4] != [0, 0]
+            && recent.any(|it| it.repeats(stamp) && it.record() != stamp.record())
+    }
+
     pub fn truncate(&mut self, truncation: &Stamp) {
         self.inserts.retain(|it| !it.is_ended_by(truncation));
         self.deletes.retain(|it| !it.is_ended_by(truncation));
@@ -231,8 +242,7 @@ impl Bag {
 
     /// An update deletes its old row before it inserts the new one.
     fn inserts_before(&self, delete: &Stamp) -> usize {
-        let record = |it: &Stamp| (it.position.partition, it.position.offset);
-        (self.inserts).partition_point(|it| !delete.precedes(it) && record(it) != record(delete))
+        (self.inserts).partition_point(|it| !delete.precedes(it) && it.record() != delete.record())
     }
 
     fn recount(&mut self) {

@@ -125,6 +125,17 @@ impl ChangeTable {
         follows_gap || had_gaps
     }
 
+    /// True for an insert without a key that may be a redelivery. It counts anyway, since the equal
+    /// rows of a snapshot or a COPY look the same.
+    pub fn repeats_insert(&mut self, change: &Change<'_>, position: Position) -> bool {
+        if !change.is_keyless || !matches!(change.action, Action::Set { .. }) {
+            return false;
+        }
+        let key = key_of(BAG, change.scope(), change.identity);
+        let stamp = Stamp::new(change, position);
+        matches!(self.entries.get(&key), Some(Entry::Bag(bag)) if bag.has_insert(&stamp))
+    }
+
     /// Fails if a patch gives an unreadable row.
     pub fn apply(
         &mut self,

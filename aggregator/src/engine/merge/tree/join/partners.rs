@@ -7,6 +7,7 @@ use std::ops::RangeInclusive;
 use smallvec::SmallVec;
 
 use super::{Progress, pad};
+use crate::compiled::failures::Inaccuracy;
 use crate::compiled::tree::Join;
 use crate::engine::merge::store::{Cell, Timers};
 use crate::engine::merge::tree::changes::Head;
@@ -175,6 +176,9 @@ impl Partners {
                     other_row,
                     context.out,
                 );
+            }
+            if *is_padded && *partners == 1 && !head.is_retraction() {
+                context.reporter.inaccurate(Inaccuracy::OutOfOrder);
             }
             if *partners == 0 && join.is_outer(other_side) {
                 self.timers

@@ -13,6 +13,7 @@ use std::hint::black_box;
 use std::sync::Arc;
 
 use super::{Arguments, Doubts};
+use crate::compiled::failures::Inaccuracy;
 use crate::compiled::tree::{Loaded, Node, Output, Over, OverCall};
 use crate::engine::merge::store::{Cell, Store, Timers, put_time, read_time};
 use crate::engine::merge::tree::changes::{Changes, Head};
@@ -145,6 +146,9 @@ impl Stage for StreamStage {
                 let new = |call| CallState::new(call, context.has_legacy_planner);
                 partition.calls = over.calls.iter().map(new).collect();
                 partition.latest = head.time();
+            }
+            if head.time() < partition.latest && over.has_sorted_input {
+                context.reporter.inaccurate(Inaccuracy::OutOfOrder);
             }
             partition.latest = partition.latest.max(head.time());
             partition.expiry = (self.kept_ms).map(|ms| partition.latest.saturating_add(ms));
