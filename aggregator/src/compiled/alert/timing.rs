@@ -12,8 +12,8 @@
 //!   empty ones wait. If the group then skips them, they change no alert.
 //! - **Outage.** If an evaluation is overdue by the broker's clock, senders may have queues to
 //!   replay. Windows from before the recovery then change no alert for a while.
-//! - **Old records on an idle source.** The clock has passed all their windows, but the source emits
-//!   the last one only when it is idle again. Empty windows wait for that report.
+//! - **Old records on an idle source.** The clock has passed all their windows, but the source
+//!   emits the last one only when it is idle again. Empty windows wait for that report.
 //!
 //! The rules' time stops at the broker's clock. A source with `auto` by default may close windows
 //! beyond it, and their first results are evaluated at once.
