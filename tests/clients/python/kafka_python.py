@@ -36,11 +36,10 @@ def reader(bootstrap, group=None, **settings):
 
 
 def subscribe(consumer, topic):
-    # kafka-python 3.0.12 sometimes drops the assignment of a second rebalance that follows the
-    # first at once. There is such a second one if the client joins before it knows the topic's
-    # partitions, so it learns them first.
-    consumer.partitions_for_topic(topic)
+    # kafka-python 3.0.12 rejoins if it gets its first metadata since subscribing only after the join.
+    # If a poll times out during that rejoin, it stays rebalancing for good. So it gets metadata first.
     consumer.subscribe([topic])
+    consumer.topics()
 
 
 def consume(consumer, count):
