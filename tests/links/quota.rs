@@ -14,8 +14,9 @@ const BYTES_PER_SECOND: &str = "10000";
 
 pub fn an_export_commits_and_aborts_nothing(kafka: &Kafka) {
     let (source, topic) = (&kafka.source, "slow-out");
-    source.create_topic(topic, &[&[1], &[1]], json!({}));
+    // Brokers apply metadata in order, so one that serves the topic has the quota too.
     set_quota(kafka, topic, "producer_byte_rate", Some(BYTES_PER_SECOND));
+    source.create_topic(topic, &[&[1], &[1]], json!({}));
     let local = start(kafka, topic, "export: [slow-out]");
     let here = kafka.driver.client(&local.broker.bootstrap());
     here.create_topic(topic, &[&[1], &[1]], json!({}));
@@ -33,24 +34,29 @@ pub fn an_export_commits_and_aborts_nothing(kafka: &Kafka) {
 
 pub fn a_throttled_mirror_is_running(kafka: &Kafka) {
     let (source, topic) = (&kafka.source, "slow-in");
-    source.create_topic(topic, &[&[1]], json!({}));
     set_quota(kafka, topic, "consumer_byte_rate", Some(BYTES_PER_SECOND));
+    source.create_topic(topic, &[&[1]], json!({}));
     let local = start(kafka, topic, "mirror: [slow-in]");
     let status = || local.api("/api/links/slow-in");
     until(status, |link| link["mirrors"][0]["state"] == "running");
     let producer = source.producer(json!({ "batch.size": 1_000_000 }));
-    producer.send(topic, &kilobytes(0, 0..250)).unwrap();
     let running = || {
         let link = status();
         assert_ne!(link["state"], "failing", "{link}");
         link
     };
     let is_throttled = |link: &Value| link["warnings"].to_string().contains("are throttled");
-    until(running, is_throttled);
+    let has_all = |link: &Value, end: i64| link["mirrors"][0]["partitions"][0]["end_offset"] == end;
+    // On a busy machine, a batch can pass before the warning is seen.
+    let mut end = 0;
+    let send_more = || {
+        producer.send(topic, &kilobytes(0, end..end + 250)).unwrap();
+        end += 250;
+        until(running, |link| is_throttled(link) || has_all(link, end))
+    };
+    until(send_more, is_throttled);
     set_quota(kafka, topic, "consumer_byte_rate", None);
-    until(running, |link| {
-        link["mirrors"][0]["partitions"][0]["end_offset"] == 250
-    });
+    until(running, |link| has_all(link, end));
 }
 
 /// The link has its own name, and so its own client id.
