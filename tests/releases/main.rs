@@ -28,7 +28,8 @@ use streamgauge_tests::broker::{Broker, Peer, only_streamgauge, streamgauge};
 use streamgauge_tests::process::{poll, run, run_with_input};
 use streamgauge_tests::wire::Wire;
 
-const TIME_MAX: Duration = Duration::from_secs(60);
+/// On a busy machine, an unoptimised broker takes most of a minute to start a hundred jobs.
+const TIME_MAX: Duration = Duration::from_secs(180);
 
 /// One partition of everything keeps the directory small. Nothing in it gets too old.
 const SETTINGS: [&str; 6] = [
@@ -181,9 +182,9 @@ fn raise_level(broker: &Broker, level: i16) {
         .with_max_version_level(level)
         .with_upgrade_type(1);
     let request = UpdateFeaturesRequest::default()
-        .with_timeout_ms(10_000)
+        .with_timeout_ms(60_000)
         .with_feature_updates(vec![update]);
-    let answer = Wire::connect(broker.address()).ask(1, &request);
+    let answer = Wire::connect_for(broker.address(), TIME_MAX).ask(1, &request);
     assert_eq!(answer.expect("an answer").error_code, 0);
 }
 

@@ -16,7 +16,8 @@ pub use crate::ports::{free_port, free_ports};
 use crate::process::{poll, run, spawn_logged, status_bytes, wait};
 
 const START_TIME_MAX: Duration = Duration::from_secs(60);
-const STOP_TIME_MAX: Duration = Duration::from_secs(30);
+/// A broker gives its connections 30 s and its jobs 30 s more, and then closes its logs.
+const STOP_TIME_MAX: Duration = Duration::from_secs(90);
 const BUILD_TIME_MAX: Duration = Duration::from_secs(1800);
 
 /// Settings for both brokers: four partitions as client test suites assume, and no wait for a

@@ -9,7 +9,9 @@ use serde_json::Value;
 
 use crate::process::{latest_output, poll};
 
-const TIME_MAX: Duration = Duration::from_secs(30);
+/// The HTTP port opens only after the recovery of all logs.
+const START_TIME_MAX: Duration = Duration::from_secs(120);
+const ANSWER_TIME_MAX: Duration = Duration::from_secs(300);
 
 pub struct Answer {
     /// Status line and headers.
@@ -20,7 +22,7 @@ pub struct Answer {
 /// The address of a broker's HTTP port, by the broker's log. The default port may be taken, so that
 /// the broker uses another one. Waits until the process that was started last has logged its own.
 pub fn address(log: &Path) -> SocketAddr {
-    let told = poll(TIME_MAX, || {
+    let told = poll(START_TIME_MAX, || {
         let log = latest_output(log);
         let (_, address) = log.rsplit_once("the page is at http://")?;
         address.split_whitespace().next()?.parse().ok()
@@ -45,7 +47,7 @@ pub fn send(
 ) -> (u16, Answer) {
     let mut stream = TcpStream::connect(address).expect("the port is open");
     stream
-        .set_read_timeout(Some(10 * TIME_MAX))
+        .set_read_timeout(Some(ANSWER_TIME_MAX))
         .expect("a time-out can be set");
     let mut lines: String = headers.iter().map(|line| format!("{line}\r\n")).collect();
     if !headers.iter().any(|line| line.starts_with("Host:")) {
