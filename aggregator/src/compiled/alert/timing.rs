@@ -16,7 +16,8 @@
 //!   emits the last one only when it is idle again. Empty windows wait for that report.
 //!
 //! The rules' time stops at the broker's clock. A source with `auto` by default may close windows
-//! beyond it, and their first results are evaluated at once.
+//! beyond it, and their first results are evaluated at once. The exception is the current window of
+//! a group that was known before it began: its sender is live, and still fills it.
 //!
 //! All times come from the internal log, so a replay decides the same.
 
@@ -92,6 +93,8 @@ pub(crate) struct Timing {
     revised_at_ms: Option<i64>,
     /// For how long revisions have held the group's empty windows.
     stalled_ms: i64,
+    /// The broker's time at the group's first result.
+    known_since_ms: Option<i64>,
 }
 
 /// The time after an outage, by the broker's clock.
@@ -169,6 +172,7 @@ impl Timing {
             return;
         }
         (self.held_to, self.revised_at_ms) = (None, None);
+        let known_since_ms = *self.known_since_ms.get_or_insert(times.clock_ms);
         let step_ms = length_ms(window).max(1);
         if std::mem::take(&mut self.stalled_ms) >= step_ms {
             judge.skip_silence();
@@ -182,7 +186,9 @@ impl Timing {
         let behind_ms = times.over_before.saturating_sub(window.max_timestamp());
         if behind_ms < 0 {
             self.wait_ms = 0;
+            let is_filling = known_since_ms < window.start() && window.start() <= times.clock_ms;
             if window.max_timestamp() > times.clock_ms.max(times.source_ms)
+                && !is_filling
                 && rules.source.emission == Emission::OnClose
             {
                 self.closed_ahead_to = Some(window.end());
@@ -275,6 +281,7 @@ impl Timing {
     /// lag, wait, stalled signed | was misled u8 | has first u8, its verdicts wide
     /// | expected at, recovery from, recovery until, held to, closed ahead to, lag kept to,
     ///   revised at: each is set u8, the time signed
+    /// | known since signed, if it is set
     /// ```
     pub fn save(&self, out: &mut Vec<u8>) {
         put_signed(out, self.lag_ms);
@@ -295,6 +302,9 @@ impl Timing {
         ] {
             put_bool(out, time.is_some());
             time.iter().for_each(|it| put_signed(out, *it));
+        }
+        if let Some(time) = self.known_since_ms {
+            put_signed(out, time);
         }
     }
 
@@ -317,6 +327,7 @@ impl Timing {
             closed_ahead_to: time(reader)?,
             lag_kept_to: time(reader)?,
             revised_at_ms: time(reader)?,
+            known_since_ms: (!reader.is_empty()).then(|| reader.signed()).transpose()?,
         })
     }
 }

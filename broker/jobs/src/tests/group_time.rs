@@ -141,14 +141,36 @@ fn a_sender_that_is_behind_when_the_rules_begin_is_not_silent() {
     }
 }
 
-#[test]
-fn with_the_default_a_record_from_the_future_makes_no_group_silent() {
-    let mut world = world();
+fn world_with_default_lateness() -> World {
+    let world = world();
     let text = format!("topic: sums\nfrom: {{ topic: events }}\ntime: {{ field: t }}\n{SUMS}");
     world.cluster.delete("sums");
     world
         .cluster
         .create("sums", 1, Some(&with_default_lateness(text)));
+    world
+}
+
+#[test]
+fn with_the_default_a_sender_that_is_ahead_cuts_no_window_short() {
+    for ahead_ms in [600, 1_800_000] {
+        let mut world = world_with_default_lateness();
+        for until_ms in [3_000, 8_000] {
+            run(&mut world, until_ms, |now_ms| {
+                let ahead = (now_ms >= 4_200).then(|| event("ahead", now_ms + ahead_ms, 1));
+                [event("timely", now_ms, 1)]
+                    .into_iter()
+                    .chain(ahead)
+                    .collect()
+            });
+        }
+        assert_eq!(alerts(&world, "timely"), [""; 0], "{ahead_ms}");
+    }
+}
+
+#[test]
+fn with_the_default_a_record_from_the_future_makes_no_group_silent() {
+    let mut world = world_with_default_lateness();
     run(&mut world, 16_000, |now_ms| {
         let v = if (6_000..9_000).contains(&now_ms) {
             99
