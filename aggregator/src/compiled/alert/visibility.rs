@@ -181,6 +181,13 @@ impl Visibility {
         let is_own = losses.groups.get(sight.group) >= Some(&start_ms);
         let was_unattributed = silence.is_lost && silence.is_unattributed;
         let is_unattributed = losses.unattributed.iter().any(|(from_ms, to_ms)| {
+            if *to_ms == LossMark::END_UNKNOWN {
+                let expires_ms = from_ms.saturating_add(rules.forget_after_ms);
+                return was_unattributed
+                    && silence.lost_ms() > step_ms
+                    && silence.from_ms <= *from_ms
+                    && start_ms < expires_ms;
+            }
             *to_ms >= start_ms && (was_unattributed || is_first && onset.contains(from_ms))
         });
         if is_own || is_unattributed {

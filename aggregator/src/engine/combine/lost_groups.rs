@@ -13,6 +13,7 @@ use crate::compiled::job::Job;
 use crate::compiled::plan::Plan;
 use crate::windowing::incomplete::Loss;
 use crate::windowing::partial::{LossMark, Partial, PartialBatch, decode_partial};
+use crate::windowing::watermark::WATERMARK_MIN;
 
 /// The losses of further or larger groups count as unattributed.
 const GROUPS_MAX: usize = 1_000;
@@ -66,6 +67,10 @@ pub(super) struct LostGroups {
     since_ms: Option<i64>,
     by_group: BTreeMap<Vec<u8>, Streak>,
     unattributed: Option<Streak>,
+    /// The event time at which the job has resumed.
+    resumed_at_ms: Option<i64>,
+    /// See [`Combiner::assume_earlier_losses`].
+    assumed: Option<LostGroup>,
     /// By input.
     inherited: BTreeMap<usize, Vec<LostGroup>>,
     /// For rules.
@@ -127,6 +132,17 @@ impl<J: Job> Combiner<J> {
         });
     }
 
+    /// While this is set, the groups that were blind before the job's restart stay blind.
+    pub fn assume_earlier_losses(&mut self, is_assumed: bool, now_ms: i64) {
+        let time_ms = self.internal_watermark_max.min(now_ms);
+        let from_ms = *self.lost.resumed_at_ms.get_or_insert(time_ms);
+        self.lost.assumed = (is_assumed && from_ms > WATERMARK_MIN).then_some(LostGroup {
+            columns: None,
+            from_ms,
+            to_ms: LossMark::END_UNKNOWN,
+        });
+    }
+
     /// The job's own lost groups, and then the inherited ones.
     pub fn lost_groups(&self) -> Vec<&LostGroup> {
         let own = self
@@ -136,6 +152,7 @@ impl<J: Job> Combiner<J> {
             .chain(self.lost.by_group.values());
         let all = own
             .map(|it| &it.group)
+            .chain(&self.lost.assumed)
             .chain(self.lost.inherited.values().flatten());
         all.take(2 * GROUPS_MAX).collect()
     }

@@ -42,9 +42,14 @@ pub struct LossMark {
 }
 
 impl LossMark {
+    /// As the end of an unattributed range: the job has restarted at the range's beginning, and
+    /// cannot tell yet whether earlier losses have ended.
+    pub(crate) const END_UNKNOWN: i64 = i64::MAX;
+
     /// The time up to which losses may explain the silence of a group.
     pub(crate) fn lost_to(&self, group: &[u8]) -> i64 {
-        let unattributed = || self.unattributed.iter().map(|(_, to_ms)| *to_ms).max();
+        let ends = self.unattributed.iter().map(|(_, to_ms)| *to_ms);
+        let unattributed = || ends.filter(|it| *it != Self::END_UNKNOWN).max();
         self.groups
             .get(group)
             .copied()

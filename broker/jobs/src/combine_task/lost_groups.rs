@@ -14,13 +14,17 @@ impl Running<'_> {
         if self.dirty {
             self.task.times.fetch_lost_groups(&mut self.combiner).await;
         }
-        let (has_lost, expecting_rules) = self
-            .task
-            .status
-            .blind_spots(|it| (it.take_lost_in_merge(), it.expecting_rules()));
+        let (has_lost, may_miss, expecting_rules) = self.task.status.blind_spots(|it| {
+            (
+                it.take_lost_in_merge(),
+                it.may_still_miss(&self.task.plan),
+                it.expecting_rules(),
+            )
+        });
         if has_lost {
             self.combiner.note_lost_in_merge(now_ms);
         }
+        self.combiner.assume_earlier_losses(may_miss, now_ms);
         self.combiner.expect_values(expecting_rules);
     }
 

@@ -57,6 +57,8 @@ struct Misses {
     /// The misses since then, and the times of the first and of the last.
     run: u64,
     run_ms: (i64, i64),
+    /// True once a hit has ended a run.
+    has_recovered: bool,
 }
 
 impl Misses {
@@ -74,6 +76,7 @@ impl Misses {
             } else {
                 self.run + misses
             };
+            self.has_recovered |= self.run > 0;
             (self.hits, self.run) = (self.hits + attempts - misses, 0);
         } else if misses > 0 {
             self.run_ms = (if self.run == 0 { now_ms } else { self.run_ms.0 }, now_ms);
@@ -120,6 +123,17 @@ impl BlindSpots {
 
     pub fn take_lost_in_merge(&mut self) -> bool {
         std::mem::take(&mut self.has_lost_in_merge)
+    }
+
+    /// True if the job has lookups, and the last ones since its start have not hit.
+    fn awaits_hit(&self, plan: &Plan) -> bool {
+        let has_tables = || plan.inputs().iter().any(|(_, time)| time.is_none());
+        self.lookups.run > 0 || self.lookups.hits == 0 && has_tables()
+    }
+
+    /// True if the lookups may have begun to miss before the job's start, which reset the counts.
+    pub fn may_still_miss(&self, plan: &Plan) -> bool {
+        !self.lookups.has_recovered && !self.lookups.used_to_hit(1) && self.awaits_hit(plan)
     }
 
     pub fn set_coverage(&mut self, internal_partition: i32, coverage: Vec<Coverage>) {
@@ -213,10 +227,9 @@ impl BlindSpots {
             Some([]) => Sight::Sees,
             Some(_) => Sight::Blind,
         };
-        let has_tables = plan.inputs().iter().any(|(_, time)| time.is_none());
         let of_lookups = match self.lookups.has_stopped(1) {
             true => Sight::Blind,
-            false if has_tables && self.lookups.hits == 0 || self.lookups.run > 0 => Sight::Unknown,
+            false if self.awaits_hit(plan) => Sight::Unknown,
             false => Sight::Sees,
         };
         [

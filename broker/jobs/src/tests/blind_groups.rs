@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use streamgauge_protocol::batch::BatchBuilder;
 use tokio::time::sleep;
 
 use super::convergence::{AUTO, send};
@@ -22,20 +23,31 @@ fn shift(event: &mut Value, by_ms: i64) {
     event["t"] = json!(event["t"].as_i64().unwrap() + by_ms);
 }
 
-/// Host `a` is at 99 until second 70, and has a fault from second 20 to 65. The broker is killed at
-/// second 28. Returns the alerts of `a`, and what is blind at the seconds 64 and 84.
-fn run(query: &str, fault: Fault) -> (Vec<String>, [String; 2]) {
-    let mut world = super::convergence::world(1, (1, 1), QUERY, "");
-    let cluster = std::sync::Arc::clone(&world.cluster);
+/// The table `racks` has the key 1.
+fn world(query: &str) -> World {
+    let world = super::convergence::world(1, (1, 1), QUERY, "");
+    let cluster = &world.cluster;
+    cluster.create("racks", 1, None);
+    let rack = BatchBuilder::new().record(BASE_MS - 1, Some(b"1"), Some(b"{}"));
+    cluster
+        .partition("racks", 0)
+        .append_committed(rack.build().unwrap());
     ["totals", "sums"].iter().for_each(|it| cluster.delete(it));
     let job = format!("topic: sums\nfrom: {{ topic: events }}\ntime: {{ field: t }}\n{query}");
     cluster.create("sums", 1, Some(&job));
     cluster.create("alerts", 1, Some(RULES));
+    world
+}
+
+/// Host `a` is at 99 until second 70, and has a fault from second 20 to 65. The broker is killed at
+/// second 28. Returns the alerts of `a`, and what is blind at the seconds 64 and 84.
+fn run(query: &str, fault: Fault) -> (Vec<String>, [String; 2]) {
+    let mut world = world(query);
     let mut blind = Vec::new();
     for seconds in [0..28, 28..85] {
         world.time_ms = BASE_MS + seconds.start * 1_000;
         blind = live(&world, seconds, fault);
-        cluster.crash(|| 1);
+        world.cluster.crash(|| 1);
     }
     assert_eq!(alerts(&world, "b"), [""; 0]);
     (alerts(&world, "a"), blind.try_into().unwrap())
@@ -151,4 +163,39 @@ fn one_lost_record_in_a_hopping_window_keeps_the_alert_through_its_steps() {
         _ => it["k"] = json!("other"),
     });
     assert_eq!(alerts, ["5 High firing", "75 High resolved"]);
+}
+
+#[test]
+fn lookups_that_all_miss_keep_the_alert_through_a_restart() {
+    let join = "join: [{ table: racks, as: r, on: rack = r.key }]";
+    for is_killed in [false, true] {
+        let mut world = world(&format!("{QUERY}\n{join}"));
+        for seconds in [0..50, 55..110] {
+            world.time_ms = BASE_MS + seconds.start * 1_000;
+            let cluster = &world.cluster;
+            world.live(|_, stop, supervisor| async move {
+                for second in seconds {
+                    let (rack, v) = match second {
+                        ..20 => (1, 99),
+                        20..100 => (2, 99),
+                        _ => (1, 1),
+                    };
+                    let t = BASE_MS + second * 1_000;
+                    send(
+                        cluster,
+                        0,
+                        &[json!({ "t": t, "k": "a", "v": v, "rack": rack })],
+                    );
+                    sleep(Duration::from_secs(1)).await;
+                }
+                if !is_killed {
+                    stop.send_replace(true);
+                    supervisor.await.unwrap();
+                }
+            });
+            cluster.crash(|| 1);
+        }
+        let expected = ["5 High firing", "105 High resolved"];
+        assert_eq!(alerts(&world, "a"), expected, "{is_killed}");
+    }
 }
