@@ -68,6 +68,8 @@ impl Converter {
         json.push('{');
         for (at, (name, cell)) in cells.iter().enumerate() {
             match (position(&self.fields, at, name), cell) {
+                (Some(at), _)
+                    if context.pass == Pass::Validate && self.fields[at].cannot_fail() => {}
                 (Some(at), _) => {
                     time_ms = time_ms.or(self.fields[at].append(name, *cell, context, json)?)
                 }
@@ -113,6 +115,10 @@ impl Field {
         }
     }
 
+    fn cannot_fail(&self) -> bool {
+        self.column.is_valid && !self.is_event_time
+    }
+
     /// Appends the member and a comma. Returns the event time, if the cell has it.
     fn append(
         &mut self,
@@ -121,9 +127,6 @@ impl Field {
         context: Context<'_>,
         json: &mut String,
     ) -> Result<Option<i64>, String> {
-        if context.pass == Pass::Validate && self.column.is_valid && !self.is_event_time {
-            return Ok(None);
-        }
         let start = json.len();
         json.push_str(&self.key);
         let time_ms = self.write(cell, context, json).ok_or_else(|| {

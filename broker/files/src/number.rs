@@ -25,7 +25,24 @@ pub(crate) struct Number<'c> {
 }
 
 impl<'c> Number<'c> {
+    #[inline]
     pub fn split(cell: &'c str) -> Option<Number<'c>> {
+        let is_plain = matches!(
+            cell.as_bytes(),
+            [b'0'..=b'9'] | [b'0'..=b'9', .., b'0'..=b'9']
+        ) && cell
+            .bytes()
+            .all(|it| matches!(it, b'0'..=b'9' | b'.' | b','));
+        match is_plain {
+            true => Some(Number {
+                digits: cell,
+                ..Number::default()
+            }),
+            false => Number::split_affixes(cell),
+        }
+    }
+
+    fn split_affixes(cell: &'c str) -> Option<Number<'c>> {
         let bytes = cell.as_bytes();
         let first = bytes.iter().position(u8::is_ascii_digit)?;
         let last = bytes.iter().rposition(u8::is_ascii_digit)?;
@@ -48,10 +65,9 @@ impl<'c> Number<'c> {
         if before.is_empty() && after.is_empty() {
             return Some(number);
         }
-        (before.contains('(') == after.contains(')')).then_some(())?;
         number.take_affix(before, &['-', '−', '–', '+', '('])?;
         number.take_affix(after, &['-', '−', ')'])?;
-        Some(number)
+        (before.contains('(') == after.contains(')')).then_some(number)
     }
 
     fn take_affix(&mut self, mut text: &'c str, signs: &[char]) -> Option<()> {

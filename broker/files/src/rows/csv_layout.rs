@@ -272,7 +272,7 @@ pub(super) enum Split<'t> {
 }
 
 pub(super) fn split(text: &str, delimiter: char) -> Split<'_> {
-    if !text.contains('"') {
+    if memchr::memchr(b'"', text.as_bytes()).is_none() {
         return Split::Cells(split_unquoted(text, delimiter));
     }
     match cells(text, delimiter) {
@@ -283,7 +283,7 @@ pub(super) fn split(text: &str, delimiter: char) -> Split<'_> {
 }
 
 pub(super) fn split_unquoted(text: &str, delimiter: char) -> Cells<'_> {
-    let mut cells = Cells::with_capacity(32);
+    let mut cells = Cells::with_capacity(16);
     match delimiter {
         ' ' => cells.extend(text.split_whitespace().map(Cow::from)),
         _ if delimiter.is_ascii() => {

@@ -25,6 +25,7 @@ pub(crate) enum Cell<'r> {
 
 impl<'r> Cell<'r> {
     /// The value without the quotes of JSON. NULL is empty.
+    #[inline]
     pub fn text(self) -> Cow<'r, str> {
         match self {
             Cell::Json("null") => "".into(),

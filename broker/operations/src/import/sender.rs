@@ -1,6 +1,8 @@
 //! Sends the records of files, and reports how far a failed import has come.
 
 use std::collections::HashMap;
+use std::pin::pin;
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use serde_json::value::RawValue;
@@ -65,7 +67,7 @@ impl Sender {
         let outcome = file.read(|record| {
             sent += 1;
             let is_last = sent == rows || is_stopped();
-            let sending = runtime.block_on(self.send_record(record, sent == 1 || is_last));
+            let sending = block_on(&runtime, self.send_record(record, sent == 1 || is_last));
             sending.map_err(|error| {
                 Error::Invalid(format!("the batch up to {}: {error}", record.place))
             })?;
@@ -114,6 +116,18 @@ impl Sender {
             self.producer.flush().await?;
         }
         Ok(())
+    }
+}
+
+/// Most records are only buffered, which costs less than entering the runtime.
+fn block_on<T>(runtime: &Handle, future: impl Future<Output = T>) -> T {
+    let mut future = pin!(future);
+    match future
+        .as_mut()
+        .poll(&mut Context::from_waker(Waker::noop()))
+    {
+        Poll::Ready(output) => output,
+        Poll::Pending => runtime.block_on(future),
     }
 }
 
