@@ -30,6 +30,8 @@ use crate::test_util::Random;
 use crate::test_util::memory::{MemoryCluster, MemoryLog};
 
 pub const BROKERS: i32 = 3;
+/// A deposed leader keeps its old log end for up to this time.
+pub const UNAWARE_MS_MAX: u64 = 1_500;
 /// Out of a hundred requests, how many are lost, how many get no answer, and how many arrive late.
 const LOST: u64 = 2;
 const UNANSWERED: u64 = 2;
@@ -126,7 +128,7 @@ impl MemoryBrokers {
         let before = state.leadership(*topic_id, *partition);
         let rank = state.random.below(self.replicas.unsigned_abs().into()) as i32;
         let kept = state.random.below(4) as usize;
-        let unaware = Duration::from_millis(state.random.below(1500));
+        let unaware = Duration::from_millis(state.random.below(UNAWARE_MS_MAX));
         let leaderless = Duration::from_millis(state.random.below(400));
         let leadership = Leadership {
             leader: replica_of(*partition, rank),
