@@ -112,7 +112,7 @@ fn rewrite_share_state(key: &[u8], value: Bytes, restored: &Restored) -> Option<
 
 /// See `records.rs` in `broker/alerting` for the format. Rules that come back without their state
 /// have neither a producer id nor versions, and would never resolve their alerts. Built-in alerts
-/// have the nil topic id.
+/// have the nil topic id, and posted ones the greatest.
 fn rewrite_alert_state(key: &[u8], value: Bytes, restored: &Restored) -> Option<Bytes> {
     let parse = |bytes: &[u8]| serde_json::from_slice::<Value>(bytes).unwrap_or_default();
     let id_of = |id: &Value| from_base64(id.as_str()?);
@@ -122,7 +122,7 @@ fn rewrite_alert_state(key: &[u8], value: Bytes, restored: &Restored) -> Option<
         let rules = restored.image.topic_by_id(topic_id);
         let has_state = rules.is_some_and(|it| it.aggregation_producer_id.is_some())
             || restored.image.versions_of(topic_id).is_some();
-        return (topic_id.is_nil() || has_state).then_some(value);
+        return (topic_id.is_nil() || topic_id.is_max() || has_state).then_some(value);
     }
     let Some(place) = key.get("position") else {
         return Some(value);
@@ -297,7 +297,9 @@ mod tests {
         let [own, nil] = [TOPIC_ID, Uuid::nil()].map(to_base64);
         let position = format!(r#"{{"position":{{"topic":"{own}","partition":0}}}}"#);
         let [of_rule, built_in] = [own, nil].map(|id| format!(r#"{{"topic_id":"{id}"}}"#));
+        let posted = format!(r#"{{"topic_id":"{}"}}"#, to_base64(Uuid::max()));
         for (key, value, expected) in [
+            (r#"{"alert":"81"}"#, posted.as_str(), Some(&*posted)),
             (position.as_str(), "80", Some("50")),
             (position.as_str(), "20", Some("20")),
             (r#"{"silence":3}"#, "{}", Some("{}")),

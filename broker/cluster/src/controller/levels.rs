@@ -47,6 +47,9 @@ pub const CONVERGENCE: i16 = 33;
 /// The first level with save points in the remote store, and the requests that take them.
 pub const SAVE_POINTS: i16 = 33;
 
+/// The first level with posted alerts in the notifier's log. Earlier brokers would resolve them.
+pub const POSTED_ALERTS: i16 = 33;
+
 /// The level of clusters that have never set one.
 pub const FIRST: i16 = 29;
 
