@@ -1,6 +1,8 @@
 //! YAML as a tree of nodes with positions. Scalars stay text, because only the reader of a field
 //! knows what `1m` or `5` means.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use saphyr_parser::{Event, Parser, ScalarStyle};
 use serde_json::{Map, Value};
 
@@ -8,6 +10,11 @@ use crate::query::declaration::Text;
 
 const DEPTH_MAX: usize = 16;
 const NODES_MAX: usize = 20_000;
+/// The limits of an operator's file. An anchor and each alias count as a copy of their node.
+const CONFIG_DEPTH_MAX: usize = 48;
+const CONFIG_NODES_MAX: usize = 200_000;
+/// So much text of a copy counts as one more node.
+const NODE_BYTES: usize = 64;
 
 #[derive(Clone, Debug)]
 pub struct Node {
@@ -49,6 +56,23 @@ impl Node {
             }
         }
     }
+
+    /// The number of nodes that a copy counts as, and its depth.
+    fn extent(&self) -> (usize, usize) {
+        let count = |text: &Text| 1 + text.text.len() / NODE_BYTES;
+        let (mut nodes, mut depth) = (count(&self.place), 0);
+        let mut add = |key_nodes: usize, child: &Node| {
+            let (child_nodes, child_depth) = child.extent();
+            nodes += key_nodes + child_nodes;
+            depth = depth.max(child_depth + 1);
+        };
+        match &self.kind {
+            Kind::Scalar | Kind::Null => {}
+            Kind::List(items) => items.iter().for_each(|item| add(0, item)),
+            Kind::Map(entries) => entries.iter().for_each(|(key, it)| add(count(key), it)),
+        }
+        (nodes, depth)
+    }
 }
 
 enum Open {
@@ -58,6 +82,23 @@ enum Open {
 
 /// Reads all documents of a file.
 pub fn documents(text: &str) -> Result<Vec<Document>, YamlError> {
+    read_documents(text, false)
+}
+
+/// Like [`documents`] for an operator's file, which may have aliases and merge keys (`<<`).
+#[doc(hidden)]
+pub fn config_documents(text: &str) -> Result<Vec<Document>, YamlError> {
+    read_documents(text.trim_start_matches('\u{feff}'), true)
+}
+
+fn read_documents(text: &str, is_config: bool) -> Result<Vec<Document>, YamlError> {
+    let (depth_max, nodes_max) = match is_config {
+        true => (CONFIG_DEPTH_MAX, CONFIG_NODES_MAX),
+        false => (DEPTH_MAX, NODES_MAX),
+    };
+    let mut anchored: BTreeMap<usize, Node> = BTreeMap::new();
+    // Those of the nodes that have begun; 0 stands for none.
+    let mut anchors = Vec::new();
     let mut documents = Vec::new();
     let mut open: Vec<Open> = Vec::new();
     let mut first_line = 1;
@@ -87,13 +128,30 @@ pub fn documents(text: &str) -> Result<Vec<Document>, YamlError> {
             reason: reason.to_string(),
         };
         nodes += 1;
-        if nodes > NODES_MAX {
+        if nodes > nodes_max {
             return Err(fail(&place, "has too many parts"));
+        }
+        match &event {
+            Event::Scalar(_, _, anchor, _)
+            | Event::SequenceStart(anchor, ..)
+            | Event::MappingStart(anchor, ..) => anchors.push(*anchor),
+            Event::Alias(_) => anchors.push(0),
+            _ => {}
         }
         let node = match event {
             Event::DocumentStart(explicit) => {
                 first_line = if explicit { place.line } else { 1 };
                 continue;
+            }
+            Event::Alias(anchor) if is_config => {
+                let node = anchored.get(&anchor);
+                let node = node.ok_or_else(|| fail(&place, "an alias is inside its own anchor"))?;
+                let (count, depth) = node.extent();
+                if open.len() + depth > depth_max {
+                    return Err(fail(&place, "is nested too deep"));
+                }
+                nodes += count;
+                node.clone()
             }
             Event::Alias(_) => return Err(fail(&place, "YAML aliases are not supported")),
             Event::Scalar(value, style, ..) => {
@@ -121,7 +179,7 @@ pub fn documents(text: &str) -> Result<Vec<Document>, YamlError> {
                     kind: if is_null { Kind::Null } else { Kind::Scalar },
                 }
             }
-            Event::SequenceStart(..) | Event::MappingStart(..) if open.len() >= DEPTH_MAX => {
+            Event::SequenceStart(..) | Event::MappingStart(..) if open.len() >= depth_max => {
                 return Err(fail(&place, "is nested too deep"));
             }
             Event::SequenceStart(..) => {
@@ -139,12 +197,16 @@ pub fn documents(text: &str) -> Result<Vec<Document>, YamlError> {
                 },
                 Some(Open::Map(place, entries, _)) => Node {
                     place,
-                    kind: Kind::Map(entries),
+                    kind: Kind::Map(if is_config { merged(entries)? } else { entries }),
                 },
                 None => continue,
             },
             _ => continue,
         };
+        if let Some(anchor) = anchors.pop().filter(|anchor| is_config && *anchor != 0) {
+            nodes += node.extent().0;
+            anchored.insert(anchor, node.clone());
+        }
         match open.last_mut() {
             None => documents.push(Document {
                 root: node,
@@ -161,4 +223,25 @@ pub fn documents(text: &str) -> Result<Vec<Document>, YamlError> {
         }
     }
     Ok(documents)
+}
+
+/// Replaces `<<` with those entries of its mappings whose keys are not there yet.
+fn merged(entries: Vec<(Text, Node)>) -> Result<Vec<(Text, Node)>, YamlError> {
+    let (merges, mut entries): (Vec<_>, Vec<_>) =
+        entries.into_iter().partition(|(key, _)| key.text == "<<");
+    let mut keys = BTreeSet::from_iter(entries.iter().map(|(key, _)| key.text.clone()));
+    for (place, node) in merges {
+        let sources = match node.kind {
+            Kind::List(items) => items,
+            _ => vec![node],
+        };
+        for source in sources {
+            let Kind::Map(more) = source.kind else {
+                let reason = "<< needs a mapping or a list of them, as in `<<: *defaults`".into();
+                return Err(YamlError { place, reason });
+            };
+            entries.extend(more.into_iter().filter(|it| keys.insert(it.0.text.clone())));
+        }
+    }
+    Ok(entries)
 }
