@@ -94,8 +94,9 @@ fn count_if_none_kept(plan: &Plan, counters: &CombinerCounters, place: Place) ->
     }
     // Unlike the tallies, these counters have the elements of `unnest`, and need no flush.
     let left_out = counters.filtered.saturating_sub(counters.observed.skipped);
-    let bad: u64 = counters.bad.values().map(|records| records.count).sum();
-    // `bad` also has records that were never decoded, so the difference alone may miss some rows.
+    // A record that is unreadable for another reason may have met the condition.
+    let bad = counters.bad.iter().filter(|it| it.0.starts_with("where"));
+    let bad: u64 = bad.map(|(_, records)| records.count).sum();
     (counters.rows_out == 0 && left_out + bad >= decoded.iter().sum()).then_some(left_out)
 }
 

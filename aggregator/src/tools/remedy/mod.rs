@@ -60,6 +60,10 @@ fn of_expression(reason: &str) -> &'static str {
         () if reason.contains("FROM_UNIXTIME: the time is outside") => {
             "from_unixtime takes seconds; for an epoch time in any unit, write to_timestamp(field)"
         }
+        () if reason.contains("HISTOGRAM_") => {
+            "select the records of histograms by their name; histogram_increase(*) reads OTLP \
+             points and _bucket series, and increase(value, _key) a counter"
+        }
         () if ends("division by zero") => "write the divisor as nullif(divisor, 0)",
         () if reason.contains("needs a time") => {
             "compare the field with an example; time.format and time.unit apply only to \
@@ -314,6 +318,16 @@ mod tests {
             let reason = reason_in(text, 0, Some(event.as_bytes()));
             assert!(remedy(&reason).contains(wanted), "{reason}");
         }
+    }
+
+    #[test]
+    fn advice_about_a_histogram_is_not_about_casts() {
+        let text = "topic: t\nfrom: { topic: s }\naggregate: { h: histogram_increase(value) }\n";
+        let reason = reason_in(text, 0, Some(&br#"{"value":1}"#[..]));
+        assert!(
+            remedy(&reason).contains("histogram_increase(*)"),
+            "{reason}"
+        );
     }
 
     #[test]

@@ -230,6 +230,12 @@ fn a_filter_that_leaves_out_everything_shows_the_values_that_it_met() {
                     in recent records, status is 'PAID'";
     check(body, &[upper, "{", upper], &[expected]);
     check(body, &[upper, "{", "{", lower], &[]);
+    let unreadable = r#"{"status":"paid","m":"-"}"#;
+    check(
+        &body.replace("count(*)", "sum(m)"),
+        &[upper, unreadable],
+        &[],
+    );
     let filter = "topic: t\nfrom: { topic: s }\nwhere: status = 'paid'\n";
     check_text(filter, &[&[upper, upper]], &[expected]);
     check_text(filter, &[&[upper, lower]], &[]);
