@@ -15,7 +15,7 @@ pub struct Failures {
     example_bytes: usize,
     mixed_series: u64,
     /// The count of each [`Inaccuracy`].
-    inaccuracies: [u64; 3],
+    inaccuracies: [u64; 5],
     /// True if the example is the reason why a query that ends has no right answer.
     is_fatal: bool,
 }
@@ -29,6 +29,10 @@ pub enum Inaccuracy {
     TruncatedArray,
     /// An insert without a key has the values and the log position of an earlier one.
     RepeatedInsert,
+    /// A series has appeared beside older ones, and its first reading is not counted.
+    MissedFirstReading,
+    /// A quantile or a fraction depends on observations above a histogram's last bound.
+    Estimate,
 }
 
 /// The change events that refer to rows which the job has not read. These counts are part of the
@@ -59,6 +63,8 @@ struct Written {
     out_of_order: u64,
     truncated_arrays: u64,
     repeated_inserts: u64,
+    missed_first_readings: u64,
+    estimates: u64,
 }
 
 impl Failures {
@@ -131,7 +137,7 @@ impl Default for Failures {
             example_bytes: 0,
             is_fatal: false,
             mixed_series: 0,
-            inaccuracies: [0; 3],
+            inaccuracies: [0; 5],
         }
     }
 }
@@ -144,6 +150,8 @@ impl From<Written> for Failures {
                 written.out_of_order,
                 written.truncated_arrays,
                 written.repeated_inserts,
+                written.missed_first_readings,
+                written.estimates,
             ],
             ..Failures::default()
         };
@@ -154,7 +162,13 @@ impl From<Written> for Failures {
 
 impl From<Failures> for Written {
     fn from(failures: Failures) -> Written {
-        let [out_of_order, truncated_arrays, repeated_inserts] = failures.inaccuracies;
+        let [
+            out_of_order,
+            truncated_arrays,
+            repeated_inserts,
+            missed_first_readings,
+            estimates,
+        ] = failures.inaccuracies;
         Written {
             count: failures.count,
             example: failures.example().to_owned(),
@@ -162,6 +176,8 @@ impl From<Failures> for Written {
             out_of_order,
             truncated_arrays,
             repeated_inserts,
+            missed_first_readings,
+            estimates,
         }
     }
 }

@@ -108,6 +108,40 @@ fn step(readings: &[Reading], at: usize) -> Option<(i64, i64)> {
     Some((value, reading.time - start))
 }
 
+/// Successive steps.
+#[derive(Clone, Copy)]
+struct Run {
+    grown: i64,
+    ms: i64,
+    end: i64,
+    steps: i64,
+}
+
+impl Run {
+    fn after(self, other: Run) -> Run {
+        Run {
+            grown: self.grown + other.grown,
+            ms: self.ms + other.ms,
+            ..self
+        }
+    }
+}
+
+/// A speed for each series, with those that have replaced it.
+fn speeds(mut series: Vec<Run>) -> impl Iterator<Item = f64> {
+    series.sort_by_key(|it| (it.end - it.ms, it.end));
+    let mut runs: Vec<(Run, i64)> = Vec::new();
+    for next in series {
+        let has_ended = |(run, due): &(Run, i64)| run.end <= next.end - next.ms && *due < next.end;
+        let ended = runs.first().is_some_and(has_ended).then(|| runs.remove(0));
+        let run = ended.map_or(next, |it| next.after(it.0));
+        runs.push((run, next.end + next.ms / next.steps));
+        runs.sort_by_key(|it| it.0.end);
+    }
+    runs.into_iter()
+        .map(|(it, _)| 1e3 * it.grown as f64 / it.ms as f64)
+}
+
 pub(super) fn plan_of(text: &str) -> Plan {
     Plan::compile(&Declaration::parse_all(text, "t.yaml").unwrap()[0]).unwrap()
 }
@@ -160,12 +194,13 @@ proptest! {
             let of_series = (0..3).filter_map(|series| {
                 let is_in = |it: Reading| it.series == series && window.contains(&it.time);
                 let steps = (0..own.len()).filter(|at| is_in(own[*at]));
-                let steps = steps.filter_map(|at| step(&own, at));
-                steps.reduce(|sum, step| (sum.0 + step.0, sum.1 + step.1))
+                let steps = steps.filter_map(|at| Some((step(&own, at)?, own[at].time)));
+                let steps = steps.map(|((grown, ms), end)| Run { grown, ms, end, steps: 1 });
+                steps.reduce(|sum, step| Run { steps: sum.steps + 1, ..step.after(sum) })
             });
-            let grown = of_series.clone().map(|it| it.0).reduce(|sum, it| sum + it);
+            let grown = of_series.clone().map(|it| it.grown).reduce(|sum, it| sum + it);
             prop_assert_eq!(found["grown"].as_i64(), grown, "{}", found);
-            let speeds = of_series.filter(|it| it.1 > 0).map(|it| 1e3 * it.0 as f64 / it.1 as f64);
+            let speeds = speeds(of_series.filter(|it| it.ms > 0).collect());
             let speeds = [speeds.reduce(|sum, it| sum + it), found["speed"].as_f64()];
             let [expected, speed] = speeds.map(|it| it.unwrap_or(-1.0));
             prop_assert!((expected - speed).abs() < 1e-9, "{} for {}", expected, found);
@@ -239,6 +274,7 @@ fn the_legacy_planner_keeps_its_results_and_warns() {
     let level = |text: &str| Declaration::parse_all(text, "t.yaml").unwrap()[0].required_level();
     let levels = ["(n)", "(n, s)", "(n, start => z)"].map(|it| level(&text.replace("(n)", it)));
     assert_eq!(levels, [31, 32, 32]);
+    assert_eq!(level(&text.replace("(n)", "(n, replica => r)")), 33);
 }
 
 #[test]

@@ -236,6 +236,50 @@ proptest! {
         prop_assert_eq!(values(&run(&plan, &sent, batch, 1)), expected);
     }
 
+    /// Two replicas scrape a counter that grows by 1 each millisecond, and at times one is down.
+    #[test]
+    fn replicas_count_each_observation_once(
+        outages in prop::collection::vec(0i64..3, 1..6),
+        offset_ms in 0i64..500,
+        skew_ms in -400i64..400,
+        delay_ms in 0i64..4_000,
+        settings in prop::sample::select(&SETTINGS[..]),
+        batch in 1usize..40,
+    ) {
+        // Replica 0 has the first and the last scrapes.
+        let down = [&[1], &outages[..], &[1]].concat().into_iter().flat_map(|it| [it; 5]);
+        let (mut sent, mut grown) = (Vec::new(), 0);
+        for (scrape, down) in (0i64..).zip(down) {
+            grown = 500 * scrape;
+            for replica in (0..2).filter(|it| *it != down) {
+                let elapsed_ms = grown + replica * offset_ms;
+                let time_ms = START_MS + elapsed_ms + replica * skew_ms;
+                for le in ["1", "+Inf"] {
+                    let attributes = json!({ "le": le, "r": replica });
+                    let point = json!({ "attributes": attributes, "value": 90_000 + elapsed_ms });
+                    let value = Some(point.to_string().into_bytes());
+                    let record = Sent { topic: "e".to_owned(), time_ms, key: None, value };
+                    sent.push((time_ms + replica * delay_ms, record));
+                }
+            }
+        }
+        sent.sort_by_key(|it| it.0);
+        let plan = plan_of(&format!(
+            "topic: t\n{settings}\nsql: SELECT histogram_increase(*, replica_labels => 'r') AS h, \
+             increase(`value`, attributes.le, replica => attributes.r) AS n \
+             FROM TABLE({}) GROUP BY window_start, window_end",
+            WINDOWS[0].0
+        ));
+        let outputs = run(&plan, &Vec::from_iter(sent.into_iter().map(|it| it.1)), batch, 1);
+        for (path, factor) in [("/h/count", 1), ("/h/bucket_counts/0", 1), ("/n", 2)] {
+            let figures = outputs.results.iter().map(|result| {
+                let found: Value = serde_json::from_slice(result.value.as_ref().unwrap()).unwrap();
+                found.pointer(path).and_then(Value::as_i64).unwrap()
+            });
+            prop_assert_eq!(figures.sum::<i64>(), factor * grown, "{}", path);
+        }
+    }
+
     /// Each histogram on its own says which share of its observations is below a limit.
     #[test]
     fn a_sum_with_other_bounds_keeps_each_share(
@@ -345,7 +389,7 @@ fn too_many_values_of_le_give_null() {
 
 /// The sender has two forms of one histogram, and its first errors in the third minute.
 #[test]
-fn the_example_counts_requests_once_and_does_not_deny_first_errors() {
+fn the_example_counts_requests_once_and_has_the_first_errors() {
     let path = concat!(
         env!("CARGO_MANIFEST_DIR"),
         "/../examples/http-services.yaml"
@@ -377,7 +421,7 @@ fn the_example_counts_requests_once_and_does_not_deny_first_errors() {
     let figures = Vec::from_iter(own.map(|it| json!([it["requests"], it["errors"]])));
     assert_eq!(
         json!(figures),
-        json!([[null, null], [10, 0], [10, null], [20, 10]])
+        json!([[null, null], [10, 0], [30, 20], [20, 10]])
     );
 }
 

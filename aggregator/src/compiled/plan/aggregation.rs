@@ -234,6 +234,7 @@ impl Aggregation {
         window: Window,
         accumulators: &[Accumulator],
         failed: &mut dyn FnMut(u64, String),
+        has_estimate: &mut bool,
         out: &mut Vec<u8>,
     ) -> bool {
         note_overflows(&self.aggregates, accumulators, failed);
@@ -246,6 +247,7 @@ impl Aggregation {
                 return false;
             }
         }
+        *has_estimate = computed.as_ref().is_some_and(|it| it.has_estimate());
         times.iter().for_each(|time| time.encode(out));
         out.extend_from_slice(group);
         for (at, column) in self.results.columns.iter().enumerate() {

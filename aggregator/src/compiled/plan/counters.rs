@@ -45,7 +45,8 @@ impl Plan {
         for argument in histograms.filter_map(|it| it.argument.as_ref()) {
             argument.node.visit(&mut |node| {
                 has_star |= matches!(node, Node::Call(call)
-                    if call.function.name() == "histogram_increase" && call.arguments.len() > 1);
+                    if call.function.name() == "histogram_increase"
+                        && call.arguments.len() >= POINT_FIELDS.len());
             });
         }
         has_star

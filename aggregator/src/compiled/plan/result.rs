@@ -33,13 +33,13 @@ pub struct ResultColumns {
     pub columns: Vec<ResultColumn>,
     pub having: Option<Expression>,
     /// The positions in `columns` of the expressions, each after those that it uses.
-    order: Vec<usize>,
+    pub(super) order: Vec<usize>,
     /// The positions in `columns` of the expressions, and of the aggregates that they or `having`
     /// use.
     computed: BTreeSet<usize>,
     /// The number of the plan's aggregates that are columns. Those inside expressions come after
     /// them.
-    shown: usize,
+    pub(super) shown: usize,
 }
 
 #[derive(Clone, Debug)]
@@ -265,6 +265,11 @@ pub(super) struct ComputedColumns<'a> {
 }
 
 impl ComputedColumns<'_> {
+    /// See [`Row::estimates`].
+    pub(super) fn has_estimate(&self) -> bool {
+        self.row.estimates.get() > 0
+    }
+
     /// The value of a column, given its position in [`ResultColumns::columns`]. `None` for an
     /// aggregate that no expression uses.
     pub(super) fn value(&self, at: usize) -> Option<&Value<'_>> {

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use super::result::note_overflows;
 use super::{Plan, ResultSource};
+use crate::compiled::failures::Inaccuracy;
 use crate::compiled::job::ResultText;
 use crate::query::declaration::ResultKey;
 use crate::query::logical::WINDOW_COLUMNS;
@@ -61,6 +62,9 @@ impl Plan {
             let leading = times.chain(self.group_values(group)).collect();
             Some(self.results.evaluate(leading, accumulators, &mut failed)?)
         };
+        if computed.as_ref().is_some_and(|it| it.has_estimate()) {
+            text.failures.note_inaccuracy(Inaccuracy::Estimate);
+        }
         let json = &mut text.value;
         json.clear();
         json.push('{');

@@ -92,6 +92,20 @@ pub fn of_inaccuracies(failures: &Failures) -> Vec<Warning> {
             "without a key had the values and the log position of an earlier one",
             "both count, which is wrong unless the table has equal rows: give it a primary key",
         ),
+        (
+            Inaccuracy::MissedFirstReading,
+            "result",
+            "left out the first reading of a counter that appeared beside older ones",
+            "if it began at zero, the increase is too low: let the sender report that zero, or \
+             give increase a start, or histogram_increase its sparse_labels",
+        ),
+        (
+            Inaccuracy::Estimate,
+            "result",
+            "had an estimated quantile or fraction",
+            "it depends on observations above a histogram's last bound, so a quantile may be far \
+             too low: give the sender higher buckets",
+        ),
     ];
     let warnings = kinds
         .into_iter()

@@ -349,6 +349,9 @@ pub(super) fn check_accuracy(accumulators: &[Accumulator], reporter: &mut dyn Re
     if accumulators.iter().any(Accumulator::mixes_series) {
         reporter.mixed_series();
     }
+    if accumulators.iter().any(Accumulator::misses_first_reading) {
+        reporter.inaccurate(Inaccuracy::MissedFirstReading);
+    }
     if accumulators.iter().any(Accumulator::is_truncated) {
         reporter.inaccurate(Inaccuracy::TruncatedArray);
     }

@@ -229,7 +229,8 @@ impl<J: Job> Reporter for Results<'_, J> {
                 &mut self.text,
             )
             .map(|value| self.blocks.copy(value));
-        if self.text.failures.count() > 0 {
+        let failures = &self.text.failures;
+        if failures.count() > 0 || failures.inaccuracies(Inaccuracy::Estimate) > 0 {
             self.failures.add(&std::mem::take(&mut self.text.failures));
         }
         check_accuracy(accumulators, self);

@@ -199,6 +199,8 @@ pub struct Row<'a> {
     failures: Nulls,
     /// The values that TRY_CAST or a function that parses times has made NULL.
     pub(crate) unconverted: Nulls,
+    /// The quantiles and fractions that depend on observations above a histogram's last bound.
+    pub(crate) estimates: Counter,
     /// The event times that are ambiguous, since the clocks show them twice.
     pub(crate) repeated_times: Counter,
     /// The slots whose numbers have leading zeros in CSV.
@@ -297,6 +299,7 @@ impl<'a> Row<'a> {
             errors_are_null: self.errors_are_null,
             failures: self.failures,
             unconverted: self.unconverted,
+            estimates: self.estimates,
             repeated_times: self.repeated_times,
             padded_slots: self.padded_slots,
             bad_values_are_null: self.bad_values_are_null,

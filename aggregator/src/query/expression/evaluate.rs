@@ -321,15 +321,24 @@ fn apply<'r, const N: usize>(
     if let (true, [left, right]) = (row.errors_are_null && *call.function == MOD, values) {
         check_divisor(Arithmetic::Modulo, left, right)?;
     }
+    let arguments = Arguments {
+        call,
+        values,
+        estimates: &row.estimates,
+    };
     let mut strict = values.iter().take(call.function.strict_arguments);
     match call.function.body {
         Body::Concat => concat(values.iter().map(|value| Ok(value.reborrow())), row),
-        Body::ConcatAny => concat_any(&Arguments { call, values }, row),
+        Body::ConcatAny => concat_any(&arguments, row),
         Body::Values(compute) if !strict.any(Value::is_null) => {
-            let value = compute(&Arguments { call, values }).or_else(|error| {
+            let value = compute(&arguments).or_else(|error| {
                 let values = timestamps_as_text(values).ok_or_else(|| error.clone())?;
                 let values = &values;
-                compute(&Arguments { call, values }).map_err(|_| error)
+                compute(&Arguments {
+                    values,
+                    ..arguments
+                })
+                .map_err(|_| error)
             })?;
             Ok(match (value, values) {
                 (Value::Null, [text, ..]) if call.function.parses_time() => {

@@ -24,6 +24,7 @@ pub mod list;
 pub(crate) mod multiset;
 pub mod pick;
 mod position;
+pub(crate) mod provenance;
 pub(crate) mod retractable;
 pub mod row;
 pub(crate) mod sliding;
@@ -306,6 +307,12 @@ impl Accumulator {
     #[inline]
     pub(crate) fn mixes_series(&self) -> bool {
         matches!(self, Accumulator::Counter(counter) if counter.mixes_series())
+    }
+
+    /// True for a counter that leaves out the first reading of a series that has just appeared.
+    #[inline]
+    pub(crate) fn misses_first_reading(&self) -> bool {
+        matches!(self, Accumulator::Counter(counter) if counter.misses_first_reading())
     }
 
     /// Approximate number of bytes on the heap. Takes the same short time however much there is.

@@ -47,6 +47,7 @@ use std::sync::Arc;
 use super::operator::{Added, Due, Operator, Reporter};
 use super::store::{AnyStore, Backing};
 use super::table::Table;
+use crate::compiled::failures::Inaccuracy;
 use crate::compiled::job::Job;
 use crate::compiled::observed::Passage;
 use crate::compiled::tree::{Kind, Loaded, Node, Tree, View};
@@ -556,6 +557,9 @@ impl<'c> Context<'c> {
     fn count_failures(&mut self, row: &Loaded<'_>, sides: &[Vec<usize>]) {
         if let Some((count, reason)) = row.row.unconverted.take().filter(|_| !self.is_copy) {
             self.reporter.failed(count, &reason);
+        }
+        if row.row.estimates.take() > 0 && !self.is_copy {
+            self.reporter.inaccurate(Inaccuracy::Estimate);
         }
         if let Some((count, reason)) = row.row.take_failures() {
             self.report_failures(count, &reason, row, sides);

@@ -2,6 +2,7 @@
 
 use super::changes::Head;
 use super::{Context, STEP_ROWS};
+use crate::compiled::failures::Inaccuracy;
 use crate::compiled::flow::Written;
 use crate::compiled::tree::{Aggregate, Kind};
 use crate::engine::merge::MergeObserved;
@@ -90,8 +91,18 @@ impl Reporter for Context<'_> {
                 let mut failed = |count: u64, reason: String| {
                     reporter.failed(count, &format!("{reason}, in {group_key}"));
                 };
-                let aggregation = &aggregate.aggregation;
-                let passes = aggregation.write_row(group, window, accumulators, &mut failed, out);
+                let (aggregation, mut has_estimate) = (&aggregate.aggregation, false);
+                let passes = aggregation.write_row(
+                    group,
+                    window,
+                    accumulators,
+                    &mut failed,
+                    &mut has_estimate,
+                    out,
+                );
+                if has_estimate {
+                    reporter.inaccurate(Inaccuracy::Estimate);
+                }
                 Value::Object(key.as_str().into()).encode(out);
                 passes.then_some(()).ok_or(())
             });

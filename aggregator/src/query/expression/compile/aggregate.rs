@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 
 use super::call::plain_arguments;
-use super::counter::without_start;
+use super::counter::split_named;
 use super::{CompileError, Compiler, Scope, parse, refuse, want};
 use crate::formats::decode::Projection;
 use crate::query::expression::dialect::{
@@ -337,9 +337,9 @@ pub(super) fn compile_call(
     if let Some(function) = statistic {
         return compiler.statistic(parsed, call, canonical_name, function);
     }
-    let (arguments, start) = match signature {
-        Arguments::Counter(_) => without_start(call, parsed)?,
-        _ => (plain_arguments(call, parsed)?, None),
+    let (arguments, named) = match signature {
+        Arguments::Counter(_) => split_named(call, parsed, ["start", "replica"])?,
+        _ => (plain_arguments(call, parsed)?, [None; 2]),
     };
     if NEWER.contains(canonical_name) {
         compiler.require(Required::Level31);
@@ -556,7 +556,7 @@ pub(super) fn compile_call(
         && (argument.as_ref()).is_some_and(|it| it.static_type != StaticType::Number);
     let by = by.or(orders_times.then(|| Expression::of_node(Node::Literal(Value::Int(1)))));
     let by = match function.is_counter() {
-        true => compiler.series(parsed, &tuple, start)?,
+        true => compiler.series(parsed, &tuple, named)?,
         false => by,
     };
     // Function names are case-insensitive, so their case must not make another aggregate.

@@ -7,27 +7,29 @@ use crate::types::expr::{Argument, Expr, FunctionCall};
 use crate::types::required::Required;
 use crate::types::value::Value;
 
-/// The arguments of a call, and apart from them a last one that is written `start => time`.
-pub(super) fn without_start<'c>(
+/// The values of a call's two named arguments.
+type Named<'c> = [Option<&'c Expr>; 2];
+
+/// The arguments of a call, and apart from them the last ones that are written `name => value`.
+pub(super) fn split_named<'c>(
     call: &'c FunctionCall,
     at: &Expr,
-) -> Result<(&'c [Argument], Option<&'c Expr>), CompileError> {
-    let (rest, start) = match check_clauses(call, at, 0)? {
-        [
-            rest @ ..,
-            Argument::Named {
-                name, value: start, ..
-            },
-        ] if name.value.eq_ignore_ascii_case("start") => (rest, Some(start)),
-        all => (all, None),
-    };
-    match rest.iter().any(|it| matches!(it, Argument::Named { .. })) {
-        true => Err(refuse(
-            at,
-            "the only named argument is a last start => time",
-        )),
-        false => Ok((rest, start)),
+    names: [&str; 2],
+) -> Result<(&'c [Argument], Named<'c>), CompileError> {
+    let (mut rest, mut values) = (check_clauses(call, at, 0)?, [None; 2]);
+    while let [before @ .., Argument::Named { name, value, .. }] = rest {
+        let mut slots = names.iter().zip(&mut values);
+        match slots.find(|it| it.0.eq_ignore_ascii_case(&name.value)) {
+            Some((_, slot)) if slot.is_none() => (*slot, rest) = (Some(value), before),
+            _ => break,
+        }
     }
+    if rest.iter().any(|it| matches!(it, Argument::Named { .. })) {
+        let names = names.join(" and ");
+        let reason = format!("the named arguments are {names}, once each and after the others");
+        return Err(refuse(at, reason));
+    }
+    Ok((rest, values))
 }
 
 impl Compiler<'_, '_> {
@@ -36,8 +38,9 @@ impl Compiler<'_, '_> {
         &mut self,
         call: &Expr,
         names: &[&Expr],
-        start: Option<&Expr>,
+        [start, replica]: Named<'_>,
     ) -> Result<Option<Expression>, CompileError> {
+        let names = Vec::from_iter(replica.into_iter().chain(names.iter().copied()));
         if names.is_empty() && start.is_none() {
             let unnamed = Expression::of_node(Node::Literal(Value::Int(1)));
             return Ok((!self.has_legacy_planner()).then_some(unnamed));
@@ -51,6 +54,7 @@ impl Compiler<'_, '_> {
             return Err(refuse(call, reason));
         }
         self.require(Required::Level32);
+        self.require(Required::Level33.when(replica.is_some()));
         let mut parts = vec![match start {
             Some(start) => {
                 let mut time = self.operand(start, Parameter::Time, "start", 1)?;
@@ -64,7 +68,7 @@ impl Compiler<'_, '_> {
             parts.push(self.as_key(node));
         }
         Ok(Some(Expression {
-            node: Call::series(parts),
+            node: Call::series(parts, replica.is_some()),
             text: call.to_string(),
             static_type: StaticType::Unknown,
             required: self.required,

@@ -2,11 +2,13 @@
 
 use super::aggregate::{AggregateCall, expressions};
 use super::call::plain_arguments;
+use super::counter::split_named;
 use super::{CompileError, Compiler, NULL, refuse};
 use crate::query::expression::function::{Call, POINT_FIELDS, Parameter};
 use crate::query::expression::{Node, StaticType};
 use crate::types::expr::{Argument, ColumnName, Expr, FunctionCall, Name};
 use crate::types::required::Required;
+use crate::types::value::Value;
 use crate::windowing::accumulator::AggregateFunction;
 
 impl Compiler<'_, '_> {
@@ -23,30 +25,43 @@ impl Compiler<'_, '_> {
         }
         self.require(Required::Level32);
         let misuse = || refuse(parsed, format!("{name} is written {usage}"));
-        let arguments = plain_arguments(call, parsed)?;
+        let (arguments, labels) = match function.is_counter() {
+            true => split_named(call, parsed, ["replica_labels", "sparse_labels"])?,
+            false => (plain_arguments(call, parsed)?, [None; 2]),
+        };
         let (first, rest) = arguments.split_first().ok_or_else(misuse)?;
         let names = Vec::from_iter(expressions(rest));
         if call.is_distinct() || names.len() < rest.len() {
             return Err(misuse());
         }
-        let point = match (first, function.is_counter()) {
-            (Argument::Value(object), true) => {
-                Call::histogram_point(vec![self.operand(object, Parameter::Json, name, 1)?])
+        let fields = match first {
+            Argument::Value(object) if function.is_counter() || rest.is_empty() => {
+                vec![self.operand(object, Parameter::Json, name, 1)?]
             }
-            (Argument::Star(table), true) => self.point_of_fields(parsed, table)?,
-            (Argument::Value(object), false) if rest.is_empty() => {
-                Call::delta_histogram(self.operand(object, Parameter::Json, name, 1)?)
-            }
+            Argument::Star(table) if function.is_counter() => self.point_fields(parsed, table)?,
             _ => return Err(misuse()),
         };
         let filter = call.filter.as_ref();
         let filter = filter.map(|it| self.typed(it, StaticType::Boolean, "FILTER", 1));
-        let filter = filter.transpose()?;
+        let mut filter = filter.transpose()?;
+        let point = match labels {
+            _ if !function.is_counter() => Call::delta_histogram(fields),
+            [None, None] => Call::histogram_point(fields),
+            [replica, sparse] => {
+                self.require(Required::Level33);
+                // The points that FILTER leaves out still show which series a scrape lacked.
+                let filter = filter.take_if(|_| sparse.is_some());
+                let one = Node::Literal(Value::Int(1));
+                let passes = self.filtered(&filter, one, StaticType::Number, parsed).node;
+                let options = vec![label_list(replica)?, label_list(sparse)?, passes];
+                Call::histogram_point_with_labels([options, fields].concat())
+            }
+        };
         Ok(AggregateCall {
             function,
             argument: Some(self.filtered(&filter, point, StaticType::Unknown, parsed)),
             by: match function.is_counter() {
-                true => self.series(parsed, &names, None)?,
+                true => self.series(parsed, &names, [None; 2])?,
                 false => None,
             },
             text: parsed.to_string().replacen(&call.name, name, 1),
@@ -55,7 +70,7 @@ impl Compiler<'_, '_> {
 
     /// A table with a fixed list of columns needs only those of its kind of histogram. Without the
     /// `attributes`, its series would be mixed up.
-    fn point_of_fields(&mut self, call: &Expr, table: &[Name]) -> Result<Node, CompileError> {
+    fn point_fields(&mut self, call: &Expr, table: &[Name]) -> Result<Vec<Node>, CompileError> {
         let fields = POINT_FIELDS.into_iter().map(|field| {
             let names = [table, &[Name::quoted(field)]].concat();
             let column = ColumnName::of(&names, call.position()).into();
@@ -72,6 +87,20 @@ impl Compiler<'_, '_> {
                 false => self.operand(&column, Parameter::Element, "histogram_increase", 1),
             }
         });
-        Ok(Call::histogram_point(fields.collect::<Result<_, _>>()?))
+        fields.collect()
     }
+}
+
+/// An empty text if the call omits the argument.
+fn label_list(argument: Option<&Expr>) -> Result<Node, CompileError> {
+    let is_label = |label: &str| {
+        let name = label.strip_suffix('*').unwrap_or(label);
+        !name.is_empty() && !name.contains(['*', '%', '|', ' '])
+    };
+    let list = argument.map_or(Ok(""), |argument| {
+        let list = argument.as_text();
+        let list = list.filter(|it| it.split(',').map(str::trim).all(is_label));
+        list.ok_or_else(|| refuse(argument, "labels are listed in one string: 'name, prefix*'"))
+    });
+    Ok(Node::Literal(Value::String(list?.to_owned().into())))
 }

@@ -7,6 +7,7 @@ use jiff::civil::DateTime;
 
 use super::calendar::time_of;
 use super::{Call, Constant};
+use crate::formats::decode::Counter;
 use crate::query::expression::EvaluationError;
 use crate::query::expression::evaluate::incomparable;
 use crate::types::bounds::GROWN_BYTES_MAX;
@@ -19,6 +20,8 @@ pub(super) type Outcome<'r> = Fallible<Value<'r>>;
 pub(crate) struct Arguments<'c, 'r> {
     pub call: &'c Call,
     pub values: &'c [Value<'r>],
+    /// See [`crate::formats::decode::Row::estimates`].
+    pub estimates: &'c Counter,
 }
 
 impl<'c, 'r> Arguments<'c, 'r> {

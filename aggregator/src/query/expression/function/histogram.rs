@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use md5::{Digest, Md5};
+use streamgauge_protocol::batch::header::crc32c;
 
 use super::arguments::{Arguments, Fallible, Outcome};
 use super::calendar::{time_of, to_milliseconds};
@@ -14,6 +15,7 @@ use crate::types::value::Value;
 use crate::windowing::accumulator::histogram::{
     BUCKETS_MAX, Buckets, Explicit, Exponential, Histogram, Kind, Point, Sample, is_count,
 };
+use crate::windowing::accumulator::provenance::Provenance;
 
 /// The fields for which the `*` of `histogram_increase(*)` stands.
 pub(crate) const POINT_FIELDS: [&str; 19] = [
@@ -45,6 +47,16 @@ const NO_POINT: &str = "needs a histogram or a _bucket series with le; select th
 
 type Reading<T> = Result<T, &'static str>;
 
+/// How a call reads its points. A list of labels has commas, and `*` at the end of a prefix.
+#[derive(Clone, Copy, Default)]
+struct Options<'c> {
+    needs_delta: bool,
+    replica_labels: &'c str,
+    sparse_labels: &'c str,
+    /// True if FILTER leaves the point out. It then only shows that its family was scraped.
+    is_left_out: bool,
+}
+
 impl Call {
     /// The [`Point`] of `histogram_increase`. The arguments are an object, or the [`POINT_FIELDS`].
     pub(crate) fn histogram_point(arguments: Vec<Node>) -> Node {
@@ -52,7 +64,31 @@ impl Call {
             "histogram_increase(field, …)",
             &[Parameter::Element],
             Returns::Bytes,
-            |call| point(call, false),
+            |call| point(call, call.values, Options::default()),
+        )
+        .repeated(1)
+        .accepts_null_from(0);
+        Call::node(&POINT, arguments, Vec::new())
+    }
+
+    /// The same after three more arguments: `replica_labels`, `sparse_labels` and the FILTER.
+    pub(crate) fn histogram_point_with_labels(arguments: Vec<Node>) -> Node {
+        static POINT: Function = Function::new(
+            "histogram_increase(replica_labels, sparse_labels, filter, field, …)",
+            &[Parameter::Element],
+            Returns::Bytes,
+            |call| {
+                let options = Options {
+                    needs_delta: false,
+                    replica_labels: call.text(0)?,
+                    sparse_labels: call.text(1)?,
+                    is_left_out: call.value(2).is_null(),
+                };
+                match point(call, call.values_from(3), options) {
+                    Err(_) if options.is_left_out => Ok(Value::Null),
+                    outcome => outcome,
+                }
+            },
         )
         .repeated(1)
         .accepts_null_from(0);
@@ -60,14 +96,20 @@ impl Call {
     }
 
     /// The [`Point`] of `histogram_merge`.
-    pub(crate) fn delta_histogram(object: Node) -> Node {
+    pub(crate) fn delta_histogram(arguments: Vec<Node>) -> Node {
         static DELTA: Function = Function::new(
             "histogram_merge(h)",
             &[Parameter::Element],
             Returns::Bytes,
-            |call| point(call, true),
+            |call| {
+                let options = Options {
+                    needs_delta: true,
+                    ..Options::default()
+                };
+                point(call, call.values, options)
+            },
         );
-        Call::node(&DELTA, vec![object], Vec::new())
+        Call::node(&DELTA, arguments, Vec::new())
     }
 }
 
@@ -79,8 +121,8 @@ impl Arguments<'_, '_> {
     }
 }
 
-fn point(call: &Arguments<'_, '_>, needs_delta: bool) -> Outcome<'static> {
-    let fields = match call.values {
+fn point(call: &Arguments<'_, '_>, values: &[Value<'_>], options: Options<'_>) -> Outcome<'static> {
+    let fields = match values {
         [Value::Null] => return Ok(Value::Null),
         [object] => Fields::of(object).ok_or_else(|| call.error(NO_HISTOGRAM))?,
         values => {
@@ -88,11 +130,11 @@ fn point(call: &Arguments<'_, '_>, needs_delta: bool) -> Outcome<'static> {
             Fields(names.zip(values.iter().map(Value::reborrow)).collect())
         }
     };
-    (fields.point(needs_delta)).map_err(|reason| call.error(reason))
+    (fields.point(options)).map_err(|reason| call.error(reason))
 }
 
 /// The members of an object.
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Fields<'v>(Vec<(Cow<'v, str>, Value<'v>)>);
 
 impl<'v> Fields<'v> {
@@ -107,6 +149,19 @@ impl<'v> Fields<'v> {
     fn get(&self, name: &str) -> &Value<'v> {
         let found = self.0.iter().rfind(|(known, _)| known == name);
         found.map_or(&Value::Null, |(_, value)| value)
+    }
+
+    /// Removes the members in a list of labels, and returns their encoded values.
+    fn remove(&mut self, labels: &str) -> Vec<u8> {
+        let mut values = Vec::new();
+        for label in labels.split(',').map(str::trim) {
+            let prefix = label.strip_suffix('*');
+            let listed = self.0.extract_if(.., |(name, _)| {
+                prefix.map_or(*name == label, |it| name.starts_with(it))
+            });
+            listed.for_each(|(_, value)| value.encode(&mut values));
+        }
+        values
     }
 
     fn has(&self, name: &str) -> bool {
@@ -187,11 +242,18 @@ impl<'v> Fields<'v> {
         } else {
             return Ok(None);
         };
-        Ok(Some(Histogram { unit, sum, buckets }))
+        let estimated_above = self.number("estimated_above").filter(|it| it.is_finite());
+        Ok(Some(Histogram {
+            unit,
+            sum,
+            buckets,
+            estimated_above,
+        }))
     }
 
     /// NULL for the marker that ends a series.
-    fn point(&self, needs_delta: bool) -> Reading<Value<'static>> {
+    fn point(&self, options: Options<'_>) -> Reading<Value<'static>> {
+        let needs_delta = options.needs_delta;
         let mut attributes = Fields::of(self.get("attributes")).unwrap_or_default();
         let (kind, le, histogram) = match (self.histogram()?, self.text("temporality")) {
             (Some(histogram), "delta") => (Kind::Delta, 0.0, histogram),
@@ -214,7 +276,33 @@ impl<'v> Fields<'v> {
             }
         };
         let time_ms = self.time_ms("time")?;
+        let mut provenance = Provenance::default();
+        if !options.replica_labels.is_empty() {
+            provenance.replica = crc32c(&attributes.remove(options.replica_labels)).max(1);
+        }
+        if !options.sparse_labels.is_empty() {
+            let mut shared = attributes.clone();
+            shared.remove(options.sparse_labels);
+            provenance.family = crc32c(&self.series(shared)).max(1);
+            if options.is_left_out {
+                if kind == Kind::Bucket && le.is_finite() {
+                    return Ok(Value::Null);
+                }
+                // Another series, without observations, stands in for this one.
+                let histogram = Histogram::of_count(String::new(), None, 0.0);
+                let point = Point {
+                    provenance,
+                    kind,
+                    series: Md5::digest(self.series(attributes)).into(),
+                    start_ms: self.time_ms("start_time")?,
+                    le,
+                    sample: &Sample { time_ms, histogram }.to_bytes(),
+                };
+                return Ok(point.to_value());
+            }
+        }
         let point = Point {
+            provenance,
             kind,
             series: self.series(attributes),
             start_ms: self.time_ms("start_time")?,

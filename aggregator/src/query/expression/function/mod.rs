@@ -154,24 +154,36 @@ impl Call {
         Call::node(&ENTRY, arguments, Vec::new())
     }
 
-    /// The [`series_value`] of a counter. The first argument is its start.
-    pub(super) fn series(arguments: Vec<Node>) -> Node {
+    /// The [`series_value`] of a counter. The arguments are its start, with `has_replica` its
+    /// replica, and its names.
+    pub(super) fn series(arguments: Vec<Node>, has_replica: bool) -> Node {
+        fn series(call: &Arguments<'_, '_>, has_replica: bool) -> arguments::Outcome<'static> {
+            let start = (!call.value(0).is_null()).then(|| call.time(0));
+            let start_ms = start.transpose()?.map(calendar::to_milliseconds);
+            let names = call.values_from(1 + usize::from(has_replica));
+            let bytes = series_value(start_ms, has_replica.then(|| call.value(1)), names);
+            call.check_growth(bytes.len())?;
+            Ok(Value::Bytes(bytes.into()))
+        }
         static SERIES: Function = Function::new(
             "increase(start, series, …)",
             &[Parameter::Time, Parameter::Element],
             Returns::Bytes,
-            |call| {
-                let start = (!call.value(0).is_null()).then(|| call.time(0));
-                let start_ms = start.transpose()?.map(calendar::to_milliseconds);
-                let bytes = series_value(start_ms, call.values_from(1));
-                call.check_growth(bytes.len())?;
-                Ok(Value::Bytes(bytes.into()))
-            },
+            |call| series(call, false),
         )
         .optional(1)
         .repeated(1)
         .accepts_null_from(0);
-        Call::node(&SERIES, arguments, Vec::new())
+        static REPLICATED: Function = Function::new(
+            "increase(start, replica, series, …)",
+            &[Parameter::Time, Parameter::Element],
+            Returns::Bytes,
+            |call| series(call, true),
+        )
+        .repeated(1)
+        .accepts_null_from(0);
+        let function = if has_replica { &REPLICATED } else { &SERIES };
+        Call::node(function, arguments, Vec::new())
     }
 }
 

@@ -85,8 +85,12 @@ fn no_arguments_cause_a_panic_or_an_unbounded_result() {
                 for combination in test_scale::sample(1_000, 0..values.len().pow(count as u32)) {
                     let digit = |at| combination / values.len().pow(at as u32) % values.len();
                     let values: Vec<_> = (0..count).map(|at| values[digit(at)].clone()).collect();
-                    let values = &values;
-                    let bytes = compute(&Arguments { call, values }).map(|it| it.payload_bytes());
+                    let arguments = Arguments {
+                        call,
+                        values: &values,
+                        estimates: &Default::default(),
+                    };
+                    let bytes = compute(&arguments).map(|it| it.payload_bytes());
                     assert!(bytes.unwrap_or(0) < 1000, "{function:?} of {values:?}");
                 }
             }

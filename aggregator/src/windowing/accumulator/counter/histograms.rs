@@ -8,6 +8,7 @@
 //! name of a series   the call's names | series of the point | start i64 LE | kind u8 | le f64 LE
 //! ```
 
+use super::identity::Appearances;
 use super::series::{NO_START, Reading, Series};
 use super::{Counter, start_and_name};
 use crate::types::value::Value;
@@ -53,6 +54,7 @@ impl Counter {
             position,
             value: Value::Bytes(point.sample.to_vec().into()),
             start: if is_known { start } else { NO_START },
+            provenance: point.provenance,
         };
         self.insert(&name, reading);
     }
@@ -66,7 +68,7 @@ impl Counter {
             let (histogram, le) = name.split_last_chunk()?;
             Some((histogram, f64::from_le_bytes(*le), &**series))
         });
-        let mut lacks_infinity = false;
+        let (appearances, mut lacks_infinity) = (Appearances::of(self), false);
         for group in Vec::from_iter(all).chunk_by_mut(|one, next| one.0 == next.0) {
             group.sort_by(|one, other| one.1.total_cmp(&other.1));
             let Some(((name, le, last), others)) = group.split_last() else {
@@ -75,7 +77,13 @@ impl Counter {
             if others.len() > BOUNDS_MAX {
                 return Err(TOO_MANY_BOUNDS);
             }
-            let samples = last.samples(since);
+            let mut samples = last.of_one_replica_at_a_time().samples(since);
+            let first_time = |it: &Series| it.baseline(since).map(|it| it.position.event_time);
+            if appearances.was_absent(last)
+                && others.iter().all(|it| first_time(it.2) >= first_time(last))
+            {
+                samples.insert(0, (i64::MIN, None));
+            }
             if name.last() != Some(&(Kind::Bucket as u8)) {
                 add_steps(&samples, &mut total)?;
             } else if *le == f64::INFINITY {
@@ -84,7 +92,8 @@ impl Counter {
                 let name = [*name, &le.to_le_bytes()[..]].concat();
                 let known = self.last_bounds.get(name.as_slice()).and_then(|it| it.le);
                 share_last_bounds(&mut scrapes, known);
-                add_scrapes(&without_incomplete(&scrapes, self.is_linked), &mut total)?;
+                let scrapes = without_incomplete(&scrapes, self.linked_since.is_some());
+                add_scrapes(&scrapes, &mut total)?;
             } else if last.readings.len() > 2 {
                 return Err(LACKS_INFINITY);
             } else {

@@ -24,6 +24,8 @@ use crate::windowing::window::WindowAssigner;
 const HOUR_MS: i64 = 3_600_000;
 /// Long enough for daily readings.
 const HORIZON_MS_MIN: i64 = 48 * HOUR_MS;
+/// Covers the first scrapes of a group, which do not show that a series was absent.
+const FIRST_SCRAPES_MS: i64 = 130_000;
 
 /// The memory of a series in a B-tree that is two thirds full, beside its name.
 const SERIES_BYTES: usize = size_of::<(Box<[u8]>, (Reading, Steps))>() * 3 / 2 + 16;
@@ -190,6 +192,10 @@ pub(crate) fn successors_of<T, P: AsRef<[Accumulator]>>(
     if open.is_empty() {
         return found;
     }
+    let all = open.iter().flat_map(|it| &it.2);
+    let mut readings = all.filter_map(|it| it.1.readings.first());
+    let may_show_absence = may_be_first && readings.any(|it| it.provenance.family != 0);
+    let mut next_time = None;
     for (place, piece) in later {
         let (mut follows, mut is_over) = (false, true);
         for ((own, times, series), later) in open.iter_mut().zip(counters(piece.as_ref())) {
@@ -202,6 +208,12 @@ pub(crate) fn successors_of<T, P: AsRef<[Accumulator]>>(
             follows |= series.len() < count || later.latest_start >= times.first;
             let has_starts = own.latest_start.max(later.latest_start) != NO_START;
             is_over &= series.is_empty() && !(may_be_first && has_starts);
+            if let Some(time) = later.times.map(|it| it.first).filter(|_| may_show_absence)
+                && (time <= times.last
+                    || time.saturating_sub(*next_time.get_or_insert(time)) <= FIRST_SCRAPES_MS)
+            {
+                (follows, is_over) = (true, false);
+            }
         }
         found.extend(follows.then_some(place));
         if is_over {
@@ -338,7 +350,7 @@ struct Search<'c> {
     last_bounds: &'c mut BTreeMap<Box<[u8]>, LastBound>,
     /// The first time of the window's records, and that of the pieces seen so far.
     first: i64,
-    since: i64,
+    since: &'c mut i64,
     horizon_ms: i64,
     is_over: bool,
 }
@@ -346,7 +358,6 @@ struct Search<'c> {
 impl<'c> Search<'c> {
     fn new(counter: &'c mut Counter, last: Option<&Last>, horizon_ms: i64) -> Search<'c> {
         let first = counter.times.map_or(i64::MAX, |times| times.first);
-        counter.is_linked = true;
         if counter.deltas.is_some() {
             let infinite = counter.series.iter().filter(|(name, _)| is_infinite(name));
             let bounds = infinite.filter_map(|(name, series)| {
@@ -365,7 +376,7 @@ impl<'c> Search<'c> {
             open: open.collect(),
             last_bounds: &mut counter.last_bounds,
             first,
-            since: first,
+            since: counter.linked_since.insert(first),
             horizon_ms,
             is_over: false,
         }
@@ -383,11 +394,11 @@ impl<'c> Search<'c> {
             self.is_over = true;
             return;
         };
-        self.since = self.since.min(times.first);
+        *self.since = times.first.min(*self.since);
         self.open.retain_mut(|(name, series)| {
             !series.follow(piece.get(*name).and_then(last_of).cloned(), horizon_ms)
         });
-        self.is_over = self.open.is_empty() || self.first.saturating_sub(self.since) > horizon_ms;
+        self.is_over = self.open.is_empty() || self.first.saturating_sub(*self.since) > horizon_ms;
     }
 
     fn is_done(&self) -> bool {
@@ -396,7 +407,7 @@ impl<'c> Search<'c> {
 
     fn finish(self) {
         for (_, series) in self.open {
-            series.follow(series.zero(self.since), self.horizon_ms);
+            series.follow(series.zero(*self.since), self.horizon_ms);
         }
     }
 }

@@ -11,26 +11,32 @@
 //! ```text
 //! legacy    1 too many readings | 0, count, each: position | kept value (see kept.rs)
 //! current   3 too many readings, or 2 | first time signed | last time signed | after 2:
-//!           count, each series: name bytes | count, each: position | kept value | start signed
+//!           count, each series: name bytes | count, each: reading
+//! reading   position | provenance (see provenance.rs) | kept value | start signed
 //! ```
 //!
 //! With `histogram_increase` (see histograms.rs), the deltas follow unless there are too many.
 
 mod bounds;
 mod histograms;
+mod identity;
 mod last;
 mod series;
 mod sliding;
 
 use std::collections::BTreeMap;
 
+use streamgauge_protocol::batch::header::crc32c;
+
 use super::histogram::{Histograms, STATE_BYTES_MAX, Total};
+use super::provenance::Provenance;
 use super::sum::Sum;
 use super::{AggregateFunction, Position, kept};
 use crate::types::codec::{CodecError, Reader, put_bytes, put_signed, put_unsigned};
 use crate::types::decimal::Decimal;
 use crate::types::value::Value;
 use bounds::LastBound;
+use identity::{Appearances, join_successive};
 pub(crate) use last::{LastReadings, horizon_ms, look_back_ms, successors, successors_of};
 use series::{NO_START, Reading, Series};
 pub(super) use sliding::SlidingCounter;
@@ -55,8 +61,9 @@ pub struct Counter {
     deltas: Option<Box<Histograms>>,
     /// The size of the readings that are histograms.
     sample_bytes: usize,
-    /// True if steps lead into this window and out of it. It is set for each report.
-    is_linked: bool,
+    /// If steps lead into this window and out of it: how far back the group's records were
+    /// searched. It is set for each report.
+    linked_since: Option<i64>,
     /// By the name of each `+Inf` series. They are set for each report.
     last_bounds: BTreeMap<Box<[u8]>, LastBound>,
 }
@@ -69,11 +76,19 @@ struct Times {
 }
 
 /// The second value of a record: the time at which its counter started at zero, if that is known,
-/// and the values that name its series. Any other value stands for an unnamed series.
-pub(crate) fn series_value(start_ms: Option<i64>, names: &[Value<'_>]) -> Vec<u8> {
+/// its replica, and the values that name its series. Any other value stands for an unnamed series.
+pub(crate) fn series_value(
+    start_ms: Option<i64>,
+    replica: Option<&Value<'_>>,
+    names: &[Value<'_>],
+) -> Vec<u8> {
     let sizes = names.iter().map(|name| name.payload_bytes() + 16);
     let mut bytes = Vec::with_capacity(size_of::<i64>() + sizes.sum::<usize>());
     bytes.extend(start_ms.unwrap_or(NO_START).to_le_bytes());
+    if let Some(name) = replica {
+        let replica = crc32c(name.to_text().as_bytes()).max(1);
+        Provenance { replica, family: 0 }.encode(&mut bytes);
+    }
     for name in names {
         match sorted_object(name) {
             Some(object) => Value::Object(object.into()).encode(&mut bytes),
@@ -105,7 +120,7 @@ impl Counter {
             has_overflowed: false,
             deltas: function.is_histogram().then(Box::default),
             sample_bytes: 0,
-            is_linked: false,
+            linked_since: None,
             last_bounds: BTreeMap::new(),
         }
     }
@@ -200,23 +215,30 @@ impl Counter {
                 .any(|series| series.falls_often() || series.has_dip())
     }
 
+    pub(super) fn misses_first_reading(&self) -> bool {
+        // A rate needs no first reading. Without a window, each result would search all readings.
+        if self.function == AggregateFunction::Rate || self.linked_since.is_none() {
+            return false;
+        }
+        let appearances = Appearances::of(self);
+        self.series.values().any(|it| appearances.is_missed(it))
+    }
+
     pub fn result(&self) -> Value<'static> {
         if self.deltas.is_some() {
             return self.histogram().map_or(Value::Null, Total::into_value);
         }
         let mut total = Sum::default();
-        for series in self.series.values() {
-            let growth = match self.times {
-                Some(times) => series.growth(times.first),
-                None => series.growth_from(None),
-            };
-            match (growth, self.function) {
-                (None, _) | (Some((_, 0)), AggregateFunction::Rate) => {}
-                (Some((increase, elapsed_ms)), AggregateFunction::Rate) => {
-                    total.add(&per_second(&increase.result(), elapsed_ms));
-                }
-                (Some((increase, _)), _) => total.merge(&increase),
+        let all = self.series.values().filter_map(|series| match self.times {
+            Some(times) => series.of_one_replica_at_a_time().growth(times.first),
+            None => series.growth_from(None),
+        });
+        if self.function == AggregateFunction::Rate {
+            for it in join_successive(all.filter(|it| it.elapsed_ms != 0).collect()) {
+                total.add(&per_second(&it.increase.result(), it.elapsed_ms));
             }
+        } else {
+            all.for_each(|it| total.merge(&it.increase));
         }
         total.result()
     }
@@ -304,6 +326,7 @@ fn reading_of<'s>(
     position: Position,
 ) -> Option<(&'s [u8], Reading)> {
     let (start, name) = start_and_name(series);
+    let (provenance, name) = Provenance::split(name);
     let value = value.to_number()?;
     let is_finite = !matches!(value, Value::Double(number) if !number.is_finite());
     // In OpenTelemetry, a point that starts at its own time has an unknown start.
@@ -312,6 +335,7 @@ fn reading_of<'s>(
         position,
         value,
         start: if is_known { start } else { NO_START },
+        provenance,
     };
     is_finite.then_some((name, reading))
 }

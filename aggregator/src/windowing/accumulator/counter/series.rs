@@ -10,6 +10,8 @@ use std::collections::BTreeSet;
 use crate::types::codec::{CodecError, Reader, put_signed};
 use crate::types::decimal::Decimal;
 use crate::types::value::Value;
+use crate::windowing::accumulator::histogram::Sample;
+use crate::windowing::accumulator::provenance::Provenance;
 use crate::windowing::accumulator::sorted::Subtotals;
 use crate::windowing::accumulator::sum::Sum;
 use crate::windowing::accumulator::{Position, kept};
@@ -26,6 +28,8 @@ pub(super) struct Series {
     falls: u32,
     /// See [`Reading::dips_to`].
     dips: u32,
+    /// True if the call names the replica of each reading.
+    pub has_replicas: bool,
     /// The reading before the window, and the steps up to it. Both are set for each report.
     pub origin: Option<Reading>,
     pub earlier: Steps,
@@ -37,6 +41,17 @@ pub(super) struct Reading {
     pub position: Position,
     pub value: Value<'static>,
     pub start: i64,
+    pub provenance: Provenance,
+}
+
+/// The steps of a series.
+pub(super) struct Growth {
+    pub increase: Sum,
+    pub elapsed_ms: i64,
+    /// The mean length of a step.
+    pub step_ms: i64,
+    /// The time of the last reading.
+    pub end: i64,
 }
 
 /// A number of steps, and of the falls among them.
@@ -52,6 +67,7 @@ impl Series {
 
     /// Returns false if the series has the reading already.
     pub fn insert(&mut self, reading: Reading) -> bool {
+        self.has_replicas |= reading.provenance.replica != 0;
         let (previous, next) = match self.readings.last() {
             Some(last) if *last >= reading => (
                 self.readings.range(..&reading).next_back(),
@@ -89,6 +105,7 @@ impl Series {
     /// Inserts a new reading, or removes a known one. `resets` has [`Series::before_resets`] in a
     /// form that can subtract, so all changes of the series must go through here.
     pub fn change(&mut self, reading: Reading, resets: &mut Subtotals, is_removal: bool) {
+        self.has_replicas |= reading.provenance.replica != 0;
         self.readings.remove(&reading);
         let previous = self.readings.range(..&reading).next_back();
         let next = self.readings.range(&reading..).next();
@@ -114,29 +131,42 @@ impl Series {
         self.readings.extend((!is_removal).then_some(reading));
     }
 
-    /// The sum of the steps and the milliseconds that they span; `None` if there is no step. For
-    /// `since`, see [`Series::zero`].
-    pub fn growth(&self, since: i64) -> Option<(Sum, i64)> {
+    /// `None` if there is no step. For `since`, see [`Series::zero`].
+    pub fn growth(&self, since: i64) -> Option<Growth> {
         let origin = self.origin.clone().or_else(|| self.zero(since));
         (origin.is_some() || self.readings.len() > 1).then(|| self.growth_from(origin.as_ref()))?
     }
 
-    pub fn growth_from(&self, origin: Option<&Reading>) -> Option<(Sum, i64)> {
+    pub fn growth_from(&self, origin: Option<&Reading>) -> Option<Growth> {
         let (first, last) = (self.readings.first()?, self.readings.last()?);
         let mut increase = self.before_resets.clone();
         increase.add(&last.value);
+        let steps = self.steps(origin).count.max(1);
         let origin = origin.unwrap_or(first);
         if !origin.precedes_reset(Some(first)) {
             increase.add(&negated(&origin.value));
         }
         let elapsed_ms = (last.position.event_time).saturating_sub(origin.position.event_time);
-        Some((increase, elapsed_ms))
+        Some(Growth {
+            increase,
+            elapsed_ms,
+            step_ms: elapsed_ms / i64::from(steps),
+            end: last.position.event_time,
+        })
+    }
+
+    /// The first reading, if no step leads to it.
+    pub fn baseline(&self, since: i64) -> Option<&Reading> {
+        let has_step = self.origin.is_some() || self.zero(since).is_some();
+        self.readings.first().filter(|_| !has_step)
     }
 
     /// The reading at the counter's start, if the group has had all its records `since` then.
     /// Otherwise the first reading may hold the growth of any length of time before the job began.
     pub fn zero(&self, since: i64) -> Option<Reading> {
-        let start = self.readings.first()?.start;
+        let Reading {
+            start, provenance, ..
+        } = *self.readings.first()?;
         (start != NO_START && start >= since).then(|| Reading {
             position: Position {
                 event_time: start,
@@ -144,6 +174,7 @@ impl Series {
             },
             value: Value::Int(0),
             start,
+            provenance,
         })
     }
 
@@ -192,9 +223,12 @@ impl Reading {
         })
     }
 
-    /// True for a reset that no later start explains.
+    /// True for a reset that neither a later start nor another replica explains.
     fn falls_to(&self, next: Option<&Reading>) -> bool {
-        self.precedes_reset(next) && next.is_some_and(|next| self.cmp_starts(next).is_ge())
+        self.precedes_reset(next)
+            && next.is_some_and(|next| {
+                self.cmp_starts(next).is_ge() && self.provenance.replica == next.provenance.replica
+            })
     }
 
     /// True for a fall by less than a tenth, which suggests rounding or disorder.
@@ -204,11 +238,20 @@ impl Reading {
     }
 
     /// An unknown start is equal to any other.
-    fn cmp_starts(&self, other: &Reading) -> Ordering {
+    pub fn cmp_starts(&self, other: &Reading) -> Ordering {
         match self.start.min(other.start) {
             NO_START => Ordering::Equal,
             _ => self.start.cmp(&other.start),
         }
+    }
+
+    /// The number, or the observations of the histogram.
+    pub fn count(&self) -> f64 {
+        let count = match &self.value {
+            Value::Bytes(sample) => Sample::count_of(sample),
+            number => number.to_f64(),
+        };
+        count.unwrap_or(0.0)
     }
 
     fn is_double(&self) -> bool {
@@ -217,6 +260,7 @@ impl Reading {
 
     pub fn encode(&self, out: &mut Vec<u8>) {
         self.position.encode(out);
+        self.provenance.encode(out);
         kept::encode(Some(&self.value), out);
         // This keeps the unknown start short.
         put_signed(out, self.start.wrapping_sub(NO_START));
@@ -225,6 +269,7 @@ impl Reading {
     pub fn decode(reader: &mut Reader<'_>) -> Result<Reading, CodecError> {
         Ok(Reading {
             position: Position::decode(reader)?,
+            provenance: Provenance::decode(reader)?,
             value: kept::decode(reader)?.unwrap_or(Value::Null),
             start: reader.signed()?.wrapping_add(NO_START),
         })
@@ -237,6 +282,7 @@ impl Ord for Reading {
             .then_with(|| self.value.total_cmp(&other.value))
             .then_with(|| self.is_double().cmp(&other.is_double()))
             .then(self.start.cmp(&other.start))
+            .then(self.provenance.cmp(&other.provenance))
     }
 }
 

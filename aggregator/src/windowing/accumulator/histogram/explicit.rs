@@ -43,6 +43,12 @@ impl Explicit {
         &self.bounds
     }
 
+    /// The last bound, if there are observations above it.
+    pub(super) fn exceeded_bound(&self) -> Option<f64> {
+        let last = self.bounds.last().copied();
+        last.filter(|_| self.counts.last() > Some(&0.0))
+    }
+
     pub(super) fn count(&self) -> f64 {
         self.counts.iter().sum()
     }

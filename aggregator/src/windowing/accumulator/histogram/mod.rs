@@ -6,6 +6,7 @@
 //! ```text
 //! histogram  unit bytes | 0, or 1 | sum | 0 | count, each: bound | count + 1 counts
 //!                                       | 1 | exponential buckets (see exponential.rs)
+//!            | nothing, or the bound `estimated_above`
 //! ```
 //!
 //! A bound or a sum is the u64 LE of its bits. A whole count `n` is `2n` unsigned, and any other
@@ -45,6 +46,8 @@ pub(crate) struct Histogram {
     /// The sum of the observations, if that is known.
     pub sum: Option<f64>,
     pub buckets: Buckets,
+    /// The lowest bound above which a sum has guessed the buckets of some observations.
+    pub estimated_above: Option<f64>,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -57,7 +60,12 @@ impl Histogram {
     /// A histogram without bounds.
     pub fn of_count(unit: String, sum: Option<f64>, count: f64) -> Histogram {
         let buckets = Buckets::Explicit(Explicit::of_cumulative(&[], count));
-        Histogram { unit, sum, buckets }
+        Histogram {
+            unit,
+            sum,
+            buckets,
+            estimated_above: None,
+        }
     }
 
     pub fn count(&self) -> f64 {
@@ -70,6 +78,15 @@ impl Histogram {
     /// False if nothing is known of the observations but their number and sum.
     pub fn has_bounds(&self) -> bool {
         !matches!(&self.buckets, Buckets::Explicit(it) if it.bounds().is_empty())
+    }
+
+    /// The lowest bound of which some observations are only known to exceed it.
+    pub fn unknown_above(&self) -> Option<f64> {
+        let open = match &self.buckets {
+            Buckets::Explicit(it) => it.exceeded_bound(),
+            Buckets::Exponential(_) => None,
+        };
+        self.estimated_above.or(open)
     }
 
     /// The buckets that have observations, in ascending order.
@@ -119,6 +136,7 @@ impl Histogram {
             unit: self.unit.clone(),
             sum: self.sum.zip(earlier.sum).map(|(own, other)| own - other),
             buckets,
+            estimated_above: None,
         })
     }
 
@@ -151,6 +169,9 @@ impl Histogram {
             Buckets::Explicit(it) => it.write_members(&mut out),
             Buckets::Exponential(it) => it.write_members(&mut out),
         }
+        if let Some(bound) = self.estimated_above {
+            write_member("estimated_above", bound, &mut out);
+        }
         out.push('}');
         Value::Object(out.into())
     }
@@ -164,6 +185,9 @@ impl Histogram {
             Buckets::Explicit(it) => it.encode(out),
             Buckets::Exponential(it) => it.encode(out),
         }
+        if let Some(bound) = self.estimated_above {
+            put_double(out, bound);
+        }
     }
 
     fn decode(reader: &mut Reader<'_>) -> Result<Histogram, CodecError> {
@@ -174,6 +198,9 @@ impl Histogram {
                 true => Buckets::Exponential(Exponential::decode(reader)?),
                 false => Buckets::Explicit(Explicit::decode(reader)?),
             },
+            estimated_above: (!reader.is_empty())
+                .then(|| read_double(reader))
+                .transpose()?,
         })
     }
 }
@@ -189,12 +216,16 @@ pub(super) struct Total {
     unit: String,
     sum: f64,
     lacks_sum: bool,
+    /// The lowest [`Histogram::unknown_above`].
+    unknown_above: Option<f64>,
 }
 
 impl Total {
     /// `Err` has the reason and the remedy.
     pub fn add(&mut self, histogram: Histogram) -> Result<(), &'static str> {
         let is_empty = histogram.count() == 0.0;
+        let bounds = [self.unknown_above, histogram.unknown_above()];
+        self.unknown_above = bounds.into_iter().flatten().reduce(f64::min);
         if self.unit.is_empty() {
             self.unit = histogram.unit;
         } else if !histogram.unit.is_empty() && histogram.unit != self.unit {
@@ -229,6 +260,10 @@ impl Total {
         let histogram = buckets.map(|buckets| Histogram {
             unit: self.unit,
             sum: (!self.lacks_sum).then_some(self.sum),
+            estimated_above: self.unknown_above.filter(|bound| match &buckets {
+                Buckets::Explicit(it) => it.bounds().last() > Some(bound),
+                Buckets::Exponential(_) => false,
+            }),
             buckets,
         });
         histogram.map_or(Value::Null, |it| it.to_value())

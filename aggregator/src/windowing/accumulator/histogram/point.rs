@@ -1,7 +1,7 @@
 //! What a record gives to `histogram_increase` and `histogram_merge`.
 //!
 //! ```text
-//! point   kind u8 | series 16 bytes | start i64 LE | le f64 LE | sample
+//! point   provenance | kind u8 | series 16 bytes | start i64 LE | le f64 LE | sample
 //! sample  count f64 BE | time i64 BE | histogram (see mod.rs)
 //! ```
 //!
@@ -11,6 +11,7 @@
 use super::Histogram;
 use crate::types::codec::Reader;
 use crate::types::value::Value;
+use crate::windowing::accumulator::provenance::Provenance;
 
 const NO_TIME: i64 = i64::MIN;
 
@@ -26,6 +27,7 @@ pub(crate) enum Kind {
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Point<'b> {
+    pub provenance: Provenance,
     pub kind: Kind,
     /// A hash of what names the series, without `le`.
     pub series: [u8; 16],
@@ -47,7 +49,9 @@ impl<'b> Point<'b> {
     pub fn to_value(self) -> Value<'static> {
         let start = self.start_ms.unwrap_or(NO_TIME).to_le_bytes();
         let (kind, le) = ([self.kind as u8], self.le.to_le_bytes());
-        let parts: [&[u8]; 5] = [&kind, &self.series, &start, &le, self.sample];
+        let mut provenance = Vec::new();
+        self.provenance.encode(&mut provenance);
+        let parts: [&[u8]; 6] = [&provenance, &kind, &self.series, &start, &le, self.sample];
         Value::Bytes(parts.concat().into())
     }
 
@@ -56,11 +60,13 @@ impl<'b> Point<'b> {
         let Value::Bytes(bytes) = value else {
             return None;
         };
-        let (kind, rest) = bytes.split_first()?;
+        let (provenance, rest) = Provenance::split(bytes);
+        let (kind, rest) = rest.split_first()?;
         let (series, rest) = rest.split_first_chunk()?;
         let (start, rest) = rest.split_first_chunk()?;
         let (le, sample) = rest.split_first_chunk()?;
         Some(Point {
+            provenance,
             kind: *[Kind::Delta, Kind::Cumulative, Kind::Bucket].get(usize::from(*kind))?,
             series: *series,
             start_ms: known(i64::from_le_bytes(*start)),
@@ -83,6 +89,10 @@ impl Sample {
             time_ms: Sample::time_of(bytes),
             histogram: Histogram::decode(&mut Reader::new("histogram", bytes.get(16..)?)).ok()?,
         })
+    }
+
+    pub fn count_of(bytes: &[u8]) -> Option<f64> {
+        Some(f64::from_be_bytes(*bytes.first_chunk()?))
     }
 
     pub fn time_of(bytes: &[u8]) -> Option<i64> {

@@ -58,7 +58,12 @@ fn quantile<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
     if !(0.0..=1.0).contains(&share) {
         return Err(call.error("needs a p from 0 to 1, such as 0.99"));
     }
-    let value = with_bounds(call, 1)?.quantile(share);
+    let histogram = with_bounds(call, 1)?;
+    let known = (histogram.unknown_above()).and_then(|it| histogram.fraction(f64::MIN, it));
+    if known.is_some_and(|known| share > known + 1e-12) {
+        call.estimates.add(1);
+    }
+    let value = histogram.quantile(share);
     Ok(value.map_or(Value::Null, Value::Double))
 }
 
@@ -67,7 +72,12 @@ fn fraction<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
     if lower.partial_cmp(&upper).is_none_or(|it| it.is_gt()) {
         return Err(call.error("needs a lower limit that is at most the upper one"));
     }
-    let share = with_bounds(call, 2)?.fraction(lower, upper);
+    let histogram = with_bounds(call, 2)?;
+    let limit = if upper.is_finite() { upper } else { lower };
+    if histogram.unknown_above().is_some_and(|bound| limit > bound) {
+        call.estimates.add(1);
+    }
+    let share = histogram.fraction(lower, upper);
     Ok(share.map_or(Value::Null, Value::Double))
 }
 
