@@ -16,6 +16,10 @@
 #
 # The first samples create their topic. Until then, the rules raise RuleBlind.
 #
+# A host is named by its instance, after the labels that say where that is: berlin/localhost:9100.
+# If another label tells your hosts apart, add it to each `host` below. Series that differ in other
+# labels, as those of a redundant pair of servers do, are replicas of one counter.
+#
 # Windows span several scrapes, so that jitter leaves none empty. A sample that Prometheus has sent
 # twice changes no counter, maximum or last value, and the forecast drops it. A stale marker has no
 # value. For notifications, add `notify: [ops]` to each alert topic.
@@ -29,11 +33,19 @@ allowed_lateness: auto                            # after an outage, its shards 
 where: >
   name = 'node_exporter_build_info'
   or (name = 'up' and service in ('node', 'node-exporter', 'node_exporter'))
-group_by: [host: attributes.instance]
+group_by:
+  host: >
+    array_join(array_append(regexp_extract_all(json_query(attributes, '$'),
+      '"(?:agent|cluster|datacenter|dc|env|environment|host|hostname|monitor|region|site)": ?"(.*?)"'),
+      coalesce(attributes ->> 'instance', resource ->> 'service.instance.id')), '/')
 window: { hopping: 2m, every: 1m }
 configs: { compression.type: zstd }
 aggregate:
   up: least(count(value) filter (where name <> 'up'), 1)
+  targets: >
+    count(distinct regexp_replace(json_query(attributes, '$') || json_query(resource, '$'),
+      '"(replica|prometheus_replica|__replica__)": ?".*?"', ''))
+    filter (where name <> 'up' and value is not null)
 ---
 topic: hosts-alerts
 from: { topic: hosts }
@@ -46,6 +58,12 @@ rules:
     labels: { severity: page }
     annotations:
       summary: "{{ $labels.host }} sends no metrics"
+  - alert: HostsShareName
+    expr: targets > 1
+    for: 5m
+    labels: { severity: ticket }
+    annotations:
+      summary: "{{ $value }} targets count as {{ $labels.host }}: add a label of theirs to `host`"
 ---
 topic: host-usage
 description: The shares of CPU time and of memory that are in use.
@@ -55,7 +73,11 @@ allowed_lateness: auto
 where: >
   value is not null and name in
   ('node_cpu_seconds_total', 'node_memory_MemAvailable_bytes', 'node_memory_MemTotal_bytes')
-group_by: [host: attributes.instance]
+group_by:
+  host: >
+    array_join(array_append(regexp_extract_all(json_query(attributes, '$'),
+      '"(?:agent|cluster|datacenter|dc|env|environment|host|hostname|monitor|region|site)": ?"(.*?)"'),
+      coalesce(attributes ->> 'instance', resource ->> 'service.instance.id')), '/')
 window: { hopping: 5m, every: 1m }
 configs: { compression.type: zstd }
 aggregate:
@@ -92,7 +114,12 @@ allowed_lateness: auto
 where: >
   value is not null and name like 'node_filesystem_%'
   and attributes.fstype not in ('tmpfs', 'ramfs', 'squashfs', 'erofs', 'iso9660')
-group_by: [host: attributes.instance, mountpoint: attributes.mountpoint]
+group_by:
+  host: >
+    array_join(array_append(regexp_extract_all(json_query(attributes, '$'),
+      '"(?:agent|cluster|datacenter|dc|env|environment|host|hostname|monitor|region|site)": ?"(.*?)"'),
+      coalesce(attributes ->> 'instance', resource ->> 'service.instance.id')), '/')
+  mountpoint: attributes.mountpoint
 window: { hopping: 2m, every: 1m }
 configs: { compression.type: zstd }
 aggregate:
@@ -129,7 +156,12 @@ where: >
   value is not null and name = 'node_filesystem_avail_bytes'
   and attributes.fstype not in ('tmpfs', 'ramfs', 'squashfs', 'erofs', 'iso9660')
 distinct: { by: [_key, time], within: 75m }  # a copy of a sample would tilt the line
-group_by: [host: attributes.instance, mountpoint: attributes.mountpoint]
+group_by:
+  host: >
+    array_join(array_append(regexp_extract_all(json_query(attributes, '$'),
+      '"(?:agent|cluster|datacenter|dc|env|environment|host|hostname|monitor|region|site)": ?"(.*?)"'),
+      coalesce(attributes ->> 'instance', resource ->> 'service.instance.id')), '/')
+  mountpoint: attributes.mountpoint
 window: { hopping: 1h, every: 1m }
 configs: { compression.type: zstd }
 aggregate:
@@ -156,13 +188,20 @@ allowed_lateness: auto
 where: >
   value is not null and name in
   ('node_disk_read_bytes_total', 'node_disk_written_bytes_total', 'node_disk_io_time_seconds_total')
-group_by: [host: attributes.instance, device: attributes.device]
+group_by:
+  host: >
+    array_join(array_append(regexp_extract_all(json_query(attributes, '$'),
+      '"(?:agent|cluster|datacenter|dc|env|environment|host|hostname|monitor|region|site)": ?"(.*?)"'),
+      coalesce(attributes ->> 'instance', resource ->> 'service.instance.id')), '/')
+  device: attributes.device
 window: { hopping: 5m, every: 1m }
 configs: { compression.type: zstd }
 aggregate:
-  read_bytes_per_second: rate(value, _key) filter (where name = 'node_disk_read_bytes_total')
-  written_bytes_per_second: rate(value, _key) filter (where name = 'node_disk_written_bytes_total')
-  busy_ratio: rate(value, _key) filter (where name = 'node_disk_io_time_seconds_total')
+  read_bytes_per_second: >
+    rate(value, replica => _key) filter (where name = 'node_disk_read_bytes_total')
+  written_bytes_per_second: >
+    rate(value, replica => _key) filter (where name = 'node_disk_written_bytes_total')
+  busy_ratio: rate(value, replica => _key) filter (where name = 'node_disk_io_time_seconds_total')
 ---
 topic: host-network
 description: The traffic and the errors of each network interface.
@@ -172,13 +211,19 @@ allowed_lateness: auto
 where: >
   value is not null and name like 'node_network_%_total'
   and attributes.device <> 'lo' and attributes.device not like 'veth%'
-group_by: [host: attributes.instance, device: attributes.device]
+group_by:
+  host: >
+    array_join(array_append(regexp_extract_all(json_query(attributes, '$'),
+      '"(?:agent|cluster|datacenter|dc|env|environment|host|hostname|monitor|region|site)": ?"(.*?)"'),
+      coalesce(attributes ->> 'instance', resource ->> 'service.instance.id')), '/')
+  device: attributes.device
 window: { hopping: 5m, every: 1m }
 configs: { compression.type: zstd }
 aggregate:
   received_bytes_per_second: >
-    rate(value, _key) filter (where name = 'node_network_receive_bytes_total')
-  sent_bytes_per_second: rate(value, _key) filter (where name = 'node_network_transmit_bytes_total')
+    rate(value, replica => _key) filter (where name = 'node_network_receive_bytes_total')
+  sent_bytes_per_second: >
+    rate(value, replica => _key) filter (where name = 'node_network_transmit_bytes_total')
   error_ratio: >
     increase(value, _key) filter (where name like '%_errs_total')
     / nullif(increase(value, _key) filter (where name like '%_packets_total'), 0)

@@ -7,9 +7,9 @@
 # figures for each, because they count the same requests.
 # Senders must report at least once a minute, as the SDKs do by default.
 #
-# A status has no series until its first request. If that series has no start time, as in most
-# scrapes, or one from before the job began, its first report is only a baseline: neither `requests`
-# nor `errors` has those requests. If it is the only series with a 5xx status, `errors` is NULL.
+# A redundant pair of Prometheus servers must differ only in one of the `replica_labels`, or each
+# request counts twice. A status has no series until its first request: `sparse_labels` are those in
+# which such a series can differ from the older ones of its process.
 #
 # To try it (if the broker says that port 9644 is in use, give curl the port that it names):
 #
@@ -36,22 +36,21 @@ window: { tumbling: 1m }
 configs: { compression.type: zstd }
 aggregate:
   reports: count(*)
-  latency: histogram_increase(*)          # for rollups: histogram_merge(latency)
+  latency: >                              # for rollups: histogram_merge(latency)
+    histogram_increase(*, replica_labels => 'replica, prometheus_replica, __replica__',
+      sparse_labels => 'http*, error*, url*, net*, server*')
   requests: histogram_count(latency)
   per_second: requests / 60
   # Unlike attributes['…'], json_value gives no warning about a name that no record has.
   errors: >
-    if(count(*) filter (where coalesce(
-         json_value(attributes, '$["http.response.status_code"]'),
-         json_value(attributes, '$["http.status_code"]'),
-         json_value(attributes, '$.http_response_status_code'),
-         json_value(attributes, '$.http_status_code')) like '5%') = 0,
-       0 * requests,
-       histogram_count(histogram_increase(*) filter (where coalesce(
-         json_value(attributes, '$["http.response.status_code"]'),
-         json_value(attributes, '$["http.status_code"]'),
-         json_value(attributes, '$.http_response_status_code'),
-         json_value(attributes, '$.http_status_code')) like '5%')))
+    histogram_count(
+      histogram_increase(*, replica_labels => 'replica, prometheus_replica, __replica__',
+        sparse_labels => 'http*, error*, url*, net*, server*')
+      filter (where coalesce(
+        json_value(attributes, '$["http.response.status_code"]'),
+        json_value(attributes, '$["http.status_code"]'),
+        json_value(attributes, '$.http_response_status_code'),
+        json_value(attributes, '$.http_status_code')) like '5%'))
   error_rate: errors / nullif(requests, 0)
   p50_ms: histogram_quantile(0.5, latency) * if(convention = 'old', 1, 1000)
   p99_ms: histogram_quantile(0.99, latency) * if(convention = 'old', 1, 1000)
