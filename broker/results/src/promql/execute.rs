@@ -11,7 +11,7 @@ use super::metrics::{Metric, Times, metrics};
 use super::plan::{Bounds, Read, plan};
 use super::select::Selected;
 use super::tree::{Tree, Type};
-use super::{Data, PromqlError, Query, Value};
+use super::{Data, PromqlError, Query, Value, unknown};
 use crate::Results;
 use crate::blocking::blocking;
 use crate::watched::Contents;
@@ -131,7 +131,8 @@ impl Results {
                 selected[read.selection] = found;
             }
             let warnings = selected.iter().flat_map(|selected| &selected.warnings);
-            let warnings = Vec::from_iter(BTreeSet::from_iter(warnings.cloned()));
+            let warnings = warnings.cloned().chain(unknown::warnings(&tree, &metrics));
+            let warnings = Vec::from_iter(BTreeSet::from_iter(warnings));
             let data = evaluate(&tree, times, bounds, selected, &budget)?;
             Ok(Evaluation { data, warnings })
         });

@@ -30,6 +30,7 @@ mod selector;
 mod statistics;
 mod token;
 mod tree;
+mod unknown;
 mod value;
 
 #[cfg(test)]

@@ -334,3 +334,23 @@ fn a_query_leaves_its_worker_free_and_stops_when_it_is_dropped() {
         assert_eq!(world.query("1 + 1", NOW, 1).await.0, "2");
     });
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_selector_whose_metric_no_job_produces_gets_a_warning() {
+    let world = World::new(TUMBLING);
+    for (query, expected) in [
+        ("absent(up)", "the metric 'up'; PromQL"),
+        ("count(up == 0) or vector(0)", "raw samples need a job"),
+        ("sales_revenu[5m]", "did you mean 'sales_revenue'?"),
+        ("revenue", "did you mean 'sales_revenue'?"),
+        ("alerts", "did you mean 'ALERTS'?"),
+        ("{__name__=~'node_.+'}", "matches no metric"),
+        ("{job='node'}", "matches no metric"),
+    ] {
+        let (_, warnings) = world.query(query, NOW, 1).await;
+        assert!(warnings.contains(expected), "{query}: {warnings}");
+    }
+    for query in ["sales_revenue{shop='none'}", "{shop='none'}", "ALERTS", "1"] {
+        assert_eq!(world.query(query, NOW, 1).await.1, "", "{query}");
+    }
+}
