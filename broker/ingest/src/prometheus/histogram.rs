@@ -15,6 +15,8 @@ use crate::otlp::wire::{FIXED_64, Message, VARINT, unzigzag};
 pub(super) const BUCKETS_MAX: i64 = 4096;
 /// No double is further from 1 than so many powers of two.
 const EXPONENT_MAX: i64 = 1100;
+/// As in Prometheus, the higher schemas, which are reserved, are reduced to this one.
+const SCALE_MAX: i64 = 8;
 const CUSTOM_BUCKETS: i64 = -53;
 const GAUGE_HINT: u64 = 3;
 
@@ -128,8 +130,12 @@ fn put_counts<C: Count>(histogram: &Message<'_>, out: &mut Vec<u8>) -> Result<()
     put_field(out, "sum", sum);
     let total: C = match histogram.signed(SCHEMA)? {
         CUSTOM_BUCKETS => put_custom(histogram, out)?,
-        schema @ -4..=8 => put_exponential(histogram, schema, out)?,
-        other => return Err(invalid(&format!("of schema {other}; send -4 to 8, or -53"))),
+        schema @ -4..=52 => put_exponential(histogram, schema, out)?,
+        other => {
+            return Err(invalid(&format!(
+                "of schema {other}; send -4 to 52, or -53"
+            )));
+        }
     };
     match total.agrees_with(count, sum.is_nan()) {
         true => Ok(()),
@@ -170,7 +176,7 @@ fn put_exponential<C: Count>(
     let length = |extent: Option<(i64, i64)>, steps: i64| {
         extent.map_or(0, |(first, last)| (last >> steps) - (first >> steps) + 1)
     };
-    let mut steps = 0;
+    let mut steps = (schema - SCALE_MAX).max(0);
     while length(positive, steps).max(length(negative, steps)) > BUCKETS_MAX {
         steps += 1;
     }

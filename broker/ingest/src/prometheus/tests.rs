@@ -283,7 +283,7 @@ fn a_bad_series_or_sample_is_rejected_alone() {
         (many, "more than 1024 labels"),
         (at(-1), "outside the years"),
         (at(NOW_MS * 1_000_000), "send milliseconds"),
-        (of_histogram(histogram(9, 0)), "schema 9"),
+        (of_histogram(histogram(53, 0)), "schema 53"),
         (of_histogram(one()), "do not add up"),
         (of_histogram(one().span(11, 0, &[2, -3])), "negative"),
         (of_histogram(one().double(2, f64::NAN)), "out of range"),
@@ -400,7 +400,7 @@ proptest! {
 
     #[test]
     fn each_observation_stays_in_a_bucket_that_contains_it(
-        schema in -4..=8_i64,
+        schema in -4..=20_i64,
         exponents in prop::collection::vec(prop_oneof![-3.0..3.0_f64, -1000.0..1000.0_f64], 0..12),
         spans in prop_oneof![Just(8), Just(11)],
     ) {
@@ -419,7 +419,8 @@ proptest! {
         let side = &point[if spans == 8 { "negative" } else { "positive" }];
         let counts = side["bucket_counts"].as_array().unwrap();
         let length = counts.len() as i64;
-        prop_assert!(length <= BUCKETS_MAX && (scale == schema || length > BUCKETS_MAX / 2));
+        prop_assert!(length <= BUCKETS_MAX && scale <= 8);
+        prop_assert!(scale == schema.min(8) || length > BUCKETS_MAX / 2);
         let offset = side["offset"].as_i64().unwrap();
         for (count, index) in counts.iter().zip(offset..) {
             let [low, high] = [index, index + 1].map(|it| it as f64 / (scale as f64).exp2());
