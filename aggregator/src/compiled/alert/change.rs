@@ -30,9 +30,9 @@ use serde_json::ser::Formatter;
 use serde_json::{Map, Value};
 
 use super::bounds;
+use super::digits::Thresholds;
 pub use super::hash::digest;
 use super::hash::{HASH_START, hash_labels, hash_text};
-use super::template::for_people;
 
 /// The label that has the alert's name, for Alertmanager and whoever speaks its language.
 pub const ALERT_NAME: &str = "alertname";
@@ -312,8 +312,14 @@ impl Change {
         match written.find(|text| !text.is_empty()) {
             Some(text) => text.clone(),
             None if self.value.is_null() => self.expr.clone(),
-            None => format!("{}, now {}", self.expr, rounded_text(&self.value)),
+            None => format!("{}, now {}", self.expr, self.value_text(&self.value)),
         }
+    }
+
+    /// Like [`rounded_text`], with the digits that tell a value from this alert's thresholds.
+    pub fn value_text(&self, value: &Value) -> String {
+        let columns = self.values.iter().map(|it| (it.0.as_str(), it.1.as_f64()));
+        text_beside(value, &Thresholds::of(&self.expr, columns))
     }
 }
 
@@ -332,10 +338,19 @@ pub fn text(value: Value) -> String {
     }
 }
 
-/// Like [`text`], with a number rounded as in annotations.
+/// Like [`text`], with a number rounded. For the values of an alert, use [`Change::value_text`].
 pub fn rounded_text(value: &Value) -> String {
+    text_beside(value, &Thresholds::default())
+}
+
+/// Like [`rounded_text`], with the digits that tell a value from the numbers in a condition.
+pub fn rounded_for(value: &Value, condition: &str) -> String {
+    text_beside(value, &Thresholds::of(condition, std::iter::empty()))
+}
+
+fn text_beside(value: &Value, thresholds: &Thresholds) -> String {
     match value.as_f64().filter(|_| value.is_f64()) {
-        Some(number) => for_people(&crate::types::value::Value::Double(number)),
+        Some(number) => thresholds.text(&crate::types::value::Value::Double(number)),
         None => text(value.clone()),
     }
 }

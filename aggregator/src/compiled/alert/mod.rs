@@ -22,6 +22,7 @@ mod baseline;
 pub mod bounds;
 pub mod change;
 mod columns;
+mod digits;
 pub(crate) mod hash;
 mod history;
 mod judge;

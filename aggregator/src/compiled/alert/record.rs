@@ -9,10 +9,11 @@ use super::Rules;
 use super::baseline::Usual;
 use super::bounds;
 use super::change::{Change, State, Verbatim};
+use super::digits::Thresholds;
 use super::judge::Said;
 use super::rule::{BAND, Rule};
 use super::state::AlertState;
-use super::template::{Values, for_people};
+use super::template::Values;
 use crate::formats::decode::{Field, Row};
 use crate::types::decimal::Decimal;
 use crate::types::timestamp::timestamp_text;
@@ -101,11 +102,16 @@ impl<'s> Sight<'s> {
         let row = self.row(rule);
         let value = rule.value(row);
         let labels = IndexMap::from_iter(self.labels(rule));
+        let columns = row.iter().flat_map(|row| self.rules.columns.values(row));
+        let mut numbers = Vec::from_iter(columns.map(|it| (it.0, it.1.and_then(Value::to_f64))));
+        numbers.extend(self.band(rule).map(|(name, it)| (name, it.to_f64())));
+        let thresholds = Thresholds::of(&rule.text, numbers.into_iter());
         let told = Told {
             sight: self,
             rule,
             labels: &labels,
-            value: (!value.is_null()).then(|| for_people(&value)),
+            value: (!value.is_null()).then(|| thresholds.text(&value)),
+            thresholds,
             columns: OnceCell::new(),
         };
         let has_result = row.is_some() && !self.is_silent;
@@ -212,6 +218,7 @@ struct Told<'t, 's> {
     rule: &'t Rule,
     labels: &'t IndexMap<&'t str, String>,
     value: Option<String>,
+    thresholds: Thresholds,
     /// Formatted once, however often the templates name them.
     columns: OnceCell<Vec<(String, String)>>,
 }
@@ -224,11 +231,11 @@ impl Told<'_, '_> {
         let columns = self.sight.rules.columns.values(row);
         let columns = columns.filter(|(_, value)| !value.is_some_and(Value::is_null));
         let columns = columns.map(|(name, value)| {
-            let text = value.map_or_else(|| self.sight.list(name), for_people);
+            let text = value.map_or_else(|| self.sight.list(name), |it| self.thresholds.text(it));
             (name.to_owned(), text)
         });
         let band = self.sight.band(self.rule);
-        let band = band.map(|(name, value)| (name.to_owned(), for_people(&value)));
+        let band = band.map(|(name, value)| (name.to_owned(), self.thresholds.text(&value)));
         columns.chain(band).collect()
     }
 }

@@ -4,7 +4,7 @@
 use serde_json::Value as Json;
 
 use super::Rules;
-use super::change::{Change, rounded_text};
+use super::change::Change;
 use super::rule::Rule;
 use super::template::Values;
 use crate::types::value::Value;
@@ -67,7 +67,7 @@ impl Rules {
             }
             None => change.values.clear(),
         }
-        let known = |value: &Json| (!value.is_null()).then(|| rounded_text(value));
+        let known = |value: &Json| (!value.is_null()).then(|| change.value_text(value));
         let columns = change.values.iter();
         let texts = Texts {
             change,

@@ -5,9 +5,7 @@
 
 use super::bounds::{prefix, truncated};
 use crate::query::expression::CompileError;
-use crate::types::decimal::Decimal;
 use crate::types::diagnostic::did_you_mean;
-use crate::types::value::Value;
 
 /// A compiled text.
 #[derive(Debug, Clone)]
@@ -140,28 +138,6 @@ fn mistake(
     }
 }
 
-/// A value as people like to read it. Numbers keep two digits behind the point, or three that say
-/// something if they are small.
-pub(super) fn for_people(value: &Value<'_>) -> String {
-    let exact = match value {
-        Value::Null => return "no data".to_string(),
-        Value::String(text) => return text.to_string(),
-        Value::Double(double) => Decimal::parse(&format!("{double:.12}")).ok(),
-        number => number.as_decimal(),
-    };
-    let Some(number) = exact else {
-        return value.to_json();
-    };
-    let mut digits = 2;
-    let mut unit = Decimal::from(1);
-    let tenth = Decimal::new(1, 1).unwrap_or(unit);
-    while number.abs() < unit && digits < 12 && !number.is_zero() {
-        digits += 1;
-        unit = unit.checked_mul(tenth).unwrap_or(unit);
-    }
-    number.round(digits).normalized().to_string()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -215,21 +191,5 @@ mod tests {
             let found = mistake(text).reason;
             assert!(found.contains(reason), "{text}: {found}");
         }
-    }
-
-    #[test]
-    fn numbers_are_rounded_for_people() {
-        for (number, expected) in [
-            ("12.3", "12.3"),
-            ("1234.5678", "1234.57"),
-            ("0.333333333333", "0.333"),
-            ("-0.0123456", "-0.0123"),
-            ("100", "100"),
-            ("0", "0"),
-        ] {
-            let value = Value::from_decimal(Decimal::parse(number).unwrap());
-            assert_eq!(for_people(&value), expected);
-        }
-        assert_eq!(for_people(&Value::Double(0.1 + 0.2)), "0.3");
     }
 }
