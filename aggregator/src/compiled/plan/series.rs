@@ -5,14 +5,15 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{Aggregate, EventTime, GroupColumn, Plan, ResultColumn, ResultSource};
+use super::{Aggregate, Aggregation, EventTime, GroupColumn, Plan, ResultColumn, ResultSource};
 use crate::compiled::tree::Kind;
 use crate::formats::decode::naming::Naming;
 use crate::formats::decode::{PathStep, Projection, text_at};
 use crate::query::declaration::{CHAIN_JOBS_MAX, Declaration, ResultKey, Text};
 use crate::query::expression::{AggregateCall, Expression, Scalar, value_of};
+use crate::query::logical::formula::AggregatedRows;
 use crate::query::logical::series::{Context, Series, Upstream};
-use crate::query::logical::{Firing, LogicalPlan, Operator, Role, Scan, WINDOW_COLUMNS};
+use crate::query::logical::{self, Firing, LogicalPlan, Operator, Role, Scan, WINDOW_COLUMNS};
 use crate::types::timestamp::read_timestamp;
 use crate::types::value::{Value, write_json_string};
 use crate::windowing::emission::Emission;
@@ -27,7 +28,7 @@ pub(crate) type FindJob<'f> = &'f dyn Fn(&str) -> Option<Declaration>;
 /// The time series of a job that is no aggregation, for rules, charts and PromQL.
 #[derive(Debug)]
 pub(crate) struct SeriesView {
-    series: Series,
+    pub(super) series: Series,
     finality: Finality,
     /// True if an earlier job has `allowed_lateness: auto`.
     pub(super) has_auto_upstream: bool,
@@ -275,9 +276,14 @@ impl Chain<'_> {
             let keeps_time = times.all(is_timestamp_of_result);
             Some(Upstream { series, keeps_time })
         };
+        let formulas = |of: &logical::Aggregate, over: &mut Projection, rows: &AggregatedRows| {
+            let it = Aggregation::compile(job, of, over, &mut Vec::new());
+            it.results.formulas(of.group_by.len(), &it.aggregates, rows)
+        };
         let key = declared_key(job, logical);
         let mut context = Context {
             upstream: &upstream,
+            formulas: &formulas,
             key: &key,
             has_raw_key: logical.has_raw_key,
             revises: plan.writes_upserts(),
@@ -334,6 +340,7 @@ fn series_of_aggregation(plan: &Plan) -> Series {
     Series {
         key: Vec::from_iter(groups.map(|it| (it.name.clone(), member(&it.name)))),
         values: Vec::from_iter(columns.map(|it| (it.name.clone(), call(&it.source)))),
+        formulas: plan.formulas(),
         windows: Some(plan.window.clone()),
         window_in_key: Some((member(WINDOW_COLUMNS[1]), Role::WindowEnd)),
         is_unique: true,

@@ -14,6 +14,7 @@ mod elements;
 mod fields;
 mod fill;
 pub(crate) mod flat;
+pub(crate) mod formula;
 mod names;
 mod optimize;
 mod over;

@@ -66,6 +66,7 @@ impl Relation {
             let bounds = other.bounds.iter().cloned();
             (rows.bounds).extend(bounds.filter(|it| is_alike || it.1 != Role::WindowStart));
             (rows.aggregates).extend(other.aggregates.iter().filter(|_| is_alike).cloned());
+            (rows.formulas).extend(other.formulas.iter().filter(|_| is_alike).cloned());
         }
         Ok(rows)
     }

@@ -9,9 +9,10 @@ mod join;
 mod operators;
 
 use super::columns::Source;
-use super::{ColumnRef, Operator, Relation, Role, Scalar, Scan, WINDOW_COLUMNS};
-use crate::formats::decode::PathStep;
+use super::formula::{AggregatedRows, Formula};
+use super::{Aggregate, ColumnRef, Operator, Relation, Role, Scalar, Scan, WINDOW_COLUMNS};
 use crate::formats::decode::naming::Origin;
+use crate::formats::decode::{PathStep, Projection};
 use crate::query::expression::AggregateCall;
 use crate::windowing::window::WindowAssigner;
 
@@ -22,6 +23,8 @@ pub(crate) struct Series {
     pub key: Vec<(String, Vec<PathStep>)>,
     /// The other columns, each with the aggregate of the row's window whose value it is.
     pub values: Vec<(String, Option<AggregateCall>)>,
+    /// One for each of `values`.
+    pub formulas: Vec<Formula>,
     /// `None` if the rows come at any time.
     pub windows: Option<WindowAssigner>,
     /// If rows are revised: the place of the window's end or time in the key of a tombstone.
@@ -43,6 +46,8 @@ pub(crate) struct Upstream {
 pub(crate) struct Context<'c> {
     /// `None` for a topic whose records are no time series.
     pub upstream: &'c dyn Fn(&Scan) -> Option<Upstream>,
+    /// Compiles the columns of an aggregation.
+    pub formulas: &'c dyn Fn(&Aggregate, &mut Projection, &AggregatedRows) -> Vec<Formula>,
     /// The columns of the declared `key`.
     pub key: &'c [String],
     pub has_raw_key: bool,
@@ -95,6 +100,7 @@ struct Rows {
     follows_watermark: bool,
     is_complete: bool,
     aggregates: Vec<(Lineage, AggregateCall)>,
+    formulas: Vec<(Lineage, Formula)>,
     /// The fields that topics without a schema are known to have.
     fields: Vec<(String, Lineage)>,
     /// The columns that hold a time of any kind.
@@ -131,6 +137,10 @@ impl Relation {
         });
         // A chart begins with the first column.
         columns.sort_by_key(|(_, column)| rows.times.contains(column));
+        series.formulas = Vec::from_iter(columns.iter().map(|it| match series.is_unique {
+            true => rows.formula(&it.1),
+            false => Formula::Unknown,
+        }));
         series
             .values
             .extend(columns.into_iter().map(|(name, column)| {
@@ -276,11 +286,17 @@ impl Rows {
         Series {
             key,
             values: Vec::new(),
+            formulas: Vec::new(),
             windows: self.windows.clone(),
             window_in_key,
             is_unique,
             is_complete: self.is_complete,
         }
+    }
+
+    fn formula(&self, column: &Lineage) -> Formula {
+        let known = self.formulas.iter().rfind(|it| it.0 == *column);
+        known.map(|it| it.1.clone()).unwrap_or_default()
     }
 
     fn role(&self, column: &Lineage) -> Option<Role> {

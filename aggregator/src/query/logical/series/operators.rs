@@ -1,9 +1,10 @@
 //! What each operator with one input makes of the key and the time of its rows.
 
 use super::{Context, Key, KeyPart, Lineage, ROLES, Rows, Upstream, member, role_named};
-use crate::formats::decode::naming::Naming;
+use crate::formats::decode::naming::{FlowColumn, Naming};
 use crate::formats::decode::{PathStep, Projection};
 use crate::query::logical::ColumnRef;
+use crate::query::logical::formula::{AggregatedRows, Formula};
 use crate::query::logical::{
     Aggregate, ChangelogMode, Firing, Match, NamedScalar, Operator, Over, Rank, RankFunction,
     Relation, Role, Scan, ScanTime, WINDOW_COLUMNS,
@@ -22,7 +23,8 @@ impl Relation {
         let below = || self.inputs[0].rows(context);
         Ok(match &self.operator {
             Operator::Scan(scan) => self.scanned(scan, (context.upstream)(scan))?,
-            Operator::Project(_) | Operator::Fill(_) => below()?,
+            Operator::Project(project) => self.projected(&project.columns, below()?, context),
+            Operator::Fill(_) => below()?,
             Operator::Filter(_) | Operator::FirstSeen(_) => Rows {
                 is_complete: false,
                 ..below()?
@@ -72,8 +74,10 @@ impl Relation {
             true => Key::Unique(parts),
             false => Key::Shared(parts),
         };
-        for (name, call) in series.values {
+        for ((name, call), mut formula) in series.values.into_iter().zip(series.formulas) {
             let column = self.named(&name);
+            formula.read_by(std::ptr::from_ref(self).addr());
+            rows.formulas.push((column.clone(), formula));
             rows.aggregates.extend(call.map(|it| (column.clone(), it)));
             rows.fields.push((name, column));
         }
@@ -81,6 +85,34 @@ impl Relation {
         (rows.window_in_key, rows.is_complete) = (series.window_in_key, series.is_complete);
         rows.follows_watermark = keeps_time;
         Ok(if keeps_time { rows } else { rows.at_any_time() })
+    }
+
+    fn projected(&self, columns: &[NamedScalar], mut rows: Rows, context: &Context<'_>) -> Rows {
+        if rows.formulas.is_empty() {
+            return rows;
+        }
+        let mut projection = self.projection_of_input(context);
+        for NamedScalar { name, expression } in columns {
+            let Ok(compiled) = expression.compile(&mut projection) else {
+                continue;
+            };
+            let field = |slot: usize| match projection.naming.columns.iter().flatten().nth(slot) {
+                Some(FlowColumn::Of(input, origin)) => {
+                    rows.formula(&self.inputs[0].lineage(&ColumnRef::Of(*input, origin.clone())))
+                }
+                _ => Formula::Unknown,
+            };
+            let formula = Formula::of(&compiled.node, &field);
+            rows.formulas.push((self.named(name), formula));
+        }
+        rows
+    }
+
+    fn projection_of_input(&self, context: &Context<'_>) -> Projection {
+        Projection::with_naming(Naming {
+            has_legacy_planner: context.has_legacy_planner,
+            ..Naming::of_scope(self.inputs[0].typed_scope(context.has_legacy_planner))
+        })
     }
 
     fn united(&self, context: &Context<'_>) -> Result<Rows, &'static str> {
@@ -115,10 +147,15 @@ impl Relation {
         } else {
             return Err(NO_WINDOW);
         }
-        let mut projection = Projection::with_naming(Naming {
-            has_legacy_planner: context.has_legacy_planner,
-            ..Naming::of_scope(self.inputs[0].typed_scope(context.has_legacy_planner))
-        });
+        let mut projection = self.projection_of_input(context);
+        let aggregated = AggregatedRows {
+            path: vec![std::ptr::from_ref(self).addr()],
+            group_columns: groups.len(),
+            are_of_window: of.window.is_none(),
+        };
+        let formulas = (context.formulas)(of, &mut self.projection_of_input(context), &aggregated);
+        let columns = of.columns.iter().map(|it| self.named(&it.name));
+        rows.formulas.extend(columns.zip(formulas));
         for NamedScalar { name, expression } in &of.columns {
             let column = self.named(name);
             if let Some(role) = role_named(&expression.text) {
@@ -231,6 +268,7 @@ impl Rows {
             follows_watermark: false,
             is_complete: false,
             aggregates: Vec::new(),
+            formulas: Vec::new(),
             fields: Vec::new(),
             times: Vec::new(),
         }
@@ -271,6 +309,7 @@ impl Rows {
             bounds: Vec::new(),
             window_in_key: None,
             aggregates: Vec::new(),
+            formulas: Vec::new(),
             ..self.multiplied()
         }
     }
