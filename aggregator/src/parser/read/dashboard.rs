@@ -2,12 +2,13 @@
 
 use indexmap::IndexMap;
 
-use super::{Kind, Mapping, Node, Reader};
+use super::{Kind, Mapping, Node, Reader, documents};
 use crate::query::declaration::dashboard::{
-    CHARTS_MAX, ChartReduce, ChartSize, ChartType, ChartUnit, Dashboard, DashboardChart,
-    LARGEST_MAX, NAMES_MAX, ROWS_MAX,
+    CHARTS_MAX, ChartReduce, ChartSize, ChartType, ChartUnit, ChartView, Dashboard, DashboardChart,
+    DashboardRange, DashboardView, LARGEST_MAX, NAMES_MAX, ROWS_MAX,
 };
 use crate::types::required::Required;
+use crate::types::timestamp::read_timestamp;
 
 /// The field that only dashboards have.
 const DASHBOARD: &str = "dashboard";
@@ -15,6 +16,9 @@ const VARIABLES: &str = "variables";
 const FIRST_CHART_FIELDS: [&str; 6] = ["topic", "column", "title", "groups", "largest", "size"];
 /// Brokers below level 32 refuse these fields, even if they are null.
 const NEWER_CHART_FIELDS: [&str; 6] = ["type", "columns", "by", "unit", "compare", "reduce"];
+/// The same for level 33.
+const VIEW_FIELDS: [&str; 2] = ["zero", "stack"];
+const RANGE: &str = "range";
 
 /// The units that the web UI scales, each with its other spellings in lower case.
 const UNITS: [(&str, &[&str]); 6] = [
@@ -34,13 +38,36 @@ pub(super) fn is_dashboard(root: &Node) -> bool {
     }
 }
 
+impl Dashboard {
+    /// Reads these fields from its text.
+    pub fn view(&self) -> DashboardView {
+        let documents = documents(&self.text).unwrap_or_default();
+        let own = documents.iter().find(|it| is_dashboard(&it.root));
+        let read = own.and_then(|it| Reader::new("").dashboard(&it.root, String::new()));
+        read.map(|(_, view)| view).unwrap_or_default()
+    }
+}
+
 impl Reader<'_> {
     /// `None` if a mistake makes the dashboard unusable; the mistakes are in `self.mistakes`.
-    pub(super) fn dashboard(&mut self, root: &Node, text: String) -> Option<Dashboard> {
-        let fields = [DASHBOARD, "title", "description", VARIABLES, "charts"];
+    pub(super) fn dashboard(
+        &mut self,
+        root: &Node,
+        text: String,
+    ) -> Option<(Dashboard, DashboardView)> {
+        let fields = [
+            DASHBOARD,
+            "title",
+            "description",
+            VARIABLES,
+            RANGE,
+            "charts",
+        ];
         let mapping = self.mapping(root, "", &fields)?;
         self.required = Required::default();
-        self.note_level_32(&mapping, &[VARIABLES]);
+        self.require_for(&mapping, &[VARIABLES], Required::Level32);
+        self.require_for(&mapping, &[RANGE], Required::Level33);
+        let range = self.dashboard_range(&mapping);
         // The name is part of an address, as those of topics are.
         let name = self.topic(&mapping, DASHBOARD, true);
         let title = self.text(&mapping, "title", false);
@@ -56,10 +83,10 @@ impl Reader<'_> {
             let reason = format!("needs 1 to {CHARTS_MAX} charts, but has {}", nodes.len());
             self.mistake(&charts.place, "charts", reason, None);
         }
-        let charts = nodes.iter().filter_map(|node| self.chart(node)).collect();
+        let (charts, views) = nodes.iter().filter_map(|node| self.chart(node)).unzip();
         // A dashboard has no warnings, so an ambiguous duration such as `1M` is refused.
         self.mistakes.append(&mut self.warnings);
-        Some(Dashboard {
+        let dashboard = Dashboard {
             name: name?,
             title: title.map(|title| title.text),
             description: description.map(|description| description.text),
@@ -67,13 +94,54 @@ impl Reader<'_> {
             charts,
             text,
             required_level: self.required as i16,
-        })
+        };
+        let charts = views;
+        Some((dashboard, DashboardView { range, charts }))
     }
 
-    fn chart(&mut self, node: &Node) -> Option<DashboardChart> {
-        let fields = [FIRST_CHART_FIELDS, NEWER_CHART_FIELDS].concat();
+    fn dashboard_range(&mut self, mapping: &Mapping<'_>) -> Option<DashboardRange> {
+        let node = self.find(mapping, RANGE)?;
+        if matches!(node.kind, Kind::Scalar) {
+            let from = -self.positive_duration(mapping, RANGE)?;
+            return Some(DashboardRange { from, to: 0 });
+        }
+        let bounds = self.mapping(node, RANGE, &["from", "to"])?;
+        let [from, to] = ["from", "to"].map(|field| {
+            let text = self.text(&bounds, field, true)?;
+            let time_ms = read_timestamp(&text.text).filter(|it| *it > 0);
+            if time_ms.is_none() {
+                let reason = "must be a time after 1970, such as 2026-11-27T08:00:00Z";
+                let advice = "for a range up to now, write a duration: 'range: 6h'".to_owned();
+                self.mistake(&text, &bounds.path(field), reason, Some(advice));
+            }
+            time_ms
+        });
+        let (from, to) = from.zip(to)?;
+        if from >= to {
+            self.mistake(&node.place, RANGE, "from must be before to", None);
+        }
+        Some(DashboardRange { from, to })
+    }
+
+    fn chart_view(&mut self, mapping: &Mapping<'_>, kind: ChartType) -> ChartView {
+        self.require_for(mapping, &VIEW_FIELDS, Required::Level33);
+        let truths = [("true", true), ("false", false)];
+        let [zero, stack] = VIEW_FIELDS.map(|field| self.choice(mapping, field, &truths));
+        let (zero, stack) = (zero.unwrap_or(true), stack.unwrap_or(false));
+        if kind != ChartType::Line && (stack || !zero) {
+            let reason = "zero and stack apply only to type: line";
+            self.mistake(mapping.place, "charts", reason, None);
+        } else if stack && !zero {
+            let reason = "a stack begins at zero; remove stack or zero";
+            self.mistake(mapping.place, "charts", reason, None);
+        }
+        ChartView { zero, stack }
+    }
+
+    fn chart(&mut self, node: &Node) -> Option<(DashboardChart, ChartView)> {
+        let fields = [&FIRST_CHART_FIELDS[..], &NEWER_CHART_FIELDS, &VIEW_FIELDS].concat();
         let mapping = self.mapping(node, "charts", &fields)?;
-        self.note_level_32(&mapping, &NEWER_CHART_FIELDS);
+        self.require_for(&mapping, &NEWER_CHART_FIELDS, Required::Level32);
         let topic = self.topic(&mapping, "topic", true);
         let kind = self.choice(&mapping, "type", ChartType::NAMED);
         let kind = kind.unwrap_or_default();
@@ -97,7 +165,8 @@ impl Reader<'_> {
             ("large", ChartSize::Large),
         ];
         let size = self.choice(&mapping, "size", &sizes);
-        Some(DashboardChart {
+        let view = self.chart_view(&mapping, kind);
+        let chart = DashboardChart {
             topic: topic?,
             kind,
             column: column.map(|column| column.text),
@@ -112,13 +181,14 @@ impl Reader<'_> {
             largest,
             size: size.unwrap_or_default(),
             place: (node.place.line, node.place.column),
-        })
+        };
+        Some((chart, view))
     }
 
-    fn note_level_32(&mut self, mapping: &Mapping<'_>, fields: &[&str]) {
+    fn require_for(&mut self, mapping: &Mapping<'_>, fields: &[&str], level: Required) {
         let mut entries = mapping.entries.iter();
         let has_any = entries.any(|(key, _)| fields.contains(&key.text.as_str()));
-        self.required.raise(Required::Level32.when(has_any));
+        self.required.raise(level.when(has_any));
     }
 
     /// A list of distinct column names, or a single name.

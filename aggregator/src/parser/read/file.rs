@@ -73,7 +73,7 @@ impl File {
                 .map_or(lines.len(), |next| next.first_line.saturating_sub(1));
             let own_text = lines.get(from..to.max(from)).unwrap_or_default().concat();
             if dashboard::is_dashboard(&document.root) {
-                if let Some(read) = reader.dashboard(&document.root, own_text) {
+                if let Some((read, _)) = reader.dashboard(&document.root, own_text) {
                     if dashboards.iter().any(|other| other.name == read.name) {
                         let reason = format!("'{}' is declared twice in this file", read.name);
                         reader.mistake(&document.root.place, "dashboard", reason, None);

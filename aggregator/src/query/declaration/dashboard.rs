@@ -70,16 +70,16 @@ pub struct DashboardChart {
     pub by: Option<Vec<String>>,
     /// The unit of all columns, or of each by name: `bytes`, `seconds`, `milliseconds`, `percent`
     /// (0 to 100), `ratio` (0 to 1, shown in percent), `number`, a currency code such as `EUR`, or
-    /// another text to append. Default: by the end of the column's name.
+    /// another text to append. Default: what the column's expression implies, or `number`.
     pub unit: Option<ChartUnit>,
     /// Also shows the values of this much earlier, such as `1w`.
     pub compare: Option<String>,
     /// The duration of `compare`.
     #[schemars(skip)]
     pub compare_ms: Option<i64>,
-    /// The value of a figure, table or bars: `auto` (default) covers the time range for counts,
-    /// sums, minimums and maximums, and is otherwise that of the last window. `last` is always
-    /// that of the last window.
+    /// The value of a figure, table or bars: `auto` (default) covers the time range if the results
+    /// determine that value, and is otherwise that of the last window. `last` is always that of the
+    /// last window.
     #[schemars(default)]
     pub reduce: ChartReduce,
     /// The display title. Default: the name of the topic.
@@ -97,6 +97,50 @@ pub struct DashboardChart {
     /// The line and column at which the chart is declared.
     #[serde(skip)]
     pub place: (usize, usize),
+}
+
+/// The fields of a dashboard that change only how the web UI presents it. See [`Dashboard::view`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, JsonSchema)]
+#[non_exhaustive]
+pub struct DashboardView {
+    /// The time range with which the dashboard opens: a duration up to now, such as `6h`, or two
+    /// times.
+    #[schemars(default, schema_with = "range_schema")]
+    pub range: Option<DashboardRange>,
+    /// One for each chart.
+    #[schemars(skip)]
+    pub charts: Vec<ChartView>,
+}
+
+/// Milliseconds since the epoch. Zero and negative numbers count from now, as in the HTTP API.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct DashboardRange {
+    pub from: i64,
+    pub to: i64,
+}
+
+fn range_schema(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
+    let time = |description| serde_json::json!({ "type": "string", "description": description });
+    schemars::json_schema!({ "anyOf": [{ "type": "string" }, {
+        "type": "object",
+        "properties": {
+            "from": time("The start, such as `2026-11-27T08:00:00+01:00`. UTC without an offset."),
+            "to": time("The end."),
+        },
+        "required": ["from", "to"],
+        "additionalProperties": false,
+    }] })
+}
+
+/// The part of [`DashboardView`] for one chart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, JsonSchema, Serialize)]
+#[non_exhaustive]
+pub struct ChartView {
+    /// Whether the axis of a line chart includes zero. Default: true.
+    pub zero: bool,
+    /// Whether the lines are stacked on each other. Default: false.
+    pub stack: bool,
 }
 
 /// How a chart shows its values.

@@ -46,7 +46,8 @@ use crate::types::required::Required;
 use crate::windowing::emission::Emission;
 
 pub use dashboard::{
-    CHARTS_MAX, ChartReduce, ChartSize, ChartType, ChartUnit, Dashboard, DashboardChart,
+    CHARTS_MAX, ChartReduce, ChartSize, ChartType, ChartUnit, ChartView, Dashboard, DashboardChart,
+    DashboardRange, DashboardView,
 };
 pub use join::{JOINS_MAX, Join, JoinKind, JoinTime, Within};
 pub use path::UNNEST_STEPS_MAX;
@@ -479,7 +480,20 @@ pub fn json_schema() -> serde_json::Value {
 
 /// The JSON Schema of a dashboard, for editors.
 pub fn dashboard_json_schema() -> serde_json::Value {
-    schemars::schema_for!(Dashboard).to_value()
+    let mut schema = schemars::schema_for!(Dashboard).to_value();
+    for (path, view) in [
+        ("/properties", schemars::schema_for!(DashboardView)),
+        (
+            "/$defs/DashboardChart/properties",
+            schemars::schema_for!(ChartView),
+        ),
+    ] {
+        let added = view.get("properties").and_then(|it| it.as_object());
+        if let Some(fields) = schema.pointer_mut(path).and_then(|it| it.as_object_mut()) {
+            fields.extend(added.cloned().unwrap_or_default());
+        }
+    }
+    schema
 }
 
 /// The JSON Schema of a plain topic, for editors.

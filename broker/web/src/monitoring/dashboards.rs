@@ -6,7 +6,7 @@ use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use streamgauge_aggregator::check::SourceTopic;
 use streamgauge_aggregator::declaration::{
-    CHARTS_MAX, Dashboard, DashboardChart, Declaration, Documents,
+    CHARTS_MAX, ChartView, Dashboard, DashboardChart, DashboardRange, Declaration, Documents,
 };
 use streamgauge_aggregator::diagnostic::Diagnostic;
 use streamgauge_cluster::controller::command::Command;
@@ -37,6 +37,7 @@ struct ShownDashboard<'a> {
     title: Option<&'a str>,
     description: Option<&'a str>,
     variables: &'a [String],
+    range: Option<DashboardRange>,
     charts: Vec<ShownChart<'a>>,
     /// YAML, as it was written.
     declaration: &'a str,
@@ -49,6 +50,8 @@ struct ShownDashboard<'a> {
 struct ShownChart<'a> {
     #[serde(flatten)]
     chart: &'a DashboardChart,
+    #[serde(flatten)]
+    view: ChartView,
     /// `None` if there is no such derived topic, or if the caller may not read it.
     derived: Option<DerivedTopic<'a>>,
 }
@@ -136,12 +139,15 @@ fn check(
     jobs: &[&Declaration],
     is_visible: impl Fn(&str) -> bool,
 ) -> Result<Vec<String>, Vec<Diagnostic>> {
-    let (format, controller) = (Format::ChartOptions, &broker.node.controller);
-    let level = format.level();
-    if dashboard.required_level >= level && !controller.read(|image| image.may_write(format)) {
+    let level = dashboard.required_level;
+    if level >= Format::ChartOptions.level() && level > broker.node.controller.read(|it| it.level())
+    {
+        let fields = match level > Format::ChartOptions.level() {
+            true => "range, and for a chart's zero and stack",
+            false => "variables, and for a chart's type, columns, by, unit, compare and reduce",
+        };
         let reason = format!(
-            "{METADATA_VERSION} is too low for variables, and for a chart's type, columns, by, \
-             unit, compare and reduce; raise it to {level} with kafka-features"
+            "{METADATA_VERSION} is too low for {fields}; raise it to {level} with kafka-features"
         );
         return Err(vec![error(file, reason)]);
     }
@@ -195,15 +201,19 @@ fn show(
     let alerts = broker.derived_topics().alerts;
     let alerts = alerts.iter().filter_map(|name| broker.derived(name));
     let alerts: Vec<_> = alerts.collect();
+    let view = dashboard.view();
     json(&ShownDashboard {
         name: &dashboard.name,
         title: dashboard.title.as_deref(),
         description: dashboard.description.as_deref(),
         variables: &dashboard.variables,
+        range: view.range,
         charts: charts
             .iter()
-            .map(|(chart, derived)| ShownChart {
+            .zip(view.charts)
+            .map(|((chart, derived), view)| ShownChart {
                 chart,
+                view,
                 derived: derived
                     .as_deref()
                     .map(|derived| derived::describe(derived, &alerts)),
