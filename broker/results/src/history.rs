@@ -110,8 +110,12 @@ impl Results {
         expired_until: Option<i64>,
         take: impl FnOnce(&Contents, History) -> T + Send + 'static,
     ) -> Result<T, ResultsError> {
-        let refreshing = self.refresh_for(Reader::Chart, topic, after_ms, until_ms, now_ms);
-        let refreshed = refreshing.await?;
+        let refresh = || self.refresh_for(Reader::Chart, topic, after_ms, until_ms, now_ms);
+        let mut refreshed = refresh().await?;
+        if (refreshed.request_report(&*self.cluster, until_ms, now_ms)).await {
+            drop(refreshed);
+            refreshed = refresh().await?;
+        }
         let trimmed_at = refreshed.trimmed_at();
         let history = match expired_until {
             Some(expired_until) => (self.history(topic, expired_until, now_ms, trimmed_at)).await?,

@@ -57,7 +57,7 @@ impl Results {
     /// The end of the newest window that the job has reported, with or without results. `None` for
     /// sessions and tables, and if the job does not tell.
     pub async fn newest_window_end(&self, topic: &ResultTopic) -> Option<i64> {
-        let reported = super::watched::progress(topic, &*self.cluster)
+        let reported = super::watched::progress(topic, &*self.cluster, i64::MIN)
             .await?
             .reported;
         // Calendar windows differ in length.

@@ -7,6 +7,7 @@
 //! changed on blocking threads, follows deletions from the log, and shares a [`Budget`].
 
 mod budget;
+mod progress;
 mod saving;
 mod state;
 
@@ -30,6 +31,7 @@ use super::revisions::RevisionIndex;
 use super::topic::ResultTopic;
 pub(super) use budget::Budget;
 pub use contents::{Contents, Progress};
+pub(super) use progress::progress;
 use state::{Place, State};
 
 /// The most results that are read for one table. Of a longer stretch, the last ones are read.
@@ -42,8 +44,6 @@ pub(super) const REPLAYED_MAX: usize = 5_000_000;
 const READS_IN_FLIGHT_MAX: usize = 16;
 /// The minimum interval between checks for new records.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(250);
-/// The timeout for the job to report its progress.
-const PROGRESS_PATIENCE: Duration = Duration::from_secs(1);
 /// How often a packed table checks the start offsets of its partitions.
 const DELETION_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// A packed table that did not fit is read again at most this often, if memory has become free.
@@ -85,6 +85,8 @@ pub(super) struct Watched {
     state: Mutex<State>,
     /// [`Contents::complete_after`] after the latest request.
     reach_ms: AtomicI64,
+    /// The time that the job was last asked to report.
+    requested_ms: AtomicI64,
     /// The size of a packed table, for its budget.
     bytes: AtomicUsize,
 }
@@ -110,6 +112,7 @@ impl Watched {
             packing,
             turn: Arc::new(Semaphore::new(1)),
             reach_ms: AtomicI64::new(i64::MAX),
+            requested_ms: AtomicI64::new(i64::MIN),
             bytes: AtomicUsize::new(0),
             state: Mutex::new(State::new(&topic)),
             topic,
@@ -161,7 +164,7 @@ impl Watched {
         let refreshed_at = self.lock().refreshed_at;
         if refreshed_at.is_none_or(|at| at.elapsed() >= REFRESH_INTERVAL) {
             // Read the progress first, so that the fetch includes all results that it covers.
-            let progress = progress(&self.topic, cluster).await;
+            let progress = progress(&self.topic, cluster, i64::MIN).await;
             self.read_on(&turn, wanted).await?;
             self.follow_deletions(&turn).await?;
             self.save_if_due(&turn, cluster, wanted.now_ms).await;
@@ -410,26 +413,4 @@ impl Refreshed {
     pub(super) fn take<T>(self, take: impl FnOnce(&Contents) -> T) -> T {
         take(&self.watched.lock().contents)
     }
-}
-
-/// Asks the job that makes the results.
-pub(super) async fn progress(topic: &ResultTopic, cluster: &dyn JobCluster) -> Option<Progress> {
-    let internal = cluster.topic(&topic.derived.internal_topic())?;
-    let job = cluster.reader(internal.topic_id, 0);
-    let partitions = 0..topic.derived.partitions;
-    let times = join_all(partitions.map(|partition| job.derived_time(partition, i64::MIN)));
-    let times = tokio::time::timeout(PROGRESS_PATIENCE, times).await.ok()?;
-    let times: Result<Vec<_>, LogError> = times.into_iter().collect();
-    let times = times.ok()?;
-    let (watermark, reported) = topic.plan.finality().complete_to(
-        times.iter().map(|time| time.watermark_ms).min()?,
-        times.iter().map(|time| time.reported_ms).min()?,
-    );
-    let progress = Progress {
-        watermark,
-        reported,
-        is_quiet: times.iter().all(|time| time.is_quiet),
-    };
-    // Before the first record, there is no watermark.
-    (progress.watermark > i64::MIN).then_some(progress)
 }
