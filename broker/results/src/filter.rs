@@ -5,7 +5,7 @@ use streamgauge_aggregator::plan::StoredResult;
 /// Conditions on the group columns, as text. All of them must hold.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct GroupFilter {
-    /// Positions of group columns, each with the value that it must have.
+    /// Positions of group columns, each with a value. A column must have one of its values.
     pub values: Vec<(usize, String)>,
     /// A part of the group's name, whatever the case of its letters.
     pub part: Option<String>,
@@ -17,7 +17,12 @@ impl GroupFilter {
         let has_value =
             |(at, value): &(usize, String)| labels.get(*at).is_some_and(|label| **label == **value);
         let part = self.part.as_ref().filter(|part| !part.is_empty());
-        self.values.iter().all(has_value)
+        let passes = |at: usize| {
+            let mut own = self.values.iter().filter(|it| it.0 == at).peekable();
+            own.peek().is_none() || own.any(has_value)
+        };
+        self.values.iter().all(|it| it.0 < labels.len())
+            && (0..labels.len()).all(passes)
             && part.is_none_or(|part| {
                 let name = group_name(labels).to_lowercase();
                 name.contains(&part.to_lowercase())
@@ -57,6 +62,8 @@ mod tests {
         };
         assert!(takes(&[], "") && takes(&[(0, "Amber"), (1, "DE")], "ber · d"));
         assert!(!takes(&[(0, "amber")], "") && !takes(&[(2, "")], "") && !takes(&[], "nl"));
+        assert!(takes(&[(0, "Birch"), (1, "DE"), (0, "Amber")], ""));
+        assert!(!takes(&[(0, "Birch"), (1, "NL"), (0, "Amber")], ""));
         assert!(GroupFilter::default().takes(&[]));
         assert_eq!(group_name(&[]), "all");
     }
