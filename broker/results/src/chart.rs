@@ -2,8 +2,7 @@
 //!
 //! Time is cut into steps. A step is the distance between the ends of two windows, or a multiple of
 //! it if there would be more steps than points. Each value belongs to the step in which its window
-//! ends. If a step has several windows of a group, their values are merged in the way that suits
-//! the aggregate ([`Merge`]).
+//! ends. If a step has several windows of a group, `measure` makes one value of them.
 //!
 //! A step of a table has the value that the group's row had at the end of the step.
 
@@ -14,7 +13,9 @@ use serde::{Serialize, Serializer};
 
 use super::filter::{GroupFilter, group_name};
 use super::history::History;
-use super::table::{Group, Samples};
+use super::measure::{Coverage, Measure};
+use super::steps::Steps;
+use super::table::Group;
 use super::topic::{Merge, ResultTopic};
 use super::watched::{Contents, Progress};
 use super::{Results, ResultsError};
@@ -140,7 +141,11 @@ impl Results {
         question: &ChartQuestion,
         expired_until: i64,
     ) -> Result<Chart, ResultsError> {
-        let expired = (topic.is_zero_without_records(question.column)).then_some(expired_until);
+        let expired = topic
+            .plan
+            .measures()
+            .without_records(question.column)
+            .map(|_| expired_until);
         let range = (question.after_ms(topic), question.until_ms(topic));
         let (own, asked) = (Arc::clone(topic), question.clone());
         let make = move |contents: &Contents, history: History| {
@@ -155,6 +160,15 @@ pub fn chart(topic: &ResultTopic, contents: &Contents, question: &ChartQuestion)
     largest_groups(topic, contents, question, History::default())
 }
 
+/// What the values of a chart are, if they may differ from the query over each step's records.
+pub fn caveat(topic: &ResultTopic, question: &ChartQuestion) -> Option<&'static str> {
+    Measure::new(topic, &topic.plan.measures(), question.column).caveat(Coverage {
+        has_groups: false,
+        has_windows: question.step(topic).1,
+        from_ms: question.after_ms(topic),
+    })
+}
+
 fn largest_groups(
     topic: &ResultTopic,
     contents: &Contents,
@@ -163,7 +177,8 @@ fn largest_groups(
 ) -> Chart {
     let last_end = contents.table.extent().map(|(_, last)| last);
     let closed_until = closed_until(topic, contents.progress, last_end, question.now_ms);
-    let steps = Steps::new(topic, question, closed_until);
+    let steps = Steps::new(topic, question, history.known_after(contents), closed_until);
+    let measure = Measure::new(topic, &topic.plan.measures(), question.column);
     let mut groups: Vec<(f64, &str, &Group)> = contents
         .table
         .groups()
@@ -180,12 +195,12 @@ fn largest_groups(
     let lines = groups.into_iter().map(|(_, name, group)| Line {
         values_json: name.to_owned(),
         labels: group.labels.clone(),
-        values: steps.values(topic, question.column, group),
+        values: measure.line(&contents.table, &[group], &steps),
     });
     let lines = lines.collect();
     Chart {
         more,
-        ..draw(topic, contents, question, closed_until, history, lines)
+        ..draw(topic, contents, question, &steps, &measure, history, lines)
     }
 }
 
@@ -193,32 +208,31 @@ fn largest_groups(
 pub(super) struct Line {
     pub values_json: String,
     pub labels: Box<[Box<str>]>,
-    /// One for each step; NaN if there is no result.
-    pub values: Vec<f64>,
+    /// One for each step; `None` if there is no result.
+    pub values: Vec<Option<f64>>,
 }
 
 pub(super) fn draw(
     topic: &ResultTopic,
     contents: &Contents,
     question: &ChartQuestion,
-    closed_until: i64,
+    steps: &Steps,
+    measure: &Measure,
     history: History,
     lines: Vec<Line>,
 ) -> Chart {
-    let steps = Steps::new(topic, question, closed_until);
-    let merge = merge_of(topic, question.column);
     // No result means no records only after the first result, and only if none was deleted.
     let first_end = history.first_end(contents);
-    let is_zero = |(start, end): (&i64, &i64)| {
+    let empty = |(start, end): (&i64, &i64)| {
         let is_known = *end >= first_end && !history.has_lost_from(topic, *start);
-        is_known && topic.is_zero_without_records(question.column)
+        measure.empty.filter(|_| is_known).unwrap_or(f64::NAN)
     };
-    let zeros = Vec::from_iter(steps.starts.iter().zip(&steps.ends).map(is_zero));
+    let empty = Vec::from_iter(steps.starts.iter().zip(&steps.ends).map(empty));
 
     let mut chart = Chart {
         window: topic.window_ms(question.to),
         step: steps.step_ms,
-        merged: steps.are_merged.then_some(merge),
+        merged: steps.are_merged.then_some(measure.merge),
         watermark: contents.progress.map(|progress| progress.watermark),
         is_quiet: contents.progress.is_some_and(|progress| progress.is_quiet),
         since: contents
@@ -231,11 +245,15 @@ pub(super) fn draw(
         more: 0,
         lacks_groups: contents.lacks_groups,
     };
-    let has_values = |at: usize| lines.iter().any(|line| !line.values[at].is_nan());
+    let has_values = |at: usize| {
+        lines
+            .iter()
+            .any(|line| line.values[at].is_some_and(|it| !it.is_nan()))
+    };
     let mut shown = Vec::new();
     for (at, end) in steps.ends.iter().enumerate() {
         let start = steps.starts[at];
-        let is_closed = *end - 1 <= closed_until;
+        let is_closed = *end <= steps.complete.1;
         let known_from = if topic.is_table() { *end } else { start };
         let is_known = !contents.is_cut || known_from >= contents.complete_after;
         if is_closed && is_known {
@@ -249,17 +267,14 @@ pub(super) fn draw(
     for Line {
         values_json,
         labels,
-        mut values,
+        values,
     } in lines
     {
-        for (value, is_zero) in values.iter_mut().zip(&zeros) {
-            if value.is_nan() && *is_zero {
-                *value = 0.0;
-            }
-        }
         let of = |wanted: bool| {
             let shown = shown.iter().filter(|(_, is_closed)| *is_closed == wanted);
-            shown.map(|(at, _)| Number(values[*at])).collect()
+            shown
+                .map(|(at, _)| Number(values[*at].unwrap_or(empty[*at])))
+                .collect()
         };
         chart.groups.push(ChartGroup {
             values_json,
@@ -274,10 +289,6 @@ pub(super) fn draw(
         });
     }
     chart
-}
-
-pub(super) fn merge_of(topic: &ResultTopic, column: usize) -> Merge {
-    topic.columns.get(column).map_or(Merge::Last, |it| it.merge)
 }
 
 /// The last moment of the windows that are over.
@@ -297,18 +308,13 @@ pub(super) fn closed_until(
     }
 }
 
-/// The steps of a chart, in order. A step has the windows that end after its start, and at or
-/// before its end.
-pub(super) struct Steps {
-    pub step_ms: i64,
-    /// True if a step may have several windows.
-    pub are_merged: bool,
-    pub starts: Vec<i64>,
-    pub ends: Vec<i64>,
-}
-
 impl Steps {
-    pub fn new(topic: &ResultTopic, question: &ChartQuestion, closed_until: i64) -> Steps {
+    pub fn new(
+        topic: &ResultTopic,
+        question: &ChartQuestion,
+        known_after: i64,
+        closed_until: i64,
+    ) -> Steps {
         let (step_ms, are_merged) = question.step(topic);
         let windows = &topic.plan.window;
         let next_window = |time: i64| windows.next_ending_after(time).map(|window| window.end());
@@ -327,6 +333,8 @@ impl Steps {
             are_merged,
             starts: Vec::new(),
             ends: Vec::new(),
+            distance_ms: topic.step_ms(question.from),
+            complete: (known_after, closed_until.saturating_add(1)),
         };
         let horizon = question.to.min(question.now_ms);
         let over_by = closed_until.saturating_add(1).min(question.to);
@@ -350,117 +358,6 @@ impl Steps {
         }
         steps
     }
-
-    /// `time` is the end of the window before, whether it has a step or not.
-    fn push(&mut self, end: i64, time: i64) {
-        let start = match self.ends.last() {
-            Some(last) if *last == time && time < end => time,
-            _ => end.saturating_sub(self.step_ms),
-        };
-        self.starts.push(start);
-        self.ends.push(end);
-    }
-
-    /// The steps have the windows that end after the first time, and at or before the second.
-    pub fn bounds(&self) -> (i64, i64) {
-        let after = self.starts.first().copied().unwrap_or(0);
-        (after, self.ends.last().copied().unwrap_or(0))
-    }
-
-    /// A group's value for each step; NaN if there is no result.
-    pub fn values(&self, topic: &ResultTopic, column: usize, group: &Group) -> Vec<f64> {
-        if topic.is_table() {
-            return self.sample(column, group).collect();
-        }
-        let ((after, until), merge) = (self.bounds(), merge_of(topic, column));
-        let records = match (merge, topic.records_column) {
-            (Merge::Mean, Some(at)) => group.samples(after, until, at).values,
-            _ => Vec::new(),
-        };
-        self.merge(&group.samples(after, until, column), merge, &records)
-    }
-
-    /// One value for each step; NaN if there is no result. `records` is empty, or has the weight of
-    /// each sample in a mean.
-    pub fn merge(&self, samples: &Samples, merge: Merge, records: &[f64]) -> Vec<f64> {
-        let mut merged = vec![f64::NAN; self.ends.len()];
-        let mut weights = vec![0.0; self.ends.len()];
-        let mut at = 0;
-        for (row, (&end, &value)) in samples.ends.iter().zip(&samples.values).enumerate() {
-            while self.ends.get(at).is_some_and(|step_end| *step_end < end) {
-                at += 1;
-            }
-            let (Some(place), Some(weight)) = (merged.get_mut(at), weights.get_mut(at)) else {
-                break;
-            };
-            if value.is_nan() || self.starts[at] >= end {
-                continue;
-            }
-            if place.is_nan() {
-                *place = value;
-                *weight = weight_of(records, row);
-                continue;
-            }
-            match merge {
-                Merge::Sum => *place += value,
-                Merge::Min => *place = place.min(value),
-                Merge::Max => *place = place.max(value),
-                Merge::First => {}
-                Merge::Last => *place = value,
-                Merge::Mean => {
-                    let added = weight_of(records, row);
-                    *weight += added;
-                    if *weight > 0.0 {
-                        *place += (value - *place) * added / *weight;
-                    }
-                }
-            }
-        }
-        merged
-    }
-
-    /// The size by which a group is ranked. `None` if it has no value in these steps.
-    pub fn rank(&self, topic: &ResultTopic, column: usize, group: &Group) -> Option<f64> {
-        match topic.is_table() {
-            true => self.size_of_row(column, group),
-            false => self.size(topic, column, group),
-        }
-    }
-
-    /// For a table: the value at the end of each step; NaN if there is no row.
-    fn sample(&self, column: usize, group: &Group) -> impl Iterator<Item = f64> {
-        let value = move |end: &i64| group.value_at(*end, column).unwrap_or(f64::NAN);
-        self.ends.iter().map(value)
-    }
-
-    /// For a table: the last value. Rows that were deleted come after all others. `None` if the
-    /// group has no value in these steps.
-    fn size_of_row(&self, column: usize, group: &Group) -> Option<f64> {
-        let last = group.value_at(*self.ends.last()?, column);
-        let has_any = || self.sample(column, group).any(|value| !value.is_nan());
-        last.or_else(|| has_any().then_some(f64::NEG_INFINITY))
-    }
-
-    /// How large a group is beside the others: by the column if that adds up, otherwise by another
-    /// one that does. `None` if the group has no results in these steps.
-    fn size(&self, topic: &ResultTopic, column: usize, group: &Group) -> Option<f64> {
-        let adds_up = |at: usize| topic.columns.get(at).is_some_and(|column| column.adds_up);
-        let other = || (0..topic.columns.len()).find(|at| adds_up(*at));
-        let by = match adds_up(column) {
-            true => Some(column),
-            false => topic.records_column.or_else(other),
-        };
-        let (after, until) = self.bounds();
-        let totals = group.totals(after, until, by.unwrap_or(column));
-        let sum = if totals.sum.is_nan() { 0.0 } else { totals.sum };
-        (totals.rows > 0).then(|| by.map_or(sum / totals.rows as f64, |_| sum))
-    }
-}
-
-/// The number of records behind a result, if it says so.
-fn weight_of(records: &[f64], row: usize) -> f64 {
-    let records = records.get(row).copied();
-    records.filter(|records| !records.is_nan()).unwrap_or(1.0)
 }
 
 #[cfg(test)]

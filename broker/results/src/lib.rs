@@ -21,6 +21,10 @@ pub mod promql;
 
 pub mod chart;
 
+mod measure;
+
+mod steps;
+
 mod history;
 mod incomplete;
 pub mod rows;

@@ -6,7 +6,7 @@ use streamgauge_aggregator::check::{CompileFailure, SourceTopic, compile_over};
 use streamgauge_aggregator::expression::{StaticType, result_type};
 use streamgauge_aggregator::job::Emission;
 use streamgauge_aggregator::plan::ResultReader;
-use streamgauge_aggregator::plan::{Plan, ResultSource};
+use streamgauge_aggregator::plan::{Fold, Plan, Recipe, ResultSource};
 use streamgauge_aggregator::window::WindowAssigner;
 use streamgauge_jobs::cluster::{DerivedTopic, JobCluster};
 use streamgauge_jobs::log::LogError;
@@ -47,7 +47,8 @@ pub enum Merge {
     Sum,
     Min,
     Max,
-    /// The mean, in which each window counts by its number of records if the results have it.
+    /// An average, a ratio or another expression over all their records, if the results determine
+    /// that. Otherwise the mean of the values.
     Mean,
     First,
     Last,
@@ -83,7 +84,8 @@ impl ResultTopic {
         // Sessions of one group do not overlap.
         let overlaps =
             plan.window.has_overlaps() && !matches!(plan.window, WindowAssigner::Session(_));
-        let columns = plan.results.columns.iter().map(|column| {
+        let measures = plan.measures();
+        let columns = plan.results.columns.iter().enumerate().map(|(at, column)| {
             let function = function(&column.source).map(|aggregate| aggregate.function);
             let adds_up = matches!(
                 function,
@@ -93,7 +95,7 @@ impl ResultTopic {
                 name: column.name.clone(),
                 merge: match plan.writes_table() {
                     true => Merge::Last,
-                    false => merge_of(function, overlaps),
+                    false => merge_of(measures.over_windows(at), function, overlaps),
                 },
                 adds_up,
                 is_number: !function.is_some_and(AggregateFunction::is_never_number),
@@ -157,12 +159,6 @@ impl ResultTopic {
 
     fn windows(&self) -> Option<&WindowAssigner> {
         (!self.is_table()).then_some(&self.plan.window)
-    }
-
-    /// True if a window without a result has the value 0 in this column.
-    pub(super) fn is_zero_without_records(&self, column: usize) -> bool {
-        let adds_up = self.columns.get(column).is_some_and(|it| it.adds_up);
-        adds_up && self.plan.results.having.is_none() && !self.is_table()
     }
 
     /// True if windows have results before they are over.
@@ -241,13 +237,18 @@ fn is_drawn(static_type: StaticType) -> bool {
     matches!(static_type, StaticType::Number | StaticType::Unknown)
 }
 
-fn merge_of(function: Option<AggregateFunction>, overlaps: bool) -> Merge {
+fn merge_of(recipe: Option<Recipe>, function: Option<AggregateFunction>, overlaps: bool) -> Merge {
+    if let Some(recipe) = recipe {
+        return match recipe.fold {
+            Some(Fold::Sum) => Merge::Sum,
+            Some(Fold::Min) => Merge::Min,
+            Some(Fold::Max) => Merge::Max,
+            None => Merge::Mean,
+        };
+    }
     match function {
-        Some(AggregateFunction::Min) => Merge::Min,
-        Some(AggregateFunction::Max) => Merge::Max,
         // Overlapping windows have records in common.
         _ if overlaps => Merge::Last,
-        Some(AggregateFunction::Count | AggregateFunction::Sum) => Merge::Sum,
         Some(AggregateFunction::FirstValue) => Merge::First,
         Some(
             AggregateFunction::LastValue | AggregateFunction::MinBy | AggregateFunction::MaxBy,

@@ -1,7 +1,7 @@
 //! The data of a dashboard's chart: several columns, groups that are combined, and an earlier
 //! period to compare with.
 //!
-//! A [`Panel`] is a chart that fits its topic, so only columns with an exact total are combined.
+//! A [`Panel`] is a chart that fits its topic, so only columns with a recipe are combined.
 //! Groups are combined window by window, before the largest are chosen and before windows are
 //! merged into steps. A value that would lack some of its results is null.
 
@@ -11,8 +11,8 @@ mod shape;
 mod series;
 mod summary;
 
-mod across;
-
+#[cfg(test)]
+mod query_tests;
 #[cfg(test)]
 mod tests;
 
@@ -234,7 +234,7 @@ impl Panel {
             self.compare_series(series, &contents.table, &members, known_after);
         }
         if let Some(summary) = &mut data.summary {
-            self.compare_summary(summary, &members, known_after);
+            self.compare_summary(summary, &contents.table, &members, known_after);
         }
     }
 

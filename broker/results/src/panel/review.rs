@@ -9,6 +9,7 @@ use streamgauge_aggregator::declaration::{
     ChartReduce, ChartType, ChartUnit, Dashboard, DashboardChart, Declaration,
 };
 use streamgauge_aggregator::diagnostic::Diagnostic;
+use streamgauge_aggregator::plan::Fold;
 use streamgauge_aggregator::version::Versions;
 use streamgauge_jobs::cluster::DerivedTopic;
 use uuid::Uuid;
@@ -90,12 +91,14 @@ impl Review {
     ) -> Review {
         let mut review = Review::default();
         let mut topics: HashMap<&str, Option<ChartedTopic>> = HashMap::new();
+        let mut views = dashboard.view().charts.into_iter();
         for (number, chart) in (1..).zip(&dashboard.charts) {
+            let is_stacked = views.next().is_some_and(|view| view.stack);
             let known = topics.entry(&chart.topic);
             let Some(known) = known.or_insert_with(|| find(&chart.topic)) else {
                 continue;
             };
-            match check(chart, known) {
+            match check(chart, is_stacked, known) {
                 Ok(warnings) => {
                     let warnings = warnings.iter().map(|it| format!("chart {number}: {it}"));
                     review.warnings.extend(warnings);
@@ -135,7 +138,11 @@ fn has_only_first_fields(chart: &DashboardChart) -> bool {
 }
 
 /// Returns the warnings of a chart that fits its topic.
-fn check(chart: &DashboardChart, known: &ChartedTopic) -> Result<Vec<String>, String> {
+fn check(
+    chart: &DashboardChart,
+    is_stacked: bool,
+    known: &ChartedTopic,
+) -> Result<Vec<String>, String> {
     let options = PanelOptions {
         kind: chart.kind,
         columns: chart.column.iter().chain(&chart.columns).cloned().collect(),
@@ -164,6 +171,15 @@ fn check(chart: &DashboardChart, known: &ChartedTopic) -> Result<Vec<String>, St
             warnings.push(format!(
                 "column {} of topic {name} misses the steps between windows, so the chart shows \
                  the last window instead of a total; write reduce: last to accept that",
+                column.name
+            ));
+        }
+    }
+    for column in panel.columns.iter().filter(|_| is_stacked) {
+        if column.measure.over_groups.as_ref().and_then(|it| it.fold) != Some(Fold::Sum) {
+            warnings.push(format!(
+                "column {} of topic {name} is no count, sum or rate, so the top of its stack may \
+                 be no total",
                 column.name
             ));
         }

@@ -2,11 +2,12 @@
 
 use serde::Serialize;
 
-use super::across::by_window;
-use super::shape::{Panel, PanelColumn};
+use super::shape::Panel;
 use super::{Members, Selection, owned};
-use crate::chart::{Chart, ChartQuestion, Line, Number, Steps, draw, merge_of};
+use crate::chart::{Chart, ChartQuestion, Line, Number, draw};
 use crate::history::History;
+use crate::measure::Coverage;
+use crate::steps::Steps;
 use crate::table::{Group, Table};
 use crate::watched::Contents;
 
@@ -16,6 +17,8 @@ pub(super) struct Series {
     pub column: String,
     #[serde(flatten)]
     pub chart: Chart,
+    /// What the values are, if they may differ from the query over each step's records.
+    pub caveat: Option<&'static str>,
     /// For each group, the earlier value of each of [`Chart::starts`]. Empty without a comparison.
     pub previous: Vec<Vec<Number>>,
     /// The end of each of [`Chart::starts`].
@@ -33,7 +36,12 @@ impl Panel {
         closed_until: i64,
         history: History,
     ) -> (Vec<Series>, Vec<Vec<String>>) {
-        let steps = Steps::new(&self.topic, question, closed_until);
+        let steps = Steps::new(
+            &self.topic,
+            question,
+            history.known_after(contents),
+            closed_until,
+        );
         let ranked = selection.iter().filter_map(|(key, members)| {
             let size = |group: &&Group| steps.rank(&self.topic, self.first_column(), group);
             let sizes = members.iter().filter_map(size);
@@ -46,17 +54,14 @@ impl Panel {
 
         let mut all = Vec::new();
         for column in &self.columns {
+            let measure = &column.measure;
             let lines = ranked.iter().map(|(_, key, members)| Line {
                 values_json: key.first().copied().unwrap_or_default().to_owned(),
                 labels: self.labels(members).into_values().map(Box::from).collect(),
-                values: self.line(&contents.table, members, column, &steps),
+                values: measure.line(&contents.table, members, &steps),
             });
-            let question = ChartQuestion {
-                column: column.at,
-                ..question.clone()
-            };
             let (topic, lines) = (&self.topic, lines.collect());
-            let mut chart = draw(topic, contents, &question, closed_until, history, lines);
+            let mut chart = draw(topic, contents, question, &steps, measure, history, lines);
             chart.more = more;
             if self.by.is_some() {
                 // Retention deletes in each partition by itself, so older totals may lack groups.
@@ -73,6 +78,14 @@ impl Panel {
                 column: column.name.clone(),
                 ends: chart.starts.iter().filter_map(end).copied().collect(),
                 chart,
+                caveat: measure.caveat(Coverage {
+                    has_groups: self.by.is_some(),
+                    has_windows: steps.are_merged,
+                    from_ms: steps
+                        .bounds()
+                        .0
+                        .saturating_sub(self.compare_ms.unwrap_or(0)),
+                }),
                 previous: Vec::new(),
             });
         }
@@ -96,39 +109,18 @@ impl Panel {
             are_merged: series.chart.merged.is_some(),
             starts: moved(&series.chart.starts),
             ends: moved(&series.ends),
+            distance_ms: series.ends.first().and_then(|it| self.topic.step_ms(*it)),
+            complete: (known_after, i64::MAX),
         };
         let unknown =
             (steps.starts).partition_point(|start| self.topic.next_end(*start) <= known_after);
         for members in groups {
-            let values = self
-                .line(table, members, column, &steps)
-                .into_iter()
-                .enumerate()
-                .map(|(at, value)| match value {
-                    _ if at < unknown => Number(f64::NAN),
-                    value if value.is_nan() && column.is_zero_without_records => Number(0.0),
-                    value => Number(value),
-                });
+            let values = column.measure.line(table, members, &steps).into_iter();
+            let values = values.enumerate().map(|(at, value)| {
+                let value = value.or(column.measure.empty).filter(|_| at >= unknown);
+                Number(value.unwrap_or(f64::NAN))
+            });
             series.previous.push(values.collect());
         }
-    }
-
-    /// The value of a group of the panel for each step; NaN if there is no result.
-    fn line(
-        &self,
-        table: &Table,
-        members: &[&Group],
-        column: &PanelColumn,
-        steps: &Steps,
-    ) -> Vec<f64> {
-        let Some(across) = self.by.as_ref().and(column.across) else {
-            return match members.first() {
-                Some(group) => steps.values(&self.topic, column.at, group),
-                None => vec![f64::NAN; steps.ends.len()],
-            };
-        };
-        let combine = |after, until| by_window(members, after, until, column.at, across);
-        let totals = table.combined(members, (column.at, across as u8), steps.bounds(), combine);
-        steps.merge(&totals, merge_of(&self.topic, column.at), &[])
     }
 }

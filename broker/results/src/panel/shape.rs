@@ -2,13 +2,10 @@
 
 use std::sync::Arc;
 
-use streamgauge_aggregator::accumulator::AggregateFunction;
-use streamgauge_aggregator::accumulator::combined::Combination;
 use streamgauge_aggregator::declaration::{ChartReduce, ChartType};
-use streamgauge_aggregator::plan::ResultSource;
-use streamgauge_aggregator::window::WindowAssigner;
 
-use crate::topic::{Merge, ResultTopic, drawn_columns};
+use crate::measure::Measure;
+use crate::topic::{ResultTopic, drawn_columns};
 
 /// The most columns of a panel.
 const COLUMNS_MAX: usize = 10;
@@ -42,36 +39,11 @@ pub struct Panel {
 #[derive(Debug, Clone)]
 pub(super) struct PanelColumn {
     pub name: String,
-    /// The position among the topic's columns.
-    pub at: usize,
-    /// Over groups. `None` if there is no exact way.
-    pub across: Option<Combine>,
-    /// Over the windows of the time range. `None` takes the last window.
-    pub along: Option<Combine>,
-    pub is_zero_without_records: bool,
+    pub measure: Measure,
+    /// True if a summary has the last window instead of the time range.
+    pub takes_last: bool,
     /// True for an `increase` that misses the steps between windows.
     pub misses_steps: bool,
-}
-
-/// An exact way to make one value of several.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Combine {
-    Sum,
-    Min,
-    Max,
-}
-
-impl Combine {
-    /// NaN stands for no value.
-    pub fn of(self, left: f64, right: f64) -> f64 {
-        match self {
-            _ if left.is_nan() => right,
-            _ if right.is_nan() => left,
-            Combine::Sum => left + right,
-            Combine::Min => left.min(right),
-            Combine::Max => left.max(right),
-        }
-    }
 }
 
 impl Panel {
@@ -102,7 +74,7 @@ impl Panel {
 
     /// The position of the column that ranks the groups.
     pub fn first_column(&self) -> usize {
-        self.columns.first().map_or(0, |column| column.at)
+        self.columns.first().map_or(0, |column| column.measure.at)
     }
 
     /// The number of groups to show, unless the chart says otherwise.
@@ -117,7 +89,7 @@ impl Panel {
     pub(super) fn needs_history(&self) -> bool {
         let is_plain =
             self.kind == ChartType::Line && self.by.is_none() && self.compare_ms.is_none();
-        let has_zeros = self.columns.iter().any(|it| it.is_zero_without_records);
+        let has_zeros = self.columns.iter().any(|it| it.measure.empty.is_some());
         !self.topic.is_table() && (!is_plain || has_zeros)
     }
 }
@@ -151,138 +123,50 @@ fn columns(
     options: &PanelOptions,
     is_combined: bool,
 ) -> Result<Vec<PanelColumn>, String> {
-    let numbers = topic.columns.iter().enumerate();
-    let numbers = numbers.filter(|(_, column)| column.is_number);
-    let known = numbers.map(|(at, column)| {
-        let function = function_of(topic, &column.name);
-        let across = function.and_then(across_groups);
-        let is_increase = function == Some(AggregateFunction::Increase);
-        let along = match column.merge {
-            _ if options.reduce == ChartReduce::Last => None,
-            Merge::Sum => Some(Combine::Sum),
-            Merge::Min => Some(Combine::Min),
-            Merge::Max => Some(Combine::Max),
-            // Overlapping windows would have `Merge::Last`.
-            Merge::Mean if is_increase && counts_every_step(topic) => Some(Combine::Sum),
-            Merge::Mean if function == Some(AggregateFunction::Sum) => Some(Combine::Sum),
-            Merge::Mean | Merge::First | Merge::Last => None,
-        };
+    let measures = topic.plan.measures();
+    let numbers = topic.columns.iter().enumerate().filter(|it| it.1.is_number);
+    let mut known = Vec::from_iter(numbers.map(|(at, column)| (at, &*column.name)));
+    let column = |&(at, name): &(usize, &str)| {
+        let measure = Measure::new(topic, &measures, at);
         PanelColumn {
-            name: column.name.clone(),
-            at,
-            across,
-            along,
-            is_zero_without_records: topic.is_zero_without_records(at),
-            misses_steps: is_increase && !topic.is_table() && !counts_every_step(topic),
+            name: name.to_owned(),
+            takes_last: options.reduce == ChartReduce::Last || measure.over_windows.is_none(),
+            measure,
+            misses_steps: measures.misses_steps(at),
         }
-    });
-    let mut known: Vec<PanelColumn> = known.collect();
+    };
     if options.columns.is_empty() {
         let drawn = drawn_columns(&topic.plan);
-        known.retain(|column| drawn.contains(&&*column.name));
-    }
-    if options.columns.is_empty() && !known.is_empty() {
-        if is_combined && known.iter().any(|column| column.across.is_some()) {
-            known.retain(|column| column.across.is_some());
-        }
-        let is_table = options.kind == ChartType::Table;
-        known.truncate(if is_table { COLUMNS_MAX } else { 1 });
-        return Ok(known);
+        known.retain(|(_, name)| drawn.contains(name));
     }
     if known.is_empty() {
         return Err(format!("topic {} has no column with numbers", topic.name()));
+    }
+    if options.columns.is_empty() {
+        let has_total = |it: &(usize, &str)| {
+            measures
+                .over_groups(it.0)
+                .is_some_and(|it| it.fold.is_some())
+        };
+        if is_combined && known.iter().any(has_total) {
+            known.retain(has_total);
+        }
+        let is_table = options.kind == ChartType::Table;
+        known.truncate(if is_table { COLUMNS_MAX } else { 1 });
+        return Ok(known.iter().map(column).collect());
     }
     if options.columns.len() > COLUMNS_MAX {
         return Err(format!("a chart has at most {COLUMNS_MAX} columns"));
     }
     let find = |name: &String| {
-        let found = known.iter().find(|column| column.name == *name);
-        found.cloned().ok_or_else(|| {
-            let names: Vec<&str> = known.iter().map(|column| &*column.name).collect();
+        let found = known.iter().find(|it| it.1 == name);
+        found.map(column).ok_or_else(|| {
+            let names: Vec<&str> = known.iter().map(|it| it.1).collect();
             let (topic, names) = (topic.name(), names.join(", "));
             format!("topic {topic} has no column {name} with numbers; it has {names}")
         })
     };
     options.columns.iter().map(find).collect()
-}
-
-/// The aggregate of a column. Of the columns that are computed from others, only the totals of
-/// histograms have one.
-fn function_of(topic: &ResultTopic, name: &str) -> Option<AggregateFunction> {
-    let mut columns = topic.plan.results.columns.iter();
-    match &columns.find(|column| column.name == name)?.source {
-        ResultSource::Aggregate(at) => Some(topic.plan.aggregates.get(*at)?.function),
-        ResultSource::Expression(expression) => histogram_total(topic, expression.text()),
-    }
-}
-
-/// The count or the sum of a `histogram_increase` is an increase, and that of a `histogram_merge`
-/// is a sum. `text` is the canonical text of an expression.
-fn histogram_total(topic: &ResultTopic, text: &str) -> Option<AggregateFunction> {
-    const HISTOGRAMS: [(&str, Combination, AggregateFunction); 2] = [
-        (
-            "histogram_increase(",
-            Combination::HistogramIncrease,
-            AggregateFunction::Increase,
-        ),
-        (
-            "histogram_merge(",
-            Combination::HistogramMerge,
-            AggregateFunction::Sum,
-        ),
-    ];
-    let mut calls = ["histogram_count(", "histogram_sum("].into_iter();
-    let argument = calls.find_map(|call| after_call(text, call)?.strip_suffix(')'))?;
-    let is_named = |name: &str| argument == name || argument == format!("\"{name}\"");
-    let named = topic.plan.aggregates.iter().find(|it| is_named(&it.name));
-    let found = HISTOGRAMS
-        .iter()
-        .find(|(call, combination, _)| match named {
-            Some(named) => named.function == AggregateFunction::Combined(*combination),
-            None => after_call(argument, call).is_some() && stays_in_parentheses(argument),
-        });
-    found.map(|(.., total)| *total)
-}
-
-/// The names of functions may be in any case.
-fn after_call<'t>(text: &'t str, call: &str) -> Option<&'t str> {
-    let (start, rest) = text.split_at_checked(call.len())?;
-    start.eq_ignore_ascii_case(call).then_some(rest)
-}
-
-/// False for what lies between the outermost parentheses of `f(a) / f(b)`.
-fn stays_in_parentheses(text: &str) -> bool {
-    let (mut depth, mut quote) = (0_i32, None);
-    text.chars().all(|letter| {
-        match (quote, letter) {
-            (Some(open), _) if open == letter => quote = None,
-            (None, '\'' | '"') => quote = Some(letter),
-            (None, '(') => depth += 1,
-            (None, ')') => depth -= 1,
-            _ => {}
-        }
-        depth >= 0
-    })
-}
-
-/// True if each step of a counter belongs to a window, so that increases add up over time.
-fn counts_every_step(topic: &ResultTopic) -> bool {
-    let windows = &topic.plan.window;
-    let next = windows.next_ending_after(0);
-    let has_gaps = next.is_some_and(|next| windows.pane_at(next.start() - 1).is_none());
-    let is_carried = !has_gaps && !matches!(windows, WindowAssigner::Steps(_));
-    // Only a job that carries readings into the next window looks back for them.
-    is_carried && topic.plan.look_back_ms() > 0
-}
-
-fn across_groups(function: AggregateFunction) -> Option<Combine> {
-    use AggregateFunction::{Count, Increase, Max, Min, Rate, Sum};
-    match function {
-        Count | Sum | Increase | Rate => Some(Combine::Sum),
-        Min => Some(Combine::Min),
-        Max => Some(Combine::Max),
-        _ => None,
-    }
 }
 
 fn check_combination(
@@ -299,15 +183,19 @@ fn check_combination(
         ));
     }
     let each = format!("write by: [{}] to show each group", all.join(", "));
-    if let Some(column) = columns.iter().find(|column| column.across.is_none()) {
+    if let Some(column) = columns.iter().find(|it| it.measure.over_groups.is_none()) {
         let kept = Vec::from_iter(by.iter().filter_map(|at| all.get(*at).copied()));
         let job = match kept.as_slice() {
             [] => "without group_by".to_owned(),
             kept => format!("with group_by: [{}]", kept.join(", ")),
         };
+        let reason = match topic.plan.measures().is_mean(column.measure.at) {
+            true => "the results lack its divisor; add that column, as count(x) for avg(x), or",
+            false => "only counts, sums, minimums, maximums and expressions over them can;",
+        };
         return Err(format!(
-            "column {} of topic {name} cannot be combined over groups: only counts, sums, \
-             minimums and maximums can; {each}, or compute it in a job {job}",
+            "column {} of topic {name} cannot be combined over groups: {reason} {each}, or \
+             compute it in a job {job}",
             column.name
         ));
     }
@@ -318,7 +206,7 @@ fn check_combination(
         ));
     }
     let has_sessions = !topic.is_table() && topic.step_ms(0).is_none();
-    let takes_last = columns.iter().any(|column| column.along.is_none());
+    let takes_last = columns.iter().any(|column| column.takes_last);
     if has_sessions && takes_last && options.kind != ChartType::Line {
         return Err(format!(
             "the groups of topic {name} have no last window in common, since sessions end at any \

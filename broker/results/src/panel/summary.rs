@@ -1,6 +1,6 @@
 //! One value for each group and column of a panel: for figures, tables and bars.
 //!
-//! A value covers the closed windows that end in the time range if the column has an exact total
+//! A value covers the closed windows that end in the time range if the column has a recipe
 //! over time, and otherwise the last of them. Open windows would make it jump, and could not be
 //! compared with closed ones. Only if no closed window ends in the range, it is that of the open
 //! window, or of the last one before the range.
@@ -8,12 +8,13 @@
 use indexmap::IndexMap;
 use serde::Serialize;
 
-use super::shape::{Combine, Panel, PanelColumn};
+use super::shape::{Panel, PanelColumn};
 use super::{Members, Selection, owned};
 use crate::chart::{ChartQuestion, Number};
 use crate::filter::group_name;
 use crate::history::History;
-use crate::table::Group;
+use crate::measure::Coverage;
+use crate::table::{Group, Table};
 use crate::topic::Merge;
 use crate::watched::Contents;
 
@@ -35,6 +36,8 @@ pub(super) struct Summary {
 pub(super) struct SummaryColumn {
     pub column: String,
     pub merged: Merge,
+    /// Why the values may differ from the query over the records of this period.
+    pub caveat: Option<&'static str>,
     /// The start of the first window and the end of the last one. Null for a table, and if there is
     /// no window.
     pub from: Option<i64>,
@@ -80,33 +83,33 @@ impl Panel {
         };
         let ranked = selection.iter();
         let ranked = ranked.filter(|(_, members)| members.iter().any(has_results));
-        let ranked = ranked.map(|(key, members)| {
-            let both = self.columns.iter().zip(&columns);
-            let values = both.map(|(column, shown)| self.value(members, column, shown.ends));
-            (values.collect::<Vec<Number>>(), key, members)
-        });
-        let mut ranked: Vec<_> = ranked.collect();
-        let size = |values: &[Number]| {
-            let first = values.first().filter(|value| !value.0.is_nan());
-            first.map_or(f64::NEG_INFINITY, |value| value.0)
+        let values = |members: &[&Group], count: usize| {
+            let both = self.columns.iter().zip(&columns).take(count);
+            Vec::from_iter(
+                both.map(|(it, shown)| self.value(&contents.table, members, it, shown.ends)),
+            )
         };
-        ranked.sort_by(|(left, ..), (right, ..)| size(right).total_cmp(&size(left)));
+        let mut ranked = Vec::from_iter(ranked.map(|(key, members)| {
+            let first = values(members, 1).pop().filter(|it| !it.0.is_nan());
+            (first.map_or(f64::NEG_INFINITY, |it| it.0), key, members)
+        }));
+        ranked.sort_by(|(left, ..), (right, ..)| right.total_cmp(left));
         let more = ranked.len().saturating_sub(question.groups_max);
         ranked.truncate(question.groups_max);
         let keys = ranked.iter().map(|(_, key, _)| owned(key)).collect();
-        let groups = ranked.into_iter().map(|(values, _, members)| {
+        let groups = ranked.into_iter().map(|(_, _, members)| {
             let labels = self.labels(members);
             let names = Vec::from_iter(labels.values().map(|label| Box::from(label.as_str())));
             SummaryGroup {
                 name: group_name(&names),
                 labels,
-                values,
+                values: values(members, usize::MAX),
                 previous: Vec::new(),
             }
         });
         let summary = Summary {
-            columns,
             groups: groups.collect(),
+            columns,
             more,
             is_open: ends.is_some_and(|ends| ends.last - 1 > closed_until),
             is_partial: ends.is_some() && self.topic.next_end(question.from) <= known_after,
@@ -117,6 +120,7 @@ impl Panel {
     pub(super) fn compare_summary(
         &self,
         summary: &mut Summary,
+        table: &Table,
         groups: &[Members<'_>],
         known_after: i64,
     ) {
@@ -127,7 +131,9 @@ impl Panel {
             });
             let ends = ends.filter(|ends| ends.first > known_after);
             for (group, members) in summary.groups.iter_mut().zip(groups) {
-                group.previous.push(self.value(members, column, ends));
+                group
+                    .previous
+                    .push(self.value(table, members, column, ends));
             }
         }
     }
@@ -177,7 +183,7 @@ impl Panel {
         let ends = ends.map(|Ends { first, last }| {
             // Each group has its own last session.
             let is_regular = self.topic.step_ms(last).is_some();
-            let takes_last = column.along.is_none() && is_regular;
+            let takes_last = column.takes_last && is_regular;
             let first = if takes_last { last } else { first };
             Ends { first, last }
         });
@@ -187,37 +193,42 @@ impl Panel {
         };
         SummaryColumn {
             column: column.name.clone(),
-            merged: match column.along {
-                Some(Combine::Sum) => Merge::Sum,
-                Some(Combine::Min) => Merge::Min,
-                Some(Combine::Max) => Merge::Max,
-                None => Merge::Last,
+            merged: match column.takes_last {
+                true => Merge::Last,
+                false => column.measure.merge,
             },
+            caveat: column.measure.caveat(Coverage {
+                has_groups: self.by.is_some(),
+                has_windows: !column.takes_last,
+                from_ms: ends
+                    .map_or(i64::MAX, start)
+                    .saturating_sub(self.compare_ms.unwrap_or(0)),
+            }),
             from: ends.map(start),
             to: ends.map(|ends| ends.last),
             ends,
         }
     }
 
-    fn value(&self, members: &[&Group], column: &PanelColumn, ends: Option<Ends>) -> Number {
-        let of_group = |group: &&Group| {
-            let Some(ends) = ends else {
-                let current = group.value_at(i64::MAX, column.at);
-                return current.filter(|_| self.topic.is_table());
-            };
-            let totals = group.totals(ends.first.saturating_sub(1), ends.last, column.at);
-            (totals.rows > 0).then_some(match column.along {
-                Some(Combine::Sum) => totals.sum,
-                Some(Combine::Min) => totals.min,
-                Some(Combine::Max) => totals.max,
-                None => totals.last,
-            })
+    fn value(
+        &self,
+        table: &Table,
+        members: &[&Group],
+        column: &PanelColumn,
+        ends: Option<Ends>,
+    ) -> Number {
+        let measure = &column.measure;
+        let value = match ends.map(|it| (it.first.saturating_sub(1), it.last)) {
+            Some((after, until)) if column.takes_last => measure.of_rows(members, |group, at| {
+                let totals = group.totals(after, until, at);
+                (totals.rows > 0).then_some(totals.last)
+            }),
+            Some(range) => measure.total(table, members, range),
+            None if self.topic.is_table() => measure.of_rows(members, |group, at| {
+                Some(group.value_at(i64::MAX, at).unwrap_or(f64::NAN))
+            }),
+            None => None,
         };
-        // Without `across`, there is only one member.
-        let combine = |left, right| column.across.map_or(left, |across| across.of(left, right));
-        let value = members.iter().filter_map(of_group).reduce(combine);
-        let is_zero = ends.is_some() && column.is_zero_without_records;
-        let value = value.filter(|value| !value.is_nan());
-        Number(value.unwrap_or(if is_zero { 0.0 } else { f64::NAN }))
+        Number(value.or(ends.and(measure.empty)).unwrap_or(f64::NAN))
     }
 }

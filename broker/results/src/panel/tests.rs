@@ -9,13 +9,12 @@ use streamgauge_aggregator::check::SourceTopic;
 use streamgauge_aggregator::declaration::{
     ChartReduce, ChartType, Declaration, Documents, planner,
 };
-use streamgauge_aggregator::plan::timestamp_text;
+use streamgauge_aggregator::plan::{Fold, timestamp_text};
 use streamgauge_aggregator::version::Versions;
 use streamgauge_jobs::log::JobLog;
 use streamgauge_jobs::test_util::memory::MemoryCluster;
 use streamgauge_protocol::batch::BatchBuilder;
 
-use super::shape::Combine;
 use super::{ChartedTopic, Panel, PanelData, PanelOptions, Review};
 use crate::Results;
 use crate::chart::{ChartQuestion, Number};
@@ -522,11 +521,11 @@ fn review(rest: &str) -> String {
 
 #[test]
 fn only_columns_with_an_exact_total_are_combined() {
-    for column in ["n", "total", "low"] {
+    for column in ["n", "total", "low", "share"] {
         let chart = format!("{{ topic: windows, column: {column}, by: [shop] }}");
         assert_eq!(review(&chart), "");
     }
-    for column in ["mean", "share", "p99", "users", "amounts", "newest"] {
+    for column in ["mean", "p99", "users", "amounts", "newest"] {
         let chart = |rest| {
             review(&format!(
                 "{{ topic: windows, columns: [n, {column}], {rest} }}"
@@ -560,6 +559,20 @@ fn a_chart_that_does_not_fit_its_topic_is_refused_or_warned_of() {
             "warning",
             "filters nothing",
         ),
+        ("windows, stack: true, column: mean", "warning", "no total"),
+        ("windows, stack: true, zero: false", "error", "at zero"),
+        ("windows, stack: true, type: bars", "error", "type: line"),
+        ("windows, zero: 5", "error", "none of true, false"),
+        (
+            "windows }\nrange: { from: now-1h, to: now",
+            "error",
+            "must be a time",
+        ),
+        (
+            "windows }\nrange: { from: 2026-01-02, to: 2026-01-01",
+            "error",
+            "before to",
+        ),
         ("rows, compare: 1d", "error", "compacted"),
         ("rows, by: []", "error", "compacted"),
         ("rows, type: figure", "warning", "HAVING"),
@@ -573,6 +586,7 @@ fn a_chart_that_does_not_fit_its_topic_is_refused_or_warned_of() {
     }
     for chart in [
         "windows, compare: 6d, type: table, largest: 50, by: []",
+        "windows, stack: true",
         "sessions, type: figure, compare: 1h",
         "missing, by: [x] }\nvariables: [x]\n#",
     ] {
@@ -581,13 +595,16 @@ fn a_chart_that_does_not_fit_its_topic_is_refused_or_warned_of() {
 }
 
 #[test]
-fn only_the_new_fields_require_level_32() {
+fn only_newer_fields_require_newer_levels() {
     let level = |top: &str, chart: &str| {
         let text = format!("dashboard: d\n{top}\ncharts: [{{ topic: t, {chart} }}]\n");
         Documents::parse(&text, "f").unwrap().dashboards[0].required_level
     };
     assert_eq!(level("title: x", "column: n, largest: 3, size: wide"), 29);
     assert_eq!(level("variables:", ""), 32);
+    for (top, chart) in [("range: 6h", ""), ("", "zero: true"), ("", "stack: null")] {
+        assert_eq!(level(top, chart), 33);
+    }
     for field in ["type", "columns", "by", "unit", "compare", "reduce"] {
         assert_eq!(level("", &format!("{field}: null")), 32, "{field}");
     }
@@ -612,8 +629,12 @@ fn increases_are_added_over_time_only_if_no_step_lies_between_windows() {
         derived.versions = Versions::first(text, 1).into();
         let topic = Arc::new(ResultTopic::new(derived).unwrap());
         let panel = Panel::new(Arc::clone(&topic), &PanelOptions::default()).unwrap();
-        let along = panel.columns[0].along;
-        assert_eq!(along, is_total.then_some(Combine::Sum), "{window}");
+        let along = panel.columns[0]
+            .measure
+            .over_windows
+            .as_ref()
+            .and_then(|it| it.fold);
+        assert_eq!(along, is_total.then_some(Fold::Sum), "{window}");
         for (reduce, is_warned) in [("", !is_total), ("reduce: last", false)] {
             let text = format!("dashboard: d\ncharts: [{{ topic: t, type: figure, {reduce} }}]\n");
             let dashboard = &Documents::parse(&text, "f").unwrap().dashboards[0];
@@ -636,7 +657,8 @@ fn the_count_and_the_sum_of_a_histogram_have_totals() {
             ..PanelOptions::default()
         };
         let column = Panel::new(topic, &options).unwrap().columns.remove(0);
-        [column.across, column.along].map(|combine| combine == Some(Combine::Sum))
+        [column.measure.over_groups, column.measure.over_windows]
+            .map(|it| it.and_then(|it| it.fold) == Some(Fold::Sum))
     };
     for (expression, is_total) in [
         ("histogram_count(h)", true),

@@ -26,7 +26,7 @@ pub(super) struct Combinations {
 struct Key {
     group_ids: Vec<usize>,
     column: usize,
-    operation: u8,
+    operation: usize,
 }
 
 /// Has the windows that end after `after` and at or before `until`.
@@ -89,7 +89,7 @@ impl Table {
     pub(crate) fn combined(
         &self,
         groups: &[&Group],
-        (column, operation): (usize, u8),
+        (column, operation): (usize, usize),
         (after, until): (i64, i64),
         combine: impl Fn(i64, i64) -> Samples,
     ) -> Samples {

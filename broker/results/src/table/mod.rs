@@ -13,6 +13,7 @@ mod column;
 
 mod packed;
 
+mod across;
 mod block;
 
 mod codec;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use indexmap::IndexMap;
 use serde::Serialize;
 use streamgauge_alerting::view;
 use streamgauge_node::services::Broker;
@@ -20,6 +21,8 @@ pub(super) struct DerivedTopic<'a> {
     group_by: Vec<&'a str>,
     /// The result columns that can be drawn.
     columns: Vec<&'a str>,
+    /// The units that their expressions imply.
+    units: IndexMap<&'a str, &'static str>,
     /// The column to draw if nobody has chosen one: that which alerts go by.
     column: Option<&'a str>,
     /// True if the results are the rows of a table, and have no windows.
@@ -64,12 +67,15 @@ pub(super) fn describe<'a>(derived: &'a Derived, alerts: &[Arc<Derived>]) -> Der
         let mut names = view::names(&rules.iter().next()?.text).into_iter();
         names.find_map(|name| columns.iter().copied().find(|column| *column == name))
     });
+    let (measures, all) = (plan.measures(), plan.results.columns.iter().enumerate());
+    let units = all.filter_map(|(at, it)| Some((&*it.name, measures.unit(at)?)));
     DerivedTopic {
         topic: &plan.topic,
         description: derived.description.as_deref(),
         source: &plan.source.topic,
         group_by: plan.group_by.iter().map(|column| &*column.name).collect(),
         columns,
+        units: units.collect(),
         column: watched,
         is_table: plan.writes_table(),
     }

@@ -8,7 +8,7 @@ use serde::Serialize;
 use streamgauge_aggregator::incomplete::Incomplete;
 use streamgauge_node::services::Broker;
 use streamgauge_process::clock;
-use streamgauge_results::chart::{Chart, ChartQuestion};
+use streamgauge_results::chart::{Chart, ChartQuestion, caveat};
 use streamgauge_results::filter::GroupFilter;
 use streamgauge_results::follow::{Begin, Follower, Position};
 use streamgauge_results::list::{List, ListQuestion, Order, Place};
@@ -213,6 +213,7 @@ fn in_one_line(json: &Bytes) -> Bytes {
 struct Drawing {
     #[serde(flatten)]
     chart: Chart,
+    caveat: Option<&'static str>,
     #[serde(flatten)]
     marks: Marks,
     #[serde(skip_serializing_if = "Incomplete::is_empty")]
@@ -243,6 +244,7 @@ pub(super) async fn chart(
         .within(wanted.from, wanted.to);
     json(&Drawing {
         chart,
+        caveat: caveat(&topic, &wanted),
         marks,
         incomplete,
     })

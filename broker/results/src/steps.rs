@@ -1,0 +1,109 @@
+//! The steps into which a chart cuts time, and the size of a group in them.
+
+use std::ops::Range;
+
+use crate::table::Group;
+use crate::topic::{Merge, ResultTopic};
+
+/// The steps of a chart, in order. A step has the windows that end after its start, and at or
+/// before its end.
+pub(super) struct Steps {
+    pub step_ms: i64,
+    /// True if a step may have several windows.
+    pub are_merged: bool,
+    pub starts: Vec<i64>,
+    pub ends: Vec<i64>,
+    /// Between the ends of two windows, if they are regular.
+    pub distance_ms: Option<i64>,
+    /// No result is missing of the windows that end after the first time, and by the second.
+    pub complete: (i64, i64),
+}
+
+impl Steps {
+    /// `time` is the end of the window before, whether it has a step or not.
+    pub fn push(&mut self, end: i64, time: i64) {
+        let start = match self.ends.last() {
+            Some(last) if *last == time && time < end => time,
+            _ => end.saturating_sub(self.step_ms),
+        };
+        self.starts.push(start);
+        self.ends.push(end);
+    }
+
+    /// The steps have the windows that end after the first time, and at or before the second.
+    pub fn bounds(&self) -> (i64, i64) {
+        let after = self.starts.first().copied().unwrap_or(0);
+        (after, self.ends.last().copied().unwrap_or(0))
+    }
+
+    /// Makes a value of each step that has some of these window ends. `value` gets the position of
+    /// the step, and those of its ends.
+    pub fn map(
+        &self,
+        ends: &[i64],
+        value: impl Fn(usize, Range<usize>) -> f64,
+    ) -> Vec<Option<f64>> {
+        let after = |time: &i64| ends.partition_point(|end| end <= time);
+        let rows = self
+            .starts
+            .iter()
+            .zip(&self.ends)
+            .map(|(start, end)| after(start)..after(end));
+        Vec::from_iter(
+            rows.enumerate()
+                .map(|(at, rows)| (!rows.is_empty()).then(|| value(at, rows))),
+        )
+    }
+
+    /// The number of a merged step's windows that have a result unless they had no records.
+    pub fn closed_windows(&self, step: usize) -> usize {
+        let Some(distance_ms) = self.distance_ms.filter(|_| self.are_merged) else {
+            return 0;
+        };
+        let (start, end) = (self.starts[step], self.ends[step]);
+        let until = |time: i64| (time.min(end).max(start) - start) / distance_ms.max(1);
+        (until(self.complete.1) - until(self.complete.0)).max(0) as usize
+    }
+
+    /// The size by which a group is ranked. `None` if it has no value in these steps.
+    pub fn rank(&self, topic: &ResultTopic, column: usize, group: &Group) -> Option<f64> {
+        match topic.is_table() {
+            true => self.size_of_row(column, group),
+            false => self.size(topic, column, group),
+        }
+    }
+
+    /// For a table: the value at the end of each step; NaN if there is no row.
+    fn sample(&self, column: usize, group: &Group) -> impl Iterator<Item = f64> {
+        let value = move |end: &i64| group.value_at(*end, column).unwrap_or(f64::NAN);
+        self.ends.iter().map(value)
+    }
+
+    /// For a table: the last value. Rows that were deleted come after all others. `None` if the
+    /// group has no value in these steps.
+    fn size_of_row(&self, column: usize, group: &Group) -> Option<f64> {
+        let last = group.value_at(*self.ends.last()?, column);
+        let has_any = || self.sample(column, group).any(|value| !value.is_nan());
+        last.or_else(|| has_any().then_some(f64::NEG_INFINITY))
+    }
+
+    /// How large a group is beside the others: by the column if that adds up, otherwise by another
+    /// one that does. `None` if the group has no results in these steps.
+    fn size(&self, topic: &ResultTopic, column: usize, group: &Group) -> Option<f64> {
+        let adds_up = |at: usize| {
+            topic
+                .columns
+                .get(at)
+                .is_some_and(|it| it.adds_up || it.merge == Merge::Sum)
+        };
+        let other = || (0..topic.columns.len()).find(|at| adds_up(*at));
+        let by = match adds_up(column) {
+            true => Some(column),
+            false => topic.records_column.or_else(other),
+        };
+        let (after, until) = self.bounds();
+        let totals = group.totals(after, until, by.unwrap_or(column));
+        let sum = if totals.sum.is_nan() { 0.0 } else { totals.sum };
+        (totals.rows > 0).then(|| by.map_or(sum / totals.rows as f64, |_| sum))
+    }
+}
