@@ -6,4 +6,4 @@ title: Services
 charts:
   - { topic: service-health, column: per_second, title: Requests per second, size: wide }
   - { topic: service-health, column: error_rate }
-  - { topic: service-health, column: p99_ms, title: p99 latency in ms }
+  - { topic: service-health, column: p99_ms, title: p99 latency, unit: milliseconds }

@@ -38,11 +38,12 @@ charts:
     unit: EUR
     reduce: last
     compare: 5m
-  # Ratios and percentiles have no total, so this table keeps all groups.
+  # Percentiles have no total, so this table keeps all groups.
   - topic: request-health
     type: table
     title: Services
     columns: [requests, error_rate, mean_ms, p99_ms]
+    unit: { mean_ms: milliseconds, p99_ms: milliseconds }
   - topic: request-health
     title: Requests and failures per minute
     columns: [requests, failed]
