@@ -24,14 +24,14 @@ const START: &str = r#"mount --bind "$0/usr/share" /usr/share
 exec "$0/usr/bin/prometheus-alertmanager" "$@""#;
 
 pub struct Package {
-    program: PathBuf,
+    pub program: PathBuf,
     /// The time zones, which the mount hides.
     zones: PathBuf,
 }
 
 /// Listens on loopback, with clustering off, until it is dropped.
 pub struct Alertmanager {
-    port: u16,
+    pub port: u16,
     process: Child,
     _directory: TempDir,
 }

@@ -162,3 +162,27 @@ fn implicit_tls_can_be_forced_on_any_port() {
     let said = shop.run(&["alert", "test-receiver", "ops"], "").stderr;
     assert!(said.contains("no TLS with 127.0.0.1"), "{said}");
 }
+
+#[test]
+fn an_alertmanager_yml_logs_in_only_where_that_is_offered() {
+    if only_streamgauge("alerts") {
+        return;
+    }
+    let server = MailServer::start(|_| None);
+    let file = format!(
+        "- {{ name: ops, email_configs: [to: '{{{{ .CommonLabels.shop }}}}@shop'] }}\n\
+         - name: nobody\nroute: {{ receiver: nobody, {AT_ONCE} }}\n\
+         global: {{ smtp_smarthost: '{}', smtp_from: g@shop, smtp_require_tls: no, \
+         smtp_auth_username: a, smtp_auth_password: b }}\n",
+        server.address
+    );
+    let shop = Shop::open("alerts-relay", &file);
+    shop.write("amber", "firing", &["ops"]);
+    let mail = server.next();
+    assert!(
+        mail.contains("TO:<amber@shop>") && !mail.contains("AUTH"),
+        "{mail}"
+    );
+    let listed = shop.until(&["alert", "list"], &["  ops  "]);
+    assert!(!listed.contains("receiver"), "{listed}");
+}

@@ -107,6 +107,32 @@ fn each_question_needs_its_rights() {
 }
 
 #[test]
+fn a_sender_of_alerts_needs_one_right_and_gains_no_other() {
+    let secured = Secured::start("posted", &[]);
+    let login = format!(
+        "Authorization: Bearer {}",
+        secured.token("first", json!({}))
+    );
+    let status = |method: &str, path: &str| {
+        let (address, body) = (secured.broker.http_address(), br#"[{"labels":{"a":"b"}}]"#);
+        let answer = || Some(send(address, method, path, &[&login], body).0);
+        poll(TIME_MAX, || answer().filter(|status| *status != 503))
+    };
+    let post = || ["/api/v1/alerts", "/api/v2/alerts"].map(|path| status("POST", path));
+    secured.sh("as admin acl add alice describe --cluster");
+    assert_eq!(post(), [Some(403); 2]);
+    assert_eq!(status("GET", "/api/v2/alerts"), Some(200));
+    secured.sh("as admin acl remove alice describe --cluster");
+    secured.sh("as admin acl add alice write --topic __alert_state");
+    assert_eq!(post(), [Some(200); 2]);
+    for (method, route) in [("GET", "alerts"), ("GET", "status"), ("POST", "silences")] {
+        assert_eq!(status(method, &format!("/api/v2/{route}")), Some(403));
+    }
+    let produced = secured.try_sh("echo x | as alice produce __alert_state");
+    assert!(!produced.status.success());
+}
+
+#[test]
 fn a_dashboard_draft_and_its_pickers_show_only_what_the_caller_may_read() {
     let secured = Secured::start("draft", &[]);
     let declared = [

@@ -10,7 +10,8 @@ use streamgauge_tests::http::send;
 
 use crate::secured::Secured;
 
-const REFERENCE: [&str; 2] = [
+const REFERENCE: [&str; 3] = [
+    include_str!("../../docs/reference/alertmanager-api.md"),
     include_str!("../../docs/reference/http-api.md"),
     include_str!("../../docs/reference/links.md"),
 ];

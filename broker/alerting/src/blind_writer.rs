@@ -25,8 +25,9 @@ use tokio::time::timeout;
 
 use super::alert::{AlertId, Change};
 use super::blind::{self, Causes, Jobs, Monitor, Plans};
+use super::dispatcher::Mailbox;
 use super::machine::{Reply, Request};
-use super::reader::{Mailbox, Resigned, ask};
+use super::reader::{Resigned, request};
 use super::records::Place;
 use super::refresh::Refresher;
 use super::state::Event;
@@ -122,8 +123,8 @@ impl Writer {
             .retain(|_, at_ms| now_ms - *at_ms < REWRITE_AFTER_MS);
         // The positions come first: the alerts are then at least as new.
         let (Reply::Positions(positions), Reply::BlindAlerts(mut firing)) = (
-            ask(&self.mailbox, || Request::Positions).await?,
-            ask(&self.mailbox, || Request::BlindAlerts).await?,
+            request(&self.mailbox, || Request::Positions).await?,
+            request(&self.mailbox, || Request::BlindAlerts).await?,
         ) else {
             return Err(Resigned);
         };
@@ -202,7 +203,7 @@ impl Writer {
             topic_id: wanted.place.topic,
             change: Box::new(wanted.change.clone()),
         };
-        ask(&self.mailbox, || Request::Event(event()))
+        request(&self.mailbox, || Request::Event(event()))
             .await
             .map(drop)
     }

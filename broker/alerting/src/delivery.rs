@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use streamgauge_process::logging;
 
+use super::dispatcher::{Mailbox, Outgoing};
 use super::machine::Request;
 use super::message::Message;
-use super::reader::{self, Mailbox, Resigned};
+use super::reader::{self, Resigned};
 use super::receivers::Receivers;
 use super::records::GroupKey;
 use super::refresh::Refresher;
@@ -38,31 +39,34 @@ impl Unfinished {
 
 /// Makes one attempt, and reports its outcome.
 pub async fn deliver(
-    delivery: Delivery,
+    mut outgoing: Outgoing,
     receivers: Arc<Receivers>,
     unfinished: Unfinished,
     mailbox: Mailbox,
     refresher: Arc<Refresher>,
 ) {
     // A panic there must not keep the message from being sent.
-    let stale = delivery.clone();
+    let delivery = outgoing.delivery.clone();
     let refreshing = tokio::spawn(async move { refreshed(delivery, &refresher).await });
-    let delivery = refreshing.await.unwrap_or(stale);
-    let report = send(delivery, receivers, unfinished).await;
-    if let Err(Resigned) = reader::ask(&mailbox, report).await {
+    if let Ok(delivery) = refreshing.await {
+        outgoing.delivery = delivery;
+    }
+    let report = send(outgoing, receivers, unfinished).await;
+    if let Err(Resigned) = reader::request(&mailbox, report).await {
         logging::debug!("another broker tells of alerts now");
     }
 }
 
 /// Makes one attempt. The returned function builds the request that reports its outcome.
 pub async fn send(
-    delivery: Delivery,
+    outgoing: Outgoing,
     receivers: Arc<Receivers>,
     unfinished: Unfinished,
 ) -> impl Fn() -> Request + Send + Sync {
+    let delivery = &outgoing.delivery;
     let (group, tried_at) = (delivery.group.clone(), delivery.tried_at);
     let content = delivery.content.clone();
-    let attempted = tokio::spawn(attempt(delivery, receivers, unfinished)).await;
+    let attempted = tokio::spawn(attempt(outgoing, receivers, unfinished)).await;
     let Attempt { result, feedback } = attempted.unwrap_or_else(|panic| {
         doubtful(format!("the message could not be written: {panic}")).into()
     });
@@ -97,7 +101,8 @@ async fn refreshed(mut delivery: Delivery, refresher: &Refresher) -> Delivery {
     delivery
 }
 
-async fn attempt(delivery: Delivery, receivers: Arc<Receivers>, unfinished: Unfinished) -> Attempt {
+async fn attempt(outgoing: Outgoing, receivers: Arc<Receivers>, unfinished: Unfinished) -> Attempt {
+    let delivery = outgoing.delivery;
     let (group, now_ms) = (delivery.group.clone(), delivery.tried_at);
     let Some(receiver) = receivers.by_name.get(&group.receiver) else {
         return refused("the receiver is not configured any more").into();
@@ -112,6 +117,7 @@ async fn attempt(delivery: Delivery, receivers: Arc<Receivers>, unfinished: Unfi
     let message = Message::new(delivery, receivers.external_url.clone());
     let mut message = receivers.notification(message, group.route());
     message.now_ms = now_ms;
+    message.generator_urls = outgoing.generator_urls;
     let attempt = send::send(&receiver.target, &message, now_ms, &mut progress).await;
     if attempt.result.is_err() && !progress.is_empty() {
         unfinished.lock().insert(group, (progress, expires_at));

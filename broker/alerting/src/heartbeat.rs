@@ -16,9 +16,9 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::alert::ALERT_NAME;
+use super::dispatcher::Mailbox;
 use super::machine::Request;
 use super::message::Message;
-use super::reader::Mailbox;
 use super::receivers::Receivers;
 use super::records::GroupKey;
 use super::send::{self, Attempt, Progress};
@@ -56,7 +56,7 @@ async fn beat(mailbox: Mailbox, receivers: Arc<Receivers>, name: String, interva
     };
     loop {
         let probe = Request::built_in_changes(Vec::new());
-        if ask(mailbox.upgrade(), probe).await.is_err() {
+        if ask(mailbox.upgrade(), probe.into()).await.is_err() {
             sleep(interval.min(RETRY_DELAY)).await;
             continue;
         }
@@ -87,7 +87,7 @@ async fn beat(mailbox: Mailbox, receivers: Arc<Receivers>, name: String, interva
         };
         // If this fails, the next heartbeat reports on the receiver.
         let report = Request::Event(Event::Attempted(outcome, feedback));
-        drop(ask(mailbox.upgrade(), report).await);
+        drop(ask(mailbox.upgrade(), report.into()).await);
         sleep_until(began + pause).await;
     }
 }

@@ -6,6 +6,7 @@
 
 use super::alert::{Change, State};
 use super::blind::RECOVERED;
+use super::posted::is_posted;
 use super::silence::Silence;
 
 /// An incident that ended longer ago is history.
@@ -23,7 +24,7 @@ pub fn duration_ms(end: &Change) -> i64 {
 
 /// True if the change ends a recent incident that nobody has silenced. An alert that ends with a
 /// `reason` was ended by somebody or has expired, so its duration says nothing. The exception is a
-/// blind rule that has recovered.
+/// blind rule that has recovered. Posted alerts arrive live, so they have no such incidents.
 pub fn is_news<'s>(
     end: &Change,
     mut silences: impl Iterator<Item = &'s Silence>,
@@ -32,6 +33,7 @@ pub fn is_news<'s>(
     let (began_ms, ended_ms) = (end.began_at().milliseconds(), end.window_end.milliseconds());
     let covers = |silence: &Silence| silence.starts_at <= began_ms && ended_ms <= silence.ends_at;
     end.state == State::Resolved
+        && !is_posted(end)
         && end.reason.as_deref().is_none_or(|it| it == RECOVERED)
         && end.fired_at.is_some()
         && began_ms < ended_ms

@@ -17,7 +17,9 @@
 //! its decisions. [`send`] puts messages into the formats of the receivers, which [`receivers`]
 //! reads from the operator's file. [`blind`] adds an alert to the alert topics for each rule that
 //! is not evaluated. `monitor` raises the [`built_in`] alerts about the cluster itself.
+//! [`alertmanager`] takes the alerts that other programs have [`posted`].
 
+pub mod alertmanager;
 mod monitor;
 
 mod blind_writer;
@@ -25,6 +27,8 @@ mod delivery;
 mod heartbeat;
 
 pub mod reader;
+
+mod dispatcher;
 
 pub mod machine;
 mod send;
@@ -34,6 +38,10 @@ pub mod overview;
 pub mod receivers;
 
 mod notification;
+
+mod integration;
+
+mod go_template;
 
 pub mod message;
 
@@ -53,15 +61,17 @@ mod incident;
 mod routing;
 pub mod silence;
 
+pub mod posted;
+
 pub mod blind;
 pub mod built_in;
 pub mod health;
 pub mod history;
-pub mod matcher;
 pub mod policy;
 mod template;
 
 mod footprint;
+pub mod matcher;
 
 pub mod alert;
 pub mod topics;
@@ -86,17 +96,18 @@ use tokio::task::JoinSet;
 
 use alert::{Change, State as AlertState, Time};
 use delivery::{Unfinished, deliver};
+use dispatcher::{Command, Dispatcher, Effect, Mailbox};
 use history::History;
-use machine::{NotifierMachine, Reply, Request};
+use machine::{Reply, Request};
 use message::Message;
 use overview::{Health, Overview};
-use reader::{Mailbox, Resigned, Surroundings};
+use reader::{Resigned, Surroundings};
 use receivers::{Receivers, Target};
 use recipients::Recipients;
 use refresh::Refresher;
 use send::Progress;
 use silence::{Matched, Silence};
-use state::{Delivery, Event, Reported};
+use state::{Event, Reported};
 
 /// The notifier's topic has one partition.
 const PARTITION: i32 = 0;
@@ -109,7 +120,7 @@ const PANIC_DELAY: Duration = Duration::from_secs(10);
 
 /// The notifier of this broker. It does something only while the broker leads its partition.
 pub struct Notifier {
-    coordinators: Coordinators<NotifierMachine>,
+    coordinators: Coordinators<Dispatcher>,
     receivers: watch::Sender<Arc<Receivers>>,
     /// What is wrong with the receivers' file since it was last read.
     problem: watch::Sender<Option<String>>,
@@ -181,13 +192,13 @@ impl Notifier {
     /// Called when this broker becomes the leader of the notifier's partition. Must be called
     /// within a tokio runtime.
     pub fn become_leader(&self, partition: PartitionHandle, leader_epoch: i32, node: Arc<Node>) {
-        let history = Arc::new(Mutex::default());
+        let history = Arc::new(Mutex::new(History::default()));
         self.history.store(Arc::clone(&history));
         self.refresher.set_faults(BTreeMap::new());
         let refresher = Arc::clone(&self.refresher);
         let log = Arc::new(PartitionLog::new(partition.clone(), leader_epoch));
         let receivers = self.receivers.subscribe();
-        let effects = |mailbox: Mailbox| -> Box<dyn FnMut(Delivery) + Send> {
+        let effects = |mailbox: Mailbox| -> Box<dyn FnMut(Effect) + Send> {
             let mut tasks = JoinSet::new();
             if let Some(jobs) = self.jobs.get() {
                 let (node, jobs) = (Arc::clone(&node), Arc::clone(jobs));
@@ -198,19 +209,27 @@ impl Notifier {
                 node,
                 mailbox.clone(),
                 receivers.clone(),
-                history,
+                Arc::clone(&history),
             ));
             tasks.spawn(pass_on_policies(mailbox.clone(), receivers.clone()));
             tasks.spawn(heartbeat::run(mailbox.clone(), receivers.clone()));
             tasks.spawn(keep_log_short(mailbox.clone(), partition));
             *self.tasks.lock().unwrap_or_else(PoisonError::into_inner) = tasks;
             let unfinished = Unfinished::default();
-            Box::new(move |delivery| {
-                let receivers = Arc::clone(&receivers.borrow());
-                let (unfinished, refresher) = (unfinished.clone(), Arc::clone(&refresher));
-                let delivering =
-                    deliver(delivery, receivers, unfinished, mailbox.clone(), refresher);
-                drop(tokio::spawn(delivering));
+            Box::new(move |effect| match effect {
+                Effect::Note(changes) => {
+                    let mut history = history.lock().unwrap_or_else(PoisonError::into_inner);
+                    for change in &changes {
+                        history.note(posted::TOPIC, change);
+                    }
+                }
+                Effect::Send(outgoing) => {
+                    let receivers = Arc::clone(&receivers.borrow());
+                    let (unfinished, refresher) = (unfinished.clone(), Arc::clone(&refresher));
+                    let delivering =
+                        deliver(outgoing, receivers, unfinished, mailbox.clone(), refresher);
+                    drop(tokio::spawn(delivering));
+                }
             })
         };
         let settings = self.receivers.subscribe();
@@ -281,11 +300,11 @@ impl Notifier {
         }
     }
 
-    async fn ask(&self, request: Request) -> Result<Reply, ErrorCode> {
+    async fn ask(&self, request: impl Into<Command>) -> Result<Reply, ErrorCode> {
         let standby = self.shared().standby.clone();
         match standby {
             Some(standby) => Ok(standby.ask(request)),
-            None => self.coordinators.ask(PARTITION, request).await,
+            None => self.coordinators.ask(PARTITION, request.into()).await,
         }
     }
 
@@ -295,8 +314,23 @@ impl Notifier {
         look(&history.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Sends a message to a receiver that says it is a test.
+    /// Sends a message to each integration of a receiver that says it is a test.
     pub async fn test(&self, receiver: &str, now_ms: i64) -> Result<(), TestError> {
+        let (receivers, mut reasons) = (self.receivers(), Vec::new());
+        for id in receivers.routing.integrations_of(&receiver.to_owned()) {
+            match self.test_integration(id, now_ms).await {
+                Err(TestError::Failed(reason)) if id == receiver => reasons.push(reason),
+                Err(TestError::Failed(reason)) => reasons.push(format!("{id}: {reason}")),
+                other => other?,
+            }
+        }
+        match reasons.is_empty() {
+            true => Ok(()),
+            false => Err(TestError::Failed(reasons.join("; "))),
+        }
+    }
+
+    async fn test_integration(&self, receiver: &str, now_ms: i64) -> Result<(), TestError> {
         let receivers = self.receivers();
         let found = receivers.by_name.get(receiver).ok_or(TestError::Unknown)?;
         let states: &[bool] = match found.target {
@@ -370,7 +404,7 @@ async fn read_alerts(
             receivers: receivers.clone(),
         };
         let mut reading = JoinSet::new();
-        reading.spawn(reader::read(
+        reading.spawn(reader::read_into(
             surroundings,
             mailbox.clone(),
             Arc::clone(&history),
@@ -387,7 +421,7 @@ async fn read_alerts(
 
 async fn pass_on_policies(mailbox: Mailbox, mut receivers: watch::Receiver<Arc<Receivers>>) {
     while receivers.changed().await.is_ok() {
-        if let Err(Resigned) = reader::ask(&mailbox, || Request::Reload).await {
+        if let Err(Resigned) = reader::request(&mailbox, || Request::Reload).await {
             return;
         }
     }
@@ -405,7 +439,7 @@ async fn keep_log_short(mailbox: Mailbox, partition: PartitionHandle) {
         if end - begin < GROWTH_MIN.max(2 * written) {
             continue;
         }
-        if let Err(Resigned) = reader::ask(&mailbox, || Request::WriteAll).await {
+        if let Err(Resigned) = reader::request(&mailbox, || Request::WriteAll).await {
             return;
         }
         if let Err(error) = partition.delete_records(end).await {

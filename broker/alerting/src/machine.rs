@@ -82,7 +82,7 @@ pub enum Reply {
 
 /// Runs on the broker that leads the partition of the notifier's topic.
 pub struct NotifierMachine {
-    state: State,
+    pub(crate) state: State,
     receivers: watch::Receiver<Arc<Receivers>>,
 }
 
@@ -183,7 +183,7 @@ impl Machine for NotifierMachine {
     }
 }
 
-fn decided(step: Step) -> DecisionOf<NotifierMachine> {
+pub(crate) fn decided(step: Step) -> DecisionOf<NotifierMachine> {
     Decision {
         records: step.records,
         effects: step.deliveries,

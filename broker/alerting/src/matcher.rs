@@ -20,6 +20,33 @@ pub struct Matcher {
     test: Test,
     /// The memory of its pattern.
     bytes: usize,
+    dialect: Dialect,
+}
+
+/// Whose meanings a text has.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Dialect {
+    /// `alert` is short for `alertname`.
+    #[default]
+    Native,
+    Alertmanager,
+}
+
+impl Dialect {
+    /// The name of a label as Alertmanager has it.
+    pub(crate) fn label_name(self, name: &str) -> &str {
+        match (self, name) {
+            (Self::Native, ALERT) => ALERT_NAME,
+            _ => name,
+        }
+    }
+
+    pub(crate) fn label<'c>(self, change: &'c Change, name: &str) -> Option<&'c str> {
+        match self.label_name(name) {
+            ALERT_NAME => Some(&change.alert),
+            name => change.labels.get(name).map(String::as_str),
+        }
+    }
 }
 
 #[derive(Debug, Clone)]
@@ -38,6 +65,7 @@ impl Matcher {
             value: value.to_owned(),
             test: Test::Equal,
             bytes: 0,
+            dialect: Dialect::Native,
         }
     }
 
@@ -53,14 +81,7 @@ impl Matcher {
     pub(crate) fn parse_list(text: &str, budget: &mut RegexBudget) -> Result<Vec<Self>, String> {
         let text = text.trim();
         let inner = text.strip_prefix('{').and_then(|it| it.strip_suffix('}'));
-        let (mut is_quoted, mut is_escaped) = (false, false);
-        let parts = inner.unwrap_or(text).split(|letter| {
-            is_quoted ^= letter == '"' && !is_escaped;
-            is_escaped = letter == '\\' && !is_escaped;
-            letter == ',' && !is_quoted
-        });
-        let parts = parts.filter(|part| !part.trim().is_empty());
-        let matchers = parts.map(|part| {
+        let matchers = split_list(inner.unwrap_or(text)).map(|part| {
             let part = with_double_quotes(part);
             let mut matcher = Matcher::parse_within(&part, budget)?;
             // Any other name would be read, and then match nothing.
@@ -79,6 +100,47 @@ impl Matcher {
             Ok(matcher)
         });
         matchers.collect()
+    }
+
+    /// Like [`Matcher::parse_list`] with Alertmanager's meanings: only double quotes are quotes,
+    /// and all that follows the operator is the value.
+    pub(crate) fn parse_verbatim(
+        text: &str,
+        budget: &mut RegexBudget,
+    ) -> Result<Vec<Self>, String> {
+        let text = text.trim();
+        let text = text.strip_prefix('{').unwrap_or(text);
+        let matchers = split_list(text.strip_suffix('}').unwrap_or(text)).map(|part| {
+            let (name, _) = part.split_at(part.find(['=', '!']).unwrap_or_default());
+            let name =
+                Some(name.trim()).filter(|it| it.starts_with('"') || !it.contains([' ', '\'']));
+            let name = name.and_then(unquoted);
+            let name =
+                name.ok_or_else(|| format!("{part:?} does not begin with a label's name"))?;
+            // A value without quotes has escapes too.
+            let unescaped = unquoted(&format!("\"{part}\""));
+            let matcher = Matcher::parse_within(unescaped.as_deref().unwrap_or(part), budget)?;
+            Ok(matcher.on(&name, Dialect::Alertmanager))
+        });
+        matchers.collect()
+    }
+
+    /// The same condition on the label that has this name in a dialect.
+    pub(crate) fn on(self, name: &str, dialect: Dialect) -> Matcher {
+        let name = match dialect {
+            Dialect::Native => known_name(name).to_owned(),
+            Dialect::Alertmanager => name.to_owned(),
+        };
+        Matcher {
+            name,
+            dialect,
+            ..self
+        }
+    }
+
+    /// See [`Dialect::label_name`].
+    pub(crate) fn label_name(&self) -> &str {
+        self.dialect.label_name(&self.name)
     }
 
     pub fn parse(text: &str) -> Result<Matcher, String> {
@@ -117,6 +179,7 @@ impl Matcher {
             value,
             test,
             bytes: budget.used_bytes() - used_before,
+            dialect: Dialect::Native,
         })
     }
 
@@ -125,7 +188,7 @@ impl Matcher {
     }
 
     pub fn matches(&self, change: &Change) -> bool {
-        self.matches_value(change.label(&self.name).unwrap_or_default())
+        self.matches_value(self.dialect.label(change, &self.name).unwrap_or_default())
     }
 
     /// Whether alerts without the label match.
@@ -133,7 +196,7 @@ impl Matcher {
         self.matches_value("")
     }
 
-    fn matches_value(&self, value: &str) -> bool {
+    pub(crate) fn matches_value(&self, value: &str) -> bool {
         match &self.test {
             Test::Equal => value == self.value,
             Test::NotEqual => value != self.value,
@@ -150,6 +213,17 @@ impl Matcher {
             Test::NotLike(_) => "!~",
         }
     }
+}
+
+/// Splits at the commas outside of double quotes.
+fn split_list(text: &str) -> impl Iterator<Item = &str> {
+    let (mut is_quoted, mut is_escaped) = (false, false);
+    let parts = text.split(move |letter| {
+        is_quoted ^= letter == '"' && !is_escaped;
+        is_escaped = letter == '\\' && !is_escaped;
+        letter == ',' && !is_quoted
+    });
+    parts.filter(|part| !part.trim().is_empty())
 }
 
 /// NULL counts as a missing label, except for a matcher that mentions `null`.
@@ -233,20 +307,31 @@ impl fmt::Display for Matcher {
 
 impl PartialEq for Matcher {
     fn eq(&self, other: &Matcher) -> bool {
-        (&self.name, self.operator(), &self.value) == (&other.name, other.operator(), &other.value)
+        (self.label_name(), self.operator(), &self.value)
+            == (other.label_name(), other.operator(), &other.value)
     }
 }
 
+/// How a stored matcher names the label `alert`, rather than the alert's name.
+const QUOTED_ALERT: &str = "\"alert\"";
+
 impl Serialize for Matcher {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(self)
+        match self.label_name() {
+            ALERT => serializer.serialize_str(&self.to_string().replacen(ALERT, QUOTED_ALERT, 1)),
+            _ => serializer.collect_str(self),
+        }
     }
 }
 
 impl<'de> Deserialize<'de> for Matcher {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Matcher, D::Error> {
         let text = String::deserialize(deserializer)?;
-        Matcher::parse(&text).map_err(D::Error::custom)
+        let matcher = Matcher::parse(&text).map_err(D::Error::custom)?;
+        Ok(match matcher.name == QUOTED_ALERT {
+            true => matcher.on(ALERT, Dialect::Alertmanager),
+            false => matcher,
+        })
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use super::alert::bounds::truncated;
-use super::alert::{ALERT_NAME, Change, Time, rounded_text};
+use super::alert::{ALERT_NAME, Change, Time};
 use super::incident::is_unnotified;
 use super::records::ROUTE;
 use super::state::{Delivery, Reported};
@@ -29,7 +29,10 @@ pub(crate) enum Severity {
 impl Severity {
     /// A label that is missing or says something else counts as an error.
     pub fn of(change: &Change) -> Severity {
-        let label = change.label("severity").unwrap_or_default();
+        Severity::named(change.label("severity").unwrap_or_default())
+    }
+
+    pub fn named(label: &str) -> Severity {
         match label.to_ascii_lowercase().as_str() {
             "critical" | "page" => Self::Critical,
             "warning" | "ticket" => Self::Warning,
@@ -181,13 +184,13 @@ impl Message {
 
     /// The message as plain text.
     pub fn text(&self) -> String {
-        self.text_with(0, |_| None)
+        self.text_with(|alerts| self.link_to(alerts, 0), |_| None)
     }
 
     /// `templated` can replace the lines of an alert.
     pub(crate) fn text_with(
         &self,
-        now_ms: i64,
+        link_to: impl Fn(&[Reported]) -> String,
         templated: impl Fn(&Reported) -> Option<String>,
     ) -> String {
         let mut text = String::new();
@@ -209,8 +212,9 @@ impl Message {
             if let Some(reason) = change.reason.as_ref().filter(|_| !is_firing) {
                 line("  ", reason);
             }
-            if self.alerts.len() > 1 && !self.external_url.is_empty() {
-                line("  ", &self.link_to(std::slice::from_ref(alert), now_ms));
+            let link = link_to(std::slice::from_ref(alert));
+            if self.alerts.len() > 1 && !link.is_empty() {
+                line("  ", &link);
             }
             text.push('\n');
         }
@@ -218,7 +222,7 @@ impl Message {
         if more > 0 {
             let _ = writeln!(text, "and {more} more\n");
         }
-        let _ = writeln!(text, "{}", self.link_to(&self.alerts, now_ms));
+        let _ = writeln!(text, "{}", link_to(&self.alerts));
         text
     }
 }
@@ -232,6 +236,20 @@ fn columns(change: &Change) -> Vec<String> {
     let labels = labels.iter();
     labels
         .map(|(name, value)| format!("{name} {value}"))
+        .collect()
+}
+
+pub(crate) fn status(is_firing: bool) -> &'static str {
+    match is_firing {
+        true => "firing",
+        false => "resolved",
+    }
+}
+
+pub(crate) fn annotations(change: &Change) -> BTreeMap<&str, &str> {
+    let annotations = change.annotations.iter();
+    annotations
+        .map(|(name, text)| (name.as_str(), text.as_str()))
         .collect()
 }
 
@@ -256,7 +274,7 @@ pub fn details(change: &Change, is_firing: bool) -> String {
 pub fn condition(change: &Change) -> String {
     match change.value.is_null() {
         true => change.expr.clone(),
-        false => format!("{}, now {}", change.expr, rounded_text(&change.value)),
+        false => format!("{}, now {}", change.expr, change.value_text(&change.value)),
     }
 }
 

@@ -1,9 +1,15 @@
 //! A [`Message`] with what the receivers file adds to it: its route and the receiver's templates.
 
 use std::ops::Deref;
+use std::sync::Arc;
+
+use serde_json::Value;
 
 use super::alert::bounds::truncated;
+use super::go_template::{Data, Markup};
+use super::integration::Integration;
 use super::message::{LINE_BYTES_MAX, Message};
+use super::posted::GeneratorUrls;
 use super::state::Reported;
 use super::template::{Field, Place, Templates, as_text};
 
@@ -15,6 +21,11 @@ pub struct Notification {
     /// The id of the group's route, if it has one.
     pub route: Option<String>,
     pub templates: Templates,
+    /// Only with an `alertmanager.yml`.
+    pub integration: Option<Arc<Integration>>,
+    /// Alertmanager's key of the route.
+    pub route_key: Option<String>,
+    pub generator_urls: GeneratorUrls,
     /// The time of sending, up to which the charts of firing alerts reach.
     pub now_ms: i64,
 }
@@ -22,12 +33,44 @@ pub struct Notification {
 impl Notification {
     /// See [`Message::link`].
     pub fn link(&self) -> String {
-        self.link_to(&self.alerts, self.now_ms)
+        self.link_for(&self.alerts)
     }
 
     /// The view that explains one alert. Empty without a web UI.
     pub fn link_of(&self, alert: &Reported) -> String {
-        self.link_to(std::slice::from_ref(alert), self.now_ms)
+        self.link_for(std::slice::from_ref(alert))
+    }
+
+    /// A posted alert has no chart here, and links to its sender.
+    fn link_for(&self, alerts: &[Reported]) -> String {
+        let only = alerts.first().filter(|_| alerts.len() == 1);
+        let posted = only.and_then(|alert| self.generator_urls.link(&alert.change));
+        posted.unwrap_or_else(|| self.link_to(alerts, self.now_ms))
+    }
+
+    pub fn generator_url(&self, alert: &Reported) -> String {
+        let posted = self.generator_urls.raw(&alert.change);
+        posted.map_or_else(|| self.link_of(alert), str::to_owned)
+    }
+
+    /// See [`Integration::render`]. Null without an integration.
+    pub fn content(&self, markup: fn(&str) -> Markup) -> Value {
+        let data = Data {
+            message: &self.message,
+            generator_url: &|alert| self.generator_url(alert),
+        };
+        let integration = self.integration.as_ref();
+        integration.map_or(Value::Null, |it| it.render(&data, markup))
+    }
+
+    /// Has Alertmanager's form if the receivers file has.
+    pub fn webhook_group_key(&self) -> String {
+        if self.integration.is_none() {
+            return self.group_key();
+        }
+        let labels = Vec::from_iter(self.group.iter().map(|(name, it)| format!("{name}={it:?}")));
+        let route = self.route_key.as_deref().unwrap_or("{}");
+        format!("{route}:{{{}}}", labels.join(", "))
     }
 
     /// Stays the same for all messages about a group, and differs between routes.
@@ -41,9 +84,10 @@ impl Notification {
     }
 
     pub fn text(&self) -> String {
-        (self.message).text_with(self.now_ms, |alert| {
-            self.templated_text(alert, as_text, 2 * LINE_BYTES_MAX)
-        })
+        (self.message).text_with(
+            |alerts| self.link_for(alerts),
+            |alert| self.templated_text(alert, as_text, 2 * LINE_BYTES_MAX),
+        )
     }
 
     /// The value of a placeholder. Of several alerts, it has only what they have in common.
@@ -59,7 +103,7 @@ impl Notification {
             Field::Status => "resolved".to_owned(),
             Field::Firing => count(true).to_string(),
             Field::Resolved => count(false).to_string(),
-            Field::Link => self.link_to(alerts, self.now_ms),
+            Field::Link => self.link_for(alerts),
             _ => {
                 let mut values = alerts.iter().map(|alert| field.of(&alert.change));
                 let first = values.next().filter(|first| values.all(|it| it == *first));
@@ -81,7 +125,7 @@ impl Notification {
 
     /// `None` also if it would be blank. No format has markup in its title.
     fn templated_title(&self) -> Option<String> {
-        let value = |field: &Field| self.field(field, &self.alerts);
+        let value = |field: &Field| as_text(&self.field(field, &self.alerts), Place::Prose);
         let title = (self.templates.title.as_ref()?).render(value, as_text, TITLE_BYTES_MAX);
         Some(truncated(title.trim(), TITLE_BYTES_MAX)).filter(|title| !title.is_empty())
     }
@@ -93,6 +137,9 @@ impl From<Message> for Notification {
             message,
             route: None,
             templates: Templates::default(),
+            integration: None,
+            route_key: None,
+            generator_urls: GeneratorUrls::default(),
             now_ms: 0,
         }
     }

@@ -8,6 +8,7 @@ use uuid::Uuid;
 
 use super::alert::{Change, State as AlertState};
 use super::blind::is_about_rule;
+use super::message::Severity;
 use super::recipients::Recipients;
 use super::silence::Silence;
 use super::state::State;
@@ -78,17 +79,28 @@ impl State {
                 let is_loud = alert.change.state.is_firing() && silence.is_none();
                 // The latest first.
                 let age = std::cmp::Reverse(alert.change.began_at());
-                (!is_loud, !alert.change.state.is_firing(), age, id, silence)
+                let severity = severity(&alert.change);
+                (
+                    !is_loud,
+                    !alert.change.state.is_firing(),
+                    severity,
+                    age,
+                    id,
+                    silence,
+                )
             })
             .collect();
         ranked.sort();
         let shown = ranked.into_iter().take(alerts_max);
         let alerts = shown.filter_map(|(.., id, silence)| {
             let alert = self.alerts.get(id)?;
-            let groups = self.groups_of(&alert.change).into_iter();
-            let told = groups.filter_map(|key| {
+            let destinations = self.destinations(&alert.change).into_iter();
+            let told = destinations.filter_map(|to| {
+                let key = self.group_at(to, &alert.change)?;
                 let told = &self.groups.get(&key)?.told;
-                told.firing.contains(id).then_some((key.receiver, told.at))
+                told.firing
+                    .contains(id)
+                    .then(|| (to.name.to_owned(), told.at))
             });
             Some(Shown {
                 topic: alert.topic.clone(),
@@ -110,7 +122,7 @@ impl State {
                 .map(|(id, silence)| (*id, silence.clone()))
                 .collect(),
             receivers: self.receivers(now_ms),
-            left_out: self.left_out,
+            left_out: self.left_out + self.posted_left_out(now_ms) as u64,
         }
     }
 
@@ -145,7 +157,7 @@ impl State {
                 .iter()
                 .filter(|_| alert.change.state.is_firing())
             {
-                if !self.policies.contains_key(name) {
+                if !self.has_receiver(name) {
                     receivers.entry(name.clone()).or_default().waiting += 1;
                 }
             }
@@ -164,5 +176,15 @@ impl State {
             }
         }
         receivers
+    }
+}
+
+/// Knows more words than [`Severity::of`], which must not lower what PagerDuty gets.
+fn severity(change: &Change) -> Severity {
+    let label = change.label("severity").unwrap_or_default();
+    match label.to_ascii_lowercase().as_str() {
+        "warn" | "medium" | "minor" => Severity::Warning,
+        "none" | "low" | "notice" | "debug" => Severity::Info,
+        _ => Severity::of(change),
     }
 }

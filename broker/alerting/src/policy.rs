@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::alert::{ALERT, ALERT_NAME, Change};
+use super::alert::Change;
+use super::matcher::Dialect;
 
 /// An Alertmanager hears of its alerts again at this interval. It takes an alert for resolved if it
 /// has heard nothing for [`REFRESHED_FOR_MS`].
@@ -60,10 +61,13 @@ impl Default for Policy {
 impl Policy {
     /// The labels that the alert's group has in common. The alert's name is called `alertname`.
     pub fn group_of(&self, change: &Change) -> BTreeMap<String, String> {
+        self.group_in(Dialect::Native, change)
+    }
+
+    pub(crate) fn group_in(&self, dialect: Dialect, change: &Change) -> BTreeMap<String, String> {
         let named = |name: &String| {
-            let value = change.label(name)?.to_owned();
-            let name = if name == ALERT { ALERT_NAME } else { name };
-            Some((name.to_owned(), value))
+            let value = dialect.label(change, name)?.to_owned();
+            Some((dialect.label_name(name).to_owned(), value))
         };
         match (self.manner, &self.group_by) {
             (Manner::Refreshed, _) => BTreeMap::new(),

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use streamgauge_cluster::cluster::node::Node;
 use streamgauge_coordinators::coordinator::coordinators;
+use streamgauge_coordinators::coordinator::machine::Machine;
 use streamgauge_coordinators::coordinator::runtime::Envelope;
 use streamgauge_jobs::BrokerCluster;
 use streamgauge_jobs::cluster::JobCluster;
@@ -19,6 +20,7 @@ use tokio::sync::{Notify, mpsc, watch};
 use uuid::Uuid;
 
 use super::alert::Change;
+use super::dispatcher;
 use super::history::{CHANGES_MAX, History};
 use super::machine::{NotifierMachine, Reply, Request};
 use super::receivers::Receivers;
@@ -50,9 +52,22 @@ pub struct Resigned;
 
 /// Asks the notifier, and again as long as it cannot answer.
 pub async fn ask(mailbox: &Mailbox, request: impl Fn() -> Request) -> Result<Reply, Resigned> {
+    self::request(mailbox, request).await
+}
+
+/// A machine that serves the notifier's requests.
+pub(crate) trait Serving: Machine<Request: From<Request>, Reply = Reply> {}
+
+impl<M: Machine<Request: From<Request>, Reply = Reply>> Serving for M {}
+
+/// Like [`ask`], for any such machine.
+pub(crate) async fn request<M: Serving>(
+    mailbox: &dispatcher::Mailbox<M>,
+    request: impl Fn() -> Request,
+) -> Result<Reply, Resigned> {
     loop {
         let sender = mailbox.upgrade().ok_or(Resigned)?;
-        match coordinators::ask(Some(sender), request()).await {
+        match coordinators::ask(Some(sender), request().into()).await {
             Ok(reply) => return Ok(reply),
             Err(error) => {
                 logging::debug!(?error, "the notifier is asked again");
@@ -78,7 +93,15 @@ pub async fn read(
     mailbox: Mailbox,
     history: Arc<Mutex<History>>,
 ) -> Result<(), Resigned> {
-    let Reply::Positions(positions) = ask(&mailbox, || Request::Positions).await? else {
+    read_into(surroundings, mailbox, history).await
+}
+
+pub(crate) async fn read_into<M: Serving>(
+    surroundings: Surroundings,
+    mailbox: dispatcher::Mailbox<M>,
+    history: Arc<Mutex<History>>,
+) -> Result<(), Resigned> {
+    let Reply::Positions(positions) = request(&mailbox, || Request::Positions).await? else {
         return Err(Resigned);
     };
     let mut metadata = surroundings.cluster.changes();
@@ -104,7 +127,7 @@ pub async fn read(
         }
         if are_all_open && !has_caught_up {
             has_caught_up = true;
-            ask(&reader.mailbox, || Request::Event(Event::CaughtUp)).await?;
+            request(&reader.mailbox, || Request::Event(Event::CaughtUp)).await?;
         }
         tokio::select! {
             biased;
@@ -115,9 +138,9 @@ pub async fn read(
     }
 }
 
-struct Reader {
+struct Reader<M: Serving> {
     surroundings: Surroundings,
-    mailbox: Mailbox,
+    mailbox: dispatcher::Mailbox<M>,
     history: Arc<Mutex<History>>,
     positions: BTreeMap<Place, i64>,
     sources: BTreeMap<Place, Source>,
@@ -126,7 +149,7 @@ struct Reader {
     declared: AlertTopics,
 }
 
-impl Reader {
+impl<M: Serving> Reader<M> {
     fn alert_topics(&mut self) -> Vec<AlertTopic> {
         let Surroundings {
             node, receivers, ..
@@ -148,7 +171,7 @@ impl Reader {
             if self.surroundings.node.catch_up().await.is_ok() {
                 topics = self.alert_topics();
                 there = ids(&topics);
-                ask(&self.mailbox, || {
+                request(&self.mailbox, || {
                     Request::Event(Event::Topics(there.clone()))
                 })
                 .await?;
@@ -267,7 +290,7 @@ impl Reader {
             let changes = changes.into_iter();
             let new = changes.filter(|(offset, _)| *offset >= source.known_offset);
             let new: Vec<Change> = new.map(|(_, change)| change).collect();
-            ask(&self.mailbox, || {
+            request(&self.mailbox, || {
                 Request::Event(Event::Read {
                     topic: source.topic.clone(),
                     place: *place,

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use streamgauge_cluster::built_in_alert;
 
-use super::alert::{ALERT, ALERT_NAME, AlertId, Change};
+use super::alert::{ALERT_NAME, AlertId, Change};
 use super::built_in::failing_receiver;
 use super::due::NEVER;
-use super::matcher::{begins_with_label, is_name, refuse_several, with_double_quotes};
+use super::matcher::{Dialect, begins_with_label, is_name, refuse_several, with_double_quotes};
 use super::policy::{GroupBy, Manner, Policy};
 use super::routing::Destination;
 use super::state::State;
@@ -80,15 +80,27 @@ type Finding = (Status, Option<String>, Option<i64>);
 /// A firing alert for a preview. A label is written as `name=value`, and a text without `=` is the
 /// alert's name. One text can hold several labels, as in `{team=db, severity="page"}`.
 pub fn imagined(labels: &[&str], notify: &[&str], at_ms: i64) -> Result<Change, String> {
+    imagined_in(Dialect::Native, labels, notify, at_ms)
+}
+
+pub(crate) fn imagined_in(
+    dialect: Dialect,
+    labels: &[&str],
+    notify: &[&str],
+    at_ms: i64,
+) -> Result<Change, String> {
     let mut all = BTreeMap::new();
     for text in labels.iter().flat_map(|text| split_labels(text)) {
         let text = with_double_quotes(text);
         let (name, value) = parse_label(&text)?;
-        if all.insert(name.to_owned(), value.to_owned()).is_some() {
+        if all
+            .insert(dialect.label_name(name).to_owned(), value.to_owned())
+            .is_some()
+        {
             return Err(format!("the label {name} is there twice; remove one"));
         }
     }
-    let name = all.remove(ALERT).unwrap_or_default();
+    let name = all.remove(ALERT_NAME).unwrap_or_default();
     let mut change = built_in_alert::firing(&name, all, String::new(), None, at_ms, at_ms);
     change.notify = notify.iter().map(|&name| name.to_owned()).collect();
     change.truncate();
@@ -116,7 +128,7 @@ fn split_labels(text: &str) -> Vec<&str> {
 fn parse_label(text: &str) -> Result<(&str, &str), String> {
     let Some((name, value)) = text.split_once('=') else {
         return match is_name(text.trim()) {
-            true => Ok((ALERT, text.trim())),
+            true => Ok((ALERT_NAME, text.trim())),
             false => Err(format!(
                 "{text:?} is no label such as severity=page; if it is the alert's name, put \
                  {ALERT_NAME}= before it"
@@ -124,7 +136,6 @@ fn parse_label(text: &str) -> Result<(&str, &str), String> {
         };
     };
     let (name, value) = (name.trim(), value.trim());
-    let name = if name == ALERT_NAME { ALERT } else { name };
     if !is_name(name) || value.starts_with(['~', '=']) {
         return Err(format!("{text:?} is no label such as severity=page"));
     }
@@ -153,7 +164,7 @@ impl State {
             fingerprint: source.change.fingerprint(),
         });
         let of_alert = self.hold(change, inhibited_by.as_ref(), now_ms);
-        let receivers = self.destinations(change).into_iter().map(|to| {
+        let recipient = |&to: &Destination<'_>| {
             let key = self.group_at(to, change);
             let policy = key.as_ref().and_then(|key| self.policy_of(key));
             let found = self.refusal(to).or_else(|| of_alert.clone());
@@ -163,20 +174,28 @@ impl State {
                 None => (Status::WouldSend, None, None),
             });
             Recipient {
-                name: to.receiver.to_owned(),
+                name: to.name.to_owned(),
                 route: to.route.map(|route| route.path.clone()),
                 status,
                 reason,
                 until,
                 grouping: policy.filter(|_| id.is_none()).and_then(grouping),
             }
-        });
-        let receivers = Vec::from_iter(receivers);
+        };
+        // A receiver has come as far as the slowest of its integrations.
+        let route = |to: &Destination<'_>| to.route.map(std::ptr::from_ref);
+        let destinations = self.destinations(change);
+        let receivers =
+            destinations.chunk_by(|it, next| it.name == next.name && route(it) == route(next));
+        let receivers = Vec::from_iter(receivers.filter_map(|integrations| {
+            let all = integrations.iter().map(recipient);
+            all.min_by_key(|it| (it.status != Status::Failing, it.status == Status::Sent))
+        }));
         let no_receiver = match self.routing.has_route() {
             _ if failing_receiver(change).is_some() => "there is no other receiver; add one",
             true => {
                 "the rule has no notify, and a route with only a receiver serves only built-in \
-                 alerts; add `routes: []` to it"
+                 and posted alerts; add `routes: []` to it"
             }
             false => "the alert has no notify, and the receivers file has no route; add one",
         };

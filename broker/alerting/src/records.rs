@@ -9,6 +9,8 @@
 //! {"sent":"ops"}                                            when a message last reached a receiver
 //! ```
 //!
+//! The value of a posted alert also has the member `posting`, from level 33 on.
+//!
 //! A restore rewrites alerts and positions; see `internal_topics.rs` in `broker/tiering`.
 
 use std::collections::BTreeMap;
@@ -24,6 +26,7 @@ use uuid::Uuid;
 
 use super::alert::{AlertId, Change};
 use super::due::Told;
+use super::posted::{self, Posting};
 use super::silence::Silence;
 
 /// A partition of an alert topic.
@@ -157,6 +160,56 @@ impl LogRecord for Record {
     }
 }
 
+/// A record as the log has it.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Stored {
+    pub record: Record,
+    /// Only beside a posted alert.
+    pub posting: Option<Posting>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct PostedAlert {
+    #[serde(flatten)]
+    alert: Alert,
+    posting: Posting,
+}
+
+impl From<Record> for Stored {
+    fn from(record: Record) -> Stored {
+        let posting = None;
+        Stored { record, posting }
+    }
+}
+
+impl LogRecord for Stored {
+    fn encode_key(&self) -> Bytes {
+        self.record.encode_key()
+    }
+
+    fn encode_value(&self) -> Option<Bytes> {
+        match (&self.record, self.posting.clone()) {
+            (Record::Alert(_, Some(alert)), Some(posting)) => {
+                let alert = alert.clone();
+                Some(json(&PostedAlert { alert, posting }))
+            }
+            (record, _) => record.encode_value(),
+        }
+    }
+
+    fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<Self>, RecordError> {
+        Ok(
+            Record::decode(key, value)?.and_then(|record| match &record {
+                Record::Alert(_, Some(alert)) if alert.topic_id == posted::TOPIC_ID => {
+                    let posting = Some(read_value::<PostedAlert>(value).ok()??.posting);
+                    Some(Stored { record, posting })
+                }
+                _ => Some(record.into()),
+            }),
+        )
+    }
+}
+
 fn read_value<T: DeserializeOwned>(value: Option<&[u8]>) -> Result<Option<T>, serde_json::Error> {
     value.map(serde_json::from_slice).transpose()
 }
@@ -166,7 +219,7 @@ mod tests {
     use super::*;
     use crate::alert::State;
     use crate::alert::tests::change;
-    use crate::matcher::Matcher;
+    use crate::matcher::{Dialect, Matcher};
 
     #[test]
     fn records_read_back_as_they_were_written() {
@@ -193,7 +246,11 @@ mod tests {
             ..Told::default()
         };
         let silence = Silence {
-            matchers: vec![Matcher::parse("shop=~\"a|b\"").unwrap()],
+            matchers: vec![
+                Matcher::parse("shop=~\"a|b\"").unwrap(),
+                Matcher::equal("alert", "Low"),
+                Matcher::equal("", "Low").on("alert", Dialect::Alertmanager),
+            ],
             starts_at: 1,
             ends_at: 2,
             by: "mara".to_owned(),

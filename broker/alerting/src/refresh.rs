@@ -10,6 +10,7 @@ use futures_util::future::BoxFuture;
 
 use super::alert::{AlertId, Change};
 use super::blind::{Fault, is_about_rule};
+use super::posted::is_posted;
 use super::topics::AlertTopic;
 
 /// The most alerts of a message or a list that get their newest values.
@@ -59,7 +60,7 @@ impl Refresher {
         for (id, change) in alerts {
             if is_about_rule(change) {
                 self.refresh_blind(change);
-            } else if of_rules.len() < ALERTS_MAX {
+            } else if !is_posted(change) && of_rules.len() < ALERTS_MAX {
                 of_rules.insert(id, change);
             }
         }

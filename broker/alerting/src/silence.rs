@@ -32,6 +32,14 @@ pub struct Matched {
     pub alerts: Vec<Arc<Change>>,
 }
 
+/// Why a silence was not stored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Unstored {
+    /// The silence that it should replace does not exist.
+    Unknown,
+    TooMany,
+}
+
 /// What the silences say about an alert at a moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Hush {

@@ -5,14 +5,14 @@
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
+use super::alert::Change;
 use super::alert::bounds::truncated;
-use super::alert::{Change, rounded_text};
 
 const TEMPLATE_BYTES_MAX: usize = 4_096;
 /// What is encoded in a part of a URL.
 pub(crate) const IN_URL: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
 /// What is encoded in a whole URL, so that it cannot end a link in any markup.
-const URL: &AsciiSet = &IN_URL
+pub const URL: &AsciiSet = &IN_URL
     .remove(b':')
     .remove(b'/')
     .remove(b'?')
@@ -36,7 +36,7 @@ pub struct Templates {
 #[derive(Debug, Clone)]
 pub struct Template {
     /// Each placeholder with the text before it.
-    pieces: Vec<(String, Field, Place)>,
+    pieces: Vec<(String, Field)>,
     end: String,
 }
 
@@ -61,6 +61,8 @@ pub enum Place {
     Prose,
     /// Between backticks.
     Code,
+    /// Between triple backticks.
+    Block,
     /// It is a URL or a part of one, and is percent-encoded already.
     Url,
 }
@@ -70,19 +72,12 @@ impl Template {
         if text.len() > TEMPLATE_BYTES_MAX {
             return Err(format!("is longer than {TEMPLATE_BYTES_MAX} bytes"));
         }
-        let (mut pieces, mut rest, mut own) = (Vec::new(), text.trim_end(), String::new());
+        let (mut pieces, mut rest) = (Vec::new(), text.trim_end());
         while let Some((before, after)) = rest.split_once("{{") {
             let (inside, behind) = after
                 .split_once("}}")
                 .ok_or("'{{' needs a '}}' behind it")?;
-            let field = Field::parse(inside.trim())?;
-            own.push_str(before);
-            let place = Place::after(&own);
-            if matches!(field, Field::Link | Field::Runbook) {
-                // What follows directly continues that URL.
-                own.push_str("://");
-            }
-            pieces.push((before.to_owned(), field, place));
+            pieces.push((before.to_owned(), Field::parse(inside.trim())?));
             rest = behind;
         }
         let end = rest.to_owned();
@@ -97,39 +92,80 @@ impl Template {
         escape: impl Fn(&str, Place) -> String,
         bytes_max: usize,
     ) -> String {
-        let mut text = String::new();
-        for (before, field, place) in &self.pieces {
+        let mut output = Writer::default();
+        for (before, field) in &self.pieces {
             let value = match field {
                 // The link has its own size limit, and would break if truncated.
                 Field::Link => value(field),
                 _ => truncated(&value(field), bytes_max / self.pieces.len()),
             };
-            text.push_str(before);
-            text.push_str(&match (field, place) {
-                (Field::Link | Field::Runbook, _) => escape(&value, Place::Url),
-                (_, Place::Url) => escape(&utf8_percent_encode(&value, IN_URL).to_string(), *place),
-                _ => escape(&value, *place),
+            output.own(before);
+            let was_in_url = output.is_in_url;
+            // What follows directly continues that URL.
+            output.is_in_url |= matches!(field, Field::Link | Field::Runbook);
+            output.value(&value, |value, place| match (field, place) {
+                (Field::Link | Field::Runbook, _) => escape(value, place),
+                _ if was_in_url => escape(&utf8_percent_encode(value, IN_URL).to_string(), place),
+                (_, Place::Url) => escape(&as_url(value), place),
+                (Field::Annotation(_) | Field::Summary, _) => by_line(value, place, &escape),
+                _ => escape(value, place),
             });
         }
-        text + &self.end
+        output.text + &self.end
     }
 }
 
-impl Place {
-    fn after(text: &str) -> Place {
-        let ends_url = |it: char| it.is_whitespace() || "|>)`".contains(it);
-        if text
-            .rsplit(ends_url)
-            .next()
-            .is_some_and(|it| it.contains("://"))
-        {
-            Place::Url
-        } else if text.matches('`').count() % 2 == 1 {
-            Place::Code
-        } else {
-            Place::Prose
+/// The output of a template, which knows the [`Place`] of the next value.
+#[derive(Default)]
+pub struct Writer {
+    pub text: String,
+    is_in_url: bool,
+    is_in_code: bool,
+    is_fenced: bool,
+}
+
+impl Writer {
+    /// Appends the template's own text.
+    pub fn own(&mut self, text: &str) {
+        for letter in text.chars() {
+            self.text.push(letter);
+            self.is_in_url &= !letter.is_whitespace() && !"|>)`".contains(letter);
+            self.is_in_url |= self.text.ends_with("://");
+            if letter == '`' {
+                self.is_in_code ^= true;
+                self.is_fenced = self.text.ends_with("```");
+            }
         }
     }
+
+    pub fn value(&mut self, value: &str, escape: impl Fn(&str, Place) -> String) {
+        // The targets of links in Slack and in Markdown.
+        self.is_in_url |= is_http(value) && (self.text.ends_with('<') || self.text.ends_with("]("));
+        let place = match (self.is_in_url, self.is_in_code, self.is_fenced) {
+            (true, ..) => Place::Url,
+            (_, true, true) => Place::Block,
+            (_, true, false) => Place::Code,
+            _ => Place::Prose,
+        };
+        self.text.push_str(&escape(value, place));
+    }
+}
+
+/// Escapes a value and keeps its line breaks, except where they would end its place.
+pub fn by_line(value: &str, place: Place, escape: impl Fn(&str, Place) -> String) -> String {
+    if matches!(place, Place::Code | Place::Url) {
+        return escape(value, place);
+    }
+    let lines = value.split('\n').map(|line| line.trim_end_matches('\r'));
+    Vec::from_iter(lines.map(|line| escape(line, place))).join("\n")
+}
+
+fn is_http(text: &str) -> bool {
+    text.starts_with("https://") || text.starts_with("http://")
+}
+
+pub fn as_url(text: &str) -> String {
+    utf8_percent_encode(text.trim(), URL).to_string()
 }
 
 impl Field {
@@ -151,8 +187,9 @@ impl Field {
             ("$link", _) => Field::Link,
             _ => {
                 return Err(format!(
-                    "{text:?} is none of {PLACEHOLDERS}. There are no Go templates: text is \
-                     repeated for each alert, and $labels in a title are the common labels"
+                    "{text:?} is none of {PLACEHOLDERS}. There are no Go templates outside an \
+                     alertmanager.yml: text is repeated for each alert, and $labels in a title are \
+                     the common labels"
                 ));
             }
         })
@@ -162,7 +199,7 @@ impl Field {
     pub fn of(&self, change: &Change) -> String {
         let number = |value: Option<&serde_json::Value>| {
             let value = value.filter(|value| !value.is_null());
-            value.map_or_else(|| "no data".to_owned(), rounded_text)
+            value.map_or_else(|| "no data".to_owned(), |it| change.value_text(it))
         };
         match self {
             Self::Label(name) => change.label(name).unwrap_or_default().to_owned(),
@@ -180,8 +217,7 @@ impl Field {
 pub fn runbook(change: &Change) -> Option<String> {
     let written = ["runbook_url", "runbook"].into_iter();
     let mut written = written.filter_map(|name| Some(change.annotations.get(name)?.trim()));
-    let url = written.find(|url| url.starts_with("https://") || url.starts_with("http://"))?;
-    Some(utf8_percent_encode(url, URL).to_string())
+    written.find(|url| is_http(url)).map(as_url)
 }
 
 /// For formats without markup: a value stays on its line.

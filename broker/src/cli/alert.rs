@@ -1,4 +1,4 @@
-//! `alert list|history|route|silence|test|test-receiver`: what fires, what fired, and who is told.
+//! The commands of `alert`: what fires, what fired, and who is told.
 
 use std::collections::BTreeMap;
 
@@ -23,6 +23,8 @@ pub(super) enum AlertCommand {
     History(HistoryArgs),
     /// Show which receivers would be notified of an alert with these labels.
     Route(alert_route::RouteArgs),
+    /// Validate a receivers file or an alertmanager.yml, without a broker and without sending.
+    CheckConfig(alert_route::CheckArgs),
     /// Add, list and remove silences, which suppress notifications for a limited time.
     #[command(subcommand)]
     Silence(silence::SilenceCommand),
@@ -54,6 +56,7 @@ pub(super) async fn run(command: AlertCommand) -> Result<(), CommandError> {
         AlertCommand::List(args) => list(&args).await,
         AlertCommand::History(args) => history(&args).await,
         AlertCommand::Route(args) => alert_route::run(&args).await,
+        AlertCommand::CheckConfig(args) => alert_route::check(&args),
         AlertCommand::Silence(command) => silence::run(command).await,
         AlertCommand::Test(args) => backtest::run(&args).await,
         AlertCommand::TestReceiver(args) => {
@@ -73,6 +76,8 @@ struct Alerts {
     left_out: u64,
     receivers: Vec<Receiver>,
     problem: Option<String>,
+    #[serde(default)]
+    warnings: Vec<String>,
     #[serde(default)]
     unevaluated: Vec<Unevaluated>,
 }
@@ -207,6 +212,7 @@ fn notes(alerts: &Alerts, now_ms: i64) -> Vec<String> {
             ));
         }
     }
+    notes.extend(alerts.warnings.iter().map(|it| printable(it)));
     if let Some(problem) = &alerts.problem {
         notes.push(format!(
             "the receivers' file has mistakes, and its old content counts:\n{problem}"

@@ -1,12 +1,13 @@
-//! `alert route`: who would be notified of an alert.
+//! `alert route` and `alert check-config`: who would be notified of an alert, and whether a
+//! receivers file loads.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
 use serde::Deserialize;
+use streamgauge_alerting::policy::Manner;
 use streamgauge_alerting::receivers::Receivers;
-use streamgauge_alerting::recipients::imagined;
 use streamgauge_process::clock;
 
 use super::ask::{self, AnswerArgs, Format, parse, print_json};
@@ -26,11 +27,17 @@ pub(super) struct RouteArgs {
     /// The time at which to apply time intervals and silences, instead of now.
     #[arg(long, value_name = "TIME", value_parser = timestamp)]
     at: Option<i64>,
-    /// Use this receivers file and no broker, and so no silences or inhibitions.
+    /// Use this receivers file or alertmanager.yml and no broker, and so no silences or inhibitions.
     #[arg(short, long)]
     file: Option<PathBuf>,
     #[command(flatten)]
     answer: AnswerArgs,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct CheckArgs {
+    /// A receivers file or an alertmanager.yml.
+    file: PathBuf,
 }
 
 /// The answer to `GET /api/alerts/route`. Listed alerts have it too, except in earlier releases.
@@ -78,14 +85,38 @@ impl Recipients {
     }
 }
 
+pub(super) fn check(args: &CheckArgs) -> Result<(), CommandError> {
+    let receivers = load(&args.file)?;
+    let mut rows = vec![row(["RECEIVER", "TYPE", "SENDS"])];
+    for (name, receiver) in &receivers.by_name {
+        let sends = match receiver.policy.manner {
+            _ if receivers.fault(name).is_some() => "nothing, see the warning",
+            Manner::Discarded => "nothing",
+            _ if receiver.policy.send_resolved => "firing, resolved",
+            _ => "firing",
+        };
+        rows.push(row([&printable(name), receiver.target.kind(), sends]));
+    }
+    print(&table(&rows))
+}
+
+fn load(file: &Path) -> Result<Receivers, CommandError> {
+    let receivers = Receivers::load(file, "").map_err(CommandError::Refused)?;
+    for warning in receivers.warnings() {
+        eprintln!("{}", printable(warning));
+    }
+    Ok(receivers)
+}
+
 pub(super) async fn run(args: &RouteArgs) -> Result<(), CommandError> {
     let json = match &args.file {
         Some(file) => {
-            let receivers = Receivers::load(file, "").map_err(CommandError::Refused)?;
+            let receivers = load(file)?;
             let at_ms = args.at.unwrap_or_else(clock::now_ms);
             let [labels, notify] = [&args.labels, &args.notify]
                 .map(|texts| Vec::from_iter(texts.iter().map(String::as_str)));
-            let change = imagined(&labels, &notify, at_ms).map_err(CommandError::Refused)?;
+            let change = receivers.imagine(&labels, &notify, at_ms);
+            let change = change.map_err(CommandError::Refused)?;
             let json = serde_json::json!(receivers.preview(&change, at_ms));
             json.to_string().into()
         }

@@ -36,7 +36,8 @@ impl Receivers {
         // A receiver that only alerts name is listed without a kind.
         let listed = answer["receivers"].as_array()?.iter();
         let defined = listed.filter(|receiver| !receiver["kind"].is_null());
-        let names = defined.filter_map(|receiver| receiver["name"].as_str());
+        let names = defined.filter_map(|it| it["receiver"].as_str().or(it["name"].as_str()));
+        let names = BTreeSet::from_iter(names).into_iter();
         Some(Receivers(names.map(str::to_owned).collect()))
     }
 

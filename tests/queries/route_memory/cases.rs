@@ -96,6 +96,17 @@ pub const CASES: &[(&str, Body, u16)] = &[
     ("GET /api/silences", Empty, 200),
     ("DELETE /api/silences/999", Tree, 404),
 
+    ("POST /api/v2/alerts", Alerts, 200),
+    ("POST /api/v1/alerts", Alerts, 200),
+    ("GET /api/v2/alerts", Empty, 200),
+    ("GET /api/v2/alerts/groups", Empty, 200),
+    ("POST /api/v2/silences", Text("comment"), 400),
+    ("GET /api/v2/silences", Empty, 200),
+    ("GET /api/v2/silence/999", Empty, 404),
+    ("DELETE /api/v2/silence/999", Tree, 404),
+    ("GET /api/v2/receivers", Empty, 200),
+    ("GET /api/v2/status", Empty, 200),
+
     ("POST /subjects/s/versions", Schema, 200),
     ("POST /subjects/s", Schema, 200),
     ("POST /compatibility/subjects/s/versions", Schema, 200),
@@ -168,6 +179,7 @@ pub enum Body {
     Changes,
     Rules,
     Silence,
+    Alerts,
     Query,
     LongQuery,
     Schema,
@@ -216,6 +228,13 @@ impl Body {
             }
             Rules => declaration(super::RULES.to_owned()),
             Silence => json!({ "hours": 1, "matchers": vec!["g=~\"a{20000}\""; 7] }).to_string(),
+            Alerts => {
+                let alert = json!({ "labels": { "a": "#", "b": fill("x", 1_000) } });
+                format!(
+                    "[{}{alert}]",
+                    numbered(&format!("{alert},"), 4 * BODY_BYTES)
+                )
+            }
             Query => {
                 json!({ "sql": "SELECT window_end, g, max(c0) FROM wide GROUP BY window_end, g" })
                     .to_string()

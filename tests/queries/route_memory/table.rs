@@ -3,6 +3,7 @@
 const API: &str = include_str!("../../../broker/web/src/monitoring/mod.rs");
 const WORKBENCH: &str = include_str!("../../../broker/web/src/monitoring/workbench/mod.rs");
 const PROMETHEUS: &str = include_str!("../../../broker/web/src/monitoring/prometheus/mod.rs");
+const ALERTMANAGER: &str = include_str!("../../../broker/web/src/monitoring/alertmanager/mod.rs");
 const REGISTRY: &str = include_str!("../../../broker/registry/src/api/mod.rs");
 const FIXED_PATHS: [&str; 3] = [
     include_str!("../../../broker/web/src/http/mod.rs"),
@@ -30,6 +31,7 @@ pub fn routes() -> Vec<String> {
         (API, ""),
         (WORKBENCH, "/api"),
         (PROMETHEUS, "/api/v1"),
+        (ALERTMANAGER, "/api/v2"),
         (registry, ""),
         (subject, "/subjects/*"),
     ] {

@@ -130,7 +130,7 @@ impl Notifier {
 
     /// Asks the notifier itself, and never the standby.
     async fn commit(&self, request: Request) -> Option<Reply> {
-        let asking = self.coordinators.ask(PARTITION, request);
+        let asking = self.coordinators.ask(PARTITION, request.into());
         timeout(COMMIT_TIME_MAX, asking).await.ok()?.ok()
     }
 }

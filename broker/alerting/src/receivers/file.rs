@@ -1,4 +1,4 @@
-//! Reads the text of the receivers' file.
+//! Reads the text of the receivers' file, and the receivers of its native form.
 //!
 //! ```yaml
 //! route: { receiver: ops }
@@ -17,25 +17,27 @@ use hyper::header::HeaderValue;
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
-use streamgauge_aggregator::declaration::yaml::{self, Kind, Node};
+use streamgauge_aggregator::declaration::yaml::{Kind, Node};
 use streamgauge_security::Secret;
 use streamgauge_transport::tls::Trust;
 use streamgauge_transport::tls::http::Proxy;
 
+use super::files::Files;
 use super::intervals::{self, Intervals};
-use super::settings::Mistake;
-use super::{Email, Endpoint, PagerDuty, Receiver, Receivers, Slack, Target, routes};
+use super::settings::{Mistake, Notes, Settings};
+use super::{Email, Endpoint, PagerDuty, Receiver, Receivers, Slack, Target, alertmanager, routes};
+use crate::matcher::Dialect;
 use crate::policy::{GroupBy, Manner, Policy, REFRESHED_FOR_MS};
-use crate::routing::Routing;
+use crate::routing::{Integrations, Routing};
 use crate::template::{Template, Templates};
 
-const PAGERDUTY_URL: &str = "https://events.pagerduty.com/v2/enqueue";
-const RECEIVERS_MAX: usize = 200;
+pub(super) const PAGERDUTY_URL: &str = "https://events.pagerduty.com/v2/enqueue";
+pub(super) const RECEIVERS_MAX: usize = 1_000;
 const HEARTBEAT_MS_MIN: i64 = 1_000;
 /// The port on which mail servers take messages of their users.
 const SUBMISSION_PORT: u16 = 587;
 /// The port on which TLS begins at once.
-const IMPLICIT_TLS_PORT: u16 = 465;
+pub(super) const IMPLICIT_TLS_PORT: u16 = 465;
 
 /// Reads a file that another setting names.
 trait ReadSecret: FnMut(&str) -> Result<String, String> {}
@@ -45,134 +47,179 @@ impl<F: FnMut(&str) -> Result<String, String>> ReadSecret for F {}
 pub(super) fn parse(
     file: &str,
     text: &str,
-    mut read_secret: impl FnMut(&str) -> Result<String, String>,
+    files: &mut dyn Files,
 ) -> Result<Receivers, Vec<String>> {
-    let wrong = |line: usize, reason: String| vec![format!("{file}:{line}: {reason}")];
-    let documents = yaml::documents(text).map_err(|error| wrong(error.place.line, error.reason))?;
-    let root = match documents.as_slice() {
-        [] => return Ok(Receivers::default()),
-        [document] => &document.root,
-        [_, second, ..] => {
-            return Err(wrong(
-                second.first_line,
-                "the file holds one document".into(),
-            ));
-        }
-    };
-    let entries = entries(root).ok_or_else(|| wrong(1, "expected `receivers:`".to_owned()))?;
-    let mut receivers = Receivers::default();
-    let mut mistakes = Vec::new();
-    // A route is not blamed for naming what could not be read.
-    let (mut time_intervals, mut has_all_intervals, mut has_names) = (Intervals::new(), true, true);
-    for (key, node) in entries {
-        let mut mistake = |line, reason| mistakes.extend(wrong(line, reason));
-        match key.text.as_str() {
-            "external_url" => match read::<Address>(node) {
-                Ok(Address(url)) => {
-                    receivers.external_url = url.to_string().trim_end_matches('/').to_owned();
-                }
-                Err(reason) => mistake(key.line, format!("external_url: {reason}")),
-            },
-            "topics" => match read::<List>(node) {
-                Ok(List(topics)) => receivers.topics = topics,
-                Err(reason) => mistake(key.line, format!("topics: {reason}")),
-            },
-            // These refer to the receivers, and are read after them.
-            "route" | "inhibit_rules" => {}
-            // The second is the name in Alertmanager before 0.24.
-            "time_intervals" | "mute_time_intervals" => {
-                if let Err(Mistake { line, reason }) = intervals::read(node, &mut time_intervals) {
-                    has_all_intervals = false;
-                    mistake(line, format!("{}: {reason}", key.text));
-                }
-            }
-            "global" => mistake(
-                key.line,
-                "global is not supported; set addresses and logins in each receiver".to_owned(),
-            ),
-            "templates" => mistake(
-                key.line,
-                "templates is not supported; give a receiver a title and a text".to_owned(),
-            ),
-            "receivers" => {
-                let Some(named) = self::entries(node) else {
-                    has_names = false;
-                    let reason = "receivers: expected names with settings; write Alertmanager's \
-                                  `- name: ops` with `slack_configs` as `ops: { slack: URL }`, \
-                                  and a receiver without configs as `ops: { discard: true }`";
-                    mistake(key.line, reason.to_owned());
-                    continue;
-                };
-                if named.len() > RECEIVERS_MAX {
-                    mistake(
-                        key.line,
-                        format!("there are more than {RECEIVERS_MAX} receivers"),
-                    );
-                }
-                let mut seen = BTreeSet::new();
-                for (name, node) in named {
-                    if !seen.insert(&name.text) {
-                        mistake(name.line, format!("receiver {} is there twice", name.text));
-                    }
-                    match receiver(node, &mut read_secret) {
-                        Ok((receiver, templates, heartbeat)) => {
-                            let heartbeat = heartbeat.map(|every| (name.text.clone(), every));
-                            receivers.heartbeats.extend(heartbeat);
-                            receivers.templates.insert(name.text.clone(), templates);
-                            receivers.by_name.insert(name.text.clone(), receiver);
-                        }
-                        Err(reason) => {
-                            mistake(name.line, format!("receiver {}: {reason}", name.text));
-                        }
-                    }
-                }
-            }
-            other => mistake(
-                key.line,
-                format!(
-                    "unknown setting {other}; there are receivers, route, inhibit_rules, \
-                     time_intervals, topics and external_url"
-                ),
-            ),
-        }
-    }
-    if has_all_intervals && has_names {
-        match routing(entries, &receivers, &time_intervals) {
-            Ok(routing) => receivers.routing = Arc::new(routing),
-            Err(Mistake { line, reason }) => mistakes.extend(wrong(line, reason)),
-        }
-    }
-    match mistakes.is_empty() {
-        true => Ok(receivers),
-        false => Err(mistakes),
+    let mut notes = Notes::default();
+    let read = document(text, files, &mut notes).map_err(|mistake| notes.refuse(mistake));
+    let [errors, warnings] = [notes.errors, notes.warnings].map(|all| {
+        Vec::from_iter(
+            all.iter()
+                .map(|it| format!("{file}:{}: {}", it.line, it.reason)),
+        )
+    });
+    match read {
+        Ok(receivers) if errors.is_empty() => Ok(Receivers {
+            warnings,
+            ..receivers
+        }),
+        _ => Err(errors),
     }
 }
 
+/// Notes the mistakes after which it can read on, and returns any other.
+fn document(text: &str, files: &mut dyn Files, notes: &mut Notes) -> Result<Receivers, Mistake> {
+    let wrong = |line, reason: &str| Mistake {
+        line,
+        reason: reason.to_owned(),
+    };
+    let mut documents =
+        super::lenient::documents(text).map_err(|it| wrong(it.place.line, &it.reason))?;
+    documents.retain(|document| !matches!(document.root.kind, Kind::Null));
+    let root = match documents.as_slice() {
+        [] => return Ok(Receivers::default()),
+        [document] => &document.root,
+        [_, second, ..] => return Err(wrong(second.first_line, "the file holds one document")),
+    };
+    let file = Settings(entries(root).ok_or_else(|| wrong(1, "expected `receivers:`"))?);
+    let (mut receivers, mut integrations) = (Receivers::default(), Integrations::new());
+    if alertmanager::is_its_file(file) {
+        receivers.dialect = Dialect::Alertmanager;
+        integrations = alertmanager::read(file, &mut receivers, files, notes);
+    }
+    // A route is not blamed for naming what could not be read.
+    let (mut time_intervals, mut has_all_names) = (Intervals::new(), true);
+    for (key, node) in file.0 {
+        let read = match key.text.as_str() {
+            // The second is the name in Alertmanager before 0.24.
+            "time_intervals" | "mute_time_intervals" => {
+                let read = intervals::read(node, &mut time_intervals, receivers.dialect, notes);
+                read.map_err(|mistake| mistake.within(&key.text))
+            }
+            "receivers" if receivers.dialect == Dialect::Native => {
+                native_receivers(node, &mut receivers, files, notes)
+                    .map_err(|reason| wrong(key.line, &reason))
+            }
+            "tracing" | "event_recorder" => {
+                notes.ignore(key);
+                continue;
+            }
+            name => {
+                let read = other_setting(name, node, &mut receivers);
+                read.unwrap_or_else(|reason| notes.refuse(wrong(key.line, &reason)));
+                continue;
+            }
+        };
+        has_all_names &= read.map_err(|mistake| notes.refuse(mistake)).is_ok();
+    }
+    if has_all_names {
+        let routing = routing(file.0, &mut receivers, integrations, &time_intervals, notes)?;
+        receivers.routing = Arc::new(routing);
+    }
+    Ok(receivers)
+}
+
+fn other_setting(name: &str, node: &Node, receivers: &mut Receivers) -> Result<(), String> {
+    let named = |reason| format!("{name}: {reason}");
+    let only_with = "needs Alertmanager's list of receivers";
+    match (name, receivers.dialect) {
+        ("external_url", _) => {
+            let Address(url) = read(node).map_err(named)?;
+            receivers.external_url = url.to_string().trim_end_matches('/').to_owned();
+        }
+        ("topics", _) => List(receivers.topics) = read(node).map_err(named)?,
+        ("global", Dialect::Native) => {
+            return Err(format!(
+                "{name} {only_with}; or set addresses and logins in each receiver"
+            ));
+        }
+        ("templates", Dialect::Native) => {
+            return Err(format!(
+                "{name} {only_with}; or give a receiver a title and a text"
+            ));
+        }
+        // These have readers of their own.
+        ("global" | "templates" | "receivers" | "route" | "inhibit_rules", _) => {}
+        _ => {
+            return Err(format!(
+                "unknown setting {name}; there are receivers, route, inhibit_rules, \
+                 time_intervals, topics and external_url, and Alertmanager's global and templates"
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn native_receivers(
+    node: &Node,
+    receivers: &mut Receivers,
+    files: &mut dyn Files,
+    notes: &mut Notes,
+) -> Result<(), String> {
+    let named = entries(node).ok_or("receivers: expected names with settings, or a list")?;
+    if named.len() > RECEIVERS_MAX {
+        return Err(format!("there are more than {RECEIVERS_MAX} receivers"));
+    }
+    let mut seen = BTreeSet::new();
+    for (key, node) in named {
+        let (name, line) = (&key.text, key.line);
+        let mut refuse = |reason| notes.refuse(Mistake { line, reason });
+        if !seen.insert(name) {
+            refuse(format!("receiver {name} is there twice"));
+        }
+        match receiver(node, &mut |name: &str| files.read(name)) {
+            Ok((receiver, templates, heartbeat)) => {
+                (receivers.heartbeats).extend(heartbeat.map(|every| (name.clone(), every)));
+                receivers.templates.insert(name.clone(), templates);
+                receivers.by_name.insert(name.clone(), receiver);
+            }
+            Err(reason) => refuse(format!("receiver {name}: {reason}")),
+        }
+    }
+    Ok(())
+}
+
 /// Reads `route` and `inhibit_rules` among the top-level settings in `file`.
-fn routing(file: &Entries, receivers: &Receivers, known: &Intervals) -> Result<Routing, Mistake> {
+fn routing(
+    file: &Entries,
+    receivers: &mut Receivers,
+    integrations: Integrations,
+    known: &Intervals,
+    notes: &mut Notes,
+) -> Result<Routing, Mistake> {
     let lists = file.iter().filter(|(key, _)| key.text == "receivers");
     let named = lists.filter_map(|(_, node)| entries(node)).flatten();
-    let names: Vec<&str> = named.map(|(key, _)| key.text.as_str()).collect();
-    let mut reader = routes::Reader::new(&names, &receivers.by_name, known);
+    let names = named.map(|(key, _)| &key.text).chain(integrations.keys());
+    let names = Vec::from_iter(names.map(String::as_str));
+    let mut reader = routes::Reader::new(&names, receivers, notes, known);
     let (mut routing, mut inhibit_rules) = (Routing::default(), Vec::new());
     for (key, node) in file {
-        let named = |Mistake { line, reason }| Mistake {
-            line,
-            reason: format!("{}: {reason}", key.text),
-        };
+        let named = |mistake: Mistake| mistake.within(&key.text);
         match key.text.as_str() {
             "route" => routing = reader.tree(node).map_err(named)?,
             "inhibit_rules" => inhibit_rules.extend(reader.inhibit_rules(node).map_err(named)?),
             _ => {}
         }
     }
-    routing.inhibit_rules = inhibit_rules;
-    for (name, receiver) in &receivers.by_name {
-        // A receiver of heartbeats would take the alert for one.
-        if receiver.policy.manner != Manner::Discarded && !receivers.heartbeats.contains_key(name) {
-            routing.fallbacks.push(name.clone());
+    (routing.inhibit_rules, routing.integrations) = (inhibit_rules, integrations);
+    let root = routing
+        .root()
+        .filter(|it| it.dialect == Dialect::Alertmanager);
+    let mut fallbacks = Vec::new();
+    for (name, receiver) in &mut receivers.by_name {
+        // There, receivers have no timing of their own for rules that name them.
+        if let Some(root) = root {
+            receiver.policy = root.timing.over(&receiver.policy);
+        }
+        // A receiver of heartbeats would take the alert for one. In an alertmanager.yml, any
+        // webhook outside the root's receiver may be one.
+        let is_doubtful = matches!(receiver.target, Target::Webhook(_))
+            && root.is_some_and(|root| !routing.integrations_of(&root.receiver).contains(name));
+        let is_for_people = !is_doubtful && !receivers.heartbeats.contains_key(name);
+        if is_for_people && receiver.policy.manner != Manner::Discarded {
+            fallbacks.push(name.clone());
         }
     }
+    routing.fallbacks = fallbacks;
     Ok(routing)
 }
 
@@ -367,7 +414,7 @@ fn template(name: &str, text: Option<String>, target: &Target) -> Result<Option<
     (parsed.transpose()).map_err(|reason| format!("{name}: {reason}"))
 }
 
-fn heartbeat_of(span: &Span, target: &Target) -> Result<Duration, String> {
+pub(super) fn heartbeat_of(span: &Span, target: &Target) -> Result<Duration, String> {
     let reason = match target {
         _ if span.0 < HEARTBEAT_MS_MIN => "must be at least 1s",
         Target::Discard => "would be discarded; use a webhook",
@@ -562,7 +609,7 @@ fn email_of(written: WrittenEmail, read_secret: &mut impl ReadSecret) -> Result<
 /// An address of a web server.
 struct Address(Uri);
 
-fn address(text: &str) -> Result<Uri, String> {
+pub(super) fn address(text: &str) -> Result<Uri, String> {
     // The text may be a secret, so it is not repeated.
     let expected = "a url is no address such as https://host/path";
     let url: Uri = text.parse().map_err(|_| expected.to_owned())?;
@@ -644,8 +691,10 @@ impl<'de> Deserialize<'de> for Span {
         let span = span
             .ok()
             .and_then(|span| i64::try_from(span.as_millis()).ok());
-        // A year is long enough, and no sum of times overflows.
-        let span = span.filter(|span| *span <= 366 * 86_400_000).map(Span);
+        // Alertmanager allows as much, and no sum of times overflows.
+        let span = span
+            .filter(|span| *span <= 292 * 366 * 86_400_000)
+            .map(Span);
         let wrong = || D::Error::custom(format!("{text:?} is no time such as 30s, 5m or 4h"));
         span.ok_or_else(wrong)
     }
@@ -655,11 +704,13 @@ pub(super) struct Flag(pub bool);
 
 impl<'de> Deserialize<'de> for Flag {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Flag, D::Error> {
-        match String::deserialize(deserializer)?.as_str() {
-            word if word.eq_ignore_ascii_case("true") => Ok(Flag(true)),
-            word if word.eq_ignore_ascii_case("false") => Ok(Flag(false)),
-            other => Err(D::Error::custom(format!(
-                "{other:?} is neither true nor false"
+        let word = String::deserialize(deserializer)?;
+        // Alertmanager reads YAML 1.1.
+        match word.to_ascii_lowercase().as_str() {
+            "true" | "yes" | "y" | "on" => Ok(Flag(true)),
+            "false" | "no" | "n" | "off" => Ok(Flag(false)),
+            _ => Err(D::Error::custom(format!(
+                "{word:?} is neither true nor false"
             ))),
         }
     }
@@ -670,7 +721,7 @@ mod tests {
     use super::*;
 
     fn parsed(text: &str) -> Result<Receivers, Vec<String>> {
-        parse("r.yaml", text, |name| match name {
+        parse("r.yaml", text, &mut |name: &str| match name {
             "slack-url" => Ok("https://hooks.slack.example/T/B/x\n".to_owned()),
             "password" => Ok("12345".to_owned()),
             _ => Err(format!("{name}: not there")),
@@ -680,7 +731,7 @@ mod tests {
     #[test]
     fn the_example_is_right() {
         let example = include_str!("../../../../examples/settings/receivers.yaml");
-        let receivers = parse("receivers.yaml", example, |_| {
+        let receivers = parse("receivers.yaml", example, &mut |_: &str| {
             Ok("https://a.example".to_owned())
         });
         let receivers = receivers

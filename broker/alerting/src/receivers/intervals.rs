@@ -7,7 +7,8 @@ use std::sync::Arc;
 use jiff::tz::TimeZone;
 use streamgauge_aggregator::declaration::yaml::Node;
 
-use super::settings::{Mistake, Settings, items, scalar};
+use super::settings::{Mistake, Notes, Settings, items, scalar};
+use crate::matcher::Dialect;
 use crate::routing::intervals::{DAY_MINUTES, Interval, Named};
 
 pub(super) type Intervals = BTreeMap<String, Arc<Named>>;
@@ -25,7 +26,12 @@ const MONTHS: &str =
     "january february march april may june july august september october november december";
 
 /// Adds the named intervals of a list.
-pub(super) fn read(list: &Node, all: &mut Intervals) -> Result<(), Mistake> {
+pub(super) fn read(
+    list: &Node,
+    all: &mut Intervals,
+    dialect: Dialect,
+    notes: &mut Notes,
+) -> Result<(), Mistake> {
     for node in items(list) {
         let settings = Settings::of(node, &["name", "time_intervals"])?;
         let name: Option<String> = settings.read("name")?;
@@ -36,24 +42,29 @@ pub(super) fn read(list: &Node, all: &mut Intervals) -> Result<(), Mistake> {
                 format!("{name} is there twice; rename one"),
             ));
         }
-        let intervals = settings.items("time_intervals").iter().map(interval);
-        let intervals = intervals.collect::<Result<_, _>>()?;
+        let mut intervals = Vec::new();
+        for node in settings.items("time_intervals") {
+            let fields = Settings::of(node, &FIELDS)?;
+            match (empty_field(fields), dialect) {
+                (None, _) => intervals.push(interval(fields)?),
+                (Some(mistake), Dialect::Native) => return Err(mistake),
+                (Some(mistake), Dialect::Alertmanager) => notes.warn(mistake),
+            }
+        }
         all.insert(name.clone(), Arc::new(Named { name, intervals }));
     }
     Ok(())
 }
 
-fn interval(node: &Node) -> Result<Interval, Mistake> {
-    let settings = Settings::of(node, &FIELDS)?;
-    for (key, list) in settings.0 {
-        if settings.get(&key.text).is_some() && items(list).is_empty() {
-            let reason = format!(
-                "{} is empty and matches no time; fill or remove it",
-                key.text
-            );
-            return Err(Mistake::at(list, reason));
-        }
-    }
+fn empty_field(settings: Settings<'_>) -> Option<Mistake> {
+    FIELDS.into_iter().find_map(|name| {
+        let list = settings.get(name).filter(|list| items(list).is_empty())?;
+        let reason = format!("{name} is empty and matches no time; fill or remove it");
+        Some(Mistake::at(list, reason))
+    })
+}
+
+fn interval(settings: Settings<'_>) -> Result<Interval, Mistake> {
     let ranges = |name: &str, examples: &str, value: fn(&str) -> Option<i32>| {
         let ranges = settings.items(name).iter().map(|node| {
             let text = scalar(node).unwrap_or_default();

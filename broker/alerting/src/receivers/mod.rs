@@ -3,8 +3,11 @@
 //! The file belongs to the operator. A declaration only names a receiver, since every client that
 //! may create topics could otherwise make the broker call addresses and read files.
 
+mod alertmanager;
 mod file;
+mod files;
 mod intervals;
+mod lenient;
 mod routes;
 mod settings;
 #[cfg(test)]
@@ -25,18 +28,19 @@ use streamgauge_transport::tls::http::Proxy;
 use tokio::sync::watch;
 
 use super::alert::Change;
+use super::integration::Integration;
+use super::matcher::Dialect;
 use super::message::Message;
 use super::notification::Notification;
 use super::policy::Policy;
-use super::recipients::Recipients;
+use super::recipients::{Recipients, imagined_in};
 use super::routing::Routing;
 use super::state::{Delivery, Failure, Policies, State};
 use super::template::Templates;
 
 /// How often the file and those that it names are read again.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
-/// The largest file that is read.
-const FILE_BYTES_MAX: u64 = 1 << 20;
+const RESOLVE_TIMEOUT_MS_DEFAULT: i64 = 5 * 60_000;
 
 /// Sends a notification in place of its receiver's [`Target`].
 type Sender = Arc<dyn Fn(Delivery) -> BoxFuture<'static, Result<(), Failure>> + Send + Sync>;
@@ -44,6 +48,7 @@ type Sender = Arc<dyn Fn(Delivery) -> BoxFuture<'static, Result<(), Failure>> + 
 /// Everything that the file says.
 #[derive(Clone, Default)]
 pub struct Receivers {
+    /// For an `alertmanager.yml`, it has the integrations, under names such as `ops/slack[0]`.
     pub by_name: BTreeMap<String, Receiver>,
     /// Topics with alerts that other programs judge and write in our form.
     pub topics: Vec<String>,
@@ -52,6 +57,11 @@ pub struct Receivers {
     pub(crate) routing: Arc<Routing>,
     /// By the name of their receiver.
     templates: BTreeMap<String, Templates>,
+    /// Of an `alertmanager.yml`, by their names in `by_name`.
+    integrations: BTreeMap<String, Arc<Integration>>,
+    dialect: Dialect,
+    resolve_timeout_ms: Option<i64>,
+    warnings: Vec<String>,
     /// The intervals of the receivers that get heartbeats.
     pub(crate) heartbeats: BTreeMap<String, Duration>,
     pub(crate) sender: Option<Sender>,
@@ -144,22 +154,56 @@ impl Receivers {
     /// Reads the file. `page_url` is where the page is, unless the file says otherwise. The error
     /// names all mistakes, a line each.
     pub fn load(path: &Path, page_url: &str) -> Result<Receivers, String> {
-        let mut hasher = DefaultHasher::new();
-        let directory = path.parent().unwrap_or(Path::new(""));
-        let text = read(path)?;
-        text.hash(&mut hasher);
-        let read_secret = |name: &str| {
-            let text = read(&directory.join(name))?;
-            text.hash(&mut hasher);
-            Ok(text)
+        let mut directory = files::Directory {
+            path: path.parent().unwrap_or(Path::new("")),
+            hasher: DefaultHasher::new(),
         };
-        let mut receivers = file::parse(&path.display().to_string(), &text, read_secret)
+        let text = files::read(path)?;
+        text.hash(&mut directory.hasher);
+        let mut receivers = file::parse(&path.display().to_string(), &text, &mut directory)
             .map_err(|mistakes| mistakes.join("\n"))?;
-        receivers.digest = hasher.finish();
+        receivers.digest = directory.hasher.finish();
         if receivers.external_url.is_empty() {
             receivers.external_url = page_url.to_owned();
         }
         Ok(receivers)
+    }
+
+    /// What has no effect in the file, or another than it seems, each with its line.
+    pub fn warnings(&self) -> &[String] {
+        &self.warnings
+    }
+
+    /// The names that routes and rules can use.
+    pub fn names(&self) -> Vec<&str> {
+        let names = self.by_name.keys().map(|id| self.name_of(id));
+        Vec::from_iter(BTreeSet::from_iter(names))
+    }
+
+    /// The receiver that an entry of `by_name` belongs to.
+    pub fn name_of<'a>(&'a self, id: &'a str) -> &'a str {
+        self.integrations.get(id).map_or(id, |it| &it.receiver)
+    }
+
+    /// Whether a rule can notify this receiver.
+    pub fn has(&self, name: &str) -> bool {
+        self.by_name.contains_key(name) || self.routing.integrations.contains_key(name)
+    }
+
+    /// Why nothing can be sent to an entry of `by_name`, if the file shows that.
+    pub fn fault(&self, name: &str) -> Option<&str> {
+        self.integrations.get(name)?.fault.as_deref()
+    }
+
+    /// How long a posted alert without an end fires.
+    pub(crate) fn resolve_timeout_ms(&self) -> i64 {
+        self.resolve_timeout_ms
+            .unwrap_or(RESOLVE_TIMEOUT_MS_DEFAULT)
+    }
+
+    /// Like [`imagined`](super::recipients::imagined), with this file's meaning of `alert`.
+    pub fn imagine(&self, labels: &[&str], notify: &[&str], at_ms: i64) -> Result<Change, String> {
+        imagined_in(self.dialect, labels, notify, at_ms)
     }
 
     /// Replaces the sending of notifications, for the simulator.
@@ -182,7 +226,7 @@ impl Receivers {
     pub fn names_of<'a>(&'a self, change: &'a Change) -> Vec<&'a str> {
         let destinations = self.routing.destinations(change, |_| true).into_iter();
         let mut seen = BTreeSet::new();
-        let names = destinations.map(|to| to.receiver);
+        let names = destinations.map(|to| to.name);
         names.filter(|name| seen.insert(*name)).collect()
     }
 
@@ -192,13 +236,18 @@ impl Receivers {
     }
 
     /// Adds the receiver's templates to a message.
-    pub(crate) fn notification(&self, message: Message, route: Option<&str>) -> Notification {
+    pub(crate) fn notification(&self, mut message: Message, route: Option<&str>) -> Notification {
         let templates = self.templates.get(&message.receiver).cloned();
+        let integration = self.integrations.get(&message.receiver).cloned();
+        if let Some(integration) = &integration {
+            integration.arrange(&mut message);
+        }
         Notification {
-            message,
+            integration,
+            route_key: route.and_then(|id| Some(self.routing.route(id)?.key.clone())),
             route: route.map(str::to_owned),
             templates: templates.unwrap_or_default(),
-            now_ms: 0,
+            ..message.into()
         }
     }
 
@@ -208,7 +257,9 @@ impl Receivers {
 
     #[cfg(test)]
     pub(crate) fn parse(text: &str) -> Result<Receivers, String> {
-        let parsed = file::parse("r.yaml", text, |_| Ok("https://a.example".to_owned()));
+        let parsed = file::parse("r.yaml", text, &mut |_: &str| {
+            Ok("https://a.example".to_owned())
+        });
         parsed.map_err(|mistakes| mistakes.join("\n"))
     }
 
@@ -224,18 +275,6 @@ impl Receivers {
     }
 }
 
-fn read(path: &Path) -> Result<String, String> {
-    let failed = |error: std::io::Error| format!("{}: {error}", path.display());
-    let length = std::fs::metadata(path).map_err(failed)?.len();
-    if length > FILE_BYTES_MAX {
-        return Err(format!(
-            "{}: is longer than {FILE_BYTES_MAX} bytes",
-            path.display()
-        ));
-    }
-    std::fs::read_to_string(path).map_err(failed)
-}
-
 /// Reads the file again and again, and passes on what has changed. Mistakes leave the receivers as
 /// they were; `problem` has them until they are mended.
 pub async fn follow(
@@ -244,6 +283,8 @@ pub async fn follow(
     receivers: &watch::Sender<Arc<Receivers>>,
     problem: &watch::Sender<Option<String>>,
 ) {
+    let warn = |file: &Receivers| file.warnings.iter().for_each(|it| logging::warn!("{it}"));
+    warn(&receivers.borrow());
     loop {
         tokio::time::sleep(LOOK_INTERVAL).await;
         let (path, page_url) = (path.clone(), page_url.clone());
@@ -259,6 +300,7 @@ pub async fn follow(
             Ok(new) => {
                 let count = new.by_name.len();
                 logging::info!(receivers = count, "the receivers of alerts have changed");
+                warn(&new);
                 receivers.send_replace(Arc::new(new));
                 None
             }

@@ -8,12 +8,12 @@ use streamgauge_aggregator::regexp::RegexBudget;
 
 use super::file::{Flag, Labels, Span};
 use super::intervals::Intervals;
-use super::settings::{Mistake, Settings, items, scalar};
-use super::{Receiver, Target};
-use crate::alert::bounds::truncated;
+use super::settings::{Mistake, Notes, Settings, items, scalar};
+use super::{Receivers, Target};
+use crate::alert::bounds::{self, truncated};
 use crate::alert::digest;
-use crate::matcher::Matcher;
-use crate::policy::GroupBy;
+use crate::matcher::{Dialect, Matcher};
+use crate::policy::{GroupBy, Policy};
 use crate::routing::inhibition::InhibitRule;
 use crate::routing::intervals::{Named, Schedule};
 use crate::routing::{Route, Routing, Timing};
@@ -22,7 +22,7 @@ const ROUTES_MAX: usize = 1_000;
 const INHIBIT_RULES_MAX: usize = 100;
 const PATH_BYTES_MAX: usize = 512;
 
-const ROUTE: [&str; 12] = [
+const ROUTE: [&str; 13] = [
     "receiver",
     "routes",
     "group_by",
@@ -35,6 +35,7 @@ const ROUTE: [&str; 12] = [
     "match_re",
     "mute_time_intervals",
     "active_time_intervals",
+    "labels",
 ];
 const INHIBIT_RULE: [&str; 8] = [
     "name",
@@ -50,7 +51,8 @@ const INHIBIT_RULE: [&str; 8] = [
 pub(super) struct Reader<'f> {
     /// Those with mistakes included, so that these are reported only once.
     names: &'f [&'f str],
-    receivers: &'f BTreeMap<String, Receiver>,
+    receivers: &'f Receivers,
+    notes: &'f mut Notes,
     intervals: &'f Intervals,
     regexes: RegexBudget,
     /// The number of routes so far with the same matchers and receiver.
@@ -61,12 +63,14 @@ pub(super) struct Reader<'f> {
 impl<'f> Reader<'f> {
     pub fn new(
         names: &'f [&'f str],
-        receivers: &'f BTreeMap<String, Receiver>,
+        receivers: &'f Receivers,
+        notes: &'f mut Notes,
         intervals: &'f Intervals,
     ) -> Reader<'f> {
         Reader {
             names,
             receivers,
+            notes,
             intervals,
             regexes: RegexBudget::for_declaration(),
             alike: BTreeMap::new(),
@@ -80,7 +84,7 @@ impl<'f> Reader<'f> {
             return Err(expected());
         }
         let settings = Settings::of(node, &ROUTE)?;
-        settings.written("receiver").ok_or_else(expected)?;
+        self.receiver(settings.written("receiver").ok_or_else(expected)?)?;
         let mut root = self.route(node, &Route::default(), "")?;
         if !root.matchers.is_empty() || !root.schedule.is_empty() || root.continues {
             let reason = "the root takes all alerts at all times; move its matchers, time \
@@ -90,7 +94,13 @@ impl<'f> Reader<'f> {
         if root.timing == Timing::default() {
             root.id.clear();
         }
-        Ok(Routing::new(root, settings.0.len() > 1))
+        let serves_rules = settings.0.len() > 1 || root.dialect == Dialect::Alertmanager;
+        if !serves_rules {
+            let reason = "a route with only a receiver does not serve rules without notify; add \
+                          `routes: []` if it should";
+            self.notes.warn(Mistake::at(node, reason));
+        }
+        Ok(Routing::new(root, serves_rules))
     }
 
     /// `lineage` is a hash of the matchers of all ancestors.
@@ -101,7 +111,17 @@ impl<'f> Reader<'f> {
             return Err(Mistake::at(node, reason));
         }
         let settings = Settings::of(node, &ROUTE)?;
-        let receiver = match settings.written("receiver") {
+        let dialect = self.receivers.dialect;
+        if let Some((key, _)) = settings.0.iter().find(|(key, _)| key.text == "labels") {
+            self.notes.ignore(key);
+        }
+        let is_named = |name: &&Node| !name.place.text.is_empty() || self.names.contains(&"");
+        let receiver = match settings.written("receiver").filter(is_named) {
+            Some(name) if matches!((&name.kind, dialect), (Kind::Null, Dialect::Alertmanager)) => {
+                let reason = "the route has its parent's receiver; the name 'null' needs quotes";
+                self.notes.warn(Mistake::at(name, reason));
+                parent.receiver.clone()
+            }
             Some(name) => self.receiver(name)?,
             None => parent.receiver.clone(),
         };
@@ -122,6 +142,8 @@ impl<'f> Reader<'f> {
         let mut route = Route {
             id: digest(&format!("{lineage}{alike}/{receiver}")),
             path: truncated(&path, PATH_BYTES_MAX),
+            key: key(parent, &matchers),
+            dialect,
             receiver,
             matchers,
             continues: settings.read("continue")?.is_some_and(|Flag(it)| it),
@@ -132,7 +154,11 @@ impl<'f> Reader<'f> {
             ),
             routes: Vec::new(),
         };
-        let target = self.receivers.get(&route.receiver).map(|it| &it.target);
+        let target = self
+            .receivers
+            .by_name
+            .get(&route.receiver)
+            .map(|it| &it.target);
         if matches!(target, Some(Target::Alertmanager(_))) && !route.schedule.is_empty() {
             let reason = "an Alertmanager would take muted alerts for resolved; set the time \
                           intervals in that Alertmanager";
@@ -141,6 +167,12 @@ impl<'f> Reader<'f> {
         for child in settings.items("routes") {
             let child = self.route(child, &route, &lineage)?;
             route.routes.push(Arc::new(child));
+        }
+        if dialect == Dialect::Alertmanager && route.timing != Timing::default() {
+            // It looks for repeats only once in each group_interval.
+            let policy = route.timing.over(&Policy::default());
+            let intervals = (policy.repeat_interval_ms - 1) / policy.group_interval_ms + 1;
+            route.timing.repeat_interval_ms = Some(intervals * policy.group_interval_ms);
         }
         Ok(route)
     }
@@ -170,26 +202,46 @@ impl<'f> Reader<'f> {
 
     /// Reads `matchers` and its older forms `match` and `match_re`, each after `prefix`.
     fn matchers(&mut self, settings: &Settings<'_>, prefix: &str) -> Result<Vec<Matcher>, Mistake> {
-        let mut matchers = Vec::new();
+        let (mut matchers, dialect) = (Vec::new(), self.receivers.dialect);
         for node in settings.items(&format!("{prefix}matchers")) {
             let expected = "a matcher is a text such as 'team=\"db\"'; put it in single quotes";
             let text = scalar(node).ok_or_else(|| Mistake::at(node, expected))?;
-            let read = Matcher::parse_list(text, &mut self.regexes);
+            let read = match dialect {
+                Dialect::Native => Matcher::parse_list(text, &mut self.regexes),
+                Dialect::Alertmanager => Matcher::parse_verbatim(text, &mut self.regexes)
+                    .inspect(|read| self.warn_of_slips(node, read)),
+            };
             matchers.extend(read.map_err(|reason| Mistake::at(node, reason))?);
         }
         for (form, is_pattern) in [("match", false), ("match_re", true)] {
             let form = format!("{prefix}{form}");
-            let labels: Option<BTreeMap<String, String>> = settings.read(&form)?;
+            let labels: Option<BTreeMap<String, Option<String>>> = settings.read(&form)?;
             for (name, value) in labels.unwrap_or_default() {
+                let value = value.unwrap_or_default();
                 let matcher = match is_pattern {
+                    // It shows this form in `groupKey`.
+                    true if dialect == Dialect::Alertmanager => {
+                        Matcher::like(&name, &format!("^(?:{value})$"), &mut self.regexes)
+                    }
                     true => Matcher::like(&name, &value, &mut self.regexes),
                     false => Ok(Matcher::equal(&name, &value)),
                 };
                 let line = settings.get(&form).map_or(1, |node| node.place.line);
-                matchers.push(matcher.map_err(|reason| Mistake { line, reason })?);
+                let matcher = matcher.map_err(|reason| Mistake { line, reason })?;
+                matchers.push(matcher.on(&name, dialect));
             }
         }
         Ok(matchers)
+    }
+
+    /// Alertmanager takes `a='b'`, `a==b` and `a=b c=d` literally, which few people mean.
+    fn warn_of_slips(&mut self, node: &Node, read: &[Matcher]) {
+        let meant = Matcher::parse_list(&node.place.text, &mut RegexBudget::for_request());
+        if !meant.is_ok_and(|meant| meant.iter().zip(read).all(|(a, b)| a.value == b.value)) {
+            let read = Vec::from_iter(read.iter().map(Matcher::to_string)).join(", ");
+            let reason = format!("as in Alertmanager, this means {read}; use double quotes");
+            self.notes.warn(Mistake::at(node, reason));
+        }
     }
 
     pub fn inhibit_rules(&mut self, list: &Node) -> Result<Vec<InhibitRule>, Mistake> {
@@ -200,6 +252,7 @@ impl<'f> Reader<'f> {
         let rules = items(list).iter().map(|node| {
             let settings = Settings::of(node, &INHIBIT_RULE)?;
             Ok(InhibitRule {
+                dialect: self.receivers.dialect,
                 source: self.matchers(&settings, "source_")?,
                 target: self.matchers(&settings, "target_")?,
                 equal: settings.read("equal")?.map_or(Vec::new(), |Labels(it)| it),
@@ -207,6 +260,14 @@ impl<'f> Reader<'f> {
         });
         rules.collect()
     }
+}
+
+/// See [`Route::key`].
+fn key(parent: &Route, matchers: &[Matcher]) -> String {
+    let mut sorted = Vec::from_iter(matchers);
+    sorted.sort_by_key(|it| (it.label_name(), &it.value));
+    let own = Vec::from_iter(sorted.into_iter().map(Matcher::to_string)).join(",");
+    bounds::label(format!("{}/{{{own}}}", parent.key).trim_start_matches('/'))
 }
 
 fn timing(node: &Node, settings: &Settings<'_>, parent: &Timing) -> Result<Timing, Mistake> {

@@ -1,11 +1,13 @@
 //! Reads the mappings of routes, inhibit rules and time intervals, so that a mistake has its line.
 
+use std::collections::BTreeSet;
+
 use serde::de::DeserializeOwned;
 use streamgauge_aggregator::declaration::Text;
 use streamgauge_aggregator::declaration::yaml::{Kind, Node};
 use streamgauge_aggregator::diagnostic::did_you_mean;
 
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Mistake {
     pub line: usize,
     pub reason: String,
@@ -18,9 +20,40 @@ impl Mistake {
             reason: reason.into(),
         }
     }
+
+    pub fn within(self, section: &str) -> Mistake {
+        let reason = format!("{section}: {}", self.reason);
+        Mistake { reason, ..self }
+    }
 }
 
-/// A mapping whose keys are all known and distinct.
+/// What there is to say about a file, by line. A setting that is shared is named once.
+#[derive(Default)]
+pub(super) struct Notes {
+    pub errors: BTreeSet<Mistake>,
+    pub warnings: BTreeSet<Mistake>,
+}
+
+impl Notes {
+    pub fn refuse(&mut self, mistake: Mistake) {
+        self.errors.insert(mistake);
+    }
+
+    pub fn warn(&mut self, mistake: Mistake) {
+        self.warnings.insert(mistake.within("warning"));
+    }
+
+    pub fn ignore(&mut self, key: &Text) {
+        let reason = format!("{} is not supported, and has no effect", key.text);
+        self.warn(Mistake {
+            line: key.line,
+            reason,
+        });
+    }
+}
+
+/// A mapping. [`Settings::of`] checks that its keys are all known and distinct.
+#[derive(Clone, Copy)]
 pub(super) struct Settings<'n>(pub &'n [(Text, Node)]);
 
 impl<'n> Settings<'n> {
@@ -58,16 +91,17 @@ impl<'n> Settings<'n> {
     }
 
     pub fn read<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, Mistake> {
-        let read = |node: &Node| {
-            let value = serde_json::from_value(node.to_json());
-            value.map_err(|error| Mistake::at(node, format!("{name}: {error}")))
-        };
-        self.get(name).map(read).transpose()
+        self.get(name).map(|node| read(name, node)).transpose()
     }
 
     pub fn items(&self, name: &str) -> &'n [Node] {
         self.get(name).map_or(&[], items)
     }
+}
+
+pub(super) fn read<T: DeserializeOwned>(name: &str, node: &Node) -> Result<T, Mistake> {
+    let value = serde_json::from_value(node.to_json());
+    value.map_err(|error| Mistake::at(node, format!("{name}: {error}")))
 }
 
 /// The items of a list. Anything else is a list of one.

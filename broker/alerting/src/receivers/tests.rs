@@ -112,8 +112,8 @@ fn what_cannot_work_is_refused_with_its_line_and_the_remedy() {
     ];
     let receivers = [
         (
-            "route: { receiver: a }\nreceivers: [{ name: a }]",
-            "discard: true",
+            "route: { receiver: a }\nreceivers: a",
+            "names with settings",
         ),
         (
             "receivers: { a: { slack: http://a, title: '{{ .Status }}' } }",

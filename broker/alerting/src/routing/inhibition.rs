@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use crate::alert::{AlertId, Change};
-use crate::matcher::{Matcher, all_match};
+use crate::matcher::{Dialect, Matcher, all_match};
 
 #[derive(Debug)]
 pub struct InhibitRule {
@@ -15,6 +15,7 @@ pub struct InhibitRule {
     pub target: Vec<Matcher>,
     /// The labels in which source and target must agree. A missing label counts as empty.
     pub equal: Vec<String>,
+    pub dialect: Dialect,
 }
 
 /// The firing alerts that match the source side of a rule, so that a target need not be compared
@@ -40,7 +41,11 @@ pub struct Source {
 
 impl InhibitRule {
     fn values<'c>(&'c self, change: &'c Change) -> impl Iterator<Item = &'c str> {
-        let value = |name: &String| change.label(name).filter(|_| !change.is_null(name));
+        let value = |name: &String| {
+            self.dialect
+                .label(change, name)
+                .filter(|_| !change.is_null(name))
+        };
         self.equal.iter().map(move |it| value(it).unwrap_or(""))
     }
 

@@ -61,14 +61,21 @@ impl Schedule {
             || !self.active.is_empty() && !self.active.iter().any(contains)
     }
 
+    /// The mute intervals that contain the time, or else the active ones if none of them does.
+    pub fn muted_by(&self, at_ms: i64) -> Vec<String> {
+        let mut muting = Vec::from_iter(self.mute.iter().filter(|named| named.contains(at_ms)));
+        if muting.is_empty() && self.is_muted(at_ms) {
+            muting.extend(&self.active);
+        }
+        muting.iter().map(|named| named.name.clone()).collect()
+    }
+
     /// Why the route is muted, for people.
     pub fn reason(&self, at_ms: i64) -> String {
-        let muting = self.mute.iter().filter(|named| named.contains(at_ms));
-        let muting = Vec::from_iter(muting.map(|named| named.name.as_str()));
-        let active = Vec::from_iter(self.active.iter().map(|named| named.name.as_str()));
-        match muting.is_empty() {
-            true => format!("muted outside {}", active.join(", ")),
-            false => format!("muted by {}", muting.join(", ")),
+        let names = self.muted_by(at_ms).join(", ");
+        match self.mute.iter().any(|named| named.contains(at_ms)) {
+            true => format!("muted by {names}"),
+            false => format!("muted outside {names}"),
         }
     }
 

@@ -9,23 +9,29 @@ use std::sync::Arc;
 
 use super::alert::Change;
 use super::built_in;
-use super::matcher::{Matcher, all_match};
+use super::matcher::{Dialect, Matcher, all_match};
 use super::policy::{GroupBy, Policy};
+use super::posted::is_posted;
 use inhibition::InhibitRule;
 use intervals::Schedule;
+
+/// The receivers of an `alertmanager.yml`, each with the names that its integrations have in the
+/// notifier.
+pub type Integrations = BTreeMap<String, Vec<String>>;
 
 /// The routes and inhibit rules of the receivers file.
 #[derive(Debug, Default)]
 pub struct Routing {
     root: Option<Arc<Route>>,
-    /// False for a `route` that has only a `receiver`. That serves the built-in alerts alone, as it
-    /// did before there were trees.
+    /// False for a native `route` that has only a `receiver`. That serves no rules, as before there
+    /// were trees.
     serves_rules: bool,
     by_id: BTreeMap<String, Arc<Route>>,
     pub inhibit_rules: Vec<InhibitRule>,
     /// The receivers that get `ReceiverFailing` whatever the routes say, since those may lead only
     /// to receivers that fail.
     pub fallbacks: Vec<String>,
+    pub integrations: Integrations,
 }
 
 /// A node of the routing tree, with what it inherits.
@@ -37,6 +43,9 @@ pub struct Route {
     pub id: String,
     /// The matchers from the root to this route, for people.
     pub path: String,
+    /// The same, as Alertmanager writes them in `groupKey`.
+    pub key: String,
+    pub dialect: Dialect,
     pub receiver: String,
     pub matchers: Vec<Matcher>,
     /// Whether an alert that matches is also offered to the next siblings.
@@ -59,7 +68,10 @@ pub struct Timing {
 /// A receiver of an alert.
 #[derive(Debug, Clone, Copy)]
 pub struct Destination<'r> {
+    /// The name of one integration, which has its own policy and groups.
     pub receiver: &'r str,
+    /// The name that routes and rules use.
+    pub name: &'r str,
     /// `None` if the alert's rule names the receiver, and for a fallback.
     pub route: Option<&'r Route>,
 }
@@ -76,13 +88,21 @@ impl Routing {
             root: Some(root),
             serves_rules,
             by_id,
-            inhibit_rules: Vec::new(),
-            fallbacks: Vec::new(),
+            ..Routing::default()
         }
     }
 
     pub fn has_route(&self) -> bool {
         self.root.is_some()
+    }
+
+    pub fn root(&self) -> Option<&Route> {
+        self.root.as_deref()
+    }
+
+    pub fn integrations_of<'r>(&'r self, receiver: &'r String) -> &'r [String] {
+        let listed = self.integrations.get(receiver);
+        listed.map_or(std::slice::from_ref(receiver), Vec::as_slice)
     }
 
     pub fn route(&self, id: &str) -> Option<&Route> {
@@ -97,7 +117,7 @@ impl Routing {
         is_defined: impl Fn(&str) -> bool,
     ) -> Vec<Destination<'r>> {
         let is_routed = match change.notify.as_slice() {
-            [] => self.serves_rules || built_in::is_brokers_own(change),
+            [] => self.serves_rules || built_in::is_brokers_own(change) || is_posted(change),
             named => !named.iter().all(|name| is_defined(name)),
         };
         let mut routes = Vec::new();
@@ -107,22 +127,35 @@ impl Routing {
         routes.retain(|route| !change.notify.contains(&route.receiver));
         let named = change.notify.iter().map(|receiver| (receiver, None));
         let routed = routes.into_iter().map(|it| (&it.receiver, Some(it)));
-        let mut all = Vec::from_iter(named.chain(routed));
-        if let Some(failing) = built_in::failing_receiver(change) {
+        let failing = built_in::failing_receiver(change);
+        let expand = |(name, route): (&'r String, Option<&'r Route>)| {
+            let all = self.integrations_of(name).iter();
+            let working = all.filter(move |it| Some(*it) != failing);
+            working.map(move |receiver| Destination {
+                receiver,
+                name,
+                route,
+            })
+        };
+        let mut all = Vec::from_iter(named.chain(routed).flat_map(expand));
+        // The routes of an alertmanager.yml suffice if they lead to another integration.
+        if failing.is_some() && all.iter().all(|to| to.receiver == to.name) {
             for fallback in &self.fallbacks {
-                if all.iter().all(|(receiver, _)| *receiver != fallback) {
-                    all.push((fallback, None));
+                if all.iter().all(|to| to.receiver != fallback) {
+                    all.extend(expand((fallback, None)));
                 }
             }
-            all.retain(|(receiver, _)| *receiver != failing);
         }
-        all.into_iter()
-            .map(|(receiver, route)| Destination { receiver, route })
-            .collect()
+        all
     }
 }
 
 impl Route {
+    /// The labels of an alert's group on this route. `own` is the receiver's policy.
+    pub fn group_of(&self, own: &Policy, change: &Change) -> BTreeMap<String, String> {
+        self.timing.over(own).group_in(self.dialect, change)
+    }
+
     /// Adds the deepest routes that match. This route itself is known to match.
     fn find<'r>(&'r self, change: &Change, found: &mut Vec<&'r Route>) {
         let count_before = found.len();

@@ -46,7 +46,7 @@ pub fn escaped(value: &str, place: Place) -> String {
         // `1.` would begin a list, but `1.5` does not.
         Place::Prose if value.parse::<f64>().is_ok() && !value.ends_with('.') => value.to_owned(),
         Place::Prose => literal(value),
-        Place::Code | Place::Url => plain(value).replace('`', "'"),
+        Place::Code | Place::Block | Place::Url => plain(value).replace('`', "'"),
     }
 }
 

@@ -1,17 +1,17 @@
 //! The JSON of receivers that take HTTP requests.
 
-use std::collections::BTreeMap;
-
 use serde_json::{Value, json};
 
 use super::chat_text::{escaped, literal, plain};
+use super::content;
 use super::label_names::with_valid_names;
 use crate::alert::bounds::truncated;
-use crate::alert::{Change, Time, digest};
+use crate::alert::{Time, digest};
 use crate::incident::is_unnotified;
-use crate::message::{Severity, condition, details, ended_at};
+use crate::message::{Severity, annotations, condition, details, ended_at, status};
 use crate::notification::Notification;
 use crate::policy::REFRESHED_FOR_MS;
+use crate::posted::is_posted;
 use crate::state::Reported;
 use crate::template::as_text;
 
@@ -27,19 +27,13 @@ const LINK_TEXT_BYTES_MAX: usize = 200;
 /// No more alerts are added to a text in Slack that would then be longer than this.
 const SLACK_TEXT_BYTES_MAX: usize = 7_500;
 
-fn status(is_firing: bool) -> &'static str {
-    match is_firing {
-        true => "firing",
-        false => "resolved",
-    }
-}
-
 /// Alertmanager's format for webhooks, version 4, for any batch of the message's alerts. The status
-/// and the common entries are those of the whole message. Each alert also has its values.
+/// and the common entries are those of the whole message. Alerts that were not posted also
+/// have their values.
 pub fn webhook(message: &Notification) -> impl Fn(&[&Reported]) -> Value {
     let head = json!({
         "version": "4",
-        "groupKey": message.group_key(),
+        "groupKey": message.webhook_group_key(),
         "truncatedAlerts": message.left_out,
         "status": status(message.is_firing()),
         "receiver": message.receiver,
@@ -51,7 +45,7 @@ pub fn webhook(message: &Notification) -> impl Fn(&[&Reported]) -> Value {
     move |alerts| {
         let alerts = alerts.iter().map(|alert| {
             let Reported { change, is_firing } = alert;
-            json!({
+            let mut entry = json!({
                 "status": status(*is_firing),
                 "labels": change.all_labels(),
                 "annotations": change.annotations,
@@ -60,23 +54,18 @@ pub fn webhook(message: &Notification) -> impl Fn(&[&Reported]) -> Value {
                     true => NO_TIME.to_owned(),
                     false => ended_at(change).to_string(),
                 },
-                "generatorURL": message.link_of(alert),
+                "generatorURL": message.generator_url(alert),
                 "fingerprint": change.fingerprint(),
-                "value": change.value,
-                "values": change.values,
-            })
+            });
+            if !is_posted(change) {
+                (entry["value"], entry["values"]) = (json!(change.value), json!(change.values));
+            }
+            entry
         });
         let mut body = head.clone();
         body["alerts"] = alerts.collect();
         body
     }
-}
-
-fn annotations(change: &Change) -> BTreeMap<&str, &str> {
-    let annotations = change.annotations.iter();
-    annotations
-        .map(|(name, text)| (name.as_str(), text.as_str()))
-        .collect()
 }
 
 /// The body of a request to Alertmanager's API, version 2, for any batch of the message's alerts.
@@ -98,7 +87,7 @@ pub fn alertmanager(message: &Notification, now_ms: i64) -> impl Fn(&[&Reported]
                 "annotations": with_valid_names(annotations),
                 "startsAt": change.began_at().min(ends_at),
                 "endsAt": ends_at,
-                "generatorURL": message.link_of(alert),
+                "generatorURL": message.generator_url(alert),
             })
         });
         Value::Array(alerts.collect())
@@ -122,13 +111,16 @@ pub fn slack(message: &Notification, channel: Option<&str>) -> Value {
     for alert in message.by_importance().take(ALERTS_TO_READ_MAX) {
         let templated = message.templated_text(alert, escaped, 3 * LINE_BYTES_MAX);
         let entry = templated.unwrap_or_else(|| {
-            let [summary, details, condition] = lines(alert).map(|line| literal(&line));
+            let [summary, details, condition] = lines(alert);
+            let summary = summary.lines().map(literal).filter(|line| !line.is_empty());
+            let summary = Vec::from_iter(summary.map(|line| format!("*{line}*"))).join("\n");
             // The title links to a message's only alert.
             let link = match plain(&message.link_of(alert)) {
                 link if link.is_empty() || message.alerts.len() == 1 => String::new(),
                 link => format!(" <{link}|Open>"),
             };
-            format!("*{summary}*{link}\n{details}\n{condition}")
+            let lines = [summary + &link, literal(&details), literal(&condition)];
+            lines.join("\n").trim().to_owned()
         });
         bytes += entry.len();
         if bytes > SLACK_TEXT_BYTES_MAX && !entries.is_empty() {
@@ -156,6 +148,7 @@ pub fn slack(message: &Notification, channel: Option<&str>) -> Value {
     if let Some(channel) = channel {
         body["channel"] = json!(channel);
     }
+    content::slack(message, &mut body);
     body
 }
 
@@ -164,11 +157,12 @@ pub fn pagerduty(message: &Notification, routing_key: &str) -> Value {
     if message.is_firing() {
         return pagerduty_trigger(message, routing_key);
     }
-    json!({
+    let event = json!({
         "routing_key": routing_key,
         "event_action": "resolve",
         "dedup_key": digest(&message.group_key()),
-    })
+    });
+    content::pagerduty(message, event)
 }
 
 pub fn pagerduty_trigger(message: &Notification, routing_key: &str) -> Value {
@@ -184,7 +178,8 @@ pub fn pagerduty_trigger(message: &Notification, routing_key: &str) -> Value {
             json!({ "summary": summary, "details": details, "condition": condition })
         });
     let first = message.by_importance().next().map(|alert| &alert.change);
-    let source = first.map(|change| truncated(&change.source, LINE_BYTES_MAX));
+    let source = first.filter(|it| !is_posted(it));
+    let source = source.map(|change| truncated(&change.source, LINE_BYTES_MAX));
     let source = source.filter(|source| !source.is_empty());
     let severity = first.map_or(Severity::Error, |change| Severity::of(change));
     let mut event = json!({
@@ -213,7 +208,7 @@ pub fn pagerduty_trigger(message: &Notification, routing_key: &str) -> Value {
         event["client_url"] = json!(message.link());
         event["links"] = links.collect();
     }
-    event
+    content::pagerduty(message, event)
 }
 
 #[cfg(test)]
@@ -292,6 +287,45 @@ mod tests {
         assert!(first.starts_with("**a* <!here>`*") && message.text().starts_with(first));
         message.templates.title = Template::parse("{{ $labels.shop }}").ok();
         assert_eq!(message.title(), "RevenueDropped: 1 firing, 1 resolved");
+    }
+
+    #[test]
+    fn an_annotation_keeps_its_lines_and_can_be_the_target_of_a_link() {
+        let mut message = message(&[("amber", true)]);
+        let change = std::sync::Arc::make_mut(&mut message.alerts[0].change);
+        change.annotations = [
+            ("summary", "a\r\n> b"),
+            ("url", "https://a.b/?c=|"),
+            ("all", "!here"),
+        ]
+        .map(|(name, text)| (name.to_owned(), text.to_owned()))
+        .into();
+        let text = |message: &Notification| slack(message, None)["attachments"][0]["text"].take();
+        assert!(
+            text(&message)
+                .as_str()
+                .unwrap()
+                .starts_with("*a*\n*`&gt;` b*\n")
+        );
+        for (template, expected) in [
+            (
+                "<{{ $annotations.url }}|Board>",
+                "<https://a.b/?c=%7C|Board>",
+            ),
+            (
+                "[B]({{$annotations.url}}/{{$annotations.all}})",
+                "[B](https://a.b/?c=%7C/%21here)",
+            ),
+            ("<{{ $annotations.all }}|Board>", "<`!here`|Board>"),
+            ("{{ $summary }}", "a\n`&gt;` b"),
+            (
+                "`{{ $summary }}` ```{{ $summary }}```",
+                "`a  &gt; b` ```a\n&gt; b```",
+            ),
+        ] {
+            message.templates.text = Template::parse(template).ok();
+            assert_eq!(text(&message), expected);
+        }
     }
 
     #[test]

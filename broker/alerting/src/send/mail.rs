@@ -7,9 +7,13 @@ use lettre::Address;
 use lettre::message::header::{
     self, ContentTransferEncoding, ContentType, HeaderName, HeaderValue,
 };
-use lettre::message::{Body, Mailbox};
+use lettre::message::{Body, Mailbox, Mailboxes, MultiPart, SinglePart};
+use serde_json::Value;
 use streamgauge_config::local_hostname;
 
+use super::content;
+use super::formats::LINE_BYTES_MAX;
+use crate::alert::bounds::truncated;
 use crate::alert::{Time, digest};
 use crate::notification::Notification;
 use crate::receivers::Email;
@@ -17,30 +21,75 @@ use crate::receivers::Email;
 /// The name of this machine in e-mails.
 pub static HOST: LazyLock<String> = LazyLock::new(local_hostname);
 
+/// Takes the addresses from `own`, the rendered settings of an `alertmanager.yml`, if any.
+pub fn addressed(email: &Email, own: &Value) -> Result<Email, String> {
+    let mut email = email.clone();
+    if !own.is_null() {
+        let [from, to] = ["from", "to"].map(|name| {
+            let wrong = || format!("{name}: {} is no address such as name@host", own[name]);
+            let all = mailboxes(&own[name]).ok_or_else(wrong)?;
+            Ok::<_, String>(Vec::from_iter(all.iter().map(|it| it.email.to_string())))
+        });
+        (email.from, email.to) = (from?.join(","), to?);
+    }
+    Ok(email)
+}
+
+fn mailboxes(setting: &Value) -> Option<Mailboxes> {
+    let all: Mailboxes = setting.as_str()?.trim().trim_matches(',').parse().ok()?;
+    Some(all).filter(|all| all.iter().next().is_some())
+}
+
 /// All of it is ASCII, unless an address is not.
-pub fn compose(email: &Email, message: &Notification, now_ms: i64) -> Result<Vec<u8>, String> {
+pub fn compose(
+    email: &Email,
+    message: &Notification,
+    own: &Value,
+    now_ms: i64,
+) -> Result<Vec<u8>, String> {
     let host = &*HOST;
     let thread = digest(&message.group_key());
     let now = UNIX_EPOCH + Duration::from_millis(Time::new(now_ms).milliseconds().unsigned_abs());
     // The session reports each invalid recipient by itself.
     let to = email.to.iter().filter_map(|to| address(to).ok());
     let automatic = HeaderName::new_from_ascii_str("Auto-Submitted");
-    let body = Body::new_with_encoding(message.text(), ContentTransferEncoding::Base64);
-    let body = body.or(Err("the text cannot be encoded"))?;
-    let mail = lettre::Message::builder()
-        .from(address(&email.from)?.into())
-        .header(header::To::from(lettre::message::Mailboxes::from_iter(
-            to.map(Mailbox::from),
-        )))
-        .subject(subject(&message.title()))
+    let from = mailboxes(&own["from"]).and_then(Mailboxes::into_single);
+    let to = mailboxes(&own["to"]).unwrap_or_else(|| to.map(Mailbox::from).collect());
+    let title = content::text(&own["subject"]).map_or_else(|| message.title(), str::to_owned);
+    let mut mail = lettre::Message::builder()
+        .from(from.unwrap_or(address(&email.from)?.into()))
+        .header(header::To::from(to))
+        .subject(subject(&title))
         .date(now)
         .message_id(Some(format!("<{thread}.{now_ms}@{host}>")))
         // Mail programs show the messages about a group as one conversation.
         .references(format!("<{thread}@{host}>"))
         .raw_header(HeaderValue::new(automatic, "auto-generated".to_owned()))
-        .header(header::MIME_VERSION_1_0)
-        .header(ContentType::TEXT_PLAIN)
-        .body(body);
+        .header(header::MIME_VERSION_1_0);
+    for (name, value) in own["headers"].as_object().into_iter().flatten() {
+        let other = HeaderName::new_from_ascii(name.clone())
+            .ok()
+            .zip(content::text(value));
+        mail = match (name.to_ascii_lowercase().as_str(), mailboxes(value), other) {
+            ("from", Some(all), _) => mail.header(header::From::from(all)),
+            ("to", Some(all), _) => mail.header(header::To::from(all)),
+            // lettre builds no mail unless these two are addresses.
+            ("from" | "to", ..) | (.., None) => mail,
+            (.., Some((name, text))) => mail.raw_header(HeaderValue::new(name, subject(text))),
+        };
+    }
+    let encoded = |text: String| {
+        Body::new_with_encoding(text, ContentTransferEncoding::Base64)
+            .or(Err("the text cannot be encoded"))
+    };
+    let text = encoded(content::text(&own["text"]).map_or_else(|| message.text(), str::to_owned))?;
+    let mail = match content::text(&own["html"]) {
+        Some(html) => {
+            let parts = MultiPart::alternative().singlepart(SinglePart::plain(text));
+            mail.multipart(parts.singlepart(SinglePart::html(encoded(html.to_owned())?)))
+        }
+        None => mail.header(ContentType::TEXT_PLAIN).body(text),
+    };
     let mail = mail.map_err(|error| format!("check the addresses in from and to: {error}"))?;
     Ok(mail.formatted())
 }
@@ -53,7 +102,7 @@ pub fn address(text: &str) -> Result<Address, String> {
 /// lettre encodes only words that are not ASCII. A zero-width space has it encode those that a mail
 /// program would take for encoded words.
 fn subject(title: &str) -> String {
-    let line = title.replace(char::is_control, " ");
+    let line = truncated(title.trim(), LINE_BYTES_MAX).replace(char::is_control, " ");
     line.replace("=?", "=\u{200b}?")
 }
 
@@ -82,7 +131,7 @@ mod tests {
             hello: None,
             trust: Trust::System,
         };
-        let mail = compose(&email, &message(&[(shop, true)]), 0).unwrap();
+        let mail = compose(&email, &message(&[(shop, true)]), &Value::Null, 0).unwrap();
         assert!(mail.is_ascii());
         let mail = String::from_utf8(mail).unwrap();
         assert!(

@@ -3,6 +3,7 @@
 mod attempt;
 mod batches;
 mod chat_text;
+mod content;
 mod formats;
 mod label_names;
 mod mail;
@@ -24,6 +25,13 @@ pub async fn send(
     now_ms: i64,
     progress: &mut Progress,
 ) -> Attempt {
+    if let Some(fault) = message
+        .integration
+        .as_ref()
+        .and_then(|it| it.fault.as_ref())
+    {
+        return refused(fault).into();
+    }
     let mut attempt = match target {
         Target::Webhook(endpoint) => {
             let format = formats::webhook(message);
@@ -42,6 +50,10 @@ pub async fn send(
                 .attempt
         }
         Target::PagerDuty(pagerduty) => {
+            if content::lacks_key(message) {
+                return refused("the template of its key fails or is empty for these alerts")
+                    .into();
+            }
             // PagerDuty ignores the end of an incident that it does not have.
             if !message.is_firing() && message.has_unnotified() {
                 let body = formats::pagerduty_trigger(message, &pagerduty.routing_key);
@@ -59,7 +71,9 @@ pub async fn send(
             let body = teams::card(message).to_string();
             post::post_json(endpoint, body).await.attempt
         }
-        Target::Discard => refused("it has `discard: true`, so it gets no messages").into(),
+        Target::Discard => {
+            refused("it has `discard: true` or no configs, so it gets no messages").into()
+        }
         Target::Email(email) => smtp::send(email, message, now_ms, progress).await,
     };
     if let Err(failure) = &mut attempt.result {

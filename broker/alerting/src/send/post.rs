@@ -32,7 +32,7 @@ pub async fn post_json(endpoint: &Endpoint, body: String) -> Posted {
     match sent.unwrap_or_else(timed_out) {
         Ok(response) => Posted {
             status: Some(response.status()),
-            attempt: interpret(response, deadline).await,
+            attempt: interpret(endpoint, response, deadline).await,
         },
         Err(failure) => Posted {
             status: None,
@@ -58,9 +58,10 @@ async fn send(endpoint: &Endpoint, body: String) -> Result<Response, Failure> {
     })
 }
 
-async fn interpret(response: Response, deadline: Instant) -> Attempt {
+async fn interpret(endpoint: &Endpoint, response: Response, deadline: Instant) -> Attempt {
     let status = response.status();
-    if status.is_success() {
+    // Slack's Web API reports a failure in the body of a 200.
+    if status.is_success() && !endpoint.url.path().ends_with("/chat.postMessage") {
         return Attempt::delivered();
     }
     let header = response.headers().get(RETRY_AFTER);
@@ -68,6 +69,10 @@ async fn interpret(response: Response, deadline: Instant) -> Attempt {
     let retry_after_ms = retry_after_ms(status, header, clock::now_ms());
     let body = timeout_at(deadline, response.body(RESPONSE_BYTES_MAX)).await;
     let body = body.ok().and_then(Result::ok).unwrap_or_default();
+    let says_no = |answer: serde_json::Value| answer["ok"] == false;
+    if status.is_success() && !serde_json::from_slice(&body).is_ok_and(says_no) {
+        return Attempt::delivered();
+    }
     let mut attempt = Attempt::from(refused(reason(status, &body)));
     attempt.feedback.retry_after_ms = retry_after_ms;
     attempt

@@ -14,6 +14,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::attempt::{Attempt, Progress, REASON_BYTES_MAX, TIME_MAX, doubtful, part_of, refused};
+use super::content::mail_markup;
 use super::mail::{self, HOST};
 use super::smtp_stream::SmtpStream;
 use crate::alert::bounds::truncated;
@@ -22,6 +23,7 @@ use crate::notification::Notification;
 use crate::receivers::Email;
 use crate::state::Failure;
 
+const MECHANISMS: &[Mechanism] = &[Mechanism::Plain, Mechanism::Login];
 /// The reply to QUIT changes nothing, and some servers send none.
 const QUIT_TIME_MAX: Duration = Duration::from_secs(1);
 /// The time limit for STARTTLS and its handshake, which leaves time for a fallback.
@@ -43,13 +45,22 @@ pub async fn send(
     now_ms: i64,
     progress: &mut Progress,
 ) -> Attempt {
+    let own = message.content(mail_markup);
+    let composed = mail::addressed(email, &own)
+        .and_then(|email| Ok((mail::compose(&email, message, &own, now_ms)?, email)));
+    let (mail, email) = match composed {
+        Ok(composed) => composed,
+        Err(reason) => return refused(reason).into(),
+    };
     let content = digest(&String::from_iter(message.alerts.iter().map(part_of)));
     let part = |to: &str| format!("{to} {content}");
     let pending = progress.pending(email.to.iter().map(String::as_str), part);
     if pending.is_empty() {
         return Attempt::delivered();
     }
-    let recipients = match transfer(email, &pending, message, now_ms).await {
+    // Alertmanager logs in only where the server offers that.
+    let needs_login = own.is_null();
+    let recipients = match transfer(&email, &pending, &mail, needs_login).await {
         Ok(recipients) => recipients,
         Err(failure) => return failure.into(),
     };
@@ -71,14 +82,20 @@ pub async fn send(
 async fn transfer<'e>(
     email: &Email,
     to: &[&'e str],
-    message: &Notification,
-    now_ms: i64,
+    mail: &[u8],
+    needs_login: bool,
 ) -> Result<Recipients<'e>, Failure> {
-    let mail = mail::compose(email, message, now_ms).map_err(refused)?;
     let deadline = Instant::now() + TIME_MAX;
     let silent = || format!("the mail server has not answered within {TIME_MAX:?}");
     let preparing = async {
-        let mut connection = connect(email).await?;
+        let (mut connection, without_tls) = connect(email).await?;
+        let can_log_in = connection
+            .server_info()
+            .get_auth_mechanism(MECHANISMS)
+            .is_some();
+        if needs_login || can_log_in {
+            connection = log_in(connection, email, without_tls).await?;
+        }
         let recipients = send_envelope(&mut connection, email, to, !mail.is_ascii()).await?;
         Ok::<_, String>((connection, recipients))
     };
@@ -87,7 +104,7 @@ async fn transfer<'e>(
         .unwrap_or_else(|_| Err(silent()))
         .map_err(refused)?;
     if !recipients.accepted.is_empty() {
-        let sent = timeout_at(deadline, connection.message(&mail)).await;
+        let sent = timeout_at(deadline, connection.message(mail)).await;
         let sent = sent.map_err(|_| doubtful(silent()))?;
         sent.map_err(|error| Failure {
             is_doubtful: error.status().is_none(),
@@ -98,18 +115,19 @@ async fn transfer<'e>(
     Ok(recipients)
 }
 
-/// Connects and logs in, with TLS if that is possible.
-async fn connect(email: &Email) -> Result<Connection, String> {
+/// Connects, with TLS if that is possible. Otherwise it also returns why there is none.
+async fn connect(email: &Email) -> Result<(Connection, Option<String>), String> {
     let socket = web::connect(&email.host, email.port).await?;
     if email.implicit_tls {
         let stream = email.trust.secure(&email.host, socket).await?;
-        return log_in(greet(email, SmtpStream::new(stream)).await?, email).await;
+        return Ok((greet(email, SmtpStream::new(stream)).await?, None));
     }
     let (socket, for_tls) = duplicate(socket).map_err(|error| error.to_string())?;
     let mut plain = greet(email, SmtpStream::new(Stream::Plain(socket))).await?;
     if !plain.can_starttls() {
-        allow_plain(email, "the mail server offers no STARTTLS")?;
-        return log_in(plain, email).await;
+        let cause = "the mail server offers no STARTTLS";
+        allow_plain(email, cause)?;
+        return Ok((plain, Some(cause.to_owned())));
     }
     let securing = async move {
         plain.command(Starttls).await.map_err(reason)?;
@@ -118,18 +136,20 @@ async fn connect(email: &Email) -> Result<Connection, String> {
         email.trust.secure(&email.host, for_tls).await
     };
     let secured = timeout(STARTTLS_TIME_MAX, securing).await;
-    let stream = match secured.unwrap_or_else(|_| Err("STARTTLS has timed out".to_owned())) {
-        Ok(stream) => SmtpStream::after_starttls(stream),
+    let (stream, cause) = match secured.unwrap_or_else(|_| Err("STARTTLS has timed out".to_owned()))
+    {
+        Ok(stream) => (SmtpStream::after_starttls(stream), None),
         Err(reason) => {
             allow_plain(email, &reason)?;
             logging::warn!(
                 reason,
                 "sending an e-mail without TLS, as require_tls allows"
             );
-            SmtpStream::new(Stream::Plain(web::connect(&email.host, email.port).await?))
+            let socket = web::connect(&email.host, email.port).await?;
+            (SmtpStream::new(Stream::Plain(socket)), Some(reason))
         }
     };
-    log_in(greet(email, stream).await?, email).await
+    Ok((greet(email, stream).await?, cause))
 }
 
 /// Two handles of one socket. lettre does not give its handle back.
@@ -141,10 +161,6 @@ fn duplicate(socket: TcpStream) -> std::io::Result<(TcpStream, TcpStream)> {
 
 /// Fails unless the session may go on without TLS, which is missing for this `cause`.
 fn allow_plain(email: &Email, cause: &str) -> Result<(), String> {
-    let is_local = matches!(email.host.as_str(), "localhost" | "127.0.0.1" | "::1");
-    if email.login.is_some() && !is_local {
-        return Err(format!("{cause}; a password is sent only over TLS"));
-    }
     match email.require_tls {
         true => Err(format!(
             "{cause}; to do without TLS, set require_tls: false"
@@ -159,11 +175,18 @@ async fn greet(email: &Email, stream: SmtpStream) -> Result<Connection, String> 
     greeted.map_err(reason)
 }
 
-async fn log_in(mut connection: Connection, email: &Email) -> Result<Connection, String> {
-    const MECHANISMS: &[Mechanism] = &[Mechanism::Plain, Mechanism::Login];
+async fn log_in(
+    mut connection: Connection,
+    email: &Email,
+    without_tls: Option<String>,
+) -> Result<Connection, String> {
     let Some((user, password)) = email.login.clone() else {
         return Ok(connection);
     };
+    let is_local = matches!(email.host.as_str(), "localhost" | "127.0.0.1" | "::1");
+    if let Some(cause) = without_tls.filter(|_| !is_local) {
+        return Err(format!("{cause}; a password is sent only over TLS"));
+    }
     if connection
         .server_info()
         .get_auth_mechanism(MECHANISMS)

@@ -4,7 +4,9 @@
 
 use serde_json::{Value, json};
 
+use super::content;
 use super::formats::{ALERTS_TO_READ_MAX, LINE_BYTES_MAX, lines};
+use crate::alert::bounds::truncated;
 use crate::notification::Notification;
 use crate::template::{as_text, runbook};
 
@@ -20,40 +22,10 @@ pub fn card(message: &Notification) -> Value {
         "Good"
     };
     let style = json!({ "weight": "Bolder", "size": "Medium", "color": color });
-    let mut body = vec![paragraph(&message.title(), style)];
-    let mut bytes = 0;
-    for alert in message.by_importance().take(ALERTS_TO_READ_MAX) {
-        let mut items = match message.templated_text(alert, as_text, 2 * LINE_BYTES_MAX) {
-            Some(text) => {
-                let lines = text.splitn(LINES_MAX, '\n').filter(|it| !it.is_empty());
-                Vec::from_iter(lines.map(|line| paragraph(line, json!({}))))
-            }
-            None => {
-                let styles = [json!({ "weight": "Bolder" }), json!({}), json!({})];
-                let lines = lines(alert).into_iter().zip(styles);
-                let lines = lines.filter(|(line, _)| !line.is_empty());
-                Vec::from_iter(lines.map(|(line, style)| paragraph(&line, style)))
-            }
-        };
-        let url = runbook(&alert.change).filter(|url| url.len() <= LINE_BYTES_MAX);
-        // The card's own button opens a message's only alert.
-        let view = Some(message.link_of(alert));
-        let view = view.filter(|url| !url.is_empty() && message.alerts.len() > 1);
-        for (text, url) in [("Runbook", url), ("Open", view)] {
-            let open = url.map(|url| json!({ "type": "Action.OpenUrl", "url": url }));
-            items.extend(open.map(|open| paragraph(text, json!({ "selectAction": open }))));
-        }
-        let entry = json!({ "type": "Container", "separator": true, "items": items });
-        bytes += entry.to_string().len();
-        if bytes > ALERTS_BYTES_MAX && body.len() > 1 {
-            break;
-        }
-        body.push(entry);
-    }
-    let more = message.left_out + message.alerts.len() + 1 - body.len();
-    if more > 0 {
-        body.push(paragraph(&format!("and {more} more"), json!({})));
-    }
+    let own = message.content(content::no_markup);
+    let title = content::text(&own["title"]).map(|it| truncated(it, LINE_BYTES_MAX));
+    let mut body = vec![paragraph(&title.unwrap_or_else(|| message.title()), style)];
+    body.extend(content::text(&own["text"]).map_or_else(|| entries(message), paragraphs));
     let mut content = json!({
         "$schema": "http://adaptivecards.io/schemas/adaptive-card.json",
         "type": "AdaptiveCard",
@@ -74,6 +46,46 @@ pub fn card(message: &Notification) -> Value {
             "content": content,
         }],
     })
+}
+
+/// One for each alert that has room.
+fn entries(message: &Notification) -> Vec<Value> {
+    let (mut body, mut bytes) = (Vec::new(), 0);
+    for alert in message.by_importance().take(ALERTS_TO_READ_MAX) {
+        let mut items = match message.templated_text(alert, as_text, 2 * LINE_BYTES_MAX) {
+            Some(text) => paragraphs(&text),
+            None => {
+                let styles = [json!({ "weight": "Bolder" }), json!({}), json!({})];
+                let lines = lines(alert).into_iter().zip(styles);
+                let lines = lines.filter(|(line, _)| !line.is_empty());
+                Vec::from_iter(lines.map(|(line, style)| paragraph(&line, style)))
+            }
+        };
+        let url = runbook(&alert.change).filter(|url| url.len() <= LINE_BYTES_MAX);
+        // The card's own button opens a message's only alert.
+        let view = Some(message.link_of(alert));
+        let view = view.filter(|url| !url.is_empty() && message.alerts.len() > 1);
+        for (text, url) in [("Runbook", url), ("Open", view)] {
+            let open = url.map(|url| json!({ "type": "Action.OpenUrl", "url": url }));
+            items.extend(open.map(|open| paragraph(text, json!({ "selectAction": open }))));
+        }
+        let entry = json!({ "type": "Container", "separator": true, "items": items });
+        bytes += entry.to_string().len();
+        if bytes > ALERTS_BYTES_MAX && !body.is_empty() {
+            break;
+        }
+        body.push(entry);
+    }
+    let more = message.left_out + message.alerts.len() - body.len();
+    if more > 0 {
+        body.push(paragraph(&format!("and {more} more"), json!({})));
+    }
+    body
+}
+
+fn paragraphs(text: &str) -> Vec<Value> {
+    let lines = text.splitn(LINES_MAX, '\n').filter(|it| !it.is_empty());
+    lines.map(|line| paragraph(line, json!({}))).collect()
 }
 
 fn paragraph(text: &str, mut run: Value) -> Value {

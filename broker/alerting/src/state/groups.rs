@@ -8,6 +8,7 @@ use super::{Group, State, Step};
 use crate::alert::AlertId;
 use crate::due::{Member, NEVER, Told};
 use crate::policy::Manner;
+use crate::posted::is_posted;
 use crate::records::{GroupKey, Record};
 use crate::silence::{self, Hush};
 
@@ -67,6 +68,10 @@ impl State {
                 changed_at: alert.changed_at,
                 hush: silence::hush(self.silences.values(), &alert.change, now_ms),
             };
+            // As in Alertmanager, `group_wait` counts from the start that the sender states.
+            if member.is_firing && manner == Manner::Messages && is_posted(&alert.change) {
+                member.changed_at = alert.change.began_at().milliseconds();
+            }
             match (self.inhibitions.targets.get(id).copied(), member.hush) {
                 // An Alertmanager would resolve an alert that it has and no longer gets.
                 _ if manner == Manner::Refreshed && group.told.awaits_end(*id) => {}
@@ -109,7 +114,7 @@ impl State {
     }
 
     fn look_at(&mut self, key: GroupKey, now_ms: i64, step: &mut Step) {
-        let (Some(group), Some(policy)) = (self.groups.get(&key), self.policy_of(&key)) else {
+        let (Some(group), Some(mut policy)) = (self.groups.get(&key), self.policy_of(&key)) else {
             // The receiver may come back.
             if let Some(group) = self.groups.get_mut(&key) {
                 group.due_at = NEVER;
@@ -142,6 +147,11 @@ impl State {
                 self.write(Record::Alert(id, None), step);
             }
             return;
+        }
+        // After an outage, posted alerts may be long over. A repetition waits for their sender.
+        let mut firing = members.iter().filter(|it| it.is_firing);
+        if firing.all(|it| self.is_unconfirmed(it.id, now_ms)) {
+            policy.repeat_interval_ms = NEVER.saturating_sub(group.told.at);
         }
         let due_at = group.told.due_at(&policy, members.into_iter(), now_ms);
         let muted_until = (self.route_of(&key)).and_then(|it| it.schedule.muted_until(now_ms));

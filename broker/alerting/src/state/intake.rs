@@ -12,6 +12,7 @@ use crate::built_in;
 use crate::footprint;
 use crate::incident;
 use crate::policy::{Manner, RESOLVED_KEPT_MS};
+use crate::posted;
 use crate::records::{Alert, GroupKey, Place, Record};
 
 /// The last change of each alert in one read, and the end of its longest recent incident.
@@ -74,6 +75,9 @@ impl State {
                 changed_at,
                 change: Arc::new(change),
             };
+            if topic_id == posted::TOPIC_ID {
+                self.posted_changes.push(Arc::clone(&alert.change));
+            }
             let is_kept = self.is_kept(id, &alert, now_ms);
             self.write(Record::Alert(id, is_kept.then_some(alert)), step);
         }
@@ -183,7 +187,7 @@ impl State {
 
     pub(super) fn report_missing(&mut self, change: &Change) {
         for receiver in &change.notify {
-            if !self.policies.contains_key(receiver) && self.reported.insert(receiver.clone()) {
+            if !self.has_receiver(receiver) && self.reported.insert(receiver.clone()) {
                 logging::warn!(
                     alert = change.alert,
                     receiver,
@@ -204,7 +208,7 @@ impl State {
         }
         let alerts = self.alerts.iter();
         let gone: Vec<AlertId> = alerts
-            .filter(|(_, alert)| alert.topic_id != built_in::TOPIC_ID)
+            .filter(|(_, alert)| ![built_in::TOPIC_ID, posted::TOPIC_ID].contains(&alert.topic_id))
             .filter(|(_, alert)| !topics.contains(&alert.topic_id) && !alert.change.state.is_over())
             .map(|(id, _)| *id)
             .collect();

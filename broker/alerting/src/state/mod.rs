@@ -11,6 +11,7 @@
 
 mod groups;
 mod intake;
+mod postings;
 mod routes;
 mod sending;
 mod silences;
@@ -31,6 +32,7 @@ use super::policy::{Manner, Policy};
 use super::records::{Alert, GroupKey, Place, Record};
 use super::routing::Routing;
 use super::silence::Silence;
+use postings::Postings;
 use routes::Inhibitions;
 
 /// The most alerts that are kept at a time. An alert takes about 2 KiB.
@@ -151,6 +153,9 @@ pub struct State {
     /// Whether the log has said that alerts lose their details.
     has_shortened: bool,
     legacy_ids: LegacyIds,
+    postings: Postings,
+    /// The changes of posted alerts that the history has yet to get.
+    pub(super) posted_changes: Vec<Arc<Change>>,
     /// The ends of unnotified incidents, because their alerts may change again before the message.
     incidents: BTreeMap<AlertId, Change>,
     /// The same for Alertmanagers; see [`incident::HELD_MS`].
@@ -196,6 +201,8 @@ impl State {
             alert_bytes: 0,
             has_shortened: false,
             legacy_ids: LegacyIds::default(),
+            postings: Postings::default(),
+            posted_changes: Vec::new(),
             incidents: BTreeMap::new(),
             held_incidents: BTreeMap::new(),
             silences: BTreeMap::new(),
@@ -217,6 +224,13 @@ impl State {
     pub fn begin(&mut self, now_ms: i64) {
         self.held_until = now_ms + CATCH_UP_MS_MAX;
         self.next_due = self.held_until;
+        self.grant_grace(now_ms);
+        let posted = self
+            .postings
+            .leases
+            .keys()
+            .filter_map(|id| self.alerts.get(id));
+        self.posted_changes = posted.map(|alert| Arc::clone(&alert.change)).collect();
     }
 
     /// When the next [`Event::Tick`] is needed.
@@ -257,6 +271,7 @@ impl State {
                 } else {
                     self.strays.remove(&id);
                     self.legacy_ids.remove(id);
+                    self.postings.leases.remove(&id);
                     self.incidents.remove(&id);
                     self.held_incidents.remove(&id);
                 }
@@ -289,10 +304,10 @@ impl State {
     }
 
     pub fn step(&mut self, event: Event, now_ms: i64) -> Step {
-        let mut step = Step::default();
-        // Records of the log or of a standby may have been applied since the last step.
-        self.update_inhibitions(now_ms);
-        self.begin_silences(now_ms);
+        self.step_with(now_ms, |state, step| state.react(event, now_ms, step))
+    }
+
+    fn react(&mut self, event: Event, now_ms: i64, step: &mut Step) {
         match event {
             Event::Read {
                 topic,
@@ -300,25 +315,25 @@ impl State {
                 next_offset,
                 changes,
             } => {
-                self.take(&topic, place.topic, changes, now_ms, &mut step);
-                self.write(Record::Position(place, Some(next_offset)), &mut step);
+                self.take(&topic, place.topic, changes, now_ms, step);
+                self.write(Record::Position(place, Some(next_offset)), step);
             }
             Event::Raised {
                 topic,
                 topic_id,
                 change,
-            } => self.take(&topic, topic_id, vec![*change], now_ms, &mut step),
+            } => self.take(&topic, topic_id, vec![*change], now_ms, step),
             Event::CaughtUp => self.held_until = i64::MIN,
-            Event::Topics(topics) => self.keep_topics(&topics, now_ms, &mut step),
+            Event::Topics(topics) => self.keep_topics(&topics, now_ms, step),
             Event::Policies(policies) => self.set_policies(policies),
-            Event::Sent(outcome) => self.attempted(outcome, Feedback::default(), now_ms, &mut step),
+            Event::Sent(outcome) => self.attempted(outcome, Feedback::default(), now_ms, step),
             Event::Attempted(outcome, feedback) => {
-                self.attempted(outcome, feedback, now_ms, &mut step);
+                self.attempted(outcome, feedback, now_ms, step);
             }
             Event::TestPassed(receiver) => self.recover(&receiver),
             Event::Silence(silence) => {
                 let id = self.next_silence_id();
-                self.write(Record::Silence(id, Some(silence)), &mut step);
+                self.write(Record::Silence(id, Some(silence)), step);
             }
             Event::EndSilence(id) => {
                 if let Some(silence) = self.silences.get(&id) {
@@ -326,11 +341,21 @@ impl State {
                         ends_at: silence.ends_at.min(now_ms),
                         ..silence.clone()
                     };
-                    self.write(Record::Silence(id, Some(ended)), &mut step);
+                    self.write(Record::Silence(id, Some(ended)), step);
                 }
             }
-            Event::Tick => self.forget_silences(now_ms, &mut step),
+            Event::Tick => self.forget_silences(now_ms, step),
         }
+    }
+
+    /// Makes a change, and then does what is due.
+    fn step_with(&mut self, now_ms: i64, change: impl FnOnce(&mut State, &mut Step)) -> Step {
+        let mut step = Step::default();
+        // Records of the log or of a standby may have been applied since the last step.
+        self.update_inhibitions(now_ms);
+        self.begin_silences(now_ms);
+        change(self, &mut step);
+        self.expire_posted(now_ms, &mut step);
         self.update_inhibitions(now_ms);
         self.look_at_changed(now_ms, &mut step);
         if now_ms >= self.held_until {
@@ -345,7 +370,9 @@ impl State {
         let next_due = next_due
             .unwrap_or(NEVER)
             .min(self.next_silence_start(now_ms));
-        self.next_due = next_due.max(self.held_until);
+        self.next_due = next_due
+            .max(self.held_until)
+            .min(self.postings.next_check.unwrap_or(NEVER));
         step
     }
 

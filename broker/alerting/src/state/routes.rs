@@ -38,7 +38,11 @@ pub(super) enum Inhibited {
 
 impl State {
     pub(crate) fn destinations<'s>(&'s self, change: &'s Change) -> Vec<Destination<'s>> {
-        (self.routing).destinations(change, |name| self.policies.contains_key(name))
+        (self.routing).destinations(change, |name| self.has_receiver(name))
+    }
+
+    pub(crate) fn has_receiver(&self, name: &str) -> bool {
+        self.policies.contains_key(name) || self.routing.integrations.contains_key(name)
     }
 
     /// The groups that the alert belongs to.
@@ -53,9 +57,7 @@ impl State {
         let own = self.policies.get(to.receiver)?;
         let (route, labels) = match (own.manner, to.route) {
             (Manner::Discarded, _) => return None,
-            (Manner::Messages, Some(route)) => {
-                (&*route.id, route.timing.over(own).group_of(change))
-            }
+            (Manner::Messages, Some(route)) => (&*route.id, route.group_of(own, change)),
             _ => ("", own.group_of(change)),
         };
         Some(GroupKey::new(to.receiver, route, labels))

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::{Event, State, Step};
 use crate::due::NEVER;
 use crate::records::Record;
-use crate::silence::{KEPT_MS, Matched, Silence};
+use crate::silence::{KEPT_MS, Matched, Silence, Unstored};
 
 /// The most silences that are kept at a time.
 const SILENCES_MAX: usize = 1_000;
@@ -45,6 +45,41 @@ impl State {
         step.records.append(&mut rest.records);
         step.deliveries = rest.deliveries;
         (step, id)
+    }
+
+    /// Changes the silence with this id, or adds one, as Alertmanager does. What was silenced in
+    /// the past stays on record: a change of that ends the old silence, and yields another id.
+    pub(crate) fn put_silence(
+        &mut self,
+        id: Option<u64>,
+        mut silence: Silence,
+        now_ms: i64,
+    ) -> (Step, Result<u64, Unstored>) {
+        let old = id.and_then(|id| Some((id, self.silences.get(&id)?)));
+        if id.is_some() && old.is_none() {
+            return (Step::default(), Err(Unstored::Unknown));
+        }
+        let old = old.filter(|(_, old)| now_ms < old.ends_at);
+        if let Some((id, old)) = old
+            && old.matchers == silence.matchers
+            && (old.starts_at / 1_000 == silence.starts_at / 1_000
+                || now_ms < old.starts_at.min(silence.starts_at))
+        {
+            let record = Record::Silence(id, Some(silence));
+            return (
+                self.step_with(now_ms, |state, step| state.write(record, step)),
+                Ok(id),
+            );
+        }
+        let replaced = old.map(|(id, _)| id);
+        silence.starts_at = silence.starts_at.max(now_ms);
+        let (mut step, added) = self.add_silence(silence, now_ms);
+        if let Some(replaced) = added.and(replaced) {
+            let rest = self.step(Event::EndSilence(replaced), now_ms);
+            step.records.extend(rest.records);
+            step.deliveries.extend(rest.deliveries);
+        }
+        (step, added.ok_or(Unstored::TooMany))
     }
 
     /// The pending and the active silences, and those that expired within [`KEPT_MS`].

@@ -60,6 +60,8 @@ const INGEST_CONNECTIONS_MAX: usize = 2048;
 /// The largest body of a request that writes no records.
 const BODY_BYTES_MAX: usize = 1 << 20;
 const UPLOAD_BYTES_MAX: usize = 16 << 20;
+/// Prometheus 3 posts 256 alerts at a time.
+const ALERTS_BYTES_MAX: usize = 4 << 20;
 /// A client has so long to send the head of a request, and as long again for the body.
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(15);
 /// The head of a request may take this much memory.
@@ -297,14 +299,18 @@ async fn read_question(request: Request<Incoming>) -> Result<(Question, Admitted
         .to_owned();
     let is_upload = target.contains("/import")
         && Question::new(head.method.as_str(), head.uri.path(), Bytes::new())?.is_upload();
+    let is_alerts = matches!(head.uri.path(), "/api/v1/alerts" | "/api/v2/alerts");
     let bytes_max = if is_upload {
         UPLOAD_BYTES_MAX
+    } else if is_alerts {
+        ALERTS_BYTES_MAX
     } else {
         BODY_BYTES_MAX
     };
     let content_type = head.headers.get(header::CONTENT_TYPE);
     // Grafana sends the parameters of long queries in this way.
     let is_form = !is_upload
+        && !is_alerts
         && content_type.is_some_and(|value| value.as_bytes().starts_with(FORM.as_bytes()));
     let length = body
         .size_hint()

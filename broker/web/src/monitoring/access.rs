@@ -10,6 +10,7 @@ use std::sync::Arc;
 use hyper::{Method, StatusCode};
 use streamgauge_aggregator::check::parse;
 use streamgauge_node::services::Broker;
+use streamgauge_replica::topics::ALERT_STATE_TOPIC;
 use streamgauge_security::Operation::{Alter, Describe, Read};
 use streamgauge_security::{Caller, Operation, Principal, Resource, Rights};
 
@@ -74,6 +75,7 @@ fn forbidden(reason: String) -> Problem {
 pub(super) fn is_change(question: &Question) -> bool {
     match Route::of(question) {
         Some(route) => route.is_change(),
+        None if question.posts_alerts() => true,
         None if question.method == Method::POST
             && PREVIEWS.iter().any(|it| question.path == it) =>
         {
@@ -124,6 +126,8 @@ pub fn authorize(
         ["api", "jobs", topic, "accept-gap"] => {
             need(Operation::AlterConfigs, Resource::Topic(topic))
         }
+        // A sender must not need the right to change ACLs. Clients cannot produce to this topic.
+        _ if question.posts_alerts() => need(Operation::Write, Resource::Topic(ALERT_STATE_TOPIC)),
         _ if is_change(question) => need(Alter, Resource::Cluster),
         // These lists leave out what the caller may not see.
         ["api", "topics" | "derived" | "jobs"] => Ok(()),

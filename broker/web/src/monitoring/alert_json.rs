@@ -8,8 +8,8 @@ use serde_json::{Map, Value, json};
 use streamgauge_alerting::alert::Change;
 use streamgauge_alerting::blind::{Fault, is_blind_alert};
 use streamgauge_alerting::history::Span;
-use streamgauge_alerting::matcher::Matcher;
 use streamgauge_alerting::overview::{Overview, Shown};
+use streamgauge_alerting::posted::{GeneratorUrls, is_posted};
 use streamgauge_alerting::receivers::Receivers;
 use streamgauge_alerting::silence::Silence;
 use streamgauge_alerting::topics::AlertTopic;
@@ -20,6 +20,7 @@ use super::reply::WithArray;
 /// The answer to `GET /api/alerts`.
 pub(super) struct Now {
     pub overview: Overview,
+    pub generator_urls: GeneratorUrls,
     /// The rules that are not known to be evaluated.
     pub faults: Vec<Fault>,
     pub topics: Vec<AlertTopic>,
@@ -49,6 +50,7 @@ impl Now {
             "silences": silences.map(|(id, silenced)| silence(*id, silenced, self.now_ms)).collect::<Vec<_>>(),
             "receivers": self.receivers(),
             "problem": self.problem,
+            "warnings": self.receivers.warnings(),
         });
         WithArray {
             name: "now",
@@ -69,7 +71,7 @@ impl Now {
             Some(silence(id, found, self.now_ms))
         });
         let missing = change.notify.iter();
-        let missing = missing.filter(|name| !self.receivers.by_name.contains_key(*name));
+        let missing = missing.filter(|name| !self.receivers.has(name));
         alert.extend(fields(json!({
             "state": change.state,
             "from": from.milliseconds(),
@@ -86,6 +88,7 @@ impl Now {
             "told": shown.told,
             "missing_receivers": missing.collect::<Vec<_>>(),
             "runbook": shown.runbook,
+            "generator_url": self.generator_urls.link(change),
         })));
         alert.extend(fields(json!(shown.recipients)));
         Value::Object(alert)
@@ -110,10 +113,11 @@ impl Now {
             };
             json!({
                 "name": name,
+                "receiver": self.receivers.name_of(name),
                 "kind": found.map(|receiver| receiver.target.kind()),
                 "sent": health.and_then(|health| health.sent_at),
                 "waiting": health.map_or(0, |health| health.waiting),
-                "error": error,
+                "error": error.as_deref().or(self.receivers.fault(name)),
                 "failing_since": health.and_then(|health| health.failing_since),
             })
         });
@@ -149,22 +153,24 @@ pub(super) fn silence(id: u64, silence: &Silence, now_ms: i64) -> Value {
         };
         matchers.insert(matcher.name.clone(), json!(shown));
     }
-    let conditions: Vec<String> = silence.matchers.iter().map(Matcher::to_string).collect();
-    let state = match silence.is_active(now_ms) {
-        true => "active",
-        false if now_ms < silence.ends_at => "pending",
-        false => "expired",
-    };
     json!({
         "id": id,
-        "state": state,
+        "state": silence_state(silence, now_ms),
         "matchers": matchers,
-        "conditions": conditions,
+        "conditions": silence.matchers,
         "from": silence.starts_at,
         "until": silence.ends_at,
         "by": silence.by,
         "comment": silence.comment,
     })
+}
+
+pub(super) fn silence_state(silence: &Silence, now_ms: i64) -> &'static str {
+    match silence.is_active(now_ms) {
+        true => "active",
+        false if now_ms < silence.ends_at => "pending",
+        false => "expired",
+    }
 }
 
 fn fields(value: Value) -> Map<String, Value> {
@@ -199,6 +205,7 @@ pub(super) fn described(change: &Change, alert_topic: &str, until_ms: i64) -> Ma
         "limit": usual.cloned().or(condition.limit.map(|limit| json!(limit))),
         "anomaly": usual.is_some(),
         "is_blind": is_blind_alert(change),
+        "is_posted": is_posted(change),
         "view": view::fragment(change, until_ms),
     }))
 }
@@ -243,6 +250,8 @@ impl Condition<'_> {
 
 #[cfg(test)]
 mod tests {
+    use streamgauge_alerting::matcher::Matcher;
+
     use super::*;
 
     #[test]

@@ -7,8 +7,9 @@ use std::time::Duration;
 use serde_json::json;
 use streamgauge_alerting::TestError;
 use streamgauge_alerting::alert::{AlertId, Time};
+use streamgauge_alerting::alertmanager::generator_urls;
 use streamgauge_alerting::overview::Overview;
-use streamgauge_alerting::recipients::imagined;
+use streamgauge_alerting::posted::{GeneratorUrls, is_posted};
 use streamgauge_alerting::topics::alert_topics;
 use streamgauge_node::services::Broker;
 use streamgauge_node::services::alerts::NotifierPlace;
@@ -24,7 +25,7 @@ pub(super) const ALERTS_MAX: i64 = 10_000;
 /// A test may take as long as the receiver does, twice.
 const TEST_TIME_MAX: Duration = Duration::from_secs(65);
 /// A list of alerts waits this long for their newest values.
-const REFRESH_TIME_MAX: Duration = Duration::from_millis(500);
+pub(super) const REFRESH_TIME_MAX: Duration = Duration::from_millis(500);
 /// How often a new notifier is asked whether it is there.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -42,6 +43,15 @@ pub(super) async fn elsewhere(
         }
         NotifierPlace::On(_) | NotifierPlace::Lost => Err(changing()),
     }
+}
+
+/// Creates the notifier if the cluster has none yet.
+pub(super) async fn need_notifier(broker: &Arc<Broker>) -> Result<(), Problem> {
+    if broker.notifier_place() == NotifierPlace::Nowhere {
+        let created = broker.create_notifier().await;
+        created.map_err(|refusal| Problem::unavailable(refusal.message))?;
+    }
+    Ok(())
 }
 
 /// Asks the notifier of this broker, which may just be starting.
@@ -86,7 +96,12 @@ pub(super) async fn list(broker: &Arc<Broker>, question: &Question) -> Result<An
     let notifier = &broker.notifier;
     let receivers = notifier.receivers();
     let topics = alert_topics(&broker.node, &receivers.topics);
+    let generator_urls = match overview.alerts.iter().any(|it| is_posted(&it.change)) {
+        true => ask(|| generator_urls(notifier)).await?,
+        false => GeneratorUrls::default(),
+    };
     let now = Now {
+        generator_urls,
         faults: notifier.refresher().faults(&topics),
         overview,
         topics,
@@ -120,9 +135,11 @@ pub(super) async fn route(broker: &Arc<Broker>, question: &Question) -> Result<A
     }
     let now_ms = clock::now_ms();
     let at_ms = Time::new(question.time("time", now_ms)?.unwrap_or(now_ms)).milliseconds();
-    let change = imagined(&all("label"), &all("notify"), at_ms).map_err(Problem::bad_request)?;
+    let receivers = broker.notifier.receivers();
+    let change = receivers.imagine(&all("label"), &all("notify"), at_ms);
+    let change = change.map_err(Problem::bad_request)?;
     json(&match broker.notifier_place() {
-        NotifierPlace::Nowhere => broker.notifier.receivers().preview(&change, at_ms),
+        NotifierPlace::Nowhere => receivers.preview(&change, at_ms),
         _ => ask(|| broker.notifier.preview(change.clone(), at_ms)).await?,
     })
 }

@@ -29,7 +29,7 @@ async fn statuses(broker: &Broker) -> Vec<LinkStatus> {
     let known = broker.notifier.receivers();
     for link in &mut all {
         for name in broker.links.receivers(&link.name) {
-            if !known.by_name.contains_key(&name) {
+            if !known.has(&name) {
                 link.warnings.push(format!(
                     "notify: alert.receivers.file has no receiver '{name}'"
                 ));

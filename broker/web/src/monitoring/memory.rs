@@ -34,6 +34,10 @@ static READS: LazyLock<Pool> = LazyLock::new(|| Pool::new(BUDGET.limit() / 8));
 /// A pool grants in order, so a large document must not wait in front of the charts.
 static DOCUMENTS: LazyLock<Pool> = LazyLock::new(|| Pool::new(BUDGET.limit() / DOCUMENTS_DIVISOR));
 const DOCUMENTS_DIVISOR: usize = 4;
+/// Posted alerts must wait behind neither.
+static ALERTS: LazyLock<Pool> = LazyLock::new(|| Pool::new(BUDGET.limit() / 16));
+/// The text of posted alerts is parsed, forwarded and logged.
+const ALERT_COPIES: usize = 4;
 
 struct Pool {
     units_max: u32,
@@ -89,7 +93,7 @@ pub(crate) fn text_bytes(bytes: usize, parameters: usize) -> usize {
 }
 
 /// Refuses a body whose tree is larger than its pool. It would not fit even if it ran alone.
-fn check_tree_size(body: &[u8]) -> Result<(), Shortage> {
+fn tree_bytes(body: &[u8]) -> Result<usize, Shortage> {
     let sizes = body.iter().map(|byte| match byte {
         b'[' | b'{' => CONTAINER_BYTES,
         b',' | b':' => VALUE_BYTES,
@@ -98,7 +102,7 @@ fn check_tree_size(body: &[u8]) -> Result<(), Shortage> {
     let (bytes, limit) = (sizes.sum::<usize>() * DOCUMENTS_DIVISOR, BUDGET.limit());
     match bytes > limit {
         true => Err(Shortage::TooLarge { bytes, limit }),
-        false => Ok(()),
+        false => Ok(bytes / DOCUMENTS_DIVISOR),
     }
 }
 
@@ -109,7 +113,10 @@ pub(crate) async fn admit(question: &Question) -> Result<Admitted, Problem> {
     } else {
         &question.body[..]
     };
-    check_tree_size(body).map_err(|it| Problem::unavailable(it.to_string()))?;
+    let tree = tree_bytes(body).map_err(|it| Problem::unavailable(it.to_string()))?;
+    if question.posts_alerts() {
+        return ALERTS.admit(tree + ALERT_COPIES * body.len()).await;
+    }
     let values = question
         .parameters
         .iter()
@@ -130,6 +137,7 @@ pub(crate) async fn admit(question: &Question) -> Result<Admitted, Problem> {
         | ["api", "dashboards" | "jobs", _, "variables" | "usual"]
         | ["api", "alerts" | "silences"]
         | ["api", "v1", "alerts"]
+        | ["api", "v2", "alerts" | "silences" | "silence", ..]
         | ["api", "alerts", "history"] => 4 << 20,
         _ => 0,
     };

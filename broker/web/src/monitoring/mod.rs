@@ -10,6 +10,7 @@
 mod access;
 mod alert_history;
 mod alert_json;
+mod alertmanager;
 mod alerts;
 mod assignment;
 pub mod brokers;
@@ -134,8 +135,9 @@ pub(crate) async fn reply(
         let answering = workbench::answer(broker, caller, route, question, admitted);
         return Ok(Reply::Whole(answering.await));
     }
-    if is_change && question.scope == Scope::Cluster && !is_dry_run {
-        // Noted beforehand, since a caller that leaves does not stop the change.
+    if is_change && question.scope == Scope::Cluster && !is_dry_run && !question.posts_alerts() {
+        // Noted beforehand, since a caller that leaves does not stop the change. Posted alerts are
+        // data, like records.
         audit(broker, caller, question, &question.body);
     }
     match route(broker, &access::rights_to_see(broker, caller), question).await {
@@ -219,6 +221,7 @@ async fn route(broker: &Arc<Broker>, rights: &Rights, question: &Question) -> Re
         ("GET", ["api", "topics", topic, "panel"]) => {
             panel::data(broker, rights, topic, question).await
         }
+        (_, ["api", "v2", rest @ ..]) => Ok(alertmanager::answer(broker, rest, question).await),
         ("GET" | "POST", ["api", "v1", rest @ ..]) => {
             return prometheus::answer(broker, rest, question).await;
         }

@@ -69,6 +69,17 @@ impl Question {
             && matches!(&self.path[..], [api, topics, _, last] if [api, topics, last] == ["api", "topics", "import"])
     }
 
+    /// True if the body has alerts. In version 1, a POST with a form or nothing asks for them.
+    pub(crate) fn posts_alerts(&self) -> bool {
+        let has_alerts = || {
+            self.body.trim_ascii_start().starts_with(b"[")
+                || self.body.windows(8).any(|it| it == b"\"labels\"")
+        };
+        self.method == Method::POST
+            && (self.path == ["api", "v2", "alerts"]
+                || self.path == ["api", "v1", "alerts"] && has_alerts())
+    }
+
     /// The first parameter of a name.
     pub fn parameter(&self, name: &str) -> Option<&str> {
         let mut parameters = self.parameters.iter();

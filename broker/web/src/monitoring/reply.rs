@@ -131,7 +131,8 @@ impl<I: Iterator<Item: Serialize> + Clone> Serialize for WithArray<I> {
     }
 }
 
-struct Items<'a, I>(&'a I);
+/// Such an array alone.
+pub(super) struct Items<'a, I>(pub &'a I);
 
 impl<I: Iterator<Item: Serialize> + Clone> Serialize for Items<'_, I> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {

@@ -13,7 +13,7 @@ use streamgauge_node::services::Broker;
 use streamgauge_node::services::alerts::NotifierPlace;
 use streamgauge_process::clock;
 
-use super::alerts::{ask, elsewhere};
+use super::alerts::{ask, elsewhere, need_notifier};
 use super::{Answer, PATIENCE, Problem, Question, alert_json, json};
 
 const HOUR_MS: i64 = 3_600_000;
@@ -23,6 +23,7 @@ const MATCHERS_MAX: usize = 100;
 /// A regular expression is expanded to 2,000 times its length before its compiled size is known.
 const MATCHERS_BYTES_MAX: usize = 32 << 10;
 const COMMENT_BYTES_MAX: usize = 4_096;
+pub(super) const TOO_MANY: &str = "there are too many silences; end some of them first";
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -49,12 +50,7 @@ impl NewSilence {
         };
         let count = new.matchers.as_array().map(Vec::len);
         let count = count.or(new.matchers.as_object().map(|labels| labels.len()));
-        if count > Some(MATCHERS_MAX) || new.matchers.to_string().len() > MATCHERS_BYTES_MAX {
-            return Err(format!(
-                "has more than {MATCHERS_MAX} matchers, or they are longer than \
-                 {MATCHERS_BYTES_MAX} bytes together; split it into several silences"
-            ));
-        }
+        check_size(count.unwrap_or(0), new.matchers.to_string().len())?;
         let mut regexes = RegexBudget::for_request();
         let matchers: Result<Vec<Matcher>, String> = match &new.matchers {
             Value::Object(labels) => labels
@@ -87,21 +83,50 @@ impl NewSilence {
                           a label, such as alert=~\".+\"";
             return Err(reason.to_owned());
         }
-        if ends_at <= starts_at {
-            return Err("would end before it begins".to_owned());
-        }
-        if ends_at <= now_ms {
-            return Err("would end in the past".to_owned());
-        }
-        if ends_at.saturating_sub(now_ms) > SILENCE_MS_MAX {
-            return Err("would end more than a year from now".to_owned());
-        }
-        if silence.comment.len() + silence.by.len() > COMMENT_BYTES_MAX {
-            return Err(format!(
-                "the comment is longer than {COMMENT_BYTES_MAX} bytes"
-            ));
-        }
+        check_bounds(&silence, now_ms)?;
         Ok(silence)
+    }
+}
+
+/// Called before the matchers are compiled.
+pub(super) fn check_size(count: usize, bytes: usize) -> Result<(), String> {
+    if count > MATCHERS_MAX || bytes > MATCHERS_BYTES_MAX {
+        return Err(format!(
+            "has more than {MATCHERS_MAX} matchers, or they are longer than {MATCHERS_BYTES_MAX} \
+             bytes together; split it into several"
+        ));
+    }
+    Ok(())
+}
+
+pub(super) fn check_bounds(silence: &Silence, now_ms: i64) -> Result<(), String> {
+    let (starts_at, ends_at) = (silence.starts_at, silence.ends_at);
+    if ends_at <= starts_at {
+        return Err("would end before it begins".to_owned());
+    }
+    if ends_at <= now_ms {
+        return Err("would end in the past".to_owned());
+    }
+    if ends_at.saturating_sub(now_ms) > SILENCE_MS_MAX {
+        return Err("would end more than a year from now".to_owned());
+    }
+    if silence.comment.len() + silence.by.len() > COMMENT_BYTES_MAX {
+        return Err(format!(
+            "the comment is longer than {COMMENT_BYTES_MAX} bytes"
+        ));
+    }
+    Ok(())
+}
+
+pub(super) fn unknown(id: &str) -> Problem {
+    Problem::not_found(format!("there is no silence {id}"))
+}
+
+/// All silences, if the notifier is not [`elsewhere`].
+pub(super) async fn kept(broker: &Broker) -> Result<BTreeMap<u64, Silence>, Problem> {
+    match broker.notifier_place() {
+        NotifierPlace::Nowhere => Ok(BTreeMap::new()),
+        _ => ask(|| broker.notifier.silences()).await,
     }
 }
 
@@ -125,10 +150,7 @@ pub(super) async fn list(broker: &Arc<Broker>, question: &Question) -> Result<An
     if let Some(answer) = elsewhere(broker, question, PATIENCE).await? {
         return Ok(answer);
     }
-    let silences = match broker.notifier_place() {
-        NotifierPlace::Nowhere => BTreeMap::new(),
-        _ => ask(|| broker.notifier.silences()).await?,
-    };
+    let silences = kept(broker).await?;
     let now_ms = clock::now_ms();
     let silences = silences.iter();
     let silences = silences.map(|(id, silence)| alert_json::silence(*id, silence, now_ms));
@@ -159,18 +181,13 @@ pub(super) async fn preview(broker: &Arc<Broker>, question: &Question) -> Result
 /// `POST /api/silences`: suppresses the notifications of some alerts for a while.
 pub(super) async fn add(broker: &Arc<Broker>, question: &Question) -> Result<Answer, Problem> {
     let silence = requested(question)?;
-    if broker.notifier_place() == NotifierPlace::Nowhere {
-        let created = broker.create_notifier().await;
-        created.map_err(|refusal| Problem::unavailable(refusal.message))?;
-    }
+    need_notifier(broker).await?;
     if let Some(answer) = elsewhere(broker, question, PATIENCE).await? {
         return Ok(answer);
     }
     match ask(|| broker.notifier.silence(silence.clone())).await? {
         Some(id) => json(&alert_json::silence(id, &silence, clock::now_ms())),
-        None => Err(Problem::bad_request(
-            "there are too many silences; end some of them first",
-        )),
+        None => Err(Problem::bad_request(TOO_MANY)),
     }
 }
 
@@ -183,15 +200,14 @@ pub(super) async fn end(
     if let Some(answer) = elsewhere(broker, question, PATIENCE).await? {
         return Ok(answer);
     }
-    let unknown = || Problem::not_found(format!("there is no silence {id}"));
-    let number: u64 = id.parse().map_err(|_| unknown())?;
+    let number: u64 = id.parse().map_err(|_| unknown(id))?;
     let was_there = match broker.notifier_place() {
         NotifierPlace::Nowhere => false,
         _ => ask(|| broker.notifier.end_silence(number)).await?,
     };
     match was_there {
         true => json(&json!({ "ended": number })),
-        false => Err(unknown()),
+        false => Err(unknown(id)),
     }
 }
 

@@ -1,6 +1,7 @@
 //! The notifier's rules, in a world whose clock the tests move. Its receivers remember what they
 //! were told, and its log is read back at every restart.
 
+mod postings;
 mod routing;
 mod silences;
 
@@ -15,6 +16,7 @@ use crate::alert::{State as AlertState, Time};
 use crate::incident;
 use crate::matcher::Matcher;
 use crate::policy::GroupBy;
+use crate::records::Stored;
 use crate::routing::Route;
 use crate::silence;
 
@@ -36,7 +38,7 @@ enum Fate {
 
 struct World {
     state: State,
-    log: Vec<Record>,
+    log: Vec<Stored>,
     now: i64,
     next_offset: i64,
     policies: Arc<Policies>,
@@ -87,7 +89,8 @@ impl World {
 
     /// Returns the outcomes of the step's messages.
     fn carry_out(&mut self, step: Step) -> Vec<Event> {
-        self.log.extend(step.records);
+        self.log
+            .extend(step.records.into_iter().map(|it| self.state.stored(it)));
         let deliveries = step.deliveries.into_iter();
         deliveries.filter_map(|it| self.send(it)).collect()
     }
@@ -158,13 +161,18 @@ impl World {
         self.now = end;
     }
 
+    fn write_all(&mut self) {
+        let records = self.state.all_records().into_iter();
+        self.log = records.map(|it| self.state.stored(it)).collect();
+    }
+
     /// Another broker takes over, with what the log has.
     fn restart(&mut self) {
         self.state = State::with_routing(Arc::clone(&self.policies), Arc::clone(&self.routing));
         for record in &self.log {
             let (key, value) = (record.encode_key(), record.encode_value());
-            let read = Record::decode(&key, value.as_deref()).unwrap().unwrap();
-            self.state.apply(read);
+            let read = Stored::decode(&key, value.as_deref()).unwrap().unwrap();
+            self.state.replay(read);
         }
         self.state.begin(self.now);
         self.step(Event::CaughtUp);
@@ -446,7 +454,7 @@ fn nothing_is_sent_before_the_topics_have_been_read_to_their_end() {
     world.log = log;
     world.state = State::new(Arc::clone(&world.policies));
     for record in world.log.clone() {
-        world.state.apply(record);
+        world.state.replay(record);
     }
     world.state.begin(world.now);
     world.read(&[("amber", Resolved)]);
@@ -703,7 +711,7 @@ fn an_alert_that_was_stored_under_older_labels_still_resolves() {
             change: Arc::new(old),
         };
         let mut world = World::with(Policy::default());
-        world.log.push(Record::Alert(id, Some(alert)));
+        world.log.push(Record::Alert(id, Some(alert)).into());
         world.restart();
         for state in [Firing, Resolved] {
             world.read(&[(shop, state)]);
@@ -836,7 +844,7 @@ proptest! {
                     world.silence(&format!("shop={}", SHOPS[shop]), time);
                 }
                 Happening::Restart => world.restart(),
-                Happening::WriteAll => world.log = world.state.all_records(),
+                Happening::WriteAll => world.write_all(),
             }
         }
         world.fates.clear();

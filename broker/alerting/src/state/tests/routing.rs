@@ -257,7 +257,7 @@ fn an_alertmanager_keeps_an_alert_that_a_new_rule_inhibits() {
     let to_am = "route: { receiver: am, routes: [] }";
     let reload: &dyn Fn(&mut World) = &|world| world.reload(&[to_am, INHIBIT]);
     let restart: &dyn Fn(&mut World) = &World::restart;
-    let write_all: &dyn Fn(&mut World) = &|world| world.log = world.state.all_records();
+    let write_all: &dyn Fn(&mut World) = &|world| world.write_all();
     // The next leader is the first to have the new file.
     let edit: &dyn Fn(&mut World) =
         &|world| world.routing = World::routed(&[to_am, INHIBIT]).routing;
@@ -445,7 +445,7 @@ proptest! {
                         world.silence(&format!("shop={}", NAMES[at]), time);
                     }
                     Happening::Restart => world.restart(),
-                    Happening::WriteAll => world.log = world.state.all_records(),
+                    Happening::WriteAll => world.write_all(),
                 }
                 check(&mut world, file, &firing);
             }

@@ -32,7 +32,7 @@ use self::admission::{Admitted, admit};
 use self::query::Kind;
 use super::memory::retry_in_turn;
 use super::reply::{self, Fragments, Reply};
-use super::{Answer, JSON, PATIENCE, Problem, Question, alerts};
+use super::{Answer, JSON, PATIENCE, Problem, Question, alertmanager, alerts};
 
 /// Without a `start`, series are looked for in this time.
 const LOOK_BACK_MS: i64 = 3_600_000;
@@ -141,6 +141,10 @@ fn as_json(value: &impl Serialize) -> Fragments {
 
 /// Answers `/api/v1/…`.
 pub(super) async fn answer(broker: &Arc<Broker>, path: &[&str], question: &Question) -> Reply {
+    if question.posts_alerts() {
+        let posted = alertmanager::post(broker, question).await;
+        return answer_with(posted.map(Reply::Whole).map_err(Failure::from));
+    }
     if let ["rules" | "alerts"] = path {
         match alerts::elsewhere(broker, question, PATIENCE * 2).await {
             Ok(None) => {}

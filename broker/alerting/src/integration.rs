@@ -1,0 +1,88 @@
+//! An entry of `slack_configs` or the like in an `alertmanager.yml`: what it says beyond its
+//! address and its policy.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde_json::Value;
+use streamgauge_process::logging;
+
+use super::go_template::{Data, Library, Markup, Template, render};
+use super::message::Message;
+
+#[derive(Debug, Default)]
+pub struct Integration {
+    pub receiver: String,
+    /// By Alertmanager's names.
+    pub content: BTreeMap<String, Content>,
+    pub library: Arc<Library>,
+    /// 0 for all.
+    pub max_alerts: usize,
+    /// Why nothing can be sent, such as a missing secret.
+    pub fault: Option<String>,
+}
+
+/// A setting for the content of messages.
+#[derive(Debug)]
+pub enum Content {
+    Text(Template),
+    Flag(bool),
+    List(Vec<Content>),
+    Map(BTreeMap<String, Content>),
+}
+
+impl Integration {
+    /// Gives a message its receiver's name, and Alertmanager's order and number of alerts.
+    pub fn arrange(&self, message: &mut Message) {
+        message.receiver.clone_from(&self.receiver);
+        message.alerts.sort_by(|left, right| {
+            let [left, right] = [left, right].map(|alert| {
+                let labels = &alert.change.labels;
+                let first = ["job", "instance"].map(|name| labels.get(name).ok_or(()));
+                (first, labels.len(), &alert.change.alert, labels)
+            });
+            left.cmp(&right)
+        });
+        if self.max_alerts > 0 {
+            message.left_out += message.alerts.len().saturating_sub(self.max_alerts);
+            message.alerts.truncate(self.max_alerts);
+        }
+    }
+
+    /// The settings as an object, without those whose templates fail. `markup` gets the innermost
+    /// name of each text.
+    pub fn render(&self, data: &Data<'_>, markup: fn(&str) -> Markup) -> Value {
+        let text =
+            |name: &str, template: &Template| render(template, &self.library, data, markup(name));
+        let settings = self.content.iter().filter_map(|(setting, content)| {
+            let value = content.render(setting, &text).inspect_err(|reason| {
+                let receiver = &self.receiver;
+                logging::warn!(
+                    receiver,
+                    setting,
+                    reason,
+                    "a template failed; using the default"
+                );
+            });
+            Some((setting, value.ok()?))
+        });
+        settings.collect()
+    }
+}
+
+impl Content {
+    fn render(
+        &self,
+        name: &str,
+        text: &impl Fn(&str, &Template) -> Result<String, String>,
+    ) -> Result<Value, String> {
+        match self {
+            Self::Text(template) => text(name, template).map(Value::String),
+            Self::Flag(flag) => Ok(Value::Bool(*flag)),
+            Self::List(items) => items.iter().map(|it| it.render(name, text)).collect(),
+            Self::Map(entries) => (entries.iter())
+                .map(|(name, it)| Ok((name, it.render(name, text)?)))
+                .collect(),
+        }
+    }
+}

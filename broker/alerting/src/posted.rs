@@ -1,0 +1,124 @@
+//! Alerts that other programs post, as Prometheus does to an Alertmanager.
+//!
+//! Like the built-in alerts they have no topic, and go straight into the notifier's state. Their
+//! labels identify them, whoever sends them and to whichever broker. `state/postings.rs` decides
+//! when they resolve.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use percent_encoding::utf8_percent_encode;
+use serde::{Deserialize, Serialize};
+use streamgauge_cluster::built_in_alert;
+use uuid::Uuid;
+
+use super::alert::{ALERT_NAME, AlertId, Change, bounds};
+use super::template::URL;
+
+/// Takes the place of the alert topic and of the source topic. No topic can have this name.
+pub const TOPIC: &str = "(posted)";
+pub(crate) const TOPIC_ID: Uuid = Uuid::max();
+
+/// The most labels of an alert, and the most annotations.
+const ENTRIES_MAX: usize = 200;
+const NAME_BYTES_MAX: usize = 1_024;
+const URL_BYTES_MAX: usize = 16 << 10;
+/// Chat messages have no room for a longer link.
+const LINK_BYTES_MAX: usize = 3_000;
+
+pub fn is_posted(change: &Change) -> bool {
+    change.source == TOPIC
+}
+
+/// An alert as its sender states it. Times are in milliseconds since the epoch.
+#[derive(Debug, Clone, Default)]
+pub struct Posted {
+    pub labels: BTreeMap<String, String>,
+    pub annotations: BTreeMap<String, String>,
+    pub starts_at: Option<i64>,
+    pub ends_at: Option<i64>,
+    pub generator_url: String,
+}
+
+impl Posted {
+    /// The alert as it fires, within the bounds of any alert. The error is for the sender.
+    pub(crate) fn firing(&self, now_ms: i64) -> Result<Change, String> {
+        let mut labels = self.labels.clone();
+        labels.retain(|_, value| !value.is_empty());
+        if labels.is_empty() {
+            return Err("it needs a label with a value, such as alertname".to_owned());
+        }
+        if labels.len().max(self.annotations.len()) > ENTRIES_MAX {
+            return Err(format!(
+                "it has more than {ENTRIES_MAX} labels or annotations"
+            ));
+        }
+        let mut names = labels.keys().chain(self.annotations.keys());
+        if names.any(|name| name.is_empty() || name.len() > NAME_BYTES_MAX) {
+            return Err(format!(
+                "the name of a label or an annotation must have 1 to {NAME_BYTES_MAX} bytes"
+            ));
+        }
+        if self.ends_at.is_some() && self.ends_at < self.starts_at {
+            return Err("endsAt is before startsAt".to_owned());
+        }
+        let name = bounds::label(&labels.remove(ALERT_NAME).unwrap_or_default());
+        // The sender's clock may be ahead.
+        let start = self.starts_at.unwrap_or(now_ms).min(now_ms);
+        let mut change = Change {
+            annotations: self.annotations.clone(),
+            source: TOPIC.to_owned(),
+            ..built_in_alert::firing(&name, labels, String::new(), None, start, start)
+        };
+        change.truncate();
+        Ok(change)
+    }
+
+    /// `timeout_ms` is the lifetime of an alert without an end.
+    pub(crate) fn posting(&self, timeout_ms: i64, now_ms: i64) -> Posting {
+        let url = Some(&self.generator_url).filter(|url| url.len() <= URL_BYTES_MAX);
+        Posting {
+            updated_at: now_ms,
+            ends_at: self.ends_at.unwrap_or(now_ms.saturating_add(timeout_ms)),
+            generator_url: url.cloned().unwrap_or_default(),
+        }
+    }
+}
+
+/// What is stored of a posted alert besides its [`Change`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Posting {
+    pub updated_at: i64,
+    pub ends_at: i64,
+    pub generator_url: String,
+}
+
+/// What the sender has to know about the alerts of its request.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Receipt {
+    /// The index of each invalid alert, and its mistake.
+    pub invalid: Vec<(usize, String)>,
+    /// The number of new alerts that found no room.
+    pub left_out: usize,
+    /// The number of firing alerts that no route leads to a receiver.
+    pub unrouted: usize,
+}
+
+/// Where the senders of some posted alerts explain them.
+#[derive(Debug, Clone, Default)]
+pub struct GeneratorUrls(pub(crate) BTreeMap<AlertId, Arc<Posting>>);
+
+impl GeneratorUrls {
+    /// As it was posted, and perhaps empty. `None` for other alerts.
+    pub fn raw(&self, change: &Change) -> Option<&str> {
+        let id = is_posted(change).then(|| AlertId::new(TOPIC, change))?;
+        Some(&self.0.get(&id)?.generator_url)
+    }
+
+    /// Only an HTTP URL, and without a character that could end a link in markup.
+    pub fn link(&self, change: &Change) -> Option<String> {
+        let is_http = |url: &&str| url.starts_with("https://") || url.starts_with("http://");
+        let link = utf8_percent_encode(self.raw(change).filter(is_http)?, URL).to_string();
+        (link.len() <= LINK_BYTES_MAX).then_some(link)
+    }
+}

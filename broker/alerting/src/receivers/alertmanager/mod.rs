@@ -1,0 +1,321 @@
+//! Reads `global`, `templates` and `receivers` of an `alertmanager.yml`.
+//!
+//! Each integration becomes a receiver of the notifier, with its own groups and retries. What is
+//! not supported is an error if a notification needs it to arrive, and a warning otherwise. What
+//! Alertmanager notices only when it sends, such as a missing file, is the integration's *fault*:
+//! a warning now, and the failure of each attempt.
+
+mod connection;
+mod keys;
+mod templates;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use lettre::message::Mailboxes;
+use streamgauge_aggregator::declaration::yaml::{Kind, Node};
+
+use super::file::{Flag, IMPLICIT_TLS_PORT, PAGERDUTY_URL, RECEIVERS_MAX, Span, heartbeat_of};
+use super::files::Files;
+use super::settings::{Mistake, Notes, Settings, items, scalar};
+use super::{Email, PagerDuty, Receiver, Receivers, Slack, Target};
+use crate::go_template::Library;
+use crate::integration::Integration;
+use crate::policy::{Manner, Policy};
+use crate::routing::Integrations;
+use keys::Keys;
+
+const SLACK_APP_URL: &str = "https://slack.com/api/chat.postMessage";
+const PAGERDUTY_V1_PATH: &str = "/generic/2010-04-15/create_event.json";
+
+struct Reader<'f> {
+    files: &'f mut dyn Files,
+    notes: &'f mut Notes,
+    global: Settings<'f>,
+    library: Arc<Library>,
+    /// The one that is being read.
+    integration: Integration,
+}
+
+/// The settings of an integration, over those of `global` that begin with `prefix`.
+#[derive(Clone, Copy)]
+struct Scope<'f> {
+    node: &'f Node,
+    own: Settings<'f>,
+    global: Settings<'f>,
+    prefix: &'static str,
+}
+
+impl<'f> Scope<'f> {
+    /// An empty text counts as missing.
+    fn own(&self, name: &str) -> Option<&'f Node> {
+        self.own.get(name).filter(|node| scalar(node) != Some(""))
+    }
+
+    fn get(&self, name: &str) -> Option<&'f Node> {
+        let global = self.global.get(&format!("{}{name}", self.prefix));
+        self.own(name)
+            .or(global.filter(|it| scalar(it) != Some("")))
+    }
+
+    fn text(&self, name: &str) -> Result<Option<String>, Mistake> {
+        self.read(name)
+    }
+
+    fn read<T: serde::de::DeserializeOwned>(&self, name: &str) -> Result<Option<T>, Mistake> {
+        self.get(name)
+            .map(|it| super::settings::read(name, it))
+            .transpose()
+    }
+
+    fn flag(&self, name: &str, default: bool) -> Result<bool, Mistake> {
+        Ok(self.read(name)?.map_or(default, |Flag(flag)| flag))
+    }
+
+    fn missing(&self, what: &str) -> Mistake {
+        Mistake::at(self.node, format!("needs {what}"))
+    }
+}
+
+/// Adds the integrations to `receivers`. The result also has the receivers with mistakes.
+pub(super) fn read<'f>(
+    file: Settings<'f>,
+    receivers: &mut Receivers,
+    files: &'f mut dyn Files,
+    notes: &'f mut Notes,
+) -> Integrations {
+    let mut seen = BTreeSet::new();
+    for (key, _) in file.0.iter().filter(|(key, _)| !seen.insert(&key.text)) {
+        let (line, reason) = (key.line, format!("{} is there twice; merge them", key.text));
+        notes.refuse(Mistake { line, reason });
+    }
+    if file.written("route").is_none() {
+        let reason = "an alertmanager.yml needs `route: { receiver: NAME }`".to_owned();
+        notes.refuse(Mistake { line: 1, reason });
+    }
+    let mut reader = Reader {
+        library: Arc::new(templates::library(file.items("templates"), files, notes)),
+        files,
+        notes,
+        global: Settings(&[]),
+        integration: Integration::default(),
+    };
+    if let Some(node) = file.get("global") {
+        reader.global = reader.scope(node, &keys::GLOBAL).own;
+    }
+    match reader.global.read("resolve_timeout") {
+        Ok(span) => receivers.resolve_timeout_ms = span.map(|Span(span_ms)| span_ms),
+        Err(mistake) => reader.notes.refuse(mistake),
+    }
+    let mut all = Integrations::new();
+    for node in file.items("receivers") {
+        if receivers.by_name.len() >= RECEIVERS_MAX {
+            let reason = format!("there are more than {RECEIVERS_MAX} receivers and integrations");
+            reader.notes.refuse(Mistake::at(node, reason));
+            break;
+        }
+        let scope = reader.scope(node, &keys::RECEIVER);
+        match scope.own("name").and_then(scalar) {
+            Some(name) if all.contains_key(name) => {
+                let reason = format!("receiver {name} is there twice; rename one");
+                reader.notes.refuse(Mistake::at(node, reason));
+            }
+            Some(name) => _ = all.insert(name.to_owned(), reader.receiver(name, scope, receivers)),
+            None => reader
+                .notes
+                .refuse(scope.missing("a name; 'null' needs quotes")),
+        }
+    }
+    all
+}
+
+impl<'f> Reader<'f> {
+    /// Notes each setting of a mapping that is unknown or not supported.
+    fn scope(&mut self, node: &'f Node, keys: &Keys) -> Scope<'f> {
+        Scope {
+            node,
+            own: keys.check(node, self.notes),
+            global: if keys.prefix.is_empty() {
+                Settings(&[])
+            } else {
+                self.global
+            },
+            prefix: keys.prefix,
+        }
+    }
+
+    fn fault(&mut self, node: &Node, reason: &str) {
+        let receiver = &self.integration.receiver;
+        let warning = format!("receiver {receiver} cannot send: {reason}");
+        self.notes.warn(Mistake::at(node, warning));
+        let fault = format!("line {} of the receivers file: {reason}", node.place.line);
+        self.integration.fault.get_or_insert(fault);
+    }
+
+    /// Returns the names of its integrations. As in Alertmanager, they have the kind and the index,
+    /// so that none takes over the state of another kind after an edit.
+    fn receiver(&mut self, name: &str, scope: Scope<'f>, all: &mut Receivers) -> Vec<String> {
+        let mut found = Vec::new();
+        for (key, list) in scope.own.0 {
+            let kind = key.text.trim_end_matches("_configs");
+            let Some(keys) = keys::of_kind(kind) else {
+                continue;
+            };
+            for (at, node) in items(list).iter().enumerate() {
+                let id = format!("{name}/{kind}[{at}]");
+                self.integration = Integration {
+                    receiver: name.to_owned(),
+                    library: Arc::clone(&self.library),
+                    ..Integration::default()
+                };
+                let scope = self.scope(node, keys);
+                self.content(kind, scope, keys);
+                match self.integration(&id, kind, scope, all) {
+                    Ok(receiver) => found.push((id, receiver)),
+                    Err(it) => self.notes.refuse(it.within(&format!("receiver {name}"))),
+                }
+            }
+        }
+        if found.is_empty() {
+            let (manner, target) = (Manner::Discarded, Target::Discard);
+            let policy = Policy {
+                manner,
+                ..Policy::default()
+            };
+            found.push((name.to_owned(), Receiver { policy, target }));
+        }
+        let ids = found.into_iter().map(|(id, receiver)| {
+            if all.by_name.insert(id.clone(), receiver).is_some() {
+                let reason = format!("receiver {id} is there twice; rename one");
+                self.notes.refuse(Mistake::at(scope.node, reason));
+            }
+            id
+        });
+        ids.collect()
+    }
+
+    fn integration(
+        &mut self,
+        id: &str,
+        kind: &str,
+        scope: Scope<'f>,
+        all: &mut Receivers,
+    ) -> Result<Receiver, Mistake> {
+        let target = match kind {
+            "webhook" => Target::Webhook(self.endpoint(scope, "url", None)?),
+            "slack" => Target::Slack(self.slack(scope)?),
+            "pagerduty" => Target::PagerDuty(self.pagerduty(scope)?),
+            "email" => Target::Email(self.email(scope)?),
+            _ => Target::Teams(self.endpoint(scope, "webhook_url", None)?),
+        };
+        let mut integration = std::mem::take(&mut self.integration);
+        if let Some(node) = scope.get("max_alerts") {
+            let wrong = |_| Mistake::at(node, "max_alerts must be a number, or 0 for all");
+            integration.max_alerts = node.place.text.parse().map_err(wrong)?;
+        }
+        if let Some(span) = scope
+            .read("heartbeat")?
+            .filter(|_| integration.fault.is_none())
+        {
+            let every = heartbeat_of(&span, &target).map_err(|it| Mistake::at(scope.node, it))?;
+            all.heartbeats.insert(id.to_owned(), every);
+        }
+        all.integrations.insert(id.to_owned(), integration.into());
+        let policy = Policy {
+            send_resolved: scope.flag("send_resolved", !matches!(kind, "slack" | "email"))?,
+            ..Policy::default()
+        };
+        Ok(Receiver { policy, target })
+    }
+
+    fn slack(&mut self, scope: Scope<'f>) -> Result<Slack, Mistake> {
+        let token = match scope.own("api_url").or(scope.own("api_url_file")) {
+            Some(_) => None,
+            None => self.secret(scope, "app_token")?,
+        };
+        let endpoint = match token {
+            Some(token) => {
+                let mut endpoint = self.endpoint(scope, "app_url", Some(SLACK_APP_URL))?;
+                endpoint.authorization = self.header(scope, format!("Bearer {token}"));
+                endpoint
+            }
+            None => self.endpoint(scope, "api_url", None)?,
+        };
+        Ok(Slack {
+            endpoint,
+            channel: None,
+        })
+    }
+
+    fn pagerduty(&mut self, scope: Scope<'f>) -> Result<PagerDuty, Mistake> {
+        let mut endpoint = self.endpoint(scope, "url", Some(PAGERDUTY_URL))?;
+        let (name, key) = match self.secret(scope, "service_key")? {
+            Some(key) => {
+                let url = endpoint
+                    .url
+                    .to_string()
+                    .replace("/v2/enqueue", PAGERDUTY_V1_PATH);
+                endpoint.url = url.parse().unwrap_or(endpoint.url);
+                ("service_key", Some(key))
+            }
+            None => ("routing_key", self.secret(scope, "routing_key")?),
+        };
+        let routing_key = key.ok_or_else(|| scope.missing("routing_key or service_key"))?;
+        self.address(name, &routing_key, scope);
+        Ok(PagerDuty {
+            endpoint,
+            routing_key,
+        })
+    }
+
+    fn email(&mut self, scope: Scope<'f>) -> Result<Email, Mistake> {
+        let server = scope.text("smarthost")?.unwrap_or_default();
+        let no_server = || scope.missing("smarthost or global.smtp_smarthost, as host:port");
+        let (host, port) = server.rsplit_once(':').ok_or_else(no_server)?;
+        let port = port.parse().unwrap_or_else(|_| {
+            let node = scope.get("smarthost").unwrap_or(scope.node);
+            self.fault(node, "the port of smarthost must be a number");
+            0
+        });
+        for (name, needed) in [("to", "to"), ("from", "from or global.smtp_from")] {
+            let text = scope.text(name)?.ok_or_else(|| scope.missing(needed))?;
+            self.address(name, &text, scope);
+            if !text.contains("{{") && text.trim().trim_matches(',').parse::<Mailboxes>().is_err() {
+                let reason = format!("{name}: {text:?} is no address such as name@host");
+                self.fault(scope.get(name).unwrap_or(scope.node), &reason);
+            }
+        }
+        let (user, password) = (
+            scope.text("auth_username")?,
+            self.secret(scope, "auth_password")?,
+        );
+        if user.is_some() && password.is_none() {
+            let reason = "auth_username has no auth_password, so there is no login";
+            self.notes.warn(Mistake::at(scope.node, reason));
+        }
+        let hello = scope.text("hello")?.unwrap_or("localhost".to_owned());
+        if hello.contains(char::is_control) {
+            return Err(scope.missing("a host name in hello"));
+        }
+        Ok(Email {
+            host: host.trim_matches(['[', ']']).to_owned(),
+            port,
+            // Each message gets these two from their templates.
+            from: String::new(),
+            to: Vec::new(),
+            login: user.zip(password),
+            require_tls: scope.flag("require_tls", true)?,
+            implicit_tls: scope.flag("force_implicit_tls", port == IMPLICIT_TLS_PORT)?,
+            hello: Some(hello),
+            trust: self.trust(scope)?,
+        })
+    }
+}
+
+/// Only Alertmanager has a list of receivers.
+pub(super) fn is_its_file(file: Settings<'_>) -> bool {
+    file.get("receivers")
+        .is_some_and(|node| matches!(node.kind, Kind::List(_)))
+}

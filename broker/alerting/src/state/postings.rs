@@ -1,0 +1,294 @@
+//! Takes [posted](crate::posted) alerts, and resolves those that their senders no longer renew.
+//!
+//! Senders cannot renew alerts while no notifier works. So a notifier that starts, or that finds it
+//! was suspended, gives every alert a grace period. A renewal that ends within that period need not
+//! be logged: any later leader keeps the alert at least as long.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use streamgauge_cluster::built_in_alert::resolved;
+use streamgauge_process::logging;
+
+use super::{ALERTS_MAX, DETAILED_BYTES_MAX, State, Step};
+use crate::alert::{AlertId, Change};
+use crate::footprint;
+use crate::posted::{GeneratorUrls, Posted, Posting, Receipt, TOPIC, TOPIC_ID};
+use crate::records::{Record, Stored};
+
+/// Posted alerts leave room for those of rules.
+pub(super) const POSTED_MAX: usize = ALERTS_MAX / 2;
+const POSTED_BYTES_MAX: usize = DETAILED_BYTES_MAX / 3 * 2;
+/// The grace period is half of an alert's lifetime, within these bounds. Prometheus posts a
+/// lifetime of four times the interval of its resends.
+pub(super) const GRACE_MS_MIN: i64 = 5 * 60_000;
+const GRACE_MS_MAX: i64 = 3_600_000;
+/// Ends are checked at least this often. A check that is as much overdue shows a suspension.
+const CHECK_INTERVAL_MS: i64 = 30_000;
+/// Prometheus repeats a resolution for 15 minutes.
+const RESOLUTIONS_KEPT_MS: i64 = 20 * 60_000;
+const EXPIRED: &str = "it reached its end without being posted again";
+
+#[derive(Debug, Default)]
+pub(super) struct Postings {
+    /// An entry lasts as long as its alert.
+    pub leases: BTreeMap<AlertId, Lease>,
+    /// No alert ends earlier. `None` if none fires.
+    pub next_check: Option<i64>,
+    /// The ends of the latest resolutions, at most [`POSTED_MAX`].
+    resolutions: BTreeSet<(i64, AlertId)>,
+    /// The number of alerts that the last request with too many has lost, and its time.
+    left_out: (usize, i64),
+}
+
+#[derive(Debug)]
+pub(super) struct Lease {
+    posting: Arc<Posting>,
+    /// The posted end, or that of a grace period.
+    ends_at: i64,
+    /// The memory of the alert and its posting.
+    bytes: usize,
+}
+
+impl Lease {
+    fn new(posting: Posting, change: &Change) -> Lease {
+        Lease {
+            ends_at: posting.ends_at,
+            bytes: footprint::bytes(change) + posting.generator_url.len(),
+            posting: Arc::new(posting),
+        }
+    }
+}
+
+impl State {
+    /// Takes the valid alerts. `timeout_ms` is the lifetime of those without an end.
+    pub(crate) fn post(
+        &mut self,
+        alerts: &[Posted],
+        timeout_ms: i64,
+        now_ms: i64,
+    ) -> (Step, Receipt) {
+        let mut receipt = Receipt::default();
+        let step = self.step_with(now_ms, |state, step| {
+            let mut bytes: usize = state.postings.leases.values().map(|it| it.bytes).sum();
+            for (index, posted) in alerts.iter().enumerate() {
+                match (posted.firing(now_ms), posted.posting(timeout_ms, now_ms)) {
+                    (Err(mistake), _) => receipt.invalid.push((index, mistake)),
+                    (Ok(change), posting) if posting.ends_at <= now_ms => {
+                        state.end_posted(change, &posting, now_ms, step);
+                    }
+                    (Ok(change), mut posting) => {
+                        let id = AlertId::new(TOPIC, &change);
+                        // The default lifetime does not shorten one that was stated.
+                        if posted.ends_at.is_none()
+                            && let Some((before, _)) = state.firing(id).and(state.posting(id))
+                        {
+                            posting.ends_at = posting.ends_at.max(before.ends_at);
+                        }
+                        receipt.unrouted += usize::from(state.report_unrouted(&change));
+                        let is_taken = state.renew(change, posting, &mut bytes, step);
+                        receipt.left_out += usize::from(!is_taken);
+                    }
+                }
+            }
+        });
+        if receipt.left_out > 0 {
+            if self.posted_left_out(now_ms) == 0 {
+                logging::error!(
+                    max = POSTED_MAX,
+                    bytes_max = POSTED_BYTES_MAX,
+                    "too many alerts are posted, so new ones are refused; alert on fewer series"
+                );
+            }
+            self.postings.left_out = (receipt.left_out, now_ms);
+        }
+        (step, receipt)
+    }
+
+    /// Returns false if there is no room. `bytes` is the memory of all posted alerts.
+    fn renew(
+        &mut self,
+        mut change: Change,
+        mut posting: Posting,
+        bytes: &mut usize,
+        step: &mut Step,
+    ) -> bool {
+        let (id, now_ms) = (AlertId::new(TOPIC, &change), posting.updated_at);
+        let (before, firing) = (self.postings.leases.get(&id), self.firing(id));
+        let bytes_of_others = *bytes - before.map_or(0, |it| it.bytes);
+        let fits = bytes_of_others + footprint::bytes(&change) + posting.generator_url.len()
+            <= POSTED_BYTES_MAX;
+        let mut is_logged = false;
+        if let (Some(before), Some(firing)) = (before.map(|it| &it.posting), firing) {
+            // Redundant senders differ in the start and the URL, and neither is worth a record.
+            let annotations = std::mem::replace(&mut change, firing.clone()).annotations;
+            if fits {
+                change.annotations = annotations;
+            } else {
+                posting.generator_url.clone_from(&before.generator_url);
+            }
+            let is_within_grace = before.ends_at.max(posting.ends_at) <= now_ms + GRACE_MS_MIN;
+            is_logged = (is_within_grace || before.ends_at == posting.ends_at) && change == *firing;
+        } else if !fits || before.is_none() && self.postings.leases.len() >= POSTED_MAX {
+            return false;
+        }
+        if self.is_unconfirmed(id, now_ms) {
+            let groups = self.groups_of(&change);
+            self.changed.extend(groups);
+        }
+        let lease = Lease::new(posting, &change);
+        if !is_logged {
+            self.take(TOPIC, TOPIC_ID, vec![change], now_ms, step);
+        }
+        let is_taken = self.alerts.contains_key(&id);
+        if is_taken {
+            *bytes = bytes_of_others + lease.bytes;
+            self.check_by(lease.ends_at, now_ms);
+            self.postings.leases.insert(id, lease);
+        }
+        is_taken
+    }
+
+    fn end_posted(&mut self, change: Change, posting: &Posting, now_ms: i64, step: &mut Step) {
+        let (id, known) = (AlertId::new(TOPIC, &change), &mut self.postings.resolutions);
+        let is_repeated = !known.insert((posting.ends_at, id));
+        while known.len() > POSTED_MAX
+            || known
+                .first()
+                .is_some_and(|it| it.0 < now_ms - RESOLUTIONS_KEPT_MS)
+        {
+            known.pop_first();
+        }
+        let (Some(firing), Some((before, _))) = (self.firing(id), self.posting(id)) else {
+            return;
+        };
+        // A redundant sender may have posted the alert since the first time.
+        let is_of_another =
+            firing.since != change.since || before.generator_url != posting.generator_url;
+        if is_repeated && is_of_another {
+            return;
+        }
+        let ends_at = posting.ends_at.max(firing.since.milliseconds());
+        let mut end = resolved(firing.clone(), None, ends_at);
+        if !change.annotations.is_empty() {
+            end.annotations = change.annotations;
+        }
+        self.take(TOPIC, TOPIC_ID, vec![end], now_ms, step);
+    }
+
+    /// Returns whether the alert has no receiver, and logs that once for each receivers file.
+    fn report_unrouted(&mut self, change: &Change) -> bool {
+        let is_unrouted = self.destinations(change).is_empty();
+        if is_unrouted && self.reported.insert(TOPIC.to_owned()) {
+            logging::warn!(
+                alert = change.alert,
+                "nobody is notified of posted alerts; set alert.receivers.file to a file with a \
+                 route"
+            );
+        }
+        is_unrouted
+    }
+
+    pub(super) fn grant_grace(&mut self, now_ms: i64) {
+        for lease in self.postings.leases.values_mut() {
+            let lifetime_ms = lease.posting.ends_at - lease.posting.updated_at;
+            let grace_ms = (lifetime_ms / 2).clamp(GRACE_MS_MIN, GRACE_MS_MAX);
+            lease.ends_at = lease.ends_at.max(now_ms + grace_ms);
+            self.postings.next_check = Some(now_ms + CHECK_INTERVAL_MS);
+        }
+    }
+
+    pub(super) fn expire_posted(&mut self, now_ms: i64, step: &mut Step) {
+        let Some(due_at) = self.postings.next_check.take_if(|at| *at <= now_ms) else {
+            return;
+        };
+        if now_ms - due_at > CHECK_INTERVAL_MS {
+            self.changed.extend(self.groups.keys().cloned());
+            return self.grant_grace(now_ms);
+        }
+        let (mut ended, mut ends) = (Vec::new(), Vec::new());
+        for (id, lease) in &self.postings.leases {
+            match self.firing(*id) {
+                Some(firing) if lease.ends_at <= now_ms => {
+                    ended.push(resolved(
+                        firing.clone(),
+                        Some(EXPIRED.to_owned()),
+                        lease.ends_at,
+                    ));
+                }
+                Some(_) => ends.push(lease.ends_at),
+                None => {}
+            }
+        }
+        if let Some(first) = ends.into_iter().min() {
+            self.check_by(first, now_ms);
+        }
+        self.take(TOPIC, TOPIC_ID, ended, now_ms, step);
+    }
+
+    /// Whether only a grace period can keep the alert firing.
+    pub(super) fn is_unconfirmed(&self, id: AlertId, now_ms: i64) -> bool {
+        let lease = self.postings.leases.get(&id);
+        lease.is_some_and(|it| it.posting.ends_at <= now_ms)
+    }
+
+    fn check_by(&mut self, ends_at: i64, now_ms: i64) {
+        let next = &mut self.postings.next_check;
+        *next = Some(next.unwrap_or(now_ms + CHECK_INTERVAL_MS).min(ends_at));
+    }
+
+    fn firing(&self, id: AlertId) -> Option<&Change> {
+        Some(&*self.alerts.get(&id)?.change).filter(|change| change.state.is_firing())
+    }
+
+    /// The number of posted alerts that have found no room of late.
+    pub(crate) fn posted_left_out(&self, now_ms: i64) -> usize {
+        let (count, at_ms) = self.postings.left_out;
+        if now_ms < at_ms + GRACE_MS_MIN {
+            count
+        } else {
+            0
+        }
+    }
+
+    /// The posting of an alert, and when the alert resolves unless it is posted again.
+    pub(crate) fn posting(&self, id: AlertId) -> Option<(Arc<Posting>, i64)> {
+        let lease = self.postings.leases.get(&id)?;
+        Some((Arc::clone(&lease.posting), lease.ends_at))
+    }
+
+    pub(crate) fn generator_urls<'a>(
+        &self,
+        ids: impl Iterator<Item = &'a AlertId>,
+    ) -> GeneratorUrls {
+        GeneratorUrls(
+            ids.filter_map(|id| Some((*id, self.posting(*id)?.0)))
+                .collect(),
+        )
+    }
+
+    /// A record of the last step, as the log gets it.
+    pub(crate) fn stored(&self, record: Record) -> Stored {
+        match &record {
+            Record::Alert(id, Some(alert)) if alert.topic_id == TOPIC_ID => match self.posting(*id)
+            {
+                Some((posting, _)) => Stored {
+                    record,
+                    posting: Some(Posting::clone(&posting)),
+                },
+                // The same step has removed it again.
+                None => Record::Alert(*id, None).into(),
+            },
+            _ => record.into(),
+        }
+    }
+
+    pub(crate) fn replay(&mut self, Stored { record, posting }: Stored) {
+        if let (Record::Alert(id, Some(alert)), Some(posting)) = (&record, posting) {
+            self.postings
+                .leases
+                .insert(*id, Lease::new(posting, &alert.change));
+        }
+        self.apply(record);
+    }
+}

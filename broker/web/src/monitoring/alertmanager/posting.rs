@@ -1,0 +1,129 @@
+//! `POST /api/v2/alerts`, and the same in version 1.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper::StatusCode;
+use serde::Deserialize;
+use serde_json::json;
+use streamgauge_alerting::alertmanager;
+use streamgauge_alerting::posted::{Posted, Receipt};
+use streamgauge_cluster::controller::levels::POSTED_ALERTS;
+use streamgauge_node::services::Broker;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::{TIME_MAX, body, time};
+use crate::monitoring::alerts::{elsewhere, need_notifier};
+use crate::monitoring::{Answer, Problem, Question, Scope, json};
+
+const RETRY_BACKOFF: Duration = Duration::from_millis(200);
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Alert {
+    labels: Option<Texts>,
+    annotations: Option<Texts>,
+    #[serde(deserialize_with = "time")]
+    starts_at: Option<i64>,
+    #[serde(deserialize_with = "time")]
+    ends_at: Option<i64>,
+    #[serde(rename = "generatorURL", alias = "generatorUrl")]
+    generator_url: Option<String>,
+}
+
+/// To Go, null is the empty string.
+type Texts = BTreeMap<String, Option<String>>;
+
+impl From<Alert> for Posted {
+    fn from(alert: Alert) -> Posted {
+        let [labels, annotations] = [alert.labels, alert.annotations].map(|texts| {
+            let texts = texts.into_iter().flatten();
+            texts
+                .map(|(name, text)| (name, text.unwrap_or_default()))
+                .collect()
+        });
+        Posted {
+            labels,
+            annotations,
+            starts_at: alert.starts_at,
+            ends_at: alert.ends_at,
+            generator_url: alert.generator_url.unwrap_or_default(),
+        }
+    }
+}
+
+/// Prometheus does not retry before its next resend, so a request waits through an election.
+pub(in crate::monitoring) async fn post(
+    broker: &Arc<Broker>,
+    question: &Question,
+) -> Result<Answer, Problem> {
+    let alerts: Vec<Alert> = body(question, "a JSON array of alerts")?;
+    let alerts = Arc::from_iter(alerts.into_iter().map(Posted::from));
+    if broker.node.controller.read(|image| image.level()) < POSTED_ALERTS {
+        return Err(Problem::unavailable(format!(
+            "posted alerts need metadata.version {POSTED_ALERTS}: upgrade all brokers, then raise \
+             it with kafka-features.sh"
+        )));
+    }
+    let deadline = Instant::now() + TIME_MAX;
+    loop {
+        let answered = timeout_at(deadline, attempt(broker, question, &alerts)).await;
+        let answered = answered.unwrap_or_else(|_| Err(unavailable()));
+        let status = answered
+            .as_ref()
+            .map_or_else(|it| it.status, |it| it.status);
+        if status != StatusCode::SERVICE_UNAVAILABLE
+            || question.scope == Scope::Broker
+            || deadline <= Instant::now() + RETRY_BACKOFF
+        {
+            return answered;
+        }
+        sleep(RETRY_BACKOFF).await;
+    }
+}
+
+async fn attempt(
+    broker: &Arc<Broker>,
+    question: &Question,
+    alerts: &Arc<[Posted]>,
+) -> Result<Answer, Problem> {
+    need_notifier(broker).await?;
+    // A leader that has vanished must leave time for its successor.
+    if let Some(answer) = elsewhere(broker, question, TIME_MAX / 2).await? {
+        return Ok(answer);
+    }
+    let receipt = alertmanager::post(&broker.notifier, Arc::clone(alerts)).await;
+    acknowledge(&receipt.map_err(|_| unavailable())?)
+}
+
+fn unavailable() -> Problem {
+    Problem::unavailable("the notifier cannot store alerts now; send them again")
+}
+
+fn acknowledge(receipt: &Receipt) -> Result<Answer, Problem> {
+    if receipt.left_out > 0 {
+        return Err(Problem {
+            status: StatusCode::TOO_MANY_REQUESTS,
+            reason: format!(
+                "the cluster has too many alerts, and refused {} of these; alert on fewer series",
+                receipt.left_out
+            ),
+        });
+    }
+    if let Some((index, mistake)) = receipt.invalid.first() {
+        let count = receipt.invalid.len();
+        return Err(Problem::bad_request(format!(
+            "the alert at index {index}: {mistake} ({count} invalid in all; any others were taken)"
+        )));
+    }
+    let mut answer = json!({ "status": "success" });
+    if receipt.unrouted > 0 {
+        answer["warnings"] = json!([format!(
+            "nobody is notified of {} of these alerts; set alert.receivers.file to a file with a \
+             route",
+            receipt.unrouted
+        )]);
+    }
+    json(&answer)
+}
