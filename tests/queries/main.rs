@@ -2,6 +2,7 @@
 
 mod command;
 mod detection;
+mod figures;
 mod files;
 mod inspection;
 mod manual;
