@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use super::{Kind, Meaning, Reader, dashboard, documents, plain_topic, typing};
+use super::{Kind, Meaning, Reader, dashboard, documents, plain_topic, prometheus, typing};
 use crate::query::declaration::bindings::Bindings;
 use crate::query::declaration::planner::{self, Semantics};
 use crate::query::declaration::{
@@ -34,6 +34,12 @@ impl File {
     ) -> Result<File, Vec<Diagnostic>> {
         let mut reader = Reader::new(file);
         let text = written.strip_prefix('\u{feff}').unwrap_or(written);
+        if prometheus::resembles_rule_file(text)
+            && (text.len() > DECLARATION_BYTES_MAX || documents(text).is_err())
+        {
+            reader.refuse_rule_file(&Text::at_top());
+            return Err(reader.mistakes);
+        }
         if planner::unmarked(text).len() > DECLARATION_BYTES_MAX {
             reader.mistake(
                 &Text::default(),
@@ -80,6 +86,10 @@ impl File {
                     }
                     dashboards.push(read);
                 }
+                continue;
+            }
+            if prometheus::is_rule_file(&document.root) {
+                reader.refuse_rule_file(&document.root.place);
                 continue;
             }
             if let Some(topics) = &mut topics

@@ -10,6 +10,7 @@ mod level;
 mod limits;
 mod pattern;
 mod plain_topic;
+mod prometheus;
 mod query;
 mod rules;
 mod script;
@@ -325,6 +326,7 @@ impl Reader<'_> {
             name_statement(&mut self.mistakes[first_mistake..]);
         }
         note_names(&mut declaration);
+        self.warn_of_quantiles(&declaration);
         Some(self.draft(declaration, complete, mapping.place))
     }
 
