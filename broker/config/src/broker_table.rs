@@ -200,7 +200,7 @@ pub static BROKER_DEFINITIONS: &[Definition] = &[
     setting("http.allowed.hosts", List, "", Any,
         "Host names under which the HTTP port can be reached, in addition to IP addresses, \
          localhost, the machine's host name and the hosts of advertised.listeners. Other names are \
-         rejected to prevent DNS rebinding attacks."),
+         rejected to prevent DNS rebinding attacks, except in posts of telemetry and alerts."),
     setting("http.listeners", List, "127.0.0.1:9644", Any,
         "The addresses of the web UI, the HTTP API and /metrics, as host:port or \
          https://host:port. An empty list disables HTTP. If the default port is in use, the \

@@ -9,6 +9,9 @@
 //! - **Origin.** A page may send requests to other sites without reading the answers. For requests
 //!   that change something, browsers send the page's `Origin`, which must be ours. Programs that are
 //!   no browsers send none.
+//!
+//! Senders of telemetry drop their data after a 421. So their POST may have any `Host` if it has no
+//! `Origin`, since it is then from no browser.
 
 use std::net::IpAddr;
 
@@ -31,6 +34,15 @@ pub const HEADERS: [(HeaderName, &str); 4] = [
     (hyper::header::X_FRAME_OPTIONS, "DENY"),
 ];
 
+const SENDER_PATHS: [&str; 6] = [
+    "api/v1/write",
+    "api/v1/alerts",
+    "api/v2/alerts",
+    "v1/logs",
+    "v1/metrics",
+    "v1/traces",
+];
+
 /// See the top of this file.
 pub struct Guard {
     allowed_hosts: Vec<String>,
@@ -51,7 +63,7 @@ impl Guard {
             .authority()
             .map(|authority| authority.as_str());
         let host = text(request.headers(), &HOST).or(named).unwrap_or_default();
-        if !self.is_allowed(host) {
+        if !self.is_allowed(host) && !is_from_sender(request) {
             return Err(Problem {
                 status: StatusCode::MISDIRECTED_REQUEST,
                 reason: format!(
@@ -94,6 +106,12 @@ impl Guard {
         let name = bare.unwrap_or(without_port).to_ascii_lowercase();
         name.parse::<IpAddr>().is_ok() || self.allowed_hosts.contains(&name)
     }
+}
+
+fn is_from_sender<B>(request: &Request<B>) -> bool {
+    let path = request.uri().path().trim_matches('/');
+    let is_telemetry = SENDER_PATHS.contains(&path) || path.starts_with("opentelemetry.proto.");
+    is_telemetry && request.method() == Method::POST && !request.headers().contains_key(ORIGIN)
 }
 
 fn text<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a str> {
