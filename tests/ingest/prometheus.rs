@@ -361,3 +361,46 @@ fn without_a_topic_the_route_names_its_setting() {
     assert_eq!(status, 404);
     assert!(reason.to_string().contains("ingest.prometheus.topic"));
 }
+
+/// A request of 2.0 with a sample of `up`.
+fn up_at(time_ms: u8) -> Vec<u8> {
+    let series = b"\x22\0\x22\x08__name__\x22\x02up\x2a\x08\x0a\x02\x01\x02\x12\x02\x10";
+    snappy(&[&series[..], &[time_ms]].concat())
+}
+
+#[test]
+fn a_repeated_request_is_stored_once_in_each_topic() {
+    let Some(broker) = start(
+        "remote-write-retry",
+        &[TOPIC, "log.retention.hours=1000000"],
+    ) else {
+        return;
+    };
+    for _ in 0..2 {
+        for body in [1, 1, 2].map(up_at) {
+            let written = send(broker.http_address(), "POST", "/api/v1/write", &[V2], &body);
+            assert_eq!(written.0, 204);
+            assert!(written.1.head.contains("samples-written: 1"));
+        }
+        let stored = records(&broker.bootstrap(), "samples", 2);
+        assert_ne!(stored[0]["value"], stored[1]["value"]);
+        cli(&broker.bootstrap(), "topic delete samples");
+    }
+}
+
+#[test]
+fn a_sender_may_use_any_host_name_and_a_browser_may_not() {
+    let Some(broker) = start("remote-write-host", &[TOPIC]) else {
+        return;
+    };
+    for (method, path, header, status) in [
+        ("POST", "/api/v1/write", "A: b", 204),
+        ("POST", "/api/v1/write", "Origin: http://gauge.test", 421),
+        ("POST", "/api/v1/query", "A: b", 421),
+        ("GET", "/api/v1/alerts", "A: b", 421),
+    ] {
+        let headers = [V2, "Host: gauge.test", header];
+        let found = send(broker.http_address(), method, path, &headers, &up_at(1));
+        assert_eq!(found.0, status, "{method} {path} {header}");
+    }
+}

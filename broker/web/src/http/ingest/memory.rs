@@ -44,6 +44,8 @@ const MEDIUM_BODY_BYTES: usize = 1 << 20;
 
 pub(super) struct Converted {
     pub batches: Batches,
+    /// The hash of the body, if an equal one is a retry.
+    pub hash: Option<u64>,
     /// The OTLP items or samples that were left out.
     pub rejected: Option<Rejected>,
     /// Only remote write counts these.

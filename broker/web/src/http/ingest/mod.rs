@@ -13,9 +13,11 @@ mod losses;
 mod memory;
 mod remote_write;
 mod response;
+mod retries;
 mod route;
 mod writer;
 
+use std::hash::RandomState;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -47,6 +49,8 @@ pub(super) struct Ingest {
     memory: Memory,
     losses: losses::Losses,
     producer: Producer,
+    hasher: RandomState,
+    recent: Mutex<retries::RecentCommits>,
     /// Held while a topic is created, so that its first requests create it once.
     creating: Mutex<()>,
 }
@@ -57,6 +61,8 @@ impl Ingest {
             memory: Memory::new(config),
             losses: Default::default(),
             producer: Producer::default(),
+            hasher: RandomState::new(),
+            recent: Mutex::default(),
             creating: Mutex::default(),
         }
     }

@@ -1,5 +1,6 @@
 //! Takes an authorized request from its body to its commit, and creates its topic if necessary.
 
+use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -51,6 +52,7 @@ impl Writer<'_> {
         let (converted, memory) = self.convert(&body, &config, count, any).await?;
         let Converted {
             batches,
+            hash,
             rejected,
             accepted,
         } = converted;
@@ -58,7 +60,8 @@ impl Writer<'_> {
         // A compressed body counts with the size that it has in the log.
         let growth = batches.bytes.saturating_sub(sent_bytes);
         self.account.charge(Quota::ProducedBytes, growth as f64);
-        let written = self.append(&topic, batches, &memory).await?;
+        let hash = hash.map(|it| self.ingest.hasher.hash_one((it, topic.topic_id, count)));
+        let written = self.append(&topic, batches, hash, &memory).await?;
         if let Some(rejected) = &rejected {
             self.ingest.losses.report(&topic.name, rejected.clone());
         }
@@ -139,9 +142,9 @@ impl Writer<'_> {
             rules: validation_rules(config, i16::MAX),
             now_ms: clock::now_ms(),
         };
-        let is_compressed = wanted.codec.is_some();
+        let (is_compressed, hasher) = (wanted.codec.is_some(), self.ingest.hasher.clone());
         let convert = move |body: &[u8], bytes_max| {
-            account.timed(|| decode(body, &wanted, &destination, bytes_max))
+            account.timed(|| decode(body, &wanted, &destination, bytes_max, &hasher))
         };
         self.ingest
             .memory
@@ -153,14 +156,25 @@ impl Writer<'_> {
         &self,
         topic: &TopicHandle,
         batches: Batches,
+        hash: Option<u64>,
         memory: &Held,
     ) -> Result<Written, Rejection> {
         let (node, producer) = (&self.broker.node, &self.ingest.producer);
         let deadline = Instant::now() + COMMIT_TIMEOUT;
         let mut appends = stream::iter(batches.by_partition)
             .map(|(index, batches)| async move {
+                let (recent, commit) = (&self.ingest.recent, hash.map(|hash| (hash, index)));
+                if let Some(commit) = commit
+                    && recent.lock().await.contains(commit, Instant::now())
+                {
+                    // The response of remote write has no offsets.
+                    return (index, Ok(Vec::new()));
+                }
                 let producing = producer.produce(node, topic, index, &batches, deadline, memory);
                 let offsets = producing.await;
+                if let Some(commit) = commit.filter(|_| offsets.is_ok()) {
+                    recent.lock().await.insert(commit, Instant::now());
+                }
                 topic.served().produced(1, offsets.is_err().into());
                 let ranges = offsets.map(|offsets| {
                     let pairs = offsets.into_iter().zip(&batches);
@@ -196,6 +210,7 @@ fn decode(
     wanted: &Wanted,
     to: &Destination,
     bytes_max: usize,
+    hasher: &RandomState,
 ) -> Result<Converted, Error> {
     let (batches, accepted, rejected) = match &wanted.payload {
         Payload::RemoteWrite(version) => decode_remote_write(body, *version, to, bytes_max)?,
@@ -211,6 +226,7 @@ fn decode(
     };
     Ok(Converted {
         batches,
+        hash: matches!(wanted.payload, Payload::RemoteWrite(_)).then(|| hasher.hash_one(body)),
         rejected,
         accepted,
     })
