@@ -241,12 +241,15 @@ rules:
 dashboard: hosts
 title: Hosts
 charts:
-  - { topic: host-usage, column: cpu_ratio, title: CPU in use }
-  - { topic: host-usage, column: memory_ratio, title: Memory in use }
-  - { topic: host-filesystems, column: used_ratio, title: Disk space in use }
-  - { topic: host-forecast, column: free_in_4h_bytes, title: Free disk space in four hours }
-  - { topic: host-disks, column: read_bytes_per_second, title: Disk reads per second }
-  - { topic: host-disks, column: written_bytes_per_second, title: Disk writes per second }
-  - { topic: host-network, column: received_bytes_per_second, title: Received per second }
-  - { topic: host-network, column: sent_bytes_per_second, title: Sent per second }
+  - { topic: host-usage, column: cpu_ratio, unit: ratio, title: CPU in use }
+  - { topic: host-usage, column: memory_ratio, unit: ratio, title: Memory in use }
+  - { topic: host-filesystems, column: used_ratio, unit: ratio, title: Disk space in use }
+  - { topic: host-forecast, column: free_in_4h_bytes, unit: bytes,
+      title: Free disk space in four hours }
+  - { topic: host-disks, column: read_bytes_per_second, unit: bytes, title: Disk reads per second }
+  - { topic: host-disks, column: written_bytes_per_second, unit: bytes,
+      title: Disk writes per second }
+  - { topic: host-network, column: received_bytes_per_second, unit: bytes,
+      title: Received per second }
+  - { topic: host-network, column: sent_bytes_per_second, unit: bytes, title: Sent per second }
   - { topic: hosts, column: up, title: Answering, size: wide }

@@ -118,9 +118,10 @@ dashboard: http-services
 title: HTTP services
 charts:
   - { topic: http-services, column: per_second, title: Requests per second, size: wide }
-  - { topic: http-services, column: error_rate }
-  - { topic: http-services, column: p99_ms, title: p99 latency in ms }
-  - { topic: http-services, column: p50_ms, title: Median latency in ms }
-  - { topic: http-services, column: within_250ms, title: Share of requests within 250 ms }
+  - { topic: http-services, column: error_rate, unit: ratio }
+  - { topic: http-services, column: p99_ms, unit: milliseconds, title: p99 latency }
+  - { topic: http-services, column: p50_ms, unit: milliseconds, title: Median latency }
+  - { topic: http-services, column: within_250ms, unit: ratio,
+      title: Share of requests within 250 ms }
   - { topic: http-burn, column: burn_1h, title: Burn rate over an hour }
   - { topic: http-burn, column: burn_5m, title: Burn rate over five minutes }
