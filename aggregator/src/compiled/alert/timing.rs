@@ -16,8 +16,8 @@
 //!   emits the last one only when it is idle again. Empty windows wait for that report.
 //!
 //! The rules' time stops at the broker's clock. A source with `auto` by default may close windows
-//! beyond it, and their first results are evaluated at once. The exception is the current window of
-//! a group that was known before it began: its sender is live, and still fills it.
+//! beyond it, and their first results are evaluated at once. The exception is a live group, which
+//! keeps getting results up to the clock: its timely senders have yet to fill those windows.
 //!
 //! All times come from the internal log, so a replay decides the same.
 
@@ -95,6 +95,8 @@ pub(crate) struct Timing {
     stalled_ms: i64,
     /// The broker's time at the group's first result.
     known_since_ms: Option<i64>,
+    /// Up to this time, no window is evaluated ahead of the clock.
+    live_to: Option<i64>,
 }
 
 /// The time after an outage, by the broker's clock.
@@ -120,7 +122,11 @@ impl Timing {
     /// The target is evaluated when the returned window is over.
     pub fn due(&self, judge: &Judge, target: Target) -> Window {
         let delay_ms = match (target.is_last, target.has_result) {
-            _ if Some(target.window.end()) <= self.closed_ahead_to => AT_ONCE_MS,
+            _ if Some(target.window.end()) <= self.closed_ahead_to => {
+                self.live_to.map_or(AT_ONCE_MS, |it| {
+                    it.saturating_sub(target.window.end()).min(0)
+                })
+            }
             _ if judge.has_judged(target.window) => return target.window,
             (true, true) => self.wait_ms,
             (true, false) => self.lag_ms,
@@ -159,6 +165,35 @@ impl Timing {
         self.expected_at_ms = left_ms.map(|it| times.clock_ms.saturating_add(it));
     }
 
+    /// Takes the arrival of any result, to tell whether the group is live.
+    pub fn note_result(
+        &mut self,
+        rules: &Rules,
+        judge: &mut Judge,
+        window: Window,
+        times: BatchTimes,
+    ) {
+        let (clock_ms, step_ms) = (times.clock_ms, length_ms(window));
+        let known_ms = clock_ms.saturating_sub(*self.known_since_ms.get_or_insert(clock_ms));
+        self.live_to.take_if(|it| *it <= clock_ms);
+        // A faster sender had closed the current window before this result.
+        let is_overtaken = (clock_ms..=times.source_ms).contains(&window.max_timestamp());
+        if window.start() > clock_ms || known_ms < step_ms && !is_overtaken {
+            return;
+        }
+        if is_overtaken && known_ms >= step_ms && self.live_to.is_some() {
+            self.closed_ahead_to = None;
+            judge.withdraw_results(rules, window);
+        }
+        // A script that fast-forwards its timestamps does not wait for the end of a long window.
+        let margin_ms = step_ms.saturating_mul(MARGIN_WINDOWS);
+        let live_ms = match is_overtaken && known_ms >= RECHECK_MS.min(step_ms) {
+            true => margin_ms.max(ASSUMED_LAG_MS_MAX),
+            false => margin_ms.min(known_ms.max(RECHECK_MS)),
+        };
+        self.live_to = self.live_to.max(Some(clock_ms.saturating_add(live_ms)));
+    }
+
     /// Takes the arrival of a result that no result of a later window has preceded.
     pub fn note_newest(
         &mut self,
@@ -172,7 +207,6 @@ impl Timing {
             return;
         }
         (self.held_to, self.revised_at_ms) = (None, None);
-        let known_since_ms = *self.known_since_ms.get_or_insert(times.clock_ms);
         let step_ms = length_ms(window).max(1);
         if std::mem::take(&mut self.stalled_ms) >= step_ms {
             judge.skip_silence();
@@ -186,7 +220,8 @@ impl Timing {
         let behind_ms = times.over_before.saturating_sub(window.max_timestamp());
         if behind_ms < 0 {
             self.wait_ms = 0;
-            let is_filling = known_since_ms < window.start() && window.start() <= times.clock_ms;
+            let is_filling =
+                self.known_since_ms < Some(window.start()) && window.start() <= times.clock_ms;
             if window.max_timestamp() > times.clock_ms.max(times.source_ms)
                 && !is_filling
                 && rules.source.emission == Emission::OnClose
@@ -281,7 +316,7 @@ impl Timing {
     /// lag, wait, stalled signed | was misled u8 | has first u8, its verdicts wide
     /// | expected at, recovery from, recovery until, held to, closed ahead to, lag kept to,
     ///   revised at: each is set u8, the time signed
-    /// | known since signed, if it is set
+    /// | known since, live to: each signed, if it is set
     /// ```
     pub fn save(&self, out: &mut Vec<u8>) {
         put_signed(out, self.lag_ms);
@@ -303,7 +338,7 @@ impl Timing {
             put_bool(out, time.is_some());
             time.iter().for_each(|it| put_signed(out, *it));
         }
-        if let Some(time) = self.known_since_ms {
+        for time in self.known_since_ms.into_iter().chain(self.live_to) {
             put_signed(out, time);
         }
     }
@@ -328,6 +363,7 @@ impl Timing {
             lag_kept_to: time(reader)?,
             revised_at_ms: time(reader)?,
             known_since_ms: (!reader.is_empty()).then(|| reader.signed()).transpose()?,
+            live_to: (!reader.is_empty()).then(|| reader.signed()).transpose()?,
         })
     }
 }

@@ -90,6 +90,7 @@ impl GroupWindows for AlertsOfGroup {
         if let Some(times) = shared.times {
             let timing = self.timing.get_or_insert_default();
             timing.detect_outage(&shared.assigner, times);
+            timing.note_result(&shared.assigner, &mut self.judge, pane, times);
             if self.results.keys().next_back() <= Some(&pane) {
                 timing.note_newest(&shared.assigner, &mut self.judge, pane, times);
             }

@@ -168,6 +168,72 @@ fn with_the_default_a_sender_that_is_ahead_cuts_no_window_short() {
     }
 }
 
+/// A group has a timely sender, and from `begin_ms` on also one that sends once a window.
+fn alerts_with_a_sender_ahead(ahead_ms: i64, begin_ms: i64, is_backlog: bool) -> Vec<String> {
+    let mut world = world_with_default_lateness();
+    for (is_paused, until_ms) in [(is_backlog, 3_000), (false, 7_400), (false, 15_000)] {
+        world.cluster.set_paused("alerts", is_paused);
+        run(&mut world, until_ms, |now_ms| {
+            let is_high = (9_000..12_000).contains(&now_ms);
+            let mut events = vec![event("shop", now_ms, if is_high { 99 } else { 1 })];
+            if now_ms >= begin_ms && now_ms % 1_000 == begin_ms % 1_000 {
+                events.push(event("shop", now_ms + ahead_ms, 1));
+            }
+            events
+        });
+    }
+    alerts(&world, "shop")
+}
+
+#[test]
+fn with_the_default_a_sender_that_is_ahead_does_not_page_for_its_group() {
+    let expected = ["10 High pending", "11 High firing", "13 High resolved"];
+    for ahead_ms in [1_400, 3_000, 1_800_000] {
+        for begin_ms in [800, 4_000, 4_200] {
+            let alerts = alerts_with_a_sender_ahead(ahead_ms, begin_ms, false);
+            assert_eq!(alerts, expected, "{ahead_ms} from {begin_ms}");
+        }
+    }
+}
+
+#[test]
+fn with_the_default_timely_records_withdraw_the_outcomes_of_future_windows() {
+    let alerts = alerts_with_a_sender_ahead(1_800_000, 0, true);
+    let expected = ["10 High pending", "11 High firing", "13 High resolved"];
+    assert!(alerts.ends_with(&expected.map(String::from)), "{alerts:?}");
+    let count = |state| alerts.iter().filter(|it| it.ends_with(state)).count();
+    assert_eq!(count("firing"), count("resolved"), "{alerts:?}");
+}
+
+#[test]
+fn with_the_default_future_windows_wait_through_a_pause_of_the_timely_senders() {
+    let mut world = world_with_default_lateness();
+    run(&mut world, 14_000, |now_ms| {
+        let timely = (!(6_000..11_000).contains(&now_ms)).then(|| event("shop", now_ms, 1));
+        let ahead = (now_ms >= 4_200).then(|| event("shop", now_ms + 1_800_000, 99));
+        timely.into_iter().chain(ahead).collect()
+    });
+    let alerts = alerts(&world, "shop").concat();
+    assert!(!alerts.contains("High"), "{alerts}");
+}
+
+#[test]
+fn with_the_default_a_live_sender_that_fast_forwards_gets_its_alerts() {
+    let mut world = world_with_default_lateness();
+    run(&mut world, 9_000, |now_ms| match now_ms {
+        ..4_000 => vec![event("a", now_ms, 1)],
+        4_000 => (4_000..60_000)
+            .step_by(INTERVAL_MS as usize)
+            .map(|it| event("a", it, if it < 50_000 { 1 } else { 99 }))
+            .collect(),
+        _ => Vec::new(),
+    });
+    assert_eq!(
+        alerts(&world, "a")[..2],
+        ["51 High pending", "52 High firing"]
+    );
+}
+
 #[test]
 fn with_the_default_a_record_from_the_future_makes_no_group_silent() {
     let mut world = world_with_default_lateness();
