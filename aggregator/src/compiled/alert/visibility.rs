@@ -1,8 +1,9 @@
 //! Tells a group that a rule cannot see from one that is silent or healthy. Its alert then stays.
 //!
 //! - **Lost records.** A window is empty, and the source has lost records of the group.
-//! - **Unattributed losses.** The source began to lose records of unknown groups when this group
-//!   fell silent, and still does. That may be chance, so an alert on silence fires all the same.
+//! - **Unattributed losses.** The source began to lose records of unknown groups, or those of a
+//!   further sender, when this group fell silent, and still does. That may be chance, so an alert
+//!   on silence fires all the same.
 //! - **Missing values.** A window has records, but a column that nearly always had a value is NULL.
 //!
 //! The source's job reports the first kind for `RuleBlind`, and [`Coverage`] the others.
@@ -177,9 +178,24 @@ impl Visibility {
         });
         let start_ms = rules.shown(window).start();
         let before_ms = step_ms.saturating_add(rules.source.max_out_of_orderness_ms + SLACK_MS);
-        let onset = start_ms.saturating_sub(before_ms)..window.end().saturating_add(SLACK_MS);
+        let first = rules
+            .windows
+            .next_ending_after(silence.from_ms)
+            .unwrap_or(window);
+        let onset = rules.shown(first).start().saturating_sub(before_ms)
+            ..first.end().saturating_add(SLACK_MS);
         let is_own = losses.groups.get(sight.group) >= Some(&start_ms);
         let was_unattributed = silence.is_lost && silence.is_unattributed;
+        let began_then = |from_ms: &i64| (is_first || was_unattributed) && onset.contains(from_ms);
+        let has_sender = losses.senders.iter().any(|(from_ms, to_ms)| {
+            // In noise, each record may look like a new sender's. It explains one window only.
+            let stray_ms = rules
+                .source
+                .max_out_of_orderness_ms
+                .saturating_add(step_ms / 2);
+            let is_lasting = to_ms.saturating_sub(*from_ms) > stray_ms;
+            *to_ms >= start_ms && began_then(from_ms) && (is_first || is_lasting)
+        });
         let is_unattributed = losses.unattributed.iter().any(|(from_ms, to_ms)| {
             if *to_ms == LossMark::END_UNKNOWN {
                 let expires_ms = from_ms.saturating_add(rules.forget_after_ms);
@@ -188,9 +204,11 @@ impl Visibility {
                     && silence.from_ms <= *from_ms
                     && start_ms < expires_ms;
             }
-            *to_ms >= start_ms && (was_unattributed || is_first && onset.contains(from_ms))
+            // After a restart of the source, the same losses have a later beginning, or none.
+            let may_continue = *from_ms >= onset.end || *from_ms == i64::MIN;
+            *to_ms >= start_ms && (began_then(from_ms) || was_unattributed && may_continue)
         });
-        if is_own || is_unattributed {
+        if is_own || is_unattributed || has_sender {
             (silence.lost_to_ms, silence.is_lost, silence.is_unattributed) =
                 (window.end(), true, !is_own);
         } else {

@@ -5,8 +5,10 @@
 //! store what they know in their batches; nothing here needs to survive a restart.
 
 use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
 
 use serde::{Deserialize, Serialize};
+use streamgauge_protocol::batch::RecordRef;
 
 use super::Combiner;
 use crate::compiled::job::Job;
@@ -19,6 +21,8 @@ use crate::windowing::watermark::WATERMARK_MIN;
 const GROUPS_MAX: usize = 1_000;
 const GROUP_BYTES_MAX: usize = 512;
 const UNATTRIBUTED_MAX: usize = 16;
+const SENDERS_MAX: usize = 64;
+const SENDER_WORDS_MAX: usize = 32;
 /// A group is blind once it has lost every record for so long, and so many.
 const BLIND_MS: i64 = 30_000;
 const BLIND_RECORDS: u64 = 5;
@@ -34,6 +38,9 @@ const SLACK_MS: i64 = 2_000;
 pub struct LostGroup {
     /// A JSON object. `None` for the records whose group is unknown.
     columns: Option<String>,
+    /// True for those of one sender among them; see [`sender_of`].
+    #[serde(default)]
+    is_sender: bool,
     /// The job's event time at the first loss and at the last.
     from_ms: i64,
     to_ms: i64,
@@ -67,6 +74,8 @@ pub(super) struct LostGroups {
     since_ms: Option<i64>,
     by_group: BTreeMap<Vec<u8>, Streak>,
     unattributed: Option<Streak>,
+    /// The unattributed losses again, so that those of one sender do not hide the next.
+    by_sender: BTreeMap<u64, Streak>,
     /// The event time at which the job has resumed.
     resumed_at_ms: Option<i64>,
     /// See [`Combiner::assume_earlier_losses`].
@@ -84,12 +93,35 @@ pub(super) struct Lost<'g> {
     pub cause: Option<Loss>,
     /// With the source partition.
     pub group: Option<(i32, &'g [u8])>,
+    pub sender: Option<u64>,
     /// The newest event time of the job.
     pub time_ms: i64,
     pub now_ms: i64,
 }
 
+/// Tells the senders of unparsable records apart: by the key, or else by the words of the value.
+/// Numbers and times are left out, since they change from record to record.
+pub(super) fn sender_of(record: &RecordRef<'_>) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    match record.key.filter(|it| !it.is_empty()) {
+        Some(key) => key.hash(&mut hasher),
+        None => {
+            let value = record.value.unwrap_or_default();
+            let words = value.split(|it| !it.is_ascii_alphanumeric() && !b"-_.".contains(it));
+            words
+                .filter(|it| it.first().is_some_and(u8::is_ascii_alphabetic))
+                .take(SENDER_WORDS_MAX)
+                .for_each(|it| it.hash(&mut hasher));
+        }
+    }
+    hasher.finish()
+}
+
 impl Streak {
+    fn duration_ms(&self) -> i64 {
+        self.last_at_ms - self.first_at_ms
+    }
+
     fn records(&self) -> u64 {
         self.late + self.unreadable
     }
@@ -127,6 +159,7 @@ impl<J: Job> Combiner<J> {
         self.note_lost(Lost {
             cause,
             group: None,
+            sender: None,
             time_ms,
             now_ms,
         });
@@ -138,6 +171,7 @@ impl<J: Job> Combiner<J> {
         let from_ms = *self.lost.resumed_at_ms.get_or_insert(time_ms);
         self.lost.assumed = (is_assumed && from_ms > WATERMARK_MIN).then_some(LostGroup {
             columns: None,
+            is_sender: false,
             from_ms,
             to_ms: LossMark::END_UNKNOWN,
         });
@@ -149,6 +183,7 @@ impl<J: Job> Combiner<J> {
             .lost
             .unattributed
             .iter()
+            .chain(self.lost.by_sender.values())
             .chain(self.lost.by_group.values());
         let all = own
             .map(|it| &it.group)
@@ -160,9 +195,7 @@ impl<J: Job> Combiner<J> {
     /// `None` while none is known, but a group from before the job's start may still be blind.
     pub fn blind_groups(&self, now_ms: i64) -> Option<Vec<BlindGroup>> {
         let streaks = || self.lost.by_group.values().filter(|it| it.records() > 0);
-        let is_blind = |it: &&Streak| {
-            it.records() >= BLIND_RECORDS && it.last_at_ms - it.first_at_ms >= BLIND_MS
-        };
+        let is_blind = |it: &&Streak| it.records() >= BLIND_RECORDS && it.duration_ms() >= BLIND_MS;
         let blind = Vec::from_iter(streaks().filter(is_blind).map(|it| BlindGroup {
             columns: it.group.columns.clone().unwrap_or_default(),
             late: it.late,
@@ -193,6 +226,7 @@ impl<J: Job> Combiner<J> {
         let LostGroups {
             by_group,
             unattributed,
+            by_sender,
             ..
         } = &mut self.lost;
         // A loss that was there when tracking began has no known beginning.
@@ -201,9 +235,10 @@ impl<J: Job> Combiner<J> {
         } else {
             i64::MIN
         };
-        let new = |columns| Streak {
+        let new = |columns, is_sender| Streak {
             group: LostGroup {
                 columns,
+                is_sender,
                 from_ms,
                 to_ms: i64::MIN,
             },
@@ -218,17 +253,31 @@ impl<J: Job> Combiner<J> {
             && !by_group.contains_key(group)
             && let Some(columns) = self.job.group_columns(source, group)
         {
-            by_group.insert(group.to_vec(), new(Some(columns)));
+            by_group.insert(group.to_vec(), new(Some(columns), false));
         }
         if let Some(streak) = lost.group.and_then(|(_, group)| by_group.get_mut(group)) {
             streak.add(lost, step_ms);
         } else if lost.cause.is_some() {
             // No row ends this streak, and an earlier stray record must not hide its beginning.
-            unattributed
-                .take_if(|it| lost.now_ms - it.last_at_ms > BLIND_MS.saturating_add(step_ms));
-            unattributed
-                .get_or_insert_with(|| new(None))
-                .add(lost, step_ms);
+            let gap_ms = BLIND_MS.saturating_add(step_ms);
+            unattributed.take_if(|it| lost.now_ms - it.last_at_ms > gap_ms);
+            let all = unattributed.get_or_insert_with(|| new(None, false));
+            all.add(lost, step_ms);
+            // By now, rules are past the restart, and cannot take it for the beginning of a fault.
+            if all.group.from_ms == i64::MIN && all.duration_ms() > gap_ms.saturating_mul(2) {
+                all.group.from_ms = all.first_at_ms;
+            }
+            let Some(sender) = lost.sender else {
+                return;
+            };
+            if by_sender.len() >= SENDERS_MAX && !by_sender.contains_key(&sender) {
+                by_sender.retain(|_, it| it.duration_ms() > 0);
+                if by_sender.len() >= SENDERS_MAX {
+                    return;
+                }
+            }
+            let streak = by_sender.entry(sender).or_insert_with(|| new(None, true));
+            streak.add(lost, step_ms);
         }
     }
 
@@ -244,6 +293,10 @@ impl<J: Job> Combiner<J> {
         self.lost
             .unattributed
             .take_if(|it| it.last_at_ms <= expired_ms);
+        let ended_ms = now_ms.saturating_sub(self.step_ms()) - BLIND_MS;
+        self.lost
+            .by_sender
+            .retain(|_, it| it.last_at_ms >= ended_ms);
         let is_ahead = self.floor.is_some() && self.newest_of_all_ms() > now_ms;
         if self.lost.by_group.is_empty() && !is_ahead {
             return;
@@ -263,6 +316,7 @@ impl<J: Job> Combiner<J> {
                     self.note_lost(Lost {
                         cause,
                         group,
+                        sender: None,
                         time_ms,
                         now_ms,
                     });
@@ -293,6 +347,7 @@ impl Combiner<Plan> {
         };
         mark.groups.clear();
         mark.unattributed.clear();
+        mark.senders.clear();
         let has_all = |columns: &&str| {
             let object = serde_json::from_str::<serde_json::Map<_, _>>(columns);
             object.is_ok_and(|it| {
@@ -307,6 +362,8 @@ impl Combiner<Plan> {
             if let Some(group) = columns.and_then(|it| self.job.group_of_columns(it)) {
                 let to_ms = mark.groups.entry(group).or_insert(lost.to_ms);
                 *to_ms = lost.to_ms.max(*to_ms);
+            } else if lost.is_sender {
+                mark.senders.push((lost.from_ms, lost.to_ms));
             } else if mark.unattributed.len() < UNATTRIBUTED_MAX {
                 mark.unattributed.push((lost.from_ms, lost.to_ms));
             }

@@ -6,6 +6,7 @@
 //! rules   reported to signed | the broker's clock signed | the source's time signed
 //! losses  expecting rules unsigned | groups: count, each: group bytes, to signed
 //!         | unattributed: count, each: from signed, to signed
+//! senders count, each: from signed, to signed
 //! ```
 
 use std::collections::BTreeMap;
@@ -39,6 +40,8 @@ pub struct LossMark {
     pub(crate) groups: BTreeMap<Vec<u8>, i64>,
     /// The first and the last event time at which records of unknown groups were lost.
     pub(crate) unattributed: Vec<(i64, i64)>,
+    /// The same for each sender of such records. The header ends with them, if there are any.
+    pub(crate) senders: Vec<(i64, i64)>,
 }
 
 impl LossMark {
@@ -64,11 +67,7 @@ impl LossMark {
             put_bytes(out, group);
             put_signed(out, *to_ms);
         }
-        put_unsigned(out, self.unattributed.len() as u64);
-        for (from_ms, to_ms) in &self.unattributed {
-            put_signed(out, *from_ms);
-            put_signed(out, *to_ms);
-        }
+        put_ranges(out, &self.unattributed);
     }
 
     pub(super) fn decode(reader: &mut Reader<'_>) -> Result<LossMark, CodecError> {
@@ -80,11 +79,23 @@ impl LossMark {
             mark.groups
                 .insert(reader.bytes()?.to_vec(), reader.signed()?);
         }
-        for _ in 0..reader.count()? {
-            mark.unattributed.push((reader.signed()?, reader.signed()?));
-        }
+        mark.unattributed = read_ranges(reader)?;
         Ok(mark)
     }
+}
+
+pub(super) fn put_ranges(out: &mut Vec<u8>, ranges: &[(i64, i64)]) {
+    put_unsigned(out, ranges.len() as u64);
+    for (from_ms, to_ms) in ranges {
+        put_signed(out, *from_ms);
+        put_signed(out, *to_ms);
+    }
+}
+
+pub(super) fn read_ranges(reader: &mut Reader<'_>) -> Result<Vec<(i64, i64)>, CodecError> {
+    (0..reader.count()?)
+        .map(|_| Ok((reader.signed()?, reader.signed()?)))
+        .collect()
 }
 
 /// The times at which the results of a batch have arrived.

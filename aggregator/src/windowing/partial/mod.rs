@@ -15,6 +15,7 @@
 //!                       | to - from unsigned | watermark signed | flags u8 (1 idle, 2 initial)
 //!                     | the marks that the flags name: as in `marks.rs`
 //!                     | if it omits covers: their checksum unsigned
+//!                     | if its losses have senders: those
 //! record 1…  u8 = 1   rows until the record's end, each
 //!                       pane start signed | pane length unsigned | group bytes
 //!                       | accumulators bytes (see accumulator)
@@ -320,6 +321,9 @@ fn encode_header(header: &PartialHeader, marks: &Marks, records: usize) -> Vec<u
     if let Some(checksum) = marks.omitted_covers {
         put_unsigned(&mut out, checksum);
     }
+    if let Some(losses) = marks.losses.as_ref().filter(|it| !it.senders.is_empty()) {
+        marks::put_ranges(&mut out, &losses.senders);
+    }
     out
 }
 
@@ -523,10 +527,13 @@ pub(crate) fn decode_marked_header(bytes: &[u8]) -> Result<(PartialHeader, Marks
     let rules = has_rules
         .then(|| RuleMark::decode(&mut reader))
         .transpose()?;
-    let losses = has_losses
+    let mut losses = has_losses
         .then(|| LossMark::decode(&mut reader))
         .transpose()?;
     let omitted_covers = omits_covers.then(|| reader.unsigned()).transpose()?;
+    if let Some(losses) = losses.as_mut().filter(|_| !reader.is_empty()) {
+        losses.senders = marks::read_ranges(&mut reader)?;
+    }
     reader.finish()?;
     let header = PartialHeader {
         combiner_id,

@@ -148,6 +148,39 @@ fn a_group_that_stops_after_a_stray_record_is_not_blind() {
 }
 
 #[test]
+fn a_second_unparsable_sender_is_told_from_one_that_stops() {
+    for has_keys in [false, true] {
+        let world = world(QUERY);
+        let log = world.cluster.partition("events", 0);
+        let blind = world.live(|statuses, _, _| async move {
+            let mut seen = String::new();
+            for second in 0..135 {
+                let (t, mut batch) = (BASE_MS + second * 1_000, BatchBuilder::new());
+                for host in ["h1", "h2", "h3", "h4"] {
+                    let value = match (host, second) {
+                        ("h2", 80..) | ("h3", 20..) => continue,
+                        ("h1", _) | ("h2", 40..) if has_keys => "garbage".to_owned(),
+                        ("h1", _) | ("h2", 40..) => format!("t={t} k={host} v=99"),
+                        _ => json!({ "t": t, "k": host, "v": 99 }).to_string(),
+                    };
+                    let key = has_keys.then_some(host.as_bytes());
+                    batch.push(t, key, Some(value.as_bytes()), &[]);
+                }
+                log.append_committed(batch.build().unwrap());
+                sleep(Duration::from_secs(1)).await;
+                if second == 79 {
+                    seen = blind(&statuses);
+                }
+            }
+            seen
+        });
+        assert_eq!(alerts(&world, "h2"), ["5 High firing", "115 High resolved"]);
+        assert_eq!(alerts(&world, "h3"), ["5 High firing", "25 High resolved"]);
+        assert!(blind.contains(r#"1 group {"k":"h2"}"#), "{blind}");
+    }
+}
+
+#[test]
 fn a_clock_that_steps_back_resolves_no_alert() {
     let (alerts, _) = run(&format!("{QUERY}\n{AUTO}"), |it, second| {
         shift(it, (second - 65).max(-15) * 1_000)

@@ -20,7 +20,7 @@ use streamgauge_protocol::batch::{BatchRecords, RecordError, RecordRef};
 use streamgauge_protocol::partitioner::partition_for_key;
 
 use super::Combiner;
-use super::lost_groups::Lost;
+use super::lost_groups::{Lost, sender_of};
 use super::pending::RowIndex;
 use crate::compiled::job::Job;
 use crate::formats::decode::columns::{SMALL_RECORD_BYTES, is_large};
@@ -84,6 +84,7 @@ impl<J> Fold<J> {
         Lost {
             cause: Some(cause),
             group: group.map(|it| (self.source_partition, it)),
+            sender: None,
             time_ms: self.meter.newest_ms.min(self.meter.now_ms),
             now_ms: self.meter.now_ms,
         }
@@ -702,7 +703,10 @@ impl<J: Job> Combiner<J> {
             return;
         }
         if record.value.is_some() && !self.job.is_table(fold.source_partition) {
-            self.note_lost(fold.lost(Loss::Unreadable, group));
+            self.note_lost(Lost {
+                sender: group.is_none().then(|| sender_of(record)),
+                ..fold.lost(Loss::Unreadable, group)
+            });
             if let Some(internal) = self.internals.get_mut(partition as usize) {
                 internal
                     .tallies
