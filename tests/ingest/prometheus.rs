@@ -284,6 +284,61 @@ remote_write:
     }
 }
 
+#[test]
+fn a_redundant_pair_counts_once_while_one_server_dies() {
+    let packages = debian("prometheus").zip(debian("prometheus-node-exporter"));
+    let Some(((package, exporter), mut broker)) =
+        packages.zip(start("remote-write-pair", &[TOPIC]))
+    else {
+        return;
+    };
+    let (directory, port) = (broker.scratch_dir().to_owned(), free_port());
+    let _exporter = node_exporter(&exporter, &directory, port);
+    let [first, _second] = ["a", "b"].map(|replica| {
+        let config = format!(
+            "global: {{ scrape_interval: 1s, external_labels: {{ replica: {replica} }} }}
+scrape_configs: [{{ job_name: node, static_configs: [{{ targets: ['127.0.0.1:{port}'] }}] }}]
+remote_write: [{{ url: 'http://{}/api/v1/write' }}]",
+            broker.http_address()
+        );
+        fs::write(directory.join(format!("{replica}.yml")), config).unwrap();
+        let mut server = Command::new(package.join("usr/bin/prometheus"));
+        server.current_dir(&directory).args([
+            format!("--config.file={replica}.yml"),
+            format!("--storage.tsdb.path={replica}"),
+            format!("--web.listen-address=127.0.0.1:{}", free_port()),
+        ]);
+        Running(spawn_logged(
+            server,
+            &directory.join(format!("{replica}.log")),
+        ))
+    });
+    let wait = |broker: &Broker, condition: &str| {
+        let mut query = String::from(
+            "SELECT sum(n) AS counted, max_by(newest, t) - min_by(oldest, t) AS grown FROM (
+               SELECT increase(value, replica => attributes.replica) AS n, max(epoch(time)) AS t,
+                 first_value(value) AS oldest, last_value(value) AS newest,
+                 count(*) FILTER (WHERE attributes.replica = 'a') AS a,
+                 count(*) FILTER (WHERE attributes.replica = 'b') AS b
+               FROM samples WHERE name = 'node_context_switches_total' AND value IS NOT NULL
+               GROUP BY TUMBLE(time, INTERVAL '3' SECOND)) HAVING ",
+        );
+        query.push_str(condition);
+        let row = poll(TIME_MAX, || {
+            let mut sql = command(&broker.bootstrap(), "sql --output json");
+            sql.arg(&query);
+            serde_json::from_str::<Value>(&run(sql, TIME_MAX).stdout).ok()
+        });
+        row.expect(condition)
+    };
+    wait(&broker, "sum(least(a, b)) > 3");
+    drop(first);
+    broker.kill_and_restart();
+    let row = wait(&broker, "max(t) > max(t) FILTER (WHERE a > 0) + 5");
+    assert!(row["grown"].as_f64() > Some(0.0), "{row}");
+    assert_eq!(row["counted"], row["grown"]);
+}
+
 /// A message of up to 60 bytes as a Snappy block.
 fn snappy(message: &[u8]) -> Vec<u8> {
     let length = message.len() as u8;
