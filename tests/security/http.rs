@@ -48,7 +48,9 @@ fn each_question_needs_its_rights() {
     );
     let questions = [
         ("/api/topics/counts", "describe --topic counts"),
+        ("/api/topics/counts?partitions=1", ""),
         ("/metrics", "describe --cluster"),
+        ("/api/groups?topic=counts", ""),
         ("/api/brokers", ""),
         ("/api/topics/counts/results", "read --topic counts"),
         ("/api/v1/query?query=counts_n", ""),

@@ -58,7 +58,12 @@ pub struct GroupEntry {
 
 impl GroupEntry {
     pub fn new(group: &GroupProgress, now_ms: i64) -> GroupEntry {
-        let partitions = || group.partitions.iter();
+        Self::within(group, &group.partitions, now_ms)
+    }
+
+    /// With the figures of only these partitions of the group.
+    fn within(group: &GroupProgress, partitions: &[PartitionProgress], now_ms: i64) -> GroupEntry {
+        let partitions = || partitions.iter();
         let known = || partitions().filter_map(PartitionProgress::records);
         let line = GroupLine {
             name: group.group_id.clone(),
@@ -70,7 +75,7 @@ impl GroupEntry {
         GroupEntry {
             line,
             group_type: group.group_type,
-            unknown_lags: group.unknown_lags(),
+            unknown_lags: partitions().count() - known().count(),
         }
     }
 
@@ -100,6 +105,8 @@ struct Seen {
     /// In the order of [`GroupEntry::order`].
     groups: Arc<Vec<GroupEntry>>,
     courses: HashMap<String, Course>,
+    /// At most one entry for each committed offset.
+    by_topic: HashMap<Arc<str>, Vec<GroupEntry>>,
 }
 
 impl LagHistory {
@@ -146,6 +153,8 @@ impl LagHistory {
             let now_ms = clock::now_ms();
             let lines = groups.iter().map(|group| GroupEntry::new(group, now_ms));
             broker.lag_history.note(lines.collect(), now_ms);
+            let by_topic = by_topic(&groups, now_ms);
+            broker.lag_history.lock().by_topic = by_topic;
             let rest = rest_after(began.elapsed());
             tokio::select! {
                 biased;
@@ -154,6 +163,24 @@ impl LagHistory {
             }
         }
     }
+}
+
+/// The groups of this broker that have offsets in a topic, each with its lag in that topic.
+pub fn consumers_of(broker: &Broker, topic: &str) -> Vec<GroupEntry> {
+    let seen = broker.lag_history.lock();
+    seen.by_topic.get(topic).cloned().unwrap_or_default()
+}
+
+fn by_topic(groups: &[GroupProgress], now_ms: i64) -> HashMap<Arc<str>, Vec<GroupEntry>> {
+    let mut topics: HashMap<Arc<str>, Vec<GroupEntry>> = HashMap::new();
+    for group in groups {
+        for read in group.partitions.chunk_by(|a, b| a.topic == b.topic) {
+            let Some(first) = read.first() else { continue };
+            let entries = topics.entry(Arc::clone(&first.topic)).or_default();
+            entries.push(GroupEntry::within(group, read, now_ms));
+        }
+    }
+    topics
 }
 
 fn rest_after(look: Duration) -> Duration {

@@ -9,12 +9,12 @@ use streamgauge_client::{TopicPartition, decode_assignment};
 use streamgauge_coordinators::group::coordinator::{RequestInfo, text};
 use streamgauge_node::services::Broker;
 use streamgauge_node::services::group_progress::{self, GroupProgress, GroupType};
-use streamgauge_node::services::lag_history::GroupEntry;
+use streamgauge_node::services::lag_history::{GroupEntry, consumers_of};
 use streamgauge_process::clock;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_protocol::messages::{DescribeGroupsRequest, GroupId};
 
-use super::listing::Wanted;
+use super::listing::{Listed, Wanted};
 use super::{Answer, Problem, Question, Scope, ask_others, json};
 
 /// The time over which the trend of a lag is measured.
@@ -57,9 +57,22 @@ struct ReadPartition {
     members: usize,
 }
 
-/// `GET /api/groups?filter=&limit=`: those first that are the furthest behind.
+/// The groups that read one topic.
+#[derive(Debug, Serialize, Deserialize)]
+struct Consumers {
+    #[serde(flatten)]
+    groups: Listed<GroupEntry>,
+    /// The brokers whose groups are missing. Earlier releases ignore `topic` and list all groups;
+    /// their responses lack this field, and so are rejected.
+    silent: Vec<i32>,
+}
+
+/// `GET /api/groups?topic=&filter=&limit=`: those first that are the furthest behind.
 pub(super) async fn list(broker: &Arc<Broker>, question: &Question) -> Result<Answer, Problem> {
     let wanted = Wanted::of(question)?;
+    if let Some(topic) = question.parameter("topic").filter(|it| !it.is_empty()) {
+        return json(&consumers(broker, question, &wanted, topic).await);
+    }
     let groups = broker.lag_history.entries();
     let here = wanted.take(groups.iter().collect(), |group| &group.line.name);
     let mut listed = here.map(GroupEntry::clone);
@@ -75,6 +88,31 @@ pub(super) async fn list(broker: &Arc<Broker>, question: &Question) -> Result<An
         wanted.cut(&mut listed);
     }
     json(&listed)
+}
+
+async fn consumers(
+    broker: &Broker,
+    question: &Question,
+    wanted: &Wanted,
+    topic: &str,
+) -> Consumers {
+    let order = |one: &GroupEntry, other: &GroupEntry| one.order().cmp(&other.order());
+    let mut here = consumers_of(broker, topic);
+    here.sort_by(order);
+    let mut groups = wanted.take(here, |group| &group.line.name);
+    let (answers, mut silent) = match question.scope {
+        Scope::Cluster => ask_others(broker, question).await,
+        Scope::Broker => Default::default(),
+    };
+    for (other, answer) in answers {
+        match serde_json::from_slice::<Consumers>(&answer.body) {
+            Ok(there) => groups.add(there.groups),
+            Err(_) => silent.push(other),
+        }
+    }
+    groups.items.sort_by(order);
+    wanted.cut(&mut groups);
+    Consumers { groups, silent }
 }
 
 /// `GET /api/groups/GROUP?from=&to=`: a group with its partitions, and its lag in that time.

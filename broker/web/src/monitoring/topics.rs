@@ -14,16 +14,20 @@ use super::question::Scope;
 use super::{Answer, Problem, Question, ask_others, json};
 
 /// What a broker knows of a topic whose partitions it leads, or some of them.
-#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 struct Led {
     /// Records a second; `None` if the flow is not known yet.
     per_second: Option<f64>,
     bytes: u64,
+    /// By partition, if they were requested. Only brokers exchange this.
+    #[serde(default, skip_serializing_if = "HashMap::is_empty")]
+    states: HashMap<i32, LedPartition>,
 }
 
 impl Led {
     fn add(&mut self, other: Led) {
         self.bytes += other.bytes;
+        self.states.extend(other.states);
         self.per_second = match (self.per_second, other.per_second) {
             (Some(one), Some(two)) => Some(one + two),
             (one, two) => one.or(two),
@@ -37,8 +41,8 @@ struct TopicLine {
     name: String,
     partitions: i32,
     replicas: usize,
-    #[serde(flatten)]
-    led: Led,
+    per_second: Option<f64>,
+    bytes: u64,
     /// -1 if records are kept whatever their age.
     retention_ms: i64,
     is_compacted: bool,
@@ -52,6 +56,28 @@ struct TopicLine {
     has_rows: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     backup: Option<Backup>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    partition_states: Option<Vec<PartitionLine>>,
+}
+
+#[derive(Debug, Serialize)]
+struct PartitionLine {
+    partition: i32,
+    replicas: Vec<i32>,
+    /// `None` if no broker answers as the leader.
+    #[serde(flatten)]
+    led: Option<LedPartition>,
+}
+
+/// A partition as its leader sees it.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+struct LedPartition {
+    leader: i32,
+    in_sync: Vec<i32>,
+    start: i64,
+    /// The high watermark.
+    end: i64,
+    bytes: u64,
 }
 
 /// What a restore from the remote store would have.
@@ -92,19 +118,52 @@ pub(super) async fn list(
     json(&listed.map(|topic| line(broker, &topic, &here)))
 }
 
-/// `GET /api/topics/TOPIC`.
+/// `GET /api/topics/TOPIC?partitions=`: with the state of that many partitions.
 pub(super) async fn describe(
     broker: &Arc<Broker>,
     question: &Question,
     name: &str,
 ) -> Result<Answer, Problem> {
     let mut here = led_here(broker, |other| other == name);
+    let count = question.number("partitions")?;
+    let count = count.map(|count| i32::try_from(count.max(0)).unwrap_or(i32::MAX));
+    if let (Some(count), Some(led)) = (count, here.get_mut(name)) {
+        led.states = states_here(broker, &*find(broker, name)?, count);
+    }
     if question.scope == Scope::Broker {
         return json(&here);
     }
     let topic = find(broker, name)?;
     add_others(broker, question, &mut here).await;
-    json(&line(broker, &topic, &here))
+    let mut line = line(broker, &topic, &here);
+    let mut states = here.remove(name).unwrap_or_default().states;
+    line.partition_states = broker.node.controller.read(|image| {
+        let assigned = (0..count?).zip(&image.topic_by_id(topic.topic_id)?.partitions);
+        let lines = assigned.map(|(partition, replicas)| PartitionLine {
+            partition,
+            replicas: replicas.clone(),
+            led: states.remove(&partition),
+        });
+        Some(lines.collect())
+    });
+    json(&line)
+}
+
+/// Those of the first `count` partitions that this broker leads.
+fn states_here(broker: &Broker, topic: &TopicHandle, count: i32) -> HashMap<i32, LedPartition> {
+    let states = (0..count.min(topic.partition_count())).filter_map(|index| {
+        let partition = topic.partition(index)?;
+        let view = partition.view();
+        let state = view.is_serving().then(|| LedPartition {
+            leader: broker.node.id(),
+            in_sync: view.in_sync().to_vec(),
+            start: view.log_start_offset(),
+            end: view.high_watermark(),
+            bytes: view.reader().size_of_both_tiers(),
+        });
+        Some((index, state?))
+    });
+    states.collect()
 }
 
 pub(super) fn find(broker: &Broker, name: &str) -> Result<Arc<TopicHandle>, Problem> {
@@ -113,6 +172,7 @@ pub(super) fn find(broker: &Broker, name: &str) -> Result<Arc<TopicHandle>, Prob
 }
 
 fn line(broker: &Broker, topic: &TopicHandle, led: &HashMap<String, Led>) -> TopicLine {
+    let led = led.get(&*topic.name);
     let derived = broker.derived(&topic.name);
     let config = topic.config();
     let declared = broker.node.controller.read(|image| {
@@ -139,7 +199,9 @@ fn line(broker: &Broker, topic: &TopicHandle, led: &HashMap<String, Led>) -> Top
         name: topic.name.to_string(),
         partitions: topic.partition_count(),
         replicas: declared.unwrap_or_default(),
-        led: led.get(&*topic.name).copied().unwrap_or_default(),
+        per_second: led.and_then(|led| led.per_second),
+        bytes: led.map_or(0, |led| led.bytes),
+        partition_states: None,
         retention_ms: match config.cleanup_policy.delete {
             true => retention_of_mirror.unwrap_or(config.retention_ms),
             false => -1,
@@ -178,6 +240,7 @@ fn led_here(broker: &Broker, is_wanted: impl Fn(&str) -> bool) -> HashMap<String
         let led = Led {
             per_second,
             bytes: sizes.sum(),
+            states: HashMap::new(),
         };
         found.insert(topic.name.to_string(), led);
     }
